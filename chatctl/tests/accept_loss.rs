@@ -103,10 +103,14 @@ fn flip(path: &Path, at: usize) {
 }
 
 fn accept(data: &Path, more: &[&str]) -> (Option<i32>, String) {
+    inspect(data, &[&["--accept-loss", "7", "--yes"], more].concat())
+}
+
+fn inspect(data: &Path, options: &[&str]) -> (Option<i32>, String) {
     let data = data.to_str().expect("a test's own step");
     let output: Output = Command::new(env!("CARGO_BIN_EXE_chatctl"))
-        .args(["inspect", data, "--accept-loss", "7", "--yes"])
-        .args(more)
+        .args(["inspect", data])
+        .args(options)
         .env_clear()
         .env("CHATCTL_STATE", data)
         .output()
@@ -130,6 +134,29 @@ fn a_damaged_footer_is_rebuilt_and_nothing_is_lost() {
     assert!(fs::read(&segment).expect("a test's own step") == whole);
     let (code, text) = accept(data.path(), &[]);
     assert!(code == Some(1) && text.contains("not damaged"), "{text}");
+}
+
+/// The disk had failed under a segment once. What told people to look at it with `chatctl inspect` was right: it can
+/// be read. The next start left it out all the same, and so did all that followed.
+#[test]
+fn a_segment_under_which_the_disk_failed_once_was_never_used_again() {
+    let data = tempfile::tempdir().expect("a test's own step");
+    let segment = directory(data.path());
+    let name = segment
+        .strip_prefix(data.path())
+        .expect("a test's own step");
+    let faults = data.path().join("faults");
+    let note = format!("{}\n", name.display());
+    fs::write(&faults, &note).expect("a test's own step");
+    let noted = || fs::read_to_string(&faults).expect("a test's own step");
+    // Only who has read all of it knows.
+    assert_eq!(inspect(data.path(), &[]).0, Some(0));
+    flip(&segment, 100);
+    assert_eq!(inspect(data.path(), &["--verify"]).0, Some(5));
+    assert_eq!(noted(), note);
+    flip(&segment, 100);
+    let (code, text) = inspect(data.path(), &["--verify"]);
+    assert_eq!((code, noted().as_str()), (Some(0), ""), "{text}");
 }
 
 #[test]
