@@ -8,8 +8,10 @@ use crate::{
     steps::{answers, cargo, step},
 };
 
-/// The version that was tried with `deny.toml` and the pinned toolchain.
+/// The versions that were tried with `deny.toml` and the pinned toolchain: cargo's own, and the one that conda-forge has
+/// compiled.
 const CARGO_DENY: &str = "0.20.2";
+const COMPILED_CARGO_DENY: &str = "0.19.0";
 
 struct Need {
     package: &'static str,
@@ -115,8 +117,8 @@ pub(crate) fn ensure() {
     }
 }
 
-/// cargo-deny: the user's own, or one that is built below `target` once. None if it cannot
-/// be had.
+/// cargo-deny: the user's own, or one below `target`: a compiled one where micromamba can get it, since it takes
+/// minutes of what tests compute with to build it, which is done once otherwise. None if it cannot be had.
 ///
 /// # Errors
 /// If cargo does not start.
@@ -125,8 +127,22 @@ pub(crate) fn cargo_deny() -> anyhow::Result<Option<PathBuf>> {
         return Ok(Some("cargo-deny".into()));
     }
     let tools = root().join("target/tools");
-    let program = tools.join("bin/cargo-deny");
-    if !program.is_file() {
+    let compiled = tools.join("compiled");
+    let programs = [&compiled, &tools].map(|folder| folder.join("bin/cargo-deny"));
+    let is_there = || programs.iter().find(|program| program.is_file()).cloned();
+    if let Some(program) = is_there() {
+        return Ok(Some(program));
+    }
+    if answers("micromamba", &["--version"]) {
+        let mut create = Command::new("micromamba");
+        create
+            .args(["create", "--yes", "--quiet", "--channel", "conda-forge"])
+            .arg(format!("cargo-deny={COMPILED_CARGO_DENY}"))
+            .arg("--prefix")
+            .arg(&compiled);
+        step("getting cargo-deny", &mut create)?;
+    }
+    if is_there().is_none() {
         // Unoptimised: it takes a second to check what it took two minutes to optimise for. With one
         // job: tests run meanwhile.
         let mut install = cargo(&["install", "cargo-deny", "--version", CARGO_DENY]);
@@ -134,12 +150,9 @@ pub(crate) fn cargo_deny() -> anyhow::Result<Option<PathBuf>> {
             .args(["--locked", "--debug", "--quiet", "--jobs", "1", "--root"])
             .arg(&tools)
             .env("CARGO_TARGET_DIR", tools.join("build"));
-        let installed = step("installing cargo-deny", &mut install)?;
+        step("installing cargo-deny", &mut install)?;
         // Half a gigabyte that nobody needs again; left behind it does no harm.
         drop(std::fs::remove_dir_all(tools.join("build")));
-        if !installed {
-            return Ok(None);
-        }
     }
-    Ok(Some(program))
+    Ok(is_there())
 }
