@@ -18,7 +18,7 @@ use chat_wire::{
     error::{Code, Refusal},
     event::{Event, Header},
     frame::{self, Body},
-    ids::{DeviceId, SessionId, UserId},
+    ids::{DeviceId, NodeId, SessionId, UserId},
     limits::EVENT_BATCH,
 };
 use smallvec::SmallVec;
@@ -184,10 +184,12 @@ impl Delivery {
         self.slow.first().map(|(since, _)| *since)
     }
 
-    /// An inbox got an event. The body is shared among all who get it.
+    /// An inbox got an event. The body is shared among all who get it here. A session of a busy node gets it with
+    /// its next page: else a long message to a large group would be more than a link takes.
     pub(crate) fn event(
         &mut self,
         now_ms: u64,
+        busy: &[NodeId],
         user: UserId,
         inbox_seq: u64,
         header: &Header,
@@ -204,7 +206,8 @@ impl Delivery {
                 slot.head
             );
             slot.head = inbox_seq;
-            if slot.cursor + 1 != inbox_seq || slot.credits == 0 {
+            let is_behind = slot.cursor + 1 != inbox_seq;
+            if is_behind || slot.credits == 0 || busy.contains(&session.node) {
                 fall_behind(&mut self.slow, session, slot, now_ms);
                 if slot.credits > 0 {
                     want(&mut self.wanting, session, slot);

@@ -68,9 +68,9 @@ impl<S: ShardStore> Leading<'_, S> {
             };
             for event in &effects.events {
                 let (user, seq) = (event.user, event.inbox_seq);
-                self.leader
-                    .delivery
-                    .event(shared.now.mono_ms, user, seq, &event.header, &body);
+                let (now_ms, busy) = (shared.now.mono_ms, &shared.busy);
+                let delivery = &mut self.leader.delivery;
+                delivery.event(now_ms, busy, user, seq, &event.header, &body);
                 if event.header.kind == Kind::Message && event.header.group_seq == 0 {
                     self.written(shared, user, event.header.sender);
                 }
