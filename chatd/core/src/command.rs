@@ -15,6 +15,8 @@ pub use batch::{
     FORMAT, Item, MAX_COMMANDS, MAX_ENTRY_BYTES, decode,
 };
 
+pub(crate) use batch::is_flush;
+
 macro_rules! commands {
     ($($(#[$doc:meta])* $kind:literal $name:ident,)*) => {
         /// A command, with its meta decoded.

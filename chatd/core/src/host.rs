@@ -166,10 +166,13 @@ impl<S: ShardStore> Host<S> {
         self.down.remove(&shard);
         let mut new = Shard::new(shard, member);
         new.copy.cache = plant::kept((self.shared.settings.seed, shard.0), new.copy.cache);
+        // Those that are here go on at their time: replicas that take over segments come one after the other.
+        if self.shards.is_empty() {
+            self.next_tick_ms = now.mono_ms + TICK_MS;
+        }
         self.shards.insert(shard, new);
         self.dirty.insert(shard);
         self.shared.now = now;
-        self.next_tick_ms = now.mono_ms + TICK_MS;
         Ok(())
     }
 
@@ -177,6 +180,13 @@ impl<S: ShardStore> Host<S> {
     #[must_use]
     pub fn is_at_rest(&self, shard: ShardId) -> bool {
         self.shards.get(&shard).is_some_and(Shard::is_at_rest)
+    }
+
+    /// Whether a shard is here and runs, and no copy of it is known to lead.
+    #[must_use]
+    pub fn has_no_leader(&self, shard: ShardId) -> bool {
+        let shard = self.shards.get(&shard);
+        shard.is_some_and(|it| it.copy.stopped.is_none() && it.led_by().is_none())
     }
 
     /// The leader of a shard offers what this copy has, up to there: it does not know that.
@@ -221,6 +231,12 @@ impl<S: ShardStore> Host<S> {
         self.shared.room.give_back()
     }
 
+    /// Whether something is led here that another node may take over, as far as is known.
+    #[must_use]
+    pub fn is_handing_over(&self) -> bool {
+        self.handover.is_under_way(&self.shards)
+    }
+
     /// The node ends: what sessions have asked for is still carried out, nothing else is
     /// begun. What other shards' outboxes have brought stays in them.
     pub fn finish(&mut self) {
@@ -240,9 +256,7 @@ impl<S: ShardStore> Host<S> {
         match event {
             ToHost::Session(to) => self.session(to),
             ToHost::Shard(message) => self.message(*message),
-            ToHost::Peer { shard, message } => {
-                self.at(shard, |shard, _| shard.hear(*message));
-            }
+            ToHost::Peer { shard, message } => self.hear(shard, *message),
             ToHost::Persisted { shard, ready } => {
                 self.handover.wrote(now.mono_ms);
                 self.at(shard, |shard, _| shard.copy.replica.persisted(ready));
@@ -267,6 +281,16 @@ impl<S: ShardStore> Host<S> {
             }
             ToHost::Gone { node } => self.node_is_gone(node),
             ToHost::Left { node } => self.sessions_are_gone(node),
+        }
+    }
+
+    /// Another replica says something. Most of that is an answer to a heartbeat, from which nothing follows: then
+    /// the shard is not looked at.
+    fn hear(&mut self, id: ShardId, message: PeerMessage) {
+        if let Some(shard) = self.shards.get_mut(&id)
+            && shard.hear(message)
+        {
+            self.dirty.insert(id);
         }
     }
 

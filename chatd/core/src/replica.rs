@@ -290,6 +290,11 @@ impl<S: ShardStore> Replica<S> {
         true
     }
 
+    /// Whether another one is about to lead. Ends by itself after [`ELECTION_TICKS`].
+    pub(crate) fn is_handing_over(&self) -> bool {
+        self.raft.raft.lead_transferee.is_some()
+    }
+
     /// Gives leadership to the voter that is named first, if that one is there, has all of the log, and does not
     /// decline it. True if it does.
     pub(crate) fn give_back(&mut self) -> bool {
@@ -349,6 +354,7 @@ impl<S: ShardStore> Replica<S> {
             return Err(LostLog { last });
         }
         let (from, kind) = (message.from(), message.kind());
+        let known = message.commit();
         self.hear(from, message.aside);
         // Raft refuses what comes too late.
         drop(self.raft.step(message.into_raft()));
@@ -358,7 +364,11 @@ impl<S: ShardStore> Replica<S> {
         }
         match kind {
             MessageType::MsgAppend => self.begins_at = None,
-            MessageType::MsgHeartbeat if self.leader() == Some(from) => self.say_where_it_begins(),
+            MessageType::MsgHeartbeat if self.leader() == Some(from) => {
+                // It says as much as it knows this log to have.
+                self.begins_at = self.begins_at.filter(|begins_at| known < *begins_at);
+                self.say_where_it_begins();
+            }
             _ => {}
         }
         self.fix_timeout();

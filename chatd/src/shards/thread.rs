@@ -33,6 +33,8 @@ use super::{Shared, segments::InSegments};
 /// At its end a thread waits for its commits for so long: a disk that takes nothing must not
 /// keep the node.
 const STOP_AT_MOST_MS: u64 = 5_000;
+/// For so long it waits for other nodes to lead what it has led: else they would find out only that it is gone.
+const HANDS_OVER_MS: u64 = 1_000;
 /// Events taken before the shards are stepped: larger batches cost latency.
 const EVENTS_A_PASS: usize = 1024;
 
@@ -69,7 +71,7 @@ pub(super) struct Thread {
 impl Thread {
     /// Runs until it is told to stop, or the node fails.
     pub(super) fn run(mut self) {
-        let mut stop_by_ms: Option<u64> = None;
+        let mut told_ms: Option<u64> = None;
         self.step(clock::now());
         loop {
             let mut stop = false;
@@ -86,17 +88,19 @@ impl Thread {
             }
             let now = clock::now();
             if stop {
-                stop_by_ms = Some(now.mono_ms + STOP_AT_MOST_MS);
+                told_ms = Some(now.mono_ms);
             }
             if self.shared.failed.load(Ordering::Acquire) {
                 return;
             }
             self.step(now);
-            if let Some(by_ms) = stop_by_ms {
-                if self.worker.is_done() {
+            if let Some(told_ms) = told_ms {
+                let hands_over =
+                    now.mono_ms < told_ms + HANDS_OVER_MS && self.worker.host().is_handing_over();
+                if self.worker.is_done() && !hands_over {
                     return;
                 }
-                if now.mono_ms >= by_ms {
+                if now.mono_ms >= told_ms + STOP_AT_MOST_MS {
                     let commits = self.worker.commits_in_flight();
                     tracing::warn!(commits, "the disk is behind: what it has not taken is left");
                     return;

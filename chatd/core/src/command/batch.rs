@@ -14,7 +14,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::{Command, rules::Rules};
+use super::{Command, Flush, rules::Rules};
 
 /// The version that is written. Formats 1 and 2 have the same layout.
 pub const FORMAT: u8 = Rules::WRITTEN.format();
@@ -137,6 +137,12 @@ impl BatchBuilder {
         self.out[13..17].copy_from_slice(&self.count.to_be_bytes());
         Bytes::copy_from_slice(&self.out)
     }
+}
+
+/// Whether an entry flushes its shard, and does nothing else.
+pub(crate) fn is_flush(payload: &[u8]) -> bool {
+    let alone = [0, 0, 0, 1, Command::Flush(Flush {}).kind()];
+    payload.get(BATCH_HEADER_BYTES - 4..=BATCH_HEADER_BYTES) == Some(&alone)
 }
 
 /// Reads the payload of an entry. Bodies are slices of it.

@@ -4,7 +4,12 @@
 use chat_wire::{error::Refusal, ids::ShardId};
 
 use super::{refusals, unsent::Unsent};
-use crate::{command::Settings, replica::Replica, shard::run::Cache, store::ShardStore};
+use crate::{
+    command::Settings,
+    replica::{PeerMessage, Replica},
+    shard::run::Cache,
+    store::ShardStore,
+};
 
 /// Slots of the cache of small rows, a shard.
 const CACHE_SLOTS: usize = 4096;
@@ -63,6 +68,15 @@ impl<S: ShardStore> ShardCopy<S> {
     /// Whether it can serve as soon as it leads.
     pub(super) const fn is_ready(&self) -> bool {
         self.settings.is_some() && self.stopped.is_none()
+    }
+
+    /// Another replica says something.
+    pub(super) fn hear(&mut self, message: PeerMessage) {
+        if self.stopped.is_none()
+            && let Err(lost) = self.replica.step(message)
+        {
+            self.stop(lost.to_string());
+        }
     }
 
     /// It is not stepped any more, until an operator acts.

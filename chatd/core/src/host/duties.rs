@@ -63,7 +63,8 @@ impl<S: ShardStore> Leading<'_, S> {
             shared.counters.commands += u64::from(commands);
         }
         let waited = |since| shared.now.mono_ms >= since + MAX_WAIT_MS;
-        if proposals.short_since_ms().is_some_and(waited) {
+        // Raft takes nothing while it hands over: then it is not room that is missing.
+        if proposals.short_since_ms().is_some_and(waited) && !self.copy.replica.is_handing_over() {
             self.refuse_without_room(shared);
         }
     }

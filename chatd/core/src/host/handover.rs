@@ -30,6 +30,17 @@ impl Handover {
         self.written_ms = now_ms;
     }
 
+    /// Whether another one is to take over something that is still led here.
+    pub(super) fn is_under_way<S: ShardStore>(&self, shards: &BTreeMap<ShardId, Shard<S>>) -> bool {
+        let waits = |(id, shard): (&ShardId, &Shard<S>)| {
+            let replica = &shard.copy.replica;
+            let leads = replica.is_leader() && !replica.is_alone() && shard.copy.stopped.is_none();
+            // Of the others nobody is there.
+            leads && !self.open.contains(id)
+        };
+        shards.iter().any(waits)
+    }
+
     /// One shard at a time goes back to where it is to be led: each makes its sessions wait for a moment.
     pub(super) fn on_time<S: ShardStore>(
         &mut self,

@@ -506,6 +506,34 @@ mod tests {
         assert_eq!(propose(&mut proposals, 3_000), 2);
     }
 
+    /// Small things of the shard's own went by, and the time for which the request had waited began anew each time.
+    #[test]
+    fn a_request_without_room_waited_for_as_long_as_anything_else_found_some() {
+        let mut copy = leads();
+        let mut room = Room::new(EntryCost {
+            overhead: 0,
+            block: 1,
+        });
+        let mut proposals = Proposals::default();
+        let flush = || crate::command::Flush {};
+        let body = Bytes::from(vec![7; 64 << 10]);
+        assert!(proposals.push(flush(), body, waiter(1)).is_ok());
+        for mono_ms in [1_000, 1_500, 2_000] {
+            room.lend(LogRoom {
+                lent: 32 << 10,
+                free: u64::MAX,
+                capacity: 1 << 20,
+            });
+            assert!(proposals.push_own(flush(), Bytes::new()));
+            let now = Now {
+                mono_ms,
+                ..Now::default()
+            };
+            let count = proposals.propose(&mut copy, (now, 0), 512 << 10, &mut room);
+            assert_eq!((count, proposals.short_since_ms()), (1, Some(1_000)));
+        }
+    }
+
     #[test]
     fn waiters_are_taken_once_and_what_is_in_flight_stays_there() {
         let mut proposals = Proposals::default();

@@ -17,7 +17,7 @@ use super::{
     trail::Place,
 };
 use crate::{
-    command::Settings,
+    command::{self, Settings},
     message::{Attach, Now, Request, Says, ToSession},
     replica::{PeerMessage, Replica, ToPersist},
     shard::settings,
@@ -169,27 +169,38 @@ impl<S: ShardStore> Shard<S> {
         Ok(())
     }
 
-    /// Another replica of the shard says something.
-    pub(super) fn hear(&mut self, message: PeerMessage) {
-        if self.heard.len() < MAX_HEARD && self.copy.stopped.is_none() {
+    /// Another replica of the shard says something. True if something follows from it. Entries wait for the
+    /// next pass, in which the log lends room, and so does what comes behind them.
+    pub(super) fn hear(&mut self, message: PeerMessage) -> bool {
+        if self.copy.stopped.is_some() {
+            return false;
+        }
+        if self.heard.is_empty() && !message.has_entries() {
+            self.copy.hear(message);
+            return self.copy.stopped.is_some() || self.copy.replica.has_ready();
+        }
+        if self.heard.len() < MAX_HEARD {
             self.heard.push_back(message);
         }
+        true
     }
 
     /// Of entries those are taken for which the log has room now: the others come again.
     fn hear_peers(&mut self, shared: &Shared) {
         let mut taken = 0;
         for mut message in self.heard.drain(..) {
-            let (fitting, with) = shared.room.fitting(taken, message.entries());
-            if fitting == 0 && message.entries().next().is_some() {
+            // A flush takes the reserve, as it does where it is proposed: it frees room.
+            let costs = message.payloads().map(|payload| match payload {
+                flush if command::is_flush(flush) => 0,
+                payload => payload.len(),
+            });
+            let (fitting, with) = shared.room.fitting(taken, costs);
+            if fitting == 0 && message.has_entries() {
                 continue;
             }
             message.keep(fitting);
             taken = with;
-            if let Err(lost) = self.copy.replica.step(message) {
-                self.copy.stop(lost.to_string());
-                break;
-            }
+            self.copy.hear(message);
         }
     }
 

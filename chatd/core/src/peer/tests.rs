@@ -286,7 +286,7 @@ fn replicas() -> Vec<PeerMessage> {
             members[to].step(message).unwrap();
         }
     }
-    assert!(said.iter().any(|message| message.entries().count() > 0));
+    assert!(said.iter().any(|message| message.payloads().count() > 0));
     said
 }
 

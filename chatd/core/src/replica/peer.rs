@@ -68,6 +68,11 @@ impl PeerMessage {
         ReplicaId(self.raft.to)
     }
 
+    /// How far the log is committed, as far as the other one is known to have it.
+    pub(super) const fn commit(&self) -> u64 {
+        self.raft.commit
+    }
+
     pub(super) fn kind(&self) -> MessageType {
         self.raft.get_msg_type()
     }
@@ -101,9 +106,9 @@ impl PeerMessage {
         !self.raft.entries.is_empty()
     }
 
-    /// The sizes of the entries that it brings.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = usize> {
-        self.raft.entries.iter().map(|entry| entry.data.len())
+    /// The payloads of the entries that it brings.
+    pub(crate) fn payloads(&self) -> impl Iterator<Item = &[u8]> {
+        self.raft.entries.iter().map(|entry| &*entry.data)
     }
 
     /// Only the first of its entries are taken. The sender hears how far that is.

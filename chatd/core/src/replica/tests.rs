@@ -328,6 +328,37 @@ fn refusals_that_came_late_left_a_follower_behind_for_ever() {
     }
 }
 
+/// It said so at each heartbeat, to a leader that had known it for long, until somebody wrote to its shard.
+#[test]
+fn a_replica_that_had_restarted_said_for_ever_where_it_begins() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    // What is committed goes to the disk with the next entry.
+    for _ in 0..2 {
+        group.member(1).replica.propose(Bytes::from_static(b"x"));
+        group.settle(&[]);
+    }
+    let store = group.members[2].replica.store().clone().restarted();
+    group.member(3).replica = Replica::new(ShardId(1), ReplicaId(3), store, 7).unwrap();
+    let last = group.members[0].replica.positions().0;
+    // From a leader that knows it to have so much.
+    let mut hears = |known: u64| {
+        let leader = &mut group.member(1).replica;
+        leader.raft.raft.mut_prs().get_mut(3).unwrap().matched = known;
+        (0..HEARTBEAT_TICKS).for_each(|_| leader.tick());
+        group.take();
+        let said = std::mem::take(&mut group.on_their_way);
+        let third = &mut group.member(3).replica;
+        for message in said.into_iter().filter(|it| it.to() == ReplicaId(3)) {
+            third.step(message).unwrap();
+        }
+        third.begins_at
+    };
+    assert!(hears(0).is_some_and(|begins_at| begins_at > 0));
+    assert_eq!(hears(last), None);
+}
+
 /// Raft ends the process when it hears of a commit beyond the end of its log.
 #[test]
 fn a_replica_that_lost_what_it_had_acknowledged_ended_the_process() {

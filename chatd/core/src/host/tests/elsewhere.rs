@@ -130,7 +130,7 @@ fn answer(message: &PeerMessage) -> (u8, Option<PeerMessage>) {
     let mut bytes = bytes.freeze();
     let told = u8::take(&mut bytes).unwrap();
     let numbers = [(); 8].map(|()| u64::take(&mut bytes).unwrap());
-    let last = numbers[4] + message.entries().count() as u64;
+    let last = numbers[4] + message.payloads().count() as u64;
     // Priority, refusal, and what is said beside it.
     let context = Bytes::take(&mut bytes.slice(8 + 1 + 17..)).unwrap();
     let (kind, position) = match told {
@@ -361,4 +361,53 @@ fn a_follower_whose_flushes_are_not_written_yet_waits_for_them() {
     assert_eq!(shard.due_ms(&shared.settings), None);
     shard.copy.flushes.finished();
     assert!(shard.due_ms(&shared.settings).is_some());
+}
+
+/// Its log was full, and the entry that would have freed it found no room.
+#[test]
+fn a_follower_without_room_refused_the_flush_that_frees_some() {
+    let (mut shard, mut shared) = one_of_three();
+    shared.room.lend(LogRoom {
+        lent: 0,
+        free: 0,
+        capacity: 1 << 20,
+    });
+    commits(&mut shard, &mut shared, settings(1), 0);
+    assert_eq!(shard.copy.replica.positions().0, 0);
+    commits(&mut shard, &mut shared, Command::Flush(Flush {}), 0);
+    assert_eq!(shard.copy.replica.positions().0, 1);
+    assert!(shared.room.give_back().reserve > 0);
+}
+
+/// Several took over what others have, one after the other, and the leaders beside them said nothing meanwhile: after a
+/// second others were elected.
+#[test]
+fn a_shard_that_is_added_puts_off_no_heartbeat() {
+    const HEARTBEAT: u8 = 5;
+    let mut leads = OneOfThree::leads();
+    let alone = MemoryStore::new(ReplicaId(9));
+    let added = leads.host.add_shard(SHARD, ReplicaId(9), alone, leads.now);
+    added.unwrap();
+    leads.told.clear();
+    for _ in 0..12 {
+        leads.run(90);
+        let (replica, store) = leads.host.take_shard(SHARD).unwrap();
+        let added = leads.host.add_shard(SHARD, replica, store, leads.now);
+        added.unwrap();
+    }
+    assert!(leads.told.contains(&HEARTBEAT), "{:?}", leads.told);
+}
+
+/// Each heartbeat of each shard was answered by two others, and each answer had the shard looked at for nothing.
+#[test]
+fn an_answer_from_which_nothing_follows_leaves_a_shard_alone() {
+    let mut leads = OneOfThree::leads();
+    leads.run(2_000);
+    leads.host.poll(leads.now, &mut Vec::new());
+    assert!(leads.host.deadline_ms() > Some(leads.now.mono_ms));
+    let term = leads.host.status()[0].term;
+    let message = Box::new(says((6, term), [0, 0, 0], &Bytes::new(), Vec::new()));
+    let shard = ShardId(0);
+    leads.host.step(leads.now, ToHost::Peer { shard, message });
+    assert!(leads.host.deadline_ms() > Some(leads.now.mono_ms));
 }
