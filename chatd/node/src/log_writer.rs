@@ -61,6 +61,8 @@ pub struct LogWriter {
     room: Arc<SharedRoom>,
     /// Replicas that are never stepped: they cannot be flushed.
     stuck: Vec<ReplicaKey>,
+    /// Those that cannot be flushed now: nobody leads them.
+    leaderless: Vec<ReplicaKey>,
     copies: CopyAllowance,
     /// What is not durable yet. Workers bound what they have under way.
     round: Round,
@@ -99,6 +101,7 @@ impl LogWriter {
             log,
             room,
             stuck,
+            leaderless: Vec::new(),
             round: Round::default(),
             entry_bytes,
             published: Room::default(),
@@ -139,9 +142,10 @@ impl LogWriter {
                 position,
                 term,
             } => self.round.take_compacted(key, position, term),
-            ToLog::Stuck(key) => {
-                if !self.stuck.contains(&key) {
-                    self.stuck.push(key);
+            ToLog::Stuck(key) => self.is_stuck(key),
+            ToLog::NoLeader(key) => {
+                if !self.leaderless.contains(&key) {
+                    self.leaderless.push(key);
                 }
             }
             ToLog::RoomForFlush => {
@@ -180,6 +184,12 @@ impl LogWriter {
             ToLog::Stop => return true,
         }
         false
+    }
+
+    fn is_stuck(&mut self, key: ReplicaKey) {
+        if !self.stuck.contains(&key) {
+            self.stuck.push(key);
+        }
     }
 
     /// Bytes of what was taken and is not durable, at their worst.
@@ -395,22 +405,32 @@ impl LogWriter {
 
     /// See [`round::is_stuck`].
     fn copy_forward(&mut self, out: &mut Vec<FromLog>) -> Result<(), LogError> {
-        if self.stuck.is_empty() {
+        let mut kept = std::mem::take(&mut self.leaderless);
+        kept.extend(&self.stuck);
+        if kept.is_empty() {
             return Ok(());
         }
         let oldest = self.log.pins_of_oldest();
         let old = self.log.pins(self.flush_behind());
         let file_bytes = self.log.stats().file_bytes;
-        if !round::is_stuck(&oldest, &old, &self.stuck) || !self.copies.take(file_bytes) {
+        if !round::is_stuck(&oldest, &old, &kept) || !self.copies.take(file_bytes) {
             return Ok(());
         }
-        match self.log.copy_forward(&self.stuck) {
+        match self.log.copy_forward(&kept) {
             Ok(copied) => {
                 let (records, damaged) = (copied.records, copied.damaged.len());
                 let remark = format!(
-                    "entries of shards that are down were kept: {records}, of damaged shards: {damaged}"
+                    "entries of shards that are down or have no leader were kept: {records}, of damaged shards: {damaged}"
                 );
                 out.push(FromLog::Remark(remark));
+                // One that waited for a leader was stepped. It hears this before anything that is not written for it.
+                for key in copied.damaged {
+                    self.is_stuck(key);
+                    let shard = ShardId(key.shard);
+                    let reason = "what it had in the log is damaged".into();
+                    let stop = ToHost::CannotFlush { shard, reason };
+                    out.push(FromLog::Worker(shard, ToWorker::Host(stop)));
+                }
                 self.unproven = true;
                 Ok(())
             }

@@ -49,6 +49,8 @@ pub enum ToLog {
     },
     /// A replica is not stepped any more: it will not be flushed.
     Stuck(ReplicaKey),
+    /// This replica was to be flushed, and has no leader who could have that done.
+    NoLeader(ReplicaKey),
     /// A flush found the disk full: give something up for it.
     RoomForFlush,
     /// A file was made, or not.

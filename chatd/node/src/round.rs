@@ -112,7 +112,7 @@ pub(crate) fn flush_behind(budget_bytes: u64, room: Room, capacity_bytes: u64) -
     }
 }
 
-/// Entries of replicas that nobody steps, and so nobody flushes, are copied to the end of
+/// Entries of replicas that nobody flushes, since they are not stepped or nobody leads them, are copied to the end of
 /// the log when they alone keep the oldest file and the log would be flushed for it.
 pub(crate) fn is_stuck(oldest: &[Pin], old: &[Pin], stuck: &[ReplicaKey]) -> bool {
     let kept_by_stuck = !oldest.is_empty() && oldest.iter().all(|pin| stuck.contains(&pin.key));

@@ -196,10 +196,13 @@ impl Worker {
     pub fn take(&mut self, now: Now, to: ToWorker, out: &mut Vec<FromWorker>) {
         match to {
             ToWorker::Host(event) => {
-                if let ToHost::FlushWanted { shard } = event
-                    && self.kept.contains(&shard)
-                {
-                    self.pinning.insert(shard);
+                if let ToHost::FlushWanted { shard } = event {
+                    if self.kept.contains(&shard) {
+                        self.pinning.insert(shard);
+                    }
+                    if self.host.has_no_leader(shard) {
+                        out.push(FromWorker::Log(ToLog::NoLeader(self.key(shard))));
+                    }
                 }
                 self.host.step(now, event);
             }

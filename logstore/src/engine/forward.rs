@@ -1,4 +1,4 @@
-//! Copying forward: what replicas that nobody steps still need of the oldest file goes to
+//! Copying forward: what replicas that nobody can flush still need of the oldest file goes to
 //! the end of the log, so that the file can be reused.
 //!
 //! Only what a replay would find there is copied: no entry that a later one cut. What
@@ -35,15 +35,15 @@ struct Entry<'a> {
 }
 
 impl Log {
-    /// Copies what these replicas need of the oldest file to the end of the log. They are
-    /// not stepped: stuck, damaged, or down for their segments; any other is flushed
+    /// Copies what these replicas need of the oldest file to the end of the log. They cannot be flushed: they are
+    /// stuck, damaged, down for their segments, or have no leader; any other is flushed
     /// instead. Then [`Log::reclaim`] can reuse the file, once no other needs it. Nothing
     /// is copied when there is no room for all of it; it may take one file of the reserve,
     /// since it frees one.
     ///
     /// # Errors
     /// See [`LogError`]. It reads the whole file: the log waits that long.
-    pub fn copy_forward(&mut self, not_stepped: &[ReplicaKey]) -> Result<Forwarded, LogError> {
+    pub fn copy_forward(&mut self, not_flushed: &[ReplicaKey]) -> Result<Forwarded, LogError> {
         self.check_poison()?;
         if self.live.len() <= 1 {
             return Ok(Forwarded::default());
@@ -52,7 +52,7 @@ impl Log {
             .live
             .claims(0, &self.replicas)
             .into_iter()
-            .filter(|(key, _)| not_stepped.contains(key))
+            .filter(|(key, _)| not_flushed.contains(key))
             .collect();
         if claims.is_empty() {
             return Ok(Forwarded::default());

@@ -82,8 +82,8 @@ pub(crate) struct World {
     people: Vec<Person>,
     /// Who does not connect any more.
     away: Option<usize>,
-    /// A node that does not come back for now.
-    stays_away: Option<usize>,
+    /// Nodes that do not come back for now.
+    stay_away: Vec<usize>,
     between: Between,
     ledger: Ledger,
     copies: Copies,
@@ -169,7 +169,7 @@ impl World {
             },
             people: (0..PEOPLE).map(Person::new).collect(),
             away: None,
-            stays_away: None,
+            stay_away: Vec::new(),
             between: Between::default(),
             ledger: Ledger::default(),
             copies: Copies::default(),
@@ -222,7 +222,7 @@ impl World {
         if self.nodes.len() > 1 && self.chance.permille(500) {
             let away = self.chance.below(self.nodes.len() as u64) as usize;
             self.stop(away, SimulatedDisk::kill);
-            self.stays_away = Some(away);
+            self.stay_away.push(away);
         }
         let until_ms = self.now.mono_ms + ALIVE_WITHIN_MS;
         let mut turn = 0;
@@ -230,7 +230,7 @@ impl World {
             self.turn(false, true);
             turn += 1;
         }
-        let away = self.stays_away.take();
+        let away = std::mem::take(&mut self.stay_away);
         let served = acknowledged(self) - before;
         let far: Vec<_> = self.nodes.iter().map(Process::shards).collect();
         assert!(served > 0, "nobody is served, {away:?} is away: {far:#?}");
@@ -250,7 +250,7 @@ impl World {
 
     fn turn(&mut self, faults: bool, chat: bool) {
         let at = self.chance.below(self.nodes.len() as u64) as usize;
-        if self.stays_away == Some(at) {
+        if self.stay_away.contains(&at) {
             return;
         }
         if self.nodes[at].running.is_none() {

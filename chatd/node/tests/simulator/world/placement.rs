@@ -91,3 +91,29 @@ fn who_votes_is_also_what_the_log_says_behind_the_segments() {
     let shard = world.shard();
     assert!(shard.stopped.is_some(), "it leads alone: {shard:?}");
 }
+
+/// Two of a shard's three copies were away. Nobody could flush the third, which kept the log of its node until no
+/// shard there took anything any more, whatever majority it had.
+#[test]
+fn the_last_copy_of_a_shard_without_a_leader_filled_the_log_of_its_node() {
+    let mut world = World::new(1, None, 4);
+    let acknowledged = |world: &World| {
+        let people = world.people.iter();
+        people.map(|person| person.acknowledged).sum::<u64>()
+    };
+    let chat = |world: &mut World| (0..20_000).for_each(|_| world.turn(false, true));
+    chat(&mut world);
+    for away in [1, 3] {
+        world.stop(away, SimulatedDisk::kill);
+        world.stay_away.push(away);
+    }
+    // Shards 2 and 4, where four of five people are, have two copies left. A log has three mebibytes.
+    for part in 0..20 {
+        let before = acknowledged(&world);
+        chat(&mut world);
+        assert!(
+            acknowledged(&world) > before,
+            "nobody is served in part {part}"
+        );
+    }
+}
