@@ -143,11 +143,10 @@ pub(crate) fn cargo_deny() -> anyhow::Result<Option<PathBuf>> {
         step("getting cargo-deny", &mut create)?;
     }
     if is_there().is_none() {
-        // Unoptimised: it takes a second to check what it took two minutes to optimise for. With one
-        // job: tests run meanwhile.
+        // Unoptimised: it takes a second to check what it took two minutes to optimise for.
         let mut install = cargo(&["install", "cargo-deny", "--version", CARGO_DENY]);
         install
-            .args(["--locked", "--debug", "--quiet", "--jobs", "1", "--root"])
+            .args(["--locked", "--debug", "--quiet", "--root"])
             .arg(&tools)
             .env("CARGO_TARGET_DIR", tools.join("build"));
         step("installing cargo-deny", &mut install)?;

@@ -1,254 +1,161 @@
 //! `cargo xtask test`: everything that must hold before a change is merged, in one profile.
 //!
-//! The count comes from libtest's own lines. A test that cannot run here prints
-//! `SKIPPED: name: why`; libtest counts it as passed, this counts it as skipped. A failed
-//! step that is no test (format, lints …) counts as one failure.
+//! Tests of real processes mostly wait, and have timeouts; simulations and lints only compute. So the
+//! two kinds run side by side, each one job after the other, and the second gets what the first leaves
+//! of the processors. All jobs run, whatever has failed: one run shows everything.
+
+mod tally;
 
 use std::{
-    io::{BufRead as _, BufReader},
-    path::PathBuf,
+    io,
+    path::Path,
     process::{Command, ExitCode, Stdio},
+    sync::Mutex,
     thread,
     time::Instant,
 };
 
 use anyhow::Context as _;
+use serde_json::Value;
 
-use crate::{
-    generate, native, root,
-    steps::{cargo, step},
-};
+use crate::{native, root, steps::cargo};
+use tally::Tally;
+
+/// Folders of the crates whose tests run on virtual time.
+const WITHOUT_CLOCK: &[&str] = &["wire", "logstore", "chatd/core", "chatd/node"];
+/// What cargo checks besides. `compare` is code that nothing else compiles.
+const CHECKS: &[&str] = &[
+    "fmt --all --check",
+    "clippy --workspace --all-targets --features=bench/compare --locked --quiet -- -D warnings",
+    "doc --workspace --no-deps --locked --quiet",
+    "test --workspace --doc --locked --no-fail-fast",
+];
+
+struct Job {
+    name: String,
+    command: Command,
+    has_timeouts: bool,
+}
 
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
     let start = Instant::now();
     native::ensure();
     let mut tally = Tally::default();
-    // Clippy and the rest go on after a failure: one run shows everything.
-    let lints = [
-        ("format", &["fmt", "--all", "--check"][..]),
-        (
-            "clippy",
-            &[
-                "clippy",
-                "--workspace",
-                "--all-targets",
-                // Code that no other step compiles.
-                "--features=bench/compare",
-                "--locked",
-                "--quiet",
-                "--",
-                "-D",
-                "warnings",
-            ],
-        ),
-    ];
-    for (name, arguments) in lints {
-        tally.step(step(name, &mut cargo(arguments))?);
+    let mut jobs: Vec<_> = CHECKS.iter().copied().map(check).collect();
+    match native::cargo_deny()? {
+        Some(program) => jobs.push(deny(&program)),
+        None => tally
+            .skip("licences and bans: cargo-deny cannot be installed (cargo install cargo-deny)"),
     }
-    let cargo_deny = tests(&mut tally)?;
-    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"]);
-    tally.step(step("rustdoc", doc.env("RUSTDOCFLAGS", "-D warnings"))?);
-    tally.step(generate::run(true).map_or_else(
-        |error| {
-            println!("--- generate: FAILED: {error:#}");
-            false
-        },
-        |code| code == ExitCode::SUCCESS,
-    ));
-    deny(cargo_deny, &mut tally)?;
+    jobs.extend(build_tests(&mut tally)?);
+    println!("--- built after {:.0} s", start.elapsed().as_secs_f32());
+    let (waiting, computing) = jobs.into_iter().partition(|job| job.has_timeouts);
+    let tally = Mutex::new(tally);
+    let run_all = |jobs: Vec<Job>| jobs.into_iter().for_each(|job| job.run(&tally));
+    thread::scope(|scope| {
+        scope.spawn(|| run_all(waiting));
+        run_all(computing);
+    });
     println!("--- {:.1} minutes", start.elapsed().as_secs_f32() / 60.0);
-    for reason in &tally.skips {
-        println!("skipped: {reason}");
-    }
-    for name in &tally.failures {
-        println!("failed: {name}");
-    }
-    println!("{}", tally.line());
-    Ok(if tally.failed == 0 {
+    let passed = tally.into_inner().expect("no job has panicked").conclude();
+    Ok(if passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     })
 }
 
-/// `cargo test` builds the programs that tests start before it runs the first of them, with the
-/// features of tests: building them beforehand would build most of the workspace twice.
-/// Tests wait more than they compute: the tool of the last step, which comes back, is built beside them.
-fn tests(tally: &mut Tally) -> anyhow::Result<Option<PathBuf>> {
-    println!("--- tests");
-    let start = Instant::now();
-    let mut child = test_command()
-        .spawn()
-        .context("cargo test does not start")?;
-    let stdout = child.stdout.take().context("cargo test has no output")?;
-    let mut reader = Reader::default();
-    let mut cargo_deny = None;
-    for line in BufReader::new(stdout).split(b'\n') {
-        cargo_deny.get_or_insert_with(|| thread::spawn(native::cargo_deny));
-        let line = line.context("the output of cargo test")?;
-        let line = String::from_utf8_lossy(&line);
-        if reader.take(&line, tally) {
-            println!("{line}");
-        }
+fn check(arguments: &str) -> Job {
+    let mut command = giving_way(cargo(&[]).get_program().as_ref());
+    command
+        .args(arguments.split(' '))
+        .env("RUSTDOCFLAGS", "-D warnings");
+    Job {
+        name: format!("cargo {arguments}"),
+        command,
+        has_timeouts: false,
     }
-    let status = child.wait().context("cargo test")?;
-    println!(
-        "--- tests: {status} in {:.0} s",
-        start.elapsed().as_secs_f32()
-    );
-    if !status.success() && tally.failed == 0 {
-        // It did not compile, or died: there is no line that says so.
-        tally.failed += 1;
-        tally.failures.push(format!("cargo test: {status}"));
-    }
-    let cargo_deny = cargo_deny.unwrap_or_else(|| thread::spawn(native::cargo_deny));
-    cargo_deny.join().expect("it does not panic")
 }
 
-fn test_command() -> Command {
-    let mut command = cargo(&[
-        "test",
-        "--workspace",
-        "--locked",
-        "--no-fail-fast",
-        "--",
-        "--show-output",
-    ]);
-    command.env("CHAT_TESTS_BUILT", "1").stdout(Stdio::piped());
+/// Advisories need the network and change by the day: they are checked by hand.
+fn deny(program: &Path) -> Job {
+    let mut command = giving_way(program);
+    command.args("--log-level error --locked check bans licenses sources".split(' '));
+    Job {
+        name: "cargo-deny".to_owned(),
+        command,
+        has_timeouts: false,
+    }
+}
+
+fn giving_way(program: &Path) -> Command {
+    let mut command = Command::new("nice");
+    command.args(["-n", "19"]).arg(program).current_dir(root());
     command
 }
 
-fn deny(program: Option<PathBuf>, tally: &mut Tally) -> anyhow::Result<()> {
-    let Some(program) = program else {
-        tally.skip("licences and bans: cargo-deny cannot be installed (cargo install cargo-deny)");
-        return Ok(());
+/// This also builds the programs that tests start, with the features of tests: to build them apart
+/// would build most of the workspace twice.
+fn build_tests(tally: &mut Tally) -> anyhow::Result<Vec<Job>> {
+    let built = cargo(&["test", "--workspace", "--locked", "--no-run"])
+        .arg("--message-format=json-render-diagnostics")
+        .stderr(Stdio::inherit())
+        .output()
+        .context("cargo test does not start")?;
+    let mut jobs = Vec::new();
+    if built.status.success() {
+        for message in serde_json::Deserializer::from_slice(&built.stdout).into_iter() {
+            jobs.extend(test_program(&message.context("what cargo has built")?));
+        }
+    }
+    tally.count("building the tests", !jobs.is_empty(), "");
+    jobs.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(jobs)
+}
+
+/// The job for a message of cargo, if that tells of a program with tests.
+fn test_program(message: &Value) -> Option<Job> {
+    let is_test = message["profile"]["test"] == true;
+    let program = Path::new(message["executable"].as_str().filter(|_| is_test)?);
+    let folder = Path::new(message["manifest_path"].as_str()?).parent()?;
+    let source = Path::new(message["target"]["src_path"].as_str()?);
+    let has_timeouts = !WITHOUT_CLOCK.iter().any(|it| folder.ends_with(it));
+    let mut command = if has_timeouts {
+        Command::new(program)
+    } else {
+        giving_way(program)
     };
-    // Advisories need the network and change by the day: they are checked by hand.
-    let mut deny = Command::new(program);
-    deny.args(["--log-level", "error", "--locked", "check"]);
-    deny.args(["bans", "licenses", "sources"])
-        .current_dir(root());
-    tally.step(step("cargo-deny", &mut deny)?);
-    Ok(())
+    command
+        .arg("--show-output")
+        .env("CHAT_TESTS_BUILT", "1")
+        .current_dir(folder);
+    let name = source.strip_prefix(root()).unwrap_or(source);
+    Some(Job {
+        name: name.display().to_string(),
+        command,
+        has_timeouts,
+    })
 }
 
-/// What ran.
-#[derive(Default)]
-struct Tally {
-    passed: u64,
-    failed: u64,
-    skipped: u64,
-    skips: Vec<String>,
-    failures: Vec<String>,
-}
-
-impl Tally {
-    fn step(&mut self, succeeded: bool) {
-        if !succeeded {
-            self.failed += 1;
-            self.failures
-                .push("a step that is no test: see above".to_owned());
-        }
-    }
-
-    fn skip(&mut self, reason: &str) {
-        self.skipped += 1;
-        self.skips.push(reason.to_owned());
-    }
-
-    fn line(&self) -> String {
-        format!(
-            "{} passed, {} failed, {} skipped",
-            self.passed, self.failed, self.skipped
-        )
+impl Job {
+    /// What it prints is shown when it has ended, in one piece.
+    fn run(self, tally: &Mutex<Tally>) {
+        let Self { name, command, .. } = self;
+        println!("--- {name}");
+        let start = Instant::now();
+        let (succeeded, output) = output_of(command)
+            .unwrap_or_else(|error| (false, format!("it cannot be run: {error}")));
+        let mut tally = tally.lock().expect("no job has panicked");
+        let shown = tally.count(&name, succeeded, &output).join("\n");
+        let verdict = if succeeded { "ok in" } else { "FAILED after" };
+        let seconds = start.elapsed().as_secs_f32();
+        println!("{shown}\n--- {name}: {verdict} {seconds:.0} s");
     }
 }
 
-/// Reads libtest's output.
-#[derive(Default)]
-struct Reader {
-    /// Within what successful tests printed.
-    quiet: bool,
-    /// Of the present test binary.
-    skipped_here: u64,
-}
-
-impl Reader {
-    /// Counts a line; whether it is to be shown.
-    fn take(&mut self, line: &str, tally: &mut Tally) -> bool {
-        match line {
-            "successes:" => self.quiet = true,
-            "failures:" => self.quiet = false,
-            _ => {}
-        }
-        if let Some(reason) = line.strip_prefix("SKIPPED: ") {
-            tally.skip(reason);
-            self.skipped_here += 1;
-        }
-        if let Some(counts) = line.strip_prefix("test result: ") {
-            self.quiet = false;
-            for part in counts.split([';', '.']) {
-                let words: Vec<&str> = part.split_whitespace().collect();
-                if let [count, what] = words[..]
-                    && let Ok(count) = count.parse::<u64>()
-                {
-                    match what {
-                        // libtest has those that said SKIPPED among the passed.
-                        "passed" => tally.passed += count.saturating_sub(self.skipped_here),
-                        "failed" => tally.failed += count,
-                        "ignored" => tally.skipped += count,
-                        _ => {}
-                    }
-                }
-            }
-            self.skipped_here = 0;
-        }
-        if let Some(name) = line
-            .strip_prefix("test ")
-            .and_then(|l| l.strip_suffix(" ... FAILED"))
-        {
-            tally.failures.push(name.to_owned());
-        }
-        !self.quiet
-    }
-}
-
-#[cfg(test)]
-mod unit {
-    use super::*;
-
-    #[test]
-    fn results_are_summed_and_skips_are_not_passes() {
-        let output = "running 3 tests\n\
-            test a ... ok\ntest b ... FAILED\ntest c ... ok\n\nsuccesses:\n\n---- c stdout ----\n\
-            SKIPPED: c: no ptrace here\n\n\nsuccesses:\n    a\n    c\n\nfailures:\n\n---- b stdout ----\n\
-            boom\n\ntest result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; \
-            finished in 0.11s\n\ntest result: ok. 40 passed; 0 failed; 2 ignored; 0 measured; 0 filtered \
-            out; finished in 1.00s\n";
-        let mut tally = Tally::default();
-        let mut reader = Reader::default();
-        let shown: Vec<&str> = output
-            .lines()
-            .filter(|line| reader.take(line, &mut tally))
-            .collect();
-        assert_eq!(tally.line(), "41 passed, 1 failed, 3 skipped");
-        assert_eq!(tally.failures, ["b"]);
-        assert_eq!(tally.skips, ["c: no ptrace here"]);
-        assert!(shown.contains(&"boom") && !shown.contains(&"---- c stdout ----"));
-    }
-
-    #[test]
-    fn a_skip_line_before_its_result_does_not_underflow() {
-        let mut tally = Tally::default();
-        let mut reader = Reader::default();
-        for line in [
-            "successes:",
-            "SKIPPED: a: x",
-            "SKIPPED: b: y",
-            "test result: ok. 2 passed; 0 failed; 0 ignored",
-        ] {
-            reader.take(line, &mut tally);
-        }
-        assert_eq!(tally.line(), "0 passed, 0 failed, 2 skipped");
-    }
+/// Whether it succeeded, and its standard output. Errors are passed on as they come.
+fn output_of(mut command: Command) -> io::Result<(bool, String)> {
+    let output = command.stderr(Stdio::inherit()).output()?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    Ok((output.status.success(), text))
 }

@@ -1,0 +1,155 @@
+//! Counts what ran, from libtest's own lines.
+//!
+//! A test that cannot run here prints `SKIPPED: name: why`; libtest counts it as passed, this counts
+//! it as skipped. A failed job that is no test (format, lints …) counts as one failure.
+
+/// What ran.
+#[derive(Default)]
+pub(super) struct Tally {
+    passed: u64,
+    failed: u64,
+    skipped: u64,
+    skips: Vec<String>,
+    failures: Vec<String>,
+}
+
+impl Tally {
+    /// Counts what a job has printed, and gives the lines that are worth showing.
+    pub(super) fn count<'a>(
+        &mut self,
+        job: &str,
+        succeeded: bool,
+        output: &'a str,
+    ) -> Vec<&'a str> {
+        let before = self.failed;
+        let mut reader = Reader::default();
+        let shown = output
+            .lines()
+            .filter(|line| reader.take(line, self))
+            .collect();
+        if !succeeded && self.failed == before {
+            // It is no test, or it died: there is no line that says so.
+            self.failed += 1;
+            self.failures.push(job.to_owned());
+        }
+        shown
+    }
+
+    /// Prints the last lines. True if nothing has failed.
+    pub(super) fn conclude(&self) -> bool {
+        for reason in &self.skips {
+            println!("skipped: {reason}");
+        }
+        for name in &self.failures {
+            println!("failed: {name}");
+        }
+        println!("{}", self.line());
+        self.failed == 0
+    }
+
+    pub(super) fn skip(&mut self, reason: &str) {
+        self.skipped += 1;
+        self.skips.push(reason.to_owned());
+    }
+
+    fn line(&self) -> String {
+        format!(
+            "{} passed, {} failed, {} skipped",
+            self.passed, self.failed, self.skipped
+        )
+    }
+}
+
+/// Reads libtest's output.
+#[derive(Default)]
+struct Reader {
+    /// Within what successful tests printed.
+    quiet: bool,
+    /// Of the present test binary.
+    skipped_here: u64,
+}
+
+impl Reader {
+    /// Counts a line; whether it is to be shown.
+    fn take(&mut self, line: &str, tally: &mut Tally) -> bool {
+        match line {
+            "successes:" => self.quiet = true,
+            "failures:" => self.quiet = false,
+            _ => {}
+        }
+        if let Some(reason) = line.strip_prefix("SKIPPED: ") {
+            tally.skip(reason);
+            self.skipped_here += 1;
+        }
+        if let Some(counts) = line.strip_prefix("test result: ") {
+            self.quiet = false;
+            for part in counts.split([';', '.']) {
+                let words: Vec<&str> = part.split_whitespace().collect();
+                if let [count, what] = words[..]
+                    && let Ok(count) = count.parse::<u64>()
+                {
+                    match what {
+                        // libtest has those that said SKIPPED among the passed.
+                        "passed" => tally.passed += count.saturating_sub(self.skipped_here),
+                        "failed" => tally.failed += count,
+                        "ignored" => tally.skipped += count,
+                        _ => {}
+                    }
+                }
+            }
+            self.skipped_here = 0;
+        }
+        if let Some(name) = line
+            .strip_prefix("test ")
+            .and_then(|l| l.strip_suffix(" ... FAILED"))
+        {
+            tally.failures.push(name.to_owned());
+        }
+        !self.quiet
+    }
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    #[test]
+    fn results_are_summed_and_skips_are_not_passes() {
+        let output = "running 3 tests\n\
+            test a ... ok\ntest b ... FAILED\ntest c ... ok\n\nsuccesses:\n\n---- c stdout ----\n\
+            SKIPPED: c: no ptrace here\n\n\nsuccesses:\n    a\n    c\n\nfailures:\n\n---- b stdout ----\n\
+            boom\n\ntest result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; \
+            finished in 0.11s\n\ntest result: ok. 40 passed; 0 failed; 2 ignored; 0 measured; 0 filtered \
+            out; finished in 1.00s\n";
+        let mut tally = Tally::default();
+        let shown = tally.count("both", false, output);
+        assert_eq!(tally.line(), "41 passed, 1 failed, 3 skipped");
+        assert_eq!(tally.failures, ["b"]);
+        assert_eq!(tally.skips, ["c: no ptrace here"]);
+        assert!(shown.contains(&"boom") && !shown.contains(&"---- c stdout ----"));
+    }
+
+    #[test]
+    fn a_program_that_died_has_failed_whatever_failed_before_it() {
+        let mut tally = Tally::default();
+        tally.count("clippy", false, "error: no");
+        tally.count("edge", false, "running 3 tests\ntest a ... ok");
+        assert_eq!(tally.failures, ["clippy", "edge"]);
+        assert_eq!(tally.line(), "0 passed, 2 failed, 0 skipped");
+    }
+
+    #[test]
+    fn a_skip_line_before_its_result_does_not_underflow() {
+        let mut tally = Tally::default();
+        let mut reader = Reader::default();
+        for line in [
+            "successes:",
+            "SKIPPED: a: x",
+            "SKIPPED: b: y",
+            "test result: ok. 2 passed; 0 failed; 0 ignored",
+        ] {
+            reader.take(line, &mut tally);
+        }
+        assert_eq!(tally.line(), "0 passed, 0 failed, 2 skipped");
+    }
+}
