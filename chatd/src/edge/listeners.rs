@@ -28,6 +28,7 @@ use super::{
     meter::{Meter, Metered},
     quic::{
         Quic,
+        moves::{self, CountingRuntime},
         unproven::{Careful, Handshake, Unproven},
     },
     websocket::{
@@ -228,7 +229,7 @@ impl Edge {
         }
         let mut endpoints = Vec::new();
         if let (Some((endpoint, server)), Some(socket)) = (quic, bound.udp) {
-            let runtime = Arc::new(quinn::TokioRuntime);
+            let runtime = Arc::new(CountingRuntime);
             let unproven = Arc::new(Unproven::default());
             let socket = Careful::new(runtime.wrap_udp_socket(socket)?, Arc::clone(&unproven));
             let endpoint = quinn::Endpoint::new_with_abstract_socket(
@@ -457,7 +458,7 @@ impl Edge {
         claim: Option<Handshake>,
         began_ms: u64,
     ) -> Result<(), quinn::ConnectionError> {
-        let connection = incoming.accept()?.await?;
+        let connection = moves::accept(incoming).await?;
         if let Some(claim) = claim {
             claim.proven();
         }

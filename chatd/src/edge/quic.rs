@@ -6,6 +6,7 @@
 //! all before WELCOME), 256 KiB to it unacknowledged, [`BULK_FRAMES`] pages that wait. At the bounds the client's
 //! requests are not read.
 
+pub mod moves;
 pub mod unproven;
 
 use std::{

@@ -210,8 +210,8 @@ settings! {{
         /// Where clients reach this node alone: when another node stops it sends its clients there.
         /// Unset: the first address of `listen`, unless that is every address, or a loopback one and `peer.listen` is none.
         advertise: Option<String> = "", "", words("host:port");
-        /// A session over QUIC goes on when its client's address changes. To ask the new address takes
-        /// more bytes than may have come from it, and that may be forged: docs/security.md.
+        /// A session over QUIC goes on when its client's address changes. The new address may be
+        /// forged: docs/security.md says how much is sent there.
         quic_moves: bool = "true", "", words("true or false");
         /// When the node is told to stop: time for clients to leave. Unset: 10,000, and
         /// 1,000 with `dev`.

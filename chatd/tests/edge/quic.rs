@@ -27,11 +27,19 @@ struct Client {
 }
 
 async fn connect(node: &Node, alpn: &[u8]) -> Result<(Endpoint, Connection), ConnectionError> {
+    connect_at(node, node.clients, alpn).await
+}
+
+async fn connect_at(
+    node: &Node,
+    address: std::net::SocketAddr,
+    alpn: &[u8],
+) -> Result<(Endpoint, Connection), ConnectionError> {
     let tls = tls_config(&node.data(), &[alpn]);
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
     let mut endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(tls)));
-    let connecting = endpoint.connect(node.clients, "localhost").unwrap();
+    let connecting = endpoint.connect(address, "localhost").unwrap();
     let connection = tokio::time::timeout(PATIENCE, connecting).await.unwrap()?;
     Ok((endpoint, connection))
 }
@@ -199,13 +207,80 @@ async fn a_client_can_open_one_stream_and_no_more() {
 async fn a_connection_keeps_its_session_when_its_address_changes() {
     let node = Node::dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
-    let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    client._endpoint.rebind(socket).unwrap();
-    client.send(&text(2, "alice", "from elsewhere")).await;
-    client.until(is_sent).await;
+    // More often than its handshake has paid for.
+    for req in 2..22 {
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        client._endpoint.rebind(socket).unwrap();
+        client.send(&text(req, "alice", "from elsewhere")).await;
+        client.until(is_sent).await;
+        client.until(texts).await;
+    }
 }
 
 /// Each forged packet of 30 bytes made the server ask its address with 1,200.
+#[tokio::test]
+async fn forged_moves_were_answered_with_twenty_times_their_bytes() {
+    let node = Node::dev(&[]);
+    let bind = async || tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let relay = bind().await;
+    let mut datagram = vec![0; 65_536];
+    let (mut sent, mut thrown) = (0, 0);
+    let honest = async {
+        let mut client = None;
+        loop {
+            let (bytes, from) = relay.recv_from(&mut datagram).await.unwrap();
+            let to = if from == node.clients {
+                client.unwrap()
+            } else {
+                client = Some(from);
+                sent += bytes;
+                node.clients
+            };
+            relay.send_to(&datagram[..bytes], to).await.unwrap();
+        }
+    };
+    let begin = async {
+        let connected = connect_at(&node, relay.local_addr().unwrap(), b"chat/1");
+        let (endpoint, connection) = connected.await.unwrap();
+        let (mut send, mut receive) = connection.open_bi().await.unwrap();
+        send.write_all(&framed(&hello("dev:eve"))).await.unwrap();
+        read(&mut receive).await;
+        (endpoint, send, receive)
+    };
+    let (_endpoint, mut send, _receive) = tokio::select! {
+        begun = begin => begun,
+        () = honest => unreachable!("it relays for ever"),
+    };
+    // From here on each packet seems to come from somebody else, who never answers.
+    let mut victims = Vec::new();
+    for byte in framed(&text(2, "eve", &"x".repeat(100))).iter().take(40) {
+        send.write_all(&[*byte]).await.unwrap();
+        let bytes = loop {
+            let (bytes, from) = relay.recv_from(&mut datagram).await.unwrap();
+            if from != node.clients {
+                break bytes;
+            }
+        };
+        let victim = bind().await;
+        sent += victim
+            .send_to(&datagram[..bytes], node.clients)
+            .await
+            .unwrap();
+        // That nothing comes cannot be waited for, but the first one is answered.
+        let wait = if victims.is_empty() {
+            PATIENCE
+        } else {
+            Duration::from_millis(20)
+        };
+        drop(tokio::time::timeout(wait, victim.readable()).await);
+        victims.push(victim.into_std().unwrap());
+    }
+    for victim in victims {
+        thrown += std::iter::from_fn(|| victim.recv(&mut datagram).ok()).sum::<usize>();
+    }
+    assert!((1..=3 * sent).contains(&thrown), "{thrown} for {sent}");
+}
+
 #[tokio::test]
 async fn a_connection_is_not_heard_from_another_address_where_none_may_move() {
     let node = Node::dev(&["edge.quic_moves=false"]);

@@ -31,6 +31,7 @@ use quinn::{
     udp::{RecvMeta, Transmit},
 };
 
+use super::moves::{self, TIMES};
 use crate::clock;
 
 /// Addresses that are remembered.
@@ -39,8 +40,6 @@ const ADDRESSES: usize = 16_384;
 const AFTERWARDS_MS: u64 = 10_000;
 /// Bytes that a client's first datagram has at least; quinn drops shorter ones.
 const FIRST_BYTES: u64 = 1_200;
-/// What may go for each byte that came.
-const TIMES: u64 = 3;
 /// Set in the first byte of a packet with a long header.
 const LONG_HEADER: u8 = 0x80;
 
@@ -205,6 +204,9 @@ impl AsyncUdpSocket for Careful {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        if !moves::may_send(transmit.destination) {
+            return Ok(());
+        }
         if self.unproven.is_empty() {
             return self.socket.try_send(transmit);
         }
