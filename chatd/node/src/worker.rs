@@ -204,6 +204,9 @@ impl Worker {
                         out.push(FromWorker::Log(ToLog::NoLeader(self.key(shard))));
                     }
                 }
+                if let ToHost::CannotFlush { shard, .. } = event {
+                    self.give_up_installing(now, shard, out);
+                }
                 self.host.step(now, event);
             }
             ToWorker::Segments(from, shard, said) => self.hear(now.mono_ms, from, shard, said, out),
@@ -464,6 +467,18 @@ impl Worker {
                 arrived,
                 commit: self.commits_sent + 1,
             });
+        }
+    }
+
+    /// The log takes nothing of a shard any more, nor what has arrived for it: it comes back as it was, to be stopped.
+    fn give_up_installing(&mut self, now: Now, shard: ShardId, out: &mut Vec<FromWorker>) {
+        let at = self.installing.iter().position(|it| it.shard == shard);
+        let Some(Installing { replica, store, .. }) = at.and_then(|at| self.installing.remove(at))
+        else {
+            return;
+        };
+        if let Err(error) = self.host.add_shard(shard, replica, store, now) {
+            out.push(FromWorker::Stopped(shard, error.to_string()));
         }
     }
 

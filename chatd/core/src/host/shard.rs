@@ -253,10 +253,11 @@ impl<S: ShardStore> Shard<S> {
         }
     }
 
-    /// Whether it follows, and nothing of it is under way.
+    /// Whether it follows, and nothing of it is under way. One that has stopped follows nobody.
     pub(super) fn is_at_rest(&self) -> bool {
         let copy = &self.copy;
         self.leader.is_none()
+            && copy.stopped.is_none()
             && !copy.replica.is_leader()
             && copy.unsent.is_empty()
             && copy.flushes.running == 0

@@ -447,3 +447,32 @@ fn segments_that_come_late_cut_nothing_that_a_replica_has_acknowledged() {
     let store = node.workers[0].host().store(SHARD).unwrap();
     assert_eq!(store.shard().log().last_position(), position + 1);
 }
+
+/// Its log was damaged, and wrote nothing for it any more: it voted and acknowledged what was on no disk.
+#[test]
+fn a_replica_that_had_to_stop_began_anew_with_segments_that_were_on_their_way() {
+    for was_taken_out in [false, true] {
+        let now = Now::default();
+        let (mut node, position, arrived) = arrived(now);
+        let mut out = Vec::new();
+        node.workers[0].take(now, arrived, &mut out);
+        if was_taken_out {
+            node.workers[0].step(now, &mut out);
+            assert!(node.workers[0].host().store(SHARD).is_none());
+        }
+        let stop = ToHost::CannotFlush {
+            shard: SHARD,
+            reason: "damaged".into(),
+        };
+        let entry = peer(1, [1, position], Some((5, b"")));
+        for to in [ToWorker::Host(stop), entry] {
+            node.workers[0].take(now, to, &mut out);
+            node.workers[0].step(now, &mut out);
+            durable(&mut node, now, &mut out);
+        }
+        node.workers[0].step(now, &mut out);
+        assert!(!acknowledges(&out, position + 1));
+        let mut said = out.iter();
+        assert!(said.any(|it| matches!(it, worker::FromWorker::Stopped(SHARD, _))));
+    }
+}
