@@ -214,10 +214,10 @@ impl<S: ShardStore> Host<S> {
         self.down.insert(shard, Down { reason, has_copies });
     }
 
-    /// For these nodes much is waiting: their sessions get no old events until they are not named any more.
+    /// For these nodes much is waiting: their sessions get no events until they are not named any more. To be said
+    /// before each [`Host::poll`], or never: a node for which a poll has much is busy for the rest of it.
     pub fn set_busy(&mut self, nodes: impl Iterator<Item = NodeId>) {
-        self.shared.busy.clear();
-        self.shared.busy.extend(nodes);
+        self.shared.set_busy(nodes);
     }
 
     /// Lends room in the log for the next [`Host::poll`]; a host that was never lent any has

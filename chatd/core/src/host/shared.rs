@@ -3,9 +3,10 @@
 
 use chat_wire::{
     error::Refusal,
+    event::Event,
     ids::{NodeId, SessionId, ShardId},
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     cold_reads::{ColdReads, Purpose},
@@ -24,11 +25,15 @@ use crate::{
 const RECEIPTS_A_SECOND: u64 = 50_000;
 /// To those who watch people.
 const PRESENCE_A_SECOND: u64 = 20_000;
+/// Events for another node that make it busy before its link has seen any of them.
+const BUSY_BYTES: usize = 4 * 1024 * 1024;
 
 /// See the module.
 pub(super) struct Shared {
     /// Nodes for which much is waiting: sessions there get no pages for now.
     pub(super) busy: Vec<NodeId>,
+    /// Bytes of events for each other node since the links said who is busy. `None` while they never have.
+    event_bytes: Option<BTreeMap<NodeId, usize>>,
     pub(super) settings: HostSettings,
     pub(super) now: Now,
     pub(super) disk_full: bool,
@@ -52,6 +57,7 @@ impl Shared {
     pub(super) fn new(settings: HostSettings) -> Self {
         Self {
             busy: Vec::new(),
+            event_bytes: None,
             room: Room::new(ENTRY_COST),
             settings,
             now: Now::default(),
@@ -68,9 +74,32 @@ impl Shared {
         }
     }
 
+    /// What the links say.
+    pub(super) fn set_busy(&mut self, nodes: impl Iterator<Item = NodeId>) {
+        self.busy.clear();
+        self.busy.extend(nodes);
+        for bytes in self.event_bytes.get_or_insert_default().values_mut() {
+            *bytes = 0;
+        }
+    }
+
+    /// A body that is shared here goes over a link once for each session.
+    fn count_for_link(&mut self, node: NodeId, events: &[Event]) {
+        if node != self.settings.node
+            && let Some(event_bytes) = &mut self.event_bytes
+        {
+            let bytes = event_bytes.entry(node).or_default();
+            *bytes += events.iter().map(Event::proto_len).sum::<usize>();
+            if *bytes > BUSY_BYTES && !self.busy.contains(&node) {
+                self.busy.push(node);
+            }
+        }
+    }
+
     pub(super) fn tell(&mut self, session: SessionId, message: ToSession) {
         if let ToSession::Events(events) = &message {
             self.counters.delivered += events.len() as u64;
+            self.count_for_link(session.node, events);
         }
         self.effects.push(Effect::ToSession { session, message });
     }

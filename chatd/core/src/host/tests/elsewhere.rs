@@ -3,7 +3,11 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::ids::{GroupId, NodeId, ReplicaId, SessionId, ShardId, UserId};
+use chat_wire::{
+    body,
+    event::{Event, Header, Kind},
+    ids::{ConversationId, GroupId, MsgId, NodeId, ReplicaId, SessionId, ShardId, UserId},
+};
 
 use super::super::{
     ENTRY_COST, Effect, Host, HostSettings, LogRoom, Lookup, PeerMessage, ToHost,
@@ -410,4 +414,38 @@ fn an_answer_from_which_nothing_follows_leaves_a_shard_alone() {
     let shard = ShardId(0);
     leads.host.step(leads.now, ToHost::Peer { shard, message });
     assert!(leads.host.deadline_ms() > Some(leads.now.mono_ms));
+}
+
+/// Its link was empty when the poll began. All who had waited for that got their pages at once, and it broke.
+#[test]
+fn one_poll_had_more_events_for_a_node_than_its_link_takes() {
+    let (_, mut shared) = one_of_three();
+    let sealed = body::seal(body::SCHEME_MESSAGE, [0; 16], &vec![0; 64 << 10]);
+    let event = Event {
+        inbox_seq: 1,
+        header: Header {
+            kind: Kind::Message,
+            flags: 0,
+            msg_id: MsgId::new(1, SHARD, 0),
+            conversation: ConversationId(9),
+            sender: UserId(9),
+            group_seq: 0,
+            sender_name: Bytes::new(),
+        },
+        body: body::open(&sealed).unwrap(),
+    };
+    let (own, other) = (shared.settings.node, NodeId(2));
+    for (sessions, busy) in [(70, vec![other]), (60, Vec::new())] {
+        shared.set_busy(std::iter::empty());
+        for number in 0..sessions {
+            for node in [own, other] {
+                let session = SessionId {
+                    node,
+                    ..nth(number)
+                };
+                shared.tell(session, ToSession::Events(vec![event.clone()]));
+            }
+        }
+        assert_eq!(shared.busy, busy);
+    }
 }
