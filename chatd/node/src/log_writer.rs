@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use chat_core::host::ToHost;
+use chat_core::host::{ENTRY_COST, ToHost};
 use chat_wire::ids::ShardId;
 use logstore::{
     engine::{Log, LogError, LogStats},
@@ -288,7 +288,10 @@ impl LogWriter {
     pub fn rest(&mut self) -> Result<(), LogError> {
         if self.unproven {
             self.unproven = false;
-            self.log.prove()?;
+            if self.log.prove()? {
+                // With little to do, half of the log is such frames.
+                self.copies.written(ENTRY_COST.block);
+            }
             self.publish_room(0);
         }
         Ok(())
@@ -438,5 +441,34 @@ impl LogWriter {
             Err(LogError::DiskFull { .. } | LogError::Full { .. }) => Ok(()),
             Err(error) => Err(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chat_core::message::Now;
+    use logstore::storage::simulated::SimulatedDisk;
+
+    use super::*;
+    use crate::opening::{Hooks, open, tests::founding};
+
+    /// Two files were filled for each that might be copied forward.
+    #[test]
+    fn frames_that_prove_others_filled_the_log_and_allowed_no_copies() {
+        let config = founding(&SimulatedDisk::new());
+        let mut node = open(&config, Now::default(), Hooks::NONE).unwrap();
+        let store = node.workers[0].host().store(ShardId(2)).unwrap();
+        let something = ToLog::Compacted {
+            key: store.shard().key(),
+            position: 0,
+            term: 0,
+        };
+        let (writer, mut out) = (&mut node.log, Vec::new());
+        let budget_bytes = writer.stats().budget_bytes;
+        assert!(writer.copies.take(budget_bytes));
+        writer.take(0, something, &mut out);
+        let written = writer.commit(&mut out).unwrap().unwrap();
+        writer.rest().unwrap();
+        assert!(writer.copies.take(written.bytes + ENTRY_COST.block));
     }
 }
