@@ -287,11 +287,14 @@ impl<S: ShardStore> Host<S> {
     /// Another replica says something. Most of that is an answer to a heartbeat, from which nothing follows: then
     /// the shard is not looked at.
     fn hear(&mut self, id: ShardId, message: PeerMessage) {
-        if let Some(shard) = self.shards.get_mut(&id)
-            && shard.hear(message)
-        {
+        let Some(shard) = self.shards.get_mut(&id) else {
+            return;
+        };
+        self.shared.trail.enter(shard.place());
+        if shard.hear(message) {
             self.dirty.insert(id);
         }
+        self.shared.trail.leave();
     }
 
     /// A shard says something to one that is here.
