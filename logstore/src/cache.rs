@@ -28,12 +28,12 @@ pub struct BlockCache {
 #[derive(Default)]
 struct Part {
     places: HashMap<BlockId, usize>,
-    slots: Vec<Slot>,
+    slots: Vec<CachedBlock>,
     hand: usize,
     bytes: usize,
 }
 
-struct Slot {
+struct CachedBlock {
     id: BlockId,
     content: Bytes,
     used: bool,
@@ -79,7 +79,7 @@ impl BlockCache {
         part.bytes += cost;
         let at = part.slots.len();
         part.places.insert(id, at);
-        part.slots.push(Slot {
+        part.slots.push(CachedBlock {
             id,
             content: content.clone(),
             used: false,

@@ -55,7 +55,7 @@ pub enum AppendError {
     },
 }
 
-struct Slot {
+struct IndexedEntry {
     term: u64,
     kind: u8,
     payload: Bytes,
@@ -66,13 +66,13 @@ struct Slot {
 pub struct LogIndex {
     compacted: u64,
     compacted_term: u64,
-    slots: VecDeque<Slot>,
+    slots: VecDeque<IndexedEntry>,
     bytes: u64,
     hard_state: HardState,
 }
 
 /// Counted for every entry besides its payload.
-const SLOT_BYTES: u64 = size_of::<Slot>() as u64;
+const SLOT_BYTES: u64 = size_of::<IndexedEntry>() as u64;
 
 impl LogIndex {
     /// An empty log.
@@ -106,7 +106,7 @@ impl LogIndex {
             }
             self.truncate_after(position - 1);
             self.bytes += entry.payload.len() as u64 + SLOT_BYTES;
-            self.slots.push_back(Slot {
+            self.slots.push_back(IndexedEntry {
                 term: entry.term,
                 kind: entry.kind,
                 payload: entry.payload,
@@ -235,7 +235,7 @@ impl LogIndex {
         self.bytes
     }
 
-    fn slot(&self, position: u64) -> Option<&Slot> {
+    fn slot(&self, position: u64) -> Option<&IndexedEntry> {
         let index = position.checked_sub(self.compacted + 1)?;
         self.slots.get(usize::try_from(index).ok()?)
     }

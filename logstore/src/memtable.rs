@@ -25,7 +25,7 @@ const RECENT_BODIES: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct Memtable {
-    rows: BTreeMap<Key, Slot>,
+    rows: BTreeMap<Key, StoredRow>,
     headers: Headers,
     bodies: Vec<Body>,
     /// By position.
@@ -34,7 +34,7 @@ pub(crate) struct Memtable {
     shared_bytes: u64,
 }
 
-struct Slot {
+struct StoredRow {
     /// Of a deleted row the place that its next header may take.
     header: Place,
     deleted: bool,
@@ -52,7 +52,7 @@ struct Body {
 #[derive(Clone, Copy)]
 pub(crate) struct Seen<'a> {
     table: &'a Memtable,
-    slot: &'a Slot,
+    slot: &'a StoredRow,
 }
 
 impl<'a> Seen<'a> {
@@ -106,7 +106,7 @@ impl Memtable {
             match self.rows.entry(key) {
                 btree_map::Entry::Vacant(vacant) => {
                     let header = self.headers.push(&header);
-                    vacant.insert(Slot {
+                    vacant.insert(StoredRow {
                         header,
                         deleted,
                         body,

@@ -34,7 +34,7 @@ const MAX_CREDITS: u32 = 1 << 20;
 
 /// A session as its user's shard sees it; whoever attaches it fills in all that has no default.
 #[derive(Debug, Default)]
-pub(crate) struct Slot {
+pub(crate) struct Feed {
     /// The user whose inbox it follows.
     pub user: UserId,
     pub device: DeviceId,
@@ -100,7 +100,7 @@ pub(crate) enum Wanted {
 /// The attached sessions of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Delivery {
-    slots: BTreeMap<SessionId, Slot>,
+    feeds: BTreeMap<SessionId, Feed>,
     by_user: BTreeMap<UserId, SmallVec<[SessionId; 2]>>,
     /// Sessions that want a page and may have one.
     wanting: BTreeSet<SessionId>,
@@ -115,27 +115,27 @@ pub(crate) struct Delivery {
 
 impl Delivery {
     /// Registers a session. An older one of the same device must be detached first.
-    pub(crate) fn attach(&mut self, session: SessionId, mut slot: Slot) {
-        slot.credits = slot.credits.min(MAX_CREDITS);
-        self.by_user.entry(slot.user).or_default().push(session);
-        self.slots.insert(session, slot);
+    pub(crate) fn attach(&mut self, session: SessionId, mut feed: Feed) {
+        feed.credits = feed.credits.min(MAX_CREDITS);
+        self.by_user.entry(feed.user).or_default().push(session);
+        self.feeds.insert(session, feed);
         self.wanting.insert(session);
     }
 
     /// Forgets a session.
-    pub(crate) fn detach(&mut self, session: SessionId) -> Option<Slot> {
-        let slot = self.slots.remove(&session)?;
+    pub(crate) fn detach(&mut self, session: SessionId) -> Option<Feed> {
+        let feed = self.feeds.remove(&session)?;
         self.wanting.remove(&session);
-        if let Some(since) = slot.slow_since_ms {
+        if let Some(since) = feed.slow_since_ms {
             self.slow.remove(&(since, session));
         }
-        if let Some(sessions) = self.by_user.get_mut(&slot.user) {
+        if let Some(sessions) = self.by_user.get_mut(&feed.user) {
             sessions.retain(|id| *id != session);
             if sessions.is_empty() {
-                self.by_user.remove(&slot.user);
+                self.by_user.remove(&feed.user);
             }
         }
-        Some(slot)
+        Some(feed)
     }
 
     /// The session of a device.
@@ -145,7 +145,7 @@ impl Delivery {
         sessions
             .iter()
             .copied()
-            .find(|id| self.slots[id].device == device)
+            .find(|id| self.feeds[id].device == device)
     }
 
     /// The sessions of a user.
@@ -156,26 +156,26 @@ impl Delivery {
 
     /// A session.
     #[must_use]
-    pub(crate) fn slot(&self, session: SessionId) -> Option<&Slot> {
-        self.slots.get(&session)
+    pub(crate) fn feed(&self, session: SessionId) -> Option<&Feed> {
+        self.feeds.get(&session)
     }
 
     /// How many are attached.
     #[must_use]
     pub(crate) fn len(&self) -> usize {
-        self.slots.len()
+        self.feeds.len()
     }
 
     /// Whether none is attached.
     #[must_use]
     #[cfg(test)]
     pub(crate) fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.feeds.is_empty()
     }
 
     /// All of them.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
-        self.slots.keys().copied()
+        self.feeds.keys().copied()
     }
 
     /// Since when the slowest session is behind without credit or ACK.
@@ -199,34 +199,34 @@ impl Delivery {
             return;
         };
         for &session in sessions {
-            let slot = self.slots.get_mut(&session).expect("by_user names slots");
+            let feed = self.feeds.get_mut(&session).expect("by_user names feeds");
             assert!(
-                slot.head < inbox_seq,
+                feed.head < inbox_seq,
                 "an inbox at {} gets event {inbox_seq}: its numbers rise",
-                slot.head
+                feed.head
             );
-            slot.head = inbox_seq;
-            let is_behind = slot.cursor + 1 != inbox_seq;
-            if is_behind || slot.credits == 0 || busy.contains(&session.node) {
-                fall_behind(&mut self.slow, session, slot, now_ms);
-                if slot.credits > 0 {
-                    want(&mut self.wanting, session, slot);
+            feed.head = inbox_seq;
+            let is_behind = feed.cursor + 1 != inbox_seq;
+            if is_behind || feed.credits == 0 || busy.contains(&session.node) {
+                fall_behind(&mut self.slow, session, feed, now_ms);
+                if feed.credits > 0 {
+                    want(&mut self.wanting, session, feed);
                 }
                 continue;
             }
-            slot.cursor = inbox_seq;
-            slot.credits -= 1;
-            if slot.pending.is_empty() {
+            feed.cursor = inbox_seq;
+            feed.credits -= 1;
+            if feed.pending.is_empty() {
                 self.pending.push(session);
             }
             let (header, body) = (header.clone(), body.clone());
-            slot.pending.push(Event {
+            feed.pending.push(Event {
                 inbox_seq,
                 header,
                 body,
             });
-            if slot.pending.len() >= EVENT_BATCH {
-                let events = std::mem::take(&mut slot.pending);
+            if feed.pending.len() >= EVENT_BATCH {
+                let events = std::mem::take(&mut feed.pending);
                 self.out.push((session, ToSession::Events(events)));
             }
         }
@@ -238,22 +238,22 @@ impl Delivery {
             return;
         };
         for &session in sessions {
-            let slot = self.slots.get_mut(&session).expect("by_user names slots");
-            slot.marks_head = receipt.to_version.max(slot.marks_head);
+            let feed = self.feeds.get_mut(&session).expect("by_user names feeds");
+            feed.marks_head = receipt.to_version.max(feed.marks_head);
             // Under pressure receipts wait in the store, where they coalesce.
-            if slot.marks_sent == receipt.from_version && slot.credits > 0 {
-                slot.marks_sent = receipt.to_version;
+            if feed.marks_sent == receipt.from_version && feed.credits > 0 {
+                feed.marks_sent = receipt.to_version;
                 self.out
                     .push((session, ToSession::Signal(Body::Receipt(*receipt))));
-            } else if slot.credits > 0 {
-                want(&mut self.wanting, session, slot);
+            } else if feed.credits > 0 {
+                want(&mut self.wanting, session, feed);
             }
         }
     }
 
     /// Something that is no event goes to a session as it is.
     pub(crate) fn signal(&mut self, session: SessionId, body: Body) {
-        if self.slots.contains_key(&session) {
+        if self.feeds.contains_key(&session) {
             self.out.push((session, ToSession::Signal(body)));
         }
     }
@@ -264,8 +264,8 @@ impl Delivery {
             return;
         };
         for &session in sessions {
-            let slot = &self.slots[&session];
-            if slot.credits > 0 && slot.cursor == slot.head {
+            let feed = &self.feeds[&session];
+            if feed.credits > 0 && feed.cursor == feed.head {
                 self.out.push((session, ToSession::Signal(body.clone())));
             }
         }
@@ -273,14 +273,14 @@ impl Delivery {
 
     /// A session takes more events.
     pub(crate) fn credit(&mut self, now_ms: u64, session: SessionId, events: u32) {
-        let Some(slot) = self.slots.get_mut(&session) else {
+        let Some(feed) = self.feeds.get_mut(&session) else {
             return;
         };
-        slot.credits = slot.credits.saturating_add(events).min(MAX_CREDITS);
-        if slot.credits > 0 {
-            want(&mut self.wanting, session, slot);
+        feed.credits = feed.credits.saturating_add(events).min(MAX_CREDITS);
+        if feed.credits > 0 {
+            want(&mut self.wanting, session, feed);
         }
-        keeps_up(&mut self.slow, session, slot, now_ms);
+        keeps_up(&mut self.slow, session, feed, now_ms);
     }
 
     /// A device has everything up to here. `None` if that is nothing new.
@@ -295,26 +295,26 @@ impl Delivery {
         session: SessionId,
         inbox_seq: u64,
     ) -> Result<Option<Acked>, Refusal> {
-        let Some(slot) = self.slots.get_mut(&session) else {
+        let Some(feed) = self.feeds.get_mut(&session) else {
             return Ok(None);
         };
-        if inbox_seq > slot.head {
+        if inbox_seq > feed.head {
             let beyond = format!(
                 "ACK of event {inbox_seq}, but the last one is {}",
-                slot.head
+                feed.head
             );
             return Err(Refusal::new(Code::OutOfRange, beyond));
         }
-        keeps_up(&mut self.slow, session, slot, now_ms);
-        if inbox_seq <= slot.acked {
+        keeps_up(&mut self.slow, session, feed, now_ms);
+        if inbox_seq <= feed.acked {
             return Ok(None);
         }
         let acked = Acked {
-            device: slot.device,
-            from: slot.acked,
+            device: feed.device,
+            from: feed.acked,
             to: inbox_seq,
         };
-        slot.acked = inbox_seq;
+        feed.acked = inbox_seq;
         Ok(Some(acked))
     }
 
@@ -324,19 +324,19 @@ impl Delivery {
             let mut behind = self.wanting.range((Excluded(self.served), Unbounded));
             let session = *behind.next().or(self.wanting.first())?;
             self.served = session;
-            let slot = self
-                .slots
+            let feed = self
+                .feeds
                 .get_mut(&session)
                 .expect("who wants a page is attached");
-            let limit = (slot.credits as usize).min(EVENT_BATCH);
-            if slot.cursor < slot.head && limit > 0 {
-                let (user, after) = (slot.user, slot.cursor);
+            let limit = (feed.credits as usize).min(EVENT_BATCH);
+            if feed.cursor < feed.head && limit > 0 {
+                let (user, after) = (feed.user, feed.cursor);
                 return Some((session, Wanted::Events { user, after, limit }));
             }
-            if slot.cursor < slot.head {
-                fall_behind(&mut self.slow, session, slot, now_ms);
-            } else if slot.marks_sent < slot.marks_head && slot.credits > 0 {
-                let (user, after) = (slot.user, slot.marks_sent);
+            if feed.cursor < feed.head {
+                fall_behind(&mut self.slow, session, feed, now_ms);
+            } else if feed.marks_sent < feed.marks_head && feed.credits > 0 {
+                let (user, after) = (feed.user, feed.marks_sent);
                 return Some((session, Wanted::Receipts { user, after }));
             }
             self.wanting.remove(&session);
@@ -346,16 +346,16 @@ impl Delivery {
     /// The page that a session wants is not in memory: until [`Delivery::release`] it
     /// is not asked for again, and no other of this session is.
     pub(crate) fn hold(&mut self, session: SessionId) {
-        if let Some(slot) = self.slots.get_mut(&session) {
-            slot.held = true;
+        if let Some(feed) = self.feeds.get_mut(&session) {
+            feed.held = true;
             self.wanting.remove(&session);
         }
     }
 
     /// The session may have its page now.
     pub(crate) fn release(&mut self, session: SessionId) {
-        if let Some(slot) = self.slots.get_mut(&session) {
-            slot.held = false;
+        if let Some(feed) = self.feeds.get_mut(&session) {
+            feed.held = false;
             self.wanting.insert(session);
         }
     }
@@ -369,33 +369,33 @@ impl Delivery {
     /// The page of [`Wanted::Events`]. `None` if events between are gone: the session
     /// is told GAP, and goes on from the head.
     pub(crate) fn events_page(&mut self, session: SessionId, oldest: u64, events: Vec<Event>) {
-        let Some(slot) = self.slots.get_mut(&session) else {
+        let Some(feed) = self.feeds.get_mut(&session) else {
             return;
         };
-        if !slot.pending.is_empty() {
-            let pending = std::mem::take(&mut slot.pending);
+        if !feed.pending.is_empty() {
+            let pending = std::mem::take(&mut feed.pending);
             self.out.push((session, ToSession::Events(pending)));
         }
         if events
             .first()
-            .is_none_or(|event| event.inbox_seq != slot.cursor + 1)
+            .is_none_or(|event| event.inbox_seq != feed.cursor + 1)
         {
             let gap = frame::Gap {
                 oldest,
-                head: slot.head,
+                head: feed.head,
             };
-            slot.cursor = slot.head;
+            feed.cursor = feed.head;
             self.out.push((session, ToSession::Signal(Body::Gap(gap))));
             return;
         }
-        let last = events.last().map_or(slot.cursor, |event| event.inbox_seq);
+        let last = events.last().map_or(feed.cursor, |event| event.inbox_seq);
         assert!(
-            slot.cursor < last && events.len() <= slot.credits as usize,
+            feed.cursor < last && events.len() <= feed.credits as usize,
             "a page goes on from {} within the credits, and ends with {last}",
-            slot.cursor
+            feed.cursor
         );
-        slot.cursor = last;
-        slot.credits -= u32::try_from(events.len()).expect("a page is within the credits");
+        feed.cursor = last;
+        feed.credits -= u32::try_from(events.len()).expect("a page is within the credits");
         self.out.push((session, ToSession::Events(events)));
     }
 
@@ -406,15 +406,15 @@ impl Delivery {
         receipts: Vec<frame::Receipt>,
         done: bool,
     ) {
-        let Some(slot) = self.slots.get_mut(&session) else {
+        let Some(feed) = self.feeds.get_mut(&session) else {
             return;
         };
         if let Some(last) = receipts.last() {
-            slot.marks_sent = last.to_version.max(slot.marks_sent);
+            feed.marks_sent = last.to_version.max(feed.marks_sent);
             self.out.push((session, ToSession::Receipts(receipts)));
         }
         if done {
-            slot.marks_sent = slot.marks_head.max(slot.marks_sent);
+            feed.marks_sent = feed.marks_head.max(feed.marks_sent);
         }
     }
 
@@ -437,21 +437,21 @@ impl Delivery {
         self.out.shrink_to(LIST_KEEPS);
         for session in self.pending.drain(..) {
             // Detached, or flushed with a page, meanwhile.
-            let Some(slot) = self.slots.get_mut(&session) else {
+            let Some(feed) = self.feeds.get_mut(&session) else {
                 continue;
             };
-            if !slot.pending.is_empty() {
+            if !feed.pending.is_empty() {
                 each(
                     session,
-                    ToSession::Events(std::mem::take(&mut slot.pending)),
+                    ToSession::Events(std::mem::take(&mut feed.pending)),
                 );
             }
         }
     }
 }
 
-fn want(wanting: &mut BTreeSet<SessionId>, session: SessionId, slot: &Slot) {
-    if !slot.held {
+fn want(wanting: &mut BTreeSet<SessionId>, session: SessionId, feed: &Feed) {
+    if !feed.held {
         wanting.insert(session);
     }
 }
@@ -459,11 +459,11 @@ fn want(wanting: &mut BTreeSet<SessionId>, session: SessionId, slot: &Slot) {
 fn fall_behind(
     slow: &mut BTreeSet<(u64, SessionId)>,
     session: SessionId,
-    slot: &mut Slot,
+    feed: &mut Feed,
     now_ms: u64,
 ) {
-    if slot.credits == 0 && slot.slow_since_ms.is_none() {
-        slot.slow_since_ms = Some(now_ms);
+    if feed.credits == 0 && feed.slow_since_ms.is_none() {
+        feed.slow_since_ms = Some(now_ms);
         slow.insert((now_ms, session));
     }
 }
@@ -472,13 +472,13 @@ fn fall_behind(
 fn keeps_up(
     slow: &mut BTreeSet<(u64, SessionId)>,
     session: SessionId,
-    slot: &mut Slot,
+    feed: &mut Feed,
     now_ms: u64,
 ) {
-    if let Some(since) = slot.slow_since_ms.take() {
+    if let Some(since) = feed.slow_since_ms.take() {
         slow.remove(&(since, session));
-        if slot.credits == 0 {
-            slot.slow_since_ms = Some(now_ms);
+        if feed.credits == 0 {
+            feed.slow_since_ms = Some(now_ms);
             slow.insert((now_ms, session));
         }
     }

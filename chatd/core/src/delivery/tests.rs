@@ -39,8 +39,8 @@ fn event(inbox_seq: u64) -> Event {
     }
 }
 
-fn start(cursor: u64, head: u64, credits: u32) -> Slot {
-    Slot {
+fn start(cursor: u64, head: u64, credits: u32) -> Feed {
+    Feed {
         first: 1,
         user: USER,
         device: DeviceId(1),
@@ -50,7 +50,7 @@ fn start(cursor: u64, head: u64, credits: u32) -> Slot {
         head,
         acked: cursor,
         credits,
-        ..Slot::default()
+        ..Feed::default()
     }
 }
 
@@ -95,7 +95,7 @@ fn pages(delivery: &mut Delivery, page: usize) {
             panic!("{wanted:?}")
         };
         let last = delivery
-            .slot(session)
+            .feed(session)
             .unwrap()
             .head
             .min(after + limit.min(page) as u64);
@@ -132,7 +132,7 @@ proptest! {
                     drain(&mut delivery, &mut got);
                 }
                 Step::Ack => {
-                    let written = delivery.slot(SESSION).unwrap().cursor;
+                    let written = delivery.feed(SESSION).unwrap().cursor;
                     prop_assert!(delivery.ack(0, SESSION, written).is_ok());
                     prop_assert!(delivery.ack(0, SESSION, head + 1).is_err());
                 }
@@ -140,9 +140,9 @@ proptest! {
             prop_assert!(got.iter().copied().eq(cursor + 1..=cursor + got.len() as u64));
             prop_assert!(got.len() as u64 <= granted);
             // Behind without credit is noticed, and only that.
-            let slot = delivery.slot(SESSION).unwrap();
+            let feed = delivery.feed(SESSION).unwrap();
             if delivery.slowest_since_ms().is_some() {
-                prop_assert!(slot.cursor < slot.head);
+                prop_assert!(feed.cursor < feed.head);
             }
         }
         delivery.credit(0, SESSION, MAX_CREDITS);
@@ -163,7 +163,7 @@ fn pages_are_given_to_sessions_in_turn() {
         let device = DeviceId(session);
         delivery.attach(
             nth(session),
-            Slot {
+            Feed {
                 device,
                 ..start(0, 1000, 1000)
             },
@@ -230,7 +230,7 @@ fn a_receipt_is_said_at_once_to_who_has_all_before_it_and_read_for_who_has_not()
     };
     let said = |marks_version, receipt: &frame::Receipt| {
         let mut delivery = Delivery::default();
-        let start = Slot {
+        let start = Feed {
             marks_sent: marks_version,
             marks_head: marks_version,
             ..start(0, 0, 10)
@@ -253,7 +253,7 @@ fn a_page_of_marks_that_were_missed_is_one_message() {
     let marks_head = 300;
     delivery.attach(
         SESSION,
-        Slot {
+        Feed {
             marks_head,
             ..start(0, 0, 100)
         },

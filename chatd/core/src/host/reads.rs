@@ -36,8 +36,8 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     pub(super) fn read(&mut self, shared: &mut Shared, origin: Origin, user: UserId, read: Read) {
-        let slot = self.leader.delivery.slot(origin.session);
-        let encoding = slot.map_or(Encoding::Proto, |slot| slot.encoding);
+        let feed = self.leader.delivery.feed(origin.session);
+        let encoding = feed.map_or(Encoding::Proto, |feed| feed.encoding);
         let lookup = Lookup::Inbox {
             user,
             read,
@@ -121,8 +121,8 @@ impl<S: ShardStore> Leading<'_, S> {
         user: UserId,
         of: Vec<UserId>,
     ) {
-        let slot = self.leader.delivery.slot(origin.session);
-        if slot.is_none_or(|slot| slot.user != user) {
+        let feed = self.leader.delivery.feed(origin.session);
+        if feed.is_none_or(|feed| feed.user != user) {
             // It is attached to a leader that is gone, and will hear of that.
             return shared.tell(origin.session, ToSession::NotLed(self.copy.id));
         }
@@ -219,17 +219,17 @@ impl<S: ShardStore> Leading<'_, S> {
                 shared.refuse(origin, Refusal::new(Code::Damaged, why));
             }
             (Purpose::Page(session), Ok(Found::Events { oldest, events })) => {
-                if let Some(slot) = self.leader.delivery.slot(session) {
+                if let Some(feed) = self.leader.delivery.feed(session) {
                     let bytes = events.iter().map(|event| event.body.content.len()).sum();
                     let units = cost::caught_up(events.len(), bytes);
-                    self.leader.accounts.caught_up(shared.now, slot.user, units);
+                    self.leader.accounts.caught_up(shared.now, feed.user, units);
                 }
                 self.leader.delivery.events_page(session, oldest, events);
             }
             (Purpose::Page(session), Ok(Found::Receipts { receipts, done })) => {
-                if let Some(slot) = self.leader.delivery.slot(session) {
+                if let Some(feed) = self.leader.delivery.feed(session) {
                     let units = cost::marks_caught_up(receipts.len());
-                    self.leader.accounts.caught_up(shared.now, slot.user, units);
+                    self.leader.accounts.caught_up(shared.now, feed.user, units);
                 }
                 self.leader.delivery.receipts_page(session, receipts, done);
             }

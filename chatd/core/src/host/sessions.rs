@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     command::{self, Command, Rules},
-    delivery::Slot,
+    delivery::Feed,
     message::{Attach, Attached, Origin, Resume, Resumed, ToSession},
     shard::{
         effects::{Answer, Context},
@@ -66,7 +66,7 @@ impl<S: ShardStore> Leading<'_, S> {
     fn command_of(&self, attach: &Attach) -> command::Attach {
         let delivery = &self.leader.delivery;
         let sessions = delivery.of_user(attach.identity.user).iter();
-        let present = sessions.filter_map(|session| delivery.slot(*session));
+        let present = sessions.filter_map(|session| delivery.feed(*session));
         command::Attach {
             app: attach.identity.app.clone(),
             name: attach.identity.name.clone(),
@@ -74,7 +74,7 @@ impl<S: ShardStore> Leading<'_, S> {
             device: attach.device.0,
             resume_seq: attach.resume.map(|resume| resume.inbox_seq),
             generation: attach.resume.map_or(0, |resume| resume.generation),
-            present: present.map(|slot| slot.device.0).collect(),
+            present: present.map(|feed| feed.device.0).collect(),
         }
     }
 
@@ -163,7 +163,7 @@ impl<S: ShardStore> Leading<'_, S> {
             .again
             .map_or(self.copy.applied + 1, |again| again.first);
         let same = self.leader.delivery.of_device(user, attach.device);
-        let present = same.and_then(|other| self.leader.delivery.slot(other));
+        let present = same.and_then(|other| self.leader.delivery.feed(other));
         if present.is_some_and(|present| is_later(present, attach.hello_s, first)) {
             return shared.tell(session, ToSession::Replaced);
         }
@@ -204,7 +204,7 @@ impl<S: ShardStore> Leading<'_, S> {
         };
         shared.tell(session, ToSession::Attached(attached));
         let (acked, gap) = has_already(attach, &resumed);
-        let slot = Slot {
+        let feed = Feed {
             user,
             device: attach.device,
             first,
@@ -217,14 +217,14 @@ impl<S: ShardStore> Leading<'_, S> {
             marks_sent: marks,
             marks_head: marks_version,
             credits: attach.event_credits,
-            ..Slot::default()
+            ..Feed::default()
         };
         match same {
             Some(older) if older == session => self.detach(shared, older),
             Some(older) => self.replace(shared, older),
             None => {}
         }
-        self.leader.delivery.attach(session, slot);
+        self.leader.delivery.attach(session, feed);
         if attach.foreground {
             let tell_ms = shared.now.mono_ms + shared.settings.presence_coalesce_ms;
             self.leader.people.came(user, tell_ms);
@@ -273,18 +273,18 @@ impl<S: ShardStore> Leading<'_, S> {
         self.leader.attaching.remove(&session);
         shared.cold_reads.forget(self.copy.id, session);
         self.leader.followers.unfollow_all(session);
-        if let Some(slot) = self.leader.delivery.detach(session) {
+        if let Some(feed) = self.leader.delivery.detach(session) {
             let (settings, now) = (&shared.settings, shared.now);
-            self.leader.accounts.left(settings, now, slot.user);
-            self.went(shared, session, &slot);
+            self.leader.accounts.left(settings, now, feed.user);
+            self.went(shared, session, &feed);
         }
     }
 
-    fn went(&mut self, shared: &mut Shared, session: SessionId, slot: &Slot) {
+    fn went(&mut self, shared: &mut Shared, session: SessionId, feed: &Feed) {
         let people = &mut self.leader.people;
-        if slot.foreground {
+        if feed.foreground {
             let tell_ms = shared.now.mono_ms + shared.settings.presence_coalesce_ms;
-            people.went(slot.user, shared.now.unix_ms, tell_ms);
+            people.went(feed.user, shared.now.unix_ms, tell_ms);
         }
         let said = people.subscribe(shared.now, &shared.settings.map, session, &[]);
         shared.say_all(self.copy.id, said);
@@ -305,7 +305,7 @@ impl<S: ShardStore> Leading<'_, S> {
     ) {
         let Origin { session, req } = origin;
         // Unless the session has ended meanwhile.
-        if self.leader.delivery.slot(session).is_none() {
+        if self.leader.delivery.feed(session).is_none() {
             return;
         }
         let body = Body::Done(frame::Done {});
@@ -325,16 +325,16 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// A device has everything up to an event.
     pub(super) fn acknowledge(&mut self, shared: &mut Shared, session: SessionId, inbox_seq: u64) {
-        if self.leader.delivery.slot(session).is_none() {
+        if self.leader.delivery.feed(session).is_none() {
             return self.unknown(shared, session);
         }
         let now_ms = shared.now.mono_ms;
         match self.leader.delivery.ack(now_ms, session, inbox_seq) {
             Ok(None) => {}
             Ok(Some(acked)) => {
-                if let Some(slot) = self.leader.delivery.slot(session) {
+                if let Some(feed) = self.leader.delivery.feed(session) {
                     let acks = &mut self.leader.acks;
-                    acks.ack(now_ms, slot.user, acked.device, acked.from, acked.to);
+                    acks.ack(now_ms, feed.user, acked.device, acked.from, acked.to);
                 }
             }
             Err(refusal) => self.close(shared, session, refusal),
@@ -349,10 +349,10 @@ impl<S: ShardStore> Leading<'_, S> {
         conversation: ConversationId,
         seen: MsgId,
     ) {
-        let Some(slot) = self.leader.delivery.slot(session) else {
+        let Some(feed) = self.leader.delivery.feed(session) else {
             return;
         };
-        let (now_ms, who) = (shared.now.mono_ms, (slot.user, slot.device));
+        let (now_ms, who) = (shared.now.mono_ms, (feed.user, feed.device));
         if !self.leader.acks.seen(now_ms, who, conversation, seen) {
             let many =
                 format!("more than {MAX_MARKS} MARKs at once: connect again and repeat them");
@@ -391,7 +391,7 @@ impl<S: ShardStore> Leading<'_, S> {
 /// A client that got no WELCOME gives up after seconds and connects elsewhere, and what it had asked first may get its
 /// turn last. So whose HELLO came later is later. Clocks of nodes differ by less than that, and one that differs by more
 /// is wrong: then the log says it.
-fn is_later(present: &Slot, hello_s: u32, first: u64) -> bool {
+fn is_later(present: &Feed, hello_s: u32, first: u64) -> bool {
     if GIVEN_UP_S.contains(&present.hello_s.abs_diff(hello_s)) {
         present.hello_s > hello_s
     } else {

@@ -26,7 +26,7 @@ impl<S: ShardStore> Leading<'_, S> {
         conversation: ConversationId,
         on: bool,
     ) -> Result<(), Unreadable> {
-        let Some(sender) = self.leader.delivery.slot(session).map(|slot| slot.user) else {
+        let Some(sender) = self.leader.delivery.feed(session).map(|feed| feed.user) else {
             return Ok(());
         };
         let Some(of) = conversation.group() else {
