@@ -172,14 +172,14 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     );
     tokio::spawn(watch.task("admin port", port));
     tracing::info!(address = %admin_address, "the admin port answers; the log is read next");
-    let place = cluster::enter(settings, &data, &watch).await?;
-    if let Some(place) = &place
-        && !is_named(place, &admin, stop).await
+    let entered = cluster::enter(settings, &data, &watch).await?;
+    if let Some(entered) = &entered
+        && !is_named(entered, &admin, stop).await
     {
         return Ok(None);
     }
     let parts = (&sessions, &metrics, &watch);
-    let (shards, join) = cluster::start(settings, &data, place, parts, words.down()).await?;
+    let (shards, join) = cluster::start(settings, &data, entered, parts, words.down()).await?;
     admin.opened(shards.clone());
 
     let heartbeat = Arc::new(Heartbeat::new(Arc::clone(&sessions), workers));
@@ -224,10 +224,10 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
 }
 
 /// Waits until this node is one of a cluster. False if it is told to end before.
-async fn is_named(place: &cluster::Place, admin: &Admin, stop: &mut Stop) -> bool {
-    admin.joins(&place.membership);
+async fn is_named(entered: &cluster::Entered, admin: &Admin, stop: &mut Stop) -> bool {
+    admin.joins(&entered.membership);
     tokio::select! {
-        _ = place.membership.joined() => true,
+        _ = entered.membership.joined() => true,
         name = stop.next() => {
             tracing::info!(signal = name, "stopping before this node was named");
             false

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use chat_core::host::{Place, Trail};
+use chat_core::host::{Footprint, Trail};
 use crossbeam_channel::{Receiver, RecvError, RecvTimeoutError, SendError, Sender};
 
 use crate::planted;
@@ -155,7 +155,7 @@ pub struct Ended {
     /// what a client sent, and are left out.
     pub text: Option<&'static str>,
     /// The shard that it was busy with.
-    pub place: Option<Place>,
+    pub place: Option<Footprint>,
 }
 
 impl std::fmt::Display for Ended {
@@ -173,7 +173,7 @@ impl std::fmt::Display for Ended {
         if let Some(text) = text {
             write!(f, ": {text}")?;
         }
-        if let Some(Place {
+        if let Some(Footprint {
             shard, position, ..
         }) = place
         {
@@ -448,7 +448,7 @@ fn says(doing: Doing) {
 }
 
 /// The present thread works on this place: for threads that have no host to say it.
-pub fn about(place: Option<Place>) {
+pub fn about(place: Option<Footprint>) {
     HERE.with_borrow(|here| {
         if let Some(here) = here {
             match place {

@@ -101,7 +101,7 @@ pub(crate) struct Recovered {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Extent {
     offset: u64,
     length: u64,
     acknowledged: bool,
@@ -116,7 +116,7 @@ pub(crate) struct Log {
     salt: [u8; 16],
     end: u64,
     /// By their order.
-    live: BTreeMap<u64, (ClientId, Place)>,
+    live: BTreeMap<u64, (ClientId, Extent)>,
     orders: HashMap<ClientId, u64>,
     next_order: u64,
     live_bytes: u64,
@@ -270,7 +270,7 @@ impl Log {
     }
 
     fn add(&mut self, id: ClientId, offset: u64, length: u64) {
-        let place = Place {
+        let place = Extent {
             offset,
             length,
             acknowledged: false,
@@ -416,7 +416,7 @@ impl Log {
                 .seek(SeekFrom::Start(place.offset))
                 .and_then(|_| self.file.read_exact(&mut bytes[from..]))
                 .map_err(io_error("read", &self.path))?;
-            let moved = Place {
+            let moved = Extent {
                 offset: from as u64,
                 ..*place
             };

@@ -11,7 +11,7 @@
 
 use crate::key::{BodyRef, Key, Row, Shape, Write};
 use bytes::Bytes;
-use headers::{Headers, Place};
+use headers::{HeaderAt, Headers};
 use std::collections::{BTreeMap, btree_map};
 
 mod headers;
@@ -36,7 +36,7 @@ pub(crate) struct Memtable {
 
 struct StoredRow {
     /// Of a deleted row the place that its next header may take.
-    header: Place,
+    header: HeaderAt,
     deleted: bool,
     /// 0: none; else one more than the place in `bodies`.
     body: u32,

@@ -130,13 +130,13 @@ impl Map for View {
 
 /// A map's place in the table, until it is dropped.
 struct Watched {
-    place: &'static Place,
+    place: &'static WatchedRange,
     /// Open as long as its number stands in the table.
     _faults: Arc<fs::File>,
 }
 
 /// What the signal handler may look at: atomics only, since it cannot wait.
-struct Place {
+struct WatchedRange {
     /// 0: free. 1: being filled. Else where the map begins.
     start: AtomicUsize,
     len: AtomicUsize,
@@ -144,7 +144,7 @@ struct Place {
     path: [AtomicU64; PATH_WORDS],
 }
 
-impl Place {
+impl WatchedRange {
     const fn free() -> Self {
         Self {
             start: AtomicUsize::new(0),
@@ -155,7 +155,7 @@ impl Place {
     }
 }
 
-static TABLE: [Place; WATCHED] = [const { Place::free() }; WATCHED];
+static TABLE: [WatchedRange; WATCHED] = [const { WatchedRange::free() }; WATCHED];
 
 /// What SIGBUS did before: the standard library's own handler, as a rule.
 static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
@@ -164,7 +164,7 @@ impl Watched {
     /// `None`: the table is full, or the path is too long for it.
     fn enter(map: &Mmap, path: &str, faults: &Arc<fs::File>) -> Option<Self> {
         install();
-        let free = |place: &&Place| {
+        let free = |place: &&WatchedRange| {
             place
                 .start
                 .compare_exchange(0, 1, Ordering::Acquire, Ordering::Relaxed)
@@ -224,7 +224,7 @@ extern "C" fn on_fault(
 ) {
     // SAFETY: the kernel hands a valid `siginfo_t` to a SA_SIGINFO handler.
     let address = unsafe { (*info).si_addr() }.addr();
-    let inside = |place: &&Place| {
+    let inside = |place: &&WatchedRange| {
         let start = place.start.load(Ordering::Acquire);
         start > 1 && address >= start && address - start < place.len.load(Ordering::Relaxed)
     };

@@ -28,7 +28,7 @@ use crate::{
         frame::{FrameHeader, LINK},
         pool::RESERVE,
         scan::{self, First, FoundRecord, ScannedFile, Wanted},
-        writer::{Numbers, Place},
+        writer::{Numbers, WriteAt},
     },
 };
 use std::collections::BTreeSet;
@@ -63,7 +63,7 @@ pub(crate) struct Found {
     /// Names in the log's directory that are of no use.
     pub(crate) leftovers: Vec<String>,
     pub(crate) next_file: u32,
-    pub(crate) place: Option<Place>,
+    pub(crate) place: Option<WriteAt>,
     pub(crate) numbers: Numbers,
     pub(crate) tail: Vec<TailRecord>,
     pub(crate) report: RecoveryReport,
@@ -282,12 +282,17 @@ fn scan_files(
 
 /// Where the next frame goes: behind the last one, or at the beginning of the file
 /// that the last one links to. Behind damage nothing is written, it may be evidence.
-fn place(files: &[ScannedFile], chain: &Chain, free: &mut Vec<u32>, sound: bool) -> Option<Place> {
+fn place(
+    files: &[ScannedFile],
+    chain: &Chain,
+    free: &mut Vec<u32>,
+    sound: bool,
+) -> Option<WriteAt> {
     let at = chain.frames.last().filter(|_| sound)?;
     let file = &files[at.file];
     let frame = &file.frames[at.frame];
     if frame.header.flags & LINK == 0 {
-        return Some(Place {
+        return Some(WriteAt {
             file: file.number,
             offset: frame.offset + frame.bytes,
         });
@@ -295,7 +300,7 @@ fn place(files: &[ScannedFile], chain: &Chain, free: &mut Vec<u32>, sound: bool)
     let next = free
         .iter()
         .position(|number| *number == frame.header.next_file)?;
-    Some(Place {
+    Some(WriteAt {
         file: free.remove(next),
         offset: 0,
     })

@@ -78,7 +78,7 @@ pub use interface::{Counters, Effect, HostError, HostSettings, ShardStatus, ToHo
 pub use lookup::Lookup;
 pub use refusals::refused;
 pub use room::{ENTRY_COST, EntryCost, LogRoom, Returned, largest_entry_bytes};
-pub use trail::{Place, Trail};
+pub use trail::{Footprint, Trail};
 
 pub use crate::replica::{PeerMessage, Promise, ToPersist};
 

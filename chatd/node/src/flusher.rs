@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use chat_core::{
-    host::{Place, ToHost},
+    host::{Footprint, ToHost},
     peer::ToNode,
 };
 use chat_wire::ids::{NodeId, ShardId};
@@ -34,8 +34,8 @@ pub enum FromFlusher {
 
 /// What a flush is about, for whoever looks after a panic.
 #[must_use]
-pub fn place(job: &FlushJob) -> Place {
-    Place {
+pub fn place(job: &FlushJob) -> Footprint {
+    Footprint {
         shard: ShardId(job.key().shard),
         position: job.position(),
         served: true,

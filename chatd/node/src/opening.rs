@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io, sync::Arc};
 
 use chat_core::{
     command::{MAX_ENTRY_BYTES, PlacedReplica, Placement},
-    host::{ENTRY_COST, Host, HostError, HostSettings, Place, ToHost, largest_entry_bytes},
+    host::{ENTRY_COST, Footprint, Host, HostError, HostSettings, ToHost, largest_entry_bytes},
     message::Now,
     placement::map::ShardMap,
     shard::settings,
@@ -87,7 +87,7 @@ pub struct Panicked {
 #[derive(Clone, Copy)]
 pub struct Hooks {
     /// The log of a shard is looked at, or none any more.
-    pub opens: fn(Option<Place>),
+    pub opens: fn(Option<Footprint>),
     /// A position of a shard is applied.
     pub applies: fn(ShardId, u64),
 }
@@ -208,7 +208,7 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
     let count = workers.len();
     for (identity, shard) in shards {
         let id = ShardId(shard.key().shard);
-        (hooks.opens)(Some(Place {
+        (hooks.opens)(Some(Footprint {
             shard: id,
             position: shard.log().last_position(),
             served: false,

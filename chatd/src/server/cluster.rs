@@ -35,7 +35,7 @@ const BALLAST_FILE_BYTES: u64 = 16 << 20;
 const LOG: &str = "manifest-0";
 
 /// Among other nodes.
-pub(super) struct Place {
+pub(super) struct Entered {
     pub(super) membership: Arc<Membership>,
     door: Arc<Door>,
 }
@@ -51,7 +51,7 @@ pub(super) async fn enter(
     settings: &Settings,
     data: &Data,
     watch: &Arc<Watch>,
-) -> Result<Option<Place>> {
+) -> Result<Option<Entered>> {
     let record = Record::read(data.folder())?;
     if record.is_none() {
         if settings.cluster.join.is_empty() {
@@ -118,7 +118,7 @@ pub(super) async fn enter(
     let membership = Membership::new(folder, card, Arc::clone(&certificates), join, record);
     let membership = Arc::new(membership);
     tokio::spawn(watch.task("peer certificates", certificates.follow()));
-    Ok(Some(Place {
+    Ok(Some(Entered {
         door: Door::open(listener, &membership, watch),
         membership,
     }))
@@ -148,11 +148,13 @@ fn files(settings: &Settings) -> Result<Files> {
 pub(super) async fn start(
     settings: &Settings,
     data: &Data,
-    place: Option<Place>,
+    entered: Option<Entered>,
     parts: Parts<'_>,
     panicked: Vec<Panicked>,
 ) -> Result<(Shards, Join)> {
-    let record = place.as_ref().and_then(|place| place.membership.record());
+    let record = entered
+        .as_ref()
+        .and_then(|entered| entered.membership.record());
     let others = record.iter().flat_map(|record| record.members());
     let others = others
         .map(|(node, _)| node)
@@ -172,13 +174,13 @@ pub(super) async fn start(
     let restored = !loss::pending(&Disk::new(data.path())?)?.is_empty();
     let started = start_shards(settings, data, record.as_deref(), &peers, parts, panicked);
     let (shards, join) = started.await?;
-    if let (Some(place), Some(record)) = (place, record) {
+    if let (Some(entered), Some(record)) = (entered, record) {
         // Before anybody hears of a vote.
         record::note_votes(data.folder())?;
         let (sessions, _, watch) = parts;
         let linked = (&peers, &shards, sessions);
-        let links = Links::open(&place.membership, &record, linked, watch, restored)?;
-        place.door.leads_to(&links);
+        let links = Links::open(&entered.membership, &record, linked, watch, restored)?;
+        entered.door.leads_to(&links);
     }
     Ok((shards, join))
 }

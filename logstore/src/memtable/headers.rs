@@ -15,7 +15,7 @@ const _: () = assert!(crate::key::MAX_HEADER <= FIRST_CHUNK);
 
 /// Where a header stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct HeaderAt {
     /// The chunk's number, then the offset in it.
     at: u32,
     len: u16,
@@ -33,7 +33,7 @@ impl Headers {
     /// # Panics
     /// If it is longer than [`MAX_HEADER`](crate::key::MAX_HEADER), or the memtable holds
     /// 4 GiB of headers: it is flushed long before.
-    pub(super) fn push(&mut self, header: &[u8]) -> Place {
+    pub(super) fn push(&mut self, header: &[u8]) -> HeaderAt {
         let full = |chunk: &Vec<u8>| chunk.capacity().min(CHUNK) - chunk.len() < header.len();
         if self.chunks.last().is_none_or(full) {
             let bytes = if self.chunks.is_empty() {
@@ -48,14 +48,14 @@ impl Headers {
         let at = (number << CHUNK_BITS) | chunk.len();
         chunk.extend_from_slice(header);
         self.bytes += header.len() as u64;
-        Place {
+        HeaderAt {
             at: u32::try_from(at).expect("a memtable is flushed long before 4 GiB of headers"),
             len: u16::try_from(header.len()).expect("headers are at most 4 KiB"),
         }
     }
 
     /// Writes a header over another, in its place if it is not longer.
-    pub(super) fn replace(&mut self, place: Place, header: &[u8]) -> Place {
+    pub(super) fn replace(&mut self, place: HeaderAt, header: &[u8]) -> HeaderAt {
         let Ok(len) = u16::try_from(header.len()) else {
             return self.push(header);
         };
@@ -64,10 +64,10 @@ impl Headers {
         }
         let (chunk, offset) = place.split();
         self.chunks[chunk][offset..offset + header.len()].copy_from_slice(header);
-        Place { at: place.at, len }
+        HeaderAt { at: place.at, len }
     }
 
-    pub(super) fn get(&self, place: Place) -> &[u8] {
+    pub(super) fn get(&self, place: HeaderAt) -> &[u8] {
         let (chunk, offset) = place.split();
         &self.chunks[chunk][offset..offset + usize::from(place.len)]
     }
@@ -78,7 +78,7 @@ impl Headers {
     }
 }
 
-impl Place {
+impl HeaderAt {
     fn split(self) -> (usize, usize) {
         let at = self.at as usize;
         (at >> CHUNK_BITS, at & (CHUNK - 1))
@@ -98,7 +98,7 @@ mod tests {
             long in vec(any::<u8>(), MAX_HEADER),
         ) {
             let mut headers = Headers::default();
-            let mut places: Vec<Option<Place>> = vec![None; 41];
+            let mut places: Vec<Option<HeaderAt>> = vec![None; 41];
             let mut expected: Vec<Vec<u8>> = vec![Vec::new(); 41];
             let longest = (40, long);
             let mut bytes = 0;

@@ -22,7 +22,7 @@ use std::{io, sync::Arc};
 pub(crate) const ENDS: u64 = 2 * BLOCK as u64;
 
 /// Where the log goes on.
-pub(crate) struct Place {
+pub(crate) struct WriteAt {
     pub(crate) file: u32,
     pub(crate) offset: u64,
 }
@@ -84,7 +84,7 @@ pub(crate) struct Writer {
 impl Writer {
     pub(crate) fn new(
         storage: Arc<dyn Storage>,
-        place: Option<Place>,
+        place: Option<WriteAt>,
         numbers: Numbers,
         file_bytes: u64,
         plant: Planted,

@@ -14,7 +14,7 @@ use super::{
     interface::{Effect, HostSettings, ShardStatus},
     leader::{Leader, Leading},
     shared::Shared,
-    trail::Place,
+    trail::Footprint,
 };
 use crate::{
     command::{self, Settings},
@@ -509,8 +509,8 @@ impl<S: ShardStore> Shard<S> {
         }
     }
 
-    pub(super) fn place(&self) -> Place {
-        Place {
+    pub(super) fn place(&self) -> Footprint {
+        Footprint {
             shard: self.copy.id,
             position: self.copy.applied,
             served: self.leader.is_some(),

@@ -17,7 +17,7 @@ pub struct Trail {
 
 /// A place on a [`Trail`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Footprint {
     /// The shard that is stepped.
     pub shard: ShardId,
     /// The position that is being applied, else the last one that was.
@@ -28,7 +28,7 @@ pub struct Place {
 
 impl Trail {
     /// A step of this shard begins.
-    pub fn enter(&self, place: Place) {
+    pub fn enter(&self, place: Footprint) {
         self.shard
             .store(u32::from(place.shard.0) + 1, Ordering::Relaxed);
         self.position.store(place.position, Ordering::Relaxed);
@@ -47,9 +47,9 @@ impl Trail {
 
     /// Where it is now, if it is in a shard.
     #[must_use]
-    pub fn place(&self) -> Option<Place> {
+    pub fn place(&self) -> Option<Footprint> {
         let shard = self.shard.load(Ordering::Relaxed).checked_sub(1)?;
-        Some(Place {
+        Some(Footprint {
             shard: ShardId(u16::try_from(shard).expect("a shard's number was put in")),
             position: self.position.load(Ordering::Relaxed),
             served: self.served.load(Ordering::Relaxed),

@@ -33,7 +33,7 @@ use crate::{
 const FORMAT_1_AHEAD_MS: u64 = 24 * 60 * 60 * 1000;
 
 /// A number without its shard: milliseconds and counter, in the order of numbers.
-type Place = (u64, u16);
+type Stamp = (u64, u16);
 
 /// The number of the next message. `after` is what its sender had seen, 0 for nothing;
 /// `stands` are the rows of which one is there if that message stands in the conversation:
@@ -84,7 +84,7 @@ fn counts(shard: &View<'_>, clock_ms: u64, after: MsgId, stands: &[Key]) -> Step
 
 /// The lowest place of a shard whose number is above `id`. The shard stands between
 /// milliseconds and counter.
-fn above(here: ShardId, id: MsgId) -> Place {
+fn above(here: ShardId, id: MsgId) -> Stamp {
     if id.0 <= 0 {
         return (0, 0);
     }
@@ -98,7 +98,7 @@ fn above(here: ShardId, id: MsgId) -> Place {
 }
 
 /// As the first release counted: `after` moved a number by a day at most.
-fn format_1(clock_ms: u64, last: MsgId, after: MsgId) -> Place {
+fn format_1(clock_ms: u64, last: MsgId, after: MsgId) -> Stamp {
     let mut ms = clock_ms.max(last.ms());
     if after.0 > 0 {
         ms = ms.max(
