@@ -33,7 +33,7 @@ use crate::{
     log_index::LogIndex,
     manifest::{self, Checkpoint},
     plant::is_planted,
-    recovery::{self, Found, RecoveryReport, START_FILES, chain::TailRecord, live::Live},
+    recovery::{self, RecoveryReport, START_FILES, Surveyed, chain::TailRecord, live::Live},
     replicas::{Damage, ReplicaKey, ReplicaState, SegmentRef},
     storage::Storage,
     wal::{
@@ -204,7 +204,7 @@ fn check(options: &Options) -> Result<(), OpenError> {
 }
 
 /// Creates the first checkpoint; log files come after it is durable.
-fn create(storage: &dyn Storage, options: &Options) -> Result<Found, OpenError> {
+fn create(storage: &dyn Storage, options: &Options) -> Result<Surveyed, OpenError> {
     let io = |error: io::Error| match error.kind() {
         io::ErrorKind::StorageFull => OpenError::DiskFull {
             needed: options.file_bytes * (START_FILES as u64 + 1),
@@ -221,7 +221,7 @@ fn create(storage: &dyn Storage, options: &Options) -> Result<Found, OpenError> 
     };
     manifest::create(storage).map_err(io)?;
     let log_id = checkpoint.log_id;
-    Ok(Found {
+    Ok(Surveyed {
         checkpoint,
         replayed: recovery::replay::Replayed::default(),
         live: Live::default(),

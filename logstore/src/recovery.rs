@@ -55,7 +55,7 @@ pub struct RecoveryReport {
 }
 
 /// What a directory holds, and where its log goes on.
-pub(crate) struct Found {
+pub(crate) struct Surveyed {
     pub(crate) checkpoint: Checkpoint,
     pub(crate) replayed: Replayed,
     pub(crate) live: Live,
@@ -70,7 +70,10 @@ pub(crate) struct Found {
 }
 
 /// Reads a directory; `None` if it is new.
-pub(crate) fn find(storage: &dyn Storage, options: &Options) -> Result<Option<Found>, OpenError> {
+pub(crate) fn find(
+    storage: &dyn Storage,
+    options: &Options,
+) -> Result<Option<Surveyed>, OpenError> {
     let list = |directory| {
         let names = storage::names(storage, directory);
         names.map_err(|error| OpenError::io("listing the data directory", error))
@@ -137,7 +140,7 @@ pub(crate) fn find(storage: &dyn Storage, options: &Options) -> Result<Option<Fo
         .map_or(0, |last| last + 1)
         .max(checkpoint.next_file);
     let tail = chain.tail(&files);
-    Ok(Some(Found {
+    Ok(Some(Surveyed {
         numbers: chain.numbers(&files, &checkpoint),
         tail,
         checkpoint,

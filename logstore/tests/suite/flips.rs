@@ -21,9 +21,9 @@ const LOG: &str = "wal/00000000.wal";
 const BLOCK: usize = 4096;
 
 /// Entries and hard state of each shard.
-type Found = BTreeMap<u16, (Vec<LogEntry>, HardState)>;
+type Logs = BTreeMap<u16, (Vec<LogEntry>, HardState)>;
 
-fn found(opened: &Opened) -> Found {
+fn found(opened: &Opened) -> Logs {
     let replicas = opened.replicas.values();
     let of = |log| -> (Vec<LogEntry>, HardState) { (contents(log), log.hard_state()) };
     replicas
@@ -33,7 +33,7 @@ fn found(opened: &Opened) -> Found {
 
 /// Frames: creation of two shards, two of entries, one hard state with an entry.
 /// The last is proven by an empty one only if asked.
-fn disk(proven: bool) -> (SimulatedDisk, Vec<Found>) {
+fn disk(proven: bool) -> (SimulatedDisk, Vec<Logs>) {
     let disk = SimulatedDisk::new();
     let mut opened = open(Arc::new(disk.clone()), small()).unwrap();
     let one = create(&mut opened.log, 1);

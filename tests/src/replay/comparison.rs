@@ -102,7 +102,7 @@ fn change(plan: &Plan, operation: Operation, group_seq: u64) -> Change {
 }
 
 /// What a person's second device found.
-struct Found {
+struct SecondView {
     person: u32,
     view: View,
     histories: Vec<(u32, Vec<Seen>)>,
@@ -190,7 +190,7 @@ async fn synchronise(
     server: &Server,
     person: u32,
     network: &Network,
-) -> anyhow::Result<Found> {
+) -> anyhow::Result<SecondView> {
     let name = &script.plan.people[person as usize];
     let config = server.config(person, name, OFFLINE, network);
     let peers = script.peers(person);
@@ -233,7 +233,7 @@ async fn synchronise(
         ..View::default()
     };
     complaints.extend(unread(script, person, &view, &conversations, &peers));
-    Ok(Found {
+    Ok(SecondView {
         person,
         view,
         histories,

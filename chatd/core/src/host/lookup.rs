@@ -78,7 +78,7 @@ pub enum Lookup {
 }
 
 /// What a [`Lookup`] finds.
-pub(super) enum Found {
+pub(super) enum LookedUp {
     /// An answer, or a refusal.
     Page(Box<Result<Body, Refusal>>),
     /// The events, and the oldest that the inbox still has.
@@ -101,7 +101,7 @@ impl Lookup {
         drop(self.run(rows));
     }
 
-    pub(super) fn run(&self, rows: &impl ReadRows) -> Result<Found, Unreadable> {
+    pub(super) fn run(&self, rows: &impl ReadRows) -> Result<LookedUp, Unreadable> {
         let page = match self {
             Self::Inbox {
                 user,
@@ -117,18 +117,18 @@ impl Lookup {
             Self::Events { user, after, limit } => {
                 let events = inbox::events(rows, *user, *after, *limit, EVENT_BATCH_BYTES)?;
                 let oldest = inbox::head(rows, *user)?.map_or(1, |head| head.oldest());
-                return Ok(Found::Events { oldest, events });
+                return Ok(LookedUp::Events { oldest, events });
             }
             Self::Receipts { user, after } => {
                 let receipts = marks::receipts_since(rows, *user, *after, RECEIPTS)?;
                 let done = receipts.len() < RECEIPTS;
-                return Ok(Found::Receipts { receipts, done });
+                return Ok(LookedUp::Receipts { receipts, done });
             }
             Self::Writers { user, of } => {
                 let writers = of
                     .iter()
                     .map(|writer| Ok((*writer, inbox::has_written(rows, *user, *writer)?)));
-                return writers.collect::<Result<_, _>>().map(Found::Writers);
+                return writers.collect::<Result<_, _>>().map(LookedUp::Writers);
             }
             Self::Device {
                 user,
@@ -137,10 +137,10 @@ impl Lookup {
             } => {
                 inbox::head(rows, *user)?;
                 rows.range(&keys::all(user.key(), keys::DEVICE, &[], devices + 1))?;
-                return inbox::cursor(rows, *user, *device).map(Found::Cursor);
+                return inbox::cursor(rows, *user, *device).map(LookedUp::Cursor);
             }
         };
-        Ok(Found::Page(Box::new(page)))
+        Ok(LookedUp::Page(Box::new(page)))
     }
 }
 

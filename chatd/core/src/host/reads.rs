@@ -12,7 +12,7 @@ use super::{
     cold_reads::{Purpose, Warming},
     interface::Effect,
     leader::Leading,
-    lookup::{Found, Lookup},
+    lookup::{LookedUp, Lookup},
     refusals::too_many_reads,
     shared::Shared,
 };
@@ -176,15 +176,20 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     /// `None`: it would have to wait for the disk.
-    fn find(&self, lookup: &Lookup) -> Option<Result<Found, Unreadable>> {
+    fn find(&self, lookup: &Lookup) -> Option<Result<LookedUp, Unreadable>> {
         let at_hand = self.copy.replica.store().at_hand();
         let found = lookup.run(&at_hand);
         (!at_hand.met_cold()).then_some(found)
     }
 
-    fn found(&mut self, shared: &mut Shared, purpose: Purpose, found: Result<Found, Unreadable>) {
+    fn found(
+        &mut self,
+        shared: &mut Shared,
+        purpose: Purpose,
+        found: Result<LookedUp, Unreadable>,
+    ) {
         match (purpose, found) {
-            (Purpose::Answer(origin), Ok(Found::Page(page))) => answer(shared, origin, *page),
+            (Purpose::Answer(origin), Ok(LookedUp::Page(page))) => answer(shared, origin, *page),
             (
                 Purpose::Marks {
                     origin,
@@ -192,7 +197,7 @@ impl<S: ShardStore> Leading<'_, S> {
                     group,
                     follow,
                 },
-                Ok(Found::Page(page)),
+                Ok(LookedUp::Page(page)),
             ) => {
                 let page = page.and_then(|page| {
                     if follow {
@@ -204,7 +209,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 });
                 answer(shared, origin, page);
             }
-            (Purpose::Subscribe(origin), Ok(Found::Writers(users))) => {
+            (Purpose::Subscribe(origin), Ok(LookedUp::Writers(users))) => {
                 self.subscribed(shared, origin, &users);
             }
             (
@@ -218,7 +223,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 let why = format!("{unreadable}: the operators are told");
                 shared.refuse(origin, Refusal::new(Code::Damaged, why));
             }
-            (Purpose::Page(session), Ok(Found::Events { oldest, events })) => {
+            (Purpose::Page(session), Ok(LookedUp::Events { oldest, events })) => {
                 if let Some(feed) = self.leader.delivery.feed(session) {
                     let bytes = events.iter().map(|event| event.body.content.len()).sum();
                     let units = cost::caught_up(events.len(), bytes);
@@ -226,14 +231,14 @@ impl<S: ShardStore> Leading<'_, S> {
                 }
                 self.leader.delivery.events_page(session, oldest, events);
             }
-            (Purpose::Page(session), Ok(Found::Receipts { receipts, done })) => {
+            (Purpose::Page(session), Ok(LookedUp::Receipts { receipts, done })) => {
                 if let Some(feed) = self.leader.delivery.feed(session) {
                     let units = cost::marks_caught_up(receipts.len());
                     self.leader.accounts.caught_up(shared.now, feed.user, units);
                 }
                 self.leader.delivery.receipts_page(session, receipts, done);
             }
-            (Purpose::Attach(attach), Ok(Found::Cursor(cursor))) => {
+            (Purpose::Attach(attach), Ok(LookedUp::Cursor(cursor))) => {
                 self.admit(shared, *attach, cursor);
             }
             // What cannot be read is not absent: the shard stops.
