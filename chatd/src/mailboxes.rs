@@ -32,7 +32,7 @@ const ENDED: usize = 65_536;
 
 /// What waits for a holder.
 #[derive(Default)]
-struct Held {
+struct Backlog {
     bytes: usize,
     /// One of its clients has taken something lately.
     reads: bool,
@@ -106,21 +106,23 @@ impl Sessions {
     fn make_room(&self) {
         let enough = self.bounds.total_bytes / 8 * 7;
         let now = Instant::now();
-        let mut users: HashMap<Holder, Held> = HashMap::new();
+        let mut users: HashMap<Holder, Backlog> = HashMap::new();
         for stripe in &self.stripes {
             for mailbox in lock(stripe).values() {
                 let (bytes, reads) = mailbox.waits(now);
                 if bytes > 0 {
-                    let held = users.entry(mailbox.holder()).or_default();
-                    held.bytes += bytes;
-                    held.reads |= reads;
-                    held.mailboxes.push(Arc::clone(mailbox));
+                    let backlog = users.entry(mailbox.holder()).or_default();
+                    backlog.bytes += bytes;
+                    backlog.reads |= reads;
+                    backlog.mailboxes.push(Arc::clone(mailbox));
                 }
             }
         }
         let mut users: Vec<_> = users.into_iter().collect();
-        users.sort_unstable_by_key(|(holder, held)| (held.reads, Reverse(held.bytes), *holder));
-        for (_, Held { mailboxes, .. }) in users {
+        users.sort_unstable_by_key(|(holder, backlog)| {
+            (backlog.reads, Reverse(backlog.bytes), *holder)
+        });
+        for (_, Backlog { mailboxes, .. }) in users {
             if self.queued_bytes() <= enough {
                 break;
             }

@@ -59,7 +59,7 @@ pub(crate) struct Feed {
     /// Events it takes.
     pub credits: u32,
     /// Its page is being read into memory, or waits for that: it wants no other.
-    pub held: bool,
+    pub waits_for_page: bool,
     /// Since when it is behind without credit or ACK.
     pub slow_since_ms: Option<u64>,
     /// Events of this pass.
@@ -347,7 +347,7 @@ impl Delivery {
     /// is not asked for again, and no other of this session is.
     pub(crate) fn hold(&mut self, session: SessionId) {
         if let Some(feed) = self.feeds.get_mut(&session) {
-            feed.held = true;
+            feed.waits_for_page = true;
             self.wanting.remove(&session);
         }
     }
@@ -355,7 +355,7 @@ impl Delivery {
     /// The session may have its page now.
     pub(crate) fn release(&mut self, session: SessionId) {
         if let Some(feed) = self.feeds.get_mut(&session) {
-            feed.held = false;
+            feed.waits_for_page = false;
             self.wanting.insert(session);
         }
     }
@@ -451,7 +451,7 @@ impl Delivery {
 }
 
 fn want(wanting: &mut BTreeSet<SessionId>, session: SessionId, feed: &Feed) {
-    if !feed.held {
+    if !feed.waits_for_page {
         wanting.insert(session);
     }
 }

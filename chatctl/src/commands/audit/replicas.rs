@@ -19,16 +19,16 @@ use crate::{
 
 /// What the node says of a shard.
 #[derive(Deserialize)]
-struct Shard {
+struct ToldShard {
     shard: u16,
     /// So many there are.
     shards: u16,
-    copies: Vec<Held>,
+    copies: Vec<ToldCopy>,
 }
 
 /// A copy.
 #[derive(Clone, Deserialize)]
-struct Held {
+struct ToldCopy {
     node: String,
     address: String,
     /// Why nothing is known of it.
@@ -66,7 +66,7 @@ struct Compared {
     differs: Option<(u64, u16, Contents)>,
 }
 
-fn compare(copies: &[&Held]) -> Compared {
+fn compare(copies: &[&ToldCopy]) -> Compared {
     let up_to = copies.iter().map(|copy| copy.flushed).min().unwrap_or(0);
     let from = copies.iter().map(|copy| copy.left_out).max().unwrap_or(0);
     let mut named = BTreeMap::<_, Contents>::new();
@@ -112,7 +112,7 @@ pub(super) async fn run(global: &Global) -> Result<(), Failure> {
     let bar = output::bar(global.output, 1, "shards");
     let (mut next, mut count) = (0, 1);
     while next < count {
-        let told: Shard = serde_json::from_value(admin.segments(next).await?)
+        let told: ToldShard = serde_json::from_value(admin.segments(next).await?)
             .map_err(|error| Failure::new(FAILED, format!("the node's answer: {error}")))?;
         count = told.shards;
         next += 1;
@@ -175,7 +175,7 @@ const fn verdict(compared: &Compared, known: usize, copies: usize) -> &'static s
     }
 }
 
-fn row(told: &Shard, compared: &Compared, verdict: &str, known: usize) -> Vec<String> {
+fn row(told: &ToldShard, compared: &Compared, verdict: &str, known: usize) -> Vec<String> {
     vec![
         told.shard.to_string(),
         format!("{known} of {}", told.copies.len()),
@@ -185,8 +185,8 @@ fn row(told: &Shard, compared: &Compared, verdict: &str, known: usize) -> Vec<St
     ]
 }
 
-fn line(told: &Shard, compared: &Compared, verdict: &str) -> Value {
-    let copy = |copy: &Held| {
+fn line(told: &ToldShard, compared: &Compared, verdict: &str) -> Value {
+    let copy = |copy: &ToldCopy| {
         json!({
             "node": copy.node, "address": copy.address, "flushed": copy.flushed, "trouble": copy.trouble,
         })
@@ -215,14 +215,14 @@ mod tests {
     use super::*;
 
     /// A copy with a segment at each of these positions.
-    fn held(address: &str, flushed: u64, segments: &[(u64, &str)]) -> Held {
+    fn held(address: &str, flushed: u64, segments: &[(u64, &str)]) -> ToldCopy {
         let segment = |(position, digest): &(u64, &str)| Segment {
             position: *position,
             part: 0,
             level: 0,
             digest: (*digest).to_owned(),
         };
-        Held {
+        ToldCopy {
             node: String::new(),
             address: address.to_owned(),
             trouble: None,
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn what_one_copy_does_not_tell_of_is_not_missing() {
         let a = held("a", 9, &[(3, "x"), (5, "y"), (9, "z")]);
-        let b = Held {
+        let b = ToldCopy {
             left_out: 5,
             ..held("b", 9, &[(9, "z")])
         };

@@ -44,11 +44,11 @@ pub trait Here {
 pub struct Ear {
     node: NodeId,
     /// What a full queue has not taken, and nobody would say again: merged, as the session does at home.
-    kept: BTreeMap<(ShardId, SessionId), Kept>,
+    waiting: BTreeMap<(ShardId, SessionId), Waiting>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct Waiting {
     who: (UserId, DeviceId),
     resend: Resend,
 }
@@ -59,7 +59,7 @@ impl Ear {
     pub const fn new(node: NodeId) -> Self {
         Self {
             node,
-            kept: BTreeMap::new(),
+            waiting: BTreeMap::new(),
         }
     }
 
@@ -116,9 +116,9 @@ impl Ear {
             _ => unreachable!("who waits for an answer has one"),
         };
         let session = to.request.session();
-        let kept = self.kept.entry((to.shard, session)).or_default();
-        kept.who = (user, device.unwrap_or(kept.who.1));
-        if !kept.resend.keep(to) {
+        let waiting = self.waiting.entry((to.shard, session)).or_default();
+        waiting.who = (user, device.unwrap_or(waiting.who.1));
+        if !waiting.resend.keep(to) {
             let many = "the shard's queue is full and too many marks wait: connect again";
             let close = ToSession::Close(Refusal::new(Code::Overloaded, many));
             peers.say(self.node, &ToNode::Session(session, close));
@@ -127,9 +127,9 @@ impl Ear {
 
     /// Offers again what a full queue has not taken. True if something is left.
     pub fn offer(&mut self, here: &mut impl Here) -> bool {
-        while let Some(((shard, session), kept)) = self.kept.pop_first() {
-            let who = kept.who;
-            let mut offers = kept.resend.offer(session, who, shard).into_iter();
+        while let Some(((shard, session), waiting)) = self.waiting.pop_first() {
+            let who = waiting.who;
+            let mut offers = waiting.resend.offer(session, who, shard).into_iter();
             while let Some(to) = offers.next() {
                 if let Err(to) = here.submit(to) {
                     let mut resend = Resend::default();
@@ -137,7 +137,8 @@ impl Ear {
                         // As many as before: they fit.
                         resend.keep(to);
                     }
-                    self.kept.insert((shard, session), Kept { who, resend });
+                    self.waiting
+                        .insert((shard, session), Waiting { who, resend });
                     return true;
                 }
             }
@@ -148,7 +149,7 @@ impl Ear {
     /// Whether it asks more than this node takes: then the connection has to end.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.kept.len() > MAX_OFFERED
+        self.waiting.len() > MAX_OFFERED
     }
 
     /// The connection has ended: what the node's sessions have here is forgotten, behind all that was heard
