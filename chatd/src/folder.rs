@@ -40,9 +40,9 @@ pub enum FolderError {
     Foreign {
         /// Of which the owner is another.
         path: String,
-        /// Its owner.
+        /// The uid that owns it.
         owner: u32,
-        /// Us.
+        /// The uid of this process.
         user: u32,
     },
     /// It is a link, or no file.
@@ -59,7 +59,7 @@ pub enum FolderError {
     Io {
         /// The file or folder.
         path: String,
-        /// Why.
+        /// What the system said.
         error: io::Error,
     },
 }

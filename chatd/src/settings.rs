@@ -54,7 +54,7 @@ pub enum Problem {
     Unreadable {
         /// The file of settings.
         path: String,
-        /// Why.
+        /// What kept it from being read.
         error: String,
     },
     /// It is no YAML, or not of the shape of settings.
@@ -70,7 +70,7 @@ pub enum Problem {
     Unknown {
         /// The file, variable or option that names it.
         origin: Origin,
-        /// The key.
+        /// As it was written.
         key: String,
         /// The known key that is most like it.
         nearest: Option<&'static str>,
@@ -80,7 +80,7 @@ pub enum Problem {
     Duplicate {
         /// The second place that names it.
         origin: Origin,
-        /// The key.
+        /// The key that stands twice.
         key: String,
         /// The line of the first.
         before: usize,
@@ -90,7 +90,7 @@ pub enum Problem {
     Value {
         /// The file, variable or option that says it.
         origin: Origin,
-        /// The key.
+        /// The setting that does not take the value.
         key: &'static str,
         /// What was given.
         given: String,
@@ -105,9 +105,9 @@ pub enum Problem {
 /// Where a value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// The file.
+    /// The file of settings.
     File {
-        /// Its path.
+        /// Where the file was read.
         path: String,
         /// The line, from 1, if it could be found.
         line: Option<usize>,
@@ -116,7 +116,7 @@ pub enum Origin {
     Environment(String),
     /// A flag.
     Flag(String),
-    /// The table.
+    /// Nobody has set it: the default of the table.
     Default,
 }
 

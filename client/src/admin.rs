@@ -43,7 +43,7 @@ pub enum AdminError {
     Refused {
         /// What was asked.
         path: String,
-        /// The status.
+        /// The status code of HTTP.
         status: u16,
         /// What it said.
         text: String,
@@ -62,7 +62,7 @@ pub struct Admin {
 pub struct Answer {
     /// The HTTP status.
     pub status: u16,
-    /// The body.
+    /// The body of the response, not parsed.
     pub text: String,
 }
 

@@ -58,7 +58,7 @@ pub enum Incoming {
     Connected(Connected),
     /// The connection was lost; the client is trying again.
     Disconnected {
-        /// Why.
+        /// What ended the connection, for people.
         reason: String,
         /// The pause before the next attempt.
         retry_in: Duration,
@@ -76,7 +76,7 @@ pub enum Incoming {
 /// A session that began.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Connected {
-    /// Its number.
+    /// The number that WELCOME and the server's logs show.
     pub session: u64,
     /// Who one is.
     pub user: UserId,

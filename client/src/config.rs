@@ -102,14 +102,14 @@ pub enum Endpoint {
     Quic {
         /// Name or address.
         host: String,
-        /// UDP.
+        /// The server's UDP port.
         port: u16,
     },
     /// `ws://host:port` or `wss://host:port`.
     WebSocket {
         /// Name or address.
         host: String,
-        /// TCP.
+        /// The server's TCP port.
         port: u16,
         /// `wss`.
         tls: bool,
@@ -128,7 +128,7 @@ impl Endpoint {
         }
     }
 
-    /// Its port.
+    /// Of UDP for QUIC, of TCP for a WebSocket.
     #[must_use]
     pub const fn port(&self) -> u16 {
         match self {
@@ -411,7 +411,7 @@ pub enum Content {
     Custom {
         /// Their type, at most 128 bytes.
         kind: String,
-        /// They.
+        /// Bytes that the server does not look into.
         data: Bytes,
     },
 }

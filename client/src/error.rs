@@ -12,7 +12,7 @@ use crate::queue::QueueError;
 pub struct Refused {
     /// The code, if this version knows it.
     pub code: Option<Code>,
-    /// Its number.
+    /// The number of the error code: stable, as texts are not.
     pub number: u32,
     /// Whether the same can succeed later.
     pub retryable: bool,
@@ -90,7 +90,7 @@ pub enum SendError {
     /// [`crate::Client::try_send`] only: try later.
     #[error("{bound} messages wait for their answer already: wait for one of them")]
     QueueFull {
-        /// The bound.
+        /// What the queue takes at most.
         bound: usize,
     },
     /// The message could not be written to the queue's file: it is not sent.
@@ -99,15 +99,15 @@ pub enum SendError {
     /// The server's final word: sending the same again is useless.
     #[error("message {id} is refused: {refused}")]
     Refused {
-        /// The message.
+        /// The message that was not stored.
         id: ClientId,
-        /// Why.
+        /// What the server said.
         refused: Refused,
     },
     /// [`crate::Client::abandon`] was called. It may have been committed all the same.
     #[error("message {id} was given up: whether it was committed is not known")]
     Abandoned {
-        /// The message.
+        /// The message that was given up.
         id: ClientId,
     },
     /// The client ended first: whether the message was committed is not known. One

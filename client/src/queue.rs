@@ -58,13 +58,13 @@ pub enum QueueError {
     /// Another client has it open.
     #[error("{} is in use by another client: give this one a file of its own", path.display())]
     InUse {
-        /// The file.
+        /// Where the queue is stored.
         path: PathBuf,
     },
     /// It is no queue, or one of a newer version.
     #[error("{} is no queue that this version reads: give the client another file", path.display())]
     Format {
-        /// The file.
+        /// Where the queue is stored.
         path: PathBuf,
     },
     /// The operating system failed. After a failed write the queue takes nothing more
@@ -73,7 +73,7 @@ pub enum QueueError {
     Io {
         /// What was tried.
         action: &'static str,
-        /// The file.
+        /// Where the queue is stored.
         path: PathBuf,
         /// What the system said.
         reason: String,
@@ -81,7 +81,7 @@ pub enum QueueError {
     /// One message is longer than a record may be.
     #[error("a message of {bytes} bytes: the queue takes at most 1 MiB")]
     TooLarge {
-        /// Its length.
+        /// The length of what was refused.
         bytes: usize,
     },
     /// The client ended first.

@@ -52,13 +52,13 @@ pub enum FlushError {
     /// There is no room. Try again when there is.
     #[error("no room for segment {path}: free disk space; nothing is lost meanwhile")]
     DiskFull {
-        /// The file.
+        /// The file that found no room.
         path: String,
     },
     /// A write or a sync failed: the node must stop, nothing is known of the disk.
     #[error("writing segment {path} failed: {source}; the node must stop")]
     Disk {
-        /// The file.
+        /// The file at which the disk failed.
         path: String,
         /// What the disk said.
         source: io::Error,

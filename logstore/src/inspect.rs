@@ -32,7 +32,7 @@ pub struct Description {
 /// A block of a segment.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockDescription {
-    /// Its number.
+    /// Its number within the segment.
     pub number: u32,
     /// What it holds; `None` if it cannot be read.
     pub kind: Option<Kind>,
@@ -60,7 +60,7 @@ pub struct InboxDescription {
     pub inbox: u64,
     /// Rows that are not postings.
     pub rows: u64,
-    /// Postings.
+    /// How many postings the inbox has in this segment.
     pub postings: u64,
     /// Append families with their first sequence, last sequence and number of rows.
     pub sequences: Vec<(u8, u64, u64, u64)>,

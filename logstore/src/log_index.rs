@@ -17,7 +17,7 @@ pub struct LogEntry {
     pub term: u64,
     /// The caller's type of entry.
     pub kind: u8,
-    /// Its content.
+    /// Bytes of the caller's: the engine does not look into them.
     pub payload: Bytes,
 }
 
@@ -40,7 +40,7 @@ pub enum AppendError {
         "an entry at position {position} after the last at {last}: entries between are missing"
     )]
     Gap {
-        /// The entry's.
+        /// The position of the entry that was refused.
         position: u64,
         /// The log's last.
         last: u64,
@@ -48,7 +48,7 @@ pub enum AppendError {
     /// The position was compacted away, so it is committed and cannot change.
     #[error("an entry at position {position}, but the log is compacted up to {compacted}")]
     Compacted {
-        /// The entry's.
+        /// The position of the entry that was refused.
         position: u64,
         /// The last position compacted away.
         compacted: u64,

@@ -56,18 +56,18 @@ pub struct WholeLoss {
     pub key: ReplicaKey,
     /// Positions up to here were written.
     pub last_position: u64,
-    /// Its segments.
+    /// The segments that are given up with it.
     pub segments: Vec<LostSegment>,
 }
 
 /// A segment of a replica that begins empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostSegment {
-    /// The file.
+    /// Where the segment stands, or stood.
     pub path: String,
     /// Rows that are not postings.
     pub rows: u64,
-    /// Postings.
+    /// How many postings go with it.
     pub postings: u64,
     /// What is wrong with it; `None` if it can be read and goes all the same.
     pub damage: Option<String>,
@@ -105,7 +105,7 @@ pub enum LossError {
          use the version that wrote it, or a newer one"
     )]
     UnknownSegment {
-        /// The shard.
+        /// The shard whose log names the segment.
         shard: u16,
         /// The segment's number.
         id: u64,
@@ -119,7 +119,7 @@ pub enum LossError {
     /// A segment cannot be rewritten, or its fence not be lifted.
     #[error("segment {path}: {source}")]
     Segment {
-        /// The file.
+        /// The file of that segment.
         path: String,
         /// What the disk said.
         source: io::Error,

@@ -97,7 +97,7 @@ pub enum OpenError {
          knows formats up to {known}: start the version that wrote it, or a newer one"
     )]
     NewerKind {
-        /// The kind.
+        /// The number of the kind that this version does not know.
         kind: u8,
         /// The format that brought it.
         needs: u16,

@@ -157,7 +157,7 @@ pub(crate) fn find(
 /// A frame as a person looks at it.
 #[derive(Clone, Debug)]
 pub struct DumpedFrame {
-    /// The file.
+    /// The number of the log file that it stands in.
     pub file: u32,
     /// Where it begins.
     pub offset: u64,

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// A replica's name on this node: the shard, and a number that is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaKey {
-    /// The shard.
+    /// The shard that it is a copy of.
     pub shard: u16,
     /// The replica's number on this node.
     pub replica: u32,
@@ -36,14 +36,14 @@ impl ReplicaKey {
 pub struct SegmentRef {
     /// Its number within the replica; never reused.
     pub id: u64,
-    /// Its description.
+    /// Stored and given back by the log, which does not read it.
     pub meta: Bytes,
 }
 
 /// Where a replica's log was found to be damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// The frame.
+    /// The number of the frame at which it was found.
     pub lsn: u64,
     /// The last position that is there without a gap.
     pub kept_to: u64,

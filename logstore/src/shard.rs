@@ -62,7 +62,7 @@ pub enum ShardError {
         "segment {id} of shard {shard} is described in a form that this version does not know: start the version that wrote it, or a newer one"
     )]
     UnknownSegment {
-        /// The shard.
+        /// The shard whose log names the segment.
         shard: u16,
         /// The segment's number.
         id: u64,
@@ -71,7 +71,7 @@ pub enum ShardError {
     /// repaired, nothing of it may be served.
     #[error("shard {shard}: {source}")]
     Segment {
-        /// The shard.
+        /// The shard whose log names the segment.
         shard: u16,
         /// What is wrong.
         source: ReadError,

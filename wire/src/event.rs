@@ -132,7 +132,7 @@ impl Header {
 pub struct Event {
     /// Its place in the inbox; 0 if it was read elsewhere.
     pub inbox_seq: u64,
-    /// Its header.
+    /// All of the event but its body.
     pub header: Header,
     /// What it says.
     pub body: Body,

@@ -14,7 +14,7 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
-    /// So many.
+    /// How many conversations are listed at most.
     #[arg(long, short = 'n', default_value_t = 50)]
     limit: usize,
 }

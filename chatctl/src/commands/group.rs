@@ -16,7 +16,7 @@ use crate::{
 pub(crate) enum Options {
     /// Create a group; you are its owner.
     Create {
-        /// Its name.
+        /// What members see the group called.
         name: String,
         /// People by name.
         members: Vec<String>,
@@ -48,7 +48,7 @@ pub(crate) enum Options {
         group: String,
         /// The member's name.
         member: String,
-        /// The role.
+        /// What the member is from now on.
         role: RoleName,
     },
     /// Rename a group.

@@ -169,7 +169,7 @@ pub struct PlacedReplica {
 /// See [`Command::Attach`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Attach {
-    /// The app.
+    /// The app that the token names.
     #[prost(string, tag = "1")]
     pub app: String,
     /// The token's `sub`.
@@ -178,7 +178,7 @@ pub struct Attach {
     /// `UserId::of(app, name)`.
     #[prost(fixed64, tag = "3")]
     pub user: u64,
-    /// The device.
+    /// Which of the user's devices begins a session.
     #[prost(fixed64, tag = "4")]
     pub device: u64,
     /// The cursor the device resumes from, if it resumes.
@@ -198,7 +198,7 @@ pub struct Send {
     /// The sender's app.
     #[prost(string, tag = "1")]
     pub app: String,
-    /// The sender.
+    /// The user of the session that asked.
     #[prost(fixed64, tag = "2")]
     pub sender: u64,
     /// The sender's name.
@@ -245,7 +245,7 @@ pub struct GroupOp {
     /// The op id, 16 bytes.
     #[prost(bytes = "bytes", tag = "4")]
     pub op_id: Bytes,
-    /// The group.
+    /// The group that is made or changed.
     #[prost(fixed64, tag = "5")]
     pub group: u64,
     /// `chat_wire::frame::group_change::Kind`.
@@ -275,7 +275,7 @@ pub struct Deliver {
     /// The shard whose outbox it is.
     #[prost(uint32, tag = "1")]
     pub source: u32,
-    /// Its incarnation.
+    /// Of the source: entries of one that has not asked first are not applied.
     #[prost(fixed64, tag = "2")]
     pub incarnation: u64,
     /// The number of the entry in the outbox for this shard; 0 asks what is applied,
@@ -343,16 +343,16 @@ pub struct SentCopy {
 /// See [`Effect::GroupMessage`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct GroupMessage {
-    /// The group.
+    /// The group whose roster says who gets it.
     #[prost(fixed64, tag = "1")]
     pub group: u64,
     /// Its place in the group's log.
     #[prost(uint64, tag = "2")]
     pub group_seq: u64,
-    /// Its number.
+    /// As the group's home numbered it: the same in every inbox.
     #[prost(int64, tag = "3")]
     pub msg_id: i64,
-    /// The sender.
+    /// The member whose own event it is.
     #[prost(fixed64, tag = "4")]
     pub sender: u64,
     /// The sender's name.
@@ -379,7 +379,7 @@ pub struct GroupChanged {
     /// Who of this shard goes.
     #[prost(fixed64, repeated, tag = "5")]
     pub left: Vec<u64>,
-    /// The group.
+    /// The group whose roster changes.
     #[prost(fixed64, tag = "6")]
     pub group: u64,
 }
@@ -387,7 +387,7 @@ pub struct GroupChanged {
 /// See [`Command::OutboxConfirm`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OutboxConfirm {
-    /// The destination.
+    /// The shard that has applied the entries.
     #[prost(uint32, tag = "1")]
     pub destination: u32,
     /// Of which incarnation.
@@ -491,7 +491,7 @@ pub struct Floor {
 /// See [`Command::Incarnation`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Incarnation {
-    /// Random.
+    /// Drawn by the proposer, since applying draws nothing.
     #[prost(fixed64, tag = "1")]
     pub incarnation: u64,
 }

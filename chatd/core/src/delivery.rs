@@ -154,7 +154,7 @@ impl Delivery {
         self.by_user.get(&user).map_or(&[], |sessions| sessions)
     }
 
-    /// A session.
+    /// `None` if the session is not attached here.
     #[must_use]
     pub(crate) fn feed(&self, session: SessionId) -> Option<&Feed> {
         self.feeds.get(&session)

@@ -25,7 +25,7 @@ pub struct Now {
 /// Who a session speaks for, as its token says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The app.
+    /// The tenant: users of another one are never found.
     pub app: String,
     /// The name: the token's `sub`.
     pub name: String,
@@ -75,7 +75,7 @@ pub enum Request {
     Send {
         /// Who waits.
         origin: Origin,
-        /// The command.
+        /// As it is to stand in the log, without its body.
         send: Box<command::Send>,
         /// The sealed body.
         body: Bytes,
@@ -84,7 +84,7 @@ pub enum Request {
     GroupOp {
         /// Who waits.
         origin: Origin,
-        /// The command.
+        /// As it is to stand in the log, without its body.
         op: Box<command::GroupOp>,
         /// The sealed body: the `GroupChange` it becomes.
         body: Bytes,
@@ -102,7 +102,7 @@ pub enum Request {
     Mark {
         /// Where it was said.
         session: SessionId,
-        /// The reader.
+        /// The user whose SEEN mark rises.
         user: UserId,
         /// A peer's, one's own, or a group's.
         conversation: ConversationId,
@@ -219,7 +219,7 @@ pub struct Attach {
     pub session: SessionId,
     /// As a token said it.
     pub identity: Identity,
-    /// The device.
+    /// Which of the user's devices: each has one session at most.
     pub device: DeviceId,
     /// Where it resumes.
     pub resume: Option<Resume>,
@@ -265,7 +265,7 @@ pub struct Resume {
 /// Reads at the user's shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Read {
-    /// HISTORY.
+    /// HISTORY: a page of one conversation.
     History {
         /// Of which conversation.
         conversation: ConversationId,
@@ -274,7 +274,7 @@ pub enum Read {
         /// Events at most.
         limit: u32,
     },
-    /// CONVERSATIONS.
+    /// CONVERSATIONS: a page of them, the one with the newest event first.
     Conversations {
         /// Opaque; empty for the first page.
         cursor: Bytes,
@@ -295,16 +295,16 @@ pub enum HistoryFrom {
 /// Reads at a group's home. All need membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupRead {
-    /// GROUP_GET.
+    /// GROUP_GET: the group as it is now.
     State,
-    /// MEMBERS.
+    /// MEMBERS: a page of them, with their roles.
     Members {
         /// Opaque; empty for the first page.
         cursor: Bytes,
         /// Entries at most.
         limit: u32,
     },
-    /// MARKS.
+    /// MARKS: a page of how far members have got.
     Marks {
         /// Whether RECEIPTs of the group follow from now on.
         follow: bool,
@@ -326,14 +326,14 @@ pub enum ToSession {
     Answer {
         /// The request's number.
         req: u32,
-        /// The answer.
+        /// What the client is told.
         body: frame::Body,
     },
     /// A message is committed.
     Sent {
         /// The request's number.
         req: u32,
-        /// The answer.
+        /// What the client is told; of a retry the first answer.
         sent: frame::Sent,
         /// Members of the group; 0 to a person.
         members: u32,
@@ -363,7 +363,7 @@ pub enum ToSession {
     /// An older session of the device had spent so many units more than this one was told
     /// when it began; below zero if it gave them back.
     SpentBefore {
-        /// Units.
+        /// A plain SEND is 100.
         units: i64,
     },
     /// The user is no member of a group any more: its home sends no RECEIPTs of it.

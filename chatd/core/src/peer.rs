@@ -61,7 +61,7 @@ pub enum Segments {
     },
     /// All that a list holds is here: another one is needed, if any.
     Has {
-        /// Which list.
+        /// Which list: what its segments hold.
         position: u64,
     },
     /// The next piece that is needed.
@@ -77,9 +77,9 @@ pub enum Segments {
     Piece {
         /// As it was asked for.
         position: u64,
-        /// The same.
+        /// By its number in the list.
         segment: u64,
-        /// The same.
+        /// Where in its file the piece begins.
         offset: u64,
         /// Bytes of the file.
         piece: Bytes,

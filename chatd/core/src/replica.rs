@@ -73,7 +73,7 @@ pub(crate) struct LostLog {
 /// `Replica::persisted` of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToPersist {
-    /// Its number.
+    /// The number by which the replica is told that this is durable.
     pub ready: u64,
     /// New entries.
     pub entries: Vec<LogEntry>,

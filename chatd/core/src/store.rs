@@ -148,7 +148,7 @@ pub struct Range {
 /// A conversation of an inbox, as the lists of segments have it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupHead {
-    /// The conversation.
+    /// The conversation: a peer's id, one's own or a group's.
     pub group: u64,
     /// Its highest order (msg_id) here.
     pub order: u64,

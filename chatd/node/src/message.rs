@@ -44,7 +44,7 @@ pub enum ToLog {
         key: ReplicaKey,
         /// Up to and with this position.
         position: u64,
-        /// Its term.
+        /// The term of the entry at that position.
         term: u64,
     },
     /// A replica is not stepped any more: it will not be flushed.

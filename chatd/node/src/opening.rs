@@ -77,7 +77,7 @@ impl Config {
 /// A shard that would panic again if it were stepped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Panicked {
-    /// Its number.
+    /// Its number; 0 is the system shard.
     pub shard: u16,
     /// The position of its log at which it did.
     pub position: u64,
@@ -93,7 +93,7 @@ pub struct Hooks {
 }
 
 impl Hooks {
-    /// Nobody.
+    /// Hooks that do nothing.
     pub const NONE: Self = Self {
         opens: |_| {},
         applies: |_, _| {},
@@ -137,7 +137,7 @@ pub enum OpenError {
 /// A shard that cannot be stepped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Down {
-    /// Its number.
+    /// Its number; 0 is the system shard.
     pub shard: u16,
     /// Why, and what to do.
     pub reason: String,

@@ -26,7 +26,7 @@ pub struct Queues {
     pub sessions: usize,
     /// From here on it takes nothing that is sent again: messages of shards, and wishes of the log.
     pub shards: usize,
-    /// Its length.
+    /// The whole length of a worker's queue.
     pub worker: usize,
     /// Of the log writer. It has a place for all that workers may have on its way there.
     pub log: usize,

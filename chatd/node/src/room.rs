@@ -82,7 +82,7 @@ impl SharedRoom {
         }
     }
 
-    /// After it.
+    /// After a pass: what it has not used of what was lent.
     pub fn give_back(&self, returned: Returned) {
         self.change(signed(returned.left) - signed(returned.reserve));
     }

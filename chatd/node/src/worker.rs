@@ -146,7 +146,7 @@ impl Worker {
         self.host.add_shard(id, replica, store, now)
     }
 
-    /// Its shards.
+    /// Its shards, to be looked at.
     #[must_use]
     pub const fn host(&self) -> &Host<RaftStore> {
         &self.host

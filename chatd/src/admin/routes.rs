@@ -228,7 +228,7 @@ impl Admin {
     }
 }
 
-/// The routes.
+/// All that the admin port answers.
 pub fn router(admin: Arc<Admin>) -> Router {
     Router::new()
         .route("/healthz", get(healthz))

@@ -32,7 +32,7 @@ pub struct Spent {
     pub user: UserId,
     /// A number of its app.
     pub app: u64,
-    /// Units.
+    /// A plain SEND is 100.
     pub units: u64,
     /// Bytes that wait for its client now, or have come in part.
     pub held_bytes: u64,

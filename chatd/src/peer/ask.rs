@@ -38,7 +38,7 @@ pub(super) async fn dial(
     TlsConnector::from(config).connect(name, stream).await
 }
 
-/// Asks it.
+/// One request to another node, on a connection of its own.
 pub(super) async fn ask(
     tls: &Tls,
     address: SocketAddr,

@@ -28,7 +28,7 @@ pub(super) const ONCE: &[u8] = b"http/1.1";
 /// Where a node's certificate is.
 #[derive(Clone, Debug)]
 pub struct Files {
-    /// Its own.
+    /// This node's own certificate and key.
     pub own: tls::Files,
     /// Of the authorities of all nodes; two while one takes the place of the other.
     pub authorities: Vec<PathBuf>,

@@ -40,7 +40,7 @@ pub struct Wishes {
 /// A node, as it says itself.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Card {
-    /// Its number.
+    /// The number of the node.
     pub node: String,
     /// The first name in its certificate.
     pub name: String,

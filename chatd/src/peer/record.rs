@@ -65,9 +65,9 @@ pub enum RecordError {
     /// It is not what was written.
     #[error("the founding record {path} cannot be used: {reason}")]
     Wrong {
-        /// The file.
+        /// Where the record stands.
         path: String,
-        /// Why.
+        /// What is wrong with it.
         reason: String,
     },
 }

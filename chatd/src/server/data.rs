@@ -43,7 +43,7 @@ pub enum DataError {
     NotWritable {
         /// The data directory.
         path: String,
-        /// Why.
+        /// What the system said.
         error: io::Error,
     },
     /// It, or a file in it, is not ours alone.

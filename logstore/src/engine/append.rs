@@ -40,7 +40,7 @@ pub enum Append {
     NameReplica {
         /// It must exist.
         key: ReplicaKey,
-        /// Its name.
+        /// Bytes of the caller's, given back at each start.
         name: Bytes,
     },
     /// A replica ends: its log and its segments are not needed any more.
@@ -54,7 +54,7 @@ pub enum Append {
         key: ReplicaKey,
         /// Up to and with this position.
         position: u64,
-        /// Its term.
+        /// The term of the entry at that position.
         term: u64,
     },
     /// Segments were added and removed: the commit point of a flush or compaction.
@@ -65,7 +65,7 @@ pub enum Append {
         key: ReplicaKey,
         /// The segments hold the state up to and with this position.
         position: u64,
-        /// Its term.
+        /// The term of the entry at that position.
         term: u64,
         /// The new ones.
         added: Vec<SegmentRef>,
@@ -79,7 +79,7 @@ pub enum Append {
         key: ReplicaKey,
         /// They hold the state up to and with this position.
         position: u64,
-        /// Its term.
+        /// The term of the entry at that position.
         term: u64,
         /// All segments.
         segments: Vec<SegmentRef>,

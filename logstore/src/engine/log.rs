@@ -76,13 +76,13 @@ pub enum LogError {
     /// [`Log::pins`], compact, and [`Log::reclaim`].
     #[error("the log has reached its budget of {budget_bytes} bytes: shards must be flushed first")]
     Full {
-        /// The budget.
+        /// What all log files together may take.
         budget_bytes: u64,
     },
     /// An entry is too large for any frame. Nothing was written.
     #[error("an entry of {bytes} bytes; at most {most} fit a frame of the log")]
     TooLarge {
-        /// The entry's.
+        /// The length of the entry that was refused.
         bytes: usize,
         /// See [`Log::max_entry_bytes`].
         most: usize,
@@ -92,7 +92,7 @@ pub enum LogError {
     Refused {
         /// The replica that the batch names.
         key: ReplicaKey,
-        /// Why.
+        /// What contradicts the log.
         what: &'static str,
     },
 }

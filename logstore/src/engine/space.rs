@@ -72,7 +72,7 @@ pub struct Space {
 }
 
 impl Log {
-    /// Figures.
+    /// How the log is now, in figures.
     #[must_use]
     pub fn stats(&self) -> LogStats {
         LogStats {

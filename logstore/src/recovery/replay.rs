@@ -23,7 +23,7 @@ use crate::{
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The sum.
+/// What all records of the log add up to.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     pub(crate) replicas: Replicas,

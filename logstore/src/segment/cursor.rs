@@ -142,7 +142,7 @@ pub(crate) struct RowCursor {
 
 /// What a segment may have of a range.
 pub(crate) enum Share {
-    /// Nothing.
+    /// No row of it: the segment need not be touched.
     Nothing,
     /// Nothing before this key, in the order asked for: until a read comes there the
     /// segment need not be touched.

@@ -33,7 +33,7 @@ pub enum ReadError {
         "{part} of {segment} is damaged ({reason}): repair the shard from a peer, or look at the file with `chatctl inspect`"
     )]
     Damaged {
-        /// The file.
+        /// The file that is damaged.
         segment: String,
         /// Where in it.
         part: Part,
@@ -45,13 +45,13 @@ pub enum ReadError {
         "the disk failed under {segment} in an earlier run: check the disk; then repair the shard from a peer, or lift the fence with `chatctl inspect --verify` if the file can be read again"
     )]
     Fenced {
-        /// The file.
+        /// The file that is fenced.
         segment: String,
     },
     /// The file could not be opened or mapped.
     #[error("cannot open {segment}: {source}")]
     Open {
-        /// The file.
+        /// The file that could not be opened.
         segment: String,
         /// What the disk said.
         source: io::Error,

@@ -36,7 +36,7 @@ const FOOTER_MAGIC: &[u8; 8] = b"LGSTFOOT";
 /// What a segment is called in the log of its shard, the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
-    /// The shard.
+    /// The shard whose rows it holds.
     pub shard: u16,
     /// The highest position whose writes are in it or in an older one.
     pub position: u64,
@@ -79,13 +79,13 @@ impl Name {
 /// records and the manifest keep, about 150 bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentMeta {
-    /// Its name.
+    /// Whose segment it is, and which.
     pub name: Name,
     /// Length of the file; replicas may differ in it.
     pub file_bytes: u64,
     /// Rows that are not postings, deleted ones too.
     pub rows: u64,
-    /// Postings.
+    /// How many postings it holds.
     pub postings: u64,
     /// The lowest key.
     pub min: Key,

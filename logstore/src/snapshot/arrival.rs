@@ -57,7 +57,7 @@ pub enum ArrivalError {
     /// comes so twice, take another sender.
     #[error("{segment} did not arrive as its list describes it: {part}, {reason}")]
     Damaged {
-        /// The file.
+        /// The file that arrived damaged.
         segment: String,
         /// Where in it.
         part: Part,
@@ -68,13 +68,13 @@ pub enum ArrivalError {
     /// free what came before it, give the snapshot up.
     #[error("no room for {segment} of a snapshot: free disk space; the shard is as it was")]
     DiskFull {
-        /// The file.
+        /// The file that found no room.
         segment: String,
     },
     /// A write or a sync failed: the node must stop, nothing is known of the disk.
     #[error("writing {segment} of a snapshot failed: {source}; the node must stop")]
     Disk {
-        /// The file.
+        /// The file at which the disk failed.
         segment: String,
         /// What the disk said.
         source: io::Error,

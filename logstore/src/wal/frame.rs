@@ -112,7 +112,7 @@ pub struct Origin {
 /// A record's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct RecordHeader {
-    /// The shard.
+    /// The shard that the record is about.
     pub shard: u16,
     /// What it is; see [`kind`].
     pub kind: u8,
@@ -141,7 +141,7 @@ pub struct RecordHeader {
 pub struct Record<'a> {
     /// Everything but length and checksum, which [`encode`] fills in.
     pub header: RecordHeader,
-    /// The body.
+    /// What the record says, laid out as its kind has it.
     pub body: &'a [u8],
 }
 
@@ -152,7 +152,7 @@ pub enum NotAFrame {
     Invalid,
     /// A sound frame of a format from the future.
     Newer {
-        /// Its format.
+        /// The format that the frame names.
         format: u16,
     },
     /// More bytes are needed to tell.

@@ -43,7 +43,7 @@ pub struct FoundRecord {
 /// What a file holds.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ScannedFile {
-    /// Its number.
+    /// The number in the file's name.
     pub number: u32,
     /// In the order of the file, with rising lsn.
     pub frames: Vec<FoundFrame>,

@@ -26,7 +26,7 @@ struct ToldShard {
     copies: Vec<ToldCopy>,
 }
 
-/// A copy.
+/// What one node tells of its copy.
 #[derive(Clone, Deserialize)]
 struct ToldCopy {
     node: String,

@@ -102,7 +102,7 @@ pub enum ToHost {
     Shard(Box<ShardMessage>),
     /// Another replica of a shard says something.
     Peer {
-        /// Of both.
+        /// The shard that sender and receiver are replicas of.
         shard: ShardId,
         /// May be lost, repeated and passed by others.
         message: Box<PeerMessage>,
@@ -179,7 +179,7 @@ pub enum Effect {
     ToPeer {
         /// Where that replica is.
         node: NodeId,
-        /// Of both.
+        /// The shard that sender and receiver are replicas of.
         shard: ShardId,
         /// The host there is told [`ToHost::Peer`].
         message: Box<PeerMessage>,

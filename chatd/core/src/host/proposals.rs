@@ -112,7 +112,7 @@ impl Proposals {
         self.short_since_ms.is_some()
     }
 
-    /// Since when.
+    /// Since when the first command finds no room in the log.
     pub(super) const fn short_since_ms(&self) -> Option<u64> {
         self.short_since_ms
     }

@@ -35,12 +35,12 @@ pub enum Promise {
     Has {
         /// Of the log.
         position: u64,
-        /// The sender's.
+        /// The term that the promising replica is in.
         term: u64,
     },
     /// It votes for nobody else in this term.
     Votes {
-        /// In which.
+        /// The term of the election.
         term: u64,
         /// For whom.
         candidate: ReplicaId,

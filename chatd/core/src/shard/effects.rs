@@ -17,7 +17,7 @@ use crate::{
 /// What `step` asks for before it can go on. Bounded: see each command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
-    /// Rows.
+    /// Single rows, whether they exist or not.
     pub keys: Vec<Key>,
     /// Bounded ranges.
     pub ranges: Vec<Range>,
@@ -88,7 +88,7 @@ pub(crate) struct NewEvent {
     pub user: UserId,
     /// Its number there.
     pub inbox_seq: u64,
-    /// Its header.
+    /// All of the event but its body.
     pub header: Header,
 }
 
@@ -160,7 +160,7 @@ pub(crate) enum Notice {
 pub(crate) enum Step {
     /// Call again with these found.
     Needs(Needs),
-    /// Done.
+    /// Nothing more is needed: what the command does.
     Effects(Box<Effects>),
     /// A row that was found has no value of its kind: applying stops here.
     Unreadable(Unreadable),

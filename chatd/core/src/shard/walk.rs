@@ -31,7 +31,7 @@ pub struct WalkRequest {
 /// An inbox that has events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Walked {
-    /// Its key.
+    /// Its inbox key, not its user's id.
     pub inbox: u64,
     /// Its last event that is stored.
     pub last: u64,

@@ -7,13 +7,13 @@ use prost::Message;
 /// Who an inbox belongs to.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Profile {
-    /// The user.
+    /// The hash of app and name.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// The app.
+    /// The tenant: for users of another one this inbox is not there.
     #[prost(bytes = "bytes", tag = "2")]
     pub app: Bytes,
-    /// The name.
+    /// Kept so that a second name with the same id is refused.
     #[prost(bytes = "bytes", tag = "3")]
     pub name: Bytes,
     /// When it was made, ms since 1970.
@@ -74,7 +74,7 @@ pub struct Mark {
 /// Which mark a version changed.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MarkOf {
-    /// The conversation.
+    /// A peer's id, one's own or a group's.
     #[prost(fixed64, tag = "1")]
     pub conversation: u64,
     /// Whose mark.
@@ -113,7 +113,7 @@ pub struct OpAnswer {
     /// The group's name.
     #[prost(bytes = "bytes", tag = "1")]
     pub name: Bytes,
-    /// Its members.
+    /// How many members the group had then.
     #[prost(uint32, tag = "2")]
     pub members: u32,
     /// The actor's role.
@@ -127,13 +127,13 @@ pub struct OpAnswer {
 /// What a group is, at its home.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Group {
-    /// The group.
+    /// The hash of creator and op id.
     #[prost(fixed64, tag = "1")]
     pub group: u64,
     /// The app of the group and all its members.
     #[prost(bytes = "bytes", tag = "2")]
     pub app: Bytes,
-    /// Its name.
+    /// What members see it called.
     #[prost(bytes = "bytes", tag = "3")]
     pub name: Bytes,
     /// Who made it.
@@ -145,7 +145,7 @@ pub struct Group {
     /// Kept for end-to-end encryption; 0 in this version.
     #[prost(uint64, tag = "6")]
     pub epoch: u64,
-    /// Members.
+    /// How many members it has.
     #[prost(uint32, tag = "7")]
     pub members: u32,
     /// Members who are owners.
@@ -173,10 +173,10 @@ pub struct GroupHead {
 /// A member, at the group's home.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Member {
-    /// The user.
+    /// The hash of the group's app and the name.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// The name.
+    /// For lists and changes, since an id does not give it back.
     #[prost(bytes = "bytes", tag = "2")]
     pub name: Bytes,
     /// `frame::Role`.
@@ -201,13 +201,13 @@ pub struct MemberMark {
 /// A member who lives in this shard.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Roster {
-    /// The user.
+    /// Whose inbox gets the group's events.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// The app.
+    /// That of the group and all its members.
     #[prost(bytes = "bytes", tag = "2")]
     pub app: Bytes,
-    /// The name.
+    /// The name that `user` is the hash of, with the app.
     #[prost(bytes = "bytes", tag = "3")]
     pub name: Bytes,
 }
@@ -239,7 +239,7 @@ pub struct OutboxState {
     /// The same up to `confirmed`.
     #[prost(uint64, tag = "4")]
     pub confirmed_bytes: u64,
-    /// See above.
+    /// Added to a row's number, it is the number that the destination is told.
     #[prost(uint64, tag = "5")]
     pub shift: u64,
     /// The incarnation is new, and the destination has not yet said what it had
@@ -254,7 +254,7 @@ pub struct OutboxState {
 /// What is applied of a source's outbox.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Source {
-    /// Its incarnation.
+    /// Of the source: entries of another one are not applied.
     #[prost(fixed64, tag = "1")]
     pub incarnation: u64,
     /// Everything up to here.
@@ -276,7 +276,7 @@ pub struct Last {
 /// A shard's incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Incarnation {
-    /// Random.
+    /// Drawn by the proposer, since applying draws nothing.
     #[prost(fixed64, tag = "1")]
     pub incarnation: u64,
     /// How many there were before: outboxes of a first incarnation need no handshake.
