@@ -149,7 +149,7 @@ impl Key {
 
     /// The milliseconds in the UUIDv7 of a dedup key.
     #[must_use]
-    pub fn client_ms(&self) -> u64 {
+    pub(crate) fn client_ms(&self) -> u64 {
         self.number(8) >> 16
     }
 

@@ -116,7 +116,7 @@ impl LogIndex {
     }
 
     /// Cuts everything after a position.
-    pub fn truncate_after(&mut self, position: u64) {
+    pub(crate) fn truncate_after(&mut self, position: u64) {
         while self.last_position() > position {
             let Some(slot) = self.slots.pop_back() else {
                 return;

@@ -207,7 +207,7 @@ impl Replicas {
 impl ReplicaState {
     /// The hard state to go on with: what was flushed was committed.
     #[must_use]
-    pub fn raised_hard_state(&self) -> HardState {
+    pub(crate) fn raised_hard_state(&self) -> HardState {
         HardState {
             commit: self.hard_state.commit.max(self.flushed.0),
             ..self.hard_state

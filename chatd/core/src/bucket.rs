@@ -24,7 +24,7 @@ pub struct Rate {
 impl Rate {
     /// `units` a second.
     #[must_use]
-    pub const fn a_second(units: u64, burst: u64) -> Self {
+    pub(crate) const fn a_second(units: u64, burst: u64) -> Self {
         Self {
             units,
             per_ms: 1_000,
@@ -34,7 +34,7 @@ impl Rate {
 
     /// `units` an hour, and so many at once.
     #[must_use]
-    pub const fn an_hour(units: u64) -> Self {
+    pub(crate) const fn an_hour(units: u64) -> Self {
         Self {
             units,
             per_ms: 3_600_000,

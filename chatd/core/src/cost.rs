@@ -41,13 +41,13 @@ pub const HELLO: u32 = 50;
 /// A new token for it: its signature is checked.
 pub const REAUTH: u32 = 150;
 /// A frame that only tells something.
-pub const SIGNAL: u32 = 1;
+pub(crate) const SIGNAL: u32 = 1;
 /// A MARK that no event has paid for.
 pub const MARK: u32 = 10;
 /// Members of a group that has not told its size yet, for a message: the answer tells it.
 pub const UNKNOWN_MEMBERS: u32 = 64;
 /// The same for TYPING, which has no answer.
-pub const UNKNOWN_TYPED_TO: u32 = 256;
+pub(crate) const UNKNOWN_TYPED_TO: u32 = 256;
 
 /// Of a SEND, at the shard that numbers it: most of it are sockets, the log and the copy.
 const SEND_AT_ONCE: u32 = 25;
@@ -80,7 +80,7 @@ pub const fn device_rate(limits: &Limits) -> Rate {
 
 /// What was done before, or is refused, with a body of so many bytes.
 #[must_use]
-pub fn nothing_done(body_bytes: usize) -> u32 {
+pub(crate) fn nothing_done(body_bytes: usize) -> u32 {
     NOTHING_DONE + long(body_bytes)
 }
 
@@ -92,7 +92,7 @@ pub fn send(body_bytes: usize) -> u32 {
 
 /// A SEND to a group: the body stands once in each shard where members live.
 #[must_use]
-pub fn group_send(body_bytes: usize, members: u32) -> u32 {
+pub(crate) fn group_send(body_bytes: usize, members: u32) -> u32 {
     let copies = members.clamp(1, SHARDS);
     let deliveries = members.saturating_mul(DELIVERY);
     (SEND + deliveries).saturating_add(long(body_bytes).saturating_mul(copies))
@@ -106,7 +106,7 @@ pub fn group_change(named: usize) -> u32 {
 
 /// The same with the names: each stands in the logs of many shards.
 #[must_use]
-pub fn group_op(op: &GroupOp) -> u32 {
+pub(crate) fn group_op(op: &GroupOp) -> u32 {
     let long = |member: &Member| member.name.len().saturating_sub(SHORT_NAME) / 2;
     let long = op.members.iter().map(long).sum();
     group_change(op.members.len()).saturating_add(count(long))
@@ -129,7 +129,7 @@ pub fn page(entries: usize, bytes: usize) -> u32 {
 /// A page before it is read: as if all that was asked for were there, and long. What it is less
 /// is given back when its client takes it: who does not read pays.
 #[must_use]
-pub fn page_asked(limit: u32) -> u32 {
+pub(crate) fn page_asked(limit: u32) -> u32 {
     let longest = (limit as usize).saturating_mul(CONTENT_BYTES as usize);
     page(limit as usize, longest.min(UNREAD_PAGE_BYTES))
 }

@@ -207,7 +207,7 @@ impl Request {
 
     /// Whether the session waits for what becomes of it.
     #[must_use]
-    pub const fn is_answered(&self) -> bool {
+    pub(crate) const fn is_answered(&self) -> bool {
         matches!(self, Self::Attach(_)) || self.origin().is_some()
     }
 }
@@ -528,6 +528,6 @@ pub struct OutboxItem {
 
 /// Where something lives: short for the two steps that everybody takes.
 #[must_use]
-pub fn home_of(conversation: ConversationId) -> InboxKey {
+pub(crate) fn home_of(conversation: ConversationId) -> InboxKey {
     InboxKey(chat_wire::ids::mix64(conversation.0))
 }

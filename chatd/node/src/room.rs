@@ -93,7 +93,7 @@ impl SharedRoom {
     }
 
     /// By the log thread, after a change: what the budget still allows.
-    pub fn set_free(&self, room: Room) {
+    pub(crate) fn set_free(&self, room: Room) {
         let proposed = room.ready_bytes - self.lendable.load(Ordering::Acquire);
         let free = room.budget_bytes - proposed.max(0);
         self.free

@@ -120,7 +120,7 @@ impl BatchBuilder {
 
     /// The length of the payload with another command.
     #[must_use]
-    pub fn bytes_with(&self, command: &Command, body: &[u8]) -> usize {
+    pub(crate) fn bytes_with(&self, command: &Command, body: &[u8]) -> usize {
         self.out.len() + COMMAND_HEADER_BYTES + command.meta_len() + body.len()
     }
 

@@ -21,7 +21,7 @@ pub enum Rules {
 
 impl Rules {
     /// Those of what is written.
-    pub const WRITTEN: Self = Self::Two;
+    pub(crate) const WRITTEN: Self = Self::Two;
 
     /// The number in the entry.
     #[must_use]

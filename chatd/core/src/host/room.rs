@@ -77,7 +77,7 @@ pub struct LogRoom {
 
 impl LogRoom {
     /// For a host that has its log alone.
-    pub const UNBOUNDED: Self = Self {
+    pub(crate) const UNBOUNDED: Self = Self {
         lent: u64::MAX,
         free: u64::MAX,
         capacity: u64::MAX,

@@ -35,7 +35,7 @@ impl ShardMap {
 
     /// What `ShardMap::even(shards).shard_of(key)` says, without making the map.
     #[must_use]
-    pub fn even_owner(shards: u16, key: InboxKey) -> ShardId {
+    pub(crate) fn even_owner(shards: u16, key: InboxKey) -> ShardId {
         let width = (1u128 << 64) / u128::from(shards.max(1));
         let range = u16::try_from(u128::from(key.0) / width).unwrap_or(u16::MAX);
         ShardId(range.min(shards.max(1) - 1) + 1)

@@ -98,7 +98,7 @@ pub const INCARNATION: u8 = 127;
 pub const SHARD: InboxKey = InboxKey(0);
 
 /// Longest value of a row, in bytes.
-pub const MAX_VALUE_BYTES: usize = 4096;
+pub(crate) const MAX_VALUE_BYTES: usize = 4096;
 
 fn two(first: u64, second: u64) -> [u8; 16] {
     let mut sub = [0; 16];
@@ -133,7 +133,7 @@ pub fn mark(inbox: InboxKey, conversation: ConversationId, user: UserId) -> Key 
 
 /// The mark that a version of an inbox changed.
 #[must_use]
-pub fn mark_version(inbox: InboxKey, version: u64) -> Key {
+pub(crate) fn mark_version(inbox: InboxKey, version: u64) -> Key {
     Key::new(inbox, MARK_VERSION, &version.to_be_bytes())
 }
 
@@ -158,13 +158,13 @@ pub fn posting(inbox: InboxKey, family: u8, conversation: ConversationId, msg_id
 
 /// The newest posting of a conversation.
 #[must_use]
-pub fn newest_posting(inbox: InboxKey, family: u8, conversation: ConversationId) -> Range {
+pub(crate) fn newest_posting(inbox: InboxKey, family: u8, conversation: ConversationId) -> Range {
     newest_posting_up_to(inbox, family, conversation, MsgId(i64::MAX))
 }
 
 /// The newest posting of a conversation that is not behind a number.
 #[must_use]
-pub fn newest_posting_up_to(
+pub(crate) fn newest_posting_up_to(
     inbox: InboxKey,
     family: u8,
     conversation: ConversationId,
@@ -202,19 +202,19 @@ pub fn member(group: GroupId, member: InboxKey) -> Key {
 
 /// What a member has read, at the group's home.
 #[must_use]
-pub fn member_mark(group: GroupId, member: InboxKey) -> Key {
+pub(crate) fn member_mark(group: GroupId, member: InboxKey) -> Key {
     Key::new(group.key(), MEMBER_MARK, &member.0.to_be_bytes())
 }
 
 /// What moves with every event of a group.
 #[must_use]
-pub fn group_head(group: GroupId) -> Key {
+pub(crate) fn group_head(group: GroupId) -> Key {
     Key::new(group.key(), GROUP_HEAD, &[])
 }
 
 /// An event of a group's log.
 #[must_use]
-pub fn group_log(group: GroupId, group_seq: u64) -> Key {
+pub(crate) fn group_log(group: GroupId, group_seq: u64) -> Key {
     Key::new(group.key(), GROUP_LOG, &group_seq.to_be_bytes())
 }
 
@@ -226,7 +226,7 @@ pub fn roster(group: GroupId, member: InboxKey) -> Key {
 
 /// The member's inbox of a key made by [`roster`].
 #[must_use]
-pub fn roster_inbox(key: &Key) -> InboxKey {
+pub(crate) fn roster_inbox(key: &Key) -> InboxKey {
     InboxKey(word(key.sub(), 8))
 }
 
@@ -241,13 +241,13 @@ pub fn outbox(destination: ShardId, row: u64) -> Key {
 
 /// Where an outbox stands.
 #[must_use]
-pub fn outbox_state(destination: ShardId) -> Key {
+pub(crate) fn outbox_state(destination: ShardId) -> Key {
     Key::new(SHARD, OUTBOX_STATE, &destination.0.to_be_bytes())
 }
 
 /// A mark on its way to another shard.
 #[must_use]
-pub fn pending_mark(destination: ShardId, target: u64, user: UserId) -> Key {
+pub(crate) fn pending_mark(destination: ShardId, target: u64, user: UserId) -> Key {
     let mut sub = [0; 18];
     sub[..2].copy_from_slice(&destination.0.to_be_bytes());
     sub[2..].copy_from_slice(&two(target, user.0));
@@ -327,7 +327,7 @@ pub fn word(sub: &[u8], at: usize) -> u64 {
 ///
 /// # Errors
 /// [`Unreadable`] if it is no number.
-pub fn posting_seq(key: &Key, row: &Row) -> Result<u64, Unreadable> {
+pub(crate) fn posting_seq(key: &Key, row: &Row) -> Result<u64, Unreadable> {
     <[u8; 8]>::try_from(&row.header[..])
         .map(u64::from_be_bytes)
         .map_err(|_| Unreadable(format!("posting {key:?} holds no number")))
