@@ -327,6 +327,9 @@ fn unready(status: &NodeStatus, draining: bool, has_keys: bool) -> Option<String
             "{behind} copies have not caught up with their leaders yet"
         ));
     }
+    if status.shards.iter().any(|report| !report.finds_room()) {
+        why.push("requests find no room in the log: see log.budget_bytes".to_owned());
+    }
     if status.silent_threads > 0 {
         why.push(format!(
             "{} shard threads do not answer",
@@ -463,6 +466,40 @@ mod tests {
             down: Vec::new(),
             silent_threads: 0,
         }
+    }
+
+    #[test]
+    fn a_node_whose_log_had_no_room_did_not_say_why_it_is_not_ready() {
+        let after = |no_room_ms| {
+            let report = crate::shards::ShardReport {
+                shard: 1,
+                replica: "1".into(),
+                thread: 0,
+                serves: true,
+                led_by: Some("1".into()),
+                lags: [].into(),
+                caught_up: true,
+                term: 1,
+                last: 1,
+                committed: 1,
+                applied: 1,
+                flushed: 0,
+                queued: 0,
+                sessions: 0,
+                outbox_entries: 0,
+                outbox_age_ms: 0,
+                inbox_lag_ms: 0,
+                no_room_ms,
+                stopped: None,
+            };
+            let node = NodeStatus {
+                shards: vec![report],
+                ..status()
+            };
+            unready(&node, false, true)
+        };
+        assert_eq!(after(4_999), None);
+        assert!(after(5_000).unwrap().contains("no room in the log"));
     }
 
     #[test]

@@ -118,7 +118,7 @@ impl NodeStatus {
                 report.is_served(&own)
                     && report.caught_up
                     && report.stopped.is_none()
-                    && report.no_room_ms < NO_ROOM_MS
+                    && report.finds_room()
             });
         Self {
             node: own,
@@ -175,6 +175,11 @@ impl NodeStatus {
 }
 
 impl ShardReport {
+    /// False once the budget of the log has refused its requests for too long.
+    pub(crate) const fn finds_room(&self) -> bool {
+        self.no_room_ms < NO_ROOM_MS
+    }
+
     /// Whether it is, here or by another node than this one.
     #[must_use]
     pub fn is_served(&self, node: &str) -> bool {
