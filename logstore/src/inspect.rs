@@ -4,7 +4,7 @@
 
 use crate::{
     cache::BlockCache,
-    key::{Key, Order, Row},
+    key::{Direction, Key, Row},
     mmap::FAULTS,
     reads::ReadError,
     segment::{
@@ -222,7 +222,7 @@ pub fn rows(
 ) -> Result<(), ReadError> {
     let segment = segment(storage, path)?;
     let (from, to) = (Key::first(0, 0), Key::last(u64::MAX, u8::MAX));
-    let mut cursors = RowCursor::open(&segment, &from, &to, Order::Rising)?;
+    let mut cursors = RowCursor::open(&segment, &from, &to, Direction::Rising)?;
     loop {
         let next = cursors.iter_mut().filter(|cursor| cursor.key().is_some());
         let Some(next) = next.min_by_key(|cursor| cursor.key()) else {

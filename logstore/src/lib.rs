@@ -14,7 +14,7 @@
 //! use logstore::{
 //!     cache::BlockCache,
 //!     engine::{self, Append, Options},
-//!     key::{BodyRef, Key, Order, Value, Write},
+//!     key::{BodyRef, Key, Direction, Value, Write},
 //!     log_index::LogEntry,
 //!     replicas::ReplicaKey,
 //!     segment::{MapLimits, SegmentFiles, SegmentOptions},
@@ -87,7 +87,7 @@
 //! let flushed = found.flushed.0;
 //! let shard = Shard::open(key, found.log, flushed, &found.segments, &files, segments)?;
 //! let (first, last) = (Key::first(7, MEASURED), Key::last(7, MEASURED));
-//! let newest = shard.range(&first, &last, Order::Falling, 10)?;
+//! let newest = shard.range(&first, &last, Direction::Falling, 10)?;
 //! assert_eq!(newest[0].1.header, "noon");
 //! assert_eq!(newest[0].1.body.as_deref(), Some(&b"21.5 degrees"[..]));
 //! assert_eq!(shard.get(&Key::new(7, NAME, b""))?.expect("it has a name").header, "roof");
@@ -100,7 +100,6 @@ pub mod engine;
 pub mod flush;
 mod hot;
 pub mod inspect;
-pub mod key;
 pub mod log_index;
 pub mod loss;
 mod manifest;
@@ -116,3 +115,5 @@ pub mod shard;
 pub mod snapshot;
 pub mod storage;
 pub mod wal;
+
+pub use logstore_types::key;

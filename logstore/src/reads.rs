@@ -16,7 +16,7 @@ use crate::{
         reader::Segment,
     },
 };
-pub use crate::{key::Order, memtable::Span, segment::ReadError};
+pub use crate::{key::Direction, memtable::Span, segment::ReadError};
 use bytes::Bytes;
 use std::{
     cell::RefCell,
@@ -145,10 +145,10 @@ impl<'a> Rows<'a> {
         self,
         from: &Key,
         to: &Key,
-        order: Order,
+        direction: Direction,
         limit: usize,
     ) -> Result<Vec<(Key, Row)>, ReadError> {
-        self.range_within(from, to, order, limit, usize::MAX)
+        self.range_within(from, to, direction, limit, usize::MAX)
     }
 
     /// As [`Rows::range`], and it ends behind the row with which bodies have `body_bytes` bytes. With
@@ -160,22 +160,22 @@ impl<'a> Rows<'a> {
         self,
         from: &Key,
         to: &Key,
-        order: Order,
+        direction: Direction,
         limit: usize,
         body_bytes: usize,
     ) -> Result<Vec<(Key, Row)>, ReadError> {
         let with_bodies = body_bytes > 0;
         let mut bytes = 0;
-        let mut merge = Merge::new(order);
+        let mut merge = Merge::new(direction);
         for table in self.memtables() {
-            merge.add_older([Layer::new(table, from, to, order)]);
+            merge.add_older([Layer::new(table, from, to, direction)]);
         }
         for segment in self.segments() {
-            match RowCursor::share(segment, from, to, order)? {
+            match RowCursor::share(segment, from, to, direction)? {
                 Share::Nothing => {}
                 Share::Behind(key) => merge.add_older([Layer::Later { segment, key }]),
                 Share::Unknown => {
-                    let cursors = RowCursor::open(segment, from, to, order)?;
+                    let cursors = RowCursor::open(segment, from, to, direction)?;
                     merge.add_older(cursors.into_iter().map(Layer::Segment));
                 }
             }
@@ -189,7 +189,7 @@ impl<'a> Rows<'a> {
         {
             let layer = &mut merge.layers[number];
             if let Layer::Later { segment, .. } = *layer {
-                let cursors = RowCursor::open(segment, from, to, order)?;
+                let cursors = RowCursor::open(segment, from, to, direction)?;
                 merge.add(age, cursors.into_iter().map(Layer::Segment));
                 continue;
             }
@@ -322,17 +322,17 @@ impl<'a> Rows<'a> {
 struct Merge<'a> {
     layers: Vec<Layer<'a>>,
     heads: BinaryHeap<Head>,
-    order: Order,
+    direction: Direction,
     /// Layers of higher ages are older; two of one segment hold different keys.
     ages: usize,
 }
 
 impl<'a> Merge<'a> {
-    fn new(order: Order) -> Self {
+    fn new(direction: Direction) -> Self {
         Self {
             layers: Vec::new(),
             heads: BinaryHeap::new(),
-            order,
+            direction,
             ages: 0,
         }
     }
@@ -350,12 +350,12 @@ impl<'a> Merge<'a> {
     }
 
     fn head(&mut self, key: Option<Key>, age: usize, number: usize) {
-        let order = self.order;
+        let direction = self.direction;
         let head = key.map(|key| Head {
             key,
             age,
             number,
-            order,
+            direction,
         });
         self.heads.extend(head);
     }
@@ -369,14 +369,14 @@ struct Head {
     age: usize,
     /// The layer's place.
     number: usize,
-    order: Order,
+    direction: Direction,
 }
 
 impl Ord for Head {
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_key = match self.order {
-            Order::Rising => other.key.cmp(&self.key),
-            Order::Falling => self.key.cmp(&other.key),
+        let by_key = match self.direction {
+            Direction::Rising => other.key.cmp(&self.key),
+            Direction::Falling => self.key.cmp(&other.key),
         };
         by_key.then((other.age, other.number).cmp(&(self.age, self.number)))
     }
@@ -403,11 +403,11 @@ enum Layer<'a> {
 }
 
 impl<'a> Layer<'a> {
-    fn new(table: &'a Memtable, from: &Key, to: &Key, order: Order) -> Self {
+    fn new(table: &'a Memtable, from: &Key, to: &Key, direction: Direction) -> Self {
         let rows = table.range(from, to);
-        let mut rows: Box<dyn Iterator<Item = _>> = match order {
-            Order::Rising => Box::new(rows),
-            Order::Falling => Box::new(rows.rev()),
+        let mut rows: Box<dyn Iterator<Item = _>> = match direction {
+            Direction::Rising => Box::new(rows),
+            Direction::Falling => Box::new(rows.rev()),
         };
         let at = rows.next();
         Self::Memory { rows, at }

@@ -11,7 +11,7 @@ use crate::{
     engine::Append,
     flush::{FlushJob, Flushed},
     hot::HotRows,
-    key::{Key, Order, Row, Write},
+    key::{Direction, Key, Row, Write},
     log_index::LogIndex,
     memtable::Memtable,
     plant::is_planted,
@@ -206,10 +206,10 @@ impl Shard {
         &self,
         from: &Key,
         to: &Key,
-        order: Order,
+        direction: Direction,
         limit: usize,
     ) -> Result<Vec<(Key, Row)>, ReadError> {
-        self.rows().range(from, to, order, limit)
+        self.rows().range(from, to, direction, limit)
     }
 
     /// All rows. Reads may wait for the disk.

@@ -331,7 +331,7 @@ impl<'a> Checker<'a> {
                     continue;
                 };
                 if msg_id <= last.1 {
-                    self.report.add(Rule::Order, || {
+                    self.report.add(Rule::Direction, || {
                         format!(
                             "message {message} has number {msg_id}, but {} before it has {}",
                             last.0, last.1
@@ -393,7 +393,7 @@ impl<'a> Checker<'a> {
         let slot = &mut self.order[event.place as usize * 2 + usize::from(own)];
         if slot.0 == number && slot.1 >= event.msg_id {
             let last = slot.1;
-            self.report.add(Rule::Order, || {
+            self.report.add(Rule::Direction, || {
                 format!(
                     "{} has {} after {last} in place {}",
                     name(view),

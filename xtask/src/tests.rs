@@ -22,7 +22,13 @@ use crate::{native, root, steps::cargo};
 use tally::Tally;
 
 /// Folders of the crates whose tests run on virtual time.
-const WITHOUT_CLOCK: &[&str] = &["wire", "logstore", "chatd/core", "chatd/node"];
+const WITHOUT_CLOCK: &[&str] = &[
+    "wire",
+    "logstore",
+    "logstore/types",
+    "chatd/core",
+    "chatd/node",
+];
 /// What cargo checks besides. `compare` is code that nothing else compiles.
 const CHECKS: &[&str] = &[
     "fmt --all --check",

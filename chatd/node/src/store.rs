@@ -12,13 +12,9 @@ use chat_core::{
     },
 };
 use chat_wire::ids::{InboxKey, ShardId};
-use logstore::{
-    key,
-    log_index::{self, LogIndex},
-    shard::Shard,
-};
+use logstore::{log_index::LogIndex, shard::Shard};
 
-use crate::rows::{Rows, key_of};
+use crate::rows::Rows;
 
 /// One shard of this node, with those who vote in it.
 pub struct RaftStore {
@@ -54,32 +50,6 @@ impl RaftStore {
     }
 }
 
-fn entry_from(entry: log_index::LogEntry) -> LogEntry {
-    LogEntry {
-        position: entry.position,
-        term: entry.term,
-        kind: entry.kind,
-        payload: entry.payload,
-    }
-}
-
-pub(crate) fn entry_of(entry: LogEntry) -> log_index::LogEntry {
-    log_index::LogEntry {
-        position: entry.position,
-        term: entry.term,
-        kind: entry.kind,
-        payload: entry.payload,
-    }
-}
-
-pub(crate) fn hard_state_of(state: HardState) -> log_index::HardState {
-    log_index::HardState {
-        term: state.term,
-        vote: state.vote,
-        commit: state.commit,
-    }
-}
-
 impl ReadRows for RaftStore {
     fn get(&self, key: &Key) -> Result<Option<Row>, Unreadable> {
         Rows::new(self.shard.rows()).get(key)
@@ -112,35 +82,18 @@ impl ShardStore for RaftStore {
     }
 
     fn append(&mut self, entries: &[LogEntry]) {
-        let entries = entries.iter().cloned().map(entry_of);
         self.shard
             .log_mut()
-            .append(entries)
+            .append(entries.iter().cloned())
             .expect("Raft appends without gaps, behind its commit");
     }
 
     fn set_hard_state(&mut self, state: HardState) {
-        self.shard.log_mut().set_hard_state(hard_state_of(state));
+        self.shard.log_mut().set_hard_state(state);
     }
 
     fn apply(&mut self, position: u64, writes: Vec<Write>) {
         (self.applies)(ShardId(self.shard.key().shard), position);
-        let writes = writes
-            .into_iter()
-            .map(|write| key::Write {
-                key: key_of(&write.key),
-                value: write.value.map(|value| key::Value {
-                    header: value.header,
-                    body: value.body.map(|body| key::BodyRef {
-                        position: body.position,
-                        offset: body.offset,
-                        len: body.len,
-                        group: body.group,
-                        order: body.order,
-                    }),
-                }),
-            })
-            .collect();
         self.shard.apply(position, writes);
     }
 
@@ -163,7 +116,7 @@ impl ShardStore for RaftStore {
 
 impl RaftLog for RaftStore {
     fn hard_state(&self) -> HardState {
-        let log_index::HardState { term, vote, commit } = self.log().hard_state();
+        let HardState { term, vote, commit } = self.log().hard_state();
         // Segments hold only what was committed, whatever the hard state says.
         let commit = commit
             .max(self.log().compacted().0)
@@ -188,12 +141,11 @@ impl RaftLog for RaftStore {
     }
 
     fn entry(&self, position: u64) -> Option<LogEntry> {
-        self.log().entry(position).map(entry_from)
+        self.log().entry(position)
     }
 
     fn entries(&self, from: u64, to: u64, max_bytes: u64) -> Vec<LogEntry> {
-        let entries = self.log().entries(from, to, max_bytes);
-        entries.into_iter().map(entry_from).collect()
+        self.log().entries(from, to, max_bytes)
     }
 }
 

@@ -32,7 +32,7 @@ use crate::{
     renewal::{Losses, Renewal},
     room::SharedRoom,
     segments::{Shipping, Writing, Written},
-    store::{self, RaftStore},
+    store::RaftStore,
 };
 
 /// Commits a worker has under way. What its shards want durable beyond that is one commit that
@@ -509,14 +509,8 @@ fn appends(key: ReplicaKey, persist: ToPersist) -> impl Iterator<Item = Append> 
         entries,
         hard_state,
     } = persist;
-    let entries = (!entries.is_empty()).then(|| {
-        let entries = entries.into_iter().map(store::entry_of).collect();
-        Append::Entries { key, entries }
-    });
-    let state = hard_state.map(|state| Append::HardState {
-        key,
-        state: store::hard_state_of(state),
-    });
+    let entries = (!entries.is_empty()).then_some(Append::Entries { key, entries });
+    let state = hard_state.map(|state| Append::HardState { key, state });
     entries.into_iter().chain(state)
 }
 

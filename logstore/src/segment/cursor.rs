@@ -11,7 +11,7 @@ use super::{
     reader::{Segment, posting_row},
     table::{self, Entry},
 };
-use crate::key::{Key, Order, Row, Shape};
+use crate::key::{Direction, Key, Row, Shape};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
 
@@ -20,7 +20,7 @@ struct Cursor {
     segment: Arc<Segment>,
     kind: Kind,
     blocks: Range<u32>,
-    order: Order,
+    direction: Direction,
     number: u32,
     content: Bytes,
     /// The interval of the block that `entries` are of.
@@ -36,7 +36,7 @@ impl Cursor {
         segment: &Arc<Segment>,
         section: &Section,
         key: &[u8],
-        order: Order,
+        direction: Direction,
     ) -> Result<Self, ReadError> {
         let blocks = section.first..section.first + section.blocks;
         let mut cursor = Self {
@@ -44,7 +44,7 @@ impl Cursor {
             kind: section.kind,
             number: blocks.start,
             blocks,
-            order,
+            direction,
             content: Bytes::new(),
             interval: 0,
             entries: Vec::new(),
@@ -58,7 +58,7 @@ impl Cursor {
                 let above = cursor.entries.partition_point(|entry| entry.key() <= key);
                 cursor.at = above.saturating_sub(1);
             }
-            None if order == Order::Rising && !cursor.blocks.is_empty() => {
+            None if direction == Direction::Rising && !cursor.blocks.is_empty() => {
                 cursor.load(cursor.number)?;
                 cursor.enter(0)?;
             }
@@ -81,7 +81,7 @@ impl Cursor {
             .filter(|entries| !entries.is_empty());
         self.entries = entries.ok_or_else(|| self.malformed())?;
         self.interval = interval;
-        self.at = if self.order == Order::Rising {
+        self.at = if self.direction == Direction::Rising {
             0
         } else {
             self.entries.len() - 1
@@ -106,23 +106,23 @@ impl Cursor {
         if self.entries.is_empty() {
             return Ok(());
         }
-        match self.order {
-            Order::Rising if self.at + 1 < self.entries.len() => self.at += 1,
-            Order::Rising if self.interval + 1 < self.view()?.intervals() => {
+        match self.direction {
+            Direction::Rising if self.at + 1 < self.entries.len() => self.at += 1,
+            Direction::Rising if self.interval + 1 < self.view()?.intervals() => {
                 self.enter(self.interval + 1)?;
             }
-            Order::Rising if self.number + 1 < self.blocks.end => {
+            Direction::Rising if self.number + 1 < self.blocks.end => {
                 self.load(self.number + 1)?;
                 self.enter(0)?;
             }
-            Order::Falling if self.at > 0 => self.at -= 1,
-            Order::Falling if self.interval > 0 => self.enter(self.interval - 1)?,
-            Order::Falling if self.number > self.blocks.start => {
+            Direction::Falling if self.at > 0 => self.at -= 1,
+            Direction::Falling if self.interval > 0 => self.enter(self.interval - 1)?,
+            Direction::Falling if self.number > self.blocks.start => {
                 self.load(self.number - 1)?;
                 let last = self.view()?.intervals().checked_sub(1);
                 self.enter(last.ok_or_else(|| self.malformed())?)?;
             }
-            Order::Rising | Order::Falling => self.entries.clear(),
+            Direction::Rising | Direction::Falling => self.entries.clear(),
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ impl RowCursor {
         segment: &Segment,
         from: &Key,
         to: &Key,
-        order: Order,
+        direction: Direction,
     ) -> Result<Share, ReadError> {
         let meta = segment.meta();
         if from > to || *from > meta.max || *to < meta.min {
@@ -179,9 +179,9 @@ impl RowCursor {
         let Some(here) = here else {
             return Ok(Share::Nothing);
         };
-        Ok(Share::Behind(match order {
-            Order::Rising => Key::append(from.inbox, from.family, here.first).max(*from),
-            Order::Falling => Key::up_to(from.inbox, from.family, here.last).min(*to),
+        Ok(Share::Behind(match direction {
+            Direction::Rising => Key::append(from.inbox, from.family, here.first).max(*from),
+            Direction::Falling => Key::up_to(from.inbox, from.family, here.last).min(*to),
         }))
     }
 
@@ -190,7 +190,7 @@ impl RowCursor {
         segment: &Arc<Segment>,
         from: &Key,
         to: &Key,
-        order: Order,
+        direction: Direction,
     ) -> Result<Vec<Self>, ReadError> {
         let families = if from.inbox == to.inbox {
             from.family..=to.family
@@ -209,7 +209,7 @@ impl RowCursor {
             .into_iter()
             .filter(|(wanted, section)| *wanted && section.blocks > 0);
         wanted
-            .map(|(_, section)| Self::seek(segment, section, from, to, order))
+            .map(|(_, section)| Self::seek(segment, section, from, to, direction))
             .collect()
     }
 
@@ -218,11 +218,16 @@ impl RowCursor {
         section: &Section,
         from: &Key,
         to: &Key,
-        order: Order,
+        direction: Direction,
     ) -> Result<Self, ReadError> {
         let mut bytes = Vec::with_capacity(table::MAX_KEY);
-        if order == Order::Rising { from } else { to }.write(&mut bytes);
-        let cursor = Cursor::seek(segment, section, &bytes, order)?;
+        if direction == Direction::Rising {
+            from
+        } else {
+            to
+        }
+        .write(&mut bytes);
+        let cursor = Cursor::seek(segment, section, &bytes, direction)?;
         let (from, to) = (*from, *to);
         let mut this = Self {
             cursor,
@@ -234,7 +239,7 @@ impl RowCursor {
         };
         this.enter()?;
         while let Some(key) = this.key {
-            let before = if order == Order::Rising {
+            let before = if direction == Direction::Rising {
                 key < from
             } else {
                 key > to
@@ -281,9 +286,9 @@ impl RowCursor {
     }
 
     fn step(&mut self) -> Result<(), ReadError> {
-        let next = match self.cursor.order {
-            Order::Rising => self.at.checked_add(1),
-            Order::Falling => self.at.checked_sub(1),
+        let next = match self.cursor.direction {
+            Direction::Rising => self.at.checked_add(1),
+            Direction::Falling => self.at.checked_sub(1),
         };
         if let Some((next, (order, _))) = next.and_then(|at| Some((at, self.chunk.get(at)?))) {
             self.key = self.key.map(|key| posting_key(&key, *order));
@@ -305,13 +310,14 @@ impl RowCursor {
         self.key = Some(key);
         if self.cursor.kind == Kind::Postings {
             // A chunk is of one group: falling, one below the range ends it unread.
-            if self.cursor.order == Order::Falling && group_of(&key) < group_of(&self.from) {
+            if self.cursor.direction == Direction::Falling && group_of(&key) < group_of(&self.from)
+            {
                 self.key = None;
                 return Ok(());
             }
             let chunk = postings::unpack(key.number(8), value).filter(|chunk| !chunk.is_empty());
             let chunk = chunk.ok_or_else(malformed)?;
-            self.at = if self.cursor.order == Order::Rising {
+            self.at = if self.cursor.direction == Direction::Rising {
                 0
             } else {
                 chunk.len() - 1
@@ -350,7 +356,7 @@ impl GroupCursor {
         }
         let section = &segment.open()?.summary.groups;
         let key = postings::group_key(inbox, family, u64::MAX, u64::MAX);
-        let mut cursor = Cursor::seek(segment, section, &key, Order::Rising)?;
+        let mut cursor = Cursor::seek(segment, section, &key, Direction::Rising)?;
         if cursor.entry().is_some_and(|(at, _)| at < &key[..]) {
             cursor.advance()?;
         }

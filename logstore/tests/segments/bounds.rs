@@ -4,7 +4,7 @@ use crate::fixture::{Put, Rig, planted};
 use logstore::{
     cache::BlockCache,
     flush::FlushError,
-    key::{Key, Order},
+    key::{Direction, Key},
     segment::{Compression, MapLimits, SegmentFiles, SegmentOptions},
     shard::MAX_FROZEN,
     storage::Storage,
@@ -76,8 +76,12 @@ fn a_reader_on_another_thread_sees_what_was_frozen_and_when_it_is_old() {
     let reader = rig.shard.reader();
     let (from, to) = (Key::first(1, 32), Key::last(1, 32));
     let other = reader.clone();
-    let page =
-        std::thread::spawn(move || other.rows().range(&from, &to, Order::Falling, 2).unwrap());
+    let page = std::thread::spawn(move || {
+        other
+            .rows()
+            .range(&from, &to, Direction::Falling, 2)
+            .unwrap()
+    });
     let page = page.join().unwrap();
     assert_eq!(
         page[0].0,
@@ -242,16 +246,16 @@ fn a_range_that_ends_on_a_segments_first_or_last_row_has_it() {
     for (first, from) in all.iter().enumerate() {
         for (last, to) in all.iter().enumerate().skip(first) {
             let expected = &all[first..=last];
-            for order in [Order::Rising, Order::Falling] {
+            for order in [Direction::Rising, Direction::Falling] {
                 let found = rig.shard.range(from, to, order, 99).unwrap();
                 let mut found: Vec<Key> = found.into_iter().map(|(key, _)| key).collect();
-                if order == Order::Falling {
+                if order == Direction::Falling {
                     found.reverse();
                 }
                 assert_eq!(found, expected, "{from:?} to {to:?}, {order:?}");
             }
         }
-        let one = rig.shard.range(from, from, Order::Rising, 1).unwrap();
+        let one = rig.shard.range(from, from, Direction::Rising, 1).unwrap();
         assert_eq!(one.len(), 1, "{from:?}");
     }
 }
@@ -265,7 +269,7 @@ fn a_range_ends_behind_the_row_with_which_its_bodies_are_long_enough() {
     let (from, to) = (Key::first(1, 32), Key::last(1, 32));
     let read = |bytes| {
         let rows = rig.shard.rows();
-        rows.range_within(&from, &to, Order::Rising, 50, bytes)
+        rows.range_within(&from, &to, Direction::Rising, 50, bytes)
             .unwrap()
     };
     let lengths = [1, 100, 101, 650, usize::MAX].map(|bytes| read(bytes).len());

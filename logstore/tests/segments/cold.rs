@@ -3,7 +3,7 @@
 
 use crate::fixture::{Put, Rig, files};
 use logstore::{
-    key::{Key, Order},
+    key::{Direction, Key},
     reads::ReadError,
     segment::{Compression, SegmentOptions},
 };
@@ -83,12 +83,18 @@ fn a_cold_read_is_told_and_is_warm_after_the_same_read_elsewhere() {
         let (shard, reader) = (&rig.shard, rig.shard.reader());
         let (from, to) = (Key::first(INBOX, EVENT), Key::last(INBOX, EVENT));
         rig.disk.evict();
-        let read = || shard.at_hand().range(&from, &to, Order::Falling, 50);
+        let read = || shard.at_hand().range(&from, &to, Direction::Falling, 50);
         let (rows, times) = warmed(&rig, read, || {
-            reader.rows().range(&from, &to, Order::Falling, 50).unwrap();
+            reader
+                .rows()
+                .range(&from, &to, Direction::Falling, 50)
+                .unwrap();
         });
         assert_eq!((rows.len(), times), (50, 1));
-        assert_eq!(rows, shard.range(&from, &to, Order::Falling, 50).unwrap());
+        assert_eq!(
+            rows,
+            shard.range(&from, &to, Direction::Falling, 50).unwrap()
+        );
 
         let key = Key::append(INBOX, EVENT, 3);
         let read = || shard.at_hand().get(&key);

@@ -3,7 +3,7 @@
 use crate::fixture::{KEY, Rig, files};
 use logstore::{
     inspect,
-    key::{Key, Order, Row},
+    key::{Direction, Key, Row},
     log_index::LogIndex,
     reads::ReadError,
     segment::{Compression, Part, SegmentFiles, SegmentOptions},
@@ -30,7 +30,7 @@ fn small(compression: Compression) -> (Rig, BTreeMap<Key, Row>) {
     let everything = (Key::first(0, 0), Key::last(u64::MAX, 255));
     let all = rig
         .shard
-        .range(&everything.0, &everything.1, Order::Rising, 99)
+        .range(&everything.0, &everything.1, Direction::Rising, 99)
         .unwrap();
     assert_eq!(all.len(), 12);
     (rig, all.into_iter().collect())
@@ -65,7 +65,7 @@ fn read_all(
         }
     }
     let (from, to) = (Key::first(0, 0), Key::last(u64::MAX, 255));
-    match shard.range(&from, &to, Order::Falling, 99) {
+    match shard.range(&from, &to, Direction::Falling, 99) {
         Ok(read) => assert_eq!(read.into_iter().collect::<BTreeMap<_, _>>(), *rows),
         Err(_) => errors += 1,
     }
@@ -177,7 +177,7 @@ fn a_damaged_block_is_an_error_that_names_it_and_the_rest_is_served() {
     assert!(rig.shard.get(&Key::append(1, 32, 1)).unwrap().is_some());
     let last = rig
         .shard
-        .range(&Key::first(1, 32), &Key::last(1, 32), Order::Falling, 1);
+        .range(&Key::first(1, 32), &Key::last(1, 32), Direction::Falling, 1);
     assert!(last.is_err(), "a damaged block is not the end of a list");
 }
 

@@ -4,7 +4,7 @@
 use crate::fixture::{Put, Rig};
 use bytes::Bytes;
 use logstore::{
-    key::{Key, Order, Row, Shape},
+    key::{Direction, Key, Row, Shape},
     reads::{GroupHead, Span},
     segment::{Compression, SegmentOptions},
 };
@@ -183,15 +183,15 @@ impl Pair {
         let falling: Vec<_> = expected.rev().take(limit).collect();
         let shard = &self.rig.shard;
         assert_eq!(
-            shard.range(&from, &to, Order::Rising, limit).unwrap(),
+            shard.range(&from, &to, Direction::Rising, limit).unwrap(),
             rising
         );
         assert_eq!(
-            shard.range(&from, &to, Order::Falling, limit).unwrap(),
+            shard.range(&from, &to, Direction::Falling, limit).unwrap(),
             falling
         );
         assert_eq!(
-            shard.range(&to, &from, Order::Rising, limit).unwrap(),
+            shard.range(&to, &from, Direction::Rising, limit).unwrap(),
             if from == to { rising } else { Vec::new() }
         );
     }
@@ -340,7 +340,12 @@ fn a_long_inbox_is_listed_and_counted_without_reading_it() {
         .count(&Key::first(1, 41), &Key::last(1, 41))
         .unwrap();
     let page = shard
-        .range(&Key::first(1, 32), &Key::last(1, 32), Order::Falling, 50)
+        .range(
+            &Key::first(1, 32),
+            &Key::last(1, 32),
+            Direction::Falling,
+            50,
+        )
         .unwrap();
     assert_eq!((heads.len(), all, page.len()), (20, 30_000, 50));
     let read = cold.cache().bytes();

@@ -2,7 +2,7 @@
 
 use crate::fixture::{Put, Rig, files};
 use logstore::{
-    key::{Key, Order},
+    key::{Direction, Key},
     segment::{Compression, SegmentOptions},
 };
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ fn the_newest_page_is_read_from_one_segment_and_the_others_are_only_asked_where_
     let rig = large_inbox();
     let (from, to) = (Key::first(INBOX, EVENT), Key::last(INBOX, EVENT));
     let page = |rig: &Rig| {
-        let rows = rig.shard.range(&from, &to, Order::Falling, 50).unwrap();
+        let rows = rig.shard.range(&from, &to, Direction::Falling, 50).unwrap();
         let sequences: Vec<_> = rows.iter().map(|(key, _)| key.number(0)).collect();
         assert_eq!(sequences, (EVENTS - 49..=EVENTS).rev().collect::<Vec<_>>());
     };
@@ -88,7 +88,7 @@ fn a_page_from_the_middle_is_read_from_the_segment_that_has_it() {
     let rig = large_inbox();
     let (from, to) = (Key::append(INBOX, EVENT, 50_001), Key::last(INBOX, EVENT));
     let counts = waits(&rig, |rig| {
-        let rows = rig.shard.range(&from, &to, Order::Rising, 50).unwrap();
+        let rows = rig.shard.range(&from, &to, Direction::Rising, 50).unwrap();
         let sequences: Vec<_> = rows.iter().map(|(key, _)| key.number(0)).collect();
         assert_eq!(sequences, (50_001..=50_050).collect::<Vec<_>>());
     });
@@ -105,7 +105,7 @@ fn a_page_of_a_conversation_costs_its_postings_in_each_segment_and_the_blocks_of
     let counts = waits(&rig, |rig| {
         let rows = rig
             .shard
-            .range(&posting(0), &posting(u64::MAX), Order::Falling, 50);
+            .range(&posting(0), &posting(u64::MAX), Direction::Falling, 50);
         newest = rows.unwrap().iter().map(|(key, _)| key.number(8)).collect();
     });
     // A page of the filter, the table of places, a block of postings and its index: how
@@ -134,8 +134,8 @@ fn what_a_newer_layer_deletes_at_the_edge_of_a_segment_stays_deleted() {
     let key = |number| Key::append(INBOX, EVENT, number);
     rig.put(Vec::new(), &[key(1), key(10)]);
     for (order, expected) in [
-        (Order::Rising, (2..=9).collect::<Vec<_>>()),
-        (Order::Falling, (2..=9).rev().collect()),
+        (Direction::Rising, (2..=9).collect::<Vec<_>>()),
+        (Direction::Falling, (2..=9).rev().collect()),
     ] {
         let (from, to) = (Key::first(INBOX, EVENT), Key::last(INBOX, EVENT));
         let rows = rig.shard.range(&from, &to, order, 50).unwrap();

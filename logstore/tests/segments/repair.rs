@@ -6,7 +6,7 @@ use logstore::{
     engine::{Append, Options, open},
     key::Key,
     loss::{Accepted, LossError, accept_loss, begin_empty, pending},
-    reads::Order,
+    reads::Direction,
     segment::SegmentOptions,
     shard::Shard,
     storage::{Storage as _, simulated::SimulatedDisk},
@@ -69,7 +69,12 @@ fn rows(disk: &SimulatedDisk) -> Option<usize> {
     let options = SegmentOptions::default();
     let shard = Shard::open(key, log, flushed, &found.segments, &files, options).ok()?;
     let (from, to) = (Key::first(0, 0), Key::last(u64::MAX, 255));
-    Some(shard.range(&from, &to, Order::Rising, 99).unwrap().len())
+    Some(
+        shard
+            .range(&from, &to, Direction::Rising, 99)
+            .unwrap()
+            .len(),
+    )
 }
 
 fn accept(disk: &SimulatedDisk) -> Result<Accepted, LossError> {

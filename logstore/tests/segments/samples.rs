@@ -4,7 +4,7 @@
 use crate::fixture::{KEY, Put, Rig, files};
 use logstore::{
     inspect,
-    key::{Key, Order, Row},
+    key::{Direction, Key, Row},
     log_index::LogIndex,
     replicas::SegmentRef,
     segment::{Compression, SegmentMeta, SegmentOptions},
@@ -137,7 +137,9 @@ fn a_segment_of_version_1_is_read() {
     let shard = Shard::open(KEY, LogIndex::new(), position, &segments, &files, options).unwrap();
     let (_, model) = build();
     let (from, to) = (Key::first(0, 0), Key::last(u64::MAX, 255));
-    let all = shard.range(&from, &to, Order::Rising, usize::MAX).unwrap();
+    let all = shard
+        .range(&from, &to, Direction::Rising, usize::MAX)
+        .unwrap();
     assert_eq!(all, model.clone().into_iter().collect::<Vec<_>>());
     for (key, row) in &model {
         assert_eq!(shard.get(key).unwrap().as_ref(), Some(row), "{key:?}");

@@ -4,7 +4,7 @@
 use crate::fixture::{KEY, Put, Rig};
 use logstore::{
     cache::BlockCache,
-    key::{Key, Order, Row},
+    key::{Direction, Key, Row},
     log_index::{LogEntry, LogIndex},
     reads::Rows,
     segment::{MapLimits, Name, SegmentFiles, SegmentMeta, SegmentOptions},
@@ -38,7 +38,7 @@ fn replica(rounds: u64) -> Rig {
 
 fn all(rows: Rows<'_>) -> Vec<(Key, Row)> {
     let (first, last) = (Key::first(0, 0), Key::last(u64::MAX, 255));
-    rows.range(&first, &last, Order::Rising, usize::MAX)
+    rows.range(&first, &last, Direction::Rising, usize::MAX)
         .unwrap()
 }
 

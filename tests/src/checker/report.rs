@@ -15,7 +15,7 @@ pub enum Rule {
     /// 3: sequence numbers have no gaps.
     Gapless = 3,
     /// 4: what was said later stands later.
-    Order = 4,
+    Direction = 4,
     /// 5: marks are what acknowledgements imply, and only rise.
     Marks = 5,
     /// 6: members at the position of the message get it, nobody else.

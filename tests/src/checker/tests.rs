@@ -206,7 +206,7 @@ fn an_order_turned_round_is_found() {
         })
         .collect();
     order.swap(acked[4], acked[5]);
-    assert_eq!(check(&run).of(Rule::Order), 1);
+    assert_eq!(check(&run).of(Rule::Direction), 1);
     // And on a device: a group's messages out of order.
     let mut run = long();
     let events = &mut run.views[0].events;
@@ -218,7 +218,7 @@ fn an_order_turned_round_is_found() {
     let (a, b) = (events[of_group[0]].inbox_seq, events[of_group[1]].inbox_seq);
     events.swap(of_group[0], of_group[1]);
     (events[of_group[0]].inbox_seq, events[of_group[1]].inbox_seq) = (a, b);
-    assert!(check(&run).of(Rule::Order) >= 1);
+    assert!(check(&run).of(Rule::Direction) >= 1);
 }
 
 #[test]

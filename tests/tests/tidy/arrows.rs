@@ -7,10 +7,15 @@ use crate::tree::{CRATES, SOURCES, Source, has_word, read};
 /// What a crate may use of this workspace, and what of the outside it must not.
 const ARROWS: &[(&str, &[&str], &[&str])] = &[
     ("chat-wire", &[], &["tokio", "quinn", "rand", "rustix"]),
-    ("logstore", &[], &["tokio", "raft", "rand", "prost"]),
+    ("logstore-types", &[], &["rustix", "libc"]),
+    (
+        "logstore",
+        &["logstore-types"],
+        &["tokio", "raft", "rand", "prost"],
+    ),
     (
         "chat-core",
-        &["chat-wire"],
+        &["chat-wire", "logstore-types"],
         &["tokio", "quinn", "rand", "rustix", "logstore", "uuid"],
     ),
     (

@@ -9,6 +9,7 @@ use std::{
 /// Folders of crates, and their packages.
 pub(crate) const CRATES: &[(&str, &str)] = &[
     ("wire", "chat-wire"),
+    ("logstore/types", "logstore-types"),
     ("logstore", "logstore"),
     ("chatd/core", "chat-core"),
     ("chatd/node", "chat-node"),

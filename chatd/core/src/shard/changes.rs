@@ -8,7 +8,7 @@ use super::{
     effects::{Answer, Effects, Notice},
     keys,
 };
-use crate::store::{BodyPlace, Key, Value, Write};
+use crate::store::{BodyRef, Key, Value, Write};
 
 /// See the module. Small values share one buffer.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl Changes {
     }
 
     /// Writes a value as it is, perhaps with a body.
-    pub(crate) fn put_bytes(&mut self, key: Key, header: Bytes, body: Option<BodyPlace>) {
+    pub(crate) fn put_bytes(&mut self, key: Key, header: Bytes, body: Option<BodyRef>) {
         self.effects.writes.push(Write {
             key,
             value: Some(Value { header, body }),

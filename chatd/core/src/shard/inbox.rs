@@ -24,7 +24,7 @@ use crate::{
         profile::open_inbox,
         view::{Stepped, View, client_id, refuse, user},
     },
-    store::{BodyPlace, Key},
+    store::{BodyRef, Key},
 };
 
 /// Who sends, under which id; to a person or to a group.
@@ -241,7 +241,7 @@ pub(crate) fn post(
     head: Head,
     header: Header,
     stored: Bytes,
-    body: BodyPlace,
+    body: BodyRef,
 ) {
     assert!(head.seq >= head.oldest(), "a new event is above the floor");
     let inbox: InboxKey = owner.key();

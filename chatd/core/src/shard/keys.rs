@@ -110,50 +110,50 @@ fn two(first: u64, second: u64) -> [u8; 16] {
 /// The profile of an inbox: it exists if this row does.
 #[must_use]
 pub fn profile(inbox: InboxKey) -> Key {
-    Key::new(inbox, PROFILE, &[])
+    Key::new(inbox.0, PROFILE, &[])
 }
 
 /// A device of a user.
 #[must_use]
 pub fn device(inbox: InboxKey, device: DeviceId) -> Key {
-    Key::new(inbox, DEVICE, &device.0.to_be_bytes())
+    Key::new(inbox.0, DEVICE, &device.0.to_be_bytes())
 }
 
 /// The head of an inbox.
 #[must_use]
 pub fn head(inbox: InboxKey) -> Key {
-    Key::new(inbox, HEAD, &[])
+    Key::new(inbox.0, HEAD, &[])
 }
 
 /// What `user` has read in `conversation`, as the owner of the inbox sees it.
 #[must_use]
 pub fn mark(inbox: InboxKey, conversation: ConversationId, user: UserId) -> Key {
-    Key::new(inbox, MARK, &two(conversation.0, user.0))
+    Key::new(inbox.0, MARK, &two(conversation.0, user.0))
 }
 
 /// The mark that a version of an inbox changed.
 #[must_use]
 pub(crate) fn mark_version(inbox: InboxKey, version: u64) -> Key {
-    Key::new(inbox, MARK_VERSION, &version.to_be_bytes())
+    Key::new(inbox.0, MARK_VERSION, &version.to_be_bytes())
 }
 
 /// A conversation's name.
 #[must_use]
 pub fn conversation(inbox: InboxKey, conversation: ConversationId) -> Key {
-    Key::new(inbox, CONVERSATION, &conversation.0.to_be_bytes())
+    Key::new(inbox.0, CONVERSATION, &conversation.0.to_be_bytes())
 }
 
 /// An event of an inbox.
 #[must_use]
 pub fn event(inbox: InboxKey, inbox_seq: u64) -> Key {
-    Key::new(inbox, EVENT, &inbox_seq.to_be_bytes())
+    Key::new(inbox.0, EVENT, &inbox_seq.to_be_bytes())
 }
 
 /// Where a message of a conversation stands: `family` is [`INCOMING`] or [`OWN`].
 #[must_use]
 pub fn posting(inbox: InboxKey, family: u8, conversation: ConversationId, msg_id: MsgId) -> Key {
     let order = msg_id.0.cast_unsigned();
-    Key::new(inbox, family, &two(conversation.0, order))
+    Key::new(inbox.0, family, &two(conversation.0, order))
 }
 
 /// The newest posting of a conversation.
@@ -185,43 +185,43 @@ pub fn dedup(home: InboxKey, sender: UserId, id: ClientId) -> Key {
     let mut sub = [0; 24];
     sub[..8].copy_from_slice(&sender.0.to_be_bytes());
     sub[8..].copy_from_slice(&id.0);
-    Key::new(home, DEDUP, &sub)
+    Key::new(home.0, DEDUP, &sub)
 }
 
 /// What a group is.
 #[must_use]
 pub fn group(group: GroupId) -> Key {
-    Key::new(group.key(), GROUP, &[])
+    Key::new(group.key().0, GROUP, &[])
 }
 
 /// A member of a group, at the group's home.
 #[must_use]
 pub fn member(group: GroupId, member: InboxKey) -> Key {
-    Key::new(group.key(), MEMBER, &member.0.to_be_bytes())
+    Key::new(group.key().0, MEMBER, &member.0.to_be_bytes())
 }
 
 /// What a member has read, at the group's home.
 #[must_use]
 pub(crate) fn member_mark(group: GroupId, member: InboxKey) -> Key {
-    Key::new(group.key(), MEMBER_MARK, &member.0.to_be_bytes())
+    Key::new(group.key().0, MEMBER_MARK, &member.0.to_be_bytes())
 }
 
 /// What moves with every event of a group.
 #[must_use]
 pub(crate) fn group_head(group: GroupId) -> Key {
-    Key::new(group.key(), GROUP_HEAD, &[])
+    Key::new(group.key().0, GROUP_HEAD, &[])
 }
 
 /// An event of a group's log.
 #[must_use]
 pub(crate) fn group_log(group: GroupId, group_seq: u64) -> Key {
-    Key::new(group.key(), GROUP_LOG, &group_seq.to_be_bytes())
+    Key::new(group.key().0, GROUP_LOG, &group_seq.to_be_bytes())
 }
 
 /// A member who lives in this shard.
 #[must_use]
 pub fn roster(group: GroupId, member: InboxKey) -> Key {
-    Key::new(SHARD, ROSTER, &two(group.0, member.0))
+    Key::new(SHARD.0, ROSTER, &two(group.0, member.0))
 }
 
 /// The member's inbox of a key made by [`roster`].
@@ -236,13 +236,13 @@ pub fn outbox(destination: ShardId, row: u64) -> Key {
     let mut sub = [0; 10];
     sub[..2].copy_from_slice(&destination.0.to_be_bytes());
     sub[2..].copy_from_slice(&row.to_be_bytes());
-    Key::new(SHARD, OUTBOX, &sub)
+    Key::new(SHARD.0, OUTBOX, &sub)
 }
 
 /// Where an outbox stands.
 #[must_use]
 pub(crate) fn outbox_state(destination: ShardId) -> Key {
-    Key::new(SHARD, OUTBOX_STATE, &destination.0.to_be_bytes())
+    Key::new(SHARD.0, OUTBOX_STATE, &destination.0.to_be_bytes())
 }
 
 /// A mark on its way to another shard.
@@ -251,43 +251,43 @@ pub(crate) fn pending_mark(destination: ShardId, target: u64, user: UserId) -> K
     let mut sub = [0; 18];
     sub[..2].copy_from_slice(&destination.0.to_be_bytes());
     sub[2..].copy_from_slice(&two(target, user.0));
-    Key::new(SHARD, PENDING_MARK, &sub)
+    Key::new(SHARD.0, PENDING_MARK, &sub)
 }
 
 /// What is applied of another shard's outbox.
 #[must_use]
 pub fn source(source: ShardId) -> Key {
-    Key::new(SHARD, SOURCE, &source.0.to_be_bytes())
+    Key::new(SHARD.0, SOURCE, &source.0.to_be_bytes())
 }
 
 /// The cluster's settings as this shard knows them.
 #[must_use]
 pub fn settings() -> Key {
-    Key::new(SHARD, SETTINGS, &[])
+    Key::new(SHARD.0, SETTINGS, &[])
 }
 
 /// The cluster's identity; only in shard 0.
 #[must_use]
 pub fn cluster() -> Key {
-    Key::new(SHARD, SETTINGS, &[1])
+    Key::new(SHARD.0, SETTINGS, &[1])
 }
 
 /// Who votes in this shard, and on which nodes.
 #[must_use]
 pub fn placement() -> Key {
-    Key::new(SHARD, SETTINGS, &[2])
+    Key::new(SHARD.0, SETTINGS, &[2])
 }
 
 /// The last message id of this shard.
 #[must_use]
 pub fn last() -> Key {
-    Key::new(SHARD, LAST, &[])
+    Key::new(SHARD.0, LAST, &[])
 }
 
 /// This shard's incarnation.
 #[must_use]
 pub fn incarnation() -> Key {
-    Key::new(SHARD, INCARNATION, &[])
+    Key::new(SHARD.0, INCARNATION, &[])
 }
 
 /// All rows of a family of an inbox whose sub-keys begin with `prefix`.
@@ -296,8 +296,8 @@ pub fn all(inbox: InboxKey, family: u8, prefix: &[u8], limit: usize) -> Range {
     let mut to = [0xff; 32];
     to[..prefix.len()].copy_from_slice(prefix);
     Range {
-        from: Key::new(inbox, family, prefix),
-        to: Key::new(inbox, family, &to),
+        from: Key::new(inbox.0, family, prefix),
+        to: Key::new(inbox.0, family, &to),
         direction: Direction::Rising,
         limit,
         body_bytes: usize::MAX,

@@ -24,7 +24,7 @@ use crate::{
         keys::{self, Incarnation, MAX_VALUE_BYTES, OutboxRow, OutboxState},
         view::{Stepped, View, refuse},
     },
-    store::{BodyPlace, Direction, Range, ReadRows, ShardStore, Unreadable},
+    store::{BodyRef, Direction, Range, ReadRows, ShardStore, Unreadable},
 };
 
 /// What an entry costs beside its value and body.
@@ -88,7 +88,7 @@ impl Outboxes {
         source: ShardId,
         destination: ShardId,
         effect: Effect,
-        body: Option<BodyPlace>,
+        body: Option<BodyRef>,
         changes: &mut Changes,
     ) -> Stepped<()> {
         let state = self

@@ -216,7 +216,7 @@ impl Cache {
 
     fn slot(&self, key: &Key) -> usize {
         let sub = key.sub();
-        let mut hash = key.inbox.0 ^ u64::from(key.family).rotate_left(32);
+        let mut hash = key.inbox ^ u64::from(key.family).rotate_left(32);
         for at in (0..sub.len()).step_by(8) {
             hash = chat_wire::ids::mix64(hash ^ keys::word(sub, at));
         }

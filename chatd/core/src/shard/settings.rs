@@ -78,7 +78,7 @@ pub(crate) fn placement(shard: &View<'_>, new: &Placement) -> Stepped<Effects> {
 pub(crate) fn floor(shard: &View<'_>, floor: &Floor) -> Stepped<Effects> {
     let inbox = InboxKey(floor.inbox);
     let (head_key, profile_key) = (keys::head(inbox), keys::profile(inbox));
-    let group_key = Key::new(inbox, keys::GROUP, &[]);
+    let group_key = Key::new(inbox.0, keys::GROUP, &[]);
     shard.want(&[head_key, profile_key, group_key], &[])?;
     let mut changes = Changes::default();
     if shard.row(&profile_key)?.is_some() {

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     command::Settings,
     placement::map::ShardMap,
-    store::{BodyPlace, Key, Range, Row, Unreadable},
+    store::{BodyRef, Key, Range, Row, Unreadable},
 };
 
 /// Bytes of one destination's outbox if the settings do not say: 64 MiB.
@@ -200,8 +200,8 @@ impl<'a> View<'a> {
     }
 
     /// The place of this command's body.
-    pub(crate) fn body(&self, group: u64, msg_id: MsgId) -> BodyPlace {
-        BodyPlace {
+    pub(crate) fn body(&self, group: u64, msg_id: MsgId) -> BodyRef {
+        BodyRef {
             position: self.context.position,
             offset: self.context.body_offset,
             len: u32::try_from(self.context.body.len()).expect("a batch is far below 4 GiB"),

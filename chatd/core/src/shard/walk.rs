@@ -234,8 +234,8 @@ mod tests {
     fn listed(store: &MemoryStore, from: u64) -> Vec<Walked> {
         let mut listed: Vec<Walked> = Vec::new();
         let events = store.rows().filter(|(key, _)| key.family == keys::EVENT);
-        for (key, _) in events.filter(|(key, _)| key.inbox.0 >= from) {
-            let (inbox, last) = (key.inbox.0, keys::word(key.sub(), 0));
+        for (key, _) in events.filter(|(key, _)| key.inbox >= from) {
+            let (inbox, last) = (key.inbox, keys::word(key.sub(), 0));
             match listed.last_mut().filter(|walked| walked.inbox == inbox) {
                 Some(walked) => walked.last = last,
                 None => listed.push(Walked { inbox, last }),
@@ -297,7 +297,7 @@ mod tests {
         let payload = Bytes::from(vec![7; BYTES_A_PAGE / 2 + 1]);
         for seq in 1..=5 {
             let position = seq + 1;
-            let place = crate::store::BodyPlace {
+            let place = crate::store::BodyRef {
                 position,
                 offset: 0,
                 len: u32::try_from(payload.len()).unwrap(),

@@ -168,7 +168,7 @@ impl MemoryStore {
     }
 
     fn readable(&self, from: &Key, to: &Key) -> Result<(), Unreadable> {
-        self.cold.borrow_mut().remove(&from.inbox);
+        self.cold.borrow_mut().remove(&InboxKey(from.inbox));
         match &self.unreadable {
             Some(key) if from <= key && key <= to => Err(Unreadable(format!("row {key:?}"))),
             _ => Ok(()),
@@ -224,8 +224,8 @@ impl ReadRows for MemoryStore {
         let mut highest = BTreeMap::new();
         for &family in families {
             let (from, to) = (
-                Key::new(inbox, family, &[]),
-                Key::new(inbox, family, &[0xff; 32]),
+                Key::new(inbox.0, family, &[]),
+                Key::new(inbox.0, family, &[0xff; 32]),
             );
             self.readable(&from, &to)?;
             for key in self.rows.range(from..=to).map(|(key, _)| key) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chat_core::store::{BodyPlace, Direction, Value, memory::MemoryStore};
+use chat_core::store::{BodyRef, Direction, Value, memory::MemoryStore};
 use chat_wire::ids::ReplicaId;
 use logstore::{
     cache::BlockCache,
@@ -45,10 +45,10 @@ fn key(inbox: u64, kind: u8, number: u64) -> Key {
     let inbox = InboxKey(inbox);
     let posting = [(number % 3).to_be_bytes(), number.to_be_bytes()].concat();
     match kind {
-        0 => Key::new(inbox, STATE, &number.to_be_bytes()[6..]),
-        1 => Key::new(inbox, EVENT, &number.to_be_bytes()),
-        2 => Key::new(inbox, POSTINGS[0], &posting),
-        _ => Key::new(inbox, POSTINGS[1], &posting),
+        0 => Key::new(inbox.0, STATE, &number.to_be_bytes()[6..]),
+        1 => Key::new(inbox.0, EVENT, &number.to_be_bytes()),
+        2 => Key::new(inbox.0, POSTINGS[0], &posting),
+        _ => Key::new(inbox.0, POSTINGS[1], &posting),
     }
 }
 
@@ -100,7 +100,7 @@ impl Both {
                 0 | 1 => format!("{position}").into(),
                 _ => Bytes::copy_from_slice(&position.to_be_bytes()),
             };
-            let place = BodyPlace {
+            let place = BodyRef {
                 // Entries may be applied together.
                 position: position
                     .saturating_sub(number % 2)

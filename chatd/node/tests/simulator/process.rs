@@ -22,7 +22,7 @@ use chat_node::{
     reader::Read,
     worker::{FromWorker, Worker},
 };
-use chat_wire::ids::{InboxKey, NodeId, SessionId, ShardId};
+use chat_wire::ids::{NodeId, SessionId, ShardId};
 use logstore::{
     engine::Append,
     storage::simulated::{Fault, SimulatedDisk},
@@ -316,8 +316,8 @@ impl Process {
             .host()
             .store(shard);
         let all = Range {
-            from: Key::new(InboxKey(0), 0, &[]),
-            to: Key::new(InboxKey(u64::MAX), u8::MAX, &[u8::MAX; 32]),
+            from: Key::new(0, 0, &[]),
+            to: Key::new(u64::MAX, u8::MAX, &[u8::MAX; 32]),
             direction: Direction::Rising,
             limit: usize::MAX,
             body_bytes: usize::MAX,

@@ -159,7 +159,7 @@ fn page(
     let mut range = keys::all(group.key(), keys::MEMBER, &[], limit + 1);
     match cursor.len() {
         0 => {}
-        8 => range.from = keys::behind(&Key::new(group.key(), keys::MEMBER, cursor)),
+        8 => range.from = keys::behind(&Key::new(group.key().0, keys::MEMBER, cursor)),
         _ => {
             return Ok(Err(Refusal::new(
                 Code::InvalidArgument,

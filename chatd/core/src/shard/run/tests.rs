@@ -4,7 +4,7 @@ use chat_wire::ids::{InboxKey, ReplicaId};
 use proptest::{collection::vec, prelude::*};
 
 fn key(n: u8) -> Key {
-    Key::new(InboxKey(1), keys::INCOMING, &[n])
+    Key::new(1, keys::INCOMING, &[n])
 }
 
 fn write(n: u8, value: Option<u8>) -> Write {

@@ -36,17 +36,17 @@ impl<'a> MemoryAtHand<'a> {
 
 impl ReadRows for MemoryAtHand<'_> {
     fn get(&self, key: &Key) -> Result<Option<Row>, Unreadable> {
-        self.meet(key.inbox)?;
+        self.meet(InboxKey(key.inbox))?;
         self.store.get(key)
     }
 
     fn range(&self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable> {
-        self.meet(range.from.inbox)?;
+        self.meet(InboxKey(range.from.inbox))?;
         self.store.range(range)
     }
 
     fn count(&self, from: &Key, to: &Key) -> Result<u64, Unreadable> {
-        self.meet(from.inbox)?;
+        self.meet(InboxKey(from.inbox))?;
         self.store.count(from, to)
     }
 

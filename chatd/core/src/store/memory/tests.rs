@@ -1,5 +1,5 @@
 use super::*;
-use crate::store::{BodyPlace, Value};
+use crate::store::{BodyRef, Value};
 
 fn entry(position: u64, term: u64, payload: &'static [u8]) -> LogEntry {
     LogEntry {
@@ -12,10 +12,10 @@ fn entry(position: u64, term: u64, payload: &'static [u8]) -> LogEntry {
 
 fn row(sub: &[u8], header: &'static [u8], body: Option<(u32, u32)>) -> Write {
     Write {
-        key: Key::new(InboxKey(7), 40, sub),
+        key: Key::new(7, 40, sub),
         value: Some(Value {
             header: Bytes::from_static(header),
-            body: body.map(|(offset, len)| BodyPlace {
+            body: body.map(|(offset, len)| BodyRef {
                 position: 1,
                 offset,
                 len,
@@ -36,10 +36,7 @@ fn bodies_come_from_the_entry_that_was_applied() {
     let mut store = MemoryStore::new(ReplicaId(1));
     store.append(&[entry(1, 1, b"__hello")]);
     store.apply(1, vec![row(b"a", b"h", Some((2, 5)))]);
-    let read = store
-        .get(&Key::new(InboxKey(7), 40, b"a"))
-        .unwrap()
-        .unwrap();
+    let read = store.get(&Key::new(7, 40, b"a")).unwrap().unwrap();
     assert_eq!(read.body.as_deref(), Some(&b"hello"[..]));
 }
 
@@ -78,7 +75,7 @@ fn conversations_are_listed_newest_first_over_both_families() {
     let mut store = MemoryStore::new(ReplicaId(1));
     store.append(&[entry(1, 1, b"")]);
     let mut own = posting(2, 9);
-    own.key = Key::new(InboxKey(7), 41, own.key.sub());
+    own.key = Key::new(7, 41, own.key.sub());
     store.apply(1, vec![posting(1, 5), posting(1, 7), posting(2, 3), own]);
     let list = |before, limit| {
         let heads = store.groups(InboxKey(7), &[40, 41], before, limit).unwrap();
@@ -87,15 +84,15 @@ fn conversations_are_listed_newest_first_over_both_families() {
     assert_eq!(list(None, 9), [(2, 9), (1, 7)]);
     assert_eq!(list(Some((9, 2)), 9), [(1, 7)]);
     assert_eq!(list(None, 1), [(2, 9)]);
-    let from = Key::new(InboxKey(7), 40, &1u64.to_be_bytes());
-    let to = Key::new(InboxKey(7), 40, &[1u64.to_be_bytes(), [0xff; 8]].concat());
+    let from = Key::new(7, 40, &1u64.to_be_bytes());
+    let to = Key::new(7, 40, &[1u64.to_be_bytes(), [0xff; 8]].concat());
     assert_eq!(store.count(&from, &to), Ok(2));
 }
 
 #[test]
 fn a_damaged_row_is_unreadable_and_not_absent() {
     let mut store = MemoryStore::new(ReplicaId(1));
-    let key = Key::new(InboxKey(7), 40, b"a");
+    let key = Key::new(7, 40, b"a");
     store.damage(Some(key));
     assert!(store.get(&key).is_err());
     assert!(store.count(&key, &key).is_err());

@@ -41,6 +41,7 @@ pub enum Shape {
 /// | 112–119 | append (group log) |
 /// | 120–255 | state (shard, consumers, private) |
 #[must_use]
+#[inline]
 pub const fn shape(family: u8) -> Shape {
     match family {
         32..=39 | 112..=119 => Shape::Append,
@@ -67,6 +68,7 @@ impl Key {
     /// # Panics
     /// If `sub` is longer than [`MAX_SUB`].
     #[must_use]
+    #[inline]
     pub fn new(inbox: u64, family: u8, sub: &[u8]) -> Self {
         assert!(sub.len() <= MAX_SUB, "a sub-key of {} bytes", sub.len());
         let mut bytes = [0; MAX_SUB];
@@ -82,13 +84,15 @@ impl Key {
 
     /// The key of a row of an append family: `sub` is its sequence number.
     #[must_use]
+    #[inline]
     pub fn append(inbox: u64, family: u8, sequence: u64) -> Self {
         Self::new(inbox, family, &sequence.to_be_bytes())
     }
 
     /// The highest key of an append family up to a sequence number, longer ones of it
     /// included.
-    pub(crate) fn up_to(inbox: u64, family: u8, sequence: u64) -> Self {
+    #[must_use]
+    pub fn up_to(inbox: u64, family: u8, sequence: u64) -> Self {
         let mut sub = [0xff; 32];
         sub[..8].copy_from_slice(&sequence.to_be_bytes());
         Self::new(inbox, family, &sub)
@@ -96,6 +100,7 @@ impl Key {
 
     /// The key of a posting: `sub` is the group, then the order in it.
     #[must_use]
+    #[inline]
     pub fn posting(inbox: u64, family: u8, group: u64, order: u64) -> Self {
         let mut sub = [0; 16];
         sub[..8].copy_from_slice(&group.to_be_bytes());
@@ -128,12 +133,14 @@ impl Key {
 
     /// What tells rows of one family apart.
     #[must_use]
+    #[inline]
     pub fn sub(&self) -> &[u8] {
         &self.sub[..usize::from(self.len)]
     }
 
     /// The shape of the row's family.
     #[must_use]
+    #[inline]
     pub const fn shape(&self) -> Shape {
         shape(self.family)
     }
@@ -143,17 +150,19 @@ impl Key {
     /// # Panics
     /// If the offset is above 24.
     #[must_use]
+    #[inline]
     pub fn number(&self, offset: usize) -> u64 {
         word(&self.sub, offset)
     }
 
     /// The milliseconds in the UUIDv7 of a dedup key.
     #[must_use]
-    pub(crate) fn client_ms(&self) -> u64 {
+    pub fn client_ms(&self) -> u64 {
         self.number(8) >> 16
     }
 
     /// Appends the key as bytes, whose order is the order of keys.
+    #[inline]
     pub fn write(&self, bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&self.inbox.to_be_bytes());
         bytes.push(self.family);
@@ -162,6 +171,7 @@ impl Key {
 
     /// The inverse of [`Key::write`]; `None` if these are not the bytes of a key.
     #[must_use]
+    #[inline]
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let (inbox, rest) = bytes.split_first_chunk::<8>()?;
         let (&family, sub) = rest.split_first()?;
@@ -169,6 +179,7 @@ impl Key {
     }
 }
 
+#[inline]
 fn word(sub: &[u8; MAX_SUB], offset: usize) -> u64 {
     let bytes = sub[offset..]
         .first_chunk::<8>()
@@ -179,6 +190,7 @@ fn word(sub: &[u8; MAX_SUB], offset: usize) -> u64 {
 // Sub-keys are padded with zeros, so four words and then the length compare as
 // the slices would, without a call: this is the hottest comparison of the engine.
 impl Ord for Key {
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         (self.inbox, self.family)
             .cmp(&(other.inbox, other.family))
@@ -191,6 +203,7 @@ impl Ord for Key {
 }
 
 impl PartialOrd for Key {
+    #[inline]
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -207,7 +220,7 @@ impl fmt::Debug for Key {
 
 /// The direction of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Order {
+pub enum Direction {
     /// Lowest key first.
     Rising,
     /// Highest key first.
