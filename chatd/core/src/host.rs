@@ -21,6 +21,7 @@ mod confirmed;
 mod copy;
 mod duties;
 mod effects;
+mod flushes;
 mod followers;
 mod handover;
 mod incoming;
@@ -290,7 +291,7 @@ impl<S: ShardStore> Host<S> {
         let Some(shard) = self.shards.get_mut(&id) else {
             return;
         };
-        self.shared.trail.enter(shard.place());
+        self.shared.trail.enter(shard.footprint());
         if shard.hear(message) {
             self.dirty.insert(id);
         }
@@ -308,7 +309,7 @@ impl<S: ShardStore> Host<S> {
             return;
         };
         self.dirty.insert(id);
-        self.shared.trail.enter(shard.place());
+        self.shared.trail.enter(shard.footprint());
         act(shard, &mut self.shared);
         self.shared.trail.leave();
     }
@@ -410,30 +411,7 @@ impl<S: ShardStore> Host<S> {
     pub fn poll(&mut self, now: Now, out: &mut Vec<Effect>) {
         self.shared.now = now;
         while now.mono_ms >= self.next_tick_ms && !self.shards.is_empty() {
-            self.next_tick_ms += TICK_MS;
-            self.ticks += 1;
-            // A long pause of the process is one tick, not a hundred.
-            self.next_tick_ms = self
-                .next_tick_ms
-                .max(now.mono_ms.saturating_sub(TICK_MS) + 1);
-            // All that is led here says so at the same ticks: another node hears and answers it together.
-            let says = self.ticks.is_multiple_of(HEARTBEAT_TICKS);
-            for (id, shard) in &mut self.shards {
-                if shard.copy.stopped.is_none() {
-                    let ticks = match shard.copy.replica.is_leader() {
-                        true if says => HEARTBEAT_TICKS,
-                        true => 0,
-                        false => 1,
-                    };
-                    (0..ticks).for_each(|_| shard.copy.replica.tick());
-                    shard.say_who_is_behind(&mut self.shared);
-                    if shard.copy.replica.has_ready() {
-                        self.dirty.insert(*id);
-                    }
-                }
-            }
-            self.handover
-                .go_on(&mut self.shards, &self.shared, &mut self.dirty);
+            self.tick(now.mono_ms);
         }
         self.handover
             .on_time(&mut self.shards, &self.shared, &mut self.dirty);
@@ -467,11 +445,28 @@ impl<S: ShardStore> Host<S> {
         }
     }
 
+    fn tick(&mut self, now_ms: u64) {
+        // A long pause of the process is one tick, not a hundred.
+        self.next_tick_ms = (self.next_tick_ms + TICK_MS).max(now_ms.saturating_sub(TICK_MS) + 1);
+        self.ticks += 1;
+        // All that is led here says so at the same ticks: another node hears and answers it together.
+        let beats = self.ticks.is_multiple_of(HEARTBEAT_TICKS);
+        for (id, shard) in &mut self.shards {
+            self.shared.trail.enter(shard.footprint());
+            if shard.tick(&mut self.shared, beats) {
+                self.dirty.insert(*id);
+            }
+        }
+        self.shared.trail.leave();
+        self.handover
+            .go_on(&mut self.shards, &self.shared, &mut self.dirty);
+    }
+
     fn advance(&mut self, id: ShardId) {
         let Some(shard) = self.shards.get_mut(&id) else {
             return;
         };
-        self.shared.trail.enter(shard.place());
+        self.shared.trail.enter(shard.footprint());
         let more = shard.advance(&mut self.shared);
         self.shared.trail.leave();
         // Whatever else changes when it is due makes it dirty, and so comes by here.

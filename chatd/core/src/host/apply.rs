@@ -156,10 +156,10 @@ impl<S: ShardStore> ShardCopy<S> {
             return true;
         }
         if !self.replica.store_mut().freeze(position) {
-            self.flushes.blocked = true;
+            self.flushes.block();
             return false;
         }
-        self.flushes.running += 1;
+        self.flushes.began();
         let shard = self.id;
         shared.effects.push(Effect::Flush { shard, position });
         true

@@ -3,7 +3,7 @@
 
 use chat_wire::{error::Refusal, ids::ShardId};
 
-use super::{refusals, unsent::Unsent};
+use super::{flushes::Flushes, refusals, unsent::Unsent};
 use crate::{
     command::Settings,
     replica::{PeerMessage, Replica},
@@ -33,22 +33,6 @@ pub(super) struct ShardCopy<S: ShardStore> {
 pub(super) struct Stopped {
     pub(super) reason: String,
     pub(super) told: bool,
-}
-
-/// Where the flushes stand that are applied.
-#[derive(Debug, Default)]
-pub(super) struct Flushes {
-    /// One is committed, but two frozen parts wait to be written: applying waits.
-    pub(super) blocked: bool,
-    /// Frozen parts that are being written.
-    pub(super) running: usize,
-}
-
-impl Flushes {
-    pub(super) fn finished(&mut self) {
-        self.running = self.running.saturating_sub(1);
-        self.blocked = false;
-    }
 }
 
 impl<S: ShardStore> ShardCopy<S> {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use chat_wire::error::{Code, Refusal};
 
 use super::{
+    flushes::Gain,
     leader::Leading,
     queue::Waiter,
     refusals::{disk_full, no_room},
@@ -15,7 +16,7 @@ use crate::{
     command::{Command, Flush},
     delivery::Wanted,
     shard::marks,
-    store::{MAX_FROZEN, ShardStore, Unreadable},
+    store::{ShardStore, Unreadable},
 };
 
 /// Pages that sessions behind the head get in one pass; the rest get theirs in the next.
@@ -47,14 +48,16 @@ impl<S: ShardStore> Leading<'_, S> {
     /// Puts what waits into the log, a flush before all else.
     fn propose(&mut self, shared: &mut Shared) {
         let now = (shared.now, shared.settings.map.epoch);
-        let is_due = self.flush_is_due(shared) && !shared.finishing;
+        let is_due = self
+            .leader
+            .flush
+            .is_due(&self.copy.flushes, self.gain_of_flush(shared));
         let proposals = &mut self.leader.proposals;
-        // One that is running and one that waits: a third would stop the applying.
-        if is_due && !self.leader.flush.proposed && self.copy.flushes.running < MAX_FROZEN {
+        if is_due && !shared.finishing {
             let flush = Command::Flush(Flush {});
-            let proposed = proposals.propose_alone(self.copy, &flush, now, &mut shared.room);
-            self.leader.flush.proposed = proposed;
-            self.leader.flush.wanted &= !proposed;
+            if proposals.propose_alone(self.copy, &flush, now, &mut shared.room) {
+                self.leader.flush.proposed();
+            }
         }
         let entry_bytes = shared.settings.entry_bytes;
         let commands = proposals.propose(self.copy, now, entry_bytes, &mut shared.room);
@@ -69,21 +72,18 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Whether memory or log would be free again by a flush, or somebody asked for one.
-    fn flush_is_due(&self, shared: &Shared) -> bool {
+    fn gain_of_flush(&self, shared: &Shared) -> Gain {
         let store = self.copy.replica.store();
-        let unflushed = self.copy.applied > store.flushed();
         let shards = shared.settings.map.len_with_system();
-        let heavy = self.copy.flushes.running == 0
-            && shared.room.wants_flush(self.copy.log_bytes(), shards);
-        store.unflushed_bytes() >= shared.settings.flush_bytes
-            || (unflushed && (self.leader.flush.wanted || heavy))
-    }
-
-    /// Somebody asks for a flush. One that is on its way is enough.
-    pub(super) fn want_flush(&mut self) {
-        let flush = &mut self.leader.flush;
-        flush.wanted = !flush.proposed && self.copy.flushes.running == 0;
+        if store.unflushed_bytes() >= shared.settings.flush_bytes {
+            Gain::Memory
+        } else if self.copy.applied <= store.flushed() {
+            Gain::Nothing
+        } else if shared.room.wants_flush(self.copy.log_bytes(), shards) {
+            Gain::Log
+        } else {
+            Gain::Little
+        }
     }
 
     /// There was no room in the log for too long: nobody waits for what may be written

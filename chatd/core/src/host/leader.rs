@@ -11,9 +11,10 @@ use chat_wire::{
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    accounts::Accounts, acks::Acks, confirmed::Confirmed, copy::ShardCopy, followers::Followers,
-    incoming::Incoming, interface::HostSettings, outgoing::Outgoing, people::People,
-    proposals::Proposals, queue::Waiter, relay::Relay, room::MAX_WAIT_MS, shared::Shared,
+    accounts::Accounts, acks::Acks, confirmed::Confirmed, copy::ShardCopy, flushes::NextFlush,
+    followers::Followers, incoming::Incoming, interface::HostSettings, outgoing::Outgoing,
+    people::People, proposals::Proposals, queue::Waiter, relay::Relay, room::MAX_WAIT_MS,
+    shared::Shared,
 };
 use crate::{
     delivery::Delivery,
@@ -44,17 +45,8 @@ pub(super) struct Leader {
     pub(super) settings_proposed: u64,
     /// Of shard 0: when the settings are said again.
     pub(super) settings_due_ms: u64,
-    pub(super) flush: AskedFlush,
+    pub(super) flush: NextFlush,
     pub(super) no_room: NoRoom,
-}
-
-/// A flush before it is applied.
-#[derive(Debug, Default)]
-pub(super) struct AskedFlush {
-    /// Somebody asked for one.
-    pub(super) wanted: bool,
-    /// One is in the log and not applied.
-    pub(super) proposed: bool,
 }
 
 /// Since when requests find no room in the log, although the shard has no more of it than

@@ -80,7 +80,7 @@ impl<S: ShardStore> Leading<'_, S> {
     pub(super) fn message(&mut self, shared: &mut Shared, from: ShardId, says: Says) {
         match says {
             Says::Settings(settings) => self.settings_said(shared, settings),
-            Says::FlushWanted => self.want_flush(),
+            Says::FlushWanted => self.leader.flush.want(&self.copy.flushes),
             Says::Outbox(items) => {
                 let arrived = self.outbox_arrives(shared, from, items);
                 self.stop_unless(arrived);

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     command::{self, Settings},
     message::{Attach, Now, Request, Says, ToSession},
-    replica::{PeerMessage, Replica, ToPersist},
+    replica::{HEARTBEAT_TICKS, PeerMessage, Replica, ToPersist},
     shard::settings,
     store::{ShardStore, Unreadable},
 };
@@ -138,7 +138,7 @@ impl<S: ShardStore> Shard<S> {
         }
         let leader = self.leader.as_ref();
         let more = leader.is_some_and(|leader| leader.has_more(shared.now.mono_ms));
-        let to_apply = self.is_time_to_apply(shared.now) && !self.copy.flushes.blocked;
+        let to_apply = self.is_time_to_apply(shared.now) && !self.copy.flushes.is_blocked();
         Ok(more || to_apply || self.copy.replica.has_ready())
     }
 
@@ -243,8 +243,23 @@ impl<S: ShardStore> Shard<S> {
             && self.copy.replica.give_back()
     }
 
+    /// A tick of Raft has passed; a leader counts them only when it `beats`. True if something follows from it.
+    pub(super) fn tick(&mut self, shared: &mut Shared, beats: bool) -> bool {
+        if self.copy.stopped.is_some() {
+            return false;
+        }
+        let ticks = match self.copy.replica.is_leader() {
+            true if beats => HEARTBEAT_TICKS,
+            true => 0,
+            false => 1,
+        };
+        (0..ticks).for_each(|_| self.copy.replica.tick());
+        self.say_who_is_behind(shared);
+        self.copy.replica.has_ready()
+    }
+
     /// Replicas elsewhere for which the log here begins too late.
-    pub(super) fn say_who_is_behind(&self, shared: &mut Shared) {
+    fn say_who_is_behind(&self, shared: &mut Shared) {
         let shard = self.copy.id;
         for behind in self.copy.replica.behind() {
             if let Some(node) = self.node_of(behind) {
@@ -260,14 +275,14 @@ impl<S: ShardStore> Shard<S> {
             && copy.stopped.is_none()
             && !copy.replica.is_leader()
             && copy.unsent.is_empty()
-            && copy.flushes.running == 0
+            && copy.flushes.is_idle()
     }
 
     /// Somebody here wants the shard flushed: its leader decides.
     pub(super) fn want_flush(&mut self, shared: &mut Shared) {
         let shard = self.copy.id;
-        match self.leading() {
-            Some(mut leading) => leading.want_flush(),
+        match &mut self.leader {
+            Some(leader) => leader.flush.want(&self.copy.flushes),
             None => shared.say(shard, shard, Says::FlushWanted),
         }
     }
@@ -303,7 +318,7 @@ impl<S: ShardStore> Shard<S> {
             return Ok(());
         }
         while self.has_committed()
-            && !self.copy.flushes.blocked
+            && !self.copy.flushes.is_blocked()
             && self.copy.stopped.is_none()
             && shared.apply_bytes > 0
         {
@@ -332,7 +347,9 @@ impl<S: ShardStore> Shard<S> {
             {
                 self.admit_early(shared);
                 if let Some(mut leading) = self.leading() {
-                    leading.leader.flush.proposed &= !froze;
+                    if froze {
+                        leading.leader.flush.applied();
+                    }
                     leading.take_effects(shared, &batch, effects, waiters.unwrap_or_default())?;
                 }
             }
@@ -357,7 +374,7 @@ impl<S: ShardStore> Shard<S> {
             return None;
         }
         let Some(leader) = self.leader.as_ref() else {
-            let waits = self.waits.filter(|_| !self.copy.flushes.blocked);
+            let waits = self.waits.filter(|_| !self.copy.flushes.is_blocked());
             return waits.map(|(since_ms, _)| since_ms + FOLLOWS_WITHIN_MS);
         };
         let repeats_settings = self.copy.id.0 == 0 && self.copy.settings.is_some();
@@ -509,7 +526,7 @@ impl<S: ShardStore> Shard<S> {
         }
     }
 
-    pub(super) fn place(&self) -> Footprint {
+    pub(super) fn footprint(&self) -> Footprint {
         Footprint {
             shard: self.copy.id,
             position: self.copy.applied,

@@ -359,7 +359,7 @@ fn a_follower_whose_flushes_are_not_written_yet_waits_for_them() {
         shared.now.mono_ms += 100;
         shard.advance(&mut shared);
     }
-    assert!(shard.copy.flushes.blocked && shard.copy.applied == 5);
+    assert!(shard.copy.flushes.is_blocked() && shard.copy.applied == 5);
     shared.now.mono_ms += 100;
     assert!(!shard.advance(&mut shared), "there is nothing to do");
     assert_eq!(shard.due_ms(&shared.settings), None);

@@ -1,0 +1,135 @@
+//! The way of a shard's flushes: wanted, proposed, frozen, written.
+//!
+//! A flush is an entry, so the first two steps are the leader's ([`NextFlush`]) and end with its
+//! leadership; the others happen on every copy ([`Flushes`]).
+
+use crate::store::MAX_FROZEN;
+
+/// The flushes that are applied and not written.
+#[derive(Debug, Default)]
+pub(super) struct Flushes {
+    running: usize,
+    blocked: bool,
+}
+
+impl Flushes {
+    /// A memtable was frozen.
+    pub(super) fn began(&mut self) {
+        assert!(!self.blocked, "applying went on behind a flush that waits");
+        self.running += 1;
+    }
+
+    /// One is committed, and the store has no place for another frozen memtable.
+    pub(super) const fn block(&mut self) {
+        self.blocked = true;
+    }
+
+    /// The oldest is in segments.
+    pub(super) const fn finished(&mut self) {
+        self.running = self.running.saturating_sub(1);
+        self.blocked = false;
+    }
+
+    /// Whether applying waits until one has finished.
+    pub(super) const fn is_blocked(&self) -> bool {
+        self.blocked
+    }
+
+    pub(super) const fn is_idle(&self) -> bool {
+        self.running == 0
+    }
+}
+
+/// What a flush would free now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gain {
+    /// Segments have all that is applied.
+    Nothing,
+    /// Less than is worth a segment, unless somebody asks.
+    Little,
+    /// More of the log than is this shard's part.
+    Log,
+    /// A memtable of full size.
+    Memory,
+}
+
+/// A flush before it is applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum NextFlush {
+    #[default]
+    Unasked,
+    Wanted,
+    Proposed,
+}
+
+impl NextFlush {
+    /// Somebody asks for one. One that is on its way is enough: who needs more asks again.
+    pub(super) fn want(&mut self, flushes: &Flushes) {
+        if *self == Self::Unasked && flushes.is_idle() {
+            *self = Self::Wanted;
+        }
+    }
+
+    /// Whether to propose one now. Never one that would stop the applying.
+    pub(super) fn is_due(self, flushes: &Flushes, gain: Gain) -> bool {
+        let is_worth_it = match gain {
+            Gain::Nothing => false,
+            Gain::Little => self == Self::Wanted,
+            Gain::Log => self == Self::Wanted || flushes.is_idle(),
+            Gain::Memory => true,
+        };
+        is_worth_it && self != Self::Proposed && flushes.running < MAX_FROZEN
+    }
+
+    /// Raft has taken it.
+    pub(super) fn proposed(&mut self) {
+        assert_ne!(*self, Self::Proposed, "two flushes are proposed");
+        *self = Self::Proposed;
+    }
+
+    pub(super) const fn applied(&mut self) {
+        *self = Self::Unasked;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn due_for(next: NextFlush, flushes: &Flushes) -> Vec<Gain> {
+        let all = [Gain::Nothing, Gain::Little, Gain::Log, Gain::Memory].into_iter();
+        all.filter(|gain| next.is_due(flushes, *gain)).collect()
+    }
+
+    #[test]
+    fn a_wish_lasts_until_it_is_proposed_and_one_flush_answers_all_on_its_way() {
+        let (mut next, mut flushes) = (NextFlush::default(), Flushes::default());
+        next.want(&flushes);
+        assert_eq!(
+            due_for(next, &flushes),
+            [Gain::Little, Gain::Log, Gain::Memory]
+        );
+        next.proposed();
+        next.want(&flushes);
+        assert_eq!(due_for(next, &flushes), []);
+        flushes.began();
+        next.applied();
+        next.want(&flushes);
+        flushes.finished();
+        assert_eq!(due_for(next, &flushes), [Gain::Log, Gain::Memory]);
+    }
+
+    #[test]
+    fn only_memory_is_worth_a_second_flush_and_nothing_a_third() {
+        let (next, mut flushes) = (NextFlush::default(), Flushes::default());
+        flushes.began();
+        assert_eq!(due_for(next, &flushes), [Gain::Memory]);
+        flushes.began();
+        assert_eq!(due_for(next, &flushes), []);
+        // A leader with a faster disk had proposed one.
+        flushes.block();
+        assert!(flushes.is_blocked());
+        flushes.finished();
+        assert!(!flushes.is_blocked() && !flushes.is_idle());
+    }
+}

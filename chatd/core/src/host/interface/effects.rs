@@ -1,0 +1,76 @@
+//! What a poll of a host gives to be carried out.
+
+use chat_wire::ids::{NodeId, SessionId, ShardId};
+
+use crate::{
+    host::lookup::Lookup,
+    message::{ShardMessage, ToSession},
+    replica::{PeerMessage, ToPersist},
+};
+
+/// What a host wants done, in this order.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "most effects are the largest")]
+pub enum Effect {
+    /// Write and sync, then step `ToHost::Persisted`. The entries are readable in the
+    /// store already. Those of one poll go into one write and one sync.
+    Persist(ShardId, ToPersist),
+    /// Hand this to a session; if it is gone, drop it.
+    ToSession {
+        /// As it was when the message was meant for it.
+        session: SessionId,
+        /// Its mailbox is bounded by credits.
+        message: ToSession,
+    },
+    /// Hand this to the host where its destination is led. May be lost.
+    ToShard(Box<ShardMessage>),
+    /// Hand this to another replica of a shard. May be lost.
+    ToPeer {
+        /// Where that replica is.
+        node: NodeId,
+        /// The shard that sender and receiver are replicas of.
+        shard: ShardId,
+        /// The host there is told `ToHost::Peer`.
+        message: Box<PeerMessage>,
+    },
+    /// A shard is led here from now on, or no more.
+    Led {
+        /// Of this host.
+        shard: ShardId,
+        /// In which of its terms.
+        term: Option<u64>,
+    },
+    /// A replica of a shard that is led here needs entries that the log has no more. Said again and again
+    /// until it has them.
+    Behind {
+        /// Of this host.
+        shard: ShardId,
+        /// Where that replica is.
+        node: NodeId,
+    },
+    /// Write what was frozen up to before this position as segments, then step
+    /// `ToHost::Flushed`.
+    Flush {
+        /// Whose memtable was frozen.
+        shard: ShardId,
+        /// The position of the flush.
+        position: u64,
+    },
+    /// Read this from the segments on another thread, so that it is in memory, then
+    /// step `ToHost::Warmed`. At most [`MAX_WARMING`](crate::host::MAX_WARMING) are on their way.
+    Warm {
+        /// Whose rows are cold.
+        shard: ShardId,
+        /// Its number in this host.
+        ticket: u64,
+        /// To be run on what segments hold.
+        lookup: Box<Lookup>,
+    },
+    /// The shard stops: its data cannot be read, or needs a newer version.
+    Stop {
+        /// It is not stepped any more.
+        shard: ShardId,
+        /// For the person on call.
+        reason: String,
+    },
+}

@@ -1,0 +1,80 @@
+//! What a host tells of itself when it is asked: counters, and how each shard is.
+
+use chat_wire::ids::{NodeId, ReplicaId, ShardId};
+
+/// What the shards of a host have done since it began.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    /// SENDs answered with SENT, duplicates included.
+    pub acknowledged: u64,
+    /// Events handed to sessions.
+    pub delivered: u64,
+    /// SENDs, operations and outbox entries that had been applied before.
+    pub duplicates: u64,
+    /// Entries proposed.
+    pub entries: u64,
+    /// Commands in them.
+    pub commands: u64,
+    /// Sessions attached.
+    pub attached: u64,
+    /// Sessions ended by a newer one of their device.
+    pub replaced: u64,
+    /// Sessions closed as SLOW_CONSUMER.
+    pub slow_consumers: u64,
+    /// Outbox entries sent, repetitions included.
+    pub outbox_sent: u64,
+    /// Roster rows refused because the id belongs to another name.
+    pub name_collisions: u64,
+    /// Outbox entries that a source had confirmed and this side has lost.
+    pub outbox_lost: u64,
+    /// Events for inboxes without a number left.
+    pub undeliverable: u64,
+    /// Reads that waited until another thread had read into memory what they need.
+    pub cold_reads: u64,
+    /// Of those, the ones that found it cold again, and waited for the disk here.
+    pub cold_again: u64,
+}
+
+/// How a shard is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShardStatus {
+    /// 0 is the system shard.
+    pub shard: ShardId,
+    /// Its copy here.
+    pub replica: ReplicaId,
+    /// It leads and has its settings: requests are served.
+    pub serves: bool,
+    /// Who leads it, as far as is known here.
+    pub led_by: Option<NodeId>,
+    /// Entries that each other copy is not known to have, if it is led here.
+    pub lags: Vec<(NodeId, u64)>,
+    /// Since it began, this copy had all that was committed.
+    pub caught_up: bool,
+    /// Raft's term.
+    pub term: u64,
+    /// Last position of the log.
+    pub last: u64,
+    /// Last committed position.
+    pub committed: u64,
+    /// Last applied position.
+    pub applied: u64,
+    /// Last position that stands in segments.
+    pub flushed: u64,
+    /// Commands that wait to be proposed.
+    pub queued: usize,
+    /// Attached sessions.
+    pub sessions: usize,
+    /// Outbox entries that are not confirmed.
+    pub outbox_entries: u64,
+    /// For how long the oldest of them has waited, in ms.
+    pub outbox_age_ms: u64,
+    /// For how long the slowest connected device has not taken its next event, in ms.
+    pub inbox_lag_ms: u64,
+    /// For how long requests have found no room in the log, in ms, although the shard has
+    /// no more of it than its part.
+    pub no_room_ms: u64,
+    /// The cluster's generation as the shard knows it; 0 before it does.
+    pub generation: u32,
+    /// Why it stopped, if it did.
+    pub stopped: Option<String>,
+}
