@@ -516,7 +516,15 @@ impl<S: ShardStore> Replica<S> {
         if let Some(state) = hard_state {
             store.set_hard_state(state);
         }
+        assert!(
+            entries.is_empty() || ready.must_sync(),
+            "entries do not go to the disk"
+        );
         if ready.must_sync() {
+            assert!(
+                ready.number() > self.sent_to_disk,
+                "a ready goes to the disk twice"
+            );
             let state = || guest::hard_state(&self.raft.raft.hard_state());
             let hard_state = hard_state.or_else(|| Some(state()));
             self.sent_to_disk = ready.number();
@@ -566,9 +574,18 @@ impl<S: ShardStore> Replica<S> {
     /// What a position says that [may be applied](Taken::committed).
     ///
     /// # Panics
-    /// If it is not in the log: it is compacted only when it was applied.
+    /// If it may not, or is not in the log: it is compacted only when it was applied.
     #[must_use]
     pub(crate) fn committed(&self, position: u64) -> Committed {
+        let log = &self.raft.raft.raft_log;
+        assert!(
+            position <= log.committed,
+            "an entry takes effect before it is committed"
+        );
+        assert!(
+            position <= log.persisted,
+            "an entry takes effect before it is on this disk"
+        );
         let entry = self.store().entry(position);
         guest::committed(entry.expect("a committed entry stays until it is applied"))
     }
@@ -584,6 +601,10 @@ impl<S: ShardStore> Replica<S> {
 
     /// Everything up to this position is applied.
     pub(crate) fn applied(&mut self, position: u64) {
+        assert!(
+            position >= self.raft.raft.raft_log.applied,
+            "applying went back"
+        );
         self.raft.advance_apply_to(position);
         self.fix_timeout();
     }

@@ -217,6 +217,10 @@ impl LogWriter {
             Err(error) => return Err(error),
         };
         let round = std::mem::take(&mut self.round);
+        assert!(
+            written.is_some() || round.appends.is_empty(),
+            "what was not written is told durable"
+        );
         self.may_reclaim |= round.frees_room;
         // Before it is told what is durable: who hears that asks for room.
         self.publish_room(round.counted_bytes);

@@ -49,9 +49,9 @@ impl Queues {
             // Commits that are done, reads that are warm, and of each shard one flush, which is entered, to
             // be tried again, or impossible, and a piece of what arrives.
             worker: SHARD_EVENTS + COMMITS_IN_FLIGHT + MAX_WARMING + 2 * of_worker + OTHERS,
-            // Commits; of each shard the segments of a flush, what it gave free, and that it is stuck;
-            // files that are prepared.
-            log: workers * COMMITS_IN_FLIGHT + 3 * shards + 8,
+            // Commits; of each shard the segments of a flush, what it gave free, and that it is stuck or
+            // has no leader; files that are prepared.
+            log: workers * COMMITS_IN_FLIGHT + 4 * shards + 8,
             // A flush, a memtable to free, what was owed after a loss, and a piece for and from others.
             flusher: 4 * shards + PIECES,
             preparer: 2,

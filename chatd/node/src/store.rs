@@ -94,6 +94,14 @@ impl ShardStore for RaftStore {
 
     fn apply(&mut self, position: u64, writes: Vec<Write>) {
         (self.applies)(ShardId(self.shard.key().shard), position);
+        assert!(
+            position > self.shard.flushed(),
+            "what segments hold is applied again"
+        );
+        assert!(
+            position <= self.last_position(),
+            "what is in no log is applied"
+        );
         self.shard.apply(position, writes);
     }
 

@@ -212,6 +212,10 @@ impl Worker {
             ToWorker::Segments(from, shard, said) => self.hear(now.mono_ms, from, shard, said, out),
             ToWorker::Written(shard, written) => self.written(shard, written, out),
             ToWorker::Persisted(readies) => {
+                assert!(
+                    self.commits_in_flight() > 0,
+                    "a commit is durable that was not asked for"
+                );
                 self.commits_done += 1;
                 self.install_arrived(now, out);
                 for (shard, ready) in readies {
@@ -327,7 +331,11 @@ impl Worker {
     /// The segments are entered: they take the place of the memtable.
     fn install(&mut self, now: Now, flushed: Flushed, out: &mut Vec<FromWorker>) {
         let shard = ShardId(flushed.key.shard);
-        self.flushing.remove(&shard);
+        let was_asked = self.flushing.remove(&shard);
+        assert!(
+            was_asked,
+            "segments are entered that no flush was asked for"
+        );
         let Some(store) = self.host.store_mut(shard) else {
             return;
         };

@@ -45,6 +45,11 @@ impl<S: ShardStore> ShardCopy<S> {
         entry: &Committed,
     ) -> Result<Applied, Unreadable> {
         let position = entry.position;
+        assert_eq!(
+            position,
+            self.applied + 1,
+            "entries are applied out of order"
+        );
         let payload = match &entry.content {
             Content::Commands(payload) => payload,
             Content::Nothing => return Ok(Applied::Nothing),
@@ -100,6 +105,7 @@ impl<S: ShardStore> ShardCopy<S> {
         shared: &mut Shared,
         committed: u64,
     ) -> Result<u64, Unreadable> {
+        assert!(committed > self.applied, "there is nothing to follow");
         let leads_in = self.replica.is_leader().then(|| self.replica.term());
         let mut run = Run::new(self.replica.store(), &mut self.cache);
         let (mut last, mut payloads, mut settings) = (self.applied, 0, Vec::new());

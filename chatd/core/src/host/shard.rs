@@ -154,7 +154,13 @@ impl<S: ShardStore> Shard<S> {
             if let Some(persist) = taken.persist {
                 self.persist(shared, persist);
             }
-            self.committed = taken.committed.unwrap_or(self.committed);
+            if let Some(committed) = taken.committed {
+                assert!(
+                    committed > self.committed,
+                    "what is committed was taken back"
+                );
+                self.committed = committed;
+            }
             if let Some(leader) = &mut self.leader {
                 for (round, position) in taken.confirmed {
                     leader.confirmed.confirm(round, position);
@@ -384,6 +390,10 @@ impl<S: ShardStore> Shard<S> {
     /// Leads from now on, with all of the log applied: what the state says is owed to
     /// others is sent, and a new cluster is made.
     fn begin_to_lead(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
+        assert!(
+            self.copy.applied <= self.committed,
+            "it leads by an entry that is not committed"
+        );
         let (shard, term) = (self.copy.id, Some(self.copy.replica.term()));
         shared.effects.push(Effect::Led { shard, term });
         self.copy.settings = settings::current(self.copy.replica.store())?;
