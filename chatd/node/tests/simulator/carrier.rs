@@ -22,6 +22,8 @@ pub(crate) enum Carrier {
     Right,
     /// A flush that found the disk full is never told to try again.
     ForgetsFlushes,
+    /// The log never hears whom nobody can flush, and so copies nothing forward.
+    NeverCopiesForward,
     /// What was applied of an outbox is never confirmed to its source.
     DropsConfirmations,
     /// What sessions ask is handed over twice when there is time.

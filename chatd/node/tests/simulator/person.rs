@@ -61,6 +61,8 @@ pub(crate) struct Person {
     /// Those that are over, and of whose end not every shard has heard.
     leaving: Vec<Connected>,
     attached: bool,
+    /// It writes nothing but notes to itself, which need no shard but its own.
+    pub(crate) keeps_to_itself: bool,
     /// Until then it looks away: what comes waits.
     back_ms: u64,
     generation: u32,
@@ -94,6 +96,7 @@ impl Person {
             connected: None,
             leaving: Vec::new(),
             attached: false,
+            keeps_to_itself: false,
             back_ms: 0,
             generation: 0,
             req: 0,
@@ -266,6 +269,11 @@ impl Person {
         if begins && self.sending.has_room() && (self.sending.is_quiet() || chance.permille(300)) {
             // To the group from when it is known.
             let to = chance.below(PEOPLE + u64::from(self.member.group.is_some()));
+            let to = if self.keeps_to_itself {
+                self.number
+            } else {
+                to
+            };
             let conversation = self.conversation(to);
             let after = self.seen.get(&conversation).copied().unwrap_or(0);
             self.sending.begin(to, uuid(now, chance), after);

@@ -279,6 +279,8 @@ impl Process {
                     outward.push(Outward::Segments(node, shard, said));
                 }
                 FromWorker::Led(shard, term) => self.peers.led_here(shard, term),
+                FromWorker::Log(ToLog::Stuck(_) | ToLog::NoLeader(_))
+                    if self.carrier == Carrier::NeverCopiesForward => {}
                 FromWorker::Log(to) => self.give_log(to),
                 FromWorker::Flusher(to) => self.give_flusher(to),
                 FromWorker::Read(read) => self.with(|running| running.to_read.push_back(read)),

@@ -96,12 +96,32 @@ fn who_votes_is_also_what_the_log_says_behind_the_segments() {
 /// shard there took anything any more, whatever majority it had.
 #[test]
 fn the_last_copy_of_a_shard_without_a_leader_filled_the_log_of_its_node() {
-    let mut world = World::new(1, None, 4);
+    let mut world = chat_beside_a_shard_without_a_leader(None);
+    // What was copied is found by a start, and is what the others have.
+    for at in [0, 2] {
+        world.stop(at, |disk| disk.crash(1));
+    }
+    world.stay_away.clear();
+    world.run(2_000);
+}
+
+#[test]
+#[should_panic(expected = "nobody is served in part")]
+fn a_log_that_copies_nothing_forward_is_found() {
+    chat_beside_a_shard_without_a_leader(Some(Bug::Carrier(Carrier::NeverCopiesForward)));
+}
+
+fn chat_beside_a_shard_without_a_leader(bug: Option<Bug>) -> World {
+    let mut world = World::new(1, bug, 4);
     let acknowledged = |world: &World| {
         let people = world.people.iter();
         people.map(|person| person.acknowledged).sum::<u64>()
     };
     let chat = |world: &mut World| (0..20_000).for_each(|_| world.turn(false, true));
+    // Else all that each may have under way would soon be for the shard without a leader.
+    for person in &mut world.people {
+        person.keeps_to_itself = true;
+    }
     chat(&mut world);
     for away in [1, 3] {
         world.stop(away, SimulatedDisk::kill);
@@ -116,4 +136,5 @@ fn the_last_copy_of_a_shard_without_a_leader_filled_the_log_of_its_node() {
             "nobody is served in part {part}"
         );
     }
+    world
 }
