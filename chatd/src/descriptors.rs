@@ -116,6 +116,12 @@ pub fn exhausted() -> u64 {
     EXHAUSTED.load(Ordering::Relaxed)
 }
 
+/// An open has found none left: one of ours, or of the storage engine, which has a reserve of its own.
+pub fn report(error: &io::Error) {
+    EXHAUSTED.fetch_add(1, Ordering::Relaxed);
+    tracing::warn!(%error, "no descriptor is left but the reserve: raise the limit (`ulimit -n`, LimitNOFILE)");
+}
+
 /// Opens something. If there is no descriptor left a part of the reserve is given up, and
 /// it is tried once more: an open that failed so has changed nothing.
 ///
@@ -125,11 +131,10 @@ pub fn retry<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let result = open();
     match &result {
         Err(error) if is_exhausted(error) => {
-            EXHAUSTED.fetch_add(1, Ordering::Relaxed);
+            report(error);
             if held().pop().is_none() {
                 return result;
             }
-            tracing::warn!(%error, "no descriptor is left: one of the reserve is used");
             open()
         }
         _ => result,

@@ -4,7 +4,8 @@
 //! At most [`CONNECTIONS`] are open. One more takes the place of the oldest that is not
 //! being answered: whoever only holds connections open loses them to those who ask, so
 //! that a probe always gets in. A head must come within [`HEAD_TIMEOUT`], also the next
-//! one of a connection that is kept; a request with its body within [`REQUEST_TIMEOUT`];
+//! one of a connection that is kept, and its body within as long again; the answer begins within
+//! [`REQUEST_TIMEOUT`];
 //! after [`LIFETIME`] a connection ends with what it is being answered.
 
 use std::{
@@ -22,6 +23,7 @@ use axum::{
     body::Body,
     extract::Request,
     http::{Method, Response, StatusCode},
+    response::IntoResponse as _,
 };
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::{
@@ -40,7 +42,7 @@ use crate::metrics::{Metrics, Reason};
 pub const CONNECTIONS: usize = 32;
 /// Time for the head of a request, from the connection's beginning or the last answer.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time for the rest of a request and its answer's beginning.
+/// Time for an answer's beginning.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for `POST /v1/cluster`.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -48,6 +50,8 @@ const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 pub const LIFETIME: Duration = Duration::from_secs(60);
 /// Bytes of a head.
 const HEAD_BYTES: usize = 16 * 1024;
+/// Bytes of a body.
+const BODY_BYTES: usize = 64 * 1024;
 /// Pause after the system refused a socket.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -164,14 +168,21 @@ async fn connection(stream: TcpStream, router: Router, busy: Arc<AtomicUsize>) {
         } else {
             REQUEST_TIMEOUT
         };
-        let busy = Busy::new(&busy);
-        let answer = hyper::service::Service::call(&routes, request);
+        let (routes, busy) = (routes.clone(), Arc::clone(&busy));
         async move {
-            let _busy = busy;
-            match tokio::time::timeout(within, answer).await {
-                Ok(answer) => answer,
-                Err(_) => Ok(late()),
-            }
+            // Who still owes a body is not being answered, and gives way.
+            let (head, body) = request.into_parts();
+            let body = axum::body::to_bytes(Body::new(body), BODY_BYTES);
+            let body = match tokio::time::timeout(HEAD_TIMEOUT, body).await {
+                Ok(Ok(body)) => Body::from(body),
+                Ok(Err(_)) => return Ok(too_long()),
+                Err(_) => return Ok(late()),
+            };
+            let _busy = Busy::new(&busy);
+            let answer = hyper::service::Service::call(&routes, Request::from_parts(head, body));
+            tokio::time::timeout(within, answer)
+                .await
+                .unwrap_or_else(|_| Ok(late()))
         }
     });
     let served = http1::Builder::new()
@@ -191,8 +202,11 @@ async fn connection(stream: TcpStream, router: Router, busy: Arc<AtomicUsize>) {
     }
 }
 
+fn too_long() -> Response<Body> {
+    let text = format!("the body is cut off, or longer than {BODY_BYTES} bytes\n");
+    (StatusCode::PAYLOAD_TOO_LARGE, text).into_response()
+}
+
 fn late() -> Response<Body> {
-    let mut response = Response::new(Body::from("the request took too long\n"));
-    *response.status_mut() = StatusCode::REQUEST_TIMEOUT;
-    response
+    (StatusCode::REQUEST_TIMEOUT, "the request took too long\n").into_response()
 }

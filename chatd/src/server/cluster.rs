@@ -19,6 +19,7 @@ use tokio::net::TcpListener;
 
 use super::data::Data;
 use crate::{
+    descriptors,
     edge::{listeners, tls},
     folder::Folder,
     mailboxes::Sessions,
@@ -201,7 +202,7 @@ async fn start_shards(
     };
     let config = shards::Config {
         node: opening::Config {
-            storage: Arc::new(Disk::new(data.path())?),
+            storage: Arc::new(Disk::new(data.path())?.reporting_shortages(descriptors::report)),
             engine: engine::Options {
                 file_bytes: log.file_bytes,
                 pool_files: log.pool_files,

@@ -54,6 +54,17 @@ async fn health_metrics_and_the_state_of_the_cluster_are_told() {
 }
 
 #[test]
+fn a_node_that_is_short_of_memory_is_healthy() {
+    let node = Node::dev(&["edge.memory_bytes=1"]);
+    node.until(|| node.log().contains("a pressure has another level"));
+    assert_eq!(
+        node.get("/healthz").0,
+        200,
+        "a restart would meet the same clients"
+    );
+}
+
+#[test]
 fn only_names_of_admin_hosts_are_answered() {
     let node = Node::dev(&["admin.hosts=chat.internal"]);
     for path in ["/healthz", "/readyz", "/metrics", "/v1/cluster"] {

@@ -6,7 +6,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 
 use crate::{
     client::{Client, is_sent, text},
@@ -147,4 +147,52 @@ fn a_head_that_never_ends_is_not_waited_for_at_the_admin_port() {
     rest.clear();
     kept.read_to_end(&mut rest).unwrap();
     assert!(String::from_utf8(rest).unwrap().contains("200 OK"));
+}
+
+#[tokio::test]
+async fn a_flush_that_found_no_descriptor_told_nobody() {
+    let node = Node::dev(&["shards.flush_bytes=65536"]);
+    let mut alice = Client::hello(&node, "alice").await;
+    let is_free =
+        |number: &u64| std::fs::read_link(format!("/proc/{}/fd/{number}", node.id())).is_err();
+    // What it has open now, and no more.
+    let limit = Rlimit {
+        current: (0..1 << 20).find(is_free),
+        ..getrlimit(Resource::Nofile)
+    };
+    let process = Pid::from_raw(node.id().cast_signed());
+    let before = prlimit(process, Resource::Nofile, limit).unwrap();
+    for req in 2..5 {
+        alice.send(&text(req, "bob", &"x".repeat(30_000))).await;
+        alice.until(is_sent).await;
+    }
+    node.until(|| node.log().contains("no descriptor is left"));
+    prlimit(process, Resource::Nofile, before).unwrap();
+    assert!(node.metric("chatd_descriptors_exhausted") > 0.0);
+}
+
+/// They counted as being answered, so none of them gave way, for half a minute.
+#[test]
+fn bodies_that_never_came_kept_probes_out_of_the_admin_port() {
+    use std::io::Write as _;
+    let node = Node::dev(&[]);
+    let begin = |_| {
+        let mut slow = TcpStream::connect(node.admin).unwrap();
+        slow.set_read_timeout(Some(PATIENCE)).unwrap();
+        let head = "POST /v1/cluster HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
+                    Content-Length: 9\r\nExpect: 100-continue\r\n\r\n";
+        slow.write_all(head.as_bytes()).unwrap();
+        slow.read_exact(&mut [0; "HTTP/1.1 100 Continue".len()])
+            .unwrap();
+        slow
+    };
+    let slow: Vec<_> = (0..32).map(begin).collect();
+    assert_eq!(node.get("/healthz").0, 200);
+    let was_late = |mut slow: &TcpStream| {
+        let mut rest = String::new();
+        slow.read_to_string(&mut rest).unwrap();
+        rest.contains("408")
+    };
+    assert!(!was_late(&slow[0]), "the oldest gives way");
+    assert!(was_late(&slow[31]));
 }

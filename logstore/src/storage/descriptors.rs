@@ -9,10 +9,7 @@ use rustix::{fd::OwnedFd, io::Errno};
 use std::{
     io,
     os::fd::AsFd,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Mutex, OnceLock, PoisonError},
 };
 
 /// Descriptors kept back. An open takes one, with its folder two.
@@ -20,18 +17,12 @@ pub(crate) const KEPT: usize = 8;
 
 /// The reserve of a directory.
 #[derive(Debug, Default)]
-pub struct Descriptors {
+pub(super) struct Descriptors {
     kept: Mutex<Vec<OwnedFd>>,
-    short: AtomicU64,
+    pub(super) report: OnceLock<fn(&io::Error)>,
 }
 
 impl Descriptors {
-    /// How often the process had no descriptor left when the data directory needed one.
-    #[must_use]
-    pub fn shortages(&self) -> u64 {
-        self.short.load(Ordering::Relaxed)
-    }
-
     /// Takes back what is missing, as far as there is any; each is one more of `like`.
     pub(super) fn fill(&self, like: impl AsFd) {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -51,7 +42,9 @@ impl Descriptors {
     ) -> io::Result<T> {
         let opened = match open() {
             Err(error) if is_shortage(&error) => {
-                self.short.fetch_add(1, Ordering::Relaxed);
+                if let Some(report) = self.report.get() {
+                    report(&error);
+                }
                 // Nobody else of the directory takes what is released for this one.
                 let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
                 kept.clear();

@@ -48,7 +48,7 @@ pub struct Disk {
 struct Root {
     folder: fs::File,
     path: PathBuf,
-    descriptors: Arc<Descriptors>,
+    descriptors: Descriptors,
     /// Where faults of maps are noted; opened with the first map.
     faults: OnceLock<Arc<fs::File>>,
 }
@@ -71,7 +71,7 @@ impl Disk {
         }
         let folder = fs::File::open(&path)?;
         make_own(&folder, &path, FOLDER_MODE)?;
-        let descriptors = Arc::new(Descriptors::default());
+        let descriptors = Descriptors::default();
         descriptors.fill(&folder);
         let faults = OnceLock::new();
         Ok(Self {
@@ -84,10 +84,12 @@ impl Disk {
         })
     }
 
-    /// The descriptors that are kept back for it.
+    /// `report` is called whenever the process has no descriptor left for this directory, before
+    /// those that are kept back for it are used. The first one that is named stays.
     #[must_use]
-    pub fn descriptors(&self) -> Arc<Descriptors> {
-        Arc::clone(&self.root.descriptors)
+    pub fn reporting_shortages(self, report: fn(&io::Error)) -> Self {
+        self.root.descriptors.report.get_or_init(|| report);
+        self
     }
 }
 

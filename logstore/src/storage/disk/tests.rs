@@ -127,12 +127,16 @@ fn a_file_that_is_mapped_cannot_be_written() {
     drop(map);
 }
 
+thread_local! {
+    static SHORTAGES: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// Run by the test below in a process of its own, which has no descriptors left.
 #[test]
 #[ignore = "it takes all descriptors of its process"]
 fn write_a_log_without_descriptors() {
     let disk = Disk::new(std::env::var_os("DATA_DIRECTORY").unwrap()).unwrap();
-    let descriptors = disk.descriptors();
+    let disk = disk.reporting_shortages(|_| SHORTAGES.set(SHORTAGES.get() + 1));
     let options = Options {
         file_bytes: 64 << 10,
         budget_bytes: 6400 << 10,
@@ -174,7 +178,7 @@ fn write_a_log_without_descriptors() {
             let entries = vec![entry];
             log.commit(&[Append::Entries { key, entries }]).unwrap();
         }
-        assert!(descriptors.shortages() >= round, "it was not short");
+        assert!(SHORTAGES.get() >= round, "it was not short");
         // Sockets come and go: what is free again fills the reserve.
         drop(taken);
     }
