@@ -144,6 +144,16 @@ async def an_ack_is_cumulative_and_never_moves_back(world):
 
 
 @rule("R49")
+async def what_a_device_fetched_after_it_began_without_resume_was_never_delivered(world):
+    alice = await world.session("alice")
+    sent = await alice.send(world.name("bob"), "before he came")
+    bob = await world.session("bob")
+    bob = await world.again(bob, resume={**bob.where, "inboxSeq": 0})
+    await bob.ack(await bob.event())
+    assert (await alice.next("receipt")).deliveredUpTo == sent.msgId
+
+
+@rule("R49")
 async def an_ack_beyond_what_was_sent_ends_the_session(world):
     alice = await world.session("alice")
     bob = await world.session("bob", grants=False, eventCredits=1)

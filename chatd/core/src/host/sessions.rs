@@ -213,7 +213,9 @@ impl<S: ShardStore> Leading<'_, S> {
             foreground: attach.foreground,
             cursor: from,
             head,
-            acked: cursor.max(acked).max(gap),
+            // A beginning without `resume` has put the device's cursor at the head and marked
+            // nothing: what it asks for below is still to be acknowledged.
+            acked: cursor.min(from).max(acked).max(gap),
             marks_sent: marks,
             marks_head: marks_version,
             credits: attach.event_credits,
