@@ -30,7 +30,7 @@ use std::{
 pub enum ReadError {
     /// A part of a segment is not what was written.
     #[error(
-        "{part} of {segment} is damaged ({reason}): repair the shard from a peer, or look at the file with `chatctl inspect`"
+        "{part} of {segment} is damaged ({reason}): look at the file with `chatctl inspect`"
     )]
     Damaged {
         /// The file that is damaged.
@@ -42,7 +42,7 @@ pub enum ReadError {
     },
     /// The disk failed under the file in an earlier run, which ended that.
     #[error(
-        "the disk failed under {segment} in an earlier run: check the disk; then repair the shard from a peer, or lift the fence with `chatctl inspect --verify` if the file can be read again"
+        "the disk failed under {segment} in an earlier run: check the disk; then lift the fence with `chatctl inspect --verify` if the file can be read again"
     )]
     Fenced {
         /// The file that is fenced.

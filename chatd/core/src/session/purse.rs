@@ -193,7 +193,7 @@ impl Purse {
     /// RATE_LIMITED, and when one may.
     pub(super) fn strangers_pass(&self, now: Now) -> Result<(), Refusal> {
         until(self.strangers_until_ms, now).map_or(Ok(()), |wait_ms| {
-            let many = "too many new inboxes in this hour: name known users by their id";
+            let many = "too many new inboxes in this hour, and each member named counts as one";
             Err(refusal(Code::RateLimited, many, wait_ms))
         })
     }
