@@ -43,7 +43,7 @@ pub(crate) struct Global {
     /// Which of the person's devices this is; each keeps its own place.
     #[arg(long, global = true, value_name = "DEVICE", default_value = "default")]
     pub(crate) device_name: String,
-    /// Where devices and unsent messages are kept [default: $XDG_STATE_HOME/chatctl]
+    /// Where devices and their messages are kept [default: $XDG_STATE_HOME/chatctl]
     #[arg(long, global = true, value_name = "DIR", env = "CHATCTL_STATE")]
     pub(crate) state: Option<PathBuf>,
     /// Trust the certificates of this PEM file [default: the system's; on loopback
