@@ -29,9 +29,7 @@ use std::{
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// A part of a segment is not what was written.
-    #[error(
-        "{part} of {segment} is damaged ({reason}): look at the file with `chatctl inspect`"
-    )]
+    #[error("{part} of {segment} is damaged ({reason}): look at the file with `chatctl inspect`")]
     Damaged {
         /// The file that is damaged.
         segment: String,

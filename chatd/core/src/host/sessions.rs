@@ -233,9 +233,10 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         shared.counters.attached += 1;
         let has = waiting.cursor.max(gap);
-        if acked > has {
+        // The cursor passes a gap, which marks nothing: the next resume would acknowledge what lay in it.
+        if acked > has || gap > cursor {
             let acks = &mut self.leader.acks;
-            acks.ack(shared.now.mono_ms, user, attach.device, has, acked);
+            acks.ack(shared.now.mono_ms, user, attach.device, has, acked.max(has));
         }
     }
 

@@ -183,6 +183,23 @@ fn what_lay_in_a_gap_was_acknowledged_with_what_came_behind_it() {
 }
 
 #[test]
+fn what_lay_in_a_gap_was_acknowledged_by_the_next_resume() {
+    let mut node = sent(1);
+    let bobs = node.attach("bob", 1, None);
+    let generation = node.welcome(bobs).unwrap().generation;
+    node.lose(bobs);
+    let carol = node.attach("carol", 1, None);
+    node.text(carol, 1, "bob", "2");
+    node.wait_sent(carol, 1);
+    for (has, of) in [(1, generation.wrapping_add(1)), (2, generation)] {
+        let bobs = node.attach("bob", 1, resume(has, 0, of));
+        node.run(1000);
+        node.lose(bobs);
+    }
+    assert_eq!(node.receipts(carol), []);
+}
+
+#[test]
 fn a_cursor_ahead_in_the_same_generation_is_a_stale_leader_and_no_gap() {
     let mut node = sent(3);
     let bobs = node.attach("bob", 1, None);
