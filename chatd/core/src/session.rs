@@ -15,7 +15,7 @@ mod check;
 mod interface;
 mod opening;
 mod order;
-mod place;
+mod progress;
 mod purse;
 mod requests;
 mod serving;

@@ -18,7 +18,7 @@ use chat_wire::{
 
 use super::{
     interface::Output,
-    place::Again,
+    progress::Again,
     state::{Session, State},
 };
 use crate::{
@@ -211,11 +211,13 @@ impl Session {
     }
 
     fn watch_again(&self) -> Option<Output> {
-        let user = self.user().filter(|_| !self.place.watched().is_empty())?;
+        let user = self
+            .user()
+            .filter(|_| !self.progress.watched().is_empty())?;
         let request = Request::PresenceSubscribe {
             origin: self.unnumbered(),
             user,
-            users: self.place.watched().to_vec(),
+            users: self.progress.watched().to_vec(),
         };
         let shard = router::of_user(&self.map, user);
         Some(Output::Submit(ToShard { shard, request }))
@@ -235,7 +237,7 @@ impl Session {
             resend.forget_attachment();
         }
         let units = self.purse.left(&self.settings.limits, now);
-        let place = &mut self.place;
+        let place = &mut self.progress;
         place.attachment += 1;
         let attach = Attach {
             session: self.id,
@@ -260,7 +262,7 @@ impl Session {
 
     /// Takes note of an attachment. False if it is none that is waited for.
     pub(super) fn takes_place(&mut self, attached: &Attached) -> bool {
-        let place = &mut self.place;
+        let place = &mut self.progress;
         if attached.attachment != place.attachment {
             return false;
         }
@@ -304,7 +306,7 @@ impl Session {
         if let Resumed::Gap { oldest, head } = attached.resumed {
             self.write(0, Body::Gap(frame::Gap { oldest, head }), out);
         }
-        let Some(marks) = self.place.marks_again(now, led_ms) else {
+        let Some(marks) = self.progress.marks_again(now, led_ms) else {
             let many = "too many MARKs waited for a leader: connect again and repeat them";
             return self.end(Refusal::new(Code::Unavailable, many), out);
         };
@@ -313,7 +315,7 @@ impl Session {
         say(Request::Ack {
             session,
             user,
-            inbox_seq: self.place.acked,
+            inbox_seq: self.progress.acked,
         });
         for (conversation, seen) in marks {
             say(Request::Mark {

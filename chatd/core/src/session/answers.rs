@@ -159,11 +159,11 @@ impl Session {
                 self.purse.spent_before(&self.settings.limits, now, units);
             }
             ToSession::Events(events) => self.events(now, &events, out),
-            ToSession::Signal(body) if self.place.is_new(&body) => self.write(0, body, out),
+            ToSession::Signal(body) if self.progress.is_new(&body) => self.write(0, body, out),
             ToSession::Signal(_) => {}
             ToSession::Receipts(receipts) => {
                 for receipt in receipts.into_iter().map(Body::Receipt) {
-                    if self.place.is_new(&receipt) {
+                    if self.progress.is_new(&receipt) {
                         self.write(0, receipt, out);
                     }
                 }
@@ -212,7 +212,7 @@ impl Session {
     }
 
     fn events(&mut self, now: Now, events: &[Event], out: &mut Vec<Output>) {
-        let Ok(events) = self.place.new_events(events) else {
+        let Ok(events) = self.progress.new_events(events) else {
             if let Some(user) = self.user() {
                 self.not_led(now, router::of_user(&self.map, user));
             }

@@ -33,7 +33,7 @@ impl Session {
         if let Err(refusal) = check_token(&hello.token) {
             return self.end(refusal, out);
         }
-        self.place.hello_s = u32::try_from(now.unix_ms / 1_000).unwrap_or(u32::MAX);
+        self.progress.hello_s = u32::try_from(now.unix_ms / 1_000).unwrap_or(u32::MAX);
         let mut hello = Box::new(hello);
         out.push(Output::Authenticate(std::mem::take(&mut hello.token)));
         hello.capabilities = Vec::new();
@@ -114,7 +114,7 @@ impl Session {
         self.device = device;
         let limit = self.settings.limits.event_credits;
         let event_credits = hello.event_credits.unwrap_or(limit).min(MAX_CREDITS);
-        self.place.resume = hello.resume.as_ref().map(|resume| Resume {
+        self.progress.resume = hello.resume.as_ref().map(|resume| Resume {
             inbox_seq: resume.inbox_seq,
             marks_version: resume.marks_version,
             generation: self.resume_generation(identity.user, resume),

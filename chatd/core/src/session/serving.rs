@@ -66,16 +66,16 @@ impl Session {
         };
         match body {
             Body::Send(send) => self.send(now, req, send, out),
-            Body::Ack(ack) if ack.inbox_seq > self.place.given() => {
+            Body::Ack(ack) if ack.inbox_seq > self.progress.given() => {
                 let beyond = format!(
                     "ACK of event {}, but this session had events up to {} only",
                     ack.inbox_seq,
-                    self.place.given()
+                    self.progress.given()
                 );
                 self.end(Refusal::new(Code::OutOfRange, beyond), out);
             }
             Body::Ack(ack) => {
-                self.place.acked = self.place.acked.max(ack.inbox_seq);
+                self.progress.acked = self.progress.acked.max(ack.inbox_seq);
                 let request = Request::Ack {
                     session: self.id,
                     user,
@@ -409,7 +409,7 @@ impl Session {
         match checked {
             Ok((conversation, seen)) => {
                 let led_ms = self.led_ms(now);
-                self.place.marked(now, led_ms, (conversation, seen));
+                self.progress.marked(now, led_ms, (conversation, seen));
                 let request = Request::Mark {
                     session: self.id,
                     user,
@@ -477,7 +477,7 @@ impl Session {
                 users.sort_unstable();
                 users.dedup();
                 let charged = cost::presence(users.len());
-                self.place.watches(&users);
+                self.progress.watches(&users);
                 let origin = Origin {
                     session: self.id,
                     req,

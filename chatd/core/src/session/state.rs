@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     interface::{Output, SessionSettings},
-    place::{Again, Place},
+    progress::{Again, Progress},
     purse::Purse,
     window::Window,
     work::{Sizes, Work},
@@ -55,7 +55,7 @@ pub struct Session {
     pub(super) sizes: Sizes,
     pub(super) bulk_credits: u32,
     pub(super) window: Window,
-    pub(super) place: Place,
+    pub(super) progress: Progress,
     pub(super) again: Option<Box<Again>>,
     pub(super) work: Option<Box<Work>>,
     pub(super) resend: Option<Box<Resend>>,
@@ -133,7 +133,7 @@ impl Session {
             sizes: Sizes::default(),
             bulk_credits,
             window,
-            place: Place::default(),
+            progress: Progress::default(),
             again: None,
             work: None,
             resend: None,

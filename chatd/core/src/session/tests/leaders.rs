@@ -1,7 +1,7 @@
 //! A session keeps its place while the leaders of its shards come and go.
 
 use super::*;
-use crate::{message::ToSession, session::place::Place};
+use crate::{message::ToSession, session::progress::Progress};
 use chat_wire::ids::{MsgId, SessionId, ShardId};
 
 /// What a session asks is led elsewhere now.
@@ -248,7 +248,7 @@ fn long_messages_that_came_while_a_session_was_attached_anew_were_never_answered
 /// The next leader was told the lower one, and the other had written neither.
 #[test]
 fn a_lower_mark_took_the_place_of_a_higher_one() {
-    let (mut place, now) = (Place::default(), Now::default());
+    let (mut place, now) = (Progress::default(), Now::default());
     let conversation = ConversationId(5);
     place.marked(now, 0, (conversation, MsgId(10)));
     place.marked(now, 0, (conversation, MsgId(7)));
@@ -266,7 +266,7 @@ fn marks_that_waited_long_for_a_leader_were_forgotten() {
         mono_ms,
         ..Now::default()
     };
-    let mut place = Place::default();
+    let mut place = Progress::default();
     let marks = |numbers: std::ops::Range<u64>| numbers.map(|it| (ConversationId(it), MsgId(1)));
     for mark in marks(0..100) {
         place.marked(at(50_000), 50_000, mark);

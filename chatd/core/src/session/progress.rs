@@ -32,7 +32,7 @@ const MAX_MARKS: usize = 256;
 
 /// How far the client is, and what else a new leader has to be told.
 #[derive(Debug, Default)]
-pub(super) struct Place {
+pub(super) struct Progress {
     /// Counts the attachments.
     pub(super) attachment: u32,
     /// When HELLO came, in seconds.
@@ -58,7 +58,7 @@ struct Said {
     forgotten_ms: Option<u64>,
 }
 
-impl Place {
+impl Progress {
     /// While there is no leader, since `led_ms`, marks do not grow old.
     pub(super) fn marked(
         &mut self,
