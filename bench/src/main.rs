@@ -80,7 +80,7 @@ enum Suite {
     PeerSink {
         /// Where it listens.
         address: std::net::IpAddr,
-        /// How.
+        /// What the other end speaks.
         transport: peer_link::Transport,
         /// Where its certificate and key are.
         folder: PathBuf,

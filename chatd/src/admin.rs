@@ -4,6 +4,6 @@
 //! It is another port than the clients', on loopback unless told otherwise, and off
 //! loopback it demands a bearer token. Nothing here changes anything yet.
 
-pub mod audit;
-pub mod port;
-pub mod routes;
+pub(crate) mod audit;
+pub(crate) mod port;
+pub(crate) mod routes;

@@ -21,7 +21,7 @@ static BEGAN_MS: AtomicU64 = AtomicU64::new(0);
 
 /// What time it is.
 #[must_use]
-pub fn now() -> Now {
+pub(crate) fn now() -> Now {
     match BEGAN_MS.load(Ordering::Relaxed) {
         0 => system(),
         began_ms => {
@@ -36,7 +36,7 @@ pub fn now() -> Now {
 
 /// At some moment the system's clock was wrong, and so far ahead of the cluster's; or it is right. Counted on from there
 /// the time stays right when somebody sets the clock.
-pub fn correct(wrong: Option<(Now, i64)>) {
+pub(crate) fn correct(wrong: Option<(Now, i64)>) {
     let began_ms = wrong.map_or(0, |(at, ahead_ms)| {
         let unix_ms = at.unix_ms.saturating_add_signed(ahead_ms.saturating_neg());
         unix_ms.saturating_sub(at.mono_ms)
@@ -46,7 +46,7 @@ pub fn correct(wrong: Option<(Now, i64)>) {
 
 /// What time it is by the system's clock.
 #[must_use]
-pub fn system() -> Now {
+pub(crate) fn system() -> Now {
     let unix = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or(Duration::ZERO);
@@ -58,7 +58,7 @@ pub fn system() -> Now {
 
 /// The monotonic part alone.
 #[must_use]
-pub fn mono_ms() -> u64 {
+pub(crate) fn mono_ms() -> u64 {
     millis(ORIGIN.elapsed())
 }
 

@@ -35,7 +35,7 @@ static EXHAUSTED: AtomicU64 = AtomicU64::new(0);
 
 /// What is open besides connections of clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Needs {
+pub(crate) struct Needs {
     /// Log files, one more while it is made.
     pub log_files: u64,
     /// Segments, as many as are mapped, and those that a flush writes.
@@ -53,7 +53,7 @@ pub struct Needs {
      of them for clients: raise the limit (`ulimit -n`, LimitNOFILE), or lower log.budget_bytes or \
      raise log.file_bytes"
 )]
-pub struct TooFew {
+pub(crate) struct TooFew {
     /// What the system allows.
     pub limit: u64,
     /// What would do.
@@ -71,7 +71,7 @@ impl Needs {
     ///
     /// # Errors
     /// [`TooFew`].
-    pub fn connections(&self, limit: Option<u64>, wanted: usize) -> Result<usize, TooFew> {
+    pub(crate) fn connections(&self, limit: Option<u64>, wanted: usize) -> Result<usize, TooFew> {
         let Some(limit) = limit else {
             return Ok(wanted);
         };
@@ -87,7 +87,7 @@ impl Needs {
 /// Raises the limit as far as the system lets this process, and says what it is: none if
 /// there is none.
 #[must_use]
-pub fn raise_limit() -> Option<u64> {
+pub(crate) fn raise_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
         current: limit.maximum,
@@ -100,7 +100,7 @@ pub fn raise_limit() -> Option<u64> {
 }
 
 /// Fills the reserve as far as it goes.
-pub fn refill() {
+pub(crate) fn refill() {
     let mut held = held();
     while held.len() < RESERVE {
         let Ok(file) = File::open("/dev/null") else {
@@ -112,12 +112,12 @@ pub fn refill() {
 
 /// How often an open has found no descriptor left.
 #[must_use]
-pub fn exhausted() -> u64 {
+pub(crate) fn exhausted() -> u64 {
     EXHAUSTED.load(Ordering::Relaxed)
 }
 
 /// An open has found none left: one of ours, or of the storage engine, which has a reserve of its own.
-pub fn report(error: &io::Error) {
+pub(crate) fn report(error: &io::Error) {
     EXHAUSTED.fetch_add(1, Ordering::Relaxed);
     tracing::warn!(%error, "no descriptor is left but the reserve: raise the limit (`ulimit -n`, LimitNOFILE)");
 }
@@ -127,7 +127,7 @@ pub fn report(error: &io::Error) {
 ///
 /// # Errors
 /// What `open` says.
-pub fn retry<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn retry<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     let result = open();
     match &result {
         Err(error) if is_exhausted(error) => {

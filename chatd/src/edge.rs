@@ -2,17 +2,17 @@
 //! that drives a session behind both transports.
 //!
 //! A connection is one task. What shard threads say to it waits in its mailbox
-//! ([`crate::mailboxes`]), bounded; what it says to them goes through a bounded queue that
+//! (`crate::mailboxes`), bounded; what it says to them goes through a bounded queue that
 //! may refuse. Nothing else is shared.
 
-pub mod admission;
-pub mod auth;
-pub mod connection;
+pub(crate) mod admission;
+pub(crate) mod auth;
+pub(crate) mod connection;
 mod deliveries;
-pub mod heartbeat;
-pub mod listeners;
+pub(crate) mod heartbeat;
+pub(crate) mod listeners;
 mod meter;
-pub mod quic;
-pub mod tls;
-pub mod transport;
+pub(crate) mod quic;
+pub(crate) mod tls;
+pub(crate) mod transport;
 pub mod websocket;

@@ -4,17 +4,17 @@
 //! here are sockets, threads and clocks. The binary is a few lines over this library,
 //! so that tests and tools reach the same parts.
 
-pub mod admin;
-pub mod clock;
-pub mod descriptors;
+mod admin;
+mod clock;
+mod descriptors;
 pub mod edge;
-pub mod folder;
-pub mod mailboxes;
-pub mod metrics;
-pub mod overload;
-pub mod peer;
+mod folder;
+mod mailboxes;
+mod metrics;
+mod overload;
+mod peer;
 mod planted;
 pub mod server;
 pub mod settings;
-pub mod shards;
-pub mod watch;
+mod shards;
+mod watch;

@@ -22,7 +22,7 @@ use chat_wire::ids::{NodeId, SessionId, ShardId};
 
 mod mailbox;
 
-pub use mailbox::{Bounds, Mailbox, Signal, Signals, Spent};
+pub(crate) use mailbox::{Bounds, Mailbox, Signal, Spent};
 
 use mailbox::{Holder, lock, weight};
 

@@ -22,12 +22,12 @@ use chat_wire::ids::{NodeId, SessionId, UserId};
 
 use crate::mailboxes::Spent;
 
-pub mod watch;
+pub(crate) mod watch;
 
 /// How long the heaviest wait, in ms: until after the next look.
-pub const SHED_MS: u32 = 500;
+pub(crate) const SHED_MS: u32 = 500;
 /// How often pressures are looked at, in ms.
-pub const LOOK_MS: u64 = 250;
+pub(crate) const LOOK_MS: u64 = 250;
 /// Of a weight so much is left at the next look, in eighths: a half is gone within a
 /// second and a half. While memory presses it is longer: what was written stays there until it is flushed.
 const KEPT: (u64, u64) = (7, 8);
@@ -48,7 +48,7 @@ const CLOSE_EVERY: u32 = 20;
 
 /// A pressure, by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Pressure {
+pub(crate) enum Pressure {
     /// Memory of the process.
     Memory,
     /// Files of the log.
@@ -59,11 +59,11 @@ pub enum Pressure {
 
 impl Pressure {
     /// All of them.
-    pub const ALL: [Self; 3] = [Self::Memory, Self::Log, Self::Queue];
+    pub(crate) const ALL: [Self; 3] = [Self::Memory, Self::Log, Self::Queue];
 
     /// Its name in logs and metrics.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Log => "log",
@@ -84,7 +84,7 @@ impl Pressure {
 
 /// How far a pressure has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Level {
+pub(crate) enum Level {
     /// Nothing is done.
     #[default]
     Calm,
@@ -98,7 +98,7 @@ pub enum Level {
 
 /// What was measured: of memory and log the percent that is used, of the queue its age in ms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Measured {
+pub(crate) struct Measured {
     /// RssAnon of the cap.
     pub memory_percent: u64,
     /// Bytes of log files of the budget.
@@ -139,7 +139,7 @@ impl Measured {
 
 /// What is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Action {
+pub(crate) enum Action {
     /// Shards with large memtables are flushed now.
     Flush,
     /// New connections are refused, or no longer.
@@ -155,7 +155,7 @@ const LEFT: usize = 1_024;
 
 /// See the module.
 #[derive(Debug, Default)]
-pub struct Overload {
+pub(crate) struct Overload {
     levels: [Level; 3],
     /// Units of sessions at the last look.
     before: BTreeMap<SessionId, u64>,
@@ -176,18 +176,18 @@ pub struct Overload {
 impl Overload {
     /// The level of a pressure.
     #[must_use]
-    pub fn level(&self, of: Pressure) -> Level {
+    pub(crate) fn level(&self, of: Pressure) -> Level {
         self.levels[of as usize]
     }
 
     /// What all sessions here have spent since the start, and how many users they are of: for other nodes.
     #[must_use]
-    pub const fn spent(&self) -> (u64, u64) {
+    pub(crate) const fn spent(&self) -> (u64, u64) {
         self.spent
     }
 
     /// What other nodes say of themselves: units since their start, and users.
-    pub fn heard(&mut self, others: &[(NodeId, u64, u64)]) {
+    pub(crate) fn heard(&mut self, others: &[(NodeId, u64, u64)]) {
         let kept = self.kept();
         // Also of those that are silent now.
         for node in self.elsewhere.values_mut() {
@@ -216,7 +216,7 @@ impl Overload {
     }
 
     /// Takes what was measured. Whether [`Overload::act`] needs to know what was spent.
-    pub fn measured(&mut self, measured: &Measured) -> bool {
+    pub(crate) fn measured(&mut self, measured: &Measured) -> bool {
         for of in Pressure::ALL {
             self.levels[of as usize] = measured.level(of, self.levels[of as usize]);
         }
@@ -234,7 +234,7 @@ impl Overload {
     }
 
     /// What is to be done now. `spent` is `None` if nobody asked for it.
-    pub fn act(&mut self, spent: Option<&[Spent]>) -> Vec<Action> {
+    pub(crate) fn act(&mut self, spent: Option<&[Spent]>) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.level(Pressure::Memory) >= Level::Raised {
             actions.push(Action::Flush);

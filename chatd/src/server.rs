@@ -4,12 +4,12 @@
 //! directory of somebody else is found out before the log is touched, and the admin port
 //! answers while it is read. End: no new sessions, clients told, what they still send carried out, the log synced, exit 0.
 //! A write that failed ends it at once, with 1; a panic that is not of one connection ends
-//! it where it stands ([`last_words`]).
+//! it where it stands (`last_words`).
 
 mod cluster;
-pub mod data;
+pub(crate) mod data;
 pub mod dev_cluster;
-pub mod last_words;
+pub(crate) mod last_words;
 mod process;
 
 use std::{

@@ -54,8 +54,8 @@ mod segments;
 mod status;
 mod thread;
 
-pub use segments::{InSegments, SegmentDigest};
-pub use status::{DownShard, NodeStatus, ShardReport};
+pub(crate) use segments::InSegments;
+pub(crate) use status::{DownShard, NodeStatus, ShardReport};
 
 use commit::LogThread;
 use flusher::FlushThread;

@@ -33,7 +33,7 @@ use crossbeam_channel::{Receiver, RecvError, RecvTimeoutError, SendError, Sender
 use crate::planted;
 
 /// A thread with work that has done nothing for so long is stuck.
-pub const STUCK_MS: u64 = 60_000;
+pub(crate) const STUCK_MS: u64 = 60_000;
 
 /// A thread that the node cannot do without.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -360,7 +360,7 @@ fn stands_still(threads: &[Seen], first: &Seen, now_ms: u64) -> bool {
 
 /// Says what becomes of panics in tasks that are not watched: `heard` gets the place and
 /// the text as in [`Ended`]. The first to say so counts.
-pub fn on_task_panic(heard: impl Fn(&str, &str) + Send + Sync + 'static) {
+pub(crate) fn on_task_panic(heard: impl Fn(&str, &str) + Send + Sync + 'static) {
     // A process has one daemon.
     drop(TASK_PANICKED.set(Box::new(heard)));
 }
@@ -448,7 +448,7 @@ fn says(doing: Doing) {
 }
 
 /// The present thread works on this place: for threads that have no host to say it.
-pub fn about(place: Option<Footprint>) {
+pub(crate) fn about(place: Option<Footprint>) {
     HERE.with_borrow(|here| {
         if let Some(here) = here {
             match place {
@@ -460,12 +460,12 @@ pub fn about(place: Option<Footprint>) {
 }
 
 /// A call to the disk begins on this thread.
-pub fn disk_begins() {
+pub(crate) fn disk_begins() {
     says(Doing::Disk);
 }
 
 /// It has ended.
-pub fn disk_ends() {
+pub(crate) fn disk_ends() {
     says(Doing::Works);
 }
 
@@ -480,7 +480,10 @@ fn asks() {
 ///
 /// # Errors
 /// As the queue says.
-pub fn receive_within<T>(queue: &Receiver<T>, wait: Duration) -> Result<T, RecvTimeoutError> {
+pub(crate) fn receive_within<T>(
+    queue: &Receiver<T>,
+    wait: Duration,
+) -> Result<T, RecvTimeoutError> {
     asks();
     let received = queue.recv_timeout(wait);
     says(Doing::Works);
@@ -491,7 +494,7 @@ pub fn receive_within<T>(queue: &Receiver<T>, wait: Duration) -> Result<T, RecvT
 ///
 /// # Errors
 /// As the queue says.
-pub fn receive<T>(queue: &Receiver<T>) -> Result<T, RecvError> {
+pub(crate) fn receive<T>(queue: &Receiver<T>) -> Result<T, RecvError> {
     asks();
     let received = queue.recv();
     says(Doing::Works);
@@ -502,7 +505,7 @@ pub fn receive<T>(queue: &Receiver<T>) -> Result<T, RecvError> {
 ///
 /// # Errors
 /// If that thread has ended.
-pub fn send<T>(queue: &Sender<T>, to: Role, message: T) -> Result<(), SendError<T>> {
+pub(crate) fn send<T>(queue: &Sender<T>, to: Role, message: T) -> Result<(), SendError<T>> {
     says(Doing::Sends(to));
     let sent = queue.send(message);
     says(Doing::Works);

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::{metrics::Metrics, shards::Shards};
 
 /// Places that were counted: beyond so many, the disk needs a person and no count.
-pub const REMEMBERED: usize = 4_096;
+pub(crate) const REMEMBERED: usize = 4_096;
 /// Between two pages at least, however fast the walk may go.
 const PAUSE_AT_LEAST: Duration = Duration::from_millis(1);
 /// After a page that could not be had.
@@ -23,7 +23,7 @@ const PAUSE_IDLE: Duration = Duration::from_secs(1);
 const ROUND_AT_LEAST: Duration = Duration::from_secs(10);
 
 /// Walks for ever, `events_per_second` at most.
-pub async fn walk(shards: Shards, metrics: Arc<Metrics>, events_per_second: u64) {
+pub(crate) async fn walk(shards: Shards, metrics: Arc<Metrics>, events_per_second: u64) {
     let mut audit = Audit {
         metrics,
         counted: BTreeSet::new(),

@@ -39,15 +39,15 @@ use tokio::{
 use crate::metrics::{Metrics, Reason};
 
 /// Connections at once.
-pub const CONNECTIONS: usize = 32;
+pub(crate) const CONNECTIONS: usize = 32;
 /// Time for the head of a request, from the connection's beginning or the last answer.
-pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for an answer's beginning.
-pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The same for `POST /v1/cluster`.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time of a connection, whatever it is used for.
-pub const LIFETIME: Duration = Duration::from_secs(60);
+pub(crate) const LIFETIME: Duration = Duration::from_secs(60);
 /// Bytes of a head.
 const HEAD_BYTES: usize = 16 * 1024;
 /// Bytes of a body.
@@ -57,7 +57,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Where a request comes from.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller(pub IpAddr);
+pub(crate) struct Caller(pub IpAddr);
 
 /// An open connection.
 struct Open {
@@ -68,7 +68,7 @@ struct Open {
 }
 
 /// Accepts connections for ever, and answers them.
-pub async fn serve(listener: TcpListener, router: Router, metrics: Arc<Metrics>) {
+pub(crate) async fn serve(listener: TcpListener, router: Router, metrics: Arc<Metrics>) {
     let places = Arc::new(Semaphore::new(CONNECTIONS));
     let open: Arc<Mutex<VecDeque<Open>>> = Arc::default();
     let mut number = 0;

@@ -48,7 +48,7 @@ use crate::{
 const FRESH_FOR: Duration = Duration::from_millis(100);
 
 /// What the routes tell of.
-pub struct Admin {
+pub(crate) struct Admin {
     /// Set when the data directory is open.
     shards: OnceLock<Shards>,
     /// Set if this node is not alone.
@@ -67,7 +67,7 @@ pub struct Admin {
 
 /// Why this node ended before, if that was a panic.
 #[derive(Clone, Debug, Serialize)]
-pub struct LastPanic {
+pub(crate) struct LastPanic {
     /// Which thread, where, and what it was busy with.
     pub reason: String,
     /// When, in ms since 1970.
@@ -134,7 +134,7 @@ struct Copies {
 
 /// Who may ask.
 #[derive(Debug, Default)]
-pub struct Access {
+pub(crate) struct Access {
     /// The token that most routes demand.
     pub token: Option<String>,
     /// The names under which they are reached.
@@ -144,7 +144,7 @@ pub struct Access {
 impl Admin {
     /// The state of the routes before the data directory is open.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         watch: Arc<Watch>,
         last_panic: Option<LastPanic>,
         sessions: Arc<Sessions>,
@@ -170,7 +170,7 @@ impl Admin {
     }
 
     /// This node is one of a cluster, or will be. Only the first time counts.
-    pub fn joins(&self, membership: &Arc<Membership>) {
+    pub(crate) fn joins(&self, membership: &Arc<Membership>) {
         drop(self.membership.set(Arc::clone(membership)));
     }
 
@@ -180,19 +180,19 @@ impl Admin {
     }
 
     /// The data directory is open. Only the first time counts.
-    pub fn opened(&self, shards: Shards) {
+    pub(crate) fn opened(&self, shards: Shards) {
         // There is one data directory.
         drop(self.shards.set(shards));
     }
 
     /// The node is not ready any more.
-    pub fn drain(&self) {
+    pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
     }
 
     /// How the node is: asked of the shard threads if the last answer is old. None before
     /// the data directory is open.
-    pub async fn status(&self) -> Option<Arc<NodeStatus>> {
+    pub(crate) async fn status(&self) -> Option<Arc<NodeStatus>> {
         let shards = self.shards.get()?.clone();
         // Held while the threads are asked: everybody else waits for the same answer.
         let mut status = self.status.lock().await;
@@ -229,7 +229,7 @@ impl Admin {
 }
 
 /// All that the admin port answers.
-pub fn router(admin: Arc<Admin>) -> Router {
+pub(crate) fn router(admin: Arc<Admin>) -> Router {
     Router::new()
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))

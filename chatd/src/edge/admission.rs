@@ -41,7 +41,7 @@ const CLAIMED: usize = 8;
 
 /// The caps.
 #[derive(Clone, Debug)]
-pub struct Caps {
+pub(crate) struct Caps {
     /// Connections at once, newcomers included.
     pub connections: usize,
     /// Newcomers at once.
@@ -68,7 +68,7 @@ impl Caps {
 
 /// Where a connection comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     /// The address answers: TCP, and QUIC after a Retry.
     Proven(IpAddr),
     /// A packet says so.
@@ -77,7 +77,7 @@ pub enum Source {
 
 /// Which bound was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoPlace {
+pub(crate) enum NoPlace {
     /// The node drains.
     Draining,
     /// Too many connections.
@@ -93,7 +93,7 @@ pub enum NoPlace {
 impl NoPlace {
     /// Its name in metrics.
     #[must_use]
-    pub const fn name(self) -> &'static str {
+    pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Draining => "draining",
             Self::Connections => "connections",
@@ -105,7 +105,7 @@ impl NoPlace {
 }
 
 /// Counts who is in.
-pub struct Admission {
+pub(crate) struct Admission {
     caps: Caps,
     connections: AtomicUsize,
     draining: AtomicBool,
@@ -123,7 +123,7 @@ struct Door {
 impl Admission {
     /// Nobody is in.
     #[must_use]
-    pub fn new(caps: Caps, metrics: Arc<Metrics>) -> Self {
+    pub(crate) fn new(caps: Caps, metrics: Arc<Metrics>) -> Self {
         Self {
             caps,
             connections: AtomicUsize::new(0),
@@ -138,7 +138,7 @@ impl Admission {
     ///
     /// # Errors
     /// [`NoPlace`], counted.
-    pub fn admit(self: &Arc<Self>, source: Source, now_ms: u64) -> Result<Place, NoPlace> {
+    pub(crate) fn admit(self: &Arc<Self>, source: Source, now_ms: u64) -> Result<Place, NoPlace> {
         self.try_admit(source, now_ms)
             .inspect_err(|no_place| self.count(no_place.name()))
     }
@@ -204,7 +204,7 @@ impl Admission {
     /// place: many newcomers are here, or many that claim this address, or the address
     /// has little left in its bucket.
     #[must_use]
-    pub fn must_prove(&self, ip: IpAddr, now_ms: u64) -> bool {
+    pub(crate) fn must_prove(&self, ip: IpAddr, now_ms: u64) -> bool {
         let door = self.door();
         let shares = !self.is_trusted(ip);
         door.newcomers.count() > self.caps.newcomers() / 2
@@ -214,23 +214,23 @@ impl Admission {
 
     /// Connections that are in, newcomers included.
     #[must_use]
-    pub fn connections(&self) -> usize {
+    pub(crate) fn connections(&self) -> usize {
         self.connections.load(Ordering::Relaxed)
     }
 
     /// Connections that have not shown a valid token yet.
     #[must_use]
-    pub fn newcomers(&self) -> usize {
+    pub(crate) fn newcomers(&self) -> usize {
         self.door().newcomers.count()
     }
 
     /// From now on nobody comes in.
-    pub fn drain(&self) {
+    pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
     }
 
     /// Says whether the node has too much to do for anybody new.
-    pub fn set_overloaded(&self, full: bool) {
+    pub(crate) fn set_overloaded(&self, full: bool) {
         self.overloaded.store(full, Ordering::Relaxed);
     }
 
@@ -248,7 +248,7 @@ impl Admission {
 }
 
 /// A place in the caps; dropping it makes room.
-pub struct Place {
+pub(crate) struct Place {
     admission: Arc<Admission>,
     /// Until the token is valid.
     seat: Option<Box<Seat>>,
@@ -256,7 +256,7 @@ pub struct Place {
 
 impl Place {
     /// Ready when somebody else got this place: the connection has to go at once.
-    pub fn poll_ousted(&self, cx: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_ousted(&self, cx: &Context<'_>) -> Poll<()> {
         self.seat
             .as_ref()
             .map_or(Poll::Pending, |seat| seat.ousted().poll(cx))
@@ -264,7 +264,7 @@ impl Place {
 
     /// Sees the same from outside, while the place is on its way to a connection.
     #[must_use]
-    pub fn watch(&self) -> PlaceWatch {
+    pub(crate) fn watch(&self) -> PlaceWatch {
         PlaceWatch(self.seat.as_ref().map(|seat| seat.ousted()))
     }
 
@@ -272,7 +272,7 @@ impl Place {
     ///
     /// # Errors
     /// [`NoPlace::Address`] if it has used up what it may, counted.
-    pub fn prove(&mut self, now_ms: u64) -> Result<(), NoPlace> {
+    pub(crate) fn prove(&mut self, now_ms: u64) -> Result<(), NoPlace> {
         let Some(seat) = &mut self.seat else {
             return Ok(());
         };
@@ -287,14 +287,14 @@ impl Place {
     }
 
     /// HELLO is here: the client is not waited for any more.
-    pub fn said_hello(&self) {
+    pub(crate) fn said_hello(&self) {
         if let Some(seat) = &self.seat {
             self.admission.door().newcomers.said_hello(seat);
         }
     }
 
     /// The token is valid: this is no newcomer any more.
-    pub fn token_is_valid(&mut self) {
+    pub(crate) fn token_is_valid(&mut self) {
         // One that lost its place meanwhile keeps the seat, and with it the news.
         self.seat
             .take_if(|seat| self.admission.door().newcomers.leave(seat));
@@ -302,11 +302,11 @@ impl Place {
 }
 
 /// Looks at a [`Place`]. One task at a time does: the last one is woken.
-pub struct PlaceWatch(Option<Arc<Ousted>>);
+pub(crate) struct PlaceWatch(Option<Arc<Ousted>>);
 
 impl PlaceWatch {
     /// Ready when somebody else got the place.
-    pub async fn ousted(self) {
+    pub(crate) async fn ousted(self) {
         match self.0 {
             Some(ousted) => std::future::poll_fn(|cx| ousted.poll(cx)).await,
             None => std::future::pending().await,

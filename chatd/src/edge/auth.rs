@@ -9,7 +9,7 @@
 //! Known limit: a token that was issued cannot be revoked before it expires; keep
 //! tokens short and use REAUTH.
 
-pub mod keys;
+pub(crate) mod keys;
 
 use std::{
     collections::HashSet,
@@ -46,7 +46,7 @@ const DEFAULT_APP: &str = "default";
 
 /// What tokens are accepted.
 #[derive(Clone, Debug, Default)]
-pub struct Rules {
+pub(crate) struct Rules {
     /// Audiences of which a token must name one.
     pub audiences: Vec<String>,
     /// Issuers of which a token must name one; with none it need not name any.
@@ -106,7 +106,7 @@ impl FromStr for Signer {
 }
 
 /// Checks tokens.
-pub struct Authenticator {
+pub(crate) struct Authenticator {
     rules: Rules,
     keys: ArcSwap<Keys>,
     /// Told when a token names a key that is not known: keys may have changed.
@@ -183,7 +183,12 @@ fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(claim: D) -> Result<Opt
 impl Authenticator {
     /// An authenticator that checks `budget` tokens at once.
     #[must_use]
-    pub fn new(rules: Rules, keys: Keys, budget: usize, metrics: std::sync::Arc<Metrics>) -> Self {
+    pub(crate) fn new(
+        rules: Rules,
+        keys: Keys,
+        budget: usize,
+        metrics: std::sync::Arc<Metrics>,
+    ) -> Self {
         Self {
             rules,
             keys: ArcSwap::from_pointee(keys),
@@ -198,7 +203,7 @@ impl Authenticator {
     ///
     /// # Errors
     /// [`Refusal`] for the client.
-    pub async fn login(&self, token: String) -> Result<Identity, Refusal> {
+    pub(crate) async fn login(&self, token: String) -> Result<Identity, Refusal> {
         let result = self.login_in_turn(&token).await;
         let reason = result
             .as_ref()
@@ -222,7 +227,7 @@ impl Authenticator {
     ///
     /// # Errors
     /// [`Refusal`] for the client.
-    pub fn check(&self, token: &str, now: Now) -> Result<Identity, Refusal> {
+    pub(crate) fn check(&self, token: &str, now: Now) -> Result<Identity, Refusal> {
         if token.len() > TOKEN_BYTES {
             return bad(format!("a token of more than {TOKEN_BYTES} bytes"));
         }
@@ -237,17 +242,17 @@ impl Authenticator {
     }
 
     /// Takes new keys; sessions that are open go on until their tokens expire.
-    pub fn replace_keys(&self, keys: Keys) {
+    pub(crate) fn replace_keys(&self, keys: Keys) {
         self.keys.store(std::sync::Arc::new(keys));
     }
 
     /// Whether anybody can log in: keys are known, or none are needed.
-    pub fn has_keys(&self) -> bool {
+    pub(crate) fn has_keys(&self) -> bool {
         self.rules.dev || !self.keys.load().is_empty()
     }
 
     /// Waits until a token names a key that is not known.
-    pub async fn key_is_missing(&self) {
+    pub(crate) async fn key_is_missing(&self) {
         self.unknown_key.notified().await;
     }
 

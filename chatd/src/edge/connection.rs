@@ -45,7 +45,7 @@ use crate::{
 };
 
 /// Bytes that wait for a client before nothing more is taken for it.
-pub const WRITE_BYTES: usize = 16 * 1024;
+pub(crate) const WRITE_BYTES: usize = 16 * 1024;
 /// Messages from shard threads in one turn.
 const TURN_MESSAGES: usize = 64;
 /// Turns of a task before others run.
@@ -60,7 +60,7 @@ const PONG_MS: u64 = 30_000;
 const DETACH_TRIES: u8 = 8;
 
 /// What all connections of a node share.
-pub struct Shared {
+pub(crate) struct Shared {
     /// Their mailboxes.
     pub sessions: Arc<Sessions>,
     /// Their deadlines.
@@ -80,7 +80,7 @@ pub struct Shared {
 }
 
 /// The future of one connection; it ends with the connection.
-pub struct Connection<T> {
+pub(crate) struct Connection<T> {
     shared: Arc<Shared>,
     /// Dropped as soon as the connection is over, even if the session is not.
     transport: Option<T>,
@@ -126,7 +126,7 @@ enum Phase {
 impl<T: Transport> Connection<T> {
     /// A connection whose transport is ready for frames, and whose client has until
     /// `hello_by_ms` for HELLO.
-    pub fn new(
+    pub(crate) fn new(
         shared: &Arc<Shared>,
         settings: &Arc<SessionSettings>,
         transport: T,

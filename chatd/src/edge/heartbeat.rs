@@ -15,12 +15,12 @@ use crate::clock;
 use crate::mailboxes::{Mailbox, Sessions, Signal};
 
 /// Seconds a wheel reaches ahead; a deadline beyond is entered at its end and moved on.
-pub const SLOTS: usize = 512;
+pub(crate) const SLOTS: usize = 512;
 const TICK_MS: u64 = 1_000;
 const NOWHERE: u64 = u64::MAX;
 
 /// The wheels: one for each worker, chosen by the session's number.
-pub struct Heartbeat {
+pub(crate) struct Heartbeat {
     sessions: Arc<Sessions>,
     wheels: Box<[Mutex<Wheel>]>,
 }
@@ -34,7 +34,7 @@ struct Wheel {
 impl Heartbeat {
     /// Wheels for `workers` workers.
     #[must_use]
-    pub fn new(sessions: Arc<Sessions>, workers: usize) -> Self {
+    pub(crate) fn new(sessions: Arc<Sessions>, workers: usize) -> Self {
         let tick = clock::mono_ms() / TICK_MS;
         let wheel = || Wheel {
             slots: vec![Vec::new(); SLOTS].into(),
@@ -48,7 +48,7 @@ impl Heartbeat {
 
     /// Raises [`Signal::Due`] at `deadline_ms` or up to a second later. A new deadline
     /// replaces the old one.
-    pub fn schedule(&self, mailbox: &Mailbox, deadline_ms: Option<u64>) {
+    pub(crate) fn schedule(&self, mailbox: &Mailbox, deadline_ms: Option<u64>) {
         let wanted = deadline_ms.map_or(NOWHERE, |ms| ms.div_ceil(TICK_MS));
         mailbox.wanted_tick.store(wanted, Ordering::SeqCst);
         // Pairs with the second look in `advance`: one of the two sees the other's store.
@@ -59,7 +59,7 @@ impl Heartbeat {
     }
 
     /// Carries out the ticks of one wheel up to `now_ms`.
-    pub fn advance(&self, worker: usize, now_ms: u64) {
+    pub(crate) fn advance(&self, worker: usize, now_ms: u64) {
         let now = now_ms / TICK_MS;
         loop {
             let (tick, due) = {
@@ -80,7 +80,7 @@ impl Heartbeat {
     }
 
     /// Turns one wheel for ever.
-    pub async fn run(self: Arc<Self>, worker: usize) {
+    pub(crate) async fn run(self: Arc<Self>, worker: usize) {
         let mut ticks = tokio::time::interval(std::time::Duration::from_millis(TICK_MS));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         loop {
@@ -91,7 +91,7 @@ impl Heartbeat {
 
     /// How many wheels there are.
     #[must_use]
-    pub fn workers(&self) -> usize {
+    pub(crate) fn workers(&self) -> usize {
         self.wheels.len()
     }
 

@@ -56,7 +56,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Why a port cannot be listened on.
 #[derive(Debug, thiserror::Error)]
-pub enum BindError {
+pub(crate) enum BindError {
     /// Somebody else has it.
     #[error(
         "port {} of {} is in use by another process ({transport}): stop it, or choose another with {setting}",
@@ -80,13 +80,12 @@ pub enum BindError {
         transport: &'static str,
         /// The setting that names it.
         setting: &'static str,
-        /// Why.
         error: io::Error,
     },
 }
 
 /// Bound sockets of one address.
-pub struct Bound {
+pub(crate) struct Bound {
     /// Where, with the port that was found if 0 was asked for.
     pub address: SocketAddr,
     tcp: Vec<StdTcpListener>,
@@ -98,7 +97,7 @@ pub struct Bound {
 ///
 /// # Errors
 /// [`BindError`].
-pub fn bind(
+pub(crate) fn bind(
     address: SocketAddr,
     acceptors: usize,
     udp_buffer_bytes: Option<usize>,
@@ -127,7 +126,7 @@ pub fn bind(
 
 /// Tells a port that is taken from everything else.
 #[must_use]
-pub fn bind_error(
+pub(crate) fn bind_error(
     address: SocketAddr,
     transport: &'static str,
     setting: &'static str,
@@ -187,7 +186,7 @@ fn udp_socket(address: SocketAddr, buffer_bytes: usize) -> io::Result<UdpSocket>
 }
 
 /// What the doors of the edge share.
-pub struct Edge {
+pub(crate) struct Edge {
     /// For the connections.
     pub shared: Arc<Shared>,
     /// Who is told when the accepting of connections panics.
@@ -205,7 +204,7 @@ pub struct Edge {
 }
 
 /// The tasks that accept.
-pub struct Listeners {
+pub(crate) struct Listeners {
     tasks: Vec<tokio::task::JoinHandle<()>>,
     endpoints: Vec<quinn::Endpoint>,
 }
@@ -215,7 +214,7 @@ impl Edge {
     ///
     /// # Errors
     /// If the runtime cannot take a socket.
-    pub fn listen(
+    pub(crate) fn listen(
         self: &Arc<Self>,
         bound: Bound,
         quic: Option<&(quinn::EndpointConfig, quinn::ServerConfig)>,
@@ -248,7 +247,7 @@ impl Edge {
 
 impl Listeners {
     /// Accepts nobody any more; connections that are open stay.
-    pub fn stop_accepting(&self) {
+    pub(crate) fn stop_accepting(&self) {
         for task in &self.tasks {
             task.abort();
         }
@@ -258,7 +257,7 @@ impl Listeners {
     }
 
     /// Lets the last packets of QUIC connections leave.
-    pub async fn wait_idle(&self, at_most: Duration) {
+    pub(crate) async fn wait_idle(&self, at_most: Duration) {
         let idle = async {
             for endpoint in &self.endpoints {
                 endpoint.wait_idle().await;

@@ -15,21 +15,21 @@ use tokio::{
 use tokio_rustls::server::TlsStream;
 
 /// A socket that gives so many bytes and no more, until that is lifted.
-pub struct Metered<S> {
+pub(crate) struct Metered<S> {
     stream: S,
     /// `usize::MAX`: without a bound.
     left: usize,
 }
 
 /// Something over a [`Metered`] socket.
-pub trait Meter {
+pub(crate) trait Meter {
     /// From now on it gives everything that comes.
     fn lift(&mut self);
 }
 
 impl<S> Metered<S> {
     /// At most `bytes` come out of it.
-    pub const fn new(stream: S, bytes: usize) -> Self {
+    pub(crate) const fn new(stream: S, bytes: usize) -> Self {
         Self {
             stream,
             left: bytes,

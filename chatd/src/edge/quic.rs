@@ -6,8 +6,8 @@
 //! all before WELCOME), 256 KiB to it unacknowledged, [`BULK_FRAMES`] pages that wait. At the bounds the client's
 //! requests are not read.
 
-pub mod moves;
-pub mod unproven;
+pub(crate) mod moves;
+pub(crate) mod unproven;
 
 use std::{
     collections::VecDeque,
@@ -38,11 +38,11 @@ const LENGTH_BYTES: usize = 4;
 /// A client takes a page within this, or is closed: others need the memory.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pages that wait for their stream; beyond, the client's requests are not read.
-pub const BULK_FRAMES: usize = 32;
+pub(crate) const BULK_FRAMES: usize = 32;
 /// The lane of live frames goes before pages.
 const SESSION_PRIORITY: i32 = 1;
 /// Silence after which a connection is gone. Longer than two heartbeats.
-pub const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// Bytes of a stream, and of all streams, that the client may send ahead.
 const RECEIVE_WINDOW: u32 = 64 * 1024;
 /// The same before WELCOME.
@@ -58,7 +58,7 @@ const INCOMING_BYTES: u64 = 16 * 1024;
 /// # Panics
 /// Never: the idle timeout fits.
 #[must_use]
-pub fn server_config(
+pub(crate) fn server_config(
     tls: quinn::crypto::rustls::QuicServerConfig,
     moves: bool,
 ) -> quinn::ServerConfig {
@@ -91,7 +91,7 @@ pub fn server_config(
 /// Bound: a reset a millisecond, so that forged packets cost little; a client repeats
 /// its packet until it has one.
 #[must_use]
-pub fn endpoint_config(secret: &[u8; 32]) -> quinn::EndpointConfig {
+pub(crate) fn endpoint_config(secret: &[u8; 32]) -> quinn::EndpointConfig {
     let key = blake3::derive_key("chatd 2026-11 stateless reset of QUIC", secret);
     let mut config = quinn::EndpointConfig::new(Arc::new(ResetKey(key)));
     config
@@ -145,7 +145,7 @@ impl quinn::crypto::HmacKey for ResetKey {
 
 /// Frames cut from a stream.
 #[derive(Debug)]
-pub struct Lengths {
+pub(crate) struct Lengths {
     limit: usize,
     partial: Option<Box<Partial>>,
 }
@@ -159,12 +159,12 @@ struct Partial {
 
 /// A frame longer than the limit; nothing behind it can be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooLong(pub usize);
+pub(crate) struct TooLong(pub usize);
 
 impl Lengths {
     /// Frames of at most `limit` bytes.
     #[must_use]
-    pub const fn new(limit: usize) -> Self {
+    pub(crate) const fn new(limit: usize) -> Self {
         Self {
             limit,
             partial: None,
@@ -173,14 +173,14 @@ impl Lengths {
 
     /// Bytes that are kept of a frame that is incomplete.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let partial = self.partial.as_ref();
         partial.map_or(0, |partial| partial.frame.capacity())
     }
 
     /// Whether no frame is incomplete.
     #[must_use]
-    pub const fn is_idle(&self) -> bool {
+    pub(crate) const fn is_idle(&self) -> bool {
         self.partial.is_none()
     }
 
@@ -189,7 +189,11 @@ impl Lengths {
     ///
     /// # Errors
     /// [`TooLong`], after which nothing may be fed.
-    pub fn feed(&mut self, mut input: &[u8], frames: &mut Vec<Bytes>) -> Result<(), TooLong> {
+    pub(crate) fn feed(
+        &mut self,
+        mut input: &[u8],
+        frames: &mut Vec<Bytes>,
+    ) -> Result<(), TooLong> {
         let mut partial = self
             .partial
             .take()
@@ -238,7 +242,7 @@ struct Unwelcome {
 }
 
 /// A QUIC connection whose session stream is open.
-pub struct Quic {
+pub(crate) struct Quic {
     connection: quinn::Connection,
     send: SendStream,
     receive: RecvStream,
@@ -266,7 +270,7 @@ type Step = Pin<Box<dyn Future<Output = ()> + Send>>;
 impl Quic {
     /// A connection with its session stream.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         connection: quinn::Connection,
         send: SendStream,
         receive: RecvStream,

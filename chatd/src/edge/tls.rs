@@ -36,7 +36,7 @@ const CHAIN_BYTES: usize = 3_600;
 /// Bytes of one file at most.
 const FILE_BYTES: u64 = 1024 * 1024;
 /// The protocol of QUIC connections.
-pub const ALPN: &[u8] = b"chat/1";
+pub(crate) const ALPN: &[u8] = b"chat/1";
 
 /// Where the certificate is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,6 @@ pub enum TlsError {
     File {
         /// The certificate or key.
         path: String,
-        /// Why.
         error: String,
     },
     /// The two do not belong together, or are of a type that is not supported.
@@ -65,7 +64,6 @@ pub enum TlsError {
         certificate: String,
         /// The key.
         key: String,
-        /// Why.
         error: String,
     },
     /// None could be made.
@@ -78,7 +76,7 @@ pub enum TlsError {
 
 /// The certificate in use.
 #[derive(Debug)]
-pub struct Certificate {
+pub(crate) struct Certificate {
     files: Files,
     current: ArcSwap<CertifiedKey>,
 }
@@ -88,7 +86,7 @@ impl Certificate {
     ///
     /// # Errors
     /// [`TlsError`] if they cannot be read or do not belong together.
-    pub fn load(files: Files) -> Result<Self, TlsError> {
+    pub(crate) fn load(files: Files) -> Result<Self, TlsError> {
         let pair = read(&files)?;
         let chain: usize = pair.cert.iter().map(|certificate| certificate.len()).sum();
         if chain > CHAIN_BYTES {
@@ -107,7 +105,7 @@ impl Certificate {
     ///
     /// # Errors
     /// [`TlsError`]; the old certificate then stays in use.
-    pub fn reload(&self) -> Result<bool, TlsError> {
+    pub(crate) fn reload(&self) -> Result<bool, TlsError> {
         let pair = read(&self.files)?;
         if pair.cert == self.current.load().cert {
             return Ok(false);
@@ -117,7 +115,7 @@ impl Certificate {
     }
 
     /// Looks at the files for ever.
-    pub async fn follow(self: Arc<Self>) {
+    pub(crate) async fn follow(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(EVERY);
         let mut last_error = String::new();
         loop {
@@ -140,7 +138,7 @@ impl Certificate {
     ///
     /// # Errors
     /// [`TlsError`] if the provider cannot serve TLS.
-    pub fn tcp(self: &Arc<Self>) -> Result<Arc<ServerConfig>, TlsError> {
+    pub(crate) fn tcp(self: &Arc<Self>) -> Result<Arc<ServerConfig>, TlsError> {
         let mut config = self.config(rustls::DEFAULT_VERSIONS)?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         // Two tickets are the default; a client opens one connection.
@@ -153,7 +151,9 @@ impl Certificate {
     ///
     /// # Errors
     /// [`TlsError`] if the provider cannot serve QUIC.
-    pub fn quic(self: &Arc<Self>) -> Result<quinn::crypto::rustls::QuicServerConfig, TlsError> {
+    pub(crate) fn quic(
+        self: &Arc<Self>,
+    ) -> Result<quinn::crypto::rustls::QuicServerConfig, TlsError> {
         let mut config = self.config(&[&rustls::version::TLS13])?;
         config.alpn_protocols = vec![ALPN.to_vec()];
         // No early data yet: a replay must not replace a session.
@@ -183,7 +183,7 @@ impl ResolvesServerCert for Certificate {
 
 /// The one provider of cryptography in this process.
 #[must_use]
-pub fn provider() -> Arc<CryptoProvider> {
+pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
@@ -191,7 +191,7 @@ pub fn provider() -> Arc<CryptoProvider> {
 ///
 /// # Errors
 /// [`TlsError::File`].
-pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found = CertificateDer::pem_slice_iter(&bytes(path)?)
         .collect::<Result<Vec<_>, _>>()
         .map_err(|error| file_error(path, error))?;
@@ -205,7 +205,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
 ///
 /// # Errors
 /// [`TlsError`].
-pub fn read(files: &Files) -> Result<CertifiedKey, TlsError> {
+pub(crate) fn read(files: &Files) -> Result<CertifiedKey, TlsError> {
     let chain = certificates(&files.certificate)?;
     let key = PrivateKeyDer::from_pem_slice(&bytes(&files.key)?).map_err(|error| match error {
         pem::Error::NoItemsFound => file_error(&files.key, "there is no PRIVATE KEY in it"),
@@ -241,7 +241,7 @@ pub(crate) fn file_error(path: &Path, error: impl std::fmt::Display) -> TlsError
 ///
 /// # Errors
 /// [`TlsError`] if it cannot be made or written.
-pub fn dev_files(data: &Folder) -> Result<Files, TlsError> {
+pub(crate) fn dev_files(data: &Folder) -> Result<Files, TlsError> {
     const CERTIFICATE: &str = "cert.pem";
     const KEY: &str = "key.pem";
     let folder = data.folder("tls").map_err(of_folder)?;

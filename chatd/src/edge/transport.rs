@@ -14,7 +14,7 @@ use chat_wire::{
 
 /// What came from a client.
 #[derive(Debug)]
-pub enum Arrival {
+pub(crate) enum Arrival {
     /// A whole frame.
     Frame(Bytes),
     /// A sign of life without meaning.
@@ -28,7 +28,7 @@ pub enum Arrival {
 }
 
 /// A connection as the session sees it: whole frames, one after another.
-pub trait Transport: Send + Unpin + 'static {
+pub(crate) trait Transport: Send + Unpin + 'static {
     /// Its name in metrics.
     fn name(&self) -> &'static str;
 

@@ -31,7 +31,7 @@ use super::{
 pub const READ_BYTES: usize = 16 * 1024;
 
 /// A WebSocket whose handshake is done.
-pub struct WebSocket<S> {
+pub(crate) struct WebSocket<S> {
     stream: S,
     name: &'static str,
     encoding: Encoding,
@@ -60,7 +60,7 @@ enum Close {
 
 impl<S: AsyncRead + AsyncWrite + Meter + Unpin> WebSocket<S> {
     /// A WebSocket over a stream; `early` is what was read behind the request.
-    pub fn new(
+    pub(crate) fn new(
         stream: S,
         name: &'static str,
         encoding: Encoding,

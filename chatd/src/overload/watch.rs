@@ -37,7 +37,7 @@ impl Told {
 }
 
 /// What is watched, and what is told.
-pub struct Watched {
+pub(crate) struct Watched {
     admission: Arc<Admission>,
     sessions: Arc<Sessions>,
     shards: Shards,
@@ -45,7 +45,7 @@ pub struct Watched {
 
 /// Looks at the pressures for ever. `cap_bytes` is `edge.memory_bytes`, 0 for three quarters
 /// of the machine.
-pub async fn watch(watched: Watched, cap_bytes: u64) {
+pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
     let cap = match cap_bytes {
         0 => machine_bytes().map_or(u64::MAX, |bytes| bytes / 4 * 3),
         bytes => bytes,
@@ -87,7 +87,11 @@ pub async fn watch(watched: Watched, cap_bytes: u64) {
 impl Watched {
     /// The door, the sessions and what they spent, and the shards of one node.
     #[must_use]
-    pub fn new(admission: &Arc<Admission>, sessions: &Arc<Sessions>, shards: &Shards) -> Self {
+    pub(crate) fn new(
+        admission: &Arc<Admission>,
+        sessions: &Arc<Sessions>,
+        shards: &Shards,
+    ) -> Self {
         Self {
             admission: Arc::clone(admission),
             sessions: Arc::clone(sessions),
@@ -125,7 +129,7 @@ impl Watched {
 ///
 /// # Errors
 /// If the system does not tell.
-pub fn anonymous_bytes() -> io::Result<u64> {
+pub(crate) fn anonymous_bytes() -> io::Result<u64> {
     let text = fs::read_to_string("/proc/self/statm")?;
     let mut pages = text.split_whitespace().skip(1).map(str::parse::<u64>);
     let mut next = || {

@@ -20,7 +20,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 
 /// A copy of a shard.
 #[derive(Debug, Serialize)]
-pub struct ShardCopy {
+pub(crate) struct ShardCopy {
     /// The node that has it, in hexadecimal.
     pub node: String,
     /// Where that one listens for the others.
@@ -33,7 +33,11 @@ pub struct ShardCopy {
 }
 
 /// Asks all nodes on which the shard was placed, at once. Empty if this node is alone.
-pub async fn copies(membership: &Membership, shards: &Shards, shard: ShardId) -> Vec<ShardCopy> {
+pub(crate) async fn copies(
+    membership: &Membership,
+    shards: &Shards,
+    shard: ShardId,
+) -> Vec<ShardCopy> {
     let Some(record) = membership.record() else {
         return Vec::new();
     };

@@ -50,7 +50,7 @@ const KNOWN: usize = 64;
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// See the module.
-pub struct Door {
+pub(crate) struct Door {
     membership: Arc<Membership>,
     /// Once this node serves.
     links: OnceLock<Arc<Links>>,
@@ -59,7 +59,7 @@ pub struct Door {
 impl Door {
     /// Lets them in from now on, for ever.
     #[must_use]
-    pub fn open(
+    pub(crate) fn open(
         listener: TcpListener,
         membership: &Arc<Membership>,
         watch: &Arc<Watch>,
@@ -73,7 +73,7 @@ impl Door {
     }
 
     /// What they say is heard there. Only the first time counts.
-    pub fn leads_to(&self, links: &Arc<Links>) {
+    pub(crate) fn leads_to(&self, links: &Arc<Links>) {
         drop(self.links.set(Arc::clone(links)));
     }
 

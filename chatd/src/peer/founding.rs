@@ -17,7 +17,11 @@ const NODE: &str = "NODE";
 ///
 /// # Errors
 /// [`RecordError`], also if it was founded with other nodes or addresses.
-pub fn found(nodes: &[(Folder, SocketAddr)], shards: u16, copies: u16) -> Result<(), RecordError> {
+pub(crate) fn found(
+    nodes: &[(Folder, SocketAddr)],
+    shards: u16,
+    copies: u16,
+) -> Result<(), RecordError> {
     let mut known = None;
     for (folder, _) in nodes {
         let record = Record::read(folder)?;

@@ -85,7 +85,7 @@ impl RecordError {
 ///
 /// # Errors
 /// [`RecordError`].
-pub fn has_voted(folder: &Folder) -> Result<bool, RecordError> {
+pub(crate) fn has_voted(folder: &Folder) -> Result<bool, RecordError> {
     Ok(folder.read(VOTED, 0)?.is_some())
 }
 
@@ -93,7 +93,7 @@ pub fn has_voted(folder: &Folder) -> Result<bool, RecordError> {
 ///
 /// # Errors
 /// [`RecordError`].
-pub fn note_votes(folder: &Folder) -> Result<(), RecordError> {
+pub(crate) fn note_votes(folder: &Folder) -> Result<(), RecordError> {
     if !has_voted(folder)? {
         folder.replace(VOTED, b"")?;
     }

@@ -23,7 +23,7 @@ const SECRET: &str = "SECRET";
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
-pub enum DataError {
+pub(crate) enum DataError {
     /// Another process has it.
     #[error(
         "the data directory {path} is in use by another process{}: stop it, or choose another \
@@ -86,7 +86,7 @@ impl DataError {
 
 /// A data directory that is ours until this is dropped.
 #[derive(Debug)]
-pub struct Data {
+pub(crate) struct Data {
     folder: Folder,
     _lock: File,
     /// This node.
@@ -99,7 +99,7 @@ impl Data {
     ///
     /// # Errors
     /// [`DataError`].
-    pub fn open(path: &Path, draw: impl FnOnce() -> u64) -> Result<Self, DataError> {
+    pub(crate) fn open(path: &Path, draw: impl FnOnce() -> u64) -> Result<Self, DataError> {
         let failed = |error| DataError::write(path, error);
         let folder = Folder::open(path).map_err(|error| DataError::of(path, error))?;
         let opened = folder.open_or_create(LOCK);
@@ -136,13 +136,13 @@ impl Data {
 
     /// Where it is.
     #[must_use]
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.folder.path()
     }
 
     /// The directory, for other files of the daemon.
     #[must_use]
-    pub fn folder(&self) -> &Folder {
+    pub(crate) fn folder(&self) -> &Folder {
         &self.folder
     }
 
@@ -150,7 +150,7 @@ impl Data {
     ///
     /// # Errors
     /// [`FolderError`]: a full disk has no room for a new file.
-    pub fn note(&self) -> Result<File, FolderError> {
+    pub(crate) fn note(&self) -> Result<File, FolderError> {
         self.folder.open_or_create(last_words::FILE)
     }
 
@@ -159,7 +159,7 @@ impl Data {
     ///
     /// # Errors
     /// [`DataError::NotWritable`] or [`DataError::DiskFull`].
-    pub fn secret(&self) -> Result<[u8; 32], DataError> {
+    pub(crate) fn secret(&self) -> Result<[u8; 32], DataError> {
         let failed = |error| DataError::of(self.path(), error);
         // A longer one is damaged, too.
         let found = match self.folder.read(SECRET, 32) {

@@ -32,11 +32,11 @@ use chat_node::opening::Panicked;
 use crate::watch::Ended;
 
 /// The exit code of a node that a panic ended: `EX_SOFTWARE` of sysexits.
-pub const EXIT_CODE: u8 = 70;
+pub(crate) const EXIT_CODE: u8 = 70;
 /// The note's name in the data directory.
-pub const FILE: &str = "PANIC";
+pub(crate) const FILE: &str = "PANIC";
 /// How long the note may take, and after it the log line.
-pub const END_WITHIN: Duration = Duration::from_millis(400);
+pub(crate) const END_WITHIN: Duration = Duration::from_millis(400);
 /// Its size: all that it can say fits.
 const NOTE_BYTES: usize = 16_384;
 /// Shards that are remembered. The oldest is forgotten, and gets another try.
@@ -46,7 +46,7 @@ const REASON_BYTES: usize = 1_024;
 
 /// What the note says.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub(crate) struct Note {
     /// The version that panicked.
     version: String,
     /// The last panic, in words.
@@ -149,7 +149,7 @@ fn checksum(bytes: &[u8]) -> String {
 }
 
 /// The note of a data directory, and what is done when the node has to end.
-pub struct LastWords {
+pub(crate) struct LastWords {
     note: Mutex<Note>,
     /// Open from the start: when it is needed there may be no descriptor left. None on a
     /// disk that was full at the first start.
@@ -159,7 +159,7 @@ pub struct LastWords {
 impl LastWords {
     /// Takes the note of this data directory, which may be empty or not ours to read.
     #[must_use]
-    pub fn new<E: std::fmt::Display>(file: Result<File, E>, version: &str) -> Arc<Self> {
+    pub(crate) fn new<E: std::fmt::Display>(file: Result<File, E>, version: &str) -> Arc<Self> {
         let file = file
             .inspect_err(|error| {
                 tracing::warn!(%error, "the note PANIC cannot be opened: the reason of a panic \
@@ -193,19 +193,19 @@ impl LastWords {
 
     /// Shards that have panicked again and again.
     #[must_use]
-    pub fn down(&self) -> Vec<Panicked> {
+    pub(crate) fn down(&self) -> Vec<Panicked> {
         self.note().down()
     }
 
     /// The last panic, in words, and when it was in ms since 1970.
     #[must_use]
-    pub fn last(&self) -> Option<(String, u64)> {
+    pub(crate) fn last(&self) -> Option<(String, u64)> {
         let note = self.note();
         (!note.reason.is_empty()).then(|| (note.reason.clone(), note.unix_ms))
     }
 
     /// Every shard serves, or will not: a panic from now on is not one of this start.
-    pub fn settle(&self) {
+    pub(crate) fn settle(&self) {
         let mut note = self.note();
         if note.settle() {
             self.write(&note);
@@ -213,7 +213,7 @@ impl LastWords {
     }
 
     /// Ends the process, on the thread that is lost.
-    pub fn end(self: &Arc<Self>, ended: &Ended) -> ! {
+    pub(crate) fn end(self: &Arc<Self>, ended: &Ended) -> ! {
         let (done, written) = mpsc::sync_channel(1);
         let words = Arc::clone(self);
         let noted = ended.clone();

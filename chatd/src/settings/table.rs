@@ -316,7 +316,7 @@ settings! {{
 
     /// What the daemon says about itself, on standard error. Never a token or a payload.
     logging Logging {
-        /// How.
+        /// Lines for people, or JSON for a collector.
         format: LogFormat = "text", "", words("text or json");
         /// What, as in `info` or `chatd=debug,info`.
         filter: String = "info", "", words("a filter like info or chatd=debug,info");

@@ -38,7 +38,7 @@ const FETCH_AT_MOST_EVERY: Duration = Duration::from_secs(10);
 
 /// A set of keys.
 #[derive(Default)]
-pub struct Keys(Vec<Key>);
+pub(crate) struct Keys(Vec<Key>);
 
 pub(super) struct Key {
     pub(super) kid: Option<String>,
@@ -48,7 +48,7 @@ pub(super) struct Key {
 
 /// Where keys come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     /// A file on this machine.
     File(std::path::PathBuf),
     /// An address.
@@ -64,13 +64,12 @@ pub enum Source {
 
 /// Why keys could not be had.
 #[derive(Debug, thiserror::Error)]
-pub enum KeysError {
+pub(crate) enum KeysError {
     /// The file cannot be read.
     #[error("cannot read the key set {path}: {error}")]
     File {
         /// The file that cannot be read.
         path: String,
-        /// Why.
         error: io::Error,
     },
     /// The address does not answer as it should.
@@ -86,7 +85,7 @@ impl Keys {
     ///
     /// # Errors
     /// [`KeysError::Set`] if nothing in it can be used.
-    pub fn parse(bytes: &[u8]) -> Result<Self, KeysError> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, KeysError> {
         if bytes.len() > SET_BYTES {
             return Err(KeysError::Set(format!(
                 "it is longer than {SET_BYTES} bytes"
@@ -114,7 +113,7 @@ impl Keys {
 
     /// Whether there is none.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -181,7 +180,7 @@ fn key(jwk: &Jwk) -> Result<Key, &'static str> {
 ///
 /// # Errors
 /// [`KeysError`] if it cannot be read or used.
-pub fn read_file(path: &Path) -> Result<Keys, KeysError> {
+pub(crate) fn read_file(path: &Path) -> Result<Keys, KeysError> {
     Keys::parse(&read_bytes(path)?)
 }
 
@@ -201,7 +200,7 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, KeysError> {
 }
 
 /// Keeps the keys of a running node fresh, for ever.
-pub async fn follow(authenticator: Arc<Authenticator>, source: Source) {
+pub(crate) async fn follow(authenticator: Arc<Authenticator>, source: Source) {
     match source {
         Source::File(path) => follow_file(&authenticator, &path).await,
         Source::Url {
@@ -275,7 +274,7 @@ async fn follow_url(authenticator: &Authenticator, fetcher: &Fetcher, every: Dur
 }
 
 /// Asks one address for a JWKS: no redirects, bounded time and bytes.
-pub struct Fetcher {
+pub(crate) struct Fetcher {
     uri: hyper::Uri,
     client: Client<
         hyper_rustls::HttpsConnector<hyper_util::client::legacy::connect::HttpConnector>,
@@ -288,7 +287,7 @@ impl Fetcher {
     ///
     /// # Errors
     /// [`KeysError::Fetch`] if the address or the trusted certificates are no good.
-    pub fn new(url: &str, ca_file: Option<&Path>) -> Result<Self, KeysError> {
+    pub(crate) fn new(url: &str, ca_file: Option<&Path>) -> Result<Self, KeysError> {
         let uri: hyper::Uri = url
             .parse()
             .map_err(|error| KeysError::Fetch(format!("{url}: {error}")))?;
@@ -315,7 +314,7 @@ impl Fetcher {
     ///
     /// # Errors
     /// [`KeysError`] if the answer is not a usable JWKS.
-    pub async fn fetch(&self) -> Result<Keys, KeysError> {
+    pub(crate) async fn fetch(&self) -> Result<Keys, KeysError> {
         let failed = |why: String| KeysError::Fetch(format!("{}: {why}", self.uri));
         let ask = async {
             let response = self

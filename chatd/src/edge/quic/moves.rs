@@ -39,7 +39,7 @@ tokio::task_local! {
 ///
 /// # Errors
 /// If the handshake fails.
-pub async fn accept(incoming: Incoming) -> Result<Connection, ConnectionError> {
+pub(crate) async fn accept(incoming: Incoming) -> Result<Connection, ConnectionError> {
     let accepted = Arc::new(OnceLock::new());
     let connecting = ACCEPTED.sync_scope(Arc::clone(&accepted), || incoming.accept())?;
     let connection = connecting.await?;
@@ -65,7 +65,7 @@ fn can_pay_for_another_turn(connection: &Connection) -> bool {
 
 /// tokio, for an endpoint whose connections come by [`accept`].
 #[derive(Debug)]
-pub struct CountingRuntime;
+pub(crate) struct CountingRuntime;
 
 impl quinn::Runtime for CountingRuntime {
     fn spawn(&self, mut task: Pin<Box<dyn Future<Output = ()> + Send>>) {

@@ -45,7 +45,7 @@ const LONG_HEADER: u8 = 0x80;
 
 /// Addresses that handshakes are under way with, and that are not known to answer.
 #[derive(Debug, Default)]
-pub struct Unproven {
+pub(crate) struct Unproven {
     /// Looked at first, so that packets of sessions take no lock.
     count: AtomicUsize,
     table: Mutex<Table>,
@@ -68,7 +68,7 @@ struct Bytes {
 }
 
 /// A handshake with an address that may be forged. Dropped, it has failed.
-pub struct Handshake {
+pub(crate) struct Handshake {
     unproven: Arc<Unproven>,
     address: SocketAddr,
     proven: bool,
@@ -77,7 +77,7 @@ pub struct Handshake {
 impl Unproven {
     /// A client's first datagram is here and is about to be answered. `None` if there
     /// are too many such.
-    pub fn begin(self: &Arc<Self>, address: SocketAddr, now_ms: u64) -> Option<Handshake> {
+    pub(crate) fn begin(self: &Arc<Self>, address: SocketAddr, now_ms: u64) -> Option<Handshake> {
         let mut table = self.table();
         table.forget(now_ms);
         if table.addresses.len() >= ADDRESSES && !table.addresses.contains_key(&address) {
@@ -166,7 +166,7 @@ impl Table {
 
 impl Handshake {
     /// The client has answered.
-    pub fn proven(mut self) {
+    pub(crate) fn proven(mut self) {
         self.proven = true;
     }
 }
@@ -186,14 +186,14 @@ impl Drop for Handshake {
 
 /// A socket that keeps to it.
 #[derive(Debug)]
-pub struct Careful {
+pub(crate) struct Careful {
     socket: Arc<dyn AsyncUdpSocket>,
     unproven: Arc<Unproven>,
 }
 
 impl Careful {
     /// Sends through `socket`.
-    pub fn new(socket: Arc<dyn AsyncUdpSocket>, unproven: Arc<Unproven>) -> Self {
+    pub(crate) fn new(socket: Arc<dyn AsyncUdpSocket>, unproven: Arc<Unproven>) -> Self {
         Self { socket, unproven }
     }
 }
