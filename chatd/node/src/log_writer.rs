@@ -425,6 +425,10 @@ impl LogWriter {
         }
         match self.log.copy_forward(&kept) {
             Ok(copied) => {
+                // A whole file was taken of the allowance. A try that came to nothing keeps that: it has read one.
+                if copied.bytes > 0 {
+                    self.copies.written(file_bytes.saturating_sub(copied.bytes));
+                }
                 let (records, damaged) = (copied.records, copied.damaged.len());
                 let remark = format!(
                     "entries of shards that are down or have no leader were kept: {records}, of damaged shards: {damaged}"
@@ -449,30 +453,4 @@ impl LogWriter {
 }
 
 #[cfg(test)]
-mod tests {
-    use chat_core::message::Now;
-    use logstore::storage::simulated::SimulatedDisk;
-
-    use super::*;
-    use crate::opening::{Hooks, open, tests::founding};
-
-    /// Two files were filled for each that might be copied forward.
-    #[test]
-    fn frames_that_prove_others_filled_the_log_and_allowed_no_copies() {
-        let config = founding(&SimulatedDisk::new());
-        let mut node = open(&config, Now::default(), Hooks::NONE).unwrap();
-        let store = node.workers[0].host().store(ShardId(2)).unwrap();
-        let something = ToLog::Compacted {
-            key: store.shard().key(),
-            position: 0,
-            term: 0,
-        };
-        let (writer, mut out) = (&mut node.log, Vec::new());
-        let budget_bytes = writer.stats().budget_bytes;
-        assert!(writer.copies.take(budget_bytes));
-        writer.take(0, something, &mut out);
-        let written = writer.commit(&mut out).unwrap().unwrap();
-        writer.rest().unwrap();
-        assert!(writer.copies.take(written.bytes + ENTRY_COST.block));
-    }
-}
+mod tests;

@@ -138,7 +138,7 @@ impl CopyAllowance {
         }
     }
 
-    /// Others have written so much.
+    /// Others have written so much, or a copy has needed so much less than its file.
     pub(crate) fn written(&mut self, bytes: u64) {
         self.left_bytes = self.left_bytes.saturating_add(bytes).min(self.budget_bytes);
     }

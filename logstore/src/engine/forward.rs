@@ -23,6 +23,8 @@ use std::{collections::BTreeMap, io};
 pub struct Forwarded {
     /// So many records.
     pub records: usize,
+    /// Bytes of the frames that were written.
+    pub bytes: u64,
     /// Replicas that were sound as far as was known, and are damaged.
     pub damaged: Vec<ReplicaKey>,
 }
@@ -86,13 +88,14 @@ impl Log {
             Some(Record { header, body })
         });
         let records: Vec<Record<'_>> = damaged.chain(copies).collect();
-        if !self.write_forward(&records)? {
+        let Some(bytes) = self.write_forward(&records)? else {
             return Ok(Forwarded::default());
-        }
+        };
         let keys: Vec<ReplicaKey> = claims.into_keys().collect();
         self.live.release(&keys);
         Ok(Forwarded {
             records: records.len() - damage.len(),
+            bytes,
             damaged: damage.into_keys().collect(),
         })
     }
@@ -224,18 +227,19 @@ impl Log {
         found
     }
 
-    /// Writes all of it, or nothing for want of room.
-    fn write_forward(&mut self, records: &[Record<'_>]) -> Result<bool, LogError> {
+    /// Writes all of it, and says how many bytes that took; or nothing for want of room.
+    fn write_forward(&mut self, records: &[Record<'_>]) -> Result<Option<u64>, LogError> {
         let plan = self.plan(records, true)?;
         match self.make_room((plan.files + RESERVE).saturating_sub(1), true) {
             Ok(()) => {}
-            Err(LogError::Full { .. } | LogError::DiskFull { .. }) => return Ok(false),
+            Err(LogError::Full { .. } | LogError::DiskFull { .. }) => return Ok(None),
             Err(error) => return Err(error),
         }
+        let mut bytes = 0;
         for frame in plan.frames {
-            self.write_planned(&records[frame], true)?;
+            bytes += self.write_planned(&records[frame], true)?.bytes;
         }
-        Ok(true)
+        Ok(Some(bytes))
     }
 }
 

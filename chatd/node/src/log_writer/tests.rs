@@ -1,0 +1,158 @@
+use chat_core::message::Now;
+use logstore::{
+    engine::{self, Append},
+    log_index::LogEntry,
+    storage::simulated::SimulatedDisk,
+};
+
+use super::*;
+use crate::{
+    message::Commit,
+    opening::{Hooks, open, tests::founding},
+    room::capacity_bytes,
+};
+
+const FILE_BYTES: u64 = 256 << 10;
+/// The shard that is never flushed, and one that is as soon as the log asks.
+const LEADERLESS: usize = 0;
+const LED: usize = 1;
+
+/// Two files were filled for each that might be copied forward.
+#[test]
+fn frames_that_prove_others_filled_the_log_and_allowed_no_copies() {
+    let config = founding(&SimulatedDisk::new());
+    let mut node = open(&config, Now::default(), Hooks::NONE).unwrap();
+    let store = node.workers[0].host().store(ShardId(2)).unwrap();
+    let something = ToLog::Compacted {
+        key: store.shard().key(),
+        position: 0,
+        term: 0,
+    };
+    let (writer, mut out) = (&mut node.log, Vec::new());
+    let budget_bytes = writer.stats().budget_bytes;
+    assert!(writer.copies.take(budget_bytes));
+    writer.take(0, something, &mut out);
+    let written = writer.commit(&mut out).unwrap().unwrap();
+    writer.rest().unwrap();
+    assert!(writer.copies.take(written.bytes + ENTRY_COST.block));
+}
+
+/// A log of as many files as by default, and what a worker with two shards would say to it.
+struct TwoShards {
+    writer: LogWriter,
+    keys: [ReplicaKey; 2],
+    last: [u64; 2],
+    now_ms: u64,
+}
+
+impl TwoShards {
+    fn new(disk: &SimulatedDisk) -> Self {
+        let options = engine::Options {
+            file_bytes: FILE_BYTES,
+            budget_bytes: 16 * FILE_BYTES,
+            stop_free_bytes: 0,
+            resume_free_bytes: 0,
+            scan_threads: 1,
+            log_id: 9,
+            ..engine::Options::default()
+        };
+        let entry_bytes = engine::entry_bytes(16 << 10);
+        let room = Arc::new(SharedRoom::new(capacity_bytes(&options, entry_bytes)));
+        let mut log = engine::open(Arc::new(disk.clone()), options).unwrap().log;
+        let keys = [1, 2].map(|shard| {
+            let replica = log.next_replica();
+            let key = ReplicaKey { shard, replica };
+            log.commit(&[Append::CreateReplica { key }]).unwrap();
+            key
+        });
+        Self {
+            writer: LogWriter::new(log, room, Vec::new(), entry_bytes, false),
+            keys,
+            last: [0; 2],
+            now_ms: 0,
+        }
+    }
+
+    fn say(&mut self, to: ToLog) {
+        self.writer.take(self.now_ms, to, &mut Vec::new());
+    }
+
+    fn append(&mut self, append: Append) {
+        let (appends, readies) = (vec![append], Vec::new());
+        self.say(ToLog::Commit(Commit { appends, readies }));
+    }
+
+    fn write(&mut self, shard: usize, payload: &[u8]) {
+        self.last[shard] += 1;
+        let entry = LogEntry {
+            position: self.last[shard],
+            term: 1,
+            kind: 0,
+            payload: payload.to_vec().into(),
+        };
+        let (key, entries) = (self.keys[shard], vec![entry]);
+        self.append(Append::Entries { key, entries });
+    }
+
+    fn flush(&mut self, shard: usize) {
+        let (key, position, term) = (self.keys[shard], self.last[shard], 1);
+        self.append(Append::Segments {
+            key,
+            position,
+            term,
+            added: Vec::new(),
+            removed: Vec::new(),
+        });
+        self.say(ToLog::Compacted {
+            key,
+            position,
+            term,
+        });
+    }
+
+    /// Commits, rests and keeps house. True if a shard is told to stop.
+    fn turn(&mut self) -> bool {
+        self.now_ms += HOUSEKEEPING_MS;
+        let (mut out, mut stops) = (Vec::new(), false);
+        self.writer.commit(&mut out).unwrap();
+        self.writer.rest().unwrap();
+        self.writer.look_after(self.now_ms, &mut out).unwrap();
+        for said in out {
+            match said {
+                FromLog::Prepare(job) => self.say(ToLog::Prepared(job.run())),
+                FromLog::Worker(shard, ToWorker::Host(ToHost::FlushWanted { .. })) => {
+                    if shard.0 == self.keys[LED].shard {
+                        self.flush(LED);
+                    } else {
+                        self.say(ToLog::NoLeader(self.keys[LEADERLESS]));
+                    }
+                }
+                FromLog::Worker(_, ToWorker::Host(ToHost::CannotFlush { .. })) => stops = true,
+                _ => {}
+            }
+        }
+        stops
+    }
+}
+
+/// Each copy counted as a whole file, however little it wrote. Others earned less than that with a file of small
+/// commits: copying fell behind until the log was full, and then nobody wrote who could have earned the next copy.
+#[test]
+fn under_a_light_load_copying_forward_fell_behind_and_the_log_was_full_for_ever() {
+    for (leaderless, led) in [(10_000, 14_000), (16_000, 10)] {
+        let mut log = TwoShards::new(&SimulatedDisk::new());
+        while log.writer.stats().live_files < 7 {
+            log.write(LEADERLESS, &vec![1; leaderless]);
+            log.write(LED, &vec![2; led]);
+            log.turn();
+        }
+        for message in 0..4_000 {
+            let has_room = (0..1_000).any(|_| {
+                log.turn();
+                log.writer.room().ready_bytes >= engine::entry_bytes(2).cast_signed()
+            });
+            assert!(has_room, "message {message}: {:?}", log.writer.stats());
+            log.write(LED, b"hi");
+        }
+    }
+}
