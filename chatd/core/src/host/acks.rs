@@ -186,4 +186,13 @@ mod tests {
         assert_eq!(next(&mut acks), Some(1));
         assert_eq!(next(&mut acks), None);
     }
+
+    #[test]
+    fn a_lower_mark_does_not_take_back_one_that_waits() {
+        let (mut acks, conversation) = (Acks::default(), ConversationId(5));
+        for seen in [9, 4] {
+            acks.seen(0, (UserId(1), DeviceId(1)), conversation, MsgId(seen));
+        }
+        assert_eq!(acks.next().unwrap().1.seen[&conversation], MsgId(9));
+    }
 }

@@ -162,4 +162,16 @@ mod tests {
         }
         assert!(confirmed.push(read(1)).is_err());
     }
+
+    /// Another one may have begun to lead between the two.
+    #[test]
+    fn the_answer_to_a_round_says_nothing_of_a_later_one() {
+        let mut confirmed = Confirmed::default();
+        for req in [1, 2] {
+            confirmed.push(read(req)).unwrap();
+            confirmed.ask(0);
+        }
+        confirmed.confirm(1, 7);
+        assert_eq!(confirmed.take(7), [read(1)]);
+    }
 }

@@ -151,4 +151,35 @@ mod tests {
         incoming.applied(source, 8, 2, 2);
         assert_eq!(proposed(&mut incoming), 2, "the source began anew");
     }
+
+    #[test]
+    fn the_answer_to_a_new_incarnation_is_not_overwritten_in_its_pass() {
+        let said = |previous| OutboxApplied {
+            incarnation: 7,
+            number: 0,
+            previous,
+        };
+        let mut incoming = Incoming::default();
+        for previous in [None, Some(5), None] {
+            incoming.answer(ShardId(3), said(previous));
+        }
+        assert_eq!(incoming.take_answers()[&ShardId(3)], said(Some(5)));
+    }
+
+    #[test]
+    fn an_entry_that_found_no_place_is_proposed_when_it_comes_again() {
+        let (mut incoming, mut asked) = (Incoming::default(), 0);
+        for has_place in [false, true, true] {
+            let deliver = Deliver {
+                number: 1,
+                ..Deliver::default()
+            };
+            let body = Bytes::new();
+            incoming.arrive(ShardId(3), vec![OutboxItem { deliver, body }], |_, _| {
+                asked += 1;
+                has_place
+            });
+        }
+        assert_eq!(asked, 2);
+    }
 }

@@ -424,7 +424,8 @@ mod tests {
         };
         let mut room = Room::new(cost);
         for req in 1..=3 {
-            let body = Bytes::from(vec![7; 1 << 20]);
+            // Small enough to be in one entry together.
+            let body = Bytes::from(vec![7; 100]);
             let flush = crate::command::Flush {};
             assert!(proposals.push(flush, body, waiter(req)).is_ok());
         }
@@ -562,5 +563,22 @@ mod tests {
         );
         assert_eq!(reqs(&proposals.take_all()), [1, 2]);
         assert_eq!(proposals.queued(), 0);
+    }
+
+    /// Entries of an outbox are applied in their order only.
+    #[test]
+    fn what_raft_refuses_and_nobody_waits_for_keeps_its_order_too() {
+        let mut copy = leads();
+        let piece = Bytes::from(vec![7; 8 << 20]);
+        while copy.replica.propose(piece.clone()).is_some() {}
+        let mut proposals = Proposals::default();
+        for number in 1..=3 {
+            assert!(proposals.push_own(crate::command::Flush {}, Bytes::from(vec![number; 100])));
+        }
+        let mut room = Room::new(crate::host::ENTRY_COST);
+        let now = (Now::default(), 0);
+        assert_eq!(proposals.propose(&mut copy, now, 8 << 20, &mut room), 0);
+        let queued = proposals.own.commands.iter();
+        assert!(queued.map(|queued| queued.body[0]).eq(1..=3));
     }
 }

@@ -355,8 +355,10 @@ fn a_replica_that_had_restarted_said_for_ever_where_it_begins() {
         }
         third.begins_at
     };
-    assert!(hears(0).is_some_and(|begins_at| begins_at > 0));
-    assert_eq!(hears(last), None);
+    let begins_at = hears(0).unwrap();
+    assert!((1..=last).contains(&begins_at));
+    // Of a quiet shard the leader never knows more than that.
+    assert_eq!(hears(begins_at), None);
 }
 
 /// Raft ends the process when it hears of a commit beyond the end of its log.

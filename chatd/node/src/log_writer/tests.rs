@@ -156,3 +156,63 @@ fn under_a_light_load_copying_forward_fell_behind_and_the_log_was_full_for_ever(
         }
     }
 }
+
+/// An entry has rotten, or all frames from it to the end of its file are gone. What the shard still sends is not
+/// written, and does not end the node.
+#[test]
+fn a_shard_without_a_leader_is_stopped_when_copying_finds_it_damaged() {
+    for to_the_end in [false, true] {
+        let disk = SimulatedDisk::new();
+        let mut log = TwoShards::new(&disk);
+        log.write(LEADERLESS, b"it rots");
+        let goes_on = |log: &mut TwoShards| {
+            log.write(LED, &[2; 14_000]);
+            log.turn()
+        };
+        while log.writer.stats().live_files < 3 {
+            assert!(!goes_on(&mut log));
+        }
+        let path = "wal/00000000.wal";
+        let bytes = disk.bytes(path).unwrap();
+        let body = bytes.windows(7).position(|it| it == b"it rots").unwrap();
+        disk.flip(path, body, 1).unwrap();
+        if to_the_end {
+            for header in (body / 4096 * 4096..bytes.len()).step_by(4096) {
+                disk.flip(path, header + 9, 1).unwrap();
+            }
+        }
+        assert!((0..200).any(|_| goes_on(&mut log)), "{to_the_end}");
+        log.write(LEADERLESS, b"it was on its way");
+        assert_eq!(log.writer.commit(&mut Vec::new()).unwrap(), None);
+    }
+}
+
+/// The whole log waits while a file is read.
+#[test]
+fn a_shard_that_has_a_leader_again_is_not_copied_forward() {
+    let mut log = TwoShards::new(&SimulatedDisk::new());
+    log.say(ToLog::NoLeader(log.keys[LED]));
+    for _ in 0..200 {
+        log.write(LED, &[2; 14_000]);
+        log.turn();
+        assert!(!log.writer.log.prove().unwrap(), "copies were written");
+    }
+}
+
+/// Their file is reused: damage to them must not look like a torn write.
+#[test]
+fn copies_are_proven_although_nobody_writes_behind_them() {
+    let mut log = TwoShards::new(&SimulatedDisk::new());
+    log.write(LEADERLESS, b"it stays");
+    while log.writer.stats().live_files < 7 {
+        log.write(LED, &[2; 14_000]);
+        log.turn();
+    }
+    for _ in 0..5 {
+        log.turn();
+    }
+    assert!(log.writer.stats().live_files < 7);
+    // They count as the little that they are.
+    assert!(log.writer.copies.take(16 * FILE_BYTES - FILE_BYTES / 4));
+    assert!(!log.writer.log.prove().unwrap());
+}

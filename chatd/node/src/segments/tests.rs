@@ -476,3 +476,17 @@ fn a_replica_that_had_to_stop_began_anew_with_segments_that_were_on_their_way() 
         assert!(said.any(|it| matches!(it, worker::FromWorker::Stopped(SHARD, _))));
     }
 }
+
+/// It is there, and its disk may only be slow: all that has come would be thrown away.
+#[test]
+fn a_newer_list_of_the_same_node_waits_longer_than_that_of_another() {
+    let (mut sender, mut receiver) = (Replica::new(), Replica::new());
+    let mut to = Shipping::default();
+    let [old, new] = [3, 1].map(|rows| {
+        sender.flush(rows);
+        sender.offers(&mut Shipping::default(), OFFER_MS).unwrap()
+    });
+    assert!(receiver.is_offered(&mut to, 0, A, &old).is_some());
+    let mut is_taken = |now_ms| receiver.is_offered(&mut to, now_ms, A, &new).is_some();
+    assert!(!is_taken(SILENT_MS - 1) && is_taken(SILENT_MS));
+}

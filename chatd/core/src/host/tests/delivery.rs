@@ -614,3 +614,18 @@ fn an_ack_of_more_events_than_one_command_looks_through_marks_them_all() {
             .any(|mark| mark.delivered_up_to == last)
     });
 }
+
+#[test]
+fn a_session_of_a_busy_node_gets_what_is_new_when_the_node_is_busy_no_more() {
+    let mut node = Node::new(4, 1);
+    let ann = node.attach("ann", 1, None);
+    let bob = node.attach("bob", 1, None);
+    node.run(100);
+    node.host.set_busy(std::iter::once(bob.node));
+    node.text(ann, 1, "bob", "hello");
+    node.wait_sent(ann, 1);
+    node.run(200);
+    assert!(node.texts(bob).is_empty());
+    node.host.set_busy(std::iter::empty());
+    node.run_until(200, |node| node.texts(bob) == ["hello"]);
+}

@@ -1,6 +1,9 @@
 //! A shard that is led by another node.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::{Bytes, BytesMut};
 use chat_wire::{
@@ -11,7 +14,8 @@ use chat_wire::{
 
 use super::super::{
     ENTRY_COST, Effect, Host, HostSettings, LogRoom, Lookup, PeerMessage, ToHost,
-    cold_reads::Purpose, shard::Shard, shared::Shared,
+    cold_reads::Purpose, handover::Handover, queue::Waiter, room::MAX_WAIT_MS, shard::Shard,
+    shared::Shared,
 };
 use crate::{
     command::{BatchBuilder, Command, Flush, Settings},
@@ -447,5 +451,86 @@ fn one_poll_had_more_events_for_a_node_than_its_link_takes() {
             }
         }
         assert_eq!(shared.busy, busy);
+    }
+}
+
+/// It is asked again of the next leader: its client need not hear of it.
+#[test]
+fn a_request_is_not_refused_for_room_while_leadership_is_handed_over() {
+    let mut leads = OneOfThree::leads();
+    leads.host.step(leads.now, ToHost::BetterNotLead(true));
+    while !leads.told.contains(&7) {
+        leads.run(10);
+    }
+    let Host { shards, shared, .. } = &mut leads.host;
+    let shard = shards.get_mut(&ShardId(0)).unwrap();
+    let (session, req) = (nth(1), 1);
+    let waiter = Waiter::Request(Origin { session, req });
+    let proposals = &mut shard.leader.as_mut().unwrap().proposals;
+    proposals.push(Flush {}, Bytes::new(), waiter).unwrap();
+    shard.advance(shared);
+    shared.now.mono_ms += MAX_WAIT_MS;
+    shard.advance(shared);
+    let proposals = &mut shard.leader.as_mut().unwrap().proposals;
+    assert_eq!(proposals.take_queued_waiters().len(), 1);
+}
+
+#[test]
+fn a_node_that_ends_waits_only_if_somebody_is_there_to_take_over() {
+    let mut leads = OneOfThree::leads();
+    leads.host.finish();
+    leads.run(200);
+    assert!(leads.host.is_handing_over());
+
+    // It counts who is there, finds nobody, and leads on until it counts again.
+    let waits_after = |ms| {
+        let mut leads = OneOfThree::leads();
+        leads.is_cut_off = true;
+        leads.run(ms);
+        leads.host.finish();
+        leads
+            .host
+            .leads(ShardId(0))
+            .then(|| leads.host.is_handing_over())
+    };
+    assert!([500, 1_000, 1_500].map(waits_after).contains(&Some(false)));
+
+    let mut alone = crate::simulated::Node::new(1, 1);
+    alone.host.finish();
+    assert!(!alone.host.is_handing_over());
+}
+
+/// A vote would be given for a log without them, and they would be refused as those of an older term.
+#[test]
+fn what_another_replica_says_does_not_overtake_entries_that_wait() {
+    let (mut shard, mut shared) = one_of_three();
+    shard.hear(append(0, 10));
+    shard.hear(says((3, 2), [0, 0, 0], &Bytes::new(), Vec::new()));
+    shard.advance(&mut shared);
+    assert_eq!(shard.copy.replica.positions().0, 1);
+}
+
+/// No tick looks at one that has stopped: neither the log nor an operator would hear of it.
+#[test]
+fn a_replica_that_a_heartbeat_stops_is_looked_at() {
+    let (mut shard, mut shared) = one_of_three();
+    shard.advance(&mut shared);
+    let beyond_its_log = says((5, 1), [0, 0, 9], &Bytes::new(), Vec::new());
+    assert!(shard.hear(beyond_its_log) && shard.copy.stopped.is_some());
+}
+
+/// Under load something is on its way to the disk whenever one looks.
+#[test]
+fn a_disk_that_is_always_busy_does_not_hang_while_it_writes() {
+    let (mut shard, mut shared) = one_of_three();
+    shard.hear(append(0, 10));
+    shard.advance(&mut shared);
+    let (mut shards, mut dirty) = (BTreeMap::from([(SHARD, shard)]), BTreeSet::new());
+    let mut handover = Handover::default();
+    handover.wrote(9_000);
+    for (now_ms, may_lead) in [(10_000, true), (12_000, false)] {
+        shared.now.mono_ms = now_ms;
+        let may = handover.look_who_may_lead(&mut shards, &shared, &mut dirty);
+        assert_eq!(may, may_lead);
     }
 }
