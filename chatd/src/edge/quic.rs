@@ -27,7 +27,7 @@ use chat_wire::{
 use quinn::{ReadError, RecvStream, SendStream, VarInt};
 use tokio::io::ReadBuf;
 
-use super::transport::{Arrival, Transport, grow, too_much_before_welcome};
+use super::transport::{Arrival, Transport, forget_written, grow, too_much_before_welcome};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 16 * 1024;
@@ -491,6 +491,7 @@ impl Quic {
             return Poll::Ready(Ok(()));
         }
         while self.written < self.pending.len() {
+            forget_written(&mut self.pending, &mut self.written);
             let write = pin!(self.send.write(&self.pending[self.written..])).poll(cx);
             match ready!(write) {
                 Ok(bytes) => self.written += bytes,

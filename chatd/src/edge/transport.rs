@@ -111,9 +111,31 @@ pub(super) fn grow(bytes: &mut Vec<u8>, more: usize, whole: usize) {
     }
 }
 
+/// Lets go of what is `written` of `pending`, once that is more than what is not. For a client that always
+/// leaves a little it is never empty, and would keep all that it ever had.
+pub(super) fn forget_written(pending: &mut Vec<u8>, written: &mut usize) {
+    if *written > pending.len() / 2 {
+        *pending = pending[*written..].to_vec();
+        *written = 0;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A client with a narrow window had all that it had read in the node's memory, and weighed nothing.
+    #[test]
+    fn what_was_written_was_kept_while_a_little_was_not() {
+        let (mut pending, mut written) = (vec![0_u8; 10], 0);
+        for number in 1..=200_u8 {
+            forget_written(&mut pending, &mut written);
+            assert_eq!(pending[written..], [number - 1; 10]);
+            pending.extend_from_slice(&[number; 1_000]);
+            written += 1_000;
+            assert!(pending.capacity() < 4_000);
+        }
+    }
 
     /// Sessions that held half a frame each, and answered every heartbeat, kept newcomers out for as long as they liked.
     #[test]

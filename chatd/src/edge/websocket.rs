@@ -24,7 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use self::codec::{Decoder, Item, Opcode, Violation};
 use super::{
     meter::{self, Meter},
-    transport::{Arrival, Transport, too_much_before_welcome},
+    transport::{Arrival, Transport, forget_written, too_much_before_welcome},
 };
 
 /// Bytes of one read.
@@ -202,6 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Meter + Unpin + Send + 'static> Transport for W
             return Poll::Ready(Ok(()));
         }
         while self.written < self.pending.len() {
+            forget_written(&mut self.pending, &mut self.written);
             let rest = &self.pending[self.written..];
             match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
