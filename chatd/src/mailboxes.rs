@@ -175,6 +175,27 @@ impl Sessions {
         all
     }
 
+    /// Sessions that must go so that frames which have come in part hold `most_bytes` at most: those with the longest.
+    #[must_use]
+    pub fn arriving_beyond(&self, most_bytes: u64) -> Vec<SessionId> {
+        let mut all = Vec::new();
+        for stripe in &self.stripes {
+            for mailbox in lock(stripe).values() {
+                let bytes = mailbox.arriving() as u64;
+                if bytes > 0 {
+                    all.push((bytes, mailbox.session()));
+                }
+            }
+        }
+        all.sort_unstable();
+        let mut sum = 0_u64;
+        all.retain(|(bytes, _)| {
+            sum += *bytes;
+            sum > most_bytes
+        });
+        all.into_iter().map(|(_, session)| session).collect()
+    }
+
     /// Live sessions.
     #[must_use]
     pub fn len(&self) -> usize {

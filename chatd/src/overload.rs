@@ -3,7 +3,7 @@
 //!
 //! | pressure | measured as | raised | shed | full |
 //! | --- | --- | --- | --- | --- |
-//! | memory | RssAnon of `edge.memory_bytes` | 75 %: memtables are flushed early | 90 %: also the heaviest are told to wait | 100 %: also nobody new comes in, and sessions of the heaviest user are closed |
+//! | memory | RssAnon of `edge.memory_bytes` | 75 %: memtables are flushed early | 90 %: also the heaviest are told to wait, and half-sent frames may hold an eighth | 100 %: also nobody new comes in, and sessions of the heaviest user are closed |
 //! | log | its files, of those of `log.budget_bytes` that entries may take | | 90 %: the heaviest are told to wait | |
 //! | queue | the age of what a shard thread takes | | 250 ms: the heaviest are told to wait | 2,000 ms: also nobody new comes in |
 //!

@@ -223,6 +223,10 @@ impl Mailbox {
         self.arriving.store(bytes, Ordering::Relaxed);
     }
 
+    pub(super) fn arriving(&self) -> usize {
+        self.arriving.load(Ordering::Relaxed)
+    }
+
     pub(super) fn spent(&self) -> Option<Spent> {
         let user = self.user.load(Ordering::Relaxed);
         (user != 0).then(|| Spent {
@@ -230,8 +234,7 @@ impl Mailbox {
             user: UserId(user),
             app: self.app.load(Ordering::Relaxed),
             units: self.spent.load(Ordering::Relaxed),
-            held_bytes: (self.waits(Instant::now()).0 + self.arriving.load(Ordering::Relaxed))
-                as u64,
+            held_bytes: (self.waits(Instant::now()).0 + self.arriving()) as u64,
             ended: false,
         })
     }

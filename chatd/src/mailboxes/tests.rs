@@ -310,6 +310,23 @@ fn who_reads_with_one_device_reads() {
     }
 }
 
+/// None of them was heavier than the others, so nobody was closed, and newcomers were refused.
+#[test]
+fn many_who_held_half_a_frame_each_were_never_closed() {
+    let sessions = sessions(1 << 20, 1 << 20);
+    let holders: Vec<_> = (0..10).map(|_| sessions.open()).collect();
+    for holder in &holders {
+        holder.mailbox().note_arriving(250_000);
+    }
+    let (phone, idle) = (sessions.open(), sessions.open());
+    phone.mailbox().note_arriving(60_000);
+    assert!(sessions.arriving_beyond(2_560_000).is_empty());
+    let beyond = sessions.arriving_beyond(1_000_000);
+    assert_eq!(beyond.len(), 7);
+    assert!(!beyond.contains(&phone.mailbox().session()));
+    assert!(!beyond.contains(&idle.mailbox().session()));
+}
+
 /// How many of them were closed for what they left.
 fn closed(holders: &[Registration]) -> usize {
     let gone = |holder: &&Registration| holder.mailbox().take_signals().has(Signal::Overflow);

@@ -11,6 +11,9 @@ use crate::{descriptors, edge::admission::Admission, mailboxes::Sessions, shards
 /// A level that is lower than what was said last is said when it has been for so many looks: a pressure at a bound crosses
 /// it several times a second.
 const SETTLED: u32 = 20;
+/// While memory is short, frames that have come in part hold this part of it at most. Many who hold one each
+/// weigh the same, and no flush frees what they hold.
+const ARRIVING_PART: u64 = 8;
 
 /// What the log was told of a pressure.
 #[derive(Clone, Copy, Default)]
@@ -74,7 +77,15 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
         }
         let spent = wants.then(|| watched.sessions.spent());
         overload.heard(&watched.shards.peers().spent_elsewhere());
-        for action in overload.act(spent.as_deref()) {
+        let is_short = overload.level(Pressure::Memory) >= Level::Shed;
+        let mut actions = overload.act(spent.as_deref());
+        if is_short {
+            let beyond = watched.sessions.arriving_beyond(cap / ARRIVING_PART);
+            // They go in the place of who spends most: beside them that is anybody who chats.
+            actions.retain(|action| beyond.is_empty() || !matches!(action, Action::Close(_)));
+            actions.extend(beyond.into_iter().map(Action::Close));
+        }
+        for action in actions {
             watched.act(action);
         }
         if spent.is_some() {
