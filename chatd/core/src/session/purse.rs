@@ -30,6 +30,10 @@ const PAUSE_MS: u64 = 20;
 const MAX_PAUSE_MS: u64 = 1_000;
 /// So many bytes of a frame that is refused count as one more of them.
 const REFUSED_BYTES: usize = 4096;
+/// A frame may be so many times as long as its protobuf, as JSON is, and so many bytes more. The rest is padding …
+const SPELLED: (usize, usize) = (3, 192);
+/// … of which so many bytes count as a frame that was not heeded.
+const PADDING_BYTES: usize = 64;
 /// Frames that only tell something are free for each event: ACK, CREDIT, MARK and one more.
 const SIGNALS_AN_EVENT: u32 = 4;
 /// They are for what was just delivered, and not saved up.
@@ -149,6 +153,14 @@ impl Purse {
                 self.unheeded = self.unheeded.saturating_add(frames.saturating_sub(told));
             }
         }
+    }
+
+    /// A frame of so many `bytes` said what takes `meant_bytes`. Prices are of what it says; the rest was decoded
+    /// too, and makes a pause.
+    pub(super) fn decoded(&mut self, bytes: usize, meant_bytes: usize) {
+        let padding = bytes.saturating_sub(meant_bytes * SPELLED.0 + SPELLED.1);
+        let frames = u32::try_from(padding.div_ceil(PADDING_BYTES)).unwrap_or(u32::MAX);
+        self.unheeded = self.unheeded.saturating_add(frames);
     }
 
     /// How long the client is not read, in ms: it goes on asking although it is told to wait.

@@ -33,6 +33,8 @@ impl Session {
         match (&self.state, body) {
             (State::Hello { .. }, Some(Body::Hello(hello))) => self.hello(now, hello, out),
             (State::Live, body) => {
+                let meant_bytes = body.as_ref().map_or(0, Body::encoded_len);
+                self.purse.decoded(self.frame_bytes as usize, meant_bytes);
                 let heard = if let Some(units) = body.as_ref().and_then(signal) {
                     let heard = self.purse.signal(&self.settings.limits, now, units);
                     self.serve(now, req, body, out);

@@ -141,6 +141,19 @@ fn a_client_that_is_refused_again_and_again_is_read_slowly() {
     assert_eq!(client.session.take_pause_ms(), None);
 }
 
+/// One user kept the threads for sockets busy with them, within every limit.
+#[test]
+fn a_padded_ping_cost_no_more_than_a_short_one() {
+    let mut node = Node::new(2, 1);
+    let ann = node.attach("ann", 1, None);
+    for (bytes, pause_ms) in [(100, None), (1_000, Some(20)), (250_000, Some(1_000))] {
+        node.clients.get_mut(&ann).unwrap().session.comes(bytes);
+        node.frame(ann, 1, Body::Ping(frame::Ping {}));
+        let client = node.clients.get_mut(&ann).unwrap();
+        assert_eq!(client.session.take_pause_ms(), pause_ms);
+    }
+}
+
 #[test]
 fn requests_in_flight_are_bounded() {
     let mut node = Node::with(2, 1, |_, session| session.limits.in_flight = 3);
