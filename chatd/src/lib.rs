@@ -18,3 +18,5 @@ pub mod server;
 pub mod settings;
 mod shards;
 mod watch;
+
+pub use overload::watch::{anonymous_bytes, return_freed_memory};

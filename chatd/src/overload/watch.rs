@@ -1,6 +1,6 @@
 //! Measures the pressures of a running node, and does what `overload` says.
 
-use std::{fs, io, sync::Arc, time::Duration};
+use std::{fs, hint, io, sync::Arc, thread, time::Duration};
 
 use chat_core::message::{ToSession, Wait};
 use chat_wire::error::{Code, Refusal};
@@ -80,6 +80,7 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
         let is_short = overload.level(Pressure::Memory) >= Level::Shed;
         let mut actions = overload.act(spent.as_deref());
         if is_short {
+            return_freed_memory();
             let beyond = watched.sessions.arriving_beyond(cap / ARRIVING_PART);
             // They go in the place of who spends most: beside them that is anybody who chats.
             actions.retain(|action| beyond.is_empty() || !matches!(action, Action::Close(_)));
@@ -135,12 +136,21 @@ impl Watched {
     }
 }
 
+/// Has the allocator give the system what has been free for a second. mimalloc does so after thousands of
+/// allocations, which a node that lets nobody in does not make, and when a thread ends that has allocated: the one
+/// way to ask for it from safe code.
+pub fn return_freed_memory() {
+    let allocates = || drop(hint::black_box(Box::new(0_u8)));
+    // If there is no thread to be had, the next look tries again.
+    drop(thread::Builder::new().spawn(allocates));
+}
+
 /// Memory of this process that is its own (RssAnon), in bytes: pages of mapped segments,
 /// which the system takes back when it likes, are not counted.
 ///
 /// # Errors
 /// If the system does not tell.
-pub(crate) fn anonymous_bytes() -> io::Result<u64> {
+pub fn anonymous_bytes() -> io::Result<u64> {
     let text = fs::read_to_string("/proc/self/statm")?;
     let mut pages = text.split_whitespace().skip(1).map(str::parse::<u64>);
     let mut next = || {
