@@ -435,9 +435,9 @@ impl Session {
     ) {
         match check::conversation(typing.conversation) {
             Ok(conversation) if self.passes(now).is_ok() => {
-                let members = conversation.group().map_or(0, |group| {
-                    self.sizes.of(group).unwrap_or(cost::UNKNOWN_TYPED_TO)
-                });
+                let members = conversation
+                    .group()
+                    .map_or(0, |group| self.sizes.typed_to(group));
                 self.spend(now, cost::typing(members));
                 let shard = router::of_user(&self.map, user);
                 let request = Request::Typing {

@@ -135,11 +135,39 @@ impl Sizes {
         known.map(|(_, members)| *members)
     }
 
+    /// The size for a TYPING. No answer says that the group has grown, so each takes it for a member more,
+    /// until it costs as much as one that is not known.
+    pub(super) fn typed_to(&mut self, group: GroupId) -> u32 {
+        let Some(members) = self.of(group) else {
+            return cost::UNKNOWN_TYPED_TO;
+        };
+        if members < cost::UNKNOWN_TYPED_TO {
+            self.learn(group, members + 1);
+        }
+        members
+    }
+
     /// The newest stands first, and the last one makes room.
     pub(super) fn learn(&mut self, group: GroupId, members: u32) {
         let sizes = self.0.get_or_insert_default();
         let at = sizes.iter().position(|(id, _)| *id == group.0);
         sizes[..=at.unwrap_or(MAX_SIZES - 1)].rotate_right(1);
         sizes[0] = (group.0, members);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Who had seen a group of two typed to a thousand at the price of two.
+    #[test]
+    fn typing_kept_the_price_of_a_group_that_had_grown() {
+        let (mut sizes, group) = (Sizes::default(), GroupId(7));
+        sizes.learn(group, 2);
+        let taken: Vec<_> = (0..300).map(|_| sizes.typed_to(group)).collect();
+        assert_eq!((taken[0], taken[299]), (2, cost::UNKNOWN_TYPED_TO));
+        sizes.learn(group, 1_024);
+        assert_eq!(sizes.typed_to(group), 1_024);
     }
 }
