@@ -52,7 +52,12 @@ impl Target {
         };
         let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(config(b"chat/1")?)?;
         let mut quic = quinn::Endpoint::client("127.0.0.1:0".parse()?)?;
-        quic.set_default_client_config(quinn::ClientConfig::new(Arc::new(crypto)));
+        // Idle sessions stay for as long as the server keeps them.
+        let mut transport = quinn::TransportConfig::default();
+        transport.max_idle_timeout(None);
+        let mut client = quinn::ClientConfig::new(Arc::new(crypto));
+        client.transport_config(Arc::new(transport));
+        quic.set_default_client_config(client);
         Ok(Self {
             address,
             tls: Arc::new(config(b"http/1.1")?).into(),

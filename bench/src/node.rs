@@ -199,14 +199,6 @@ impl Node {
         cpu_seconds(self.child.id())
     }
 
-    /// Resident memory in bytes.
-    ///
-    /// # Errors
-    /// If the process is gone.
-    pub(crate) fn resident_bytes(&self) -> Result<f64> {
-        self.status_bytes("VmRSS:")
-    }
-
     /// Memory of its own in bytes: pages of mapped segments, which the system takes back
     /// when it likes, are not counted.
     ///
