@@ -18,11 +18,11 @@ use std::{
 
 use chat_core::message::ToSession;
 use chat_node::peers::Peers;
-use chat_wire::ids::{NodeId, SessionId, ShardId};
+use chat_wire::ids::{NodeId, SessionId, ShardId, UserId};
 
 mod mailbox;
 
-pub(crate) use mailbox::{Bounds, Mailbox, Signal, Spent};
+pub(crate) use mailbox::{Bounds, Mailbox, Signal, Spending, Spent};
 
 use mailbox::{Holder, lock, weight};
 
@@ -164,15 +164,21 @@ impl Sessions {
         }
     }
 
-    /// What each session with a user has spent, those among them that have ended since this was asked last. Looks at
-    /// all of them: for a node that has too much to do.
-    #[must_use]
-    pub fn spent(&self) -> Vec<Spent> {
-        let mut all = std::mem::take(&mut *lock(&self.ended));
+    /// What was spent since this was asked last, also by sessions that have ended. Looks at all of them.
+    /// Sessions of a user who `weighs` already are named whatever they did.
+    pub fn take_spending(&self, weighs: impl Fn(UserId) -> bool) -> Spending {
+        let mut sessions = std::mem::take(&mut *lock(&self.ended));
+        let (mut idle, now) = (0, Instant::now());
         for stripe in &self.stripes {
-            all.extend(lock(stripe).values().filter_map(|mailbox| mailbox.spent()));
+            for spent in lock(stripe).values().filter_map(|it| it.take_spent(now)) {
+                if spent.units > 0 || spent.held_bytes > 0 || weighs(spent.user) {
+                    sessions.push(spent);
+                } else {
+                    idle += 1;
+                }
+            }
         }
-        all
+        Spending { sessions, idle }
     }
 
     /// Sessions that must go so that frames which have come in part hold `most_bytes` at most: those with the longest.
@@ -241,7 +247,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        if let Some(spent) = self.mailbox.spent() {
+        if let Some(spent) = self.mailbox.take_spent(Instant::now()) {
             let mut ended = lock(&self.sessions.ended);
             if ended.len() < ENDED {
                 ended.push(Spent {

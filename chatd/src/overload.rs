@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use chat_wire::ids::{NodeId, SessionId, UserId};
 
-use crate::mailboxes::Spent;
+use crate::mailboxes::{Spending, Spent};
 
 pub(crate) mod watch;
 
@@ -157,8 +157,6 @@ const LEFT: usize = 1_024;
 #[derive(Debug, Default)]
 pub(crate) struct Overload {
     levels: [Level; 3],
-    /// Units of sessions at the last look.
-    before: BTreeMap<SessionId, u64>,
     /// What users spend, the latest most, with the app of each. Who has left weighs on: else whoever asks for much and
     /// leaves at once would have others closed for it.
     weights: BTreeMap<UserId, (u64, u64)>,
@@ -184,6 +182,11 @@ impl Overload {
     #[must_use]
     pub(crate) const fn spent(&self) -> (u64, u64) {
         self.spent
+    }
+
+    /// Whether a user has spent something lately.
+    pub(crate) fn weighs(&self, user: UserId) -> bool {
+        self.weights.contains_key(&user)
     }
 
     /// What other nodes say of themselves: units since their start, and users.
@@ -234,7 +237,7 @@ impl Overload {
     }
 
     /// What is to be done now. `spent` is `None` if nobody asked for it.
-    pub(crate) fn act(&mut self, spent: Option<&[Spent]>) -> Vec<Action> {
+    pub(crate) fn act(&mut self, spent: Option<&Spending>) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.level(Pressure::Memory) >= Level::Raised {
             actions.push(Action::Flush);
@@ -268,13 +271,16 @@ impl Overload {
     }
 
     /// Who is heavy, and their sessions; the heaviest first.
-    fn heaviest(&mut self, spent: &[Spent]) -> Vec<(UserId, Vec<SessionId>)> {
-        let users = self.weigh(spent);
+    fn heaviest(&mut self, spent: &Spending) -> Vec<(UserId, Vec<SessionId>)> {
+        let users = self.weigh(&spent.sessions);
+        // Each idle session is taken for a user.
+        let here = users.len() + spent.idle;
+        self.spent.1 = here as u64;
         let mut apps: BTreeMap<u64, u64> = BTreeMap::new();
         for user in &users {
             *apps.entry(user.app).or_default() += user.weight;
         }
-        let (mut total, mut others) = (apps.values().sum::<u64>(), users.len().saturating_sub(1));
+        let (mut total, mut others) = (apps.values().sum::<u64>(), here.saturating_sub(1));
         for node in self.elsewhere.values() {
             total = total.saturating_add(node.weight);
             others += usize::try_from(node.users).unwrap_or(usize::MAX / 1024);
@@ -310,16 +316,9 @@ impl Overload {
 
     /// Adds what was spent since the last look to what users weigh.
     fn weigh(&mut self, spent: &[Spent]) -> Vec<Weighed> {
-        let (is_first, kept) = (self.before.is_empty(), self.kept());
-        let mut now = BTreeMap::new();
+        let kept = self.kept();
         let mut users: BTreeMap<UserId, Weighed> = BTreeMap::new();
         for session in spent {
-            let before = self.before.get(&session.session).copied();
-            // At the first look nobody is known, and what was spent long ago is no reason.
-            let before = before.unwrap_or(if is_first { session.units } else { 0 });
-            if !session.ended {
-                now.insert(session.session, session.units);
-            }
             let user = users.entry(session.user).or_insert_with(|| Weighed {
                 user: session.user,
                 app: session.app,
@@ -331,15 +330,12 @@ impl Overload {
                     / kept.1,
                 sessions: Vec::new(),
             });
-            let more = session.units.saturating_sub(before);
-            self.spent.0 = self.spent.0.saturating_add(more);
-            user.weight = user.weight.saturating_add(more);
+            self.spent.0 = self.spent.0.saturating_add(session.units);
+            user.weight = user.weight.saturating_add(session.units);
             if !session.ended {
                 user.sessions.push(session.session);
             }
         }
-        self.before = now;
-        self.spent.1 = users.len() as u64;
         let left = std::mem::take(&mut self.weights).into_iter();
         let left = left.map(|(user, (app, weight))| Weighed {
             user,
@@ -353,6 +349,7 @@ impl Overload {
         users.extend(left.into_iter().map(|left| (left.user, left)));
         self.weights = users
             .values()
+            .filter(|user| user.weight > 0)
             .map(|user| (user.user, (user.app, user.weight)))
             .collect();
         // Who does not read spends nothing, and holds memory all the same.

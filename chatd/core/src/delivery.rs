@@ -100,8 +100,9 @@ pub(crate) enum Wanted {
 /// The attached sessions of a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Delivery {
-    feeds: BTreeMap<SessionId, Feed>,
-    by_user: BTreeMap<UserId, SmallVec<[SessionId; 2]>>,
+    /// Boxed: sessions come in rising order, which leaves half of each node of the tree empty.
+    feeds: BTreeMap<SessionId, Box<Feed>>,
+    by_user: BTreeMap<UserId, SmallVec<[SessionId; 1]>>,
     /// Sessions that want a page and may have one.
     wanting: BTreeSet<SessionId>,
     /// The last one that had a page: the next in order is served next.
@@ -118,7 +119,7 @@ impl Delivery {
     pub(crate) fn attach(&mut self, session: SessionId, mut feed: Feed) {
         feed.credits = feed.credits.min(MAX_CREDITS);
         self.by_user.entry(feed.user).or_default().push(session);
-        self.feeds.insert(session, feed);
+        self.feeds.insert(session, Box::new(feed));
         self.wanting.insert(session);
     }
 
@@ -135,7 +136,7 @@ impl Delivery {
                 self.by_user.remove(&feed.user);
             }
         }
-        Some(feed)
+        Some(*feed)
     }
 
     /// The session of a device.
@@ -157,7 +158,7 @@ impl Delivery {
     /// `None` if the session is not attached here.
     #[must_use]
     pub(crate) fn feed(&self, session: SessionId) -> Option<&Feed> {
-        self.feeds.get(&session)
+        self.feeds.get(&session).map(Box::as_ref)
     }
 
     /// How many are attached.

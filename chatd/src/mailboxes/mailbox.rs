@@ -23,7 +23,7 @@ pub(super) const STUCK: Duration = Duration::from_secs(2);
 /// Behind so many messages a client would hear too late that somebody types.
 pub(super) const TYPING_BEHIND: usize = 64;
 
-/// What a session has spent since it began.
+/// What a session has spent since it was weighed last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spent {
     /// As its connection knows it.
@@ -38,6 +38,15 @@ pub struct Spent {
     pub held_bytes: u64,
     /// It is over.
     pub ended: bool,
+}
+
+/// What all sessions with a user have spent.
+#[derive(Debug)]
+pub struct Spending {
+    /// Those that weigh something, or whose users do.
+    pub sessions: Vec<Spent>,
+    /// The others are only counted: they are nearly all.
+    pub idle: usize,
 }
 
 /// Bounds of mailboxes.
@@ -91,6 +100,8 @@ pub struct Mailbox {
     pub(crate) entered_tick: AtomicU64,
     /// What its requests cost, since it began: see `chat_core::cost`.
     spent: AtomicU64,
+    /// So much of that has been taken.
+    weighed: AtomicU64,
     /// Whose session it is, and of which app; 0 until a token said so.
     user: AtomicU64,
     app: AtomicU64,
@@ -122,6 +133,7 @@ impl Mailbox {
             wanted_tick: AtomicU64::new(u64::MAX),
             entered_tick: AtomicU64::new(u64::MAX),
             spent: AtomicU64::new(0),
+            weighed: AtomicU64::new(0),
             user: AtomicU64::new(0),
             app: AtomicU64::new(0),
             held: AtomicUsize::new(0),
@@ -227,14 +239,15 @@ impl Mailbox {
         self.arriving.load(Ordering::Relaxed)
     }
 
-    pub(super) fn spent(&self) -> Option<Spent> {
+    pub(super) fn take_spent(&self, now: Instant) -> Option<Spent> {
+        let spent = self.spent.load(Ordering::Relaxed);
         let user = self.user.load(Ordering::Relaxed);
         (user != 0).then(|| Spent {
             session: self.session,
             user: UserId(user),
             app: self.app.load(Ordering::Relaxed),
-            units: self.spent.load(Ordering::Relaxed),
-            held_bytes: (self.waits(Instant::now()).0 + self.arriving()) as u64,
+            units: spent.saturating_sub(self.weighed.fetch_max(spent, Ordering::Relaxed)),
+            held_bytes: (self.waits(now).0 + self.arriving()) as u64,
             ended: false,
         })
     }

@@ -215,7 +215,7 @@ fn what_a_transport_keeps_for_a_client_counts_as_the_clients() {
     hoarder.mailbox().note_held(1_000_000);
     assert_eq!(sessions.queued_bytes(), 1_000_000);
     let held = |of| {
-        let all = sessions.spent();
+        let all = sessions.take_spending(|_| true).sessions;
         all.iter()
             .find(|spent| spent.user == UserId(of))
             .unwrap()
@@ -229,6 +229,29 @@ fn what_a_transport_keeps_for_a_client_counts_as_the_clients() {
         sessions.queued_bytes() < 110_000,
         "it goes with its connection"
     );
+}
+
+/// Four tables of all sessions were made anew every two seconds: 700 bytes for each idle one.
+#[test]
+fn idle_sessions_were_weighed_one_by_one() {
+    let sessions = sessions(1 << 20, 1 << 20);
+    let all = [1, 2, 3, 4].map(|user| {
+        let registration = sessions.open();
+        registration.mailbox().note_user(UserId(user), "default");
+        registration
+    });
+    let look = || {
+        let spending = sessions.take_spending(|user| user == UserId(3));
+        let named = spending.sessions.iter().map(|it| (it.user.0, it.units));
+        (named.collect::<BTreeSet<_>>(), spending.idle)
+    };
+    all[0].mailbox().note_spent(500);
+    all[1].mailbox().note_held(9);
+    assert_eq!(look(), ([(1, 500), (2, 0), (3, 0)].into(), 1));
+    assert_eq!(look(), ([(2, 0), (3, 0)].into(), 2), "spent long ago");
+    all[0].mailbox().note_spent(600);
+    drop(all);
+    assert!(look().0.contains(&(1, 100)));
 }
 
 /// A support desk with thousands of conversations was closed whenever it resumed.

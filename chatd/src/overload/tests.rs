@@ -26,13 +26,12 @@ fn memory(percent: u64) -> Measured {
     }
 }
 
-/// A look at what was measured, after one at nothing spent.
+/// A look at what was measured, and at what was spent since the last one.
 fn look(overload: &mut Overload, measured: Measured, all: &[Spent]) -> Vec<Action> {
-    if overload.measured(&measured) {
-        overload.act(Some(all))
-    } else {
-        overload.act(None)
-    }
+    let sessions = all.to_vec();
+    let spending = Spending { sessions, idle: 0 };
+    let wants = overload.measured(&measured);
+    overload.act(wants.then_some(&spending))
 }
 
 /// Two looks: what is spent between them counts.
@@ -101,7 +100,7 @@ fn an_old_queue_sheds_the_heaviest_and_a_very_old_one_lets_nobody_in() {
     let mut overload = Overload::default();
     assert_eq!(
         look(&mut overload, queue(2_000), &all),
-        [Action::RefuseNewcomers(true)]
+        [Action::RefuseNewcomers(true), Action::Shed(nth(2))]
     );
 }
 
@@ -167,8 +166,10 @@ fn a_node_that_is_heard_again_has_spent_nothing_meanwhile() {
 fn what_was_spent_before_the_pressure_is_no_reason_to_be_shed() {
     let mut overload = Overload::default();
     let old = [spent(1, 1, 1, 1_000_000), spent(2, 2, 1, 0)];
-    assert_eq!(look(&mut overload, memory(90), &old), [Action::Flush]);
-    let now = [spent(1, 1, 1, 1_000_000), spent(2, 2, 1, 500)];
+    for _ in 0..=REMEMBERED {
+        assert_eq!(look(&mut overload, memory(50), &old), []);
+    }
+    let now = [spent(1, 1, 1, 0), spent(2, 2, 1, 500)];
     assert_eq!(
         look(&mut overload, memory(90), &now),
         [Action::Flush, Action::Shed(nth(2))]
@@ -188,9 +189,9 @@ fn who_is_shed_stays_the_heaviest_and_bystanders_are_never_shed_nor_closed() {
             for (user, of) in all.iter_mut().enumerate() {
                 // Bystanders do a little, some more than others.
                 if of.user == UserId(200) {
-                    of.units += if shed_for == 0 { 5_000 } else { 0 };
+                    of.units = if shed_for == 0 { 5_000 } else { 0 };
                 } else {
-                    of.units += 40 + 20 * ((user + number) as u64 % 2);
+                    of.units = 40 + 20 * ((user + number) as u64 % 2);
                 }
             }
             shed_for = u32::saturating_sub(shed_for, 1);
@@ -224,7 +225,7 @@ fn others_were_closed_for_whoever_asked_for_much_and_left() {
     let mut overload = Overload::default();
     for round in 0..20 {
         // One of them chats more than the others.
-        let units = |user| round * if user == 1 { 5_000 } else { 500 };
+        let units = |user| if user == 1 { 5_000 } else { 500 };
         let bystanders = (1..=12).map(|user| spent(user, user, 1, units(user)));
         let runs = (0..50).map(|user| Spent {
             ended: true,
@@ -266,20 +267,38 @@ fn where_all_do_the_same_nobody_is_shed_and_one_alone_is() {
 }
 
 #[test]
+fn a_few_who_do_the_same_stand_out_among_many_who_are_idle() {
+    let mut overload = Overload::default();
+    let sessions = vec![
+        spent(1, 1, 1, 900),
+        spent(2, 2, 1, 900),
+        spent(3, 3, 1, 0),
+        spent(4, 4, 1, 900),
+    ];
+    overload.measured(&memory(90));
+    let actions = overload.act(Some(&Spending { sessions, idle: 96 }));
+    assert!(actions.contains(&Action::Shed(nth(1))), "{actions:?}");
+    assert_eq!(overload.spent(), (2_700, 100));
+    assert!(overload.weighs(UserId(1)) && !overload.weighs(UserId(3)));
+}
+
+#[test]
 fn users_are_closed_one_after_the_other_with_time_to_help() {
     let mut overload = Overload::default();
-    let mut all = vec![spent(1, 1, 1, 0), spent(2, 2, 1, 0), spent(3, 3, 1, 0)];
+    let mut all = vec![
+        spent(1, 1, 1, 10_000),
+        spent(2, 2, 1, 100_000),
+        spent(3, 3, 1, 0),
+    ];
     let mut closed = Vec::new();
     for number in 0..60 {
-        all[0].units += 10_000;
-        all[1].units += 100_000;
         for action in look(&mut overload, memory(120), &all) {
             if let Action::Close(session) = action {
                 closed.push((number, u64::from(session.number)));
             }
         }
         if let Some((_, 2)) = closed.last() {
-            all[1].units = 100_000;
+            all[1].units = 0;
         }
     }
     assert!(
@@ -324,7 +343,7 @@ fn who_was_heavy_a_second_ago_is_shed_when_it_presses_again() {
     let heavy = Action::Shed(nth(2));
     assert!(look(&mut overload, memory(90), &all(1_000)).contains(&heavy));
     for _ in 0..4 {
-        assert_eq!(look(&mut overload, memory(50), &all(1_000)), []);
+        assert_eq!(look(&mut overload, memory(50), &all(0)), []);
     }
-    assert!(look(&mut overload, memory(90), &all(1_000)).contains(&heavy));
+    assert!(look(&mut overload, memory(90), &all(0)).contains(&heavy));
 }

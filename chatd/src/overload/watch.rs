@@ -75,10 +75,10 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
                 tracing::warn!(pressure, ?level, ?measured, "a pressure has another level");
             }
         }
-        let spent = wants.then(|| watched.sessions.spent());
+        let spent = wants.then(|| watched.sessions.take_spending(|user| overload.weighs(user)));
         overload.heard(&watched.shards.peers().spent_elsewhere());
         let is_short = overload.level(Pressure::Memory) >= Level::Shed;
-        let mut actions = overload.act(spent.as_deref());
+        let mut actions = overload.act(spent.as_ref());
         if is_short {
             return_freed_memory();
             let beyond = watched.sessions.arriving_beyond(cap / ARRIVING_PART);
