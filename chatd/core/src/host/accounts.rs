@@ -4,15 +4,15 @@
 //! has left.
 //!
 //! Sessions say what they spent (see `session/purse.rs`); a bucket that is empty makes all
-//! sessions of its user wait. What is here outlives a session until it is no other than new,
-//! so that connecting again gains nothing.
+//! sessions of its user wait. An account is kept until it is no other than new, with a session or
+//! without: connecting again gains nothing, and who is idle needs none.
 //!
 //! What a session gets that catches up is paid for from a bucket of its own, so wide that a phone
 //! with a hundred thousand events to come does not notice: who has emptied it waits for pages.
 //!
 //! Bounds: [`MAX_DEVICES`] devices a user: for one more the fullest bucket is forgotten;
-//! [`MAX_LEFT`] users without a session; for one more the account that was looked at longest
-//! ago is forgotten, with what is owed. Users with sessions are bounded by the sessions.
+//! [`MAX_LEFT`] accounts more than users have sessions; for one more that of a user without a session
+//! is forgotten, with what is owed: the one that was looked at longest ago.
 
 use chat_wire::ids::{DeviceId, UserId};
 use smallvec::SmallVec;
@@ -27,21 +27,23 @@ use crate::{
 
 /// Devices of a user whose buckets are kept.
 const MAX_DEVICES: usize = 32;
-/// Users without a session whose accounts are kept, a shard.
+/// Accounts of a shard beyond one for each user with a session.
 pub(super) const MAX_LEFT: usize = 16 * 1024;
 /// Of catching up, in units of [`cost::caught_up`]: about 20 MB a second, and 100 at once.
 const CATCH_UP: Rate = Rate::a_second(20_000, 100_000);
 /// Sessions of a user that begin: each costs a place in the log and several reads.
 const HELLOS: Rate = Rate::a_second(10, 200);
-/// Accounts of those who left that are looked at when another one leaves.
+/// Accounts that are looked at when another one is opened.
 const SWEPT: usize = 4;
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     users: BTreeMap<UserId, Account>,
-    /// In the order they left; some may be back.
-    left: VecDeque<UserId>,
+    /// The same users, in the order in which their accounts are looked at.
+    queue: VecDeque<UserId>,
+    /// How many sessions each has who has one.
+    sessions: BTreeMap<UserId, u32>,
 }
 
 #[derive(Debug)]
@@ -51,11 +53,8 @@ struct Account {
     pages: Bucket,
     hellos: Bucket,
     devices: SmallVec<[(DeviceId, Bucket); 1]>,
-    sessions: u32,
     /// Its sessions were told to wait for the user's bucket.
     told_to_wait: bool,
-    /// It stands in `left`.
-    queued: bool,
 }
 
 fn user_rate(settings: &HostSettings) -> Rate {
@@ -80,9 +79,7 @@ impl Account {
             pages: Bucket::full(CATCH_UP, now.mono_ms),
             hellos: Bucket::full(HELLOS, now.mono_ms),
             devices: SmallVec::new(),
-            sessions: 0,
             told_to_wait: false,
-            queued: false,
         }
     }
 
@@ -133,6 +130,10 @@ impl Accounts {
     }
 
     fn of(&mut self, settings: &HostSettings, now: Now, user: UserId) -> &mut Account {
+        if !self.users.contains_key(&user) {
+            self.sweep(settings, now);
+            self.queue.push_back(user);
+        }
         self.users
             .entry(user)
             .or_insert_with(|| Account::new(settings, now))
@@ -145,10 +146,15 @@ impl Accounts {
     }
 
     /// A session of a user had a page of events or marks.
-    pub(super) fn caught_up(&mut self, now: Now, user: UserId, units: u32) {
-        if let Some(account) = self.users.get_mut(&user) {
-            account.pages.take(CATCH_UP, now.mono_ms, u64::from(units));
-        }
+    pub(super) fn caught_up(
+        &mut self,
+        settings: &HostSettings,
+        now: Now,
+        user: UserId,
+        units: u32,
+    ) {
+        let account = self.of(settings, now, user);
+        account.pages.take(CATCH_UP, now.mono_ms, u64::from(units));
     }
 
     /// Whether a session of a user may begin.
@@ -166,7 +172,6 @@ impl Accounts {
         if passes.is_ok() {
             account.hellos.take(HELLOS, now.mono_ms, 1);
         }
-        self.queue(settings, now, user);
         passes
     }
 
@@ -179,8 +184,8 @@ impl Accounts {
         (user, device): (UserId, DeviceId),
         left: Option<i64>,
     ) -> Allowance {
+        *self.sessions.entry(user).or_default() += 1;
         let account = self.of(settings, now, user);
-        account.sessions += 1;
         let (all, one) = (user_rate(settings), device_rate(&settings.limits));
         let is_known = account.devices.iter().any(|(known, _)| *known == device);
         let pays = match left {
@@ -227,64 +232,34 @@ impl Accounts {
         // any more.
         let is_over = std::mem::replace(&mut account.told_to_wait, wait_ms > 0) && wait_ms == 0;
         let strangers_ms = account.strangers_wait_ms(settings, now);
-        self.queue(settings, now, user);
         let user = (wait_ms > 0 || is_over).then_some((Wait::User, wait_ms));
         let strangers = (strangers_ms > 0).then_some((Wait::Strangers, strangers_ms));
         user.into_iter().chain(strangers)
     }
 
     /// A session of a user has ended.
-    pub(super) fn left(&mut self, settings: &HostSettings, now: Now, user: UserId) {
-        if let Some(account) = self.users.get_mut(&user) {
-            account.sessions = account.sessions.saturating_sub(1);
-        }
-        self.queue(settings, now, user);
-    }
-
-    /// The account of who has no session will be forgotten in time.
-    fn queue(&mut self, settings: &HostSettings, now: Now, user: UserId) {
-        let account = self.users.get_mut(&user);
-        let Some(account) = account.filter(|account| account.sessions == 0 && !account.queued)
-        else {
-            return;
-        };
-        account.queued = true;
-        self.left.push_back(user);
-        for _ in 0..SWEPT {
-            self.sweep(settings, now);
-        }
-        while self.left.len() > MAX_LEFT {
-            self.forget_first(|_| true);
+    pub(super) fn left(&mut self, user: UserId) {
+        match self.sessions.get_mut(&user) {
+            Some(sessions @ 2..) => *sessions -= 1,
+            _ => drop(self.sessions.remove(&user)),
         }
     }
 
-    /// Looks at the account of who left first: it goes if it is as good as new, or at the end
-    /// of the queue.
+    /// Forgets a few that are as good as new, and makes room for one more. That ends within one round of the
+    /// queue: while there is no room, [`MAX_LEFT`] of them have no session.
     fn sweep(&mut self, settings: &HostSettings, now: Now) {
-        if !self.forget_first(|account| account.is_new(settings, now))
-            && let Some(first) = self.left.pop_front()
-        {
-            self.left.push_back(first);
-        }
-    }
-
-    /// Forgets who left first if `may` says so, and takes who is back from the queue. False
-    /// if he stays.
-    fn forget_first(&mut self, may: impl FnOnce(&mut Account) -> bool) -> bool {
-        let Some(first) = self.left.front().copied() else {
-            return true;
-        };
-        if let Some(account) = self.users.get_mut(&first) {
-            if account.sessions > 0 {
-                account.queued = false;
-            } else if may(account) {
-                self.users.remove(&first);
+        for looked_at in 0.. {
+            let is_full = self.users.len() >= MAX_LEFT + self.sessions.len();
+            let Some(user) = self.queue.pop_front_if(|_| is_full || looked_at < SWEPT) else {
+                return;
+            };
+            let account = self.users.get_mut(&user).expect("the queue names accounts");
+            if account.is_new(settings, now) || (is_full && !self.sessions.contains_key(&user)) {
+                self.users.remove(&user);
             } else {
-                return false;
+                self.queue.push_back(user);
             }
         }
-        self.left.pop_front();
-        true
     }
 }
 
@@ -312,6 +287,24 @@ mod tests {
         let allowance = goes_on(2, debt);
         assert_eq!(allowance.device_units, debt);
         assert!(allowance.wait_ms > 0, "the user has nothing left");
+    }
+
+    #[test]
+    fn who_is_idle_needs_no_account_and_who_is_there_keeps_a_debt_whoever_comes() {
+        let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
+        let (mut accounts, mut now) = (Accounts::default(), Now::default());
+        for user in 1..=100 {
+            now.mono_ms += 1_000;
+            accounts.begin(&settings, now, (UserId(user), DeviceId(1)), None);
+        }
+        assert_eq!(accounts.len(), 1);
+        accounts.left(UserId(2));
+        for user in 1..=8 * MAX_LEFT as u64 {
+            accounts.caught_up(&settings, now, UserId(user), 200_000);
+        }
+        assert_eq!(accounts.len(), MAX_LEFT + 99);
+        let mut there = (1..=100).filter(|user| *user != 2).map(UserId);
+        assert!(there.all(|user| accounts.waits_for_pages_ms(now, user).is_some()));
     }
 
     /// Who had had a long inbox sent was as good as new when its sessions were over, and had it

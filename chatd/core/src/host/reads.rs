@@ -227,14 +227,18 @@ impl<S: ShardStore> Leading<'_, S> {
                 if let Some(feed) = self.leader.delivery.feed(session) {
                     let bytes = events.iter().map(|event| event.body.content.len()).sum();
                     let units = cost::caught_up(events.len(), bytes);
-                    self.leader.accounts.caught_up(shared.now, feed.user, units);
+                    self.leader
+                        .accounts
+                        .caught_up(&shared.settings, shared.now, feed.user, units);
                 }
                 self.leader.delivery.events_page(session, oldest, events);
             }
             (Purpose::Page(session), Ok(LookedUp::Receipts { receipts, done })) => {
                 if let Some(feed) = self.leader.delivery.feed(session) {
                     let units = cost::marks_caught_up(receipts.len());
-                    self.leader.accounts.caught_up(shared.now, feed.user, units);
+                    self.leader
+                        .accounts
+                        .caught_up(&shared.settings, shared.now, feed.user, units);
                 }
                 self.leader.delivery.receipts_page(session, receipts, done);
             }

@@ -277,8 +277,7 @@ impl<S: ShardStore> Leading<'_, S> {
         shared.cold_reads.forget(self.copy.id, session);
         self.leader.followers.unfollow_all(session);
         if let Some(feed) = self.leader.delivery.detach(session) {
-            let (settings, now) = (&shared.settings, shared.now);
-            self.leader.accounts.left(settings, now, feed.user);
+            self.leader.accounts.left(feed.user);
             self.went(shared, session, &feed);
         }
     }

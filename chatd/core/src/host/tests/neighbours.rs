@@ -159,7 +159,7 @@ fn who_waits_for_a_page_has_it_when_the_time_is_over() {
     // A hundred thousand are there, and twenty thousand a second come back.
     let led = node.host.shards.get_mut(&shard).unwrap();
     let accounts = &mut led.leader.as_mut().unwrap().accounts;
-    accounts.caught_up(node.now, bob, 160_000);
+    accounts.caught_up(&node.host.shared.settings, node.now, bob, 160_000);
     let begun = node.now.mono_ms;
     let second = node.attach("bob", 2, Node::resume_from(0));
     node.run_until(10_000, |node| node.texts(second) == ["hi"]);
@@ -182,7 +182,7 @@ fn marks_that_were_missed_wait_for_their_time_as_events_do() {
     let (user, shard) = (UserId::of("default", "ann"), node.shard_of("ann"));
     let led = node.host.shards.get_mut(&shard).unwrap();
     let accounts = &mut led.leader.as_mut().unwrap().accounts;
-    accounts.caught_up(node.now, user, 160_000);
+    accounts.caught_up(&node.host.shared.settings, node.now, user, 160_000);
     let begun = node.now.mono_ms;
     let second = node.attach("ann", 2, Node::resume_from(1));
     node.run_until(10_000, |node| !node.receipts(second).is_empty());
