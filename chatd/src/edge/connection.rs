@@ -80,20 +80,19 @@ pub(crate) struct Shared {
 }
 
 /// The future of one connection; it ends with the connection.
-pub(crate) struct Connection<T> {
+pub(crate) struct Connection<T: Transport> {
     shared: Arc<Shared>,
     /// Dropped as soon as the connection is over, even if the session is not.
     transport: Option<T>,
-    name: &'static str,
     session: Session,
     encoding: Encoding,
     /// Bytes of a frame at most.
-    frame_bytes: usize,
+    frame_bytes: u32,
     registration: Registration,
     login: Option<Login>,
     /// The client does not wait when it is told to: until this is over nothing is read.
     pause: Option<Pin<Box<tokio::time::Sleep>>>,
-    heartbeat_ms: u64,
+    heartbeat_ms: u32,
     heard_ms: u64,
     unfinished: Unfinished,
     pinged: bool,
@@ -145,8 +144,7 @@ impl<T: Transport> Connection<T> {
             now,
         )
         .hello_by(hello_by_ms);
-        let name = transport.name();
-        let label = TransportLabel { transport: name };
+        let label = TransportLabel { transport: T::NAME };
         shared.metrics.connections.get_or_create(&label).inc();
         shared
             .metrics
@@ -156,13 +154,12 @@ impl<T: Transport> Connection<T> {
         Self {
             shared: Arc::clone(shared),
             transport: Some(transport),
-            name,
             session,
             encoding,
-            frame_bytes: settings.limits.frame_bytes as usize,
+            frame_bytes: settings.limits.frame_bytes,
             registration,
             login: None,
-            heartbeat_ms: u64::from(settings.heartbeat_ms),
+            heartbeat_ms: settings.heartbeat_ms,
             heard_ms: now.mono_ms,
             unfinished: Unfinished::default(),
             pinged: false,
@@ -174,6 +171,11 @@ impl<T: Transport> Connection<T> {
             place,
             welcomed: false,
         }
+    }
+
+    /// Gives it a task. Boxed: tokio aligns a task to 128 bytes, and the allocator pads a large one by as many again.
+    pub(crate) fn spawn(self) {
+        tokio::spawn(Box::new(self));
     }
 
     fn poll_turns(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -284,8 +286,9 @@ impl<T: Transport> Connection<T> {
     }
 
     fn silent_until(&self) -> u64 {
-        let asked = self.heard_ms + self.heartbeat_ms * 3 / 2;
-        let answer_ms = (self.heartbeat_ms / 2).min(PONG_MS);
+        let heartbeat_ms = u64::from(self.heartbeat_ms);
+        let asked = self.heard_ms + heartbeat_ms * 3 / 2;
+        let answer_ms = (heartbeat_ms / 2).min(PONG_MS);
         if self.pinged {
             asked + answer_ms
         } else {
@@ -391,10 +394,11 @@ impl<T: Transport> Connection<T> {
                     self.shared.metrics.frames_received.inc();
                     planted::frame(self.session.user());
                     self.session.comes(bytes.len());
-                    let input = match codec::decode(self.encoding, &bytes, self.frame_bytes) {
-                        Ok(frame) => Input::Frame(frame),
-                        Err(refusal) => Input::BadFrame(refusal),
-                    };
+                    let input =
+                        match codec::decode(self.encoding, &bytes, self.frame_bytes as usize) {
+                            Ok(frame) => Input::Frame(frame),
+                            Err(refusal) => Input::BadFrame(refusal),
+                        };
                     self.step(now, input, out);
                 }
                 Arrival::Alive => self.session.alive(now),
@@ -541,9 +545,7 @@ impl<T: Transport> Connection<T> {
             .heartbeat
             .schedule(self.registration.mailbox(), Some(at));
     }
-}
 
-impl<T> Connection<T> {
     /// Ends the session at its shard without asking it, which a panic has broken. Should
     /// the shard's queue be full, the device's next session replaces it there.
     fn detach(&self) {
@@ -570,7 +572,7 @@ impl<T: Transport> Future for Connection<T> {
     }
 }
 
-impl<T> Drop for Connection<T> {
+impl<T: Transport> Drop for Connection<T> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.reason = "panic";
@@ -579,12 +581,10 @@ impl<T> Drop for Connection<T> {
         let metrics = &self.shared.metrics;
         metrics
             .connections
-            .get_or_create(&TransportLabel {
-                transport: self.name,
-            })
+            .get_or_create(&TransportLabel { transport: T::NAME })
             .dec();
         let closed = Closed {
-            transport: self.name,
+            transport: T::NAME,
             reason: self.reason,
         };
         metrics.connections_closed.get_or_create(&closed).inc();

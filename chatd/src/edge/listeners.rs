@@ -344,10 +344,8 @@ impl Edge {
             let Some(tls) = &self.tls else { return Ok(()) };
             let stream = Metered::new(stream, HELLO_BYTES as usize);
             // Boxed: the stream would stand in the task several times over.
-            let stream = Box::new(tls.accept(stream).await?);
-            return self
-                .open_websocket(stream, "websocket_tls", place, began_ms)
-                .await;
+            let stream = Box::new(Box::pin(tls.accept(stream)).await?);
+            return self.open_websocket(stream, place, began_ms).await;
         }
         if !self.plain {
             let mut stream = stream;
@@ -358,17 +356,10 @@ impl Edge {
             return answer(&mut stream, &only_tls.response()).await;
         }
         let stream = Metered::new(stream, HELLO_BYTES as usize);
-        self.open_websocket(stream, "websocket", place, began_ms)
-            .await
+        self.open_websocket(stream, place, began_ms).await
     }
 
-    async fn open_websocket<S>(
-        &self,
-        mut stream: S,
-        name: &'static str,
-        place: Place,
-        began_ms: u64,
-    ) -> io::Result<()>
+    async fn open_websocket<S>(&self, mut stream: S, place: Place, began_ms: u64) -> io::Result<()>
     where
         S: AsyncRead + AsyncWrite + Meter + Unpin + Send + 'static,
     {
@@ -388,15 +379,16 @@ impl Edge {
         let settings = &self.shared.websocket;
         let frame_bytes = settings.limits.frame_bytes;
         let early = head.split_off(upgrade.head_bytes);
-        let transport = WebSocket::new(stream, name, upgrade.encoding, frame_bytes, early);
-        tokio::spawn(Connection::new(
+        let transport = WebSocket::new(stream, upgrade.encoding, frame_bytes, early);
+        Connection::new(
             &self.shared,
             settings,
             transport,
             upgrade.encoding,
             place,
             began_ms + self.handshake_timeout_ms,
-        ));
+        )
+        .spawn();
         Ok(())
     }
 }
@@ -476,14 +468,15 @@ impl Edge {
         let settings = &self.shared.quic;
         let frame_bytes = settings.limits.frame_bytes as usize;
         let transport = Quic::new(connection, send, receive, frame_bytes);
-        tokio::spawn(Connection::new(
+        Connection::new(
             &self.shared,
             settings,
             transport,
             chat_wire::codec::Encoding::Proto,
             place,
             began_ms + self.handshake_timeout_ms,
-        ));
+        )
+        .spawn();
         Ok(())
     }
 }
@@ -503,5 +496,17 @@ impl Drop for Late {
             let code = VarInt::from(Code::HelloTimeout.number());
             connection.close(code, b"open a stream and send HELLO first");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The allocator's next size is 768: with two million connections that is 256 MB.
+    #[test]
+    fn an_idle_connection_grew_by_a_third_and_nobody_noticed() {
+        let bytes = size_of::<Connection<WebSocket<Metered<TcpStream>>>>();
+        assert!(bytes <= 640, "{bytes}");
     }
 }

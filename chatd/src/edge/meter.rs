@@ -23,6 +23,9 @@ pub(crate) struct Metered<S> {
 
 /// Something over a [`Metered`] socket.
 pub(crate) trait Meter {
+    /// Whether TLS stands between.
+    const IS_TLS: bool = false;
+
     /// From now on it gives everything that comes.
     fn lift(&mut self);
 }
@@ -44,6 +47,8 @@ impl<S> Meter for Metered<S> {
 }
 
 impl Meter for Box<TlsStream<Metered<TcpStream>>> {
+    const IS_TLS: bool = true;
+
     fn lift(&mut self) {
         self.get_mut().0.lift();
     }

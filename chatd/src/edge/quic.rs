@@ -358,9 +358,7 @@ fn gone(why: Option<quinn::ConnectionError>) -> Arrival {
 }
 
 impl Transport for Quic {
-    fn name(&self) -> &'static str {
-        "quic"
-    }
+    const NAME: &'static str = "quic";
 
     fn welcomed(&mut self) {
         if let Some(unwelcome) = self.unwelcome.take() {

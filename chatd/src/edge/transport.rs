@@ -30,7 +30,7 @@ pub(crate) enum Arrival {
 /// A connection as the session sees it: whole frames, one after another.
 pub(crate) trait Transport: Send + Unpin + 'static {
     /// Its name in metrics.
-    fn name(&self) -> &'static str;
+    const NAME: &'static str;
 
     /// The client has its WELCOME: from now on it may send what the limits say, and
     /// not only [`HELLO_BYTES`].

@@ -33,13 +33,12 @@ pub const READ_BYTES: usize = 16 * 1024;
 /// A WebSocket whose handshake is done.
 pub(crate) struct WebSocket<S> {
     stream: S,
-    name: &'static str,
     encoding: Encoding,
     decoder: Decoder,
     /// The limit of a message from WELCOME on.
     frame_bytes: u32,
     /// Frames that came with the request; read first.
-    early: Vec<u8>,
+    early: Box<[u8]>,
     pending: Vec<u8>,
     written: usize,
     /// What follows a violation cannot be read, a close neither.
@@ -60,20 +59,13 @@ enum Close {
 
 impl<S: AsyncRead + AsyncWrite + Meter + Unpin> WebSocket<S> {
     /// A WebSocket over a stream; `early` is what was read behind the request.
-    pub(crate) fn new(
-        stream: S,
-        name: &'static str,
-        encoding: Encoding,
-        frame_bytes: u32,
-        early: Vec<u8>,
-    ) -> Self {
+    pub(crate) fn new(stream: S, encoding: Encoding, frame_bytes: u32, early: Vec<u8>) -> Self {
         Self {
             stream,
-            name,
             encoding,
             decoder: Decoder::new(frame_bytes.min(HELLO_BYTES) as usize),
             frame_bytes,
-            early,
+            early: early.into(),
             pending: Vec::new(),
             written: 0,
             deaf: false,
@@ -144,9 +136,11 @@ impl<S: AsyncRead + AsyncWrite + Meter + Unpin> WebSocket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Meter + Unpin + Send + 'static> Transport for WebSocket<S> {
-    fn name(&self) -> &'static str {
-        self.name
-    }
+    const NAME: &'static str = if S::IS_TLS {
+        "websocket_tls"
+    } else {
+        "websocket"
+    };
 
     fn welcomed(&mut self) {
         self.decoder.set_limit(self.frame_bytes as usize);

@@ -171,13 +171,13 @@ impl Session {
             .filled(&self.settings.limits, now, &attached.allowance);
         // The cluster's, and what this node's operator lowered.
         let (own, theirs) = (&self.settings.limits, &attached.limits);
-        self.limits = Limits {
+        let limits = Limits {
             content_bytes: theirs.content_bytes.min(own.content_bytes),
             mentions: theirs.mentions.min(own.mentions),
             group_members: theirs.group_members.min(own.group_members),
             ..*theirs
         };
-        let limits = &self.limits;
+        self.other_limits = (limits != *own).then(|| Box::new(limits));
         let welcome = frame::Welcome {
             version: *VERSIONS.end(),
             session: u64::from(self.id.number),

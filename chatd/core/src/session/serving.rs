@@ -146,7 +146,7 @@ impl Session {
         };
         let checked = self
             .check_req(req)
-            .map(|()| requests::check_send(send, identity, &self.limits, now));
+            .map(|()| requests::check_send(send, identity, self.limits(), now));
         let mut checked = match checked {
             Ok(Ok(checked)) => checked,
             Ok(Err(refusal)) => {
@@ -181,7 +181,7 @@ impl Session {
             |group| {
                 let known = self.sizes.of(group);
                 let guessed = known.unwrap_or(cost::UNKNOWN_MEMBERS);
-                let most = known.unwrap_or(self.limits.group_members);
+                let most = known.unwrap_or(self.limits().group_members);
                 (
                     cost::group_send(bytes, guessed),
                     cost::group_send(bytes, most),
@@ -232,7 +232,7 @@ impl Session {
         let Some(identity) = &self.identity else {
             return;
         };
-        let Some(op) = requests::group_op(body, identity, &self.limits, now) else {
+        let Some(op) = requests::group_op(body, identity, self.limits(), now) else {
             return;
         };
         let op = self
@@ -252,7 +252,7 @@ impl Session {
         let inboxes = requests::names_of(&op);
         let group = ConversationId(op.group).group();
         let members = group.and_then(|group| self.sizes.of(group));
-        let members = members.unwrap_or(self.limits.group_members);
+        let members = members.unwrap_or(self.limits().group_members);
         let body = requests::group_body(&op, self.salts.draw());
         let least = cost::nothing_done(body.len());
         let shard = router::of_conversation(&self.map, ConversationId(op.group));

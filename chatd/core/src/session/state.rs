@@ -34,8 +34,8 @@ pub(super) const MAX_CREDITS: u32 = 1 << 20;
 #[derive(Debug)]
 pub struct Session {
     pub(super) settings: Arc<SessionSettings>,
-    /// What the client was told it may send: the cluster's, once it is attached.
-    pub(super) limits: Limits,
+    /// What the client was told it may send: the cluster's, if they are not the node's own.
+    pub(super) other_limits: Option<Box<Limits>>,
     pub(super) map: Arc<ShardMap>,
     pub(super) id: SessionId,
     pub(super) encoding: Encoding,
@@ -111,7 +111,7 @@ impl Session {
         let bulk_credits = settings.limits.bulk_credits;
         let window = Window::new(settings.mailbox_bytes);
         Self {
-            limits: settings.limits,
+            other_limits: None,
             settings,
             map,
             id,
@@ -146,6 +146,13 @@ impl Session {
     pub fn hello_by(mut self, until_ms: u64) -> Self {
         self.state = State::Hello { until_ms };
         self
+    }
+
+    /// What the client was told it may send.
+    pub(super) fn limits(&self) -> &Limits {
+        self.other_limits
+            .as_deref()
+            .unwrap_or(&self.settings.limits)
     }
 
     /// Frees what nothing in flight needs.
