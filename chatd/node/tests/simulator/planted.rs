@@ -68,7 +68,7 @@ pub(crate) const ALL: [Planted; 29] = [
     planted(Bug::Carrier(Carrier::ConfirmsUnapplied), 3, 3),
     planted(Bug::Carrier(Carrier::SwapsChanges), 3, 2),
     planted(Bug::Carrier(Carrier::ConfirmsMarks), 3, 0),
-    planted(Bug::Carrier(Carrier::AcksWhatWasSent), 3, 92),
+    planted(Bug::Carrier(Carrier::AcksWhatWasSent), 3, 0),
     planted(Bug::Carrier(Carrier::ForgetsWatched), 3, 0),
 ];
 

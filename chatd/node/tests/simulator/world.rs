@@ -218,12 +218,17 @@ impl World {
             let people = world.people.iter();
             people.map(|person| person.acknowledged).sum::<u64>()
         };
-        let before = acknowledged(self);
         if self.nodes.len() > 1 && self.chance.permille(500) {
+            // Somebody is sent what it does not acknowledge, and then its leader may be the one that goes.
+            let who = self.chance.below(PEOPLE) as usize;
+            (0..turns / 5).for_each(|_| self.turn(false, true));
+            self.people[who].looks_away(self.now, 2 * MOST_AWAY_MS);
+            (0..turns / 5).for_each(|_| self.turn(false, true));
             let away = self.chance.below(self.nodes.len() as u64) as usize;
             self.stop(away, SimulatedDisk::kill);
             self.stay_away.push(away);
         }
+        let before = acknowledged(self);
         let until_ms = self.now.mono_ms + ALIVE_WITHIN_MS;
         let mut turn = 0;
         while turn < turns || (acknowledged(self) == before && self.now.mono_ms < until_ms) {
