@@ -25,6 +25,7 @@ use axum::{
     http::{Method, Response, StatusCode},
     response::IntoResponse as _,
 };
+use http_body_util::BodyExt as _;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -172,10 +173,10 @@ async fn connection(stream: TcpStream, router: Router, busy: Arc<AtomicUsize>) {
         async move {
             // Who still owes a body is not being answered, and gives way.
             let (head, body) = request.into_parts();
-            let body = axum::body::to_bytes(Body::new(body), BODY_BYTES);
+            let body = read_whole(Body::new(body));
             let body = match tokio::time::timeout(HEAD_TIMEOUT, body).await {
-                Ok(Ok(body)) => Body::from(body),
-                Ok(Err(_)) => return Ok(too_long()),
+                Ok(Some(body)) => Body::from(body),
+                Ok(None) => return Ok(too_long()),
                 Err(_) => return Ok(late()),
             };
             let _busy = Busy::new(&busy);
@@ -202,6 +203,20 @@ async fn connection(stream: TcpStream, router: Router, busy: Arc<AtomicUsize>) {
     }
 }
 
+/// `None` if it is cut off or too long. Each chunk is copied at once: however short, it keeps the
+/// whole buffer that it was read into.
+async fn read_whole(mut body: Body) -> Option<Vec<u8>> {
+    let mut whole = Vec::new();
+    while let Some(frame) = body.frame().await {
+        let chunk = frame.ok()?.into_data().unwrap_or_default();
+        if whole.len() + chunk.len() > BODY_BYTES {
+            return None;
+        }
+        whole.extend_from_slice(&chunk);
+    }
+    Some(whole)
+}
+
 fn too_long() -> Response<Body> {
     let text = format!("the body is cut off, or longer than {BODY_BYTES} bytes\n");
     (StatusCode::PAYLOAD_TOO_LARGE, text).into_response()
@@ -209,4 +224,26 @@ fn too_long() -> Response<Body> {
 
 fn late() -> Response<Body> {
     (StatusCode::REQUEST_TIMEOUT, "the request took too long\n").into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn chunks_of_one_byte_kept_a_read_buffer_each() {
+        let body = |bytes: usize| {
+            let buffer = bytes::Bytes::from(vec![b'x'; HEAD_BYTES]);
+            let chunks = (0..bytes).map(move |_| {
+                assert!(buffer.is_unique(), "an earlier chunk is kept");
+                Ok::<_, std::io::Error>(buffer.slice(..1))
+            });
+            Body::from_stream(futures_util::stream::iter(chunks))
+        };
+        assert_eq!(
+            read_whole(body(BODY_BYTES)).await,
+            Some(vec![b'x'; BODY_BYTES])
+        );
+        assert_eq!(read_whole(body(BODY_BYTES + 1)).await, None);
+    }
 }
