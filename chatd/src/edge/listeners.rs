@@ -8,6 +8,7 @@
 use std::{
     io,
     net::{SocketAddr, TcpListener as StdTcpListener, UdpSocket},
+    pin::Pin,
     sync::Arc,
     time::Duration,
 };
@@ -285,11 +286,11 @@ async fn accept_tcp(edge: Arc<Edge>, listener: TcpListener, refusals: Arc<Semaph
                 let edge = Arc::clone(&edge);
                 // Its own task, which ends with the handshake: the connection's task
                 // is then no larger than the connection.
-                tokio::spawn(Box::pin(async move {
+                tokio::spawn(async move {
                     let ousted = place.watch();
-                    edge.in_time(ousted, edge.open_tcp(stream, place, now_ms))
+                    edge.in_time(ousted, Box::pin(edge.open_tcp(stream, place, now_ms)))
                         .await;
-                }));
+                });
             }
             Err(no_place) => {
                 if let Ok(permit) = Arc::clone(&refusals).try_acquire_owned() {
@@ -326,8 +327,9 @@ async fn is_tls(stream: &TcpStream) -> io::Result<bool> {
 }
 
 impl Edge {
-    /// Carries a handshake out, unless its time is over or somebody else gets its place.
-    async fn in_time<T>(&self, ousted: PlaceWatch, handshake: impl Future<Output = T>) {
+    /// Carries a handshake out, unless its time is over or somebody else gets its place. Boxed: it would stand
+    /// in the task three times over.
+    async fn in_time<T>(&self, ousted: PlaceWatch, handshake: Pin<Box<impl Future<Output = T>>>) {
         let timeout = Duration::from_millis(self.handshake_timeout_ms);
         tokio::select! {
             biased;
@@ -344,7 +346,7 @@ impl Edge {
             let Some(tls) = &self.tls else { return Ok(()) };
             let stream = Metered::new(stream, HELLO_BYTES as usize);
             // Boxed: the stream would stand in the task several times over.
-            let stream = Box::new(Box::pin(tls.accept(stream)).await?);
+            let stream = Box::pin(async { tls.accept(stream).await.map(Box::new) }).await?;
             return self.open_websocket(stream, place, began_ms).await;
         }
         if !self.plain {
@@ -397,7 +399,7 @@ async fn answer<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S, text: &str) -
     stream.write_all(text.as_bytes()).await?;
     stream.shutdown().await?;
     // See above: the rest of the request is thrown away, within the handshake's time.
-    let mut rest = [0; 1024];
+    let mut rest = vec![0; 1024];
     while stream.read(&mut rest).await? > 0 {}
     Ok(())
 }
@@ -431,11 +433,14 @@ async fn accept_quic(edge: Arc<Edge>, endpoint: quinn::Endpoint, unproven: Arc<U
             Some(claim)
         };
         let edge = Arc::clone(&edge);
-        tokio::spawn(Box::pin(async move {
+        tokio::spawn(async move {
             let ousted = place.watch();
-            edge.in_time(ousted, edge.open_quic(incoming, place, claim, now_ms))
-                .await;
-        }));
+            edge.in_time(
+                ousted,
+                Box::pin(edge.open_quic(incoming, place, claim, now_ms)),
+            )
+            .await;
+        });
     }
     // When the node stops this task is aborted and does not come here.
     panic!("the QUIC endpoint has ended by itself");
