@@ -2,13 +2,14 @@
 //! with forged addresses, to have moved there, and quinn probes each with 1,200 (RFC 9000, 9.3).
 //!
 //! So a connection is closed before its probes are more than three times all that came from it. One
-//! that really moves answers with 1,200 bytes, too, and may do so for ever.
+//! that really moves answers with 1,200 bytes, too, and pays for the next move by that. Known limit: one that
+//! has said little, and loses probe after probe, is closed as well.
 //!
 //! Such packets never wake the session. What counts them therefore stands around quinn's own task
 //! for the connection, and looks at its figures after each of that task's turns.
 
 use std::{
-    cell::Cell,
+    cell::RefCell,
     future::poll_fn,
     io,
     net::{SocketAddr, UdpSocket},
@@ -18,7 +19,10 @@ use std::{
 };
 
 use chat_wire::error::Code;
-use quinn::{AsyncTimer, AsyncUdpSocket, Connection, ConnectionError, Incoming, TokioRuntime};
+use quinn::{
+    AsyncTimer, AsyncUdpSocket, Connection, ConnectionError, ConnectionStats, Incoming,
+    TokioRuntime,
+};
 
 /// What may go to an address that has not answered, for each byte that came.
 pub(super) const TIMES: u64 = 3;
@@ -29,10 +33,57 @@ const PROBE_BYTES: u64 = 1_200;
 const ADDRESSES_A_TURN: u64 = 2;
 
 tokio::task_local! {
-    /// While quinn makes the task of a connection: where that will stand after its handshake.
-    static ACCEPTED: Arc<OnceLock<Connection>>;
-    /// During a turn of that task: where it sent last, and how often that was somewhere new.
-    static SENT_TO: Cell<(Option<SocketAddr>, u64)>;
+    /// While quinn makes the task of a connection.
+    static ACCEPTED: Arc<Accepted>;
+    /// During a turn of that task.
+    static TURN: RefCell<Turn>;
+}
+
+struct Accepted {
+    /// The address that the handshake proves: what goes there is free.
+    home: SocketAddr,
+    /// From the end of the handshake on.
+    connection: OnceLock<Connection>,
+}
+
+/// Where a connection has sent in one turn.
+struct Turn {
+    home: SocketAddr,
+    last: Option<SocketAddr>,
+    addresses: u64,
+    bytes_elsewhere: u64,
+}
+
+impl Turn {
+    /// What `act` gives, and the bytes that it sent elsewhere than `home`.
+    fn take<T>(home: SocketAddr, act: impl FnOnce() -> T) -> (T, u64) {
+        let turn = Self {
+            home,
+            last: None,
+            addresses: 0,
+            bytes_elsewhere: 0,
+        };
+        TURN.sync_scope(RefCell::new(turn), || {
+            (act(), TURN.with(|turn| turn.borrow().bytes_elsewhere))
+        })
+    }
+}
+
+/// What a connection has to pay for.
+#[derive(Default)]
+struct Probes {
+    counted: u64,
+    bytes: u64,
+}
+
+impl Probes {
+    /// Counts those of a turn. False if another turn might not be paid for.
+    fn count(&mut self, stats: &ConnectionStats, bytes_elsewhere: u64) -> bool {
+        let all = stats.frame_tx.path_challenge + stats.frame_tx.path_response;
+        self.bytes += ((all - self.counted) * PROBE_BYTES).min(bytes_elsewhere);
+        self.counted = all;
+        self.bytes + ADDRESSES_A_TURN * PROBE_BYTES <= stats.udp_rx.bytes * TIMES
+    }
 }
 
 /// Carries a handshake out. The connection has to be closed: to drop it is not enough.
@@ -40,27 +91,27 @@ tokio::task_local! {
 /// # Errors
 /// If the handshake fails.
 pub(crate) async fn accept(incoming: Incoming) -> Result<Connection, ConnectionError> {
-    let accepted = Arc::new(OnceLock::new());
+    let accepted = Arc::new(Accepted {
+        home: incoming.remote_address(),
+        connection: OnceLock::new(),
+    });
     let connecting = ACCEPTED.sync_scope(Arc::clone(&accepted), || incoming.accept())?;
     let connection = connecting.await?;
-    Ok(accepted.get_or_init(|| connection).clone())
+    Ok(accepted.connection.get_or_init(|| connection).clone())
 }
 
 /// Whether the connection whose turn it is may send there. What no connection sends may go.
-pub(super) fn may_send(to: SocketAddr) -> bool {
-    let count = |sent_to: &Cell<_>| {
-        let (last, addresses) = sent_to.get();
-        let addresses = addresses + u64::from(last != Some(to));
-        sent_to.set((Some(to), addresses));
-        addresses <= ADDRESSES_A_TURN
+pub(super) fn may_send(to: SocketAddr, bytes: usize) -> bool {
+    let count = |turn: &RefCell<Turn>| {
+        let turn = &mut *turn.borrow_mut();
+        turn.addresses += u64::from(turn.last.replace(to) != Some(to));
+        let goes = turn.addresses <= ADDRESSES_A_TURN;
+        if goes && to != turn.home {
+            turn.bytes_elsewhere += bytes as u64;
+        }
+        goes
     };
-    SENT_TO.try_with(count).unwrap_or(true)
-}
-
-fn can_pay_for_another_turn(connection: &Connection) -> bool {
-    let stats = connection.stats();
-    let probes = stats.frame_tx.path_challenge + stats.frame_tx.path_response;
-    (probes + ADDRESSES_A_TURN) * PROBE_BYTES <= stats.udp_rx.bytes * TIMES
+    TURN.try_with(count).unwrap_or(true)
 }
 
 /// tokio, for an endpoint whose connections come by [`accept`].
@@ -69,20 +120,22 @@ pub(crate) struct CountingRuntime;
 
 impl quinn::Runtime for CountingRuntime {
     fn spawn(&self, mut task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        let mut accepted = ACCEPTED.try_with(Arc::clone).ok();
-        if accepted.is_none() {
+        let Ok(accepted) = ACCEPTED.try_with(Arc::clone) else {
             return TokioRuntime.spawn(task);
-        }
+        };
+        let (mut probes, mut bytes_elsewhere) = (Probes::default(), 0);
         tokio::spawn(poll_fn(move |cx| {
-            let turn = SENT_TO.sync_scope(Cell::default(), || task.as_mut().poll(cx));
-            if let Some(connection) = accepted.as_deref().and_then(OnceLock::get)
-                && !can_pay_for_another_turn(connection)
+            let (polled, bytes) = Turn::take(accepted.home, || task.as_mut().poll(cx));
+            bytes_elsewhere += bytes;
+            if bytes_elsewhere > 0
+                && let Some(connection) = accepted.connection.get()
+                && !probes.count(&connection.stats(), std::mem::take(&mut bytes_elsewhere))
+                && connection.close_reason().is_none()
             {
                 // Short: it answers each packet that still comes.
                 connection.close(Code::RateLimited.number().into(), b"moves too often");
-                accepted = None;
             }
-            turn
+            polled
         }));
     }
 
@@ -99,11 +152,25 @@ impl quinn::Runtime for CountingRuntime {
 mod tests {
     use super::*;
 
+    /// Each try probes the old address too: a client that lost three was closed at its first move.
+    #[test]
+    fn probes_of_the_proven_address_were_paid_for() {
+        let (mut probes, mut stats) = (Probes::default(), ConnectionStats::default());
+        stats.udp_rx.bytes = 3_600;
+        assert!(probes.count(&stats, 1 << 20), "events are no probes");
+        for tried in 1..=8 {
+            stats.frame_tx.path_challenge += 2 * (tried % 2);
+            stats.frame_tx.path_response += 1 - tried % 2;
+            assert_eq!(probes.count(&stats, PROBE_BYTES), tried < 8);
+        }
+    }
+
     #[test]
     fn one_turn_answered_probes_from_sixteen_addresses() {
-        let sends = |ports: [u16; 5]| ports.map(|port| may_send(([192, 0, 2, 1], port).into()));
-        let turn = SENT_TO.sync_scope(Cell::default(), || sends([1, 2, 2, 3, 2]));
-        assert_eq!(turn, [true, true, true, false, false]);
+        let at = |port| SocketAddr::from(([192, 0, 2, 1], port));
+        let sends = |ports: [u16; 5]| ports.map(|port| may_send(at(port), 10));
+        let turn = Turn::take(at(1), || sends([1, 2, 2, 3, 2]));
+        assert_eq!(turn, ([true, true, true, false, false], 20));
         assert_eq!(sends([1, 2, 3, 4, 5]), [true; 5], "the endpoint's own");
     }
 }

@@ -204,7 +204,7 @@ impl AsyncUdpSocket for Careful {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        if !moves::may_send(transmit.destination) {
+        if !moves::may_send(transmit.destination, transmit.contents.len()) {
             return Ok(());
         }
         if self.unproven.is_empty() {
