@@ -228,7 +228,60 @@ fn late() -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        sync::Barrier,
+    };
+
     use super::*;
+
+    /// Opens a port, and sends it a request with a body of so many bytes.
+    async fn ask(router: Router, bytes: usize) -> TcpStream {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(serve(listener, router, Arc::new(Metrics::new())));
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let body = "x".repeat(bytes);
+        let request = format!("POST / HTTP/1.1\r\nContent-Length: {bytes}\r\n\r\n{body}");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        stream
+    }
+
+    async fn status(mut stream: TcpStream) -> String {
+        let mut line = [0; "HTTP/1.1 200".len()];
+        stream.read_exact(&mut line).await.unwrap();
+        String::from_utf8_lossy(&line).into_owned()
+    }
+
+    #[tokio::test]
+    async fn a_body_is_bounded_before_anybody_has_shown_a_token() {
+        for (bytes, line) in [
+            (BODY_BYTES, "HTTP/1.1 404"),
+            (BODY_BYTES + 1, "HTTP/1.1 413"),
+        ] {
+            assert_eq!(status(ask(Router::new(), bytes).await).await, line);
+        }
+    }
+
+    #[tokio::test]
+    async fn who_is_being_answered_does_not_give_way() {
+        let ours = Arc::new(Barrier::new(2));
+        let theirs = Arc::clone(&ours);
+        let slow = move || async move {
+            theirs.wait().await;
+            theirs.wait().await;
+        };
+        let oldest = ask(Router::new().fallback(slow), 0).await;
+        let address = oldest.peer_addr().unwrap();
+        ours.wait().await;
+        let mut idle = Vec::new();
+        for _ in 0..CONNECTIONS {
+            idle.push(TcpStream::connect(address).await.unwrap());
+        }
+        idle[0].read_to_end(&mut Vec::new()).await.unwrap();
+        ours.wait().await;
+        assert_eq!(status(oldest).await, "HTTP/1.1 200");
+    }
 
     #[tokio::test]
     async fn chunks_of_one_byte_kept_a_read_buffer_each() {

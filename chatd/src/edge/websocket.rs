@@ -253,3 +253,29 @@ impl<S: AsyncRead + AsyncWrite + Meter + Unpin + Send + 'static> Transport for W
         Poll::Ready(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+    use tokio::io::AsyncReadExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn what_a_client_has_read_is_not_kept_while_it_leaves_a_little() {
+        let (ours, mut theirs) = tokio::io::duplex(100);
+        let stream = meter::Metered::new(ours, 0);
+        let mut socket = WebSocket::new(stream, Encoding::Proto, 1_000, Vec::new());
+        let frame = Bytes::from_static(&[7; 98]);
+        socket.queue(frame.clone(), false);
+        let mut cx = Context::from_waker(Waker::noop());
+        for _ in 0..30 {
+            socket.queue(frame.clone(), false);
+            assert!(socket.poll_flush(&mut cx).is_pending());
+            let mut read = [0; 100];
+            theirs.read_exact(&mut read).await.unwrap();
+            assert_eq!(read[2..], frame[..]);
+        }
+        assert!(socket.pending.capacity() < 1_000);
+    }
+}

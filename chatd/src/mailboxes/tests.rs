@@ -350,6 +350,16 @@ fn many_who_held_half_a_frame_each_were_never_closed() {
     assert!(!beyond.contains(&idle.mailbox().session()));
 }
 
+#[test]
+fn half_a_frame_weighs_for_who_spends_nothing() {
+    let sessions = sessions(1 << 20, 1 << 20);
+    let holder = sessions.open();
+    holder.mailbox().note_user(UserId(1), "default");
+    holder.mailbox().note_arriving(250_000);
+    let named = sessions.take_spending(|_| false).sessions;
+    assert_eq!(named.first().map(|it| it.held_bytes), Some(250_000));
+}
+
 /// How many of them were closed for what they left.
 fn closed(holders: &[Registration]) -> usize {
     let gone = |holder: &&Registration| holder.mailbox().take_signals().has(Signal::Overflow);

@@ -307,6 +307,19 @@ mod tests {
         assert!(there.all(|user| accounts.waits_for_pages_ms(now, user).is_some()));
     }
 
+    #[test]
+    fn a_user_is_there_until_the_last_session_has_ended() {
+        let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
+        let (mut accounts, user) = (Accounts::default(), UserId(1));
+        for device in [1, 2] {
+            accounts.begin(&settings, Now::default(), (user, DeviceId(device)), None);
+        }
+        for is_there in [true, false] {
+            accounts.left(user);
+            assert_eq!(accounts.sessions.contains_key(&user), is_there);
+        }
+    }
+
     /// Who had had a long inbox sent was as good as new when its sessions were over, and had it
     /// sent again.
     #[test]

@@ -154,6 +154,17 @@ fn a_padded_ping_cost_no_more_than_a_short_one() {
     }
 }
 
+/// Many writers of JSON spell a letter of two bytes with six.
+#[test]
+fn a_text_in_escapes_is_no_padding() {
+    let mut node = Node::new(2, 1);
+    let ann = node.attach("ann", 1, None);
+    node.clients.get_mut(&ann).unwrap().session.comes(6_150);
+    node.text(ann, 1, "bob", &"é".repeat(1_000));
+    let client = node.clients.get_mut(&ann).unwrap();
+    assert_eq!(client.session.take_pause_ms(), None);
+}
+
 #[test]
 fn requests_in_flight_are_bounded() {
     let mut node = Node::with(2, 1, |_, session| session.limits.in_flight = 3);

@@ -326,6 +326,30 @@ fn typing_to_a_group_pays_for_its_members() {
     assert!((50..=95).contains(&typings), "{typings}");
 }
 
+/// Others may have added a thousand, and no answer says so.
+#[test]
+fn typing_on_and_on_does_not_keep_the_price_of_a_small_group() {
+    let mut node = Node::new(4, 1);
+    let ann = node.attach("ann", 1, None);
+    let members = names("member", 1);
+    create(&mut node, ann, 1, members.clone());
+    let group = created(&mut node, ann, 1).group;
+    let member = node.attach(&members[0], 1, None);
+    node.run(10_000);
+    for turn in 0..150 {
+        let typing = frame::Typing {
+            conversation: group,
+            on: turn % 2 == 0,
+            user: 0,
+        };
+        node.frame(ann, 0, Body::Typing(typing));
+    }
+    node.run(100);
+    let is_typing = |frame: &&frame::Frame| matches!(frame.body, Some(Body::Typing(_)));
+    let typings = node.frames(member).filter(is_typing).count();
+    assert!((50..120).contains(&typings), "{typings}");
+}
+
 /// One user made 40,000 inboxes in four seconds, and nine where three were allowed.
 #[test]
 fn new_inboxes_are_capped_for_a_user_and_hour_in_messages_and_in_groups() {
@@ -504,6 +528,11 @@ fn a_user_pays_for_sessions_whatever_their_devices_are() {
 fn accounts_of_users_who_left_are_bounded() {
     let mut node = Node::new(1, 1);
     let shard = node.shard_of("ann");
+    for name in ["ann", "bob", "carol"] {
+        node.attach(name, 1, None);
+        let replacing = node.attach(name, 1, None);
+        node.lose(replacing);
+    }
     for user in 0..MAX_LEFT as u64 + 500 {
         let request = crate::message::Request::Spent {
             session: nth(1_000_000 + user),
