@@ -153,6 +153,8 @@ fn a_head_that_never_ends_is_not_waited_for_at_the_admin_port() {
 async fn a_flush_that_found_no_descriptor_told_nobody() {
     let node = Node::dev(&["shards.flush_bytes=65536"]);
     let mut alice = Client::hello(&node, "alice").await;
+    // The certificate is read again and again, which would say the same.
+    std::fs::remove_dir_all(node.data().join("tls")).unwrap();
     let is_free =
         |number: &u64| std::fs::read_link(format!("/proc/{}/fd/{number}", node.id())).is_err();
     // What it has open now, and no more.
