@@ -2,7 +2,7 @@
 
 use std::{io::Write as _, net::TcpStream};
 
-use chat_wire::codec::Encoding;
+use chat_wire::{codec::Encoding, error::Code};
 
 use crate::{
     client::{Client, hello, is_sent, text, texts},
@@ -124,4 +124,31 @@ async fn a_flood_of_pings_is_answered_no_faster_than_it_is_read() {
     alice.until(is_sent).await;
     let grown = node.memory().saturating_sub(before);
     assert!(grown < 32 << 20, "{grown} bytes");
+}
+
+/// As the heaviest they would go one in five seconds, if at all.
+#[tokio::test]
+async fn those_who_fill_the_memory_with_half_frames_are_closed_together() {
+    use futures_util::{StreamExt as _, stream::FuturesUnordered};
+    use tokio::io::AsyncWriteExt as _;
+    const FRAME_BYTES: usize = 1 << 20;
+    let node = Node::dev(&[
+        "edge.memory_bytes=167772160",
+        "limits.frame_bytes=1048576",
+        "log.file_bytes=8388608",
+        "log.budget_bytes=67108864",
+    ]);
+    let mut holders = Vec::new();
+    for number in 0..160 {
+        holders.push(Client::hello(&node, &format!("holder{number}")).await);
+    }
+    let mut begun = [&[0x82, 0xff][..], &(FRAME_BYTES as u64).to_be_bytes()].concat();
+    begun.resize(FRAME_BYTES, 0);
+    for holder in &mut holders {
+        // It may be closed in the middle.
+        drop(holder.socket.get_mut().write_all(&begun).await);
+    }
+    let ends: FuturesUnordered<_> = holders.iter_mut().map(Client::error).collect();
+    let codes: Vec<_> = ends.take(10).collect().await;
+    assert_eq!(codes, [u32::from(Code::Overloaded.number()); 10]);
 }

@@ -124,6 +124,7 @@ mod unit {
         let mut tally = Tally::default();
         let shown = tally.count("both", false, output);
         assert_eq!(tally.line(), "41 passed, 1 failed, 3 skipped");
+        assert!(!tally.conclude());
         assert_eq!(tally.failures, ["b"]);
         assert_eq!(tally.skips, ["c: no ptrace here"]);
         assert!(shown.contains(&"boom") && !shown.contains(&"---- c stdout ----"));
@@ -151,5 +152,6 @@ mod unit {
             reader.take(line, &mut tally);
         }
         assert_eq!(tally.line(), "0 passed, 0 failed, 2 skipped");
+        assert!(tally.conclude());
     }
 }

@@ -151,6 +151,7 @@ impl quinn::Runtime for CountingRuntime {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::edge::quic::unproven::Careful;
 
     /// Each try probes the old address too: a client that lost three was closed at its first move.
     #[test]
@@ -172,5 +173,33 @@ mod tests {
         let turn = Turn::take(at(1), || sends([1, 2, 2, 3, 2]));
         assert_eq!(turn, ([true, true, true, false, false], 20));
         assert_eq!(sends([1, 2, 3, 4, 5]), [true; 5], "the endpoint's own");
+    }
+
+    #[tokio::test]
+    async fn the_socket_drops_what_is_for_a_third_address() {
+        let ours = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let ours = quinn::Runtime::wrap_udp_socket(&CountingRuntime, ours).unwrap();
+        let mut poller = Arc::clone(&ours).create_io_poller();
+        poll_fn(|cx| poller.as_mut().poll_writable(cx))
+            .await
+            .unwrap();
+        let ours = Careful::new(ours, Arc::default());
+        let third = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        for before in [2_u8, 1] {
+            let transmit = quinn::udp::Transmit {
+                destination: third.local_addr().unwrap(),
+                ecn: None,
+                contents: &[before],
+                segment_size: None,
+                src_ip: None,
+            };
+            Turn::take(transmit.destination, || {
+                assert!((0..before).all(|host| may_send(([192, 0, 2, host], 1).into(), 0)));
+                ours.try_send(&transmit).unwrap();
+            });
+        }
+        let mut first = [0];
+        third.recv(&mut first).await.unwrap();
+        assert_eq!(first, [1]);
     }
 }
