@@ -28,6 +28,8 @@ struct Collected {
     /// The cursor before; `to` is the ACK, 0 if there is none.
     from: u64,
     to: u64,
+    /// The device was told GAP up to here.
+    gap: u64,
     seen: BTreeMap<ConversationId, MsgId>,
 }
 
@@ -49,8 +51,16 @@ impl Acks {
         if collected.to == 0 {
             collected.from = from;
         }
-        collected.from = collected.from.min(from);
+        collected.from = collected.from.min(from).max(collected.gap);
         collected.to = collected.to.max(to);
+    }
+
+    /// A device was told GAP: its cursor passes what lay in it, which marks nothing. Else its next resume would
+    /// acknowledge that. An ACK from before that is still here marks nothing either.
+    pub(super) fn pass_gap(&mut self, now_ms: u64, user: UserId, device: DeviceId, gap: u64) {
+        self.begin(now_ms);
+        self.devices.entry((user, device)).or_default().gap = gap;
+        self.ack(now_ms, user, device, gap, gap);
     }
 
     /// A device has seen a conversation up to a message. False if it marks too many.
@@ -133,8 +143,8 @@ impl Acks {
                 // What is left goes with the next command.
                 let rest = Collected {
                     from: reached,
-                    to: collected.to,
                     seen: BTreeMap::new(),
+                    ..collected
                 };
                 rests.push(((user, device), rest));
             }

@@ -232,11 +232,13 @@ impl<S: ShardStore> Leading<'_, S> {
             self.leader.people.came(user, tell_ms);
         }
         shared.counters.attached += 1;
-        let has = waiting.cursor.max(gap);
-        // The cursor passes a gap, which marks nothing: the next resume would acknowledge what lay in it.
-        if acked > has || gap > cursor {
-            let acks = &mut self.leader.acks;
-            acks.ack(shared.now.mono_ms, user, attach.device, has, acked.max(has));
+        let (acks, now_ms) = (&mut self.leader.acks, shared.now.mono_ms);
+        if gap > cursor {
+            acks.pass_gap(now_ms, user, attach.device, gap);
+        }
+        let has = waiting.cursor.max(cursor).max(gap);
+        if acked > has {
+            acks.ack(now_ms, user, attach.device, has, acked);
         }
     }
 

@@ -184,19 +184,27 @@ fn what_lay_in_a_gap_was_acknowledged_with_what_came_behind_it() {
 
 #[test]
 fn what_lay_in_a_gap_was_acknowledged_by_the_next_resume() {
-    let mut node = sent(1);
-    let bobs = node.attach("bob", 1, None);
-    let generation = node.welcome(bobs).unwrap().generation;
-    node.lose(bobs);
-    let carol = node.attach("carol", 1, None);
-    node.text(carol, 1, "bob", "2");
-    node.wait_sent(carol, 1);
-    for (has, of) in [(1, generation.wrapping_add(1)), (2, generation)] {
-        let bobs = node.attach("bob", 1, resume(has, 0, of));
+    // The second ACK, and without a pause the GAP too, is still collected when the next thing comes.
+    for (acks, pause_ms) in [(1, 1000), (1, 0), (2, 1000), (2, 0)] {
+        let mut node = sent(2);
+        let bobs = node.attach("bob", 1, Node::resume_from(0));
+        let generation = node.welcome(bobs).unwrap().generation;
         node.run(1000);
+        for inbox_seq in 1..=acks {
+            node.frame(bobs, 0, Body::Ack(frame::Ack { inbox_seq }));
+            node.run(10);
+        }
         node.lose(bobs);
+        let carol = node.attach("carol", 1, None);
+        node.text(carol, 1, "bob", "3");
+        node.wait_sent(carol, 1);
+        let bobs = node.attach("bob", 1, resume(2, 0, generation.wrapping_add(1)));
+        node.run(pause_ms);
+        node.lose(bobs);
+        node.attach("bob", 1, resume(3, 0, generation));
+        node.run(1000);
+        assert_eq!(node.receipts(carol), [], "{acks} ACKs, {pause_ms} ms");
     }
-    assert_eq!(node.receipts(carol), []);
 }
 
 #[test]
