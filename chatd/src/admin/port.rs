@@ -22,7 +22,7 @@ use axum::{
     Router,
     body::Body,
     extract::Request,
-    http::{Method, Response, StatusCode},
+    http::{Method, Response, StatusCode, header},
     response::IntoResponse as _,
 };
 use http_body_util::BodyExt as _;
@@ -173,6 +173,10 @@ async fn connection(stream: TcpStream, router: Router, busy: Arc<AtomicUsize>) {
         async move {
             // Who still owes a body is not being answered, and gives way.
             let (head, body) = request.into_parts();
+            // A chunk's head may be padded without end, and hyper reads it byte by byte.
+            if head.headers.contains_key(header::TRANSFER_ENCODING) {
+                return Ok(no_length());
+            }
             let body = read_whole(Body::new(body));
             let body = match tokio::time::timeout(HEAD_TIMEOUT, body).await {
                 Ok(Some(body)) => Body::from(body),
@@ -222,6 +226,12 @@ fn too_long() -> Response<Body> {
     (StatusCode::PAYLOAD_TOO_LARGE, text).into_response()
 }
 
+fn no_length() -> Response<Body> {
+    let text = "a body is not taken in chunks: send it with Content-Length\n";
+    let close = [(header::CONNECTION, "close")];
+    (StatusCode::LENGTH_REQUIRED, close, text).into_response()
+}
+
 fn late() -> Response<Body> {
     (StatusCode::REQUEST_TIMEOUT, "the request took too long\n").into_response()
 }
@@ -237,12 +247,16 @@ mod tests {
 
     /// Opens a port, and sends it a request with a body of so many bytes.
     async fn ask(router: Router, bytes: usize) -> TcpStream {
+        let body = "x".repeat(bytes);
+        post(router, &format!("Content-Length: {bytes}\r\n\r\n{body}")).await
+    }
+
+    async fn post(router: Router, rest: &str) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(serve(listener, router, Arc::new(Metrics::new())));
         let mut stream = TcpStream::connect(address).await.unwrap();
-        let body = "x".repeat(bytes);
-        let request = format!("POST / HTTP/1.1\r\nContent-Length: {bytes}\r\n\r\n{body}");
+        let request = format!("POST / HTTP/1.1\r\n{rest}");
         stream.write_all(request.as_bytes()).await.unwrap();
         stream
     }
@@ -261,6 +275,13 @@ mod tests {
         ] {
             assert_eq!(status(ask(Router::new(), bytes).await).await, line);
         }
+    }
+
+    #[tokio::test]
+    async fn padded_chunks_kept_the_cores_busy_without_a_token() {
+        let chunks = "Transfer-Encoding: chunked\r\n\r\n1    \r\nx\r\n0\r\n\r\n";
+        let stream = post(Router::new(), chunks).await;
+        assert_eq!(status(stream).await, "HTTP/1.1 411");
     }
 
     #[tokio::test]
