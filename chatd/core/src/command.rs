@@ -4,8 +4,10 @@
 use bytes::{Bytes, BytesMut};
 
 mod batch;
+mod registry;
 mod rules;
 
+pub use registry::{RegisteredNode, Registry};
 pub use rules::Rules;
 #[cfg(test)]
 pub(crate) use rules::in_format;
@@ -102,6 +104,12 @@ pub struct Bootstrap {
     /// How many ranges the map has.
     #[prost(uint32, tag = "3")]
     pub shards: u32,
+    /// Its nodes, unless one began alone.
+    #[prost(message, optional, tag = "4")]
+    pub registry: Option<Registry>,
+    /// With a registry: who is to vote in each shard, the system shard first. The first voter is to lead.
+    #[prost(message, repeated, tag = "5")]
+    pub plan: Vec<Placement>,
 }
 
 /// See [`Command::Settings`]. In shard 0 it changes the cluster's settings; in all

@@ -54,15 +54,22 @@ impl<S: ShardStore> Leading<'_, S> {
         ])
         .max(1);
         let shards = u32::try_from(shared.settings.map.len()).expect("at most 4,095");
-        let bootstrap = Bootstrap {
+        let drawn = Bootstrap {
             cluster_id: Bytes::copy_from_slice(&id.as_bytes()[..16]),
             generation,
             shards,
+            ..Bootstrap::default()
         };
+        let bootstrap = shared
+            .settings
+            .bootstrap
+            .as_deref()
+            .cloned()
+            .unwrap_or(drawn);
         let limits = &shared.settings.limits;
         let settings = Settings {
             version: 1,
-            generation,
+            generation: bootstrap.generation,
             epoch: shared.settings.map.epoch,
             shards,
             group_members: limits.group_members,

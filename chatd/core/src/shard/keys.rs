@@ -26,6 +26,8 @@
 //! | 125 settings | 0 | – | `command::Settings` |
 //! | 125 cluster | 0 | `01` | `command::Bootstrap` |
 //! | 125 placement | 0 | `02` | `command::Placement` |
+//! | 125 registry | 0 | `03` | `command::Registry` |
+//! | 125 plan | 0 | `04` · shard u16 | `command::Placement` |
 //! | 126 last | 0 | – | [`Last`] |
 //! | 127 incarnation | 0 | – | [`Incarnation`] |
 //!
@@ -276,6 +278,19 @@ pub fn cluster() -> Key {
 #[must_use]
 pub fn placement() -> Key {
     Key::new(SHARD.0, SETTINGS, &[2])
+}
+
+/// The nodes of the cluster; only in shard 0.
+#[must_use]
+pub fn registry() -> Key {
+    Key::new(SHARD.0, SETTINGS, &[3])
+}
+
+/// Who is to vote in a shard; only in shard 0.
+#[must_use]
+pub fn plan(shard: u16) -> Key {
+    let [high, low] = shard.to_be_bytes();
+    Key::new(SHARD.0, SETTINGS, &[4, high, low])
 }
 
 /// The last message id of this shard.

@@ -1,5 +1,5 @@
 //! Applies the commands of one log entry, or of several, one after the other: each sees what
-//! those before it wrote, and the store gets all writes at once, each row once. Beside the store
+//! those before it wrote, and the store gets all writes at once. Beside the store
 //! stands a [`Cache`] of the rows that nearly every command reads; it changes nothing of what is
 //! found, only where.
 
@@ -18,6 +18,10 @@ use crate::{
     store::{Direction, Key, Range, Row, ShardStore, Unreadable, Value, Write},
 };
 
+mod written;
+
+use written::Written;
+
 /// The entries that are being applied. Drop it without [`Run::finish`] and nothing happened.
 #[derive(Debug)]
 pub(crate) struct Run<'a, S> {
@@ -33,7 +37,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
                 store,
                 cache,
                 payloads: Vec::new(),
-                written: BTreeMap::new(),
+                written: Written::default(),
             },
             found: Found::default(),
         }
@@ -83,22 +87,20 @@ impl<'a, S: ShardStore> Run<'a, S> {
     ) -> Result<Effects, Unreadable> {
         let mut effects = drive(context, command, &mut self.found, &mut self.over)?;
         for write in effects.writes.drain(..) {
-            self.over.written.insert(write.key, write.value);
+            self.over.written.push(write);
         }
         Ok(effects)
     }
 
-    /// What the store has to apply, by key, each key once.
+    /// What the store has to apply, in this order.
     #[must_use]
     pub(crate) fn finish(self) -> Vec<Write> {
         let Over { cache, written, .. } = self.over;
-        written
-            .into_iter()
-            .map(|(key, value)| {
-                cache.written(&key, value.as_ref());
-                Write { key, value }
-            })
-            .collect()
+        let writes = written.into_writes();
+        for write in &writes {
+            cache.written(&write.key, write.value.as_ref());
+        }
+        writes
     }
 }
 
@@ -109,7 +111,7 @@ struct Over<'a, S> {
     cache: &'a mut Cache,
     /// By position.
     payloads: Vec<(u64, Bytes)>,
-    written: BTreeMap<Key, Option<Value>>,
+    written: Written,
 }
 
 impl<S> Over<'_, S> {
@@ -130,6 +132,7 @@ impl<S> Over<'_, S> {
 
 impl<S: ShardStore> Rows for Over<'_, S> {
     fn row(&mut self, key: &Key) -> Result<Option<Row>, Unreadable> {
+        self.written.index(key, key);
         if let Some(written) = self.written.get(key) {
             return Ok(written.as_ref().map(|value| self.as_row(value)));
         }
@@ -145,7 +148,8 @@ impl<S: ShardStore> Rows for Over<'_, S> {
         if range.from > range.to {
             return Ok(Vec::new());
         }
-        let written = || self.written.range(range.from..=range.to);
+        self.written.index(&range.from, &range.to);
+        let written = || self.written.range(&range.from, &range.to);
         if written().next().is_none() {
             return self.store.range(range);
         }
@@ -188,6 +192,9 @@ impl Cache {
     }
 
     fn row(&self, key: &Key) -> Option<Option<Row>> {
+        if !is_cached(key.family) {
+            return None;
+        }
         match &self.slots[self.slot(key)] {
             Some((cached, header)) if cached == key => {
                 Some(header.clone().map(|header| Row { header, body: None }))

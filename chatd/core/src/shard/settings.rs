@@ -7,7 +7,7 @@ use chat_wire::{error::Code, ids::InboxKey};
 use prost::Message;
 
 use crate::{
-    command::{self, Bootstrap, Command, Floor, Placement, Settings},
+    command::{self, Bootstrap, Command, Floor, Placement, Registry, Settings},
     shard::{
         changes::Changes,
         effects::{Effects, Notice},
@@ -23,7 +23,15 @@ pub(crate) fn bootstrap(shard: &View<'_>, bootstrap: &Bootstrap) -> Stepped<Effe
     if shard.row(&keys::cluster())?.is_some() {
         changes.notice(Notice::Duplicate { id: None });
     } else {
-        changes.put(keys::cluster(), bootstrap);
+        let mut identity = bootstrap.clone();
+        let (registry, plan) = (identity.registry.take(), std::mem::take(&mut identity.plan));
+        changes.put(keys::cluster(), &identity);
+        if let Some(registry) = registry {
+            changes.put(keys::registry(), &registry);
+        }
+        for (shard, planned) in (0..=chat_wire::ids::MAX_SHARD).zip(&plan) {
+            changes.put(keys::plan(shard), planned);
+        }
     }
     Ok(changes.effects)
 }
@@ -131,6 +139,20 @@ pub fn generations(store: &impl ShardStore) -> Result<BTreeSet<u32>, Unreadable>
 /// [`Unreadable`] if the row cannot be read or verified.
 pub fn cluster(store: &impl ReadRows) -> Result<Option<Bootstrap>, Unreadable> {
     stored(store, &keys::cluster())
+}
+
+/// The nodes of the cluster and who is to vote in each shard; only in shard 0, and `None` for a node that
+/// began alone.
+///
+/// # Errors
+/// [`Unreadable`] if a row cannot be read or verified.
+pub fn registry(store: &impl ReadRows) -> Result<Option<(Registry, Vec<Placement>)>, Unreadable> {
+    let Some(registry) = stored(store, &keys::registry())? else {
+        return Ok(None);
+    };
+    let shards = 0..=chat_wire::ids::MAX_SHARD;
+    let plan = shards.map_while(|shard| stored(store, &keys::plan(shard)).transpose());
+    Ok(Some((registry, plan.collect::<Result<_, _>>()?)))
 }
 
 /// Who votes in the shard, and where; `None` if its log has not said so yet, and its first voters

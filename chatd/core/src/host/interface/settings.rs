@@ -3,7 +3,10 @@
 use chat_wire::{ids::NodeId, limits::Limits};
 use std::sync::Arc;
 
-use crate::{command::MAX_ENTRY_BYTES, placement::map::ShardMap};
+use crate::{
+    command::{Bootstrap, MAX_ENTRY_BYTES},
+    placement::map::ShardMap,
+};
 
 /// What a host is told once.
 #[derive(Clone, Debug)]
@@ -15,6 +18,8 @@ pub struct HostSettings {
     pub seed: u64,
     /// Which shard owns which keys.
     pub map: Arc<ShardMap>,
+    /// The first command of the system shard, by the founding record. Without one it is drawn.
+    pub bootstrap: Option<Arc<Bootstrap>>,
     /// What clients are told; of it, `group_members`, `devices`, `content_bytes` and
     /// `mentions` are the cluster's settings at bootstrap, and later the log's.
     pub limits: Limits,
@@ -63,6 +68,7 @@ impl HostSettings {
             node,
             seed,
             map,
+            bootstrap: None,
             limits: Limits::default(),
             outbox_bytes: 64 * 1024 * 1024,
             known_users_only: false,

@@ -4,7 +4,7 @@ use chat_wire::ids::{InboxKey, ReplicaId};
 use proptest::{collection::vec, prelude::*};
 
 fn key(n: u8) -> Key {
-    Key::new(1, keys::INCOMING, &[n])
+    Key::new(u64::from(n / 12), keys::INCOMING + n % 12 / 4, &[n])
 }
 
 fn write(n: u8, value: Option<u8>) -> Write {
@@ -47,8 +47,14 @@ proptest! {
             store: &store_below,
             cache: &mut cache,
             payloads: Vec::new(),
-            written: above.iter().map(|(n, v)| write(*n, *v)).map(|w| (w.key, w.value)).collect(),
+            written: Written::default(),
         };
+        for (n, value) in &above {
+            over.written.push(write(*n, *value));
+            if value.is_some_and(|value| value < 32) {
+                prop_assert!(over.row(&key(*n)).unwrap().is_some());
+            }
+        }
         let range = Range {
             from: key(from),
             to: key(to),
@@ -58,6 +64,11 @@ proptest! {
         };
         prop_assert_eq!(over.rows(&range), flat.range(&range));
         prop_assert_eq!(over.row(&key(from)), flat.get(&key(from)));
+        let below = below.iter().map(|(n, v)| write(*n, Some(*v)));
+        let after = store(below.chain(over.written.into_writes()).collect());
+        for n in 0..20 {
+            prop_assert_eq!(after.get(&key(n)), flat.get(&key(n)));
+        }
     }
 }
 

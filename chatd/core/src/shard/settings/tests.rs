@@ -107,11 +107,24 @@ fn a_cluster_begins_once() {
             cluster_id: Bytes::from_static(&[7; 16]),
             generation,
             shards: 64,
+            registry: Some(Registry {
+                name: generation.to_string(),
+                nodes: Vec::new(),
+            }),
+            plan: vec![
+                Placement {
+                    revision: 1,
+                    voters: Vec::new()
+                };
+                65
+            ],
         };
         let effects = world.apply(shard, bootstrap, &Bytes::new());
         assert_eq!(effects.notices.len(), told);
         let stands = cluster(&world.stores[&shard]).unwrap().unwrap();
-        assert_eq!(stands.generation, 5);
+        assert_eq!((stands.generation, stands.registry), (5, None));
+        let (nodes, plan) = registry(&world.stores[&shard]).unwrap().unwrap();
+        assert_eq!((&*nodes.name, plan.len()), ("5", 65));
     }
 }
 
