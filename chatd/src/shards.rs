@@ -318,6 +318,7 @@ impl Shards {
         match self.shared.peers.forward(&mailbox.asked, to) {
             Forwarded::Here(to) => return self.submit_here(to),
             Forwarded::There => {}
+            Forwarded::Full(to) => return Err(to),
             Forwarded::Not(node, shard) => {
                 let not_led = ToSession::NotLed(shard);
                 self.shared.tell_own(node, mailbox.session(), not_led);

@@ -1,6 +1,6 @@
 //! What nodes say to each other, and how it stands in bytes.
 //!
-//! A link carries frames: `length u32 · kind u8 · what the kind has`, all of it little-endian. Forms are
+//! Each class of a link carries messages: `length u32 · kind u8 · what the kind has`, all of it little-endian. Forms are
 //! told apart by numbers that are written down here and never used again; a field more is a new
 //! number. Who speaks another [`VERSION`] is refused before the first frame.
 //!
@@ -21,9 +21,11 @@ mod forms;
 use coded::Coded;
 
 /// Of all that is said between nodes.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
 /// Bytes of a frame at most: entries of a mebibyte, or one that is longer, and what stands around them.
 pub const MAX_FRAME_BYTES: usize = 64 * 1024 * 1024;
+/// A shorter payload is cheaper to copy than to share.
+const SHARED_BYTES: usize = 1024;
 
 /// From one node to another. May be lost with the link; then both ends know.
 #[derive(Clone, Debug, PartialEq)]
@@ -88,7 +90,7 @@ pub enum Segments {
 
 /// Bytes that are no frame: the link is of no more use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a node sent what this version does not understand")]
+#[error("a node sent a frame that is too long or malformed")]
 pub struct NoFrame;
 
 impl ToNode {
@@ -99,6 +101,30 @@ impl ToNode {
         self.put(out);
         let length = u32::try_from(out.len() - at - 4).expect("below 4 GiB");
         out[at..at + 4].copy_from_slice(&length.to_le_bytes());
+    }
+
+    /// The same bytes, without a copy of long payloads of entries: those are returned, each with the place in
+    /// `out` where it belongs.
+    pub fn encode_sharing(&self, out: &mut BytesMut) -> Vec<(usize, Bytes)> {
+        let mut shared = Vec::new();
+        let Self::Replica(shard, message) = self else {
+            self.encode(out);
+            return shared;
+        };
+        let at = out.len();
+        out.put_u32_le(0);
+        (forms::REPLICA, *shard).put(out);
+        message.put_with(out, |payload, out| {
+            if payload.len() < SHARED_BYTES {
+                out.put_slice(&payload);
+            } else {
+                shared.push((out.len(), payload));
+            }
+        });
+        let left_out: usize = shared.iter().map(|(_, payload)| payload.len()).sum();
+        let length = u32::try_from(out.len() - at - 4 + left_out).expect("below 4 GiB");
+        out[at..at + 4].copy_from_slice(&length.to_le_bytes());
+        shared
     }
 
     /// Takes the next whole frame from what has arrived.

@@ -2,8 +2,8 @@
 //! said to them.
 //!
 //! Whoever has something to say writes it into the bytes that wait for a link, in its own thread; what
-//! drives the link takes what has come together. There is no queue of messages: the bytes are bounded,
-//! and beyond the bound the link breaks.
+//! drives the link takes what has come together. There is no queue of messages: the bytes are bounded
+//! (`budget`), and wait in classes that do not hold each other up (`frames`).
 //!
 //! A link is one connection each way, and both live and die together: whoever is asked must be able to
 //! answer. When it breaks, what was on its way is lost, and both ends know: this node's sessions ask
@@ -11,12 +11,9 @@
 //! forgotten ([`Ear`]).
 //!
 //! A node says itself which shards it leads, to all others, whenever that or a link begins.
-//!
-//! What replicas say without entries goes first. Entries, and what shards say to each other, are dropped before
-//! anything else: both are said again. Who reads many old events waits while [much is waiting](Peers::busy).
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -24,7 +21,6 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use bytes::BytesMut;
 use chat_core::{
     message::{Request, ToSession, ToShard},
     peer::ToNode,
@@ -32,19 +28,14 @@ use chat_core::{
 use chat_wire::ids::{MAX_SHARD, NodeId, SessionId, ShardId, mix64};
 
 mod asked;
+mod budget;
 mod ear;
+mod frames;
 
 pub use asked::Asked;
 pub use ear::{Ear, Ended, Here};
-
-/// What may wait for a link: more than that, and the other node does not take it.
-const WAITING_BYTES: usize = 64 * 1024 * 1024;
-/// What is said again is dropped before that: entries, and what shards say to shards …
-const REPEATED_BYTES: usize = 16 * 1024 * 1024;
-/// … and pages for sessions wait from here on.
-const BUSY_BYTES: usize = 4 * 1024 * 1024;
-/// What is urgent waits behind so many bytes of other things at most, and a frame.
-const PIECE_BYTES: usize = 128 * 1024;
+use frames::Outgoing;
+pub use frames::{Frame, Incoming};
 
 /// See the module.
 pub struct Peers {
@@ -87,12 +78,7 @@ struct Link {
     clients: String,
     /// See [`Peers::spent_elsewhere`].
     spent: Option<(u64, u64)>,
-    /// Votes, heartbeats and acknowledgements: who waits for them calls for another leader.
-    urgent: BytesMut,
-    /// All else, in pieces of whole frames.
-    pieces: VecDeque<BytesMut>,
-    /// Bytes of the pieces.
-    bytes: usize,
+    waiting: Outgoing,
     waker: Option<Waker>,
 }
 
@@ -119,6 +105,8 @@ pub enum Forwarded {
     Here(ToShard),
     /// Another node is asked.
     There,
+    /// Too much waits for that node: the request comes back, as from a full queue.
+    Full(ToShard),
     /// That node leads the shard, and is not there now: the session is to be
     /// [told](Peers::told) that the shard is not led.
     Not(NodeId, ShardId),
@@ -212,7 +200,7 @@ impl Peers {
         let busy = self
             .links
             .iter()
-            .filter(|(_, link)| lock(link).bytes > BUSY_BYTES);
+            .filter(|(_, link)| budget::is_busy(&lock(link).waiting));
         busy.map(|(node, _)| *node)
     }
 
@@ -330,10 +318,10 @@ impl Peers {
             return false;
         };
         let mut link = lock(link);
-        if !link.takes(said) {
+        if !link.is_whole() || !budget::has_room(&link.waiting, said) {
             return false;
         }
-        link.add(said);
+        link.waiting.push(said);
         let waker = link.waker.take();
         drop(link);
         wake(waker);
@@ -360,10 +348,10 @@ impl Peers {
         };
         // Before it is said: the link may break right behind it.
         asked.note(shard, node);
-        if self.say(node, &ToNode::Request(to)) {
-            Forwarded::There
-        } else {
-            Forwarded::Not(node, shard)
+        match ToNode::Request(to) {
+            said if self.say(node, &said) => Forwarded::There,
+            ToNode::Request(to) if self.is_there(node) => Forwarded::Full(to),
+            _ => Forwarded::Not(node, shard),
         }
     }
 
@@ -457,72 +445,24 @@ impl Peers {
         lock(&self.links[&connection.node]).broke != connection.broke
     }
 
-    /// What is to be written to a connection, when there is something. `None` if it has to end: its link has
+    /// The next frame for a connection, which [`Incoming`] reads. `None` if it has to end: its link has
     /// broken, or the other node takes too little.
-    pub fn poll_write(
-        &self,
-        connection: Connection,
-        context: &Context<'_>,
-    ) -> Poll<Option<BytesMut>> {
+    pub fn poll_write(&self, connection: Connection, context: &Context<'_>) -> Poll<Option<Frame>> {
         let mut link = lock(&self.links[&connection.node]);
-        if link.broke != connection.broke || link.waiting() > WAITING_BYTES {
+        if link.broke != connection.broke || budget::is_exceeded(&link.waiting) {
             return Poll::Ready(None);
         }
-        if !link.urgent.is_empty() {
-            return Poll::Ready(Some(link.urgent.split()));
-        }
-        let Some(piece) = link.pieces.pop_front() else {
+        let Some(frame) = link.waiting.frame() else {
             link.waker = Some(context.waker().clone());
             return Poll::Pending;
         };
-        link.bytes -= piece.len();
-        Poll::Ready(Some(piece))
+        Poll::Ready(Some(frame))
     }
 }
 
 impl Link {
     const fn is_whole(&self) -> bool {
         self.writes && self.hears
-    }
-
-    /// Bytes not written yet. Who refuses and who ends the link ask the same: else something would be lost
-    /// and nobody hear of it.
-    fn waiting(&self) -> usize {
-        self.bytes + self.urgent.len()
-    }
-
-    /// What comes again breaks no link: a node that comes back is sent more entries than it takes, by each
-    /// shard, and a few large groups fill all outboxes at once.
-    fn takes(&self, said: &ToNode) -> bool {
-        let is_repeated = match said {
-            ToNode::Replica(_, message) => message.has_entries(),
-            // Pieces are asked for again, and lists offered.
-            ToNode::Shard(_) | ToNode::Segments(..) => true,
-            _ => false,
-        };
-        let most = if is_repeated {
-            REPEATED_BYTES
-        } else {
-            WAITING_BYTES
-        };
-        self.is_whole() && self.waiting() <= most
-    }
-
-    fn add(&mut self, said: &ToNode) {
-        if matches!(said, ToNode::Replica(_, message) if !message.has_entries()) {
-            return said.encode(&mut self.urgent);
-        }
-        if self
-            .pieces
-            .back()
-            .is_none_or(|last| last.len() >= PIECE_BYTES)
-        {
-            self.pieces.push_back(BytesMut::new());
-        }
-        let last = self.pieces.back_mut().expect("there is one now");
-        let before = last.len();
-        said.encode(last);
-        self.bytes += last.len() - before;
     }
 
     const fn way(&mut self, way: Way) -> &mut bool {

@@ -16,11 +16,10 @@ use bytes::BytesMut;
 use chat_core::{
     host::ToHost,
     message::{ToSession, ToShard},
-    peer::ToNode,
 };
 use chat_node::{
     message::ToWorker,
-    peers::{Connection, Ear, Here, Peers, Way},
+    peers::{Connection, Ear, Here, Incoming, Peers, Way},
 };
 use chat_wire::ids::{NodeId, SessionId, ShardId};
 use tokio::{
@@ -197,9 +196,9 @@ impl Links {
         stream: &mut server::TlsStream<TcpStream>,
         ear: &mut Ear,
     ) -> Result<()> {
-        let mut arrived = BytesMut::new();
+        let (mut incoming, mut arrived) = (Incoming::default(), BytesMut::new());
         loop {
-            while let Some(said) = ToNode::decode(&mut arrived)? {
+            while let Some(said) = incoming.decode(&mut arrived)? {
                 if let Some(said) = self.lives.hear(node, said) {
                     ear.take(&self.peers, &mut &*self, said);
                 }
@@ -338,20 +337,20 @@ impl Links {
         tokio::pin!(gone);
         loop {
             let next = poll_fn(|context| self.peers.poll_write(connection, context));
-            let bytes = tokio::select! {
-                bytes = next => bytes,
+            let frame = tokio::select! {
+                frame = next => frame,
                 gone = &mut gone => {
                     gone?;
                     return Err(io::Error::other("it answers where it only listens"));
                 }
             };
-            let Some(bytes) = bytes else {
+            let Some(mut frame) = frame else {
                 return Err(io::Error::other(
                     "the link has broken, or it takes too little",
                 ));
             };
             let written = async {
-                writer.write_all(&bytes).await?;
+                writer.write_all_buf(&mut frame).await?;
                 writer.flush().await
             };
             timeout(SILENT, written).await??;

@@ -24,6 +24,9 @@ use crate::{
     },
 };
 
+/// The number of [`ToNode::Replica`] below.
+pub(super) const REPLICA: u8 = 1;
+
 coded_enum!(ToNode {
     1 = Replica(shard, message),
     2 = Shard(message),

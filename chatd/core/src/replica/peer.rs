@@ -100,6 +100,12 @@ impl PeerMessage {
         self.raft.get_msg_type() == MessageType::MsgTimeoutNow
     }
 
+    /// Whether it is an append, with entries or without.
+    #[must_use]
+    pub fn is_append(&self) -> bool {
+        self.raft.get_msg_type() == MessageType::MsgAppend
+    }
+
     /// Whether it brings entries.
     #[must_use]
     pub fn has_entries(&self) -> bool {
@@ -156,9 +162,13 @@ coded_struct! {
     Aside { everywhere, committed, declines }
 }
 
-/// Raft's own protobuf is never read from a link (RUSTSEC-2024-0437).
-impl Coded for PeerMessage {
-    fn put(&self, out: &mut BytesMut) {
+impl PeerMessage {
+    /// Writes it, and leaves the bytes of each payload to `payload`.
+    pub(crate) fn put_with(
+        &self,
+        out: &mut BytesMut,
+        mut payload: impl FnMut(Bytes, &mut BytesMut),
+    ) {
         let Message {
             from,
             to,
@@ -192,8 +202,20 @@ impl Coded for PeerMessage {
         self.raft.context.put(out);
         put_length(self.raft.entries.len(), out);
         for entry in self.raft.entries.iter() {
-            guest::log_entry(entry.clone()).put(out);
+            let entry = guest::log_entry(entry.clone());
+            entry.position.put(out);
+            entry.term.put(out);
+            entry.kind.put(out);
+            put_length(entry.payload.len(), out);
+            payload(entry.payload, out);
         }
+    }
+}
+
+/// Raft's own protobuf is never read from a link (RUSTSEC-2024-0437).
+impl Coded for PeerMessage {
+    fn put(&self, out: &mut BytesMut) {
+        self.put_with(out, |payload, out| out.extend_from_slice(&payload));
     }
 
     fn take(from: &mut Bytes) -> Option<Self> {

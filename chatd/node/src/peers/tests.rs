@@ -1,3 +1,4 @@
+use bytes::{BufMut as _, BytesMut};
 use chat_core::{
     host::ToHost,
     message::{Attach, Identity, Origin, Read, Request, Says, ShardMessage},
@@ -9,6 +10,8 @@ use chat_wire::{
 
 use super::{ear::MAX_OFFERED, *};
 use crate::message::ToWorker;
+
+mod classes;
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -62,9 +65,10 @@ fn connected() -> (Peers, [Connection; 4]) {
 fn written(peers: &Peers, connection: Connection) -> Option<Vec<ToNode>> {
     let context = Context::from_waker(Waker::noop());
     let mut all = Vec::new();
-    while let Poll::Ready(bytes) = peers.poll_write(connection, &context) {
-        let mut bytes = bytes?;
-        while let Some(said) = ToNode::decode(&mut bytes).unwrap() {
+    let (mut incoming, mut bytes) = (Incoming::default(), BytesMut::new());
+    while let Poll::Ready(frame) = peers.poll_write(connection, &context) {
+        bytes.put(frame?);
+        while let Some(said) = incoming.decode(&mut bytes).unwrap() {
             all.push(said);
         }
     }
@@ -151,26 +155,6 @@ fn sessions_hear_where_a_shard_is_led_now() {
     assert_eq!(late, ToSession::Led(SHARD));
     peers.led(SHARD, 1, B);
     assert_eq!(peers.leader_elsewhere(SHARD), Some(C), "an older term");
-}
-
-/// A node that came back was sent more than the link takes, and lost it for that, again and again.
-#[test]
-fn too_many_entries_never_break_a_link() {
-    let (peers, [to_b, ..]) = connected();
-    let large = ToNode::Session(
-        session(B),
-        ToSession::Answer {
-            req: 1,
-            body: chat_wire::frame::Body::Done(chat_wire::frame::Done {}),
-        },
-    );
-    lock(&peers.links[&B]).bytes = REPEATED_BYTES + 1;
-    assert!(!peers.say(B, &of_replica(SHARD, APPENDS, Some((1, b"x")))));
-    assert!(peers.say(B, &large), "entries have less room than others");
-    lock(&peers.links[&B]).bytes = WAITING_BYTES + 1;
-    assert!(!peers.say(B, &large));
-    assert_eq!(written(&peers, to_b), None);
-    assert!(peers.ended(to_b));
 }
 
 /// A node that takes so many requests.
@@ -350,42 +334,6 @@ pub(crate) fn of_replica(
     ToNode::decode(&mut bytes).unwrap().unwrap()
 }
 
-const APPENDS: (u8, [u64; 6]) = (1, [1, 2, 1, 0, 0, 0]);
-
-/// Heartbeats waited behind megabytes of entries, and the others called for another leader.
-#[test]
-fn what_replicas_say_without_entries_goes_before_all_that_waits() {
-    let (peers, [to_b, ..]) = connected();
-    let [entry, heartbeat] = [Some((1, &b"x"[..])), None].map(|it| of_replica(SHARD, APPENDS, it));
-    for said in [&entry, &ToNode::Lives(1, 2), &heartbeat] {
-        assert!(peers.say(B, said));
-    }
-    let all = written(&peers, to_b).unwrap();
-    assert_eq!(all, [heartbeat, entry, ToNode::Lives(1, 2)]);
-}
-
-#[test]
-fn what_is_urgent_has_a_bound_too() {
-    let (peers, _) = connected();
-    let heartbeat = of_replica(SHARD, APPENDS, None);
-    assert!(peers.say(B, &heartbeat));
-    lock(&peers.links[&B]).urgent.resize(WAITING_BYTES + 1, 0);
-    assert!(!peers.say(B, &heartbeat));
-}
-
-/// Answers and events were lost without a word while heartbeats waited.
-#[test]
-fn a_link_that_refuses_what_comes_once_ends() {
-    let (peers, [to_b, ..]) = connected();
-    {
-        let mut link = lock(&peers.links[&B]);
-        link.bytes = WAITING_BYTES;
-        link.urgent.resize(1, 0);
-    }
-    assert!(!peers.say(B, &ToNode::Lives(1, 2)));
-    assert_eq!(written(&peers, to_b), None);
-}
-
 /// A node that came back was told of a leader that was none any more.
 #[test]
 fn who_leads_no_more_says_nothing_of_it_to_who_comes() {
@@ -507,5 +455,5 @@ fn what_is_written_waits_no_more() {
         assert!(peers.say(B, &ToNode::Lives(1, 2)));
     }
     assert_eq!(written(&peers, to_b).unwrap().len(), 10);
-    assert_eq!(lock(&peers.links[&B]).bytes, 0);
+    assert_eq!(lock(&peers.links[&B]).waiting.bytes(), 0);
 }

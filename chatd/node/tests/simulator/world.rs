@@ -361,6 +361,7 @@ impl World {
         match node.peers.forward(asked, to) {
             Forwarded::Here(to) => node.give_worker(to.shard, ToWorker::Host(ToHost::Session(to))),
             Forwarded::There => Ok(()),
+            Forwarded::Full(to) => Err(ToWorker::Host(ToHost::Session(to))),
             Forwarded::Not(leader, shard) => {
                 let not_led = ToSession::NotLed(shard);
                 node.to_sessions.push_back((leader, session, not_led));

@@ -7,9 +7,9 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use bytes::BytesMut;
+use bytes::{BufMut as _, BytesMut};
 use chat_core::{host::PeerMessage, message::ShardMessage};
-use chat_node::peers::{Asked, Connection, Ear, Ended, Here, Way};
+use chat_node::peers::{Asked, Connection, Ear, Ended, Here, Incoming, Way};
 
 use super::*;
 
@@ -57,6 +57,7 @@ struct Wire {
     writer: Option<Connection>,
     hearer: Hearer,
     bytes: BytesMut,
+    incoming: Incoming,
     /// Since when nothing comes through.
     silent_ms: Option<u64>,
 }
@@ -96,6 +97,7 @@ impl World {
                     writer: Some(self.nodes[from].peers.begins(node(to), Way::Out)),
                     hearer: Hearer::NotYet,
                     bytes: BytesMut::new(),
+                    incoming: Incoming::default(),
                     silent_ms: None,
                 };
                 self.between.wires.insert((from, to), wire);
@@ -126,7 +128,7 @@ impl World {
         let peers = Arc::clone(&self.nodes[from].peers);
         let context = Context::from_waker(Waker::noop());
         match peers.poll_write(connection, &context) {
-            Poll::Ready(Some(bytes)) => wire.bytes.unsplit(bytes),
+            Poll::Ready(Some(frame)) => wire.bytes.put(frame),
             Poll::Pending if !is_silent && !matches!(wire.hearer, Hearer::Closed) => {}
             _ => {
                 wire.writer = None;
@@ -152,7 +154,7 @@ impl World {
                 let mut is_over = is_silent || peers.is_over(connection);
                 let most = if wire.silent_ms.is_some() { 0 } else { 20 };
                 for _ in 0..self.chance.below(most + 1) {
-                    match ToNode::decode(&mut wire.bytes).unwrap() {
+                    match wire.incoming.decode(&mut wire.bytes).unwrap() {
                         // Known to be lossy: it gets worse than a connection makes it.
                         Some(ToNode::Replica(shard, message)) => {
                             self.between.late.push((to, shard, message));

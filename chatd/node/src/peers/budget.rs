@@ -1,0 +1,52 @@
+//! How much may wait for another node, and what becomes of a message beyond that. There is one budget, and each
+//! class has a share of it: a follower that catches up fills the share of appends, and no request is refused for it.
+
+use chat_core::{
+    message::{Request, ToShard},
+    peer::ToNode,
+};
+
+use super::frames::{Class, Outgoing};
+
+const MIB: usize = 1024 * 1024;
+
+/// Of all classes together. Only what nobody would say again gets there, such as answers: then the link
+/// ends, which tells both nodes that something is lost.
+pub(super) const BUDGET_BYTES: usize = 64 * MIB;
+/// Consensus beyond its shares is dropped: Raft repeats it.
+pub(super) const APPEND_BYTES: usize = 16 * MIB;
+pub(super) const CONTROL_BYTES: usize = 4 * MIB;
+/// Segments wait in their files: whoever needs a piece asks for it again.
+pub(super) const BULK_BYTES: usize = 12 * MIB;
+/// With so much data, events stay in their inboxes and the sessions there are behind; …
+const EVENT_BYTES: usize = 4 * MIB;
+/// … what shards say to each other stays in their outboxes; …
+const SHARD_BYTES: usize = 16 * MIB;
+/// … and requests are OVERLOADED.
+pub(super) const REQUEST_BYTES: usize = 24 * MIB;
+
+/// Whether this may wait, too.
+pub(super) fn has_room(waiting: &Outgoing, said: &ToNode) -> bool {
+    let class = Class::of(said);
+    let is_refusable = |to: &ToShard| !matches!(to.request, Request::Detach { .. });
+    let share = match (class, said) {
+        (Class::Appends, _) => APPEND_BYTES,
+        (Class::Control, _) => CONTROL_BYTES,
+        (Class::Bulk, _) => BULK_BYTES,
+        (Class::Data, ToNode::Shard(_)) => SHARD_BYTES,
+        (Class::Data, ToNode::Request(to)) if is_refusable(to) => REQUEST_BYTES,
+        (Class::Data, _) => BUDGET_BYTES,
+    };
+    waiting.bytes_of(class) <= share && !is_exceeded(waiting)
+}
+
+/// Whether the link has to end. Refusing an answer and ending the link depend on this one condition: else
+/// something would be lost and nobody hear of it.
+pub(super) fn is_exceeded(waiting: &Outgoing) -> bool {
+    waiting.bytes() > BUDGET_BYTES
+}
+
+/// Whether events have to stay in their inboxes.
+pub(super) const fn is_busy(waiting: &Outgoing) -> bool {
+    waiting.bytes_of(Class::Data) > EVENT_BYTES
+}

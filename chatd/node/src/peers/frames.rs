@@ -1,0 +1,201 @@
+//! How messages share a connection. Each class is a stream of bytes of its own, and a frame carries the next
+//! bytes of all of them: `4 × length u32 · bytes of each class`, little-endian, in the order of [`Class`].
+//!
+//! A class has at most [`SLICE_BYTES`] of a frame, and a longer message goes on in the next one. So nothing
+//! waits for more than one frame of other classes, however much of those is queued, and an ordinary pass over
+//! all shards is one frame and one write. Order holds within a class only.
+
+use std::{collections::VecDeque, io::IoSlice};
+
+use bytes::{Buf, BufMut as _, Bytes, BytesMut};
+use chat_core::peer::{NoFrame, Segments, ToNode};
+
+/// Bytes of one class in a frame, at most.
+pub(super) const SLICE_BYTES: usize = 128 * 1024;
+const CLASSES: usize = 4;
+const HEADER_BYTES: usize = 4 * CLASSES;
+
+/// Messages that keep their order, and wait for no others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// Consensus: appends. Empty ones too: one that passed the entries before it would be rejected, and
+    /// those sent again.
+    Appends,
+    /// Consensus: votes, heartbeats and acknowledgements. Whoever waits for them calls an election.
+    Control,
+    /// Requests, answers, events, and what shards say to each other.
+    Data,
+    /// Segments.
+    Bulk,
+}
+
+impl Class {
+    pub(super) fn of(said: &ToNode) -> Self {
+        match said {
+            ToNode::Replica(_, message) if message.is_append() => Self::Appends,
+            ToNode::Segments(_, Segments::Offer { .. } | Segments::Piece { .. }) => Self::Bulk,
+            ToNode::Replica(..) | ToNode::Segments(..) | ToNode::Lives(..) | ToNode::Reaches(_) => {
+                Self::Control
+            }
+            ToNode::Shard(_)
+            | ToNode::Request(_)
+            | ToNode::Session(..)
+            | ToNode::Leads(..)
+            | ToNode::ClientsAt(_)
+            | ToNode::Spent(..) => Self::Data,
+        }
+    }
+}
+
+/// What waits for a connection. Its bounds are in `budget`.
+#[derive(Default)]
+pub(super) struct Outgoing([Queue; CLASSES]);
+
+/// The bytes of one class.
+#[derive(Default)]
+struct Queue {
+    /// Encoded bytes, and between them the payloads that are shared with the log and other links.
+    parts: VecDeque<Bytes>,
+    /// What comes behind them; messages are encoded into it.
+    tail: BytesMut,
+    bytes: usize,
+}
+
+impl Outgoing {
+    pub(super) const fn bytes_of(&self, class: Class) -> usize {
+        self.0[class as usize].bytes
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.0.iter().map(|queue| queue.bytes).sum()
+    }
+
+    pub(super) fn push(&mut self, said: &ToNode) {
+        let queue = &mut self.0[Class::of(said) as usize];
+        let before = queue.tail.len();
+        let shared = said.encode_sharing(&mut queue.tail);
+        queue.bytes += queue.tail.len() - before;
+        let mut cut = 0;
+        for (at, payload) in shared {
+            queue.bytes += payload.len();
+            let encoded = queue.tail.split_to(at - cut).freeze();
+            queue.parts.extend([encoded, payload]);
+            cut = at;
+        }
+        // A buffer that has grown is not kept.
+        if queue.tail.len() >= SLICE_BYTES {
+            let tail = std::mem::take(&mut queue.tail);
+            queue.parts.push_back(tail.freeze());
+        }
+    }
+
+    /// The next frame; `None` if nothing waits.
+    pub(super) fn frame(&mut self) -> Option<Frame> {
+        if self.bytes() == 0 {
+            return None;
+        }
+        let mut header = Vec::with_capacity(HEADER_BYTES);
+        let (mut parts, mut bytes) = (VecDeque::new(), HEADER_BYTES);
+        for queue in &mut self.0 {
+            let mut left = queue.bytes.min(SLICE_BYTES);
+            header.put_u32_le(u32::try_from(left).expect("a slice"));
+            queue.bytes -= left;
+            bytes += left;
+            while left > 0 {
+                let part = queue.take(left);
+                left -= part.len();
+                parts.push_back(part);
+            }
+        }
+        parts.push_front(header.into());
+        Some(Frame { parts, bytes })
+    }
+}
+
+impl Queue {
+    /// The next part, of so many bytes at most. That many are there.
+    fn take(&mut self, most: usize) -> Bytes {
+        if let Some(whole) = self.parts.pop_front_if(|part| part.len() <= most) {
+            return whole;
+        }
+        match self.parts.front_mut() {
+            Some(part) => part.split_to(most),
+            None => self.tail.split_to(most).freeze(),
+        }
+    }
+}
+
+/// A frame as a scatter list, for one vectored write.
+#[derive(Debug)]
+pub struct Frame {
+    /// None is empty.
+    parts: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+impl Buf for Frame {
+    fn remaining(&self) -> usize {
+        self.bytes
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.parts.front().map_or(&[], |part| part)
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        for (slice, part) in slices.iter_mut().zip(&self.parts) {
+            *slice = IoSlice::new(part);
+        }
+        slices.len().min(self.parts.len())
+    }
+
+    fn advance(&mut self, mut bytes: usize) {
+        self.bytes -= bytes;
+        while let Some(part) = self.parts.pop_front_if(|part| part.len() <= bytes) {
+            bytes -= part.len();
+        }
+        if let Some(part) = self.parts.front_mut() {
+            part.advance(bytes);
+        }
+    }
+}
+
+/// Makes messages of the frames of one connection. Of each class it holds less than a message and a slice.
+#[derive(Debug, Default)]
+pub struct Incoming([BytesMut; CLASSES]);
+
+impl Incoming {
+    /// Takes the next whole message from what has arrived.
+    ///
+    /// # Errors
+    /// [`NoFrame`] if a frame or a message is too long or malformed.
+    pub fn decode(&mut self, arrived: &mut BytesMut) -> Result<Option<ToNode>, NoFrame> {
+        loop {
+            for class in self.0.iter_mut().filter(|class| !class.is_empty()) {
+                if let Some(said) = ToNode::decode(class)? {
+                    if class.is_empty() {
+                        // It would keep the reader from using its buffer again.
+                        *class = BytesMut::new();
+                    }
+                    return Ok(Some(said));
+                }
+            }
+            let Some(mut header) = arrived.get(..HEADER_BYTES) else {
+                return Ok(None);
+            };
+            let lengths = [(); CLASSES].map(|()| header.get_u32_le() as usize);
+            if lengths.iter().any(|length| *length > SLICE_BYTES) {
+                return Err(NoFrame);
+            }
+            if arrived.len() < HEADER_BYTES + lengths.iter().sum::<usize>() {
+                return Ok(None);
+            }
+            arrived.advance(HEADER_BYTES);
+            for (class, length) in self.0.iter_mut().zip(lengths) {
+                if length > 0 {
+                    class.unsplit(arrived.split_to(length));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Frames, classes and the budget of a link.
+
+use bytes::{Buf as _, Bytes};
+use chat_core::peer::{NoFrame, Segments};
+
+use super::*;
+use crate::peers::{
+    budget::{APPEND_BYTES, BUDGET_BYTES, BULK_BYTES, CONTROL_BYTES, REQUEST_BYTES},
+    frames::SLICE_BYTES,
+};
+
+const LONG: usize = 1024 * 1024;
+const NUMBERS: [u64; 6] = [1, 2, 1, 0, 0, 0];
+
+fn filling(bytes: usize) -> Vec<u8> {
+    (0..251).cycle().take(bytes).collect()
+}
+
+fn append(bytes: usize) -> ToNode {
+    of_replica(SHARD, (1, NUMBERS), Some((1, &filling(bytes))))
+}
+
+fn control(bytes: usize) -> ToNode {
+    ToNode::Reaches(vec![B; bytes / 8])
+}
+
+/// Said once, as answers are.
+fn data(bytes: usize) -> ToNode {
+    ToNode::ClientsAt("x".repeat(bytes))
+}
+
+fn bulk(bytes: usize) -> ToNode {
+    let piece = Segments::Piece {
+        position: 1,
+        segment: 2,
+        offset: 3,
+        piece: filling(bytes).into(),
+    };
+    ToNode::Segments(SHARD, piece)
+}
+
+const EACH_CLASS: [fn(usize) -> ToNode; 4] = [append, control, data, bulk];
+
+fn frame(peers: &Peers, connection: Connection) -> Option<Frame> {
+    match peers.poll_write(connection, &Context::from_waker(Waker::noop())) {
+        Poll::Ready(frame) => frame,
+        Poll::Pending => None,
+    }
+}
+
+/// The messages that are whole in the first frame of a connection.
+fn in_first_frame(peers: &Peers, connection: Connection) -> Vec<ToNode> {
+    let (mut incoming, mut bytes) = (Incoming::default(), BytesMut::new());
+    bytes.put(frame(peers, connection).unwrap());
+    std::iter::from_fn(|| incoming.decode(&mut bytes).unwrap()).collect()
+}
+
+#[test]
+fn what_a_pass_says_to_a_node_is_one_frame() {
+    let (peers, [to_b, ..]) = connected();
+    for _shard in 0..64 {
+        assert!(EACH_CLASS.iter().all(|of| peers.say(B, &of(1_500))));
+    }
+    assert_eq!(in_first_frame(&peers, to_b).len(), 4 * 64);
+    assert!(frame(&peers, to_b).is_none());
+}
+
+/// Requests and answers waited behind all entries and segments for a node that caught up.
+#[test]
+fn no_class_waits_for_what_is_queued_of_the_others() {
+    for (at, short) in EACH_CLASS.iter().enumerate() {
+        let (peers, [to_b, ..]) = connected();
+        for other in (0..4).filter(|other| *other != at) {
+            assert!(peers.say(B, &EACH_CLASS[other](LONG)));
+        }
+        assert!(peers.say(B, &short(8)));
+        assert_eq!(in_first_frame(&peers, to_b), [short(8)]);
+    }
+}
+
+/// The follower rejected it, and all entries in flight were sent again.
+#[test]
+fn an_empty_append_passed_the_entries_before_it() {
+    let (peers, [to_b, ..]) = connected();
+    let [empty, vote] = [1, 3].map(|kind| of_replica(SHARD, (kind, NUMBERS), None));
+    for said in [&append(LONG), &empty, &vote] {
+        assert!(peers.say(B, said));
+    }
+    assert!(written(&peers, to_b).unwrap() == [vote, append(LONG), empty]);
+}
+
+#[test]
+fn each_class_arrives_whole_and_in_order_however_it_is_cut() {
+    for seed in 0..20 {
+        let mut state = seed;
+        let mut below = |bound: usize| {
+            state = mix64(state ^ 0x5eed);
+            usize::try_from(state % bound as u64).unwrap()
+        };
+        let (peers, [to_b, ..]) = connected();
+        let (mut said, mut sent) = (Vec::new(), BytesMut::new());
+        for _ in 0..40 {
+            let longest = [10, 3_000, 3 * SLICE_BYTES][below(3)];
+            let message = EACH_CLASS[below(4)](below(longest));
+            assert!(peers.say(B, &message));
+            said.push(message);
+            if below(3) == 0 {
+                sent.put(frame(&peers, to_b).unwrap());
+            }
+        }
+        while let Some(mut frame) = frame(&peers, to_b) {
+            sent.put(frame.copy_to_bytes(below(frame.remaining())));
+            sent.put(frame);
+        }
+        let (mut incoming, mut arrived) = (Incoming::default(), BytesMut::new());
+        let mut heard = Vec::new();
+        while !sent.is_empty() {
+            arrived.put(sent.split_to(below(SLICE_BYTES).min(sent.len())));
+            heard.extend(std::iter::from_fn(|| {
+                incoming.decode(&mut arrived).unwrap()
+            }));
+        }
+        for all in [&mut said, &mut heard] {
+            all.sort_by_key(|said| frames::Class::of(said) as u8);
+        }
+        assert!(heard == said, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_payload_is_not_copied_for_each_follower() {
+    let (peers, [to_b, _, to_c, _]) = connected();
+    let entry = append(5_000);
+    let frames = [(B, to_b), (C, to_c)].map(|(node, connection)| {
+        assert!(peers.say(node, &entry));
+        let mut frame = frame(&peers, connection).unwrap();
+        frame.advance(frame.remaining() - 5_000);
+        frame
+    });
+    assert!(std::ptr::eq(frames[0].chunk(), frames[1].chunk()));
+}
+
+#[test]
+fn a_frame_keeps_its_bytes_and_one_that_is_too_long_is_refused_at_its_header() {
+    let (peers, [to_b, ..]) = connected();
+    assert!(peers.say(B, &data(1)));
+    let mut frame = frame(&peers, to_b).unwrap();
+    let sample = b"\0\0\0\0\0\0\0\0\x0a\0\0\0\0\0\0\0\x06\0\0\0\x08\x01\0\0\0x";
+    assert_eq!(
+        frame.copy_to_bytes(frame.remaining()),
+        Bytes::from_static(sample)
+    );
+    let long = [0, 0, u32::try_from(SLICE_BYTES + 1).unwrap(), 0];
+    let mut header = BytesMut::from(&long.map(u32::to_le_bytes).concat()[..]);
+    assert_eq!(Incoming::default().decode(&mut header), Err(NoFrame));
+}
+
+/// A node that came back was sent more entries than the link takes, and lost it for that, again and again.
+#[test]
+fn consensus_and_bulk_stop_at_their_shares_and_take_nothing_from_data() {
+    let (peers, [to_b, ..]) = connected();
+    for (said, share) in [
+        (append(LONG), APPEND_BYTES),
+        (bulk(LONG), BULK_BYTES),
+        (control(LONG), CONTROL_BYTES),
+    ] {
+        let taken = (0..100).filter(|_| peers.say(B, &said)).count();
+        assert_eq!(taken, share / LONG);
+    }
+    assert_eq!(peers.busy().count(), 0, "events go on");
+    assert!(peers.say(B, &ToNode::Request(read(A, 1))));
+    assert!(written(&peers, to_b).is_some(), "the link has broken");
+    assert_eq!(lock(&peers.links[&B]).waiting.bytes(), 0);
+}
+
+/// They filled the budget, and the link ended with all that was on its way.
+#[test]
+fn requests_for_a_node_that_does_not_read_come_back_before_the_link_breaks() {
+    let (peers, [to_b, ..]) = connected();
+    let asked = Asked::default();
+    peers.led(SHARD, 1, B);
+    assert!(peers.say(B, &data(REQUEST_BYTES)));
+    assert!(peers.busy().eq([B]), "events stay in their inboxes");
+    let full = peers.forward(&asked, read(A, 1));
+    assert!(matches!(full, Forwarded::Full(to) if to == read(A, 1)));
+    assert!(peers.say(B, &ToNode::Request(detach(A))));
+    assert!(EACH_CLASS.iter().all(|of| peers.say(B, &of(8))));
+    assert!(written(&peers, to_b).is_some(), "the link has broken");
+    assert!(matches!(
+        peers.forward(&asked, read(A, 1)),
+        Forwarded::There
+    ));
+}
+
+/// Answers and events were lost without a word while heartbeats waited.
+#[test]
+fn a_link_that_refuses_what_comes_once_ends() {
+    let (peers, [to_b, ..]) = connected();
+    assert!(peers.say(B, &data(BUDGET_BYTES - LONG)) && peers.say(B, &control(LONG)));
+    assert!(!peers.say(B, &data(1)));
+    assert!(written(&peers, to_b).is_none() && peers.ended(to_b));
+}
