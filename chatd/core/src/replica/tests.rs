@@ -157,6 +157,51 @@ fn a_leader_does_not_give_its_place_to_one_that_is_gone() {
     assert_eq!(group.members.iter().position(leads), Some(1));
 }
 
+/// It had answered half a second before. Nothing could be proposed for an election timeout.
+#[test]
+fn leadership_was_handed_to_one_that_had_just_died_or_declined() {
+    for dies in [true, false] {
+        let mut group = Group::new();
+        group.member(2).replica.campaign().unwrap();
+        group.settle(&[]);
+        group.member(1).replica.decline(!dies);
+        assert!(group.member(2).replica.give_back());
+        group.take();
+        group
+            .on_their_way
+            .retain(|it| !dies || it.to() != ReplicaId(1));
+        group.settle(&[]);
+        let leader = &mut group.member(2).replica;
+        assert!(leader.propose(Bytes::from_static(b"x")).is_some());
+        assert_eq!(leader.counts().transfers, 0);
+    }
+}
+
+/// After a restart it had all of the log at once, and served only when it had applied it.
+#[test]
+fn leadership_went_back_to_a_replica_with_a_long_log_to_apply() {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    for _ in 0..UNAPPLIED_ENTRIES {
+        group.member(2).replica.propose(Bytes::from_static(b"x"));
+        group.settle(&[]);
+    }
+    for (applied, leads) in [(0, false), (1, true)] {
+        group.member(1).replica.applied(applied);
+        (0..HEARTBEAT_TICKS).for_each(|_| group.member(2).replica.tick());
+        group.settle(&[]);
+        group.member(2).replica.give_back();
+        group.settle(&[]);
+        assert_eq!(group.members[0].replica.is_leader(), leads);
+    }
+    let counts = [0, 1, 2].map(|at| group.members[at].replica.counts());
+    assert_eq!(
+        counts.map(|it| (it.elections, it.transfers)),
+        [(1, 0), (1, 1), (0, 0)]
+    );
+}
+
 /// A node that was about to end was given its shards back, and its clients waited once more.
 #[test]
 fn leadership_went_back_to_a_node_that_ends() {
@@ -195,8 +240,6 @@ fn whoever_is_to_lead_asks_for_votes_first() {
         let mut group = Group::new();
         for member in &mut group.members {
             member.replica.seed = seed;
-            member.replica.drawn_for = (u64::MAX, StateRole::Follower);
-            member.replica.fix_timeout();
         }
         while !group.members.iter().any(|it| it.replica.is_leader()) {
             (1..=MEMBERS).for_each(|id| group.member(id).replica.tick());
@@ -266,7 +309,7 @@ fn when_a_leaders_process_is_gone_another_one_leads_at_once() {
     for id in [2, 3] {
         group.member(id).replica.leader_is_gone();
     }
-    for _ in 0..=TICKS_APART {
+    for _ in 0..=election::TICKS_APART {
         (2..=3).for_each(|id| group.member(id).replica.tick());
         group.settle(&[]);
     }
@@ -361,6 +404,27 @@ fn a_replica_that_had_restarted_said_for_ever_where_it_begins() {
     assert_eq!(hears(begins_at), None);
 }
 
+#[test]
+fn a_message_from_or_to_a_stale_replica_id_changes_nothing() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    let replica = &mut group.member(2).replica;
+    let term = replica.term();
+    for (from, to, is_taken) in [(9, 2, false), (3, 9, false), (3, 2, true)] {
+        let mut message = Message::default();
+        message.set_msg_type(MessageType::MsgAppend);
+        (message.from, message.to, message.term) = (from, to, term + 1);
+        replica
+            .step(PeerMessage::new(message, Aside::default()))
+            .unwrap();
+        assert_eq!(
+            (replica.term() > term, replica.has_ready()),
+            (is_taken, is_taken)
+        );
+    }
+}
+
 /// Raft ends the process when it hears of a commit beyond the end of its log.
 #[test]
 fn a_replica_that_lost_what_it_had_acknowledged_ended_the_process() {
@@ -448,7 +512,7 @@ proptest! {
                     }
                 }
                 Step::Write(id) => group.write(id),
-                Step::Tick(id) => (0..4).for_each(|_| group.member(id).replica.tick()),
+                Step::Tick(id) => (0..8).for_each(|_| group.member(id).replica.tick()),
                 Step::Propose(id) => {
                     let payload = Bytes::from(number.to_be_bytes().to_vec());
                     group.member(id).replica.propose(payload);

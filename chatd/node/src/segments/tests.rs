@@ -57,6 +57,10 @@ impl Replica {
 
     /// Writes so many rows, and flushes.
     fn flush(&mut self, rows: u64) {
+        self.flush_filled(rows, 1);
+    }
+
+    fn flush_filled(&mut self, rows: u64, byte: u8) {
         for row in 0..=rows {
             let position = self.shard.log().last_position() + 1;
             let entry = LogEntry {
@@ -73,7 +77,7 @@ impl Replica {
             let write = Write {
                 key: Key::new(position, 0, b""),
                 value: Some(Value {
-                    header: vec![1; 1000].into(),
+                    header: vec![byte; 1000].into(),
                     body: None,
                 }),
             };
@@ -241,6 +245,25 @@ fn a_replica_that_has_all_segments_of_a_list_takes_it_over_at_once() {
         Writing::whole(SHARD, whole).write(),
         Ok(Written::All(_))
     ));
+}
+
+/// The file is a whole segment with the right name, length and checksums, and has other rows than the list says.
+#[test]
+fn a_forged_snapshot_is_given_up_and_the_replica_stays_as_it_was() {
+    let [mut honest, mut forger, mut receiver] = [(); 3].map(|()| Replica::new());
+    honest.flush(3);
+    forger.flush_filled(3, 2);
+    let [mut listed, mut from, mut to] = [(); 3].map(|()| Shipping::default());
+    let list = honest.offers(&mut listed, OFFER_MS).unwrap();
+    assert_ne!(forger.offers(&mut from, OFFER_MS).unwrap(), list);
+    let files = receiver.disk.files();
+    let next = receiver.is_offered(&mut to, OFFER_MS, A, &list).unwrap();
+    let written = carry(&mut from, &mut to, OFFER_MS, &next);
+    assert!(matches!(written, Written::GivenUp(_)));
+    assert_eq!(
+        (receiver.shard.flushed(), receiver.disk.files()),
+        (0, files)
+    );
 }
 
 /// A block has rotten at the sender: its segment was sent again and again, as fast as the disks and the link
