@@ -2,7 +2,9 @@
 //! admin port writes them as text.
 //!
 //! Known limit: labels come from fixed sets (transports, close reasons, shard
-//! threads), never from clients: the number of series is bounded.
+//! threads, shards, nodes), never from clients: the number of series is bounded.
+
+pub(crate) mod replication;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -31,14 +33,20 @@ pub struct Metrics {
     pub audit_blocks: Counter,
     /// Inboxes the audit read.
     pub audit_inboxes: Counter,
+    /// Times that the audit went through all shards that are led here.
+    pub audit_rounds: Counter,
     /// Of each shard thread: age of the oldest event a connected device has not got.
     pub inbox_lag_ms: Family<Thread, Gauge<i64, AtomicI64>>,
     /// Of each shard thread: entries in its outboxes.
     pub outbox_entries: Family<Thread, Gauge<i64, AtomicI64>>,
     /// Of each shard thread: age of the oldest entry in its outboxes.
     pub outbox_oldest_ms: Family<Thread, Gauge<i64, AtomicI64>>,
-    /// Of each other node: entries that its copies of shards that are led here are not known to have.
-    pub follower_lag_entries: Family<Follower, Gauge<i64, AtomicI64>>,
+    /// Of each replica here.
+    pub(crate) replication: replication::Replication,
+    /// Replicas here that have taken over their leader's segments.
+    pub snapshots_installed: Counter,
+    /// Bytes of segments that were sent to followers.
+    pub snapshot_sent_bytes: Counter,
     /// Of each shard thread: requests that found its queue full.
     pub shard_queue_full: Family<Thread, Counter>,
     /// Reads that waited until a reader thread had read what they need into memory.
@@ -61,6 +69,10 @@ pub struct Metrics {
     pub connections_refused: Family<Reason, Counter>,
     /// Tokens that were checked, by the result.
     pub logins: Family<Reason, Counter>,
+    /// Frames written to each other node.
+    pub peer_frames_sent: Family<Follower, Counter>,
+    /// Their bytes, before TLS.
+    pub peer_bytes_sent: Family<Follower, Counter>,
     /// Frames from clients.
     pub frames_received: Counter,
     /// Frames to clients.
@@ -154,10 +166,13 @@ impl Metrics {
             sequence_gaps: Counter::default(),
             audit_blocks: Counter::default(),
             audit_inboxes: Counter::default(),
+            audit_rounds: Counter::default(),
             inbox_lag_ms: Family::default(),
             outbox_entries: Family::default(),
             outbox_oldest_ms: Family::default(),
-            follower_lag_entries: Family::default(),
+            replication: replication::Replication::default(),
+            snapshots_installed: Counter::default(),
+            snapshot_sent_bytes: Counter::default(),
             shard_queue_full: Family::default(),
             cold_reads: Counter::default(),
             cold_reads_again: Counter::default(),
@@ -169,6 +184,8 @@ impl Metrics {
             connections_closed: Family::default(),
             connections_refused: Family::default(),
             logins: Family::default(),
+            peer_frames_sent: Family::default(),
+            peer_bytes_sent: Family::default(),
             frames_received: Counter::default(),
             frames_sent: Counter::default(),
             descriptors_exhausted: Gauge::default(),
@@ -235,6 +252,11 @@ impl Metrics {
             "Inboxes the audit read",
             self.audit_inboxes.clone(),
         );
+        registry.register(
+            "audit_rounds",
+            "Times that the audit went through all shards that are led here",
+            self.audit_rounds.clone(),
+        );
     }
 
     fn register_node(&mut self) {
@@ -254,10 +276,16 @@ impl Metrics {
             "Age of the oldest entry in outboxes, in ms",
             self.outbox_oldest_ms.clone(),
         );
+        registry.register_collector(Box::new(self.replication.clone()));
         registry.register(
-            "follower_lag_entries",
-            "Entries that the copies of another node lack of shards that are led here",
-            self.follower_lag_entries.clone(),
+            "snapshots_installed",
+            "Times that a replica here took over its leader's segments",
+            self.snapshots_installed.clone(),
+        );
+        registry.register(
+            "snapshot_sent_bytes",
+            "Bytes of segments sent to followers too far behind for the log",
+            self.snapshot_sent_bytes.clone(),
         );
         registry.register(
             "shard_queue_full",
@@ -315,6 +343,16 @@ impl Metrics {
             "frames_received",
             "Frames from clients",
             self.frames_received.clone(),
+        );
+        registry.register(
+            "peer_frames_sent",
+            "Frames to another node",
+            self.peer_frames_sent.clone(),
+        );
+        registry.register(
+            "peer_bytes_sent",
+            "Bytes to another node, before TLS",
+            self.peer_bytes_sent.clone(),
         );
         registry.register("frames_sent", "Frames to clients", self.frames_sent.clone());
         registry.register(

@@ -13,8 +13,10 @@ mod link;
 mod lives;
 mod lookout;
 mod membership;
+mod promise;
 mod reach;
 pub(crate) mod record;
+mod survey;
 
 pub(crate) use certificate::{Certificates, Files};
 pub(crate) use copies::{ShardCopy, copies};
@@ -24,3 +26,4 @@ pub(crate) use link::Links;
 pub(crate) use lookout::{Card, Wishes};
 pub(crate) use membership::Membership;
 pub(crate) use record::Record;
+pub(crate) use survey::{Survey, survey};

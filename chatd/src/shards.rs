@@ -50,12 +50,15 @@ mod commit;
 mod flusher;
 mod load;
 mod readers;
+mod registry;
 mod segments;
 mod status;
+mod summary;
 mod thread;
 
 pub(crate) use segments::InSegments;
 pub(crate) use status::{DownShard, NodeStatus, ShardReport};
+pub(crate) use summary::{ReplicaSummary, Summary};
 
 use commit::LogThread;
 use flusher::FlushThread;
@@ -469,6 +472,11 @@ impl Shards {
         status
     }
 
+    /// What other nodes are told of a status.
+    pub(crate) fn summary(&self, status: &NodeStatus) -> Summary {
+        Summary::new(status, &self.shared.metrics)
+    }
+
     /// What the copy of a shard here has in segments. Waits for the shard's thread: call it off the
     /// event loop.
     ///
@@ -485,6 +493,19 @@ impl Shards {
         let told = asked.and_then(|()| told.recv_timeout(ANSWER_TIMEOUT).ok());
         told.ok_or("its thread there does not answer in time")?
             .ok_or_else(|| "it does not run there now".into())
+    }
+
+    /// Registry and plan, from the copy of the system shard here. Waits for its thread: call it off the
+    /// event loop.
+    ///
+    /// # Errors
+    /// Why they are not known, for people.
+    pub fn registry(&self) -> Result<serde_json::Value, String> {
+        let (answer, told) = bounded(1);
+        let queue = &self.shared.queues[self.shared.thread_of(SYSTEM)];
+        let asked = queue.try_send(ToThread::Registry(answer)).ok();
+        let told = asked.and_then(|()| told.recv_timeout(ANSWER_TIMEOUT).ok());
+        told.ok_or("the thread of shard 0 does not answer in time: try again")?
     }
 
     /// The shards a walk goes through, in order.

@@ -1,4 +1,4 @@
-//! `/healthz`, `/readyz`, `/metrics`, `/v1/cluster`, which tells of the node and its cluster, and founds one,
+//! `/healthz`, `/readyz`, `/metrics`, `/v1/node`, `/v1/cluster`, which tells of the whole cluster and founds one,
 //! and `/v1/shards/N/segments`, by which the copies of a shard are compared.
 //!
 //! Health says that no thread is lost or stuck, for a probe that kills: neither load nor
@@ -28,18 +28,22 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
+use chat_core::command::PlacedReplica;
 use chat_wire::ids::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
 use self::hosts::Hosts;
-use super::port::Caller;
+use super::{
+    overview::{Group, Health},
+    port::Caller,
+};
 use crate::{
     clock, descriptors,
     edge::{admission::Admission, auth::Authenticator},
     mailboxes::Sessions,
     metrics::Metrics,
-    peer::{self, Card, Membership, ShardCopy, record::Member},
+    peer::{self, Card, Membership, ShardCopy, Survey, record::Member},
     shards::{NodeStatus, Shards},
     watch::Watch,
 };
@@ -61,8 +65,10 @@ pub(crate) struct Admin {
     metrics: Arc<Metrics>,
     token: Option<String>,
     hosts: Hosts,
+    has_tls: bool,
     draining: AtomicBool,
     status: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
+    survey: Mutex<Option<(Instant, Survey)>>,
 }
 
 /// Why this node ended before, if that was a panic.
@@ -96,24 +102,43 @@ struct Founding {
 
 /// A node of the cluster, as this one sees it.
 #[derive(Serialize)]
-struct Other {
+struct Other<'a> {
     node: String,
     name: Option<String>,
     address: String,
     zone: Option<String>,
     /// This one, or it hears this one and is heard.
     linked: bool,
-    /// Why it is not reached.
+    /// It has said how it is.
+    answers: bool,
+    /// Why it has not.
     trouble: Option<String>,
+    /// Shards that were placed on it.
+    replicas: usize,
+    leads: usize,
+    // What it says of itself.
+    version: Option<&'a str>,
+    problems: Option<&'a [String]>,
+    clock_ahead_ms: Option<i64>,
+    messages_lost: Option<u64>,
 }
 
-/// `/v1/cluster`.
+/// `/v1/cluster`: the whole cluster, and beside it the node that was asked.
 #[derive(Serialize)]
 struct Cluster<'a> {
     /// Of a cluster of several nodes.
     cluster: Option<String>,
     name: Option<&'a str>,
-    nodes: Vec<Other>,
+    health: Option<Health>,
+    nodes: Vec<Other<'a>>,
+    groups: &'a [Group],
+    #[serde(flatten)]
+    own: Own<'a>,
+}
+
+/// `/v1/node`.
+#[derive(Serialize)]
+struct Own<'a> {
     version: &'static str,
     draining: bool,
     connections: usize,
@@ -139,6 +164,8 @@ pub(crate) struct Access {
     pub token: Option<String>,
     /// The names under which they are reached.
     pub hosts: Vec<String>,
+    /// The port speaks TLS, and other machines have to.
+    pub has_tls: bool,
 }
 
 impl Admin {
@@ -163,9 +190,11 @@ impl Admin {
             authenticator,
             metrics,
             token: access.token,
+            has_tls: access.has_tls,
             hosts: Hosts::new(access.hosts),
             draining: AtomicBool::new(false),
             status: Mutex::new(None),
+            survey: Mutex::new(None),
         }
     }
 
@@ -209,14 +238,36 @@ impl Admin {
         Some(fresh)
     }
 
+    /// How the other nodes are: asked as the shard threads are, once for all who wait.
+    async fn survey(&self) -> Survey {
+        let (Some(membership), Some(shards)) = (self.membership.get(), self.shards.get()) else {
+            return Survey::new();
+        };
+        let mut last = self.survey.lock().await;
+        if let Some((at, survey)) = &*last
+            && at.elapsed() < FRESH_FOR
+        {
+            return survey.clone();
+        }
+        let fresh = peer::survey(membership, shards).await;
+        *last = Some((Instant::now(), fresh.clone()));
+        fresh
+    }
+
+    fn own<'a>(&'a self, node: &'a NodeStatus) -> Own<'a> {
+        Own {
+            version: env!("CARGO_PKG_VERSION"),
+            draining: self.draining.load(Ordering::Relaxed),
+            connections: self.admission.connections(),
+            last_panic: self.last_panic.as_ref(),
+            node,
+        }
+    }
+
     fn is_allowed(&self, request: &Request) -> bool {
         let Some(token) = &self.token else {
             return true;
         };
-        let path = request.uri().path();
-        if path == "/healthz" || path == "/readyz" {
-            return true;
-        }
         let given = request
             .headers()
             .get(header::AUTHORIZATION)
@@ -234,18 +285,30 @@ pub(crate) fn router(admin: Arc<Admin>) -> Router {
         .route("/healthz", get(healthz))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics))
+        .route("/v1/node", get(node))
         .route("/v1/cluster", get(cluster).post(found))
+        .route("/v1/registry", get(registry))
         .route("/v1/shards/{shard}/segments", get(segments))
         .layer(middleware::from_fn_with_state(Arc::clone(&admin), guard))
         .with_state(admin)
 }
 
-async fn guard(State(admin): State<Arc<Admin>>, request: Request, next: Next) -> Response {
+async fn guard(
+    State(admin): State<Arc<Admin>>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+    next: Next,
+) -> Response {
     if !admin.hosts.take(&request) {
         let told = "this name is not one of admin.hosts: use the address, or add the name there\n";
         return (StatusCode::MISDIRECTED_REQUEST, told).into_response();
     }
-    if admin.is_allowed(&request) {
+    let is_probe = matches!(request.uri().path(), "/healthz" | "/readyz");
+    if admin.has_tls && !caller.is_private && !is_probe {
+        let told = "from another machine this port takes TLS only: ask with https://\n";
+        return (StatusCode::FORBIDDEN, told).into_response();
+    }
+    if is_probe || admin.is_allowed(&request) {
         return next.run(request).await;
     }
     let told = [(header::WWW_AUTHENTICATE, "Bearer")];
@@ -292,50 +355,7 @@ fn unready(status: &NodeStatus, draining: bool, has_keys: bool) -> Option<String
     if draining {
         why.push("draining: this node is about to stop".to_owned());
     }
-    if let Some(failed) = &status.failed {
-        why.push(format!("failed: {failed}"));
-    }
-    for down in &status.down {
-        why.push(format!("shard {} is down: {}", down.shard, down.reason));
-    }
-    for report in &status.shards {
-        if let Some(stopped) = &report.stopped {
-            why.push(format!(
-                "shard {} stopped at position {}: {stopped}",
-                report.shard, report.applied
-            ));
-        }
-    }
-    let starting = status
-        .shards
-        .iter()
-        .filter(|report| !report.is_served(&status.node) && report.stopped.is_none())
-        .count();
-    if starting > 0 {
-        why.push(format!(
-            "{starting} of {} shards do not serve yet",
-            status.shards.len()
-        ));
-    }
-    let behind = status
-        .shards
-        .iter()
-        .filter(|report| !report.caught_up && report.is_served(&status.node));
-    let behind = behind.count();
-    if behind > 0 {
-        why.push(format!(
-            "{behind} copies have not caught up with their leaders yet"
-        ));
-    }
-    if status.shards.iter().any(|report| !report.finds_room()) {
-        why.push("requests find no room in the log: see log.budget_bytes".to_owned());
-    }
-    if status.silent_threads > 0 {
-        why.push(format!(
-            "{} shard threads do not answer",
-            status.silent_threads
-        ));
-    }
+    why.extend(status.problems());
     if why.is_empty() && !status.ready {
         why.push("not ready yet".into());
     }
@@ -367,38 +387,65 @@ async fn cluster(State(admin): State<Arc<Admin>>) -> Response {
         };
         return Json(joining).into_response();
     }
-    let Some(status) = admin.status().await else {
+    let (status, mut survey) = tokio::join!(admin.status(), admin.survey());
+    let (Some(status), Some(shards)) = (status, admin.shards.get()) else {
         return (StatusCode::SERVICE_UNAVAILABLE, OPENING).into_response();
     };
-    let record = admin
-        .membership
-        .get()
-        .and_then(|membership| membership.record());
-    let linked = admin.shards.get().map(|shards| shards.peers().linked());
-    let linked = linked.unwrap_or_default();
+    survey.insert(status.node.clone(), Ok(shards.summary(&status)));
+    let record = admin.membership.get().and_then(|of| of.record());
+    let placement: Vec<Vec<String>> = match &record {
+        Some(record) => {
+            let number = |replica: &PlacedReplica| format!("{:016x}", replica.node);
+            let placed = record.founding().into_iter();
+            placed.map(|of| of.iter().map(number).collect()).collect()
+        }
+        None => vec![vec![status.node.clone()]; shards.map().len_with_system()],
+    };
+    let groups = (0..)
+        .zip(&placement)
+        .map(|(shard, at)| Group::new(shard, at, &survey));
+    let groups: Vec<_> = groups.collect();
+    let linked = shards.peers().linked();
     let members = record.iter().flat_map(|record| record.members());
-    let other = |(node, member): (NodeId, &'_ Member)| Other {
-        node: member.node.clone(),
-        name: member.name.clone(),
-        address: member.address.clone(),
-        zone: member.zone.clone(),
-        linked: linked.contains(&node),
-        trouble: admin
-            .membership
-            .get()
-            .and_then(|of| of.lookout().trouble(&member.address)),
+    let other = |(node, member): (NodeId, &'_ Member)| {
+        let said = survey.get(&member.node);
+        let summary = said.and_then(|said| said.as_ref().ok());
+        let leads = |group: &&Group| group.leader.as_ref() == Some(&member.node);
+        Other {
+            node: member.node.clone(),
+            name: member.name.clone(),
+            address: member.address.clone(),
+            zone: member.zone.clone(),
+            linked: linked.contains(&node),
+            answers: summary.is_some(),
+            trouble: said.and_then(|said| said.as_ref().err().cloned()),
+            replicas: placement
+                .iter()
+                .filter(|at| at.contains(&member.node))
+                .count(),
+            leads: groups.iter().filter(leads).count(),
+            version: summary.map(|it| &*it.version),
+            problems: summary.map(|it| &*it.problems),
+            clock_ahead_ms: summary.map(|it| it.clock_ahead_ms),
+            messages_lost: summary.map(|it| it.messages_lost),
+        }
     };
     let cluster = Cluster {
         cluster: record.as_ref().map(|record| record.number()),
         name: record.as_ref().map(|record| &*record.name),
+        health: groups.iter().map(|group| group.health).max(),
         nodes: members.map(other).collect(),
-        version: env!("CARGO_PKG_VERSION"),
-        draining: admin.draining.load(Ordering::Relaxed),
-        connections: admin.admission.connections(),
-        last_panic: admin.last_panic.as_ref(),
-        node: &status,
+        groups: &groups,
+        own: admin.own(&status),
     };
     Json(cluster).into_response()
+}
+
+async fn node(State(admin): State<Arc<Admin>>) -> Response {
+    match admin.status().await {
+        Some(status) => Json(admin.own(&status)).into_response(),
+        None => readyz(State(admin)).await.into_response(),
+    }
 }
 
 async fn segments(State(admin): State<Arc<Admin>>, Path(shard): Path<u16>) -> Response {
@@ -422,11 +469,22 @@ async fn segments(State(admin): State<Arc<Admin>>, Path(shard): Path<u16>) -> Re
     Json(copies).into_response()
 }
 
+async fn registry(State(admin): State<Arc<Admin>>) -> Response {
+    let Some(shards) = admin.shards.get().cloned() else {
+        return (StatusCode::SERVICE_UNAVAILABLE, OPENING).into_response();
+    };
+    let read = tokio::task::spawn_blocking(move || shards.registry()).await;
+    match read.unwrap_or_else(|error| Err(error.to_string())) {
+        Ok(registry) => Json(registry).into_response(),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why + "\n").into_response(),
+    }
+}
+
 /// Whoever founds a cluster decides who has everybody's messages: the token is needed on loopback, too, and
 /// nobody else's machine may have read it on its way.
 async fn found(
     State(admin): State<Arc<Admin>>,
-    Extension(Caller(address)): Extension<Caller>,
+    Extension(caller): Extension<Caller>,
     Json(Founding { nodes }): Json<Founding>,
 ) -> Response {
     if admin.token.is_none() {
@@ -434,9 +492,9 @@ async fn found(
             "a cluster is founded with a credential: set admin.token_file, and send its token\n";
         return (StatusCode::FORBIDDEN, token).into_response();
     }
-    if !address.is_loopback() {
-        let local = "a cluster is founded from the machine of one of its nodes: this port has no TLS, and the \
-                     token would be read on its way\n";
+    if !caller.is_private {
+        let local = "a cluster is founded over TLS (admin.certificate), or from the machine of one of its nodes: \
+                     the token could be read on its way\n";
         return (StatusCode::FORBIDDEN, local).into_response();
     }
     let Some(membership) = admin.membership.get() else {
@@ -472,25 +530,10 @@ mod tests {
     fn a_node_whose_log_had_no_room_did_not_say_why_it_is_not_ready() {
         let after = |no_room_ms| {
             let report = crate::shards::ShardReport {
-                shard: 1,
-                replica: "1".into(),
-                thread: 0,
                 serves: true,
-                led_by: Some("1".into()),
-                lags: [].into(),
                 caught_up: true,
-                term: 1,
-                last: 1,
-                committed: 1,
-                applied: 1,
-                flushed: 0,
-                queued: 0,
-                sessions: 0,
-                outbox_entries: 0,
-                outbox_age_ms: 0,
-                inbox_lag_ms: 0,
                 no_room_ms,
-                stopped: None,
+                ..Default::default()
             };
             let node = NodeStatus {
                 shards: vec![report],

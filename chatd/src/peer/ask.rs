@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Method, Request, StatusCode, client::conn::http1, header};
 use hyper_util::rt::TokioIo;
+use rustls::{AlertDescription, Error};
 use rustls_pki_types::ServerName;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
@@ -14,6 +15,8 @@ use super::certificate::{Shown, Tls};
 
 /// For an answer that a node has at hand, with all that comes before it.
 pub(super) const LOOK: Duration = Duration::from_secs(2);
+/// For one for which it asks one other node, and writes a file.
+pub(super) const PROMISE: Duration = Duration::from_secs(8);
 /// For one for which it asks others.
 pub(super) const FOUND: Duration = Duration::from_secs(20);
 /// Bytes of a question and of an answer.
@@ -35,7 +38,25 @@ pub(super) async fn dial(
     stream.set_nodelay(true)?;
     // Not looked at: see `certificate`.
     let name = ServerName::from(address.ip());
-    TlsConnector::from(config).connect(name, stream).await
+    let connected = TlsConnector::from(config).connect(name, stream).await;
+    connected.map_err(in_words)
+}
+
+/// Adds to an error of TLS what to do about it.
+pub(super) fn in_words(error: io::Error) -> io::Error {
+    let words = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(Error::AlertReceived(AlertDescription::NoApplicationProtocol)) => {
+            "it speaks another version of the peer protocol: run the same chatd on all nodes"
+        }
+        Some(Error::AlertReceived(_)) => {
+            "it refuses this node's certificate: compare peer.certificate here with peer.ca there"
+        }
+        Some(Error::InvalidCertificate(_)) => {
+            "its certificate is refused: compare peer.certificate there with peer.ca here"
+        }
+        _ => return error,
+    };
+    io::Error::new(error.kind(), format!("{words} ({error})"))
 }
 
 /// One request to another node, on a connection of its own.

@@ -1,17 +1,15 @@
 //! The copies of a shard on all nodes that have one: what each has in segments, for whoever compares them.
 
-use std::{io, time::Duration};
+use std::time::Duration;
 
 use chat_wire::ids::{NodeId, ShardId};
 use futures_util::future::join_all;
-use hyper::{Method, StatusCode};
 use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{
-    ask::{LOOK, ask},
     membership::Membership,
-    record::Member,
+    survey::{get, why_unlinked},
 };
 use crate::shards::{InSegments, Shards};
 
@@ -51,11 +49,11 @@ pub(crate) async fn copies(
         let held = if node == membership.node() {
             here(shards, shard).await
         } else if linked.contains(&node) {
-            let told = timeout(WITHIN, there(membership, member, shard)).await;
+            let path = format!("/shards/{}/segments", shard.0);
+            let told = timeout(WITHIN, get(membership, member, &path)).await;
             told.unwrap_or_else(|late| Err(late.to_string()))
         } else {
-            let trouble = membership.lookout().trouble(&member.address);
-            Err(trouble.unwrap_or_else(|| "there is no link to it".into()))
+            Err(why_unlinked(membership, member))
         };
         ShardCopy {
             node: member.node.clone(),
@@ -75,31 +73,4 @@ pub(super) async fn here(shards: &Shards, shard: ShardId) -> Result<InSegments, 
     let shards = shards.clone();
     let asked = tokio::task::spawn_blocking(move || shards.in_segments(shard)).await;
     asked.unwrap_or_else(|error| Err(error.to_string()))
-}
-
-async fn there(
-    membership: &Membership,
-    member: &Member,
-    shard: ShardId,
-) -> Result<InSegments, String> {
-    let path = format!("/shards/{}/segments", shard.0);
-    let text = |error: io::Error| error.to_string();
-    let places = membership.lookout().resolve(&member.address).await;
-    let mut trouble = "its name has no address".to_owned();
-    for place in places.map_err(text)? {
-        let tls = membership.certificates().current();
-        let asked = ask(&tls, place, (Method::GET, path.as_str()), Vec::new(), LOOK).await;
-        trouble = match asked {
-            Ok(told) if !member.has_shown(&told.by) => "another node answers there".into(),
-            Ok(told) if told.status == StatusCode::OK => {
-                return serde_json::from_slice(&told.body).map_err(|error| error.to_string());
-            }
-            Ok(told) if told.status == StatusCode::NOT_FOUND => {
-                "it is of a version that does not tell".into()
-            }
-            Ok(told) => String::from_utf8_lossy(&told.body).trim().to_owned(),
-            Err(error) => error.to_string(),
-        };
-    }
-    Err(trouble)
 }

@@ -2,7 +2,8 @@
 //! link; some only ask or tell something once, which is how a cluster is founded.
 
 use std::{
-    sync::{Arc, OnceLock},
+    collections::BTreeMap,
+    sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -30,13 +31,16 @@ use super::{
     ask::BODY_BYTES,
     certificate::{ONCE, Shown},
     copies,
+    ends::Heard,
     greeting::{self, Answer, Greeting},
     link::Links,
     lookout::Card,
     membership::{Membership, Refused},
+    promise::Promise,
     record::Record,
+    survey,
 };
-use crate::watch::Watch;
+use crate::{clock, watch::Watch};
 
 /// For the handshake and greeting of whoever connects.
 const GREET: Duration = Duration::from_secs(2);
@@ -48,12 +52,16 @@ const STRANGERS: usize = 16;
 const KNOWN: usize = 64;
 /// After the system refused a connection.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Whoever is refused comes again each second: the log says each reason so often.
+const WARNS_EVERY_MS: u64 = 60_000;
 
 /// See the module.
 pub(crate) struct Door {
     membership: Arc<Membership>,
     /// Once this node serves.
     links: OnceLock<Arc<Links>>,
+    /// By reason of a refusal: when it is logged again.
+    warns_at_ms: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 impl Door {
@@ -67,6 +75,7 @@ impl Door {
         let door = Arc::new(Self {
             membership: Arc::clone(membership),
             links: OnceLock::new(),
+            warns_at_ms: Mutex::default(),
         });
         tokio::spawn(watch.task("peers", Arc::clone(&door).accept(listener)));
         door
@@ -116,46 +125,64 @@ impl Door {
         timeout(GREET, stream.read_exact(&mut bytes)).await??;
         let greeting = Greeting::decode(&bytes);
         let shown = Shown::by(stream.get_ref().1).context("it has shown no certificate")?;
-        let answer = self.judge(greeting, &shown);
-        timeout(GREET, stream.write_all(&[answer as u8])).await??;
+        let judged = self.judge(greeting, &shown);
+        let answer = match &judged {
+            Ok((links, _)) => [&[Answer::Welcome as u8][..], &links.nonce().to_le_bytes()].concat(),
+            Err(answer) => {
+                self.warn(*answer, greeting, &shown);
+                vec![*answer as u8]
+            }
+        };
+        timeout(GREET, stream.write_all(&answer)).await??;
         timeout(GREET, stream.flush()).await??;
         drop(place);
-        match (answer, self.links.get()) {
-            (Answer::Welcome, Some(links)) => links.hear(greeting.from, stream).await,
-            _ => bail!("{answer:?}: {} is {:?} here", shown.name, greeting.from),
+        if let Ok((links, heard)) = judged {
+            links.hear(greeting.from, heard, stream).await;
         }
         Ok(())
     }
 
-    fn judge(&self, greeting: Greeting, shown: &Shown) -> Answer {
-        let Some(record) = self.membership.record() else {
-            return Answer::Joining;
-        };
-        let is_one = record
-            .member(greeting.from)
-            .is_some_and(|member| member.has_shown(shown));
-        let own = self.membership.node();
-        if greeting.cluster != record.cluster
-            || greeting.to != own
-            || greeting.from == own
-            || !is_one
-        {
-            return Answer::Stranger;
+    /// Where whoever greets is heard, or what it is answered instead.
+    fn judge(&self, greeting: Greeting, shown: &Shown) -> Result<(&Links, Heard), Answer> {
+        let record = self.membership.record().ok_or(Answer::Joining)?;
+        if greeting.cluster != record.cluster {
+            return Err(Answer::OtherCluster);
         }
-        match self.links.get() {
-            None => Answer::Starting,
-            Some(links) if !links.has_kept(greeting) => Answer::Lost,
-            Some(_) => Answer::Welcome,
+        let own = self.membership.node();
+        let member = record.member(greeting.from);
+        let member = member.filter(|_| greeting.to == own && greeting.from != own);
+        if !member.ok_or(Answer::Stranger)?.has_shown(shown) {
+            return Err(Answer::OtherName);
+        }
+        let links = self.links.get().ok_or(Answer::Starting)?;
+        Ok((links, links.admit(greeting)?))
+    }
+
+    fn warn(&self, answer: Answer, greeting: Greeting, shown: &Shown) {
+        let Some(reason) = answer.refusal() else {
+            return;
+        };
+        let mut all = self
+            .warns_at_ms
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let (at_ms, now_ms) = (all.entry(reason).or_default(), clock::mono_ms());
+        if now_ms >= *at_ms {
+            *at_ms = now_ms + WARNS_EVERY_MS;
+            let node = format!("{:016x}", greeting.from.0);
+            tracing::warn!(node, name = shown.name, reason, "a node is refused");
         }
     }
 
     async fn answer(&self, stream: TlsStream<TcpStream>) -> Result<()> {
         let of_shards: Router = Router::new()
             .route("/shards/{shard}/segments", get(segments))
+            .route("/summary", get(summary))
             .with_state(self.links.get().cloned());
         let routes = Router::new()
             .route("/node", get(card))
             .route("/founding", post(found))
+            .route("/promise", put(promise))
             .route("/record", put(take))
             .layer(DefaultBodyLimit::max(BODY_BYTES))
             .with_state(Arc::clone(&self.membership))
@@ -195,6 +222,22 @@ async fn segments(State(links): State<Option<Arc<Links>>>, Path(shard): Path<u16
     }
 }
 
+async fn promise(
+    State(membership): State<Arc<Membership>>,
+    Json(to): Json<Promise>,
+) -> Result<(), Refused> {
+    membership.promise(&to).await
+}
+
+async fn summary(State(links): State<Option<Arc<Links>>>) -> Response {
+    let summary = match links {
+        Some(links) => survey::summary(links.shards()).await,
+        None => Err("it starts".into()),
+    };
+    let summary = summary.map_err(|why| (StatusCode::SERVICE_UNAVAILABLE, why));
+    summary.map(Json).into_response()
+}
+
 async fn take(State(membership): State<Arc<Membership>>, body: Bytes) -> Response {
     let taken = Record::parse(&body).map_err(|text| Refused {
         status: StatusCode::BAD_REQUEST,
@@ -222,28 +265,29 @@ mod tests {
         let door = Door {
             membership: Arc::clone(&membership),
             links: OnceLock::new(),
+            warns_at_ms: Mutex::default(),
         };
         let greeting = |from, to| Greeting {
             cluster: membership.record().map_or(0, |record| record.cluster),
             from: NodeId(from),
             to: NodeId(to),
-            life: 0,
-            log_end: 0,
+            process: greeting::Process::default(),
         };
-        assert_eq!(door.judge(greeting(2, 1), &shown), Answer::Joining);
+        let answer = |greeting| door.judge(greeting, &shown).map(drop).unwrap_err();
+        assert_eq!(answer(greeting(2, 1)), Answer::Joining);
         let members = (1..=3).map(|node| member(node, "a")).collect();
         membership
             .take(Record::new("x".into(), 1, members, Vec::new()))
             .unwrap();
-        assert_eq!(door.judge(greeting(2, 1), &shown), Answer::Starting);
+        assert_eq!(answer(greeting(2, 1)), Answer::Starting);
         for (from, to) in [(2, 3), (1, 1), (4, 1)] {
-            let answer = door.judge(greeting(from, to), &shown);
+            let answer = answer(greeting(from, to));
             assert_eq!(answer, Answer::Stranger, "{from} to {to}");
         }
         let other = Greeting {
             cluster: 0,
             ..greeting(2, 1)
         };
-        assert_eq!(door.judge(other, &shown), Answer::Stranger);
+        assert_eq!(answer(other), Answer::OtherCluster);
     }
 }

@@ -1,22 +1,27 @@
-//! How far the logs of the other nodes were on their disks: the file ENDS of the data directory. A node that
-//! comes back with less has not the directory that it had, but an older copy, or its disk has lost something. What it
-//! had acknowledged would be gone with its vote, so it is not heard.
+//! Which process of each other node is heard. The file ENDS of the data directory keeps how often the node had
+//! started and how far its log was on its disk. A node that comes back with less has an older copy of its directory, or
+//! its disk has lost something: what it had acknowledged would be gone with its vote, so it is not heard. Nor is a
+//! second process of a node while the first is connected: the two would vote twice.
 //!
 //! Known limits: each node says how far it is once a second, and that is written down every ten seconds.
 //! What was acknowledged later is not missed, if nobody else who has it is there.
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use chat_wire::ids::NodeId;
+use serde::{Deserialize, Serialize};
 
+use super::greeting::{Answer, Process};
 use crate::folder::{Folder, FolderError};
 
 const FILE: &str = "ENDS";
 const FILE_BYTES: u64 = 64 * 1024;
-/// Between two writes of the file.
+/// How often this node has started as one of a cluster, in decimal.
+const STARTS: &str = "STARTS";
+/// Between two writes of the file, unless a new process is heard.
 const WRITTEN_EVERY_MS: u64 = 10_000;
 
 /// See the module.
@@ -27,10 +32,44 @@ pub(super) struct Ends {
 
 #[derive(Default)]
 struct Known {
-    /// With the process that was heard last: its log may have grown since it began.
-    ends: BTreeMap<NodeId, (u64, u64)>,
+    nodes: BTreeMap<NodeId, Last>,
     is_written: bool,
-    written_ms: u64,
+    write_at_ms: u64,
+}
+
+/// The process of a node that was heard last, with the end of its log by now.
+#[derive(Default)]
+struct Last {
+    process: Process,
+    heard: Heard,
+}
+
+/// A process lives for as long as a connection holds this.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Heard(Arc<()>);
+
+/// As the file has it: end of the log, boot nonce, and the start number, which older files lack.
+#[derive(Deserialize, Serialize)]
+struct Written(u64, u64, #[serde(default)] u64);
+
+impl Last {
+    fn is_another_that_lives(&self, nonce: u64) -> bool {
+        self.process.nonce != nonce && Arc::strong_count(&self.heard.0) > 1
+    }
+}
+
+/// Counts this start durably, and returns its number. On a full disk that is the number of the start before.
+///
+/// # Errors
+/// [`FolderError`].
+pub(super) fn count_start(folder: &Folder) -> Result<u64, FolderError> {
+    let text = folder.read(STARTS, 64)?.unwrap_or_default();
+    let before: u64 = serde_json::from_slice(&text).unwrap_or(0);
+    let start = before.saturating_add(1);
+    match folder.replace(STARTS, format!("{start}\n").as_bytes()) {
+        Err(error) if error.kind() == std::io::ErrorKind::StorageFull => Ok(before),
+        written => written.map(|()| start),
+    }
 }
 
 impl Ends {
@@ -41,17 +80,23 @@ impl Ends {
     pub(super) fn open(folder: Folder, restored: bool) -> Result<Self, FolderError> {
         let text = folder.read(FILE, FILE_BYTES)?.filter(|_| !restored);
         // A file that cannot be read is as none: it is written anew.
-        let ends: Option<BTreeMap<String, (u64, u64)>> =
+        let written: Option<BTreeMap<String, Written>> =
             text.and_then(|text| serde_json::from_slice(&text).ok());
-        let node = |(node, known): (String, (u64, u64))| {
+        let node = |(node, Written(log_end, nonce, start)): (String, Written)| {
             let node = u64::from_str_radix(&node, 16).ok()?;
-            Some((NodeId(node), known))
+            let process = Process {
+                nonce,
+                start,
+                log_end,
+            };
+            let heard = Heard::default();
+            Some((NodeId(node), Last { process, heard }))
         };
-        let ends = ends.unwrap_or_default().into_iter().filter_map(node);
+        let nodes = written.unwrap_or_default().into_iter().filter_map(node);
         let known = Known {
-            ends: ends.collect(),
+            nodes: nodes.collect(),
             is_written: !restored,
-            written_ms: 0,
+            write_at_ms: 0,
         };
         Ok(Self {
             folder,
@@ -66,24 +111,40 @@ impl Ends {
     /// A node has so much of its log on its disk.
     pub(super) fn heard(&self, node: NodeId, end: u64) {
         let mut known = self.known();
-        let (before, _) = known.ends.entry(node).or_default();
-        if *before < end {
-            *before = end;
+        let last = &mut known.nodes.entry(node).or_default().process;
+        if last.log_end < end {
+            last.log_end = end;
             known.is_written = false;
         }
     }
 
-    /// Whether a process that began with so much of its node's log has all that the node had. Then it is the one
-    /// that is heard.
-    pub(super) fn has_kept(&self, node: NodeId, life: u64, began_at: u64) -> bool {
-        let mut known = self.known();
-        let (end, heard) = known.ends.entry(node).or_default();
-        let has_kept = *heard == life || began_at >= *end;
-        if has_kept && *heard != life {
-            *heard = life;
-            known.is_written = false;
+    /// A process of a node greets: from now on it is the one that is heard.
+    ///
+    /// # Errors
+    /// Why it is not.
+    pub(super) fn admit(&self, node: NodeId, process: Process) -> Result<Heard, Answer> {
+        let known = &mut *self.known();
+        let last = known.nodes.entry(node).or_default();
+        if last.is_another_that_lives(process.nonce) {
+            return Err(Answer::Twice);
         }
-        has_kept
+        let before = &mut last.process;
+        if before.nonce != process.nonce {
+            if process.start < before.start || process.log_end < before.log_end {
+                return Err(Answer::Lost);
+            }
+            // The end of its log counts when it says that it is synced.
+            (before.nonce, before.start) = (process.nonce, process.start);
+            (known.is_written, known.write_at_ms) = (false, 0);
+        }
+        Ok(last.heard.clone())
+    }
+
+    /// Whether another process of a node is heard than the one with this nonce.
+    pub(super) fn hears_another(&self, node: NodeId, nonce: u64) -> bool {
+        let known = self.known();
+        let last = known.nodes.get(&node);
+        last.is_some_and(|last| last.is_another_that_lives(nonce))
     }
 
     /// Writes down what is new, if it is time.
@@ -92,19 +153,20 @@ impl Ends {
     /// [`FolderError`]: it is tried again.
     pub(super) fn write(&self, now_ms: u64) -> Result<(), FolderError> {
         let mut known = self.known();
-        if known.is_written || now_ms < known.written_ms + WRITTEN_EVERY_MS {
+        if known.is_written || now_ms < known.write_at_ms {
             return Ok(());
         }
-        known.written_ms = now_ms;
-        let ends = known.ends.iter();
-        let ends: BTreeMap<_, _> = ends
-            .map(|(node, known)| (format!("{:016x}", node.0), known))
-            .collect();
-        let text = serde_json::to_vec(&ends).expect("names and numbers");
+        // Before the write: what is heard meanwhile is not in it.
+        (known.is_written, known.write_at_ms) = (true, now_ms + WRITTEN_EVERY_MS);
+        let nodes = known.nodes.iter().map(|(node, Last { process, .. })| {
+            let written = Written(process.log_end, process.nonce, process.start);
+            (format!("{:016x}", node.0), written)
+        });
+        let nodes: BTreeMap<_, _> = nodes.collect();
         drop(known);
-        self.folder.replace(FILE, &text)?;
-        self.known().is_written = true;
-        Ok(())
+        let text = serde_json::to_vec(&nodes).expect("names and numbers");
+        let written = self.folder.replace(FILE, &text);
+        written.inspect_err(|_| self.known().is_written = false)
     }
 }
 
@@ -112,23 +174,67 @@ impl Ends {
 mod tests {
     use super::*;
 
+    const NODE: NodeId = NodeId(1 << 60);
+
+    fn open(folder: &tempfile::TempDir, restored: bool) -> Ends {
+        Ends::open(Folder::open(folder.path()).unwrap(), restored).unwrap()
+    }
+
+    fn admit(ends: &Ends, nonce: u64, start: u64, log_end: u64) -> Result<Heard, Answer> {
+        ends.admit(
+            NODE,
+            Process {
+                nonce,
+                start,
+                log_end,
+            },
+        )
+    }
+
     /// It voted, and messages that two of three nodes had acknowledged were gone without a word.
     #[test]
     fn a_node_came_back_with_an_older_copy_of_its_directory() {
         let folder = tempfile::tempdir().unwrap();
-        let open = |restored| Ends::open(Folder::open(folder.path()).unwrap(), restored).unwrap();
-        let (ends, node) = (open(false), NodeId(1 << 60));
-        assert!(ends.has_kept(node, 1, 0), "nothing is known of it");
-        ends.heard(node, 700);
-        ends.heard(node, 600);
-        ends.write(WRITTEN_EVERY_MS).unwrap();
-        ends.heard(node, 701);
-        ends.write(WRITTEN_EVERY_MS + 1).unwrap();
-        assert!(!ends.has_kept(node, 2, 700) && ends.has_kept(node, 2, 701));
+        let ends = open(&folder, false);
+        admit(&ends, 1, 5, 0).expect("nothing is known of it");
+        ends.heard(NODE, 700);
+        ends.heard(NODE, 600);
+        ends.write(0).unwrap();
+        ends.heard(NODE, 701);
+        ends.write(1).unwrap();
+        assert_eq!(admit(&ends, 2, 6, 700).err(), Some(Answer::Lost));
+        admit(&ends, 2, 6, 701).unwrap();
         // It was written down before that, and a process that was heard may have written since it began.
-        let again = open(false);
-        assert!(again.has_kept(node, 1, 0));
-        assert!(!again.has_kept(node, 2, 699) && again.has_kept(node, 2, 700));
-        assert!(open(true).has_kept(node, 3, 1), "all nodes were put back");
+        let again = open(&folder, false);
+        admit(&again, 1, 5, 0).unwrap();
+        assert_eq!(admit(&again, 2, 6, 699).err(), Some(Answer::Lost));
+        assert_eq!(admit(&again, 2, 4, 900).err(), Some(Answer::Lost));
+        admit(&again, 2, 6, 700).unwrap();
+        admit(&open(&folder, true), 3, 1, 1).expect("all nodes were put back");
+    }
+
+    /// The two took the link from each other, and both voted.
+    #[test]
+    fn a_second_process_of_a_node_was_heard_while_the_first_lived() {
+        let folder = tempfile::tempdir().unwrap();
+        let ends = open(&folder, false);
+        let connections = [(); 2].map(|()| admit(&ends, 1, 1, 0).unwrap());
+        for connection in connections {
+            assert_eq!(admit(&ends, 2, 2, 9).err(), Some(Answer::Twice));
+            assert!(ends.hears_another(NODE, 2) && !ends.hears_another(NODE, 1));
+            drop(connection);
+        }
+        admit(&ends, 2, 2, 9).unwrap();
+    }
+
+    #[test]
+    fn starts_are_counted_and_a_file_without_them_is_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = Folder::open(folder.path()).unwrap();
+        assert_eq!([(); 2].map(|()| count_start(&own).unwrap()), [1, 2]);
+        own.replace(FILE, br#"{"1000000000000000":[700,1]}"#)
+            .unwrap();
+        let ends = open(&folder, false);
+        assert!(admit(&ends, 2, 1, 699).is_err() && admit(&ends, 2, 1, 700).is_ok());
     }
 }

@@ -78,7 +78,6 @@ fn join(folder: &Folder, address: SocketAddr) -> Result<Member, RecordError> {
         node,
         address: address.to_string(),
         certificate: Some(made.cert.pem()),
-        name: None,
-        zone: None,
+        ..Member::default()
     })
 }

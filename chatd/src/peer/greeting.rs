@@ -4,7 +4,7 @@
 use chat_wire::ids::NodeId;
 
 /// Bytes of a greeting.
-pub(super) const BYTES: usize = 40;
+pub(super) const BYTES: usize = 48;
 
 /// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,24 +12,39 @@ pub(super) struct Greeting {
     pub(super) cluster: u64,
     pub(super) from: NodeId,
     pub(super) to: NodeId,
-    /// The process that greets, drawn when it began, and how far its log was on the disk then.
-    pub(super) life: u64,
+    pub(super) process: Process,
+}
+
+/// One run of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Process {
+    /// The boot nonce: drawn when it began.
+    pub(super) nonce: u64,
+    /// Which start of its data directory it is.
+    pub(super) start: u64,
+    /// How far its log was on the disk when it began.
     pub(super) log_end: u64,
 }
 
 /// What it is answered, in one byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Go on.
+    /// Go on. The boot nonce of who answers follows.
     Welcome = 1,
     /// This node waits for its founding record.
     Joining = 2,
     /// It has one, and does not serve yet.
     Starting = 3,
-    /// This is another node, or one of another cluster, or it does not know who greets.
+    /// This is another node, or it does not know who greets.
     Stranger = 4,
-    /// The log of who greets had reached further.
+    /// The log of who greets had reached further, or it had started more often.
     Lost = 5,
+    /// Another process of the node that greets is connected.
+    Twice = 6,
+    /// This node is of another cluster.
+    OtherCluster = 7,
+    /// The node that greets was registered with another certificate name.
+    OtherName = 8,
 }
 
 impl Greeting {
@@ -39,8 +54,9 @@ impl Greeting {
             self.cluster,
             self.from.0,
             self.to.0,
-            self.life,
-            self.log_end,
+            self.process.nonce,
+            self.process.log_end,
+            self.process.start,
         ];
         for (place, word) in bytes.chunks_exact_mut(8).zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
@@ -55,13 +71,42 @@ impl Greeting {
             cluster: word(0),
             from: NodeId(word(8)),
             to: NodeId(word(16)),
-            life: word(24),
-            log_end: word(32),
+            process: Process {
+                nonce: word(24),
+                log_end: word(32),
+                start: word(40),
+            },
         }
     }
 }
 
 impl Answer {
+    /// What is wrong with the node that is answered so, and what to do; `None` if nothing is.
+    pub(super) const fn refusal(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Welcome | Self::Joining | Self::Starting => return None,
+            Self::Stranger => {
+                "it is not in the founding record, or has reached another node than it meant: see where the nodes' \
+                 peer.advertise lead"
+            }
+            Self::Lost => {
+                "its log had reached further: the data directory is an older copy of what it was, or its disk has \
+                 lost something. Stop it and put back the directory that it had"
+            }
+            Self::Twice => {
+                "another process with its node number is connected. If two run on copies of one data directory, stop \
+                 the copy; after a crash of the machine this ends within seconds"
+            }
+            Self::OtherCluster => {
+                "it is of another cluster: see to its data directory, and where the nodes' peer.advertise lead"
+            }
+            Self::OtherName => {
+                "its certificate has another name than its node number was registered with: give it its own \
+                 certificate and data directory"
+            }
+        })
+    }
+
     pub(super) fn decode(byte: u8) -> Option<Self> {
         let all = [
             Self::Welcome,
@@ -69,6 +114,9 @@ impl Answer {
             Self::Starting,
             Self::Stranger,
             Self::Lost,
+            Self::Twice,
+            Self::OtherCluster,
+            Self::OtherName,
         ];
         all.into_iter().find(|answer| *answer as u8 == byte)
     }
@@ -84,8 +132,11 @@ mod tests {
             cluster: 1 << 63 | 5,
             from: NodeId(6),
             to: NodeId(7 << 40),
-            life: 9,
-            log_end: 8,
+            process: Process {
+                nonce: 9,
+                start: 3,
+                log_end: 8,
+            },
         };
         assert_eq!(Greeting::decode(&greeting.encode()), greeting);
         assert_eq!(Answer::decode(Answer::Joining as u8), Some(Answer::Joining));

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use bytes::BytesMut;
+use bytes::{Buf as _, BytesMut};
 use chat_core::{
     host::ToHost,
     message::{ToSession, ToShard},
@@ -31,15 +31,21 @@ use tokio::{
 use tokio_rustls::{client, server};
 
 use super::{
-    ask::dial,
+    ask::{dial, in_words},
     certificate::Shown,
-    ends::Ends,
-    greeting::{Answer, Greeting},
+    ends::{self, Ends, Heard},
+    greeting::{Answer, Greeting, Process},
     lives::Lives,
     membership::Membership,
     record::{Member, Record},
 };
-use crate::{folder::Folder, mailboxes::Sessions, shards::Shards, watch::Watch};
+use crate::{
+    folder::Folder,
+    mailboxes::Sessions,
+    metrics::{Follower, Metrics},
+    shards::Shards,
+    watch::Watch,
+};
 
 /// Between two tries to connect.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -54,6 +60,12 @@ const OFFER_AGAIN: Duration = Duration::from_millis(10);
 /// Sessions are told of new leaders so often at most: each time all of them are looked at.
 const MOVED: Duration = Duration::from_millis(10);
 const READ_BYTES: usize = 256 * 1024;
+/// Unsent bytes that the kernel takes. What waits there is in no class any more, and holds up all of them.
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES: u32 = 128 * 1024;
+
+/// A connection that was welcome, and the boot nonce of the process at its other end.
+type Greeted = (client::TlsStream<TcpStream>, u64);
 
 /// All connections with other nodes.
 pub struct Links {
@@ -65,8 +77,8 @@ pub struct Links {
     ears: BTreeMap<NodeId, OneEar>,
     lives: Arc<Lives>,
     ends: Arc<Ends>,
-    /// This process, drawn when it began.
-    life: u64,
+    metrics: Arc<Metrics>,
+    process: Process,
 }
 
 /// A node is heard over one connection at a time.
@@ -105,10 +117,15 @@ impl Links {
         membership: &Arc<Membership>,
         record: &Arc<Record>,
         (peers, shards, sessions): (&Arc<Peers>, &Shards, &Arc<Sessions>),
-        watch: &Arc<Watch>,
+        (metrics, watch): (&Arc<Metrics>, &Arc<Watch>),
         restored: bool,
     ) -> Result<Arc<Self>> {
         let folder = Folder::open(membership.folder())?;
+        let process = Process {
+            nonce: rand::random(),
+            start: ends::count_start(&folder)?,
+            log_end: shards.began_at(),
+        };
         let ends = Arc::new(Ends::open(folder, restored)?);
         let own = membership.node();
         let others = record.members().filter(|(node, _)| *node != own);
@@ -121,7 +138,8 @@ impl Links {
             ears: others.map(|(node, _)| (node, OneEar::default())).collect(),
             lives: Arc::new(Lives::new(Arc::clone(&ends))),
             ends,
-            life: rand::random(),
+            metrics: Arc::clone(metrics),
+            process,
         });
         tokio::spawn(watch.task("leaders", Arc::clone(&links).tell_moved()));
         let lives = Arc::clone(&links.lives);
@@ -133,10 +151,14 @@ impl Links {
         Ok(links)
     }
 
-    /// Whether the log of who greets had never reached further than when it began.
-    pub(super) fn has_kept(&self, greeting: Greeting) -> bool {
-        self.ends
-            .has_kept(greeting.from, greeting.life, greeting.log_end)
+    /// Whether the process that greets is the one to hear of its node.
+    pub(super) fn admit(&self, greeting: Greeting) -> Result<Heard, Answer> {
+        self.ends.admit(greeting.from, greeting.process)
+    }
+
+    /// The boot nonce of this process.
+    pub(super) const fn nonce(&self) -> u64 {
+        self.process.nonce
     }
 
     /// The shards of this node.
@@ -154,8 +176,15 @@ impl Links {
     }
 
     /// Another node has greeted, and was answered: hears it until its connection ends.
-    pub(super) async fn hear(&self, node: NodeId, mut stream: server::TlsStream<TcpStream>) {
+    pub(super) async fn hear(
+        &self,
+        node: NodeId,
+        heard: Heard,
+        mut stream: server::TlsStream<TcpStream>,
+    ) {
         let ended = self.hear_one(node, &mut stream).await;
+        // Before the connection closes: whoever sees that may come again as another process.
+        drop(heard);
         let error = ended.err().map(|error| format!("{error:#}"));
         let node = format!("{:016x}", node.0);
         tracing::info!(node, error, "a node is not heard any more");
@@ -210,7 +239,10 @@ impl Links {
             if self.peers.is_over(connection) {
                 bail!("nothing can be said to it");
             }
-            arrived.reserve(READ_BYTES);
+            // What was read is still in use, as a rule: reserving takes a new buffer.
+            if arrived.capacity() - arrived.len() < READ_BYTES / 8 {
+                arrived.reserve(READ_BYTES);
+            }
             let within = if waits { OFFER_AGAIN } else { SILENT };
             match timeout(within, stream.read_buf(&mut arrived)).await {
                 Ok(Ok(0)) => return Ok(()),
@@ -231,8 +263,8 @@ impl Links {
         let member = self.record.member(node).expect("its links are to members");
         let mut was_there = false;
         loop {
-            let stream = match self.dial(node, member).await {
-                Ok(stream) => stream,
+            let greeted = match self.dial(node, member).await {
+                Ok(greeted) => greeted,
                 Err(error) => {
                     // It has ended, and nobody listens any more where it did.
                     if std::mem::take(&mut was_there) {
@@ -252,22 +284,16 @@ impl Links {
             was_there = true;
             let connection = self.peers.begins(node, Way::Out);
             let began = Instant::now();
-            let Err(error) = self.write(connection, stream).await;
+            let Err(error) = self.write(node, connection, greeted).await;
             tracing::debug!(node = member.node, %error, "a link has ended");
             self.ended(node, connection);
-            // Two processes with one directory end each other's.
-            if began.elapsed() < SELDOM {
-                tokio::time::sleep(SELDOM).await;
-            }
+            // A link that ends as soon as it begins must not keep a core busy.
+            tokio::time::sleep(AGAIN.saturating_sub(began.elapsed())).await;
         }
     }
 
     /// Tries all addresses that the node's name has: one that has moved may be at a new one.
-    async fn dial(
-        &self,
-        node: NodeId,
-        member: &Member,
-    ) -> io::Result<client::TlsStream<TcpStream>> {
+    async fn dial(&self, node: NodeId, member: &Member) -> io::Result<Greeted> {
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for address in self.membership.lookout().resolve(&member.address).await? {
             let tls = self.membership.certificates().current();
@@ -276,8 +302,8 @@ impl Links {
                 self.greet(node, member, address, stream).await
             };
             match timeout(CONNECT, connected).await {
-                Ok(Ok(stream)) => return Ok(stream),
-                Ok(Err(error)) => last = error,
+                Ok(Ok(greeted)) => return Ok(greeted),
+                Ok(Err(error)) => last = in_words(error),
                 Err(late) => last = late.into(),
             }
         }
@@ -290,7 +316,7 @@ impl Links {
         member: &Member,
         place: SocketAddr,
         mut stream: client::TlsStream<TcpStream>,
-    ) -> io::Result<client::TlsStream<TcpStream>> {
+    ) -> io::Result<Greeted> {
         let shown = Shown::by(stream.get_ref().1);
         if !shown.is_some_and(|shown| member.has_shown(&shown)) {
             return Err(io::Error::other("another node answers there"));
@@ -299,8 +325,7 @@ impl Links {
             cluster: self.record.cluster,
             from: self.membership.node(),
             to: node,
-            life: self.life,
-            log_end: self.shards.began_at(),
+            process: self.process,
         };
         stream.write_all(&greeting.encode()).await?;
         stream.flush().await?;
@@ -310,27 +335,51 @@ impl Links {
             offered.map_err(|refused| io::Error::other(refused.text))?;
         }
         match answer {
-            Some(Answer::Welcome) => Ok(stream),
+            Some(Answer::Welcome) => {
+                let nonce = stream.read_u64_le().await?;
+                self.is_heard(node, nonce)?;
+                Ok((stream, nonce))
+            }
             Some(Answer::Joining | Answer::Starting) => {
                 let starts = "it has its founding record, and does not serve yet";
                 Err(io::Error::new(io::ErrorKind::ConnectionRefused, starts))
             }
-            Some(Answer::Lost) => Err(io::Error::other(
-                "it does not hear this node, whose log had reached further: the data directory is an older copy of \
-                 what it was, or its disk has lost something. Stop this node and put back the directory that it had",
-            )),
-            _ => Err(io::Error::other(
-                "it does not know this node: it is of another cluster, or the certificate of one of both has \
-                 another name than when the cluster was founded",
-            )),
+            refused => {
+                let why = refused
+                    .and_then(Answer::refusal)
+                    .unwrap_or("no reason that is known");
+                Err(io::Error::other(format!(
+                    "this node is refused there: {why}"
+                )))
+            }
         }
+    }
+
+    /// Both connections of a link have to be with one process.
+    fn is_heard(&self, node: NodeId, nonce: u64) -> io::Result<()> {
+        if self.ends.hears_another(node, nonce) {
+            return Err(io::Error::other(
+                "another process answers there than the one that is heard with that node's number: if two run on \
+                 copies of one data directory, stop the copy",
+            ));
+        }
+        Ok(())
     }
 
     async fn write(
         &self,
+        node: NodeId,
         connection: Connection,
-        stream: client::TlsStream<TcpStream>,
+        (stream, nonce): Greeted,
     ) -> io::Result<Infallible> {
+        // Some sandboxes lack the option; the link works without it.
+        #[cfg(target_os = "linux")]
+        drop(socket2::SockRef::from(stream.get_ref().0).set_tcp_notsent_lowat(UNSENT_BYTES));
+        let to = Follower {
+            node: format!("{:016x}", node.0),
+        };
+        let frames = self.metrics.peer_frames_sent.get_or_create(&to).clone();
+        let bytes = self.metrics.peer_bytes_sent.get_or_create(&to).clone();
         let (mut reader, mut writer) = tokio::io::split(stream);
         // The other end says nothing here but that it is gone.
         let gone = reader.read_u8();
@@ -349,6 +398,9 @@ impl Links {
                     "the link has broken, or it takes too little",
                 ));
             };
+            self.is_heard(node, nonce)?;
+            frames.inc();
+            bytes.inc_by(frame.remaining() as u64);
             let written = async {
                 writer.write_all_buf(&mut frame).await?;
                 writer.flush().await

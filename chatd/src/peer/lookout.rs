@@ -46,12 +46,18 @@ pub struct Card {
     pub name: String,
     /// Where it says that it listens for other nodes.
     pub address: String,
+    /// Where clients reach it.
+    pub client_address: Option<String>,
+    /// Where operators do.
+    pub admin_address: Option<String>,
     /// Where it stands.
     pub zone: Option<String>,
     /// Of its program.
     pub version: String,
     /// The cluster that it is one of.
     pub cluster: Option<String>,
+    /// The cluster that it is founding.
+    pub founds: Option<String>,
     /// What it would found one with.
     pub wishes: Wishes,
 }

@@ -1,12 +1,10 @@
 //! How a node comes to be one of a cluster, and with whom.
 //!
 //! A node that is told to join waits. Somebody names the nodes, to any of them: the one with the lowest
-//! number writes the founding record to its disk, and then it is so. Whoever lacks the record is offered it
+//! number gets a promise of each (`promise`), writes the founding record to its disk, and then it is so.
+//! Whoever lacks the record is offered it
 //! whenever a link to it is tried, by any node that has it: so nothing has to be remembered of what was
 //! cut off in the middle. A node takes one record, ever.
-//!
-//! Known limit: two calls at once that name different nodes, some of them twice, make two clusters, each
-//! without those that the other one got first.
 
 use std::{
     collections::BTreeMap,
@@ -18,14 +16,15 @@ use std::{
 use axum::response::{IntoResponse, Response};
 use chat_core::placement::plan::plan;
 use chat_wire::ids::NodeId;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
 use hyper::{Method, StatusCode};
 use tokio::sync::watch;
 
 use super::{
-    ask::{FOUND, LOOK, ask},
+    ask::{FOUND, LOOK, PROMISE, ask},
     certificate::Certificates,
     lookout::{Card, Lookout, Wishes},
+    promise::{Promise, Promises},
     record::{Member, Record, RecordError},
 };
 use crate::folder::Folder;
@@ -48,6 +47,7 @@ pub struct Membership {
     record: watch::Sender<Option<Arc<Record>>>,
     /// One record is taken at a time.
     one: Mutex<()>,
+    promises: Promises,
 }
 
 impl IntoResponse for Refused {
@@ -79,6 +79,7 @@ impl Membership {
             certificates,
             record: watch::Sender::new(record.map(Arc::new)),
             one: Mutex::new(()),
+            promises: Promises::default(),
         }
     }
 
@@ -90,9 +91,12 @@ impl Membership {
     /// This node.
     #[must_use]
     pub fn card(&self) -> Card {
+        // In this order: a founding ends after its record is there, so one of the two shows it.
+        let founds = self.promises.under_way().clone();
         let cluster = self.record().map(|record| record.number());
         Card {
             cluster,
+            founds,
             ..self.own.clone()
         }
     }
@@ -204,28 +208,55 @@ impl Membership {
             })?;
             return Ok(Arc::new(record));
         }
-        let lost = join_all(chosen.iter().map(|card| self.is_lost(card))).await;
-        if let Some(lost) = lost.into_iter().flatten().next() {
-            return Err(refused(StatusCode::BAD_REQUEST, lost));
-        }
-        let taken = self.take(self.new_record(&chosen));
-        // Another call may have been faster.
-        match (taken, self.record()) {
-            (Err(refused), None) => Err(refused),
-            (_, Some(record)) => same(&self.own.name, record, named),
-            (Ok(()), None) => unreachable!("it was taken"),
-        }
+        let record = self.carry_out(&chosen).await?;
+        same(&self.own.name, record, named)
     }
 
-    /// The record says for ever where a node is: that must lead to it.
-    async fn is_lost(&self, card: &Card) -> Option<String> {
+    /// Founds a cluster of these nodes, this one first. Returns this node's record: another call may have been faster.
+    async fn carry_out(&self, chosen: &[Card]) -> Result<Arc<Record>, Refused> {
+        let places = try_join_all(chosen.iter().map(|card| self.find(card))).await?;
+        let record = self.new_record(chosen);
+        let _attempt = self.promises.attempt(record.number()).await;
+        if let Some(record) = self.record() {
+            return Ok(record);
+        }
+        let promise = Promise::new(
+            record.number(),
+            self.own.node.clone(),
+            self.own.address.clone(),
+        );
+        let promise = serde_json::to_vec(&promise).expect("names and numbers");
+        // One after the other: of two founders, who has the first node that they share gets all.
+        for place in places {
+            let asked = (Method::PUT, "/promise");
+            self.tell(place, asked, promise.clone(), PROMISE).await?;
+        }
+        self.take(record)?;
+        Ok(self.record().expect("it was taken"))
+    }
+
+    /// A founder asks for this node.
+    pub(super) async fn promise(&self, to: &Promise) -> Result<(), Refused> {
+        let given = match self.record() {
+            Some(record) => Err(format!("it is one of cluster {} already", record.number())),
+            None => self.promises.give(&self.folder, &self.lookout, to).await,
+        };
+        given.map_err(|why| {
+            let text = format!("{} cannot take part: {why}", self.own.name);
+            refused(StatusCode::CONFLICT, text)
+        })
+    }
+
+    /// Where a node answers. The record says for ever where it is: that must lead to it.
+    async fn find(&self, card: &Card) -> Result<SocketAddr, Refused> {
         let there = self.lookout.at(&card.address).await;
-        let is_it = there.iter().any(|(_, other)| other.node == card.node);
-        (!is_it).then(|| {
-            format!(
+        let found = there.iter().find(|(_, other)| other.node == card.node);
+        found.map(|(place, _)| *place).ok_or_else(|| {
+            let lost = format!(
                 "{} says that other nodes find it at {}, and it is not there: correct its peer.advertise",
                 card.name, card.address
-            )
+            );
+            refused(StatusCode::BAD_REQUEST, lost)
         })
     }
 
@@ -236,6 +267,9 @@ impl Membership {
             certificate: None,
             name: Some(card.name.clone()),
             zone: card.zone.clone(),
+            client_address: card.client_address.clone(),
+            admin_address: card.admin_address.clone(),
+            version: Some(card.version.clone()),
         };
         let Wishes {
             name,
@@ -273,7 +307,11 @@ impl Membership {
             .iter()
             .find(|member| member.node == self.own.node);
         if !own.is_some_and(|own| own.has_shown(&self.certificates.current().shown)) {
-            let text = format!("{} is not named in that record", self.own.name);
+            let text = format!(
+                "{} waits to join as node {}, which is not in the founding record: if its data directory is new, put \
+                 back the one that it had; the others go on without it",
+                self.own.name, self.own.node
+            );
             return Err(refused(StatusCode::CONFLICT, text));
         }
         record.write(&self.folder).map_err(|error: RecordError| {
@@ -325,11 +363,11 @@ impl Membership {
 
 /// The cluster is there: with those that are named now?
 fn same(own: &str, record: Arc<Record>, named: &[String]) -> Result<Arc<Record>, Refused> {
-    let is_one = |named: &String| {
-        let mut nodes = record.nodes.iter();
-        nodes.any(|node| is_called(named, &node.node, node.name.as_deref(), &node.address))
+    let is_named = |node: &Member| {
+        let mut named = named.iter();
+        named.any(|named| is_called(named, &node.node, node.name.as_deref(), &node.address))
     };
-    if named.len() == record.nodes.len() && named.iter().all(is_one) {
+    if named.len() == record.nodes.len() && record.nodes.iter().all(is_named) {
         return Ok(record);
     }
     let others = format!(
@@ -398,9 +436,8 @@ pub(super) mod tests {
         Member {
             node: format!("{node:016x}"),
             address: format!("{name}:7445"),
-            certificate: None,
             name: Some(name.into()),
-            zone: None,
+            ..Member::default()
         }
     }
 
@@ -429,6 +466,9 @@ pub(super) mod tests {
             zone: None,
             version: "1".into(),
             cluster: None,
+            founds: None,
+            client_address: None,
+            admin_address: None,
             wishes: Wishes {
                 name: "x".into(),
                 shards: 1,
@@ -468,6 +508,7 @@ pub(super) mod tests {
         };
         assert!(again(&["b", "0000000000000001"]).is_ok());
         assert_eq!(again(&["a"]), Err(StatusCode::CONFLICT));
+        assert_eq!(again(&["a", "a"]), Err(StatusCode::CONFLICT));
         assert_eq!(again(&["a", "c"]), Err(StatusCode::CONFLICT));
     }
 }

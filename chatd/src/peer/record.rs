@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_core::command::PlacedReplica;
+use chat_core::command::{Bootstrap, PlacedReplica, Placement, RegisteredNode, Registry};
 use chat_wire::ids::{MAX_SHARD, NodeId, mix64};
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ const VERSION: u32 = 2;
 pub struct Record {
     /// Of this form.
     pub version: u32,
-    /// Drawn at random: the ids of all replicas follow from it.
+    /// Drawn at random: the first generation and the ids of all replicas follow from it.
     pub cluster: u64,
     /// For people.
     #[serde(default)]
@@ -39,7 +39,7 @@ pub struct Record {
 }
 
 /// A node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Member {
     /// Its number, as the file NODE has it.
     pub node: String,
@@ -54,6 +54,15 @@ pub struct Member {
     /// Where it stands: copies of a shard are in zones apart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
+    /// Where clients reached it at the founding.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_address: Option<String>,
+    /// Where operators did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub admin_address: Option<String>,
+    /// Of its program then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
 }
 
 /// Why a data directory cannot take part in its cluster.
@@ -233,6 +242,36 @@ impl Record {
     #[must_use]
     pub fn founding(&self) -> Vec<Vec<PlacedReplica>> {
         (0..=self.shards).map(|shard| self.placed(shard)).collect()
+    }
+
+    /// The first command of the system shard, which makes rows of this record: the same whoever leads first.
+    #[must_use]
+    pub fn bootstrap(&self) -> Bootstrap {
+        let said = |text: &Option<String>| text.clone().unwrap_or_default();
+        let nodes = self.members().map(|(node, member)| RegisteredNode {
+            node: node.0,
+            name: said(&member.name),
+            zone: said(&member.zone),
+            peer_address: member.address.clone(),
+            client_address: said(&member.client_address),
+            admin_address: said(&member.admin_address),
+            version: said(&member.version),
+        });
+        let planned = |voters| Placement {
+            revision: 1,
+            voters,
+        };
+        let generation = u32::try_from(mix64(self.cluster) >> 32).expect("32 bits");
+        Bootstrap {
+            cluster_id: u128::from(self.cluster).to_be_bytes().to_vec().into(),
+            generation: generation.max(1),
+            shards: self.shards.into(),
+            registry: Some(Registry {
+                name: self.name.clone(),
+                nodes: nodes.collect(),
+            }),
+            plan: self.founding().into_iter().map(planned).collect(),
+        }
     }
 
     /// Who votes in a shard.

@@ -94,6 +94,7 @@ pub(super) async fn enter(
     let listener =
         listener.map_err(|error| listeners::bind_error(listen, "TCP", "peer.listen", error))?;
     let advertised = settings.peer.advertise.clone();
+    let address = advertised.unwrap_or_else(|| listen.to_string());
     let wishes = Wishes {
         name: settings.cluster.name.clone(),
         shards: settings.cluster.shards,
@@ -102,10 +103,13 @@ pub(super) async fn enter(
     let card = Card {
         node: format!("{:016x}", data.node.0),
         name: String::new(),
-        address: advertised.unwrap_or_else(|| listen.to_string()),
+        client_address: client_address(settings),
+        admin_address: Some(admin_address(settings, &address)),
+        address,
         zone: settings.peer.zone.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
         cluster: None,
+        founds: None,
         wishes,
     };
     if record.is_none() {
@@ -123,6 +127,28 @@ pub(super) async fn enter(
         door: Door::open(listener, &membership, watch),
         membership,
     }))
+}
+
+/// Where clients reach this node, if that is known.
+fn client_address(settings: &Settings) -> Option<String> {
+    // Clients elsewhere find nobody at a loopback address, or somebody else.
+    let local = settings.peer.listen.ip().is_loopback();
+    let is_reached = |address: &&SocketAddr| {
+        let ip = address.ip();
+        !ip.is_unspecified() && (local || !ip.is_loopback())
+    };
+    let listens = settings.listen.first().filter(is_reached);
+    let advertised = settings.edge.advertise.clone();
+    advertised.or_else(|| listens.map(ToString::to_string))
+}
+
+/// A port that listens on all addresses is reached at the host that other nodes know.
+fn admin_address(settings: &Settings, peer_address: &str) -> String {
+    let listen = settings.admin.listen;
+    match peer_address.rsplit_once(':') {
+        Some((host, _)) if listen.ip().is_unspecified() => format!("{host}:{}", listen.port()),
+        _ => listen.to_string(),
+    }
 }
 
 fn files(settings: &Settings) -> Result<Files> {
@@ -160,15 +186,7 @@ pub(super) async fn start(
     let others = others
         .map(|(node, _)| node)
         .filter(|node| *node != data.node);
-    // Clients elsewhere find nobody at a loopback address, or somebody else.
-    let local = settings.peer.listen.ip().is_loopback();
-    let is_reached = |address: &&SocketAddr| {
-        let ip = address.ip();
-        !ip.is_unspecified() && (local || !ip.is_loopback())
-    };
-    let listens = settings.listen.first().filter(is_reached);
-    let advertised = settings.edge.advertise.clone();
-    let clients = advertised.or_else(|| listens.map(ToString::to_string));
+    let clients = client_address(settings);
     let peers = Peers::new(data.node, others).with_clients_at(clients.unwrap_or_default());
     let peers = Arc::new(peers);
     // The note goes when all is told.
@@ -178,9 +196,15 @@ pub(super) async fn start(
     if let (Some(entered), Some(record)) = (entered, record) {
         // Before anybody hears of a vote.
         record::note_votes(data.folder())?;
-        let (sessions, _, watch) = parts;
+        let (sessions, metrics, watch) = parts;
         let linked = (&peers, &shards, sessions);
-        let links = Links::open(&entered.membership, &record, linked, watch, restored)?;
+        let links = Links::open(
+            &entered.membership,
+            &record,
+            linked,
+            (metrics, watch),
+            restored,
+        )?;
         entered.door.leads_to(&links);
     }
     Ok((shards, join))
@@ -229,6 +253,7 @@ async fn start_shards(
             },
             shards: record.map_or(settings.cluster.shards, |record| record.shards),
             host: HostSettings {
+                bootstrap: record.map(|record| Arc::new(record.bootstrap())),
                 limits: limits(settings),
                 outbox_bytes: settings.cluster.outbox_bytes,
                 known_users_only: settings.cluster.known_users_only,

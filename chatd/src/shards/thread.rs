@@ -12,7 +12,8 @@ use std::{
 use chat_core::{
     host::{Counters, ShardStatus, ToHost},
     message::{LIST_KEEPS, Now},
-    peer::ToNode,
+    peer::{Segments, ToNode},
+    placement::map::SYSTEM,
     shard::walk::{WalkPage, WalkRequest},
 };
 use chat_node::{
@@ -50,6 +51,8 @@ pub(super) enum ToThread {
     Walk(WalkRequest, Sender<WalkPage>),
     /// What a shard has in segments; `None` if it is not here.
     Segments(ShardId, Sender<Option<InSegments>>),
+    /// Registry and plan of the system shard.
+    Registry(Sender<Result<serde_json::Value, String>>),
     /// Finish what is under way, and end.
     Stop,
 }
@@ -142,6 +145,10 @@ impl Thread {
                 let store = self.worker.host().store(shard);
                 drop(answer.try_send(store.map(|store| InSegments::of(store.shard()))));
             }
+            ToThread::Registry(answer) => {
+                let system = self.worker.host().store(SYSTEM);
+                drop(answer.try_send(super::registry::read(system)));
+            }
             ToThread::Stop => {
                 self.worker.take(now, ToWorker::Finish, &mut self.said);
                 return true;
@@ -155,7 +162,9 @@ impl Thread {
         let busy = self.shared.peers.busy();
         self.worker.host_mut().set_busy(busy);
         self.worker.step(now, &mut self.said);
-        self.carry(now);
+        if !self.said.is_empty() {
+            Arc::clone(&self.shared).peers.at_once(|| self.carry(now));
+        }
         self.count();
     }
 
@@ -171,6 +180,12 @@ impl Thread {
                         .say(node, &ToNode::Replica(shard, message));
                 }
                 FromWorker::Segments(node, shard, said) => {
+                    if let Segments::Piece { piece, .. } = &said {
+                        self.shared
+                            .metrics
+                            .snapshot_sent_bytes
+                            .inc_by(piece.len() as u64);
+                    }
                     self.shared.peers.say(node, &ToNode::Segments(shard, said));
                 }
                 FromWorker::Led(shard, term) => self.shared.peers.led_here(shard, term),
@@ -233,5 +248,8 @@ impl Thread {
             .cold_reads_again
             .inc_by(now.cold_again - before.cold_again);
         self.counted.clone_from(now);
+        if let installed @ 1.. = self.worker.take_installed() {
+            metrics.snapshots_installed.inc_by(installed);
+        }
     }
 }
