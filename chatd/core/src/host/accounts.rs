@@ -193,7 +193,10 @@ impl Accounts {
             Some(_) if is_known => 0,
             Some(units) => one.burst.saturating_sub_signed(units),
         };
-        account.user.take(all, now.mono_ms, pays);
+        // Each device of a user with nothing left says so: that is no debt.
+        let has = account.user.units(all, now.mono_ms).max(0);
+        let most = left.map_or(pays, |units| has.abs_diff(units.min(0)));
+        account.user.take(all, now.mono_ms, pays.min(most));
         let bucket = account.device(settings, now, device);
         bucket.take(one, now.mono_ms, pays);
         Allowance {

@@ -60,7 +60,7 @@ pub(super) struct Purse {
     total: u64,
     /// Inboxes made, and not said yet.
     inboxes: u32,
-    /// Until when nothing passes because of the user's bucket.
+    /// Until when nothing passes because of the user's bucket; 0 if that was never so.
     wait_until_ms: u64,
     /// Until when nobody new is written to.
     strangers_until_ms: u64,
@@ -99,9 +99,16 @@ impl Purse {
         self.wait(now, Wait::Strangers, allowance.strangers_wait_ms);
     }
 
-    /// What the device has left.
+    /// What the device has left, for a new leader: no more than it gained since its user's bucket was empty, which
+    /// that leader knows nothing of.
     pub(super) fn left(&mut self, limits: &Limits, now: Now) -> i64 {
-        self.device.units(device_rate(limits), now.mono_ms)
+        let rate = device_rate(limits);
+        let left = self.device.units(rate, now.mono_ms);
+        if self.wait_until_ms == 0 {
+            return left;
+        }
+        let mut since_empty = Bucket::with(rate, self.wait_until_ms.min(now.mono_ms), 0);
+        left.min(since_empty.units(rate, now.mono_ms))
     }
 
     /// The shard, or the node, says to wait.
@@ -111,7 +118,10 @@ impl Purse {
             Wait::Strangers => &mut self.strangers_until_ms,
             Wait::Overload => &mut self.shed_until_ms,
         };
-        *until_ms = now.mono_ms + u64::from(ms);
+        *until_ms = match ms {
+            0 => now.mono_ms.min(*until_ms),
+            _ => now.mono_ms + u64::from(ms),
+        };
     }
 
     /// A frame that only tells something: it is never refused, and what follows waits longer.

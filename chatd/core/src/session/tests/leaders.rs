@@ -496,3 +496,39 @@ fn who_watches_somebody_watches_on_at_the_next_leader() {
     node.run(20_000);
     assert!(shown(&node) > before, "bob has gone");
 }
+
+/// A session has what its device may spend wherever it is, and the user's shard hears of it in slices. Together
+/// they passed 1.23 times the limit.
+#[test]
+fn each_new_leader_gave_a_user_with_three_devices_a_full_bucket() {
+    const SECONDS: u32 = 12;
+    let mut node = Node::new(2, 1);
+    let limits = node.settings.limits;
+    // Each has one message on its way, and says it again until it is taken.
+    let mut devices = [1, 2, 3].map(|device| (node.attach("ann", device, None), node.id(), 0));
+    let mut passed = 0;
+    for ms in 1..=1_000 * SECONDS {
+        for (session, id, req) in &mut devices {
+            let answer = node.answer(*session, *req).filter(|_| *req > 0);
+            node.clients.get_mut(session).unwrap().frames.clear();
+            if let Some(Body::Sent(_)) = answer {
+                (*id, passed) = (node.id(), passed + 1);
+            }
+            if answer.is_some() || *req == 0 {
+                *req += 1;
+                let send = Node::send_of(*id, To::Name("bob".into()), "x");
+                node.frame(*session, *req, Body::Send(send));
+            }
+        }
+        node.run(1);
+        if ms % 5_000 == 0 {
+            others_lead(&mut node);
+        }
+    }
+    let a_device = limits.sends_burst + SECONDS * limits.sends_per_second;
+    let limit = node.settings.user_devices * a_device;
+    assert!(
+        (limit * 3 / 4..=limit * 11 / 10).contains(&passed),
+        "{passed} of {limit}"
+    );
+}
