@@ -328,6 +328,25 @@ impl Peers {
         true
     }
 
+    /// What is said meanwhile wakes no writer before the end, so that a pass over all shards leaves as one frame.
+    pub fn at_once(&self, speak: impl FnOnce()) {
+        let asleep = self.links.values().filter_map(|link| {
+            let mut locked = lock(link);
+            Some((link, locked.broke, locked.waker.take()?))
+        });
+        let asleep: Vec<_> = asleep.collect();
+        speak();
+        for (link, broke, waker) in asleep {
+            let mut link = lock(link);
+            if link.broke == broke && link.waiting.bytes() == 0 {
+                link.waker.get_or_insert(waker);
+            } else {
+                drop(link);
+                waker.wake();
+            }
+        }
+    }
+
     /// Hands a session's request to where its shard is led. Never waits.
     #[must_use]
     pub fn forward(&self, asked: &Asked, to: ToShard) -> Forwarded {

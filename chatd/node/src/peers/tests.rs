@@ -457,3 +457,34 @@ fn what_is_written_waits_no_more() {
     assert_eq!(written(&peers, to_b).unwrap().len(), 10);
     assert_eq!(lock(&peers.links[&B]).waiting.bytes(), 0);
 }
+
+#[test]
+fn the_first_message_of_a_pass_woke_the_writer_and_left_alone() {
+    struct Woken(AtomicBool);
+    impl std::task::Wake for Woken {
+        fn wake(self: std::sync::Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let (peers, [to_b, from_b, ..]) = connected();
+    let woken = std::sync::Arc::new(Woken(AtomicBool::new(false)));
+    let waker = Waker::from(woken.clone());
+    let was_woken = || woken.0.swap(false, Ordering::Relaxed);
+    let sleep = || {
+        while peers
+            .poll_write(to_b, &Context::from_waker(&waker))
+            .is_ready()
+        {}
+    };
+    let say = |node| assert!(peers.say(node, &ToNode::Leads(SHARD, 1)));
+    sleep();
+    peers.at_once(|| say(C));
+    peers.at_once(|| {
+        say(B);
+        assert!(!was_woken());
+    });
+    assert!(was_woken());
+    sleep();
+    peers.at_once(|| assert!(peers.ended(from_b)));
+    assert!(was_woken());
+}
