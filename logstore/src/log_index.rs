@@ -37,6 +37,8 @@ struct IndexedEntry {
     term: u64,
     kind: u8,
     payload: Bytes,
+    /// Bytes of the payloads before it, from some entry on: only differences mean something.
+    offset: u64,
 }
 
 /// The log of one shard, in RAM.
@@ -88,6 +90,7 @@ impl LogIndex {
                 term: entry.term,
                 kind: entry.kind,
                 payload: entry.payload,
+                offset: self.end_offset(),
             });
         }
         Ok(())
@@ -211,6 +214,18 @@ impl LogIndex {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Bytes of the payloads that are there behind a position, in constant time.
+    #[must_use]
+    pub fn bytes_after(&self, position: u64) -> u64 {
+        let next = self.slot(position.max(self.compacted).saturating_add(1));
+        next.map_or(0, |next| self.end_offset() - next.offset)
+    }
+
+    fn end_offset(&self) -> u64 {
+        let last = self.slots.back();
+        last.map_or(0, |last| last.offset + last.payload.len() as u64)
     }
 
     fn slot(&self, position: u64) -> Option<&IndexedEntry> {

@@ -95,7 +95,7 @@ const FLUSHED_AT_ONCE: usize = 8;
 /// Those that hold less are not: there would be ever more and smaller segments.
 const SHORT_FLUSH_BYTES: u64 = 256 * 1024;
 /// A tick of Raft, in ms.
-pub const TICK_MS: u64 = 100;
+pub const TICK_MS: u64 = 50;
 
 /// The shards of one thread. Add them, then alternate: [`Host::step`] with everything
 /// that happened, [`Host::poll`] once, do the effects; poll again at
@@ -110,6 +110,8 @@ pub struct Host<S: ShardStore> {
     down: BTreeMap<ShardId, Down>,
     next_tick_ms: u64,
     ticks: usize,
+    /// Shards that count every tick, since they miss a leader. All others are looked at with the heartbeats.
+    electing: BTreeSet<ShardId>,
     handover: Handover,
     /// The shard that the next poll begins with.
     next_shard: ShardId,
@@ -137,6 +139,7 @@ impl<S: ShardStore> Host<S> {
             down: BTreeMap::new(),
             next_tick_ms: 0,
             ticks: 0,
+            electing: BTreeSet::new(),
             handover: Handover::default(),
             next_shard: ShardId(0),
             shared: Shared::new(settings),
@@ -172,6 +175,7 @@ impl<S: ShardStore> Host<S> {
             self.next_tick_ms = now.mono_ms + TICK_MS;
         }
         self.shards.insert(shard, new);
+        self.electing.insert(shard);
         self.dirty.insert(shard);
         self.shared.now = now;
         Ok(())
@@ -352,6 +356,7 @@ impl<S: ShardStore> Host<S> {
         for shard in self.shards.values_mut() {
             if shard.led_by() == Some(node) && shard.copy.stopped.is_none() {
                 shard.copy.replica.leader_is_gone();
+                self.electing.insert(shard.copy.id);
             }
         }
     }
@@ -449,17 +454,38 @@ impl<S: ShardStore> Host<S> {
         // A long pause of the process is one tick, not a hundred.
         self.next_tick_ms = (self.next_tick_ms + TICK_MS).max(now_ms.saturating_sub(TICK_MS) + 1);
         self.ticks += 1;
-        // All that is led here says so at the same ticks: another node hears and answers it together.
-        let beats = self.ticks.is_multiple_of(HEARTBEAT_TICKS);
-        for (id, shard) in &mut self.shards {
-            self.shared.trail.enter(shard.footprint());
-            if shard.tick(&mut self.shared, beats) {
-                self.dirty.insert(*id);
-            }
+        self.electing.retain(|id| {
+            let Some(shard) = self.shards.get_mut(id).filter(|it| it.misses_leader()) else {
+                return false;
+            };
+            self.dirty
+                .extend(shard.tick(&mut self.shared, 1).then_some(*id));
+            true
+        });
+        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+            self.beat();
         }
         self.shared.trail.leave();
         self.handover
             .go_on(&mut self.shards, &self.shared, &mut self.dirty);
+    }
+
+    /// All that is led here says so at once: another node hears and answers it together. A follower counts one tick,
+    /// which the next word of its leader undoes; if none came, it counts all since then.
+    fn beat(&mut self) {
+        for (id, shard) in &mut self.shards {
+            let ticks = if shard.copy.replica.is_leader() {
+                HEARTBEAT_TICKS
+            } else if !shard.misses_leader() {
+                1
+            } else if self.electing.insert(*id) {
+                HEARTBEAT_TICKS
+            } else {
+                continue;
+            };
+            self.dirty
+                .extend(shard.tick(&mut self.shared, ticks).then_some(*id));
+        }
     }
 
     fn advance(&mut self, id: ShardId) {

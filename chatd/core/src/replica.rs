@@ -22,6 +22,7 @@ use raft::{
 };
 use std::collections::{BTreeSet, VecDeque};
 
+mod election;
 mod guest;
 mod peer;
 
@@ -32,12 +33,9 @@ use crate::{
 use guest::Guest;
 use peer::Aside;
 
+pub(crate) use election::{ELECTION_TICKS, HEARTBEAT_TICKS};
 pub use peer::{PeerMessage, Promise};
 
-/// Ticks without a leader before a replica campaigns; a tick is 100 ms.
-pub(crate) const ELECTION_TICKS: usize = 10;
-/// Ticks between two heartbeats of a leader. With many shards they are all that an idle node does.
-pub(crate) const HEARTBEAT_TICKS: usize = 3;
 /// Bytes of entries in one message between replicas.
 const MESSAGE_BYTES: u64 = 1024 * 1024;
 /// Bytes that are proposed and not committed at most; more is refused.
@@ -45,6 +43,9 @@ const UNCOMMITTED_BYTES: u64 = 64 * 1024 * 1024;
 /// Bytes of committed entries in one ready at most. Raft copies them, and only their last
 /// position is used: after a start it is all of the log, in turns with other shards.
 const COMMITTED_BYTES: u64 = 1024 * 1024;
+
+/// A replica with more committed entries than this to apply had better not lead: it would serve only after them.
+const UNAPPLIED_ENTRIES: u64 = 1024;
 
 /// Why a replica cannot start.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -114,11 +115,6 @@ pub(crate) enum Content {
     Nothing,
 }
 
-/// Between replicas that ask for votes because the leader is gone: the first has them by then.
-const TICKS_APART: u32 = 2;
-/// Whoever is to lead has so much longer to ask for votes before the others do.
-const BEHIND_TICKS: usize = 3;
-
 /// What is ready.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
@@ -133,17 +129,37 @@ pub(crate) struct Taken {
     pub confirmed: Vec<(u64, u64)>,
 }
 
+/// What a replica has done since it began.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    /// Terms in which it was a candidate, also at a leader's wish.
+    pub elections: u64,
+    /// Transfers of leadership that it began.
+    pub transfers: u64,
+    /// Rounds of [`Replica::confirm`].
+    pub read_rounds: u64,
+}
+
+/// Who was asked to take over, and has not answered.
+#[derive(Clone, Copy, Debug)]
+struct Successor {
+    replica: ReplicaId,
+    /// Whether it is to lead even if it had better not.
+    must: bool,
+    /// Until the question is given up.
+    ticks: usize,
+}
+
 /// One copy of a shard.
 pub(crate) struct Replica<S: ShardStore> {
     shard: ShardId,
     id: ReplicaId,
     raft: RawNode<Guest<S>>,
     seed: u64,
-    /// Term and role for which the election timeout was drawn.
-    drawn_for: (u64, StateRole),
-    timeout_ticks: usize,
     /// Ticks until this replica asks for votes, because the leader's process is gone.
-    campaign_in: Option<u32>,
+    campaign_in: Option<usize>,
+    successor: Option<Successor>,
+    counts: Counts,
     /// The last ready that went to the disk, and the last one of which it is known to be there.
     sent_to_disk: u64,
     persisted: u64,
@@ -202,9 +218,9 @@ impl<S: ShardStore> Replica<S> {
             id,
             raft,
             seed,
-            drawn_for: (u64::MAX, StateRole::Follower),
-            timeout_ticks: 0,
             campaign_in: None,
+            successor: None,
+            counts: Counts::default(),
             sent_to_disk: 0,
             persisted: 0,
             waiting: VecDeque::new(),
@@ -215,7 +231,6 @@ impl<S: ShardStore> Replica<S> {
             begins_at: None,
         };
         replica.begins_at = (!replica.is_alone()).then(|| replica.positions().1);
-        replica.fix_timeout();
         Ok(replica)
     }
 
@@ -229,17 +244,25 @@ impl<S: ShardStore> Replica<S> {
     /// # Errors
     /// [`ReplicaError`] if raft refuses.
     pub(crate) fn campaign(&mut self) -> Result<(), ReplicaError> {
-        let result = self.raft.campaign();
-        self.fix_timeout();
-        result.map_err(|error| ReplicaError {
+        self.raft.campaign().map_err(|error| ReplicaError {
             shard: self.shard,
             reason: error.to_string(),
         })
     }
 
-    /// A tenth of a second has passed.
+    /// Whether it neither leads nor has heard a leader since the last tick.
+    pub(crate) fn misses_leader(&self) -> bool {
+        !self.is_leader() && (self.leader().is_none() || self.raft.raft.election_elapsed > 0)
+    }
+
+    /// A tick has passed.
     pub(crate) fn tick(&mut self) {
+        self.set_timeout();
         self.raft.tick();
+        self.successor = self.successor.and_then(|asked| {
+            let ticks = asked.ticks.checked_sub(1)?;
+            self.is_leader().then_some(Successor { ticks, ..asked })
+        });
         if self.leader().is_some() {
             self.campaign_in = None;
         }
@@ -251,7 +274,6 @@ impl<S: ShardStore> Replica<S> {
             }
             ticks => ticks.map(|ticks| ticks - 1),
         };
-        self.fix_timeout();
     }
 
     /// The process of the leader is gone. This replica forgets it, or it would refuse its vote to others
@@ -261,13 +283,10 @@ impl<S: ShardStore> Replica<S> {
         let Some(gone) = self.leader().filter(|gone| *gone != self.id) else {
             return;
         };
-        let order = |replica: u64| chat_wire::ids::mix64(replica ^ gone.0);
-        let voters = self.store().voters().iter().map(|voter| voter.replica);
-        let before = voters.filter(|it| *it != gone.0 && order(*it) < order(self.id.0));
-        self.campaign_in = Some(TICKS_APART * u32::try_from(before.count()).unwrap_or(u32::MAX));
+        let voters = self.store().voters();
+        self.campaign_in = Some(election::succession_ticks(voters, self.id, gone));
         let term = self.raft.raft.term;
         self.raft.raft.become_follower(term, 0);
-        self.fix_timeout();
     }
 
     /// Gives leadership to another one that is there, of those that had not better decline it the one with most of the
@@ -285,9 +304,29 @@ impl<S: ShardStore> Replica<S> {
         let Some(next) = next.map(|(id, _)| *id) else {
             return false;
         };
-        self.raft.transfer_leader(next);
-        self.fix_timeout();
+        self.ask_to_lead(ReplicaId(next), ends);
         true
+    }
+
+    /// Raft takes no proposal during a transfer, and one that fails takes an election timeout: so it begins only when
+    /// the other one has [answered](Self::answered) a heartbeat.
+    fn ask_to_lead(&mut self, replica: ReplicaId, must: bool) {
+        self.successor = Some(Successor {
+            replica,
+            must,
+            ticks: ELECTION_TICKS,
+        });
+        self.raft.ping();
+    }
+
+    fn answered(&mut self, from: ReplicaId) {
+        if let Some(asked) = self.successor.take_if(|asked| asked.replica == from)
+            && self.is_leader()
+            && (asked.must || !self.declining.contains(&from))
+        {
+            self.counts.transfers += u64::from(!self.is_handing_over());
+            self.raft.transfer_leader(from.0);
+        }
     }
 
     /// Whether another one is about to lead. Ends by itself after [`ELECTION_TICKS`].
@@ -308,8 +347,7 @@ impl<S: ShardStore> Replica<S> {
         let progress = self.raft.raft.prs().get(first);
         let is_there = progress.is_some_and(|it| it.recent_active && it.matched == last);
         if is_there {
-            self.raft.transfer_leader(first);
-            self.fix_timeout();
+            self.ask_to_lead(ReplicaId(first), false);
         }
         is_there
     }
@@ -335,7 +373,6 @@ impl<S: ShardStore> Replica<S> {
         }]
         .into();
         let proposed = self.raft.raft.step(message).is_ok();
-        self.fix_timeout();
         proposed.then(|| (self.raft.raft.raft_log.last_index(), self.raft.raft.term))
     }
 
@@ -354,10 +391,12 @@ impl<S: ShardStore> Replica<S> {
             return Err(LostLog { last });
         }
         let (from, kind) = (message.from(), message.kind());
-        let known = message.commit();
+        let (known, term) = (message.commit(), self.term());
         self.hear(from, message.aside);
         // Raft refuses what comes too late.
         drop(self.raft.step(message.into_raft()));
+        // A pre-vote that was won, or a leader's wish.
+        self.counts.elections += u64::from(self.term() > term && self.raft.raft.vote == self.id.0);
         self.fix_next(from);
         if self.leader() == Some(from) {
             self.caught_up |= self.positions().0 >= self.heard.committed;
@@ -369,9 +408,9 @@ impl<S: ShardStore> Replica<S> {
                 self.begins_at = self.begins_at.filter(|begins_at| known < *begins_at);
                 self.say_where_it_begins();
             }
+            MessageType::MsgHeartbeatResponse => self.answered(from),
             _ => {}
         }
-        self.fix_timeout();
         Ok(())
     }
 
@@ -393,6 +432,10 @@ impl<S: ShardStore> Replica<S> {
     /// Whether it had everything that was committed, once since it began.
     pub(crate) const fn has_caught_up(&self) -> bool {
         self.caught_up
+    }
+
+    pub(crate) const fn counts(&self) -> Counts {
+        self.counts
     }
 
     /// How many entries of the log each other one is not known to have, if this one leads.
@@ -483,10 +526,14 @@ impl<S: ShardStore> Replica<S> {
     }
 
     fn aside(&self) -> Aside {
+        let unapplied = self
+            .heard
+            .committed
+            .saturating_sub(self.raft.raft.raft_log.applied);
         Aside {
             everywhere: self.everywhere(),
             committed: self.positions().1,
-            declines: self.declines,
+            declines: self.declines || unapplied > UNAPPLIED_ENTRIES,
         }
     }
 
@@ -596,7 +643,6 @@ impl<S: ShardStore> Replica<S> {
         let ready = ready.min(self.sent_to_disk);
         self.raft.on_persist_ready(ready);
         self.persisted = self.persisted.max(ready);
-        self.fix_timeout();
     }
 
     /// Everything up to this position is applied.
@@ -606,7 +652,6 @@ impl<S: ShardStore> Replica<S> {
             "applying went back"
         );
         self.raft.advance_apply_to(position);
-        self.fix_timeout();
     }
 
     /// Whether this replica leads its shard.
@@ -617,6 +662,7 @@ impl<S: ShardStore> Replica<S> {
 
     /// Asks the others whether this replica still leads: see [`Taken::confirmed`]. May come to nothing.
     pub(crate) fn confirm(&mut self, round: u64) {
+        self.counts.read_rounds += 1;
         self.raft.read_index(round.to_be_bytes().to_vec());
     }
 
@@ -659,25 +705,10 @@ impl<S: ShardStore> Replica<S> {
         &mut self.raft.mut_store().0
     }
 
-    /// raft draws its election timeout from a thread's RNG. Ours is a function of
-    /// seed, term and role, written back after every call, so that runs repeat. Whoever is to lead asks for votes
-    /// first: when all nodes begin at once, each shard is led where it is to be, and need not be handed over.
-    fn fix_timeout(&mut self) {
-        let now = (self.raft.raft.term, self.raft.raft.state);
-        if now != self.drawn_for {
-            self.drawn_for = now;
-            let first = self.store().voters().first();
-            let is_to_lead = first.is_some_and(|first| first.replica == self.id.0);
-            let draw = chat_wire::ids::mix64(self.seed ^ self.id.0 ^ now.0.rotate_left(32));
-            let others = ELECTION_TICKS - BEHIND_TICKS;
-            #[expect(clippy::cast_possible_truncation, reason = "below ELECTION_TICKS")]
-            let jitter = BEHIND_TICKS + (draw % others as u64) as usize;
-            let waits = if is_to_lead { 0 } else { jitter };
-            self.timeout_ticks = ELECTION_TICKS + waits;
-        }
-        self.raft
-            .raft
-            .set_randomized_election_timeout(self.timeout_ticks);
+    /// Raft draws one of its own whenever term or role change, and reads it only in a tick.
+    fn set_timeout(&mut self) {
+        let ticks = election::timeout_ticks(self.store().voters(), self.id, self.seed, self.term());
+        self.raft.raft.set_randomized_election_timeout(ticks);
     }
 }
 

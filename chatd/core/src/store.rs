@@ -109,6 +109,9 @@ pub trait RaftLog {
     /// The entry at a position, if it is in the log.
     fn entry(&self, position: u64) -> Option<LogEntry>;
 
+    /// Bytes of the payloads that the log has behind a position.
+    fn bytes_after(&self, position: u64) -> u64;
+
     /// Entries at `from` and after, before `to`, all of which are in the log: one, and as many
     /// more as stay within `max_bytes` of payload.
     fn entries(&self, from: u64, to: u64, max_bytes: u64) -> Vec<LogEntry>;
@@ -132,7 +135,7 @@ pub trait ShardStore: RaftLog + ReadRows {
     fn set_hard_state(&mut self, state: HardState);
 
     /// Applies the writes of the entry at `position`, and of those before it that are not applied yet:
-    /// each row once, as the last of them left it. Positions rise.
+    /// of two for one row the later counts. Positions rise.
     fn apply(&mut self, position: u64, writes: Vec<Write>);
 
     /// The highest position that segments hold: after a restart, applying begins

@@ -152,6 +152,10 @@ impl RaftLog for RaftStore {
         self.log().entry(position)
     }
 
+    fn bytes_after(&self, position: u64) -> u64 {
+        self.log().bytes_after(position)
+    }
+
     fn entries(&self, from: u64, to: u64, max_bytes: u64) -> Vec<LogEntry> {
         self.log().entries(from, to, max_bytes)
     }

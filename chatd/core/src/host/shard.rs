@@ -19,7 +19,7 @@ use super::{
 use crate::{
     command::{self, Settings},
     message::{Attach, Now, Request, Says, ToSession},
-    replica::{HEARTBEAT_TICKS, PeerMessage, Replica, ToPersist},
+    replica::{PeerMessage, Replica, ToPersist},
     shard::settings,
     store::{ShardStore, Unreadable},
 };
@@ -249,16 +249,16 @@ impl<S: ShardStore> Shard<S> {
             && self.copy.replica.give_back()
     }
 
-    /// A tick of Raft has passed; a leader counts them only when it `beats`. True if something follows from it.
-    pub(super) fn tick(&mut self, shared: &mut Shared, beats: bool) -> bool {
+    pub(super) fn misses_leader(&self) -> bool {
+        self.copy.stopped.is_none() && self.copy.replica.misses_leader()
+    }
+
+    /// Ticks of Raft have passed. True if something follows from it.
+    pub(super) fn tick(&mut self, shared: &mut Shared, ticks: usize) -> bool {
         if self.copy.stopped.is_some() {
             return false;
         }
-        let ticks = match self.copy.replica.is_leader() {
-            true if beats => HEARTBEAT_TICKS,
-            true => 0,
-            false => 1,
-        };
+        shared.trail.enter(self.footprint());
         (0..ticks).for_each(|_| self.copy.replica.tick());
         self.say_who_is_behind(shared);
         self.copy.replica.has_ready()
@@ -559,12 +559,19 @@ impl<S: ShardStore> Shard<S> {
         let (outbox_entries, outbox_since) =
             leader.map_or((0, None), |leader| leader.outgoing.depth());
         let behind_since = leader.and_then(|leader| leader.delivery.slowest_since_ms());
+        let (lags, counts) = (self.lags(), replica.counts());
+        let in_bytes =
+            |(node, lag): &(NodeId, u64)| (*node, replica.store().bytes_after(last - lag));
         ShardStatus {
             shard: *id,
             replica: replica.id(),
             serves: self.serves(),
             led_by: self.led_by(),
-            lags: self.lags(),
+            lag_bytes: lags.iter().map(in_bytes).collect(),
+            lags,
+            elections: counts.elections,
+            transfers: counts.transfers,
+            read_rounds: counts.read_rounds,
             caught_up: replica.has_caught_up(),
             term: replica.term(),
             last,

@@ -1,5 +1,7 @@
 //! What one replica of a shard says to another.
 
+use std::fmt;
+
 use bytes::{Bytes, BytesMut};
 use chat_wire::ids::ReplicaId;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -106,6 +108,12 @@ impl PeerMessage {
         self.raft.get_msg_type() == MessageType::MsgAppend
     }
 
+    /// The position behind which its entries go, if it is an append.
+    #[must_use]
+    pub fn appends_after(&self) -> Option<u64> {
+        self.is_append().then_some(self.raft.index)
+    }
+
     /// Whether it brings entries.
     #[must_use]
     pub fn has_entries(&self) -> bool {
@@ -133,6 +141,28 @@ impl PeerMessage {
     /// segments.
     pub(crate) fn is_for_peers(&self) -> bool {
         kind_number(self.raft.get_msg_type()).is_some()
+    }
+}
+
+/// One line, without payloads.
+impl fmt::Display for PeerMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.kind())?;
+        let numbers = [
+            ("term", self.raft.term),
+            ("position", self.raft.index),
+            ("entries", self.raft.entries.len() as u64),
+            ("commit", self.raft.commit),
+        ];
+        for (name, number) in numbers.iter().filter(|(_, number)| *number > 0) {
+            write!(f, ", {name} {number}")?;
+        }
+        let flags = [
+            (", rejected", self.raft.reject),
+            (", declines to lead", self.aside.declines),
+        ];
+        let mut set = flags.iter().filter(|(_, is_set)| *is_set);
+        set.try_for_each(|(flag, _)| f.write_str(flag))
     }
 }
 

@@ -374,6 +374,11 @@ impl RaftLog for MemoryStore {
         self.at(position).cloned()
     }
 
+    fn bytes_after(&self, position: u64) -> u64 {
+        let entries = (position + 1..=self.last_position()).filter_map(|at| self.at(at));
+        entries.map(|entry| entry.payload.len() as u64).sum()
+    }
+
     fn entries(&self, from: u64, to: u64, max_bytes: u64) -> Vec<LogEntry> {
         let mut bytes = 0;
         let entries = (from..to).map_while(|position| self.at(position));

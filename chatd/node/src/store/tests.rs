@@ -16,6 +16,8 @@ use proptest::{collection::vec, prelude::*};
 
 use super::*;
 
+mod lazy;
+
 const VOTER: ReplicaId = ReplicaId(1);
 const INBOXES: u64 = 3;
 /// A state, events, both kinds of postings, and the shard's own rows.
@@ -58,25 +60,29 @@ struct Both {
     position: u64,
 }
 
-impl Both {
-    fn new() -> Self {
-        let files = SegmentFiles::new(
-            Arc::new(SimulatedDisk::new()),
-            BlockCache::new(1 << 20),
-            MapLimits::default(),
-        );
-        let key = ReplicaKey {
+/// An empty one of shard 1, on a disk of its own.
+fn on_disk(voters: &[u64]) -> RaftStore {
+    let disk = Arc::new(SimulatedDisk::new());
+    let files = SegmentFiles::new(disk, BlockCache::new(1 << 20), MapLimits::default());
+    let (key, options) = (
+        ReplicaKey {
             shard: 1,
             replica: 1,
-        };
-        let options = SegmentOptions::default();
-        let voter = PlacedReplica {
-            replica: VOTER.0,
-            node: 0,
-        };
-        let shard = Shard::open(key, LogIndex::new(), 0, &[], &files.unwrap(), options).unwrap();
+        },
+        SegmentOptions::default(),
+    );
+    let shard = Shard::open(key, LogIndex::new(), 0, &[], &files.unwrap(), options).unwrap();
+    let placed = |id: &u64| PlacedReplica {
+        replica: *id,
+        node: *id,
+    };
+    RaftStore::new(shard, voters.iter().map(placed).collect(), |_, _| {})
+}
+
+impl Both {
+    fn new() -> Self {
         Self {
-            disk: RaftStore::new(shard, vec![voter], |_, _| {}),
+            disk: on_disk(&[VOTER.0]),
             memory: MemoryStore::new(VOTER),
             position: 0,
         }
@@ -148,6 +154,8 @@ impl Both {
         assert_eq!(disk.flushed(), memory.flushed());
         assert_eq!(disk.last_position(), memory.last_position());
         assert_eq!(disk.term(self.position), memory.term(self.position));
+        let position = disk.flushed() + from - 1;
+        assert_eq!(disk.bytes_after(position), memory.bytes_after(position));
         for inbox in 0..INBOXES {
             for kind in 0..4 {
                 for number in 1..12 {

@@ -48,6 +48,15 @@ pub struct ShardStatus {
     pub led_by: Option<NodeId>,
     /// Entries that each other copy is not known to have, if it is led here.
     pub lags: Vec<(NodeId, u64)>,
+    /// Bytes of those entries, as far as the log still has them.
+    pub lag_bytes: Vec<(NodeId, u64)>,
+    /// Terms in which this copy was a candidate against others, also at a leader's wish. Like the next two it
+    /// counts from 0 again when the copy has taken over a snapshot.
+    pub elections: u64,
+    /// Transfers of leadership that this copy began.
+    pub transfers: u64,
+    /// ReadIndex rounds that it asked for.
+    pub read_rounds: u64,
     /// Since it began, this copy had all that was committed.
     pub caught_up: bool,
     /// Raft's term.

@@ -257,6 +257,36 @@ fn a_leader_that_is_cut_off_answers_no_read() {
     );
 }
 
+/// Followers are not looked at with each tick while they hear their leader.
+#[test]
+fn a_follower_asks_for_votes_after_the_timeout_and_at_once_if_the_leader_is_gone() {
+    const PRE_VOTE: u8 = 8;
+    for phase_ms in (0..300).step_by(50) {
+        for (is_gone, within_ms) in [(false, 950..=1_300), (true, 0..=50)] {
+            let mut one = OneOfThree::leads();
+            one.is_cut_off = true;
+            one.run(phase_ms);
+            one.told.clear();
+            for _ in 0..9 {
+                one.run(300);
+                let message = Box::new(says((5, 9), [0, 0, 0], &Bytes::new(), Vec::new()));
+                let shard = ShardId(0);
+                one.host.step(one.now, ToHost::Peer { shard, message });
+            }
+            if is_gone {
+                let node = one.host.status()[0].led_by.unwrap();
+                one.host.step(one.now, ToHost::Gone { node });
+            }
+            let heard_ms = one.now.mono_ms;
+            while !one.told.contains(&PRE_VOTE) && one.now.mono_ms < heard_ms + 5_000 {
+                one.run(10);
+            }
+            let waited_ms = one.now.mono_ms - heard_ms;
+            assert!(within_ms.contains(&waited_ms), "{waited_ms}");
+        }
+    }
+}
+
 /// Each fits the log alone. The reserve is for what frees room.
 #[test]
 fn entries_of_another_leader_take_no_more_room_together_than_there_is() {
