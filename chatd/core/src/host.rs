@@ -354,9 +354,9 @@ impl<S: ShardStore> Host<S> {
 
     fn node_is_gone(&mut self, node: NodeId) {
         for shard in self.shards.values_mut() {
-            if shard.led_by() == Some(node) && shard.copy.stopped.is_none() {
-                shard.copy.replica.leader_is_gone();
+            if shard.node_is_gone(node) {
                 self.electing.insert(shard.copy.id);
+                self.dirty.insert(shard.copy.id);
             }
         }
     }

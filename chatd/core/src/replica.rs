@@ -173,6 +173,8 @@ pub(crate) struct Replica<S: ShardStore> {
     declines: bool,
     /// Others that had better not.
     declining: BTreeSet<ReplicaId>,
+    /// Others whose process has ended, and that have said nothing since.
+    gone: BTreeSet<ReplicaId>,
     /// As far as everything was committed here when it began. The leader is told so until it sends
     /// entries: else it would look for the end of this log in its own, where that may be gone.
     begins_at: Option<u64>,
@@ -228,6 +230,7 @@ impl<S: ShardStore> Replica<S> {
             caught_up: false,
             declines: false,
             declining: BTreeSet::new(),
+            gone: BTreeSet::new(),
             begins_at: None,
         };
         replica.begins_at = (!replica.is_alone()).then(|| replica.positions().1);
@@ -276,17 +279,21 @@ impl<S: ShardStore> Replica<S> {
         };
     }
 
-    /// The process of the leader is gone. This replica forgets it, or it would refuse its vote to others
-    /// for as long as a leader may be silent, and asks for votes itself unless another one does first: they begin one
-    /// after the other.
-    pub(crate) fn leader_is_gone(&mut self) {
-        let Some(gone) = self.leader().filter(|gone| *gone != self.id) else {
-            return;
-        };
-        let voters = self.store().voters();
-        self.campaign_in = Some(election::succession_ticks(voters, self.id, gone));
-        let term = self.raft.raft.term;
-        self.raft.raft.become_follower(term, 0);
+    /// The process of another voter is gone. If it led, this replica forgets it, or it would refuse its vote to others
+    /// for as long as a leader may be silent, and asks for votes itself unless another one does first. A leader that is left
+    /// without a majority steps down, so that who waits here is told.
+    pub(crate) fn voter_is_gone(&mut self, gone: ReplicaId) {
+        self.gone.insert(gone);
+        let (voters, term) = (self.store().voters(), self.term());
+        if self.leader() == Some(gone) {
+            self.campaign_in = Some(election::succession_ticks(voters, self.id, gone));
+            self.raft.raft.become_follower(term, 0);
+        } else if self.is_leader() && 2 * self.gone.len() >= voters.len() {
+            self.raft.raft.become_follower(term, 0);
+        } else if let Some(progress) = self.raft.raft.mut_prs().get_mut(gone.0) {
+            progress.recent_active = false;
+            self.raft.raft.lead_transferee.take_if(|to| *to == gone.0);
+        }
     }
 
     /// Gives leadership to another one that is there, of those that had not better decline it the one with most of the
@@ -415,6 +422,7 @@ impl<S: ShardStore> Replica<S> {
     }
 
     fn hear(&mut self, from: ReplicaId, aside: Aside) {
+        self.gone.remove(&from);
         self.heard.everywhere = self.heard.everywhere.max(aside.everywhere);
         self.heard.committed = self.heard.committed.max(aside.committed);
         if aside.declines {
@@ -493,11 +501,20 @@ impl<S: ShardStore> Replica<S> {
 
     /// A refusal that comes behind what refuted it makes Raft ask for an entry that the other one has
     /// acknowledged. That may not be in any log any more: then nothing is sent ever again.
+    /// Raft has queued that append already (raft-rs #557): the right one takes its place.
     fn fix_next(&mut self, other: ReplicaId) {
-        if let Some(progress) = self.raft.raft.mut_prs().get_mut(other.0)
+        let raft = &mut self.raft.raft;
+        if raft.state == StateRole::Leader
+            && let Some(progress) = raft.mut_prs().get_mut(other.0)
+            && progress.next_idx <= progress.matched
             && !is_planted!(BelievesLateRefusals)
         {
-            progress.next_idx = progress.next_idx.max(progress.matched + 1);
+            let matched = progress.matched;
+            progress.become_probe();
+            raft.msgs.retain(|it| {
+                it.to != other.0 || it.msg_type != MessageType::MsgAppend || it.index >= matched
+            });
+            raft.send_append(other.0);
         }
     }
 

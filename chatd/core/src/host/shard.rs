@@ -249,6 +249,17 @@ impl<S: ShardStore> Shard<S> {
             && self.copy.replica.give_back()
     }
 
+    /// The process of another node has ended. True if nobody is known to lead now.
+    pub(super) fn node_is_gone(&mut self, node: NodeId) -> bool {
+        let mut voters = self.copy.replica.store().voters().iter();
+        let gone = voters.find(|it| it.node == node.0 && self.copy.stopped.is_none());
+        let Some(gone) = gone.map(|it| ReplicaId(it.replica)) else {
+            return false;
+        };
+        self.copy.replica.voter_is_gone(gone);
+        self.led_by().is_none()
+    }
+
     pub(super) fn misses_leader(&self) -> bool {
         self.copy.stopped.is_none() && self.copy.replica.misses_leader()
     }

@@ -307,7 +307,7 @@ fn when_a_leaders_process_is_gone_another_one_leads_at_once() {
     group.member(1).replica.campaign().unwrap();
     group.settle(&[]);
     for id in [2, 3] {
-        group.member(id).replica.leader_is_gone();
+        group.member(id).replica.voter_is_gone(ReplicaId(1));
     }
     for _ in 0..=election::TICKS_APART {
         (2..=3).for_each(|id| group.member(id).replica.tick());
@@ -315,6 +315,23 @@ fn when_a_leaders_process_is_gone_another_one_leads_at_once() {
     }
     let mut others = group.members[1..].iter();
     assert!(others.any(|member| member.replica.is_leader()));
+}
+
+/// Until it had counted twice who is there: its clients waited for that long for a refusal.
+#[test]
+fn a_leader_whose_followers_had_ended_led_on() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    // One that has come back counts again.
+    group.member(1).replica.voter_is_gone(ReplicaId(2));
+    (0..HEARTBEAT_TICKS).for_each(|_| group.member(1).replica.tick());
+    group.settle(&[]);
+    let leader = &mut group.member(1).replica;
+    leader.voter_is_gone(ReplicaId(3));
+    assert!(leader.is_leader());
+    leader.voter_is_gone(ReplicaId(2));
+    assert!(!leader.is_leader());
 }
 
 /// It lacked no more than the last entry that was gone, and was never offered segments.

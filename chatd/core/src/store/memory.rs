@@ -57,7 +57,7 @@ impl MemoryStore {
     pub fn with_voters(voters: &[ReplicaId]) -> Self {
         let placed = |voter: &ReplicaId| PlacedReplica {
             replica: voter.0,
-            node: 0,
+            node: voter.0,
         };
         Self {
             voters: voters.iter().map(placed).collect(),
