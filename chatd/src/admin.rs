@@ -2,8 +2,9 @@
 //! the audit that counts what is missing.
 //!
 //! It is another port than the clients', on loopback unless told otherwise, and off
-//! loopback it demands a bearer token. Nothing here changes anything yet.
+//! loopback it demands a bearer token. With a certificate it speaks TLS.
 
 pub(crate) mod audit;
+mod overview;
 pub(crate) mod port;
 pub(crate) mod routes;

@@ -6,6 +6,7 @@
 //! A write that failed ends it at once, with 1; a panic that is not of one connection ends
 //! it where it stands (`last_words`).
 
+mod announcement;
 mod cluster;
 pub(crate) mod data;
 pub mod dev_cluster;
@@ -14,7 +15,6 @@ mod process;
 
 use std::{
     fs,
-    io::Write as _,
     net::SocketAddr,
     path::Path,
     sync::Arc,
@@ -26,7 +26,12 @@ use chat_core::session::SessionSettings;
 use logstore::segment::MapLimits;
 use tokio_rustls::TlsAcceptor;
 
-use self::{data::Data, last_words::LastWords, process::Stop};
+use self::{
+    announcement::{Listening, announce},
+    data::Data,
+    last_words::LastWords,
+    process::Stop,
+};
 use crate::{
     admin::{
         audit, port,
@@ -55,8 +60,6 @@ use crate::{
     watch::{self, Watch},
 };
 
-/// Where chatctl looks for a server if it is not told.
-const CHATCTL_PORT: u16 = 7443;
 /// How often the end of connections is looked for.
 const DRAIN_STEP: Duration = Duration::from_millis(20);
 /// How long connections that were closed may linger.
@@ -88,11 +91,20 @@ struct Node {
 /// # Errors
 /// What keeps it from starting, or made it end.
 pub async fn run(settings: Settings) -> Result<()> {
+    serve(&settings, |node| announce(&settings, &[node])).await
+}
+
+/// `listens` is called when its ports are open.
+async fn serve(settings: &Settings, listens: impl FnOnce(Listening)) -> Result<()> {
     let mut stop = Stop::listen().context("signals cannot be listened for")?;
-    let Some(node) = start(&settings, &mut stop).await? else {
+    let Some(node) = start(settings, &mut stop).await? else {
         return Ok(());
     };
-    announce(&settings, &node);
+    listens(Listening {
+        clients: node.addresses.clone(),
+        admin: node.admin_address,
+        data: settings.data.clone(),
+    });
     tokio::spawn(follow_recovery(
         Arc::clone(&node.admin),
         Arc::clone(&node.words),
@@ -105,7 +117,7 @@ pub async fn run(settings: Settings) -> Result<()> {
         reason = node.shards.failed() => Some(reason),
     };
     tokio::select! {
-        () = close(&settings, &node, failed.is_some()) => {}
+        () = close(settings, &node, failed.is_some()) => {}
         name = stop.next() => tracing::warn!(signal = name, "clients are not waited for"),
     }
     // The log is synced whatever the clients do.
@@ -143,7 +155,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
             listeners::bind_error(settings.admin.listen, "TCP", "admin.listen", error)
         })?;
     let admin_address = admin_listener.local_addr()?;
-    let admin_token = admin_token(settings.admin.token_file.as_deref())?;
+    let access = admin_access(settings)?;
 
     let metrics = Arc::new(Metrics::new());
     let sessions = Arc::new(Sessions::new(data.node, bounds(settings)));
@@ -160,13 +172,11 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         Arc::clone(&admission),
         Arc::clone(&authenticator),
         Arc::clone(&metrics),
-        Access {
-            token: admin_token,
-            hosts: settings.admin.hosts.clone(),
-        },
+        access,
     ));
     let port = port::serve(
         admin_listener,
+        admin_tls(settings, &watch)?,
         routes::router(Arc::clone(&admin)),
         Arc::clone(&metrics),
     );
@@ -335,6 +345,32 @@ fn certificate(settings: &Settings, data: &Folder) -> Result<Option<Arc<Certific
     Ok(Some(Arc::new(certificate)))
 }
 
+fn admin_access(settings: &Settings) -> Result<Access> {
+    Ok(Access {
+        token: admin_token(settings.admin.token_file.as_deref())?,
+        hosts: settings.admin.hosts.clone(),
+        has_tls: settings.admin.certificate.is_some(),
+    })
+}
+
+/// TLS of the admin port, with a certificate that follows its files.
+fn admin_tls(settings: &Settings, watch: &Arc<Watch>) -> Result<Option<TlsAcceptor>> {
+    let admin = &settings.admin;
+    let Some((certificate, key)) = admin.certificate.clone().zip(admin.key.clone()) else {
+        if !admin.listen.ip().is_loopback() {
+            tracing::warn!(
+                "the admin token can be read on its way from other machines: set admin.certificate and admin.key"
+            );
+        }
+        return Ok(None);
+    };
+    let certificate = Certificate::load(Files { certificate, key });
+    let certificate = Arc::new(certificate.context("admin.certificate and admin.key")?);
+    let tls = TlsAcceptor::from(certificate.tcp()?);
+    tokio::spawn(watch.task("admin certificate", certificate.follow()));
+    Ok(Some(tls))
+}
+
 /// The bearer token of the admin port.
 fn admin_token(file: Option<&Path>) -> Result<Option<String>> {
     let Some(path) = file else { return Ok(None) };
@@ -461,49 +497,6 @@ fn open_doors(
                 .context("a socket cannot be used")
         })
         .collect()
-}
-
-/// Says where the node listens and what to do next.
-fn announce(settings: &Settings, node: &Node) {
-    if settings.dev {
-        tracing::warn!("--dev: tokens are not checked; never use it where others can connect");
-    }
-    // Nobody may be listening, which is no reason to stop.
-    drop(std::io::stdout().write_all(greeting(settings, node).as_bytes()));
-}
-
-fn greeting(settings: &Settings, node: &Node) -> String {
-    let mode = settings.mode();
-    let mut lines = vec![format!("chatd {} listens:", env!("CARGO_PKG_VERSION"))];
-    for address in &node.addresses {
-        if mode.plain {
-            lines.push(format!("  WebSocket   ws://{address}/v1/ws"));
-        }
-        if mode.tls {
-            lines.push(format!("  WebSocket   wss://{address}/v1/ws"));
-            lines.push(format!("  QUIC        quic://{address}"));
-        }
-    }
-    let admin = node.admin_address;
-    lines.push(format!(
-        "  admin       http://{admin}  (/readyz, /metrics, /v1/cluster)"
-    ));
-    lines.push(format!("  data        {}", settings.data.display()));
-    if settings.dev {
-        lines.push(String::new());
-        lines.push(
-            "WARNING: --dev lets anybody on this machine be anybody (token dev:<name>).".into(),
-        );
-        lines.push("Next, in another terminal:".into());
-        let server = match node.addresses.first() {
-            Some(address) if address.port() != CHATCTL_PORT => format!("--server {address} "),
-            _ => String::new(),
-        };
-        lines.push(format!(
-            "  cargo run --release --bin chatctl -- chat {server}--as alice bob"
-        ));
-    }
-    lines.join("\n") + "\n"
 }
 
 /// Waits until every shard serves or has stopped. Recovery fills memory by the gigabyte

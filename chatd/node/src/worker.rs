@@ -91,6 +91,8 @@ pub struct Worker {
     /// What has arrived, and is not in the log yet.
     arrived: BTreeMap<ShardId, Box<Arrived>>,
     installing: VecDeque<Installing>,
+    /// Snapshots that nobody has counted yet.
+    installed: u64,
     /// Commits that were asked for, and answered: in the same order.
     commits_sent: usize,
     commits_done: usize,
@@ -113,6 +115,7 @@ impl Worker {
             shipping: Shipping::default(),
             arrived: BTreeMap::new(),
             installing: VecDeque::new(),
+            installed: 0,
             commits_sent: 0,
             commits_done: 0,
             commit: Commit::default(),
@@ -172,6 +175,11 @@ impl Worker {
             last: span.last,
         });
         Ok(request.read(store, &listed.collect::<Vec<_>>()))
+    }
+
+    /// How many snapshots were installed since the last call.
+    pub fn take_installed(&mut self) -> u64 {
+        std::mem::take(&mut self.installed)
     }
 
     /// Commits that were asked for and not answered.
@@ -502,6 +510,7 @@ impl Worker {
                 ..
             } = installing;
             let retired = store.shard_mut().replace(*arrived);
+            self.installed += 1;
             out.push(FromWorker::Flusher(ToFlusher::Free(retired)));
             if let Err(error) = self.host.add_shard(shard, replica, store, now) {
                 out.push(FromWorker::Stopped(shard, error.to_string()));

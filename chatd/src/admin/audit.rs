@@ -1,9 +1,9 @@
 //! Loss is measured, not assumed: a walk over all inboxes that never ends, paced so
-//! that messages do not notice it.
+//! that messages do not notice it. Each shard is walked where it is led, so the counters of a cluster add up.
 //!
 //! What is found missing is counted once: a place that was counted is remembered,
 //! up to [`REMEMBERED`] places; beyond them nothing more is counted, and the log says
-//! so. Known limit: after a restart everything is counted anew.
+//! so. Known limit: after a restart, and by a new leader, everything is counted anew.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -51,6 +51,7 @@ pub(crate) async fn walk(shards: Shards, metrics: Arc<Metrics>, events_per_secon
                 tokio::time::sleep(pause(page.events, events_per_second)).await;
             }
         }
+        audit.metrics.audit_rounds.inc();
         tokio::time::sleep_until(began + ROUND_AT_LEAST).await;
     }
 }

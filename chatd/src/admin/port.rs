@@ -7,10 +7,12 @@
 //! one of a connection that is kept, and its body within as long again; the answer begins within
 //! [`REQUEST_TIMEOUT`];
 //! after [`LIFETIME`] a connection ends with what it is being answered.
+//!
+//! With a certificate the first byte tells TLS from plain HTTP; the handshake has the time of a head.
 
 use std::{
     collections::VecDeque,
-    net::{IpAddr, Ipv4Addr},
+    io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicUsize, Ordering},
@@ -32,10 +34,13 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use tokio::{
+    io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::Semaphore,
     task::AbortHandle,
+    time::{Instant, timeout_at},
 };
+use tokio_rustls::TlsAcceptor;
 
 use crate::metrics::{Metrics, Reason};
 
@@ -55,10 +60,15 @@ const HEAD_BYTES: usize = 16 * 1024;
 const BODY_BYTES: usize = 64 * 1024;
 /// Pause after the system refused a socket.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The first byte of TLS, and of no request.
+const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Where a request comes from.
+/// How a request has come.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Caller(pub IpAddr);
+pub(crate) struct Caller {
+    /// Over TLS or loopback: no other machine has read it.
+    pub is_private: bool,
+}
 
 /// An open connection.
 struct Open {
@@ -69,7 +79,12 @@ struct Open {
 }
 
 /// Accepts connections for ever, and answers them.
-pub(crate) async fn serve(listener: TcpListener, router: Router, metrics: Arc<Metrics>) {
+pub(crate) async fn serve(
+    listener: TcpListener,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+    metrics: Arc<Metrics>,
+) {
     let places = Arc::new(Semaphore::new(CONNECTIONS));
     let open: Arc<Mutex<VecDeque<Open>>> = Arc::default();
     let mut number = 0;
@@ -96,12 +111,14 @@ pub(crate) async fn serve(listener: TcpListener, router: Router, metrics: Arc<Me
             number,
             open: Arc::clone(&open),
         };
-        let connection = connection(stream, router.clone(), Arc::clone(&busy));
+        let connection = connection(stream, tls.clone(), router.clone(), Arc::clone(&busy));
         // Not before it is entered does it end.
         let mut entered = lock(&open);
         let task = tokio::spawn(async move {
             let _leaves = (leaves, place);
-            connection.await;
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "a connection to the admin port has ended");
+            }
         });
         entered.push_back(Open {
             number,
@@ -156,13 +173,33 @@ impl Drop for Busy {
     }
 }
 
-async fn connection(stream: TcpStream, router: Router, busy: Arc<AtomicUsize>) {
+async fn connection(
+    stream: TcpStream,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+    busy: Arc<AtomicUsize>,
+) -> io::Result<()> {
+    if let Some(tls) = tls {
+        let (mut first, by) = ([0], Instant::now() + HEAD_TIMEOUT);
+        timeout_at(by, stream.peek(&mut first)).await??;
+        if first == [TLS_HANDSHAKE] {
+            let stream = timeout_at(by, tls.accept(stream)).await??;
+            return answer(stream, Caller { is_private: true }, router, busy).await;
+        }
+    }
+    let is_private = stream.peer_addr()?.ip().to_canonical().is_loopback();
+    answer(stream, Caller { is_private }, router, busy).await
+}
+
+async fn answer(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    caller: Caller,
+    router: Router,
+    busy: Arc<AtomicUsize>,
+) -> io::Result<()> {
     let routes = TowerToHyperService::new(router);
-    let from = stream
-        .peer_addr()
-        .map_or(Ipv4Addr::UNSPECIFIED.into(), |it| it.ip().to_canonical());
     let service = service_fn(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(Caller(from));
+        request.extensions_mut().insert(caller);
         // Other nodes have a part in what changes something.
         let within = if request.method() == Method::POST {
             FOUNDING_TIMEOUT
@@ -202,9 +239,7 @@ async fn connection(stream: TcpStream, router: Router, busy: Arc<AtomicUsize>) {
         served.as_mut().graceful_shutdown();
         ended = tokio::time::timeout(REQUEST_TIMEOUT, served).await;
     }
-    if let Ok(Err(error)) = ended {
-        tracing::debug!(%error, "a connection to the admin port has ended");
-    }
+    ended?.map_err(io::Error::other)
 }
 
 /// `None` if it is cut off or too long. Each chunk is copied at once: however short, it keeps the
@@ -254,7 +289,7 @@ mod tests {
     async fn post(router: Router, rest: &str) -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(listener, router, Arc::new(Metrics::new())));
+        tokio::spawn(serve(listener, None, router, Arc::new(Metrics::new())));
         let mut stream = TcpStream::connect(address).await.unwrap();
         let request = format!("POST / HTTP/1.1\r\n{rest}");
         stream.write_all(request.as_bytes()).await.unwrap();
@@ -310,7 +345,7 @@ mod tests {
             let buffer = bytes::Bytes::from(vec![b'x'; HEAD_BYTES]);
             let chunks = (0..bytes).map(move |_| {
                 assert!(buffer.is_unique(), "an earlier chunk is kept");
-                Ok::<_, std::io::Error>(buffer.slice(..1))
+                Ok::<_, io::Error>(buffer.slice(..1))
             });
             Body::from_stream(futures_util::stream::iter(chunks))
         };

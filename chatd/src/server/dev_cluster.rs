@@ -1,11 +1,14 @@
 //! `--dev --nodes 3`: a whole cluster in one process, to try out. Node n listens 10 ports above the
 //! one before it: for clients, for operators, and for the other nodes.
 
-use std::{net::SocketAddr, path::Path};
+use std::{cell::RefCell, net::SocketAddr, path::Path};
 
 use anyhow::{Context as _, Result, bail};
 
-use super::run;
+use super::{
+    announcement::{Listening, announce},
+    serve,
+};
 use crate::{edge::tls, folder::Folder, peer, settings::Settings};
 
 /// Between the ports of two nodes.
@@ -27,7 +30,6 @@ pub async fn run_all(settings: Settings, count: u16) -> Result<()> {
     }
     let certificate = tls::dev_files(&whole)?;
     let mut all = Vec::new();
-    let mut places = Vec::new();
     for number in 0..count {
         let mut own = settings.clone();
         own.data = settings.data.join(format!("node-{}", number + 1));
@@ -35,17 +37,34 @@ pub async fn run_all(settings: Settings, count: u16) -> Result<()> {
             *address = above(*address, number * STEP)?;
         }
         let first = own.listen.first().context("`listen` names no address")?;
-        places.push((Folder::open(&own.data)?, above(*first, PEER)?));
+        own.peer.listen = above(*first, PEER)?;
+        peer::set_certificates(&whole, &mut own);
         own.tls.certificate = Some(certificate.certificate.clone());
         own.tls.key = Some(certificate.key.clone());
         all.push(own);
     }
-    if places.iter().any(|(_, address)| address.port() == 0) {
+    if all.iter().any(|own| own.peer.listen.port() == 0) {
         bail!("several nodes need ports of their own: name the first one with --listen");
     }
-    peer::found(&places, settings.cluster.shards, settings.cluster.replicas)?;
+    let places = all.iter().map(|own| Ok((Folder::open(&own.data)?, own)));
+    let places = places.collect::<Result<Vec<_>>>()?;
+    peer::found(
+        &whole,
+        &places,
+        settings.cluster.shards,
+        settings.cluster.replicas,
+    )?;
     drop(places);
-    futures_util::future::try_join_all(all.into_iter().map(run)).await?;
+    let started = RefCell::new(Vec::new());
+    let listens = |node: Listening| {
+        let mut started = started.borrow_mut();
+        started.push(node);
+        if started.len() == all.len() {
+            started.sort_by(|one, other| one.clients.cmp(&other.clients));
+            announce(&settings, &started);
+        }
+    };
+    futures_util::future::try_join_all(all.iter().map(|own| serve(own, listens))).await?;
     Ok(())
 }
 

@@ -66,6 +66,9 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
     if settings.tls.certificate.is_some() != settings.tls.key.is_some() {
         wrong("`tls.certificate` and `tls.key` belong together: set both or none");
     }
+    if settings.admin.certificate.is_some() != settings.admin.key.is_some() {
+        wrong("`admin.certificate` and `admin.key` belong together: set both or none");
+    }
     let mode = settings.mode();
     if !mode.plain && !mode.tls {
         wrong(

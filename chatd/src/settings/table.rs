@@ -128,6 +128,11 @@ settings! {{
         /// File with the bearer token that `/v1` and `/metrics` then demand; its first
         /// line counts, at least 16 bytes.
         token_file: Option<PathBuf> = "", "", words("a path");
+        /// Certificate chain (PEM) of the admin port; read again when it changes. With it,
+        /// other machines get nothing but `/healthz` and `/readyz` without TLS.
+        certificate: Option<PathBuf> = "", "", words("a path");
+        /// Its private key (PEM).
+        key: Option<PathBuf> = "", "", words("a path");
         /// Names under which the admin port is reached, as requests give them in `Host`.
         /// Addresses and `localhost` always pass; another name is answered with 421, so
         /// that no web page can point a name of its own at this port.

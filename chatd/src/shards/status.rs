@@ -1,4 +1,4 @@
-//! How the shards of a node are, as `/v1/cluster` and `/readyz` say it.
+//! How the shards of a node are, as `/v1/node` and `/readyz` say it.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,10 @@ use chat_core::{host::ShardStatus, placement::map::ShardMap};
 use chat_wire::ids::NodeId;
 use serde::Serialize;
 
-use crate::metrics::{Follower, Metrics, Thread};
+use crate::metrics::{
+    Metrics, Thread,
+    replication::{Follower, Replica},
+};
 
 /// When the log has had no room for so long, the node is not ready. A full disk is: it
 /// serves reads.
@@ -36,7 +39,7 @@ pub struct NodeStatus {
 }
 
 /// How a shard is. Positions are those of its log.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub struct ShardReport {
     /// Its number; 0 is the system shard.
     pub shard: u16,
@@ -51,6 +54,14 @@ pub struct ShardReport {
     /// If it is led here: by node, in hexadecimal, how many entries of its log another copy is not known to
     /// have.
     pub lags: BTreeMap<String, u64>,
+    /// The same in bytes.
+    pub lag_bytes: BTreeMap<String, u64>,
+    /// Terms in which this copy was a candidate. It counts, like the next two, since the start or the last snapshot.
+    pub elections: u64,
+    /// Transfers of leadership that it began.
+    pub transfers: u64,
+    /// ReadIndex rounds that it asked for.
+    pub read_rounds: u64,
     /// Since the node started, this copy had all that was committed.
     pub caught_up: bool,
     /// Raft's term.
@@ -133,19 +144,61 @@ impl NodeStatus {
         }
     }
 
+    /// What keeps its shards from being ready, for people.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let mut why = Vec::new();
+        if let Some(failed) = &self.failed {
+            why.push(format!("failed: {failed}"));
+        }
+        for down in &self.down {
+            why.push(format!("shard {} is down: {}", down.shard, down.reason));
+        }
+        for report in &self.shards {
+            if let Some(stopped) = &report.stopped {
+                why.push(format!(
+                    "shard {} stopped at position {}: {stopped}",
+                    report.shard, report.applied
+                ));
+            }
+        }
+        let starting = self
+            .shards
+            .iter()
+            .filter(|report| !report.is_served(&self.node) && report.stopped.is_none())
+            .count();
+        if starting > 0 {
+            why.push(format!(
+                "{starting} of {} shards do not serve yet",
+                self.shards.len()
+            ));
+        }
+        let behind = self
+            .shards
+            .iter()
+            .filter(|report| !report.caught_up && report.is_served(&self.node));
+        let behind = behind.count();
+        if behind > 0 {
+            why.push(format!(
+                "{behind} copies have not caught up with their leaders yet"
+            ));
+        }
+        if self.shards.iter().any(|report| !report.finds_room()) {
+            why.push("requests find no room in the log: see log.budget_bytes".to_owned());
+        }
+        if self.silent_threads > 0 {
+            why.push(format!(
+                "{} shard threads do not answer",
+                self.silent_threads
+            ));
+        }
+        why
+    }
+
     /// Sets the gauges that follow from it.
     pub(super) fn show(&self, metrics: &Metrics) {
         let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-        let mut lags = BTreeMap::<&String, u64>::new();
-        for (node, lag) in self.shards.iter().flat_map(|report| &report.lags) {
-            *lags.entry(node).or_default() += lag;
-        }
-        metrics.follower_lag_entries.clear();
-        for (node, lag) in lags {
-            let follower = Follower { node: node.clone() };
-            let lags = &metrics.follower_lag_entries;
-            lags.get_or_create(&follower).set(gauge(lag));
-        }
+        let replicas = self.shards.iter().map(|report| report.measured(&self.node));
+        metrics.replication.set(replicas.collect());
         let mut threads: Vec<_> = self.shards.iter().map(|report| report.thread).collect();
         threads.sort_unstable();
         threads.dedup();
@@ -186,6 +239,25 @@ impl ShardReport {
         self.serves || self.led_by.as_ref().is_some_and(|by| by != node)
     }
 
+    fn measured(&self, own: &str) -> Replica {
+        let follower = |(node, entries): (&String, &u64)| Follower {
+            node: node.clone(),
+            entries: *entries,
+            bytes: self.lag_bytes.get(node).copied().unwrap_or_default(),
+        };
+        Replica {
+            shard: self.shard,
+            leads: self.led_by.as_deref() == Some(own),
+            has_leader: self.led_by.is_some(),
+            term: self.term,
+            committed: self.committed,
+            elections: self.elections,
+            transfers: self.transfers,
+            read_rounds: self.read_rounds,
+            followers: self.lags.iter().map(follower).collect(),
+        }
+    }
+
     fn new(thread: u32, status: ShardStatus) -> Self {
         Self {
             shard: status.shard.0,
@@ -198,6 +270,14 @@ impl ShardReport {
                 .into_iter()
                 .map(|(node, lag)| (hexadecimal(node), lag))
                 .collect(),
+            lag_bytes: status
+                .lag_bytes
+                .into_iter()
+                .map(|(node, lag)| (hexadecimal(node), lag))
+                .collect(),
+            elections: status.elections,
+            transfers: status.transfers,
+            read_rounds: status.read_rounds,
             caught_up: status.caught_up,
             term: status.term,
             last: status.last,

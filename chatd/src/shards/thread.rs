@@ -131,6 +131,10 @@ impl Thread {
             }
             // Whoever asked may have gone meanwhile.
             ToThread::Status(answer) => drop(answer.try_send(self.worker.host().status())),
+            // Its leader walks it, so that what is missing is counted once.
+            ToThread::Walk(request, answer) if !self.worker.host().leads(request.shard) => {
+                drop(answer.try_send(WalkPage::default()));
+            }
             ToThread::Walk(request, answer) => {
                 let page = self.worker.walk(request).unwrap_or_else(|error| {
                     tracing::error!(shard = request.shard.0, %error, "a walk ends where inboxes cannot be listed");

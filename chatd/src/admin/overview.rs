@@ -1,0 +1,164 @@
+//! The whole cluster from what its nodes say of themselves: who leads each shard, and how far its replicas are.
+//!
+//! Known limit: the nodes do not answer at one moment, so a follower may seem ahead of its leader. Lags are
+//! all the leader's.
+
+use serde::Serialize;
+
+use crate::{peer::Survey, shards::ReplicaSummary};
+
+/// A follower that lacks so many entries does not keep up: under load some dozens are on their way.
+const BEHIND_ENTRIES: u64 = 1_000;
+
+/// Of a shard; of a cluster, that of its worst shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Health {
+    /// A leader, and all others follow it.
+    Healthy,
+    /// It has a leader, and survives fewer failures than it should.
+    Degraded,
+    /// No node that has answered knows a leader.
+    Unavailable,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum State {
+    Leader,
+    Follower,
+    /// It catches up, or does not keep up.
+    Behind,
+    /// It knows no leader, or an earlier one.
+    Leaderless,
+    /// Its node runs without it.
+    Down,
+    /// Its node has not answered.
+    Unreachable,
+}
+
+/// The Raft group of a shard.
+#[derive(Debug, Serialize)]
+pub(super) struct Group {
+    shard: u16,
+    pub(super) health: Health,
+    pub(super) leader: Option<String>,
+    term: Option<u64>,
+    committed: Option<u64>,
+    /// The first is where the plan wants the leader.
+    replicas: Vec<Replica>,
+}
+
+#[derive(Debug, Serialize)]
+struct Replica {
+    node: String,
+    state: State,
+    applied: Option<u64>,
+    /// Of the leader's log; known only if the leader has answered.
+    lag_entries: Option<u64>,
+    lag_bytes: Option<u64>,
+}
+
+impl Group {
+    /// A shard that was placed on these nodes.
+    pub(super) fn new(shard: u16, placed: &[String], survey: &Survey) -> Self {
+        let summary = |node: &String| survey.get(node)?.as_ref().ok();
+        let at = |node: &String| summary(node)?.replicas.get(&shard);
+        let told = || placed.iter().filter_map(at);
+        let term = told().map(|replica| replica.term).max();
+        let current = told().filter(|replica| Some(replica.term) == term);
+        // Followers remember a leader for a while that has stepped down: its own word counts.
+        let agrees = |node: &&String| {
+            summary(node).is_none() || at(node).is_some_and(|it| it.leader.as_ref() == Some(*node))
+        };
+        let leader = current.filter_map(|it| it.leader.as_ref()).find(agrees);
+        let replica = |node: &String| {
+            let lag = leader.and_then(at).and_then(|it| it.lags.get(node));
+            let is_behind = |it: &ReplicaSummary| {
+                !it.caught_up || lag.is_some_and(|lag| lag.0 >= BEHIND_ENTRIES)
+            };
+            let state = match at(node) {
+                None if summary(node).is_none() => State::Unreachable,
+                None => State::Down,
+                Some(_) if leader == Some(node) => State::Leader,
+                Some(it) if leader.is_none() || it.leader.as_ref() != leader => State::Leaderless,
+                Some(it) if is_behind(it) => State::Behind,
+                Some(_) => State::Follower,
+            };
+            Replica {
+                node: node.clone(),
+                state,
+                applied: at(node).map(|it| it.applied),
+                lag_entries: lag.map(|lag| lag.0),
+                lag_bytes: lag.map(|lag| lag.1),
+            }
+        };
+        let replicas: Vec<_> = placed.iter().map(replica).collect();
+        let is_well = |it: &Replica| matches!(it.state, State::Leader | State::Follower);
+        Self {
+            shard,
+            health: match leader {
+                None => Health::Unavailable,
+                Some(_) if replicas.iter().all(is_well) => Health::Healthy,
+                Some(_) => Health::Degraded,
+            },
+            leader: leader.cloned(),
+            term,
+            committed: told().map(|replica| replica.committed).max(),
+            replicas,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Health::*, State::*, *};
+    use crate::shards::Summary;
+
+    /// A node in a term, and how many entries it knows c to lack.
+    fn says(term: u64, leader: Option<&str>, lag: u64) -> Result<Summary, String> {
+        let replica = ReplicaSummary {
+            term,
+            leader: leader.map(String::from),
+            caught_up: true,
+            lags: [("c".into(), (lag, 0))].into(),
+            ..ReplicaSummary::default()
+        };
+        Ok(Summary {
+            replicas: [(1, replica)].into(),
+            ..Summary::default()
+        })
+    }
+
+    fn seen(said: [Result<Summary, String>; 3]) -> (Health, Vec<State>) {
+        let nodes = ["a", "b", "c"].map(String::from);
+        let group = Group::new(1, &nodes, &nodes.iter().cloned().zip(said).collect());
+        let states = group.replicas.iter().map(|replica| replica.state);
+        (group.health, states.collect())
+    }
+
+    #[test]
+    fn a_group_is_healthy_only_if_all_replicas_keep_up() {
+        let of_a = |lag| says(2, Some("a"), lag);
+        for (lag, third, health, state) in [
+            (BEHIND_ENTRIES - 1, of_a(0), Healthy, Follower),
+            (BEHIND_ENTRIES, of_a(0), Degraded, Behind),
+            (0, Ok(Summary::default()), Degraded, Down),
+            (0, Err("refused".into()), Degraded, Unreachable),
+        ] {
+            let expected = (health, vec![Leader, Follower, state]);
+            assert_eq!(seen([of_a(lag), of_a(0), third]), expected);
+        }
+    }
+
+    #[test]
+    fn a_leader_that_was_deposed_or_has_stepped_down_is_not_shown_as_one() {
+        let of_b = || says(3, Some("b"), 0);
+        let deposed = seen([says(2, Some("a"), 0), of_b(), of_b()]);
+        assert_eq!(deposed, (Degraded, vec![Leaderless, Leader, Follower]));
+        let stepped_down = seen([of_b(), says(3, None, 0), of_b()]);
+        assert_eq!(stepped_down, (Unavailable, vec![Leaderless; 3]));
+        let not_heard_here = seen([of_b(), Err("no link".into()), of_b()]);
+        assert_eq!(not_heard_here.0, Degraded);
+    }
+}

@@ -1,0 +1,129 @@
+//! The metrics of Raft groups. Replicas count for themselves: their figures are copied when a status is made,
+//! and replaced as a whole, so that a scrape never sees half of them, nor a follower of a shard that is led elsewhere by now.
+
+use std::{fmt, sync::Arc};
+
+use arc_swap::ArcSwap;
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric as _},
+    metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
+};
+
+/// A replica on this node.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub shard: u16,
+    pub leads: bool,
+    pub has_leader: bool,
+    pub term: u64,
+    pub committed: u64,
+    pub elections: u64,
+    pub transfers: u64,
+    pub read_rounds: u64,
+    /// If it leads.
+    pub followers: Vec<Follower>,
+}
+
+/// What another replica is not known to have.
+#[derive(Debug)]
+pub(crate) struct Follower {
+    pub node: String,
+    pub entries: u64,
+    pub bytes: u64,
+}
+
+/// Name, help, and where the value is.
+type Series<T> = (&'static str, &'static str, fn(&T) -> u64);
+
+const GAUGES: [Series<Replica>; 4] = [
+    ("shard_leader", "1 if this node leads the shard.", |it| {
+        it.leads.into()
+    }),
+    (
+        "shard_has_leader",
+        "1 if this node knows a leader of the shard.",
+        |it| it.has_leader.into(),
+    ),
+    ("shard_term", "Raft's term.", |it| it.term),
+    (
+        "shard_committed",
+        "The last position known to be committed.",
+        |it| it.committed,
+    ),
+];
+
+const COUNTERS: [Series<Replica>; 3] = [
+    (
+        "elections",
+        "Terms in which this replica was a candidate, also for a transfer.",
+        |it| it.elections,
+    ),
+    (
+        "leader_transfers",
+        "Transfers of leadership that this replica began.",
+        |it| it.transfers,
+    ),
+    (
+        "read_index_rounds",
+        "Rounds in which this leader had a majority confirm it, for reads.",
+        |it| it.read_rounds,
+    ),
+];
+
+const LAGS: [Series<Follower>; 2] = [
+    (
+        "follower_lag_entries",
+        "Entries that a follower lacks of a shard that is led here.",
+        |it| it.entries,
+    ),
+    (
+        "follower_lag_bytes",
+        "Bytes of those entries, as far as the log still has them.",
+        |it| it.bytes,
+    ),
+];
+
+/// See the module.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Replication(Arc<ArcSwap<Vec<Replica>>>);
+
+impl Replication {
+    pub(crate) fn set(&self, replicas: Vec<Replica>) {
+        self.0.store(Arc::new(replicas));
+    }
+}
+
+impl Collector for Replication {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let replicas = self.0.load_full();
+        let gauge = |value: u64| ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+        for (name, help, value) in GAUGES {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for replica in replicas.iter() {
+                let labels = [("shard", replica.shard)];
+                gauge(value(replica)).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        for (name, help, value) in COUNTERS {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            for replica in replicas.iter() {
+                let labels = [("shard", replica.shard)];
+                ConstCounter::new(value(replica)).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        for (name, help, value) in LAGS {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            for replica in replicas.iter() {
+                for follower in &replica.followers {
+                    let labels = [
+                        ("shard", replica.shard.to_string()),
+                        ("node", follower.node.clone()),
+                    ];
+                    gauge(value(follower)).encode(family.encode_family(&labels)?)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

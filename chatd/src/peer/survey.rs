@@ -1,0 +1,81 @@
+//! Asks the other members how they are, for operators: on connections of their own, so that a node tells of
+//! itself also while the link to it is full.
+
+use std::{collections::BTreeMap, io, time::Duration};
+
+use futures_util::future::join_all;
+use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use super::{
+    ask::{LOOK, ask},
+    membership::Membership,
+    record::Member,
+};
+use crate::shards::{Shards, Summary};
+
+/// A node that hangs must not keep an operator from seeing the others.
+const WITHIN: Duration = Duration::from_secs(1);
+
+/// By node, in hexadecimal: what it has said, or why it has not.
+pub(crate) type Survey = BTreeMap<String, Result<Summary, String>>;
+
+/// Asks all other nodes at once. One without a link takes no part, whatever it would say of itself.
+pub(crate) async fn survey(membership: &Membership, shards: &Shards) -> Survey {
+    let Some(record) = membership.record() else {
+        return Survey::new();
+    };
+    let linked = &shards.peers().linked();
+    let others = record.members();
+    let others = others.filter(|(node, _)| *node != membership.node());
+    let asked = others.map(|(node, member)| async move {
+        let said = if linked.contains(&node) {
+            let said = timeout(WITHIN, get(membership, member, "/summary")).await;
+            said.unwrap_or_else(|_| Err(format!("it does not answer within {WITHIN:?}")))
+        } else {
+            Err(why_unlinked(membership, member))
+        };
+        (member.node.clone(), said)
+    });
+    join_all(asked).await.into_iter().collect()
+}
+
+/// What this node answers.
+pub(super) async fn summary(shards: &Shards) -> Result<Summary, String> {
+    let shards = shards.clone();
+    let asked = tokio::task::spawn_blocking(move || shards.summary(&shards.status()));
+    asked.await.map_err(|error| error.to_string())
+}
+
+pub(super) fn why_unlinked(membership: &Membership, member: &Member) -> String {
+    let trouble = membership.lookout().trouble(&member.address);
+    trouble.unwrap_or_else(|| "there is no link to it".into())
+}
+
+/// Asks a member, at each address of its name until it answers.
+pub(super) async fn get<T: DeserializeOwned>(
+    membership: &Membership,
+    member: &Member,
+    path: &str,
+) -> Result<T, String> {
+    let text = |error: io::Error| error.to_string();
+    let places = membership.lookout().resolve(&member.address).await;
+    let mut trouble = "its name has no address".to_owned();
+    for place in places.map_err(text)? {
+        let tls = membership.certificates().current();
+        let asked = ask(&tls, place, (Method::GET, path), Vec::new(), LOOK).await;
+        trouble = match asked {
+            Ok(told) if !member.has_shown(&told.by) => "another node answers there".into(),
+            Ok(told) if told.status == StatusCode::OK => {
+                return serde_json::from_slice(&told.body).map_err(|error| error.to_string());
+            }
+            Ok(told) if told.status == StatusCode::NOT_FOUND => {
+                "it is of a version that does not tell".into()
+            }
+            Ok(told) => String::from_utf8_lossy(&told.body).trim().to_owned(),
+            Err(error) => error.to_string(),
+        };
+    }
+    Err(trouble)
+}

@@ -1,0 +1,78 @@
+//! What a start prints: where the nodes of this process listen, and what to type next.
+
+use std::{io::Write as _, net::SocketAddr, path::PathBuf};
+
+use crate::settings::Settings;
+
+/// Where chatctl looks for a server if it is not told …
+const CHATCTL_PORT: u16 = 7443;
+/// … and for its admin port.
+const CHATCTL_ADMIN_PORT: u16 = 7444;
+const CHATCTL: &str = "  cargo run --release --bin chatctl --";
+
+/// A node that has opened its ports.
+pub(super) struct Listening {
+    pub(super) clients: Vec<SocketAddr>,
+    pub(super) admin: SocketAddr,
+    pub(super) data: PathBuf,
+}
+
+/// Says it once for all of them.
+pub(super) fn announce(settings: &Settings, nodes: &[Listening]) {
+    let mut lines = vec![format!("chatd {} listens:", env!("CARGO_PKG_VERSION"))];
+    for (number, node) in (1..).zip(nodes) {
+        if nodes.len() > 1 {
+            lines.push(format!("node {number}"));
+        }
+        ports(settings, node, &mut lines);
+    }
+    if settings.dev {
+        tracing::warn!("--dev: tokens are not checked; never use it where others can connect");
+        next_steps(nodes, &mut lines);
+    }
+    // Nobody may be listening, which is no reason to stop.
+    drop(std::io::stdout().write_all((lines.join("\n") + "\n").as_bytes()));
+}
+
+fn ports(settings: &Settings, node: &Listening, lines: &mut Vec<String>) {
+    let mode = settings.mode();
+    for address in &node.clients {
+        if mode.plain {
+            lines.push(format!("  WebSocket   ws://{address}/v1/ws"));
+        }
+        if mode.tls {
+            lines.push(format!("  WebSocket   wss://{address}/v1/ws"));
+            lines.push(format!("  QUIC        quic://{address}"));
+        }
+    }
+    let scheme = settings
+        .admin
+        .certificate
+        .as_ref()
+        .map_or("http", |_| "https");
+    let admin = node.admin;
+    lines.push(format!(
+        "  admin       {scheme}://{admin}  (/readyz, /metrics, /v1/cluster)"
+    ));
+    lines.push(format!("  data        {}", node.data.display()));
+}
+
+fn next_steps(nodes: &[Listening], lines: &mut Vec<String>) {
+    lines.push(String::new());
+    lines.push("WARNING: --dev lets anybody on this machine be anybody (token dev:<name>).".into());
+    lines.push("Next, in another terminal:".into());
+    for (node, who) in nodes.iter().zip(["alice bob", "bob alice"]) {
+        let server = match node.clients.first() {
+            Some(address) if address.port() != CHATCTL_PORT => format!("--server {address} "),
+            _ => String::new(),
+        };
+        lines.push(format!("{CHATCTL} chat {server}--as {who}"));
+    }
+    if let [first, _, ..] = nodes {
+        let admin = match first.admin.port() {
+            CHATCTL_ADMIN_PORT => String::new(),
+            _ => format!(" --admin {}", first.admin),
+        };
+        lines.push(format!("{CHATCTL} cluster status{admin}"));
+    }
+}

@@ -1,0 +1,71 @@
+//! What a node tells another one of itself, for the overview of the cluster.
+//!
+//! It travels as JSON in which any field may be missing or new, and is short: that of 4,096 shards fits into
+//! one answer between nodes.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::status::NodeStatus;
+use crate::metrics::Metrics;
+
+/// Problems that are told; the node's own `/readyz` has the rest.
+const PROBLEMS: usize = 16;
+
+/// See the module.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Summary {
+    pub version: String,
+    /// For people; none if all is well.
+    pub problems: Vec<String>,
+    pub clock_ahead_ms: i64,
+    /// Since it started.
+    pub messages_lost: u64,
+    /// Those that run, by shard.
+    pub replicas: BTreeMap<u16, ReplicaSummary>,
+}
+
+/// The fields of [`super::status::ShardReport`] that are of replication.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct ReplicaSummary {
+    pub term: u64,
+    pub leader: Option<String>,
+    pub caught_up: bool,
+    pub committed: u64,
+    pub applied: u64,
+    /// Of a leader: the entries and bytes that each other node lacks.
+    pub lags: BTreeMap<String, (u64, u64)>,
+}
+
+impl Summary {
+    pub(super) fn new(status: &NodeStatus, metrics: &Metrics) -> Self {
+        let full = status.disk_full.then(|| "its disk is full".to_owned());
+        let problems = full.into_iter().chain(status.problems());
+        let running = status.shards.iter().filter(|it| it.stopped.is_none());
+        let replicas = running.map(|report| {
+            let lags = report.lags.iter().map(|(node, entries)| {
+                let bytes = report.lag_bytes.get(node).copied().unwrap_or_default();
+                (node.clone(), (*entries, bytes))
+            });
+            let replica = ReplicaSummary {
+                term: report.term,
+                leader: report.led_by.clone(),
+                caught_up: report.caught_up,
+                committed: report.committed,
+                applied: report.applied,
+                lags: lags.collect(),
+            };
+            (report.shard, replica)
+        });
+        Self {
+            version: env!("CARGO_PKG_VERSION").into(),
+            problems: problems.take(PROBLEMS).collect(),
+            clock_ahead_ms: metrics.clock_ahead_ms.get(),
+            messages_lost: metrics.messages_lost.get(),
+            replicas: replicas.collect(),
+        }
+    }
+}
