@@ -65,7 +65,6 @@ async fn connect_again_and_again(driver: &mut Driver) -> Result<Never, ConnectEr
                 Duration::from_millis(pause_ms),
             ),
             End::Lost { reason, pause_ms } => {
-                driver.turn = driver.turn.wrapping_add(1);
                 failures = failures.saturating_add(1);
                 let pause = driver.config.backoff.pause(failures, rand::random());
                 (reason, pause.max(Duration::from_millis(pause_ms)))
@@ -107,6 +106,8 @@ async fn one_connection(driver: &mut Driver, connector: &Connector) -> End {
         Some(named) => (named, driver.config.endpoint.host().to_owned()),
         None => {
             let own = driver.config.endpoint_at(driver.turn);
+            // However this connection ends, another node is asked next.
+            driver.turn = driver.turn.wrapping_add(1);
             (own.clone(), own.host().to_owned())
         }
     };
@@ -395,4 +396,36 @@ async fn finish(mut driver: Driver, error: ConnectError) {
     }
     driver.shared.closed.store(true, Ordering::Release);
     driver.shared.closed_notify.notify_waiters();
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::SinkExt as _;
+    use prost::Message as _;
+    use tokio::net::TcpListener;
+    use tokio_websockets::{Message, ServerBuilder};
+
+    use super::*;
+    use crate::{Client, Config};
+
+    #[tokio::test]
+    async fn a_goaway_that_named_nobody_led_back_to_the_same_node() {
+        let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (first, second) = (listen().await, listen().await);
+        let at = |node: &TcpListener| format!("ws://{}", node.local_addr().unwrap());
+        let mut config = Config::new(at(&first).parse().unwrap(), Token::dev("alice"), 1);
+        config.others = vec![at(&second).parse().unwrap()];
+        tokio::spawn(Client::connect(config));
+        let (stream, _) = first.accept().await.unwrap();
+        let (_, mut socket) = ServerBuilder::new().accept(stream).await.unwrap();
+        let goaway = frame::Frame::from(Body::Goaway(frame::Goaway::default()));
+        socket
+            .send(Message::binary(goaway.encode_to_vec()))
+            .await
+            .unwrap();
+        tokio::select! {
+            _ = first.accept() => panic!("it is back where it was sent away"),
+            _ = second.accept() => {}
+        }
+    }
 }

@@ -4,7 +4,6 @@
 //! answers that would empty it. Frames are collected and written together.
 
 use std::{
-    net::SocketAddr,
     task::{Context, Poll},
     time::Duration,
 };
@@ -13,8 +12,9 @@ use chat_wire::{codec::Encoding, frame::Frame};
 
 use crate::{ConnectError, Endpoint, TransportKind, Trust, error::TransportError};
 
+mod addresses;
 mod quic;
-mod tls;
+pub(crate) mod tls;
 mod websocket;
 
 pub use quic::Network;
@@ -95,6 +95,7 @@ pub(crate) struct Connector {
     pub(crate) encoding: Encoding,
     pub(crate) network: Network,
     tls: tls::Tls,
+    addresses: addresses::Addresses,
 }
 
 impl Connector {
@@ -107,6 +108,7 @@ impl Connector {
             encoding,
             network,
             tls: tls::Tls::new(trust)?,
+            addresses: addresses::Addresses::default(),
         })
     }
 
@@ -185,14 +187,9 @@ impl Connector {
 
     async fn quic(&self, endpoint: &Endpoint, name: &str) -> Result<Transport, TransportError> {
         let config = self.tls.quic()?;
-        let mut last = no_address(endpoint.host());
-        for address in addresses(endpoint).await? {
-            match quic::connect(&self.network, config.clone(), address, name).await {
-                Ok(quic) => return Ok(Transport::Quic(Box::new(quic))),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        let dial = |address| quic::connect(&self.network, config.clone(), address, name);
+        let quic = self.addresses.connect(endpoint, dial).await?;
+        Ok(Transport::Quic(Box::new(quic)))
     }
 
     async fn websocket(
@@ -202,29 +199,10 @@ impl Connector {
         tls: bool,
     ) -> Result<Transport, TransportError> {
         let tls = if tls { Some(self.tls.tcp()?) } else { None };
-        let mut last = no_address(endpoint.host());
-        for address in addresses(endpoint).await? {
-            match websocket::connect(address, name, tls.clone(), self.encoding).await {
-                Ok(websocket) => return Ok(Transport::WebSocket(Box::new(websocket))),
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        let dial = |address| websocket::connect(address, name, tls.clone(), self.encoding);
+        let websocket = self.addresses.connect(endpoint, dial).await?;
+        Ok(Transport::WebSocket(Box::new(websocket)))
     }
-}
-
-async fn addresses(endpoint: &Endpoint) -> Result<Vec<SocketAddr>, TransportError> {
-    let host = endpoint.host();
-    let found = tokio::net::lookup_host((host, endpoint.port()))
-        .await
-        .map_err(|error| {
-            TransportError::Protocol(format!("the name {host} cannot be looked up: {error}"))
-        })?;
-    Ok(found.take(8).collect())
-}
-
-fn no_address(host: &str) -> TransportError {
-    TransportError::Protocol(format!("the name {host} has no address"))
 }
 
 async fn within(

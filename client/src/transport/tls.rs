@@ -9,14 +9,14 @@ use rustls_pki_types::{CertificateDer, pem::PemObject};
 use crate::{ConnectError, Trust, error::TransportError};
 
 /// Configurations for both transports, made once.
-pub(super) struct Tls {
+pub(crate) struct Tls {
     tcp: Result<Arc<ClientConfig>, String>,
     quic: Result<quinn::ClientConfig, String>,
 }
 
 impl Tls {
     /// Certificates of the operating system that are missing are an error only when TLS is used.
-    pub(super) fn new(trust: &Trust) -> Result<Self, ConnectError> {
+    pub(crate) fn new(trust: &Trust) -> Result<Self, ConnectError> {
         let roots = match trust {
             Trust::System => system_roots(),
             Trust::CaFile(path) => Ok(file_roots(path).map_err(ConnectError::Trust)?),
@@ -40,7 +40,7 @@ impl Tls {
         })
     }
 
-    pub(super) fn tcp(&self) -> Result<Arc<ClientConfig>, TransportError> {
+    pub(crate) fn tcp(&self) -> Result<Arc<ClientConfig>, TransportError> {
         self.tcp.clone().map_err(TransportError::Protocol)
     }
 
