@@ -23,7 +23,7 @@ Exit codes:
   2  the command line is wrong
   3  no server or node there
   4  the token is refused
-  5  doctor, audit or inspect found something
+  5  doctor, audit or inspect found something; the cluster is degraded (cluster status)
   6  no answer in time: whether it was done is not known
 
 Try it: `cargo run --release --bin chatd -- --dev` in one terminal, then
@@ -142,6 +142,10 @@ impl From<AdminError> for Failure {
             AdminError::Unreachable { .. } => Self::new(UNREACHABLE, text).hint(
                 "is chatd running there? its admin port is 7444 on loopback unless \
                  it was started with --admin-listen; say so with --admin",
+            ),
+            AdminError::Tls { .. } => Self::new(FAILED, text).hint(
+                "the node needs admin.certificate, and --admin-ca-file names its authority; \
+                 --admin http://HOST:PORT asks in the clear",
             ),
             AdminError::NotAdmin { .. } => Self::new(FAILED, text),
             AdminError::Refused { status: 401, .. } => {

@@ -50,18 +50,33 @@ pub(crate) struct Global {
     /// ./chatd-data/tls/cert.pem if it is there]
     #[arg(long, global = true, value_name = "FILE", env = "CHATCTL_CA_FILE")]
     pub(crate) ca_file: Option<PathBuf>,
-    /// The admin port, for status, cluster, doctor and audit --replicas.
+    /// The admin port, for status, cluster, doctor and audit --replicas; of several, separated by commas, the
+    /// first that answers. TLS after https://, and for a token to another machine unless after http://
     #[arg(
         long,
         global = true,
         value_name = "HOST:PORT",
         env = "CHATCTL_ADMIN",
-        default_value = "127.0.0.1:7444"
+        default_value = "127.0.0.1:7444",
+        value_delimiter = ','
     )]
-    pub(crate) admin: String,
+    pub(crate) admin: Vec<String>,
     /// A file with the credential of the admin port.
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "CHATCTL_ADMIN_TOKEN_FILE"
+    )]
     pub(crate) admin_token_file: Option<PathBuf>,
+    /// Trust the certificates of this PEM file for the admin port [default: as --ca-file]
+    #[arg(
+        long,
+        global = true,
+        value_name = "FILE",
+        env = "CHATCTL_ADMIN_CA_FILE"
+    )]
+    pub(crate) admin_ca_file: Option<PathBuf>,
     /// How frames are written on a WebSocket.
     #[arg(long, global = true, value_enum, default_value_t = Frames::Proto)]
     pub(crate) frames: Frames,
@@ -86,6 +101,14 @@ impl Global {
     /// The first of its servers.
     pub(crate) fn server(&self) -> &Endpoint {
         &self.servers[0]
+    }
+
+    /// The same options for each of its servers alone.
+    pub(crate) fn each_server(&self) -> impl Iterator<Item = Self> {
+        self.servers.iter().map(|server| Self {
+            servers: vec![server.clone()],
+            ..self.clone()
+        })
     }
 
     /// The others.

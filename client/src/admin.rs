@@ -1,15 +1,19 @@
-//! The admin port of a node: a few requests over HTTP, in the clear, usually on loopback.
+//! The admin port of a node: a few requests over HTTP, with or without TLS.
 //!
 //! HTTP/1.0 on purpose: the answer ends with the connection and has no chunks, so a
 //! whole HTTP client is not needed. At most 16 MiB of answer, 10 s.
 
-use std::time::Duration;
+use std::{error::Error, fmt::Display, time::Duration};
 
+use rustls_pki_types::ServerName;
 use serde_json::Value;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
 };
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+use crate::{Endpoint, Trust, transport::tls::Tls};
 
 /// The port of the admin API when an address names none.
 pub const DEFAULT_PORT: u16 = 7444;
@@ -28,6 +32,14 @@ pub enum AdminError {
         /// As it was given.
         address: String,
         /// What the system said.
+        reason: String,
+    },
+    /// It speaks no TLS, or its certificate is not trusted. The credential was not sent.
+    #[error("no TLS with the admin port at {address}: {reason}")]
+    Tls {
+        /// As it was given.
+        address: String,
+        /// What was wrong.
         reason: String,
     },
     /// It answered something that is not HTTP, or not the JSON that was asked for.
@@ -55,6 +67,8 @@ pub enum AdminError {
 pub struct Admin {
     address: String,
     credential: Option<String>,
+    uses_tls: bool,
+    trust: Trust,
 }
 
 /// An answer with its status.
@@ -67,24 +81,39 @@ pub struct Answer {
 }
 
 impl Admin {
-    /// `address` is `host` or `host:port`; `credential` goes as a bearer token.
+    /// `address` is `host` or `host:port`; `credential` goes as a bearer token. TLS is used after
+    /// `https://`, not after `http://`, and otherwise if a credential goes to another machine.
     #[must_use]
     pub fn new(address: &str, credential: Option<String>) -> Self {
-        let address = address.strip_prefix("http://").unwrap_or(address);
+        let (tls, address) = match address.split_once("://") {
+            Some(("https", rest)) => (Some(true), rest),
+            Some(("http", rest)) => (Some(false), rest),
+            _ => (None, address),
+        };
         let address = address.trim_end_matches('/');
         let has_port = address
             .rsplit_once(':')
             .is_some_and(|(host, _)| !host.contains(':') || host.ends_with(']'));
+        let address = if has_port {
+            address.to_owned()
+        } else if address.contains(':') && !address.starts_with('[') {
+            format!("[{address}]:{DEFAULT_PORT}")
+        } else {
+            format!("{address}:{DEFAULT_PORT}")
+        };
+        let is_local = address.parse::<Endpoint>().is_ok_and(|it| it.is_loopback());
         Self {
-            address: if has_port {
-                address.to_owned()
-            } else if address.contains(':') && !address.starts_with('[') {
-                format!("[{address}]:{DEFAULT_PORT}")
-            } else {
-                format!("{address}:{DEFAULT_PORT}")
-            },
+            uses_tls: tls.unwrap_or(credential.is_some() && !is_local),
+            trust: Trust::System,
+            address,
             credential,
         }
+    }
+
+    /// With other authorities than those of the system.
+    #[must_use]
+    pub fn trusting(self, trust: Trust) -> Self {
+        Self { trust, ..self }
     }
 
     /// Where it asks.
@@ -109,7 +138,7 @@ impl Admin {
         self.answer("/readyz").await
     }
 
-    /// The node and its shards.
+    /// The whole cluster, and this node with its replicas.
     ///
     /// # Errors
     /// [`AdminError`].
@@ -172,24 +201,17 @@ impl Admin {
     async fn within(
         &self,
         at_most: Duration,
-        asked: impl Future<Output = std::io::Result<Vec<u8>>>,
+        asked: impl Future<Output = Result<Vec<u8>, AdminError>>,
     ) -> Result<Answer, AdminError> {
-        let unreachable = |reason: String| AdminError::Unreachable {
-            address: self.address.clone(),
-            reason,
-        };
-        let bytes = tokio::time::timeout(at_most, asked)
-            .await
-            .map_err(|_| unreachable(format!("no answer within {} s", at_most.as_secs())))?
-            .map_err(|error| unreachable(error.to_string()))?;
+        let late = |_| self.unreachable(format!("no answer within {} s", at_most.as_secs()));
+        let bytes = tokio::time::timeout(at_most, asked).await.map_err(late)??;
         parse(&bytes).ok_or_else(|| AdminError::NotAdmin {
             address: self.address.clone(),
             reason: "its answer is not HTTP".to_owned(),
         })
     }
 
-    async fn exchange(&self, method: &str, path: &str, body: &str) -> std::io::Result<Vec<u8>> {
-        let mut stream = TcpStream::connect(&self.address).await?;
+    async fn exchange(&self, method: &str, path: &str, body: &str) -> Result<Vec<u8>, AdminError> {
         let mut request = format!("{method} {path} HTTP/1.0\r\nHost: {}\r\n", self.address);
         if !body.is_empty() {
             let length = body.len();
@@ -203,14 +225,51 @@ impl Admin {
         }
         request.push_str("\r\n");
         request.push_str(body);
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = Vec::new();
-        stream
-            .take(MAX_ANSWER_BYTES)
-            .read_to_end(&mut answer)
-            .await?;
-        Ok(answer)
+        let stream = TcpStream::connect(&self.address).await;
+        let stream = stream.map_err(|error| self.unreachable(error))?;
+        let answer = if self.uses_tls {
+            let stream = Box::pin(self.secure(stream))
+                .await
+                .map_err(|error| AdminError::Tls {
+                    address: self.address.clone(),
+                    reason: error.to_string(),
+                })?;
+            round_trip(stream, &request).await
+        } else {
+            round_trip(stream, &request).await
+        };
+        answer.map_err(|error| self.unreachable(error))
     }
+
+    async fn secure(
+        &self,
+        stream: TcpStream,
+    ) -> Result<Box<TlsStream<TcpStream>>, Box<dyn Error + Send + Sync>> {
+        let name = ServerName::try_from(self.address.parse::<Endpoint>()?.host().to_owned())?;
+        let tls = TlsConnector::from(Tls::new(&self.trust)?.tcp()?);
+        Ok(Box::new(tls.connect(name, stream).await?))
+    }
+
+    fn unreachable(&self, reason: impl Display) -> AdminError {
+        AdminError::Unreachable {
+            address: self.address.clone(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+async fn round_trip(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: &str,
+) -> std::io::Result<Vec<u8>> {
+    stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
+    let mut answer = Vec::new();
+    stream
+        .take(MAX_ANSWER_BYTES)
+        .read_to_end(&mut answer)
+        .await?;
+    Ok(answer)
 }
 
 fn parse(bytes: &[u8]) -> Option<Answer> {
@@ -236,6 +295,17 @@ mod tests {
         assert_eq!((answer.status, answer.text.as_str()), (503, "not ready"));
         for wrong in ["", "SSH-2.0-OpenSSH\r\n\r\n", "HTTP/1.1 x\r\n\r\n"] {
             assert_eq!(parse(wrong.as_bytes()), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_credential_went_to_other_machines_in_the_clear() {
+        let uses_tls = |address| Admin::new(address, Some("secret".into())).uses_tls;
+        for address in ["chatd-0", "10.0.0.1:9", "https://localhost"] {
+            assert!(uses_tls(address), "{address}");
+        }
+        for address in ["localhost", "127.0.0.1:9", "::1", "http://chatd-0"] {
+            assert!(!uses_tls(address), "{address}");
         }
     }
 

@@ -28,20 +28,30 @@ static HELD: Mutex<Vec<UnixListener>> = Mutex::new(Vec::new());
 /// # Errors
 /// If there is none left.
 pub fn own_port() -> anyhow::Result<u16> {
+    own_ports(1)
+}
+
+/// The first of so many such ports in a row.
+///
+/// # Errors
+/// If there are none left.
+pub fn own_ports(count: u16) -> anyhow::Result<u16> {
     let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
-    for port in LOWEST..first_outgoing() {
-        let name = SocketAddr::from_abstract_name(format!("chat-tests-port-{port}"))?;
-        let Ok(own) = UnixListener::bind_addr(&name) else {
-            continue;
-        };
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
-            && UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
-        {
-            held.push(own);
-            return Ok(port);
+    for first in LOWEST..first_outgoing().saturating_sub(count) {
+        if let Some(own) = (first..first + count).map(take).collect::<Option<Vec<_>>>() {
+            held.extend(own);
+            return Ok(first);
         }
     }
     bail!("no port from {LOWEST} on is free for TCP and UDP")
+}
+
+fn take(port: u16) -> Option<UnixListener> {
+    let name = SocketAddr::from_abstract_name(format!("chat-tests-port-{port}")).ok()?;
+    let own = UnixListener::bind_addr(&name).ok()?;
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+    UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+    Some(own)
 }
 
 fn first_outgoing() -> u16 {

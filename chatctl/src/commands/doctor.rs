@@ -1,6 +1,7 @@
 //! `chatctl doctor`: looks at everything between this terminal and a message that
 //! arrives, and says what to do about what is wrong.
 
+mod cluster;
 mod node;
 
 use std::{
@@ -94,15 +95,19 @@ impl Report {
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
     let mut report = Report::default();
-    let bar = output::bar(global.output, 4, "looking");
+    let steps = 2 + 2 * global.each_server().count() as u64;
+    let bar = output::bar(global.output, steps, "looking");
     node::look(global, &mut report).await?;
     bar.inc(1);
     disk(&options, &mut report);
     note(&options, &mut report);
     bar.inc(1);
-    ports(global, &mut report).await;
-    bar.inc(1);
-    session(global, &options, &mut report).await?;
+    for global in global.each_server() {
+        ports(&global, &mut report).await;
+        bar.inc(1);
+        session(&global, &options, &mut report).await?;
+        bar.inc(1);
+    }
     bar.finish_and_clear();
 
     match global.output {
@@ -416,7 +421,7 @@ async fn send(client: &Client, report: &mut Report) {
         Err(_) => report.bad(
             "a message to oneself",
             "no answer within 10 s",
-            "the shard has no leader or its disk hangs: see `chatctl status --shards`",
+            "the shard has no leader or its disk hangs: see `chatctl cluster shards`",
         ),
     }
 }

@@ -1,6 +1,8 @@
 //! `chatctl status`: a node and its shards, as its admin port tells.
 
-use chat_client::admin::Admin;
+use std::time::Duration;
+
+use chat_client::{Trust, admin::Admin};
 use clap::Args;
 use serde_json::Value;
 
@@ -10,6 +12,9 @@ use crate::{
     output,
 };
 
+/// For an admin port to show that it is there, if there is another one to ask.
+const PATIENCE: Duration = Duration::from_secs(2);
+
 #[derive(Args, Debug)]
 pub(crate) struct Options {
     /// A line for each shard.
@@ -17,7 +22,8 @@ pub(crate) struct Options {
     shards: bool,
 }
 
-pub(crate) fn admin(global: &Global) -> Result<Admin, Failure> {
+/// The first admin port that answers, or else the last one.
+pub(crate) async fn admin(global: &Global) -> Result<Admin, Failure> {
     let credential = match &global.admin_token_file {
         None => None,
         Some(path) => Some(
@@ -27,11 +33,20 @@ pub(crate) fn admin(global: &Global) -> Result<Admin, Failure> {
                 .to_owned(),
         ),
     };
-    Ok(Admin::new(&global.admin, credential))
+    let authorities = global.admin_ca_file.as_ref().or(global.ca_file.as_ref());
+    let trust = authorities.cloned().map_or(Trust::System, Trust::CaFile);
+    let at = |address: &String| Admin::new(address, credential.clone()).trusting(trust.clone());
+    let (last, others) = global.admin.split_last().expect("the option has a default");
+    for admin in others.iter().map(at) {
+        if let Ok(Ok(_)) = tokio::time::timeout(PATIENCE, admin.healthy()).await {
+            return Ok(admin);
+        }
+    }
+    Ok(at(last))
 }
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
-    let cluster = admin(global)?.cluster().await?;
+    let cluster = admin(global).await?.cluster().await?;
     match global.output {
         Format::Json => output::json(&cluster),
         Format::Table => print(&cluster, options.shards),
@@ -75,8 +90,10 @@ fn print(cluster: &Value, each_shard: bool) {
             .iter()
             .filter(|shard| shard.get("serves").and_then(Value::as_bool) == Some(true))
             .count();
+        let is_alone = list("nodes").is_none_or(Vec::is_empty);
+        let serve = if is_alone { "serve" } else { "are led here" };
         output::say(&format!(
-            "{:<16}{serving} of {} serve",
+            "{:<16}{serving} of {} {serve}",
             "shards",
             shards.len()
         ));

@@ -279,6 +279,12 @@ impl Cluster {
             );
         }
         println!("chatctl --server {} --as alice chat bob", all.join(","));
+        let admin = |node| format!("http://{}:{}", self.host(node), port(node, 1));
+        println!(
+            "chatctl --admin {} --admin-token-file {} cluster status",
+            (0..self.nodes).map(admin).collect::<Vec<_>>().join(","),
+            self.folder.join("token").display()
+        );
     }
 
     fn stop(&self) -> Result<()> {

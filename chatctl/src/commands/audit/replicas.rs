@@ -106,7 +106,7 @@ fn odd_ones(contents: &Contents) -> Vec<&str> {
 }
 
 pub(super) async fn run(global: &Global) -> Result<(), Failure> {
-    let admin = status::admin(global)?;
+    let admin = status::admin(global).await?;
     let (mut rows, mut differing) = (Vec::new(), Vec::new());
     let mut missing = BTreeMap::new();
     let bar = output::bar(global.output, 1, "shards");

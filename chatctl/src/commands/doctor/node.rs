@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use super::{Report, Verdict, panicked};
+use super::{Report, Verdict, cluster, panicked};
 use crate::{commands::status, failure::Failure, options::Global};
 
 pub(super) async fn look(global: &Global, report: &mut Report) -> Result<(), Failure> {
-    let admin = status::admin(global)?;
+    let admin = status::admin(global).await?;
     match admin.healthy().await {
         Ok(answer) if answer.status == 200 => report.good("admin port", admin.address()),
         Ok(answer) => report.bad(
@@ -45,8 +45,8 @@ pub(super) async fn look(global: &Global, report: &mut Report) -> Result<(), Fai
     }
     match admin.cluster().await {
         Ok(cluster) => {
-            others_check(&cluster, report);
-            cluster_checks(&cluster, report);
+            cluster::look(&cluster, report);
+            own_checks(&cluster, report);
         }
         Err(error) => report.bad(
             "node status",
@@ -76,42 +76,7 @@ fn ahead_check(metrics: &str, report: &mut Report) {
     }
 }
 
-/// Whether the nodes of the cluster reach each other, as far as this one knows.
-fn others_check(cluster: &Value, report: &mut Report) {
-    let nodes = cluster.get("nodes").and_then(Value::as_array);
-    let Some(nodes) = nodes.filter(|nodes| !nodes.is_empty()) else {
-        return;
-    };
-    let is_there = |node: &&Value| node.get("linked").and_then(Value::as_bool) == Some(true);
-    let there = nodes.iter().filter(is_there).count();
-    if there == nodes.len() {
-        return report.good("nodes of the cluster", format!("all {there} are there"));
-    }
-    let text = |node: &Value, part: &str| node.get(part).and_then(Value::as_str).map(String::from);
-    let missing = nodes.iter().filter(|node| !is_there(node)).map(|node| {
-        let trouble = text(node, "trouble").unwrap_or_else(|| "there is no link to it".into());
-        format!("{}: {trouble}", text(node, "address").unwrap_or_default())
-    });
-    let missing = missing.collect::<Vec<_>>().join("; ");
-    let found = format!("{there} of {} are there. {missing}", nodes.len());
-    // Not each node has each shard: how many nodes are gone does not say it.
-    let shards = cluster.get("shards").and_then(Value::as_array);
-    let has_none = |shard: &&Value| shard.get("led_by").is_some_and(Value::is_null);
-    let without = shards.into_iter().flatten().filter(has_none).count();
-    if without == 0 {
-        let advice =
-            "start it, or see to the network between them: one more that fails may stop shards";
-        return report.add("nodes of the cluster", Verdict::Odd, found, advice);
-    }
-    report.bad(
-        "nodes of the cluster",
-        format!("{found}. {without} shards have no leader"),
-        "a shard takes no message without a majority of its copies: start the others, or see to the network of \
-         this one. It goes on by itself then, and nothing that was acknowledged is lost",
-    );
-}
-
-fn cluster_checks(cluster: &Value, report: &mut Report) {
+fn own_checks(cluster: &Value, report: &mut Report) {
     if cluster.get("disk_full").and_then(Value::as_bool) == Some(true) {
         report.bad(
             "node takes messages",
@@ -161,32 +126,5 @@ fn cluster_checks(cluster: &Value, report: &mut Report) {
             ),
             "stop the node and look with `chatctl inspect --verify`",
         );
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    /// It advised to look for damage on a healthy node whose others were gone.
-    #[test]
-    fn a_majority_that_is_gone_was_taken_for_damage() {
-        let found = |linked: [bool; 3], led_by: Option<&str>| {
-            let node = |linked| json!({"address": "n", "linked": linked, "trouble": "refused"});
-            let cluster = json!({"nodes": linked.map(node), "shards": [{"led_by": led_by}]});
-            let mut report = Report::default();
-            others_check(&cluster, &mut report);
-            let check = report.checks.pop().unwrap();
-            (check.verdict.name(), check.found)
-        };
-        let all = found([true; 3], Some("n"));
-        assert_eq!(all, ("ok", "all 3 are there".into()));
-        let two = found([true, false, true], Some("n"));
-        assert_eq!(two, ("odd", "2 of 3 are there. n: refused".into()));
-        let one = found([false, true, false], None);
-        let gone = "1 of 3 are there. n: refused; n: refused. 1 shards have no leader";
-        assert_eq!(one, ("BAD", gone.into()));
     }
 }

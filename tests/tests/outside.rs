@@ -1,0 +1,284 @@
+//! A cluster as an operator sees it: `chatctl cluster`, metrics, the admin port from another machine, and
+//! `--dev --nodes 3`.
+
+use std::{fs, path::Path, process::Command, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use chat_tests::{
+    cluster,
+    network::Network,
+    node::{Node, Options, READY_WITHIN, binary, signal},
+    port::own_ports,
+    skip::skipped,
+};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+const WITHIN: Duration = Duration::from_secs(60);
+const SMALL: &str = "log: {file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0}\n";
+
+fn small() -> Options {
+    Options {
+        settings: Some(SMALL.into()),
+        ..Options::default()
+    }
+}
+
+/// The exit code, and all that it said.
+fn chatctl(folder: &Path, words: &str) -> Result<(i32, String)> {
+    let mut command = Command::new(binary("chatctl")?);
+    command.args(["--state", "state"]).args(words.split(' '));
+    let output = command.current_dir(folder).output()?;
+    let said = String::from_utf8([output.stdout, output.stderr].concat())?;
+    Ok((output.status.code().unwrap_or(-1), said))
+}
+
+fn says(folder: &Path, words: &str, code: i32, text: &str) -> Result<()> {
+    let said = chatctl(folder, words)?;
+    ensure!(said.0 == code && said.1.contains(text), "{words}: {said:?}");
+    Ok(())
+}
+
+fn comes_to_say(node: &Node, words: &str, code: i32, text: &str) -> Result<()> {
+    let look = || says(node.folder(), words, code, text);
+    let waited = node.wait_until(WITHIN, |_| Ok(look().is_ok()));
+    waited.or_else(|_| look())
+}
+
+fn as_alice(node: &Node, words: &str) -> Result<()> {
+    let words = format!("--server {} --as alice {words}", node.websocket());
+    says(node.folder(), &words, 0, "")
+}
+
+fn sum(nodes: &[Node], metric: &str) -> Result<f64> {
+    nodes.iter().map(|node| Ok(node.metric(metric)?)).sum()
+}
+
+#[test]
+fn a_node_showed_only_the_shards_that_it_had_a_replica_of() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut nodes = Vec::new();
+    for options in cluster::found(folder.path(), 4, &small())? {
+        let mut node = Node::prepare(options)?;
+        let path = node.data().join("CLUSTER");
+        let mut record: Value = serde_json::from_slice(&fs::read(&path)?)?;
+        record["shards"] = json!(2);
+        record["placement"] = json!([[0, 1, 2], [1, 2, 3], [3, 2, 1]]);
+        fs::write(path, record.to_string())?;
+        node.launch()?;
+        nodes.push(node);
+    }
+    // Who is asked first will be gone.
+    let admins = format!("--admin {},{}", nodes[3].admin(), nodes[0].admin());
+    let status = format!("{admins} cluster status");
+    comes_to_say(&nodes[0], &status, 0, "3 healthy, 0 degraded")?;
+
+    nodes[3].kill();
+    as_alice(&nodes[0], "send bob hello")?;
+    comes_to_say(
+        &nodes[0],
+        &status,
+        5,
+        "1 healthy, 2 degraded, 0 unavailable",
+    )?;
+    nodes[0].wait_until(WITHIN, |node| {
+        let (_, said) = chatctl(node.folder(), &format!("{admins} -o json cluster shards"))?;
+        let groups: Vec<Value> = serde_json::from_str(&said).context(said)?;
+        let replicas = groups.iter().filter_map(|it| it["replicas"].as_array());
+        let mut gone = replicas.flatten().filter(|it| it["state"] == "unreachable");
+        Ok(gone
+            .any(|it| it["lag_entries"].as_u64() > Some(0) && it["lag_bytes"].as_u64() > Some(0)))
+    })?;
+
+    // It hangs, and the others are shown all the same.
+    signal(nodes[2].process().context("it runs")?, Signal::STOP);
+    comes_to_say(
+        &nodes[0],
+        &status,
+        1,
+        "0 healthy, 1 degraded, 2 unavailable",
+    )?;
+    let doctor = format!("{admins} --server {} doctor", nodes[0].websocket());
+    comes_to_say(&nodes[0], &doctor, 5, "2 of 3 have no leader")
+}
+
+#[test]
+fn metrics_follow_a_failover_and_the_way_back() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut nodes = cluster::start(folder.path(), 3, &small())?;
+    let comes_to = |nodes: &[Node], metric: &str, is_so: &dyn Fn(f64) -> bool| {
+        let waited = nodes[0].wait_until(WITHIN, |_| Ok(is_so(sum(nodes, metric)?)));
+        waited.context(metric.to_owned())
+    };
+    comes_to(&nodes[2..], "chatd_shard_leader", &|led| led == 3.0)?;
+    let rising = [
+        "chatd_shard_term",
+        "chatd_elections_total",
+        "chatd_read_index_rounds_total",
+    ];
+    let before = rising.map(|metric| sum(&nodes[..2], metric));
+    nodes[2].kill();
+    as_alice(&nodes[0], "send bob hello")?;
+    as_alice(&nodes[0], "conversations")?;
+    comes_to(&nodes[..2], "chatd_shard_leader", &|led| led == 9.0)?;
+    for (metric, before) in rising.into_iter().zip(before) {
+        let before = before?;
+        comes_to(&nodes[..2], metric, &|now| now > before)?;
+    }
+    let lags = ["chatd_follower_lag_entries", "chatd_follower_lag_bytes"];
+    for metric in lags {
+        comes_to(&nodes[..2], metric, &|lag| lag > 0.0)?;
+    }
+    let transfers = sum(&nodes[..2], "chatd_leader_transfers_total")?;
+    nodes[2].restart()?;
+    comes_to(&nodes[..2], "chatd_leader_transfers_total", &|now| {
+        now > transfers
+    })?;
+    for metric in lags {
+        comes_to(&nodes, metric, &|lag| lag == 0.0)?;
+    }
+    Ok(())
+}
+
+/// Each missing message would have been counted three times.
+#[test]
+fn the_loss_walk_ran_on_every_replica() -> Result<()> {
+    const EVENTS: &str = "chatd_audit_blocks_total";
+    let folder = tempfile::tempdir()?;
+    let nodes = cluster::start(folder.path(), 3, &small())?;
+    as_alice(&nodes[0], "send bob hello")?;
+    nodes[0].wait_until(WITHIN, |_| Ok(sum(&nodes, EVENTS)? > 0.0))?;
+    // One that has something to walk through is left without a majority.
+    let has_walked = |node: &Node| node.metric(EVENTS).is_ok_and(|events| events > 0.0);
+    let node = nodes.into_iter().find(has_walked).context("one has")?;
+    node.wait_until(WITHIN, |node| Ok(node.metric("chatd_shard_leader")? == 0.0))?;
+    let after_a_round = || {
+        let rounds = || node.metric("chatd_audit_rounds_total");
+        let before = rounds()?;
+        node.wait_until(WITHIN, |_| Ok(rounds()? > before))?;
+        anyhow::Ok(node.metric(EVENTS)?)
+    };
+    ensure!(
+        after_a_round()? == after_a_round()?,
+        "it walks, and leads nothing"
+    );
+    Ok(())
+}
+
+#[test]
+fn from_another_machine_the_admin_token_travels_in_tls() -> Result<()> {
+    let network = match Network::new(1) {
+        Ok(network) => network,
+        Err(error) => {
+            skipped(
+                "from_another_machine_the_admin_token_travels_in_tls",
+                &format!("{error:#}"),
+            );
+            return Ok(());
+        }
+    };
+    let mut node = Node::prepare(Options {
+        wrapper: network.wrapper(0),
+        host: network.address(0),
+        settings: Some(format!("{SMALL}admin: {{token_file: token}}")),
+        ..Options::default()
+    })?;
+    let (folder, admin) = (node.folder().to_owned(), node.admin());
+    let made = rcgen::generate_simple_self_signed(vec![admin.ip().to_string()])?;
+    fs::write(folder.join("cert.pem"), made.cert.pem())?;
+    fs::write(folder.join("key.pem"), made.signing_key.serialize_pem())?;
+    fs::write(folder.join("token"), "a token of an operator")?;
+    let ask = |scheme: &str, words: &str, code, text: &str| {
+        let files = "--admin-token-file token --admin-ca-file cert.pem";
+        says(
+            &folder,
+            &format!("--admin {scheme}{admin} {files} {words}"),
+            code,
+            text,
+        )
+    };
+    node.restart()?;
+    ask("", "status", 1, "admin.certificate")?;
+    ask("http://", "status", 0, "shards")?;
+    ask("http://", "cluster bootstrap a b c", 1, "HTTP 403")?;
+
+    node.kill();
+    let tls = "admin: {token_file: token, certificate: cert.pem, key: key.pem}";
+    node.options_mut().settings = Some(format!("{SMALL}{tls}"));
+    // Probes still get through without TLS.
+    node.restart()?;
+    ask("", "status", 0, "shards")?;
+    ask("http://", "status", 1, "HTTP 403")?;
+    ask(
+        "https://",
+        "cluster bootstrap a b c",
+        1,
+        "this node is alone",
+    )?;
+    let without_token = format!("--admin https://{admin} --admin-ca-file cert.pem status");
+    says(&folder, &without_token, 4, "HTTP 401")?;
+    let another = format!("--admin https://{admin} --admin-ca-file data/tls/cert.pem status");
+    says(&folder, &another, 1, "invalid peer certificate")
+}
+
+/// Ends a process that a failed test leaves.
+struct Running(std::process::Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+#[test]
+fn three_nodes_in_one_process_say_once_what_to_type_and_end_together() -> Result<()> {
+    let mut alone = Node::start_with(small())?;
+    alone.kill();
+    let (folder, first) = (alone.folder(), own_ports(23)?);
+    let chatd = |words: &str| {
+        let mut command = Command::new(binary("chatd")?);
+        command.args(["--dev", "--config=chatd.yaml", "--set=cluster.shards=4"]);
+        command.arg(format!("--listen=127.0.0.1:{first}"));
+        command.arg(format!("--admin-listen=127.0.0.1:{}", first + 1));
+        command.args(words.split(' ')).current_dir(folder);
+        let said = fs::File::create(folder.join("said"))?;
+        anyhow::Ok(Running(
+            command.stdout(said.try_clone()?).stderr(said).spawn()?,
+        ))
+    };
+    let said = || fs::read_to_string(folder.join("said")).unwrap_or_default();
+    let mut three = chatd("--nodes=3 --data=three")?;
+    let announced = alone.wait_until(READY_WITHIN, |_| Ok(said().contains("cluster status")));
+    announced.with_context(said)?;
+    ensure!(said().matches("WARNING").count() == 1, "{}", said());
+    let status = format!("--admin 127.0.0.1:{} cluster status", first + 21);
+    comes_to_say(&alone, &status, 0, "3 of 3 answer")?;
+    let at = |port| format!("--ca-file three/tls/cert.pem --server wss://127.0.0.1:{port}");
+    says(
+        folder,
+        &format!("{} --as alice send bob hello", at(first + 10)),
+        0,
+        "",
+    )?;
+    says(
+        folder,
+        &format!("{} --as bob history alice", at(first + 20)),
+        0,
+        "hello",
+    )?;
+    signal(three.0.id(), Signal::INT);
+    ensure!(three.0.wait()?.success(), "{}", said());
+
+    for (words, refusal) in [
+        ("--data=three", "start it with --dev --nodes"),
+        ("--nodes=3 --data=data", "a node that is alone"),
+    ] {
+        let mut refused = chatd(words)?;
+        alone
+            .wait_until(WITHIN, |_| Ok(said().contains(refusal)))
+            .with_context(said)?;
+        ensure!(refused.0.wait()?.code() == Some(1));
+    }
+    Ok(())
+}
