@@ -9,23 +9,35 @@ message) in a file, so that every command below is a run of its own:
     client.py --as bob --state bob.json listen --count 1
     client.py --as bob --state bob.json history <conversation>
 
+`--url` takes several nodes, separated by commas: a command goes on at the next one when a
+connection fails, and where GOAWAY sends it.
+
 Every command prints one JSON object a line, and exits 0, or 1 after an error of the
 server, which is printed as {"error": ...}. Comments name the rules they follow.
 """
 
 import argparse
 import base64
+import itertools
 import json
 import os
+import random
 import secrets
+import ssl
 import sys
 import time
 import uuid
+from socket import SOCK_STREAM, create_connection, getaddrinfo
+from urllib.parse import urlsplit
 
-from websockets.exceptions import ConnectionClosed
+from websockets.exceptions import WebSocketException
 from websockets.sync.client import connect
 
 TIMEOUT_S = 30
+# For one address to answer.
+DIAL_S = 5
+# Connections in a row that come to no session, before it gives up.
+ATTEMPTS = 12
 
 
 class Refused(Exception):
@@ -34,6 +46,27 @@ class Refused(Exception):
     def __init__(self, error):
         super().__init__(error.get("message", ""))
         self.error = error
+
+
+class Unanswered(Exception):
+    """What was waited for did not come, on a connection that stands."""
+
+
+class Leaving(Exception):
+    """The time has come that was drawn after GOAWAY."""
+
+
+class Goaway:
+    """When to leave a connection, and where to, once the server has said so (R30)."""
+
+    def __init__(self):
+        self.leave_at = self.address = None
+
+    def take(self, goaway):
+        within_s = goaway.get("reconnectWithinMs", 0) / 1000
+        self.leave_at = self.leave_at or time.monotonic() + random.uniform(0, within_s)
+        host, _, port = goaway.get("endpoint", "").rpartition(":")
+        self.address = (host.strip("[]"), int(port)) if host and port.isdecimal() else None
 
 
 class State:
@@ -76,7 +109,8 @@ def uuid7(now_ms):
 class Session:
     """One connection: HELLO to the end (R16 to R24)."""
 
-    def __init__(self, socket, token, state, from_start=False):
+    def __init__(self, socket, token, state, goaway, from_start=False):
+        self.goaway = goaway
         self.socket = socket
         self.state = state
         self.requests = 0
@@ -129,7 +163,13 @@ class Session:
         """Takes frames until `wanted` returns something of one."""
         deadline = time.monotonic() + timeout_s
         while True:
-            text = self.socket.recv(timeout=max(0.0, deadline - time.monotonic()))
+            until = min(deadline, self.goaway.leave_at or deadline)
+            try:
+                text = self.socket.recv(timeout=max(0.0, until - time.monotonic()))
+            except TimeoutError:
+                if until < deadline:
+                    raise Leaving("the server is going away") from None
+                raise Unanswered(f"nothing within {timeout_s} s") from None
             frame = json.loads(text)
             self.take(frame)
             if "error" in frame and frame.get("req", 0) == 0:
@@ -140,6 +180,10 @@ class Session:
 
     def take(self, frame):
         """What comes without having been asked for."""
+        if "goaway" in frame:
+            self.goaway.take(frame["goaway"])
+        if "replaced" in frame:  # Connecting again would throw the other one out (R25).
+            raise Refused({"message": "another session of this device has begun"})
         for event in frame.get("event", {}).get("events", []):
             seq = int(event["inboxSeq"])
             self.used += 1
@@ -171,10 +215,11 @@ class Session:
             self.write({"credit": {"lane": "LANE_BULK", "n": 1}})  # R48
         return frame
 
-    def send(self, to, text, client_id=None):
+    def new_id(self):
+        return uuid7(self.clock_ms + int(time.monotonic() * 1000))
+
+    def send(self, to, text, client_id):
         """SEND until SENT (R33): the same id, as long as the error is retryable."""
-        if client_id is None:
-            client_id = uuid7(self.clock_ms + int(time.monotonic() * 1000))
         message = {
             "clientMsgId": base64.b64encode(client_id).decode(),
             "to": to,
@@ -193,14 +238,18 @@ class Session:
         self.state.save(unacknowledged=None)
         return sent
 
-    def listen(self, count):
-        """`count` events: stored, then acknowledged (R49)."""
-        while len(self.events) < count:
+    def listen(self):
+        """The events that have come since the last call: at least one."""
+        while not self.events:
             self.wait(lambda frame: frame.get("event"))
+        events, self.events = self.events, []
+        return events
+
+    def acknowledge(self):
+        """Stored, then acknowledged (R49)."""
         self.save()
         if self.seq:
             self.write({"ack": {"inboxSeq": str(self.seq)}})
-        return self.events
 
     def history(self, conversation, limit):
         """The whole conversation, newest first, page by page (R55)."""
@@ -228,56 +277,108 @@ def target(name):
     return {kind: rest} if kind in ("user", "group") and rest else {"name": name}
 
 
-def run(arguments):
-    state = State(arguments.state)
-    with connect(
-        arguments.url,
+def places(urls):
+    """Each address of each URL in turn, for ever; names are looked up anew each time (R30)."""
+    for url in itertools.cycle(urls):
+        parts = urlsplit(url)
+        port = parts.port or (443 if parts.scheme == "wss" else 80)
+        try:
+            found = [it[4][:2] for it in getaddrinfo(parts.hostname, port, type=SOCK_STREAM)]
+        except OSError:
+            found = [(parts.hostname, port)]  # Dialling it says what is wrong.
+        for address in found:
+            yield url, address
+
+
+def dial(url, address, ca_file):
+    """Wherever the connection goes, transport and certificate are those of `url` (R30)."""
+    tls = ssl.create_default_context(cafile=ca_file) if url.startswith("wss:") else None
+    tcp = create_connection(address, timeout=DIAL_S)
+    tcp.settimeout(None)
+    return connect(
+        url,
+        sock=tcp,
+        ssl=tls,
         subprotocols=["chat.v1.json"],  # R4
         compression=None,  # R5
         max_size=2 << 20,
-        open_timeout=TIMEOUT_S,
-    ) as socket:
-        session = Session(socket, arguments.token, state, arguments.from_start)
-        if arguments.command == "attach":
-            show({"welcome": session.welcome, "gap": session.gap})
-        elif arguments.command == "send":
-            client_id = bytes.fromhex(arguments.client_id) if arguments.client_id else None
-            show({"sent": session.send(target(arguments.to), arguments.text, client_id)})
-        elif arguments.command == "listen":
-            for event in session.listen(arguments.count):
+        open_timeout=DIAL_S,
+    )
+
+
+def run(arguments):
+    """Carries out the command, at one node after the other if need be (R30)."""
+    state = State(arguments.state)
+    own, named, failures = places(arguments.url.split(",")), None, 0
+    while True:
+        url, address = named or next(own)
+        goaway, named = Goaway(), None
+        try:
+            with dial(url, address, arguments.ca_file) as socket:
+                session = Session(socket, arguments.token, state, goaway, arguments.from_start)
+                failures = 0
+                return carry_out(arguments, session)
+        except (Refused, Leaving, WebSocketException, OSError) as error:
+            failures += 1
+            refusal = error.error if isinstance(error, Refused) else {"retryable": True}
+            if not refusal.get("retryable") or failures >= ATTEMPTS:
+                raise
+        if goaway.leave_at is None:
+            pause_s = random.uniform(0.5, 1) * min(0.05 * 2**failures, 2)
+        else:
+            pause_s = goaway.leave_at - time.monotonic()
+            named = goaway.address and (url, goaway.address)
+        time.sleep(max(pause_s, refusal.get("retryAfterMs", 0) / 1000))
+
+
+def carry_out(arguments, session):
+    """What is done stays in `arguments`, so that another session goes on from there."""
+    if arguments.command == "attach":
+        show({"welcome": session.welcome, "gap": session.gap})
+    elif arguments.command == "send":
+        # One id for all connections (R33).
+        arguments.client_id = arguments.client_id or session.new_id().hex()
+        client_id = bytes.fromhex(arguments.client_id)
+        show({"sent": session.send(target(arguments.to), arguments.text, client_id)})
+    elif arguments.command == "listen":
+        while arguments.count > 0:
+            for event in session.listen():
                 show({"event": event})
-            session.synchronise()
-        elif arguments.command == "history":
-            for page in session.history(arguments.conversation, arguments.limit):
-                show({"page": page})
-        elif arguments.command == "conversations":
-            show({"page": session.request({"conversations": {}})["conversationsPage"]})
-        elif arguments.command == "mark":
-            mark = {"conversation": arguments.conversation, "seenUpTo": arguments.msg_id}
-            session.write({"mark": mark})
-            # The receipt for oneself confirms it (R53).
-            me = session.welcome["user"]
-            session.wait(
-                lambda frame: frame.get("receipt")
-                if frame.get("receipt", {}).get("user") == me
-                and int(frame["receipt"].get("seenUpTo", 0)) >= int(arguments.msg_id)
-                else None
-            )
-            show({"marked": mark})
-        elif arguments.command == "receipts":
-            reached = lambda receipt: (  # noqa: E731
-                receipt["user"] == arguments.user
-                and int(receipt.get(arguments.kind, 0)) >= int(arguments.msg_id)
-            )
-            while not any(reached(receipt) for receipt in session.receipts):
-                session.wait(lambda frame: frame.get("receipt"))
-            show({"receipt": next(filter(reached, session.receipts))})
-        session.save()
+                arguments.count -= 1
+            session.acknowledge()
+        session.synchronise()
+    elif arguments.command == "history":
+        for page in list(session.history(arguments.conversation, arguments.limit)):
+            show({"page": page})
+    elif arguments.command == "conversations":
+        show({"page": session.request({"conversations": {}})["conversationsPage"]})
+    elif arguments.command == "mark":
+        mark = {"conversation": arguments.conversation, "seenUpTo": arguments.msg_id}
+        session.write({"mark": mark})
+        # The receipt for oneself confirms it (R53).
+        me = session.welcome["user"]
+        session.wait(
+            lambda frame: frame.get("receipt")
+            if frame.get("receipt", {}).get("user") == me
+            and int(frame["receipt"].get("seenUpTo", 0)) >= int(arguments.msg_id)
+            else None
+        )
+        show({"marked": mark})
+    elif arguments.command == "receipts":
+        reached = lambda receipt: (  # noqa: E731
+            receipt["user"] == arguments.user
+            and int(receipt.get(arguments.kind, 0)) >= int(arguments.msg_id)
+        )
+        while not any(reached(receipt) for receipt in session.receipts):
+            session.wait(lambda frame: frame.get("receipt"))
+        show({"receipt": next(filter(reached, session.receipts))})
+    session.save()
 
 
 def main():
     parser = argparse.ArgumentParser(description="A small client of chatd.")
-    parser.add_argument("--url", default="ws://127.0.0.1:7443/v1/ws")
+    parser.add_argument("--url", default="ws://127.0.0.1:7443/v1/ws", help="one or several")
+    parser.add_argument("--ca-file", help="for wss: whom to trust, if not whom the system does")
     parser.add_argument("--as", dest="name", help="speak as dev:NAME")
     parser.add_argument("--token", help="a JWT instead")
     parser.add_argument("--state", help="the file that makes this a device")
@@ -310,7 +411,7 @@ def main():
     except Refused as refused:
         show({"error": refused.error})
         sys.exit(1)
-    except (ConnectionClosed, TimeoutError, OSError) as error:
+    except (Unanswered, Leaving, WebSocketException, OSError) as error:
         show({"error": {"message": f"connection: {error}", "retryable": True}})
         sys.exit(2)
 

@@ -2,12 +2,19 @@
 //! node: `tests/python/client.py`. If it cannot, the page is not enough.
 
 use std::{
+    fs,
     path::{Path, PathBuf},
     process::{Command, Output},
+    time::Duration,
 };
 
 use anyhow::{Context as _, bail, ensure};
-use chat_tests::{node::Node, python, skip::skipped};
+use chat_tests::{
+    cluster,
+    node::{Node, Options},
+    python,
+    skip::skipped,
+};
 use serde_json::Value;
 
 /// A device of somebody.
@@ -156,5 +163,56 @@ fn a_client_in_python_sends_receives_resumes_and_reads_history() -> anyhow::Resu
     assert_eq!(listed["unread"], "1", "three of four were seen: {listed}");
 
     assert_eq!(alice.refused(&["send", "bob", ""])?, 401, "EMPTY_CONTENT");
+    Ok(())
+}
+
+#[test]
+fn the_client_in_python_ended_with_its_node() -> anyhow::Result<()> {
+    let python = match python::ready() {
+        Ok(python) => python,
+        Err(reason) => {
+            skipped("the_client_in_python_ended_with_its_node", &reason);
+            return Ok(());
+        }
+    };
+    let folder = tempfile::tempdir()?;
+    let path = |name| folder.path().join(name);
+    // Not for the address that GOAWAY names.
+    let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])?;
+    fs::write(path("cert.pem"), made.cert.pem())?;
+    fs::write(path("key.pem"), made.signing_key.serialize_pem())?;
+    let [trusted, key] = ["cert.pem", "key.pem"].map(|name| path(name).display().to_string());
+    let options = Options {
+        settings: Some(format!("tls: {{certificate: {trusted}, key: {key}}}")),
+        ..Options::default()
+    };
+    let mut nodes = cluster::start(folder.path(), 3, &options)?;
+    let device = |name, knows: &[Node]| {
+        let url = |node: &Node| format!("wss://localhost:{}/v1/ws", node.address().port());
+        Device {
+            python: &python,
+            url: knows.iter().map(url).collect::<Vec<_>>().join(","),
+            name,
+            state: path(name),
+        }
+    };
+    // She finds the next node in her list; he has only what the first one tells him.
+    let (alice, bob) = (device("alice", &nodes), device("bob", &nodes[..1]));
+    let send = |text| alice.run(&["--ca-file", &trusted, "send", "bob", text]);
+    let events = std::thread::scope(|scope| {
+        let listens = scope.spawn(|| bob.run(&["--ca-file", &trusted, "listen", "--count", "2"]));
+        send("before")?;
+        nodes[0].wait_until(Duration::from_secs(60), |_| {
+            let state = fs::read_to_string(&bob.state).unwrap_or_default();
+            Ok(state.contains(r#""inboxSeq": "1""#))
+        })?;
+        nodes[0].terminate()?;
+        send("after")?;
+        listens.join().expect("it does not panic")
+    })?;
+    assert_eq!(
+        texts(&events, "/event/message/content/text"),
+        ["before", "after"]
+    );
     Ok(())
 }
