@@ -21,7 +21,7 @@ mod survey;
 pub(crate) use certificate::{Certificates, Files};
 pub(crate) use copies::{ShardCopy, copies};
 pub(crate) use door::Door;
-pub(crate) use founding::found;
+pub(crate) use founding::{found, set_certificates};
 pub(crate) use link::Links;
 pub(crate) use lookout::{Card, Wishes};
 pub(crate) use membership::Membership;

@@ -1,24 +1,26 @@
 //! Makes a cluster of new data directories on one machine: each gets its number and key, and then all of
 //! them the same record. What was cut off in the middle is done again by the next start.
 
-use std::net::SocketAddr;
-
 use chat_core::placement::plan::plan;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use super::record::{Member, Record, RecordError};
-use crate::folder::Folder;
+use crate::{folder::Folder, settings::Settings};
 
-/// In every certificate.
-const NAME: &str = "chatd-peer";
+/// In the directory of the whole cluster.
+const AUTHORITY: &str = "peer-ca.pem";
+/// In that of each node.
+const CERTIFICATE: &str = "peer.pem";
+const KEY: &str = "peer-key.pem";
 const NODE: &str = "NODE";
 
-/// Founds a cluster of these nodes, with the addresses at which they listen for each other, unless
-/// that was done before.
+/// Founds a cluster of these nodes below a directory, unless that was done before.
 ///
 /// # Errors
 /// [`RecordError`], also if it was founded with other nodes or addresses.
 pub(crate) fn found(
-    nodes: &[(Folder, SocketAddr)],
+    whole: &Folder,
+    nodes: &[(Folder, &Settings)],
     shards: u16,
     copies: u16,
 ) -> Result<(), RecordError> {
@@ -35,7 +37,7 @@ pub(crate) fn found(
     let record = match known {
         Some(record) => {
             let addresses = record.nodes.iter().map(|member| member.address.clone());
-            if !addresses.eq(nodes.iter().map(|(_, address)| address.to_string())) {
+            if !addresses.eq(nodes.iter().map(|(_, own)| own.peer.listen.to_string())) {
                 let other = format!(
                     "it was founded with {} nodes at other ports: start it with the same --nodes and --listen",
                     record.nodes.len()
@@ -45,8 +47,7 @@ pub(crate) fn found(
             record
         }
         None => {
-            let members = nodes.iter().map(|(folder, address)| join(folder, *address));
-            let members = members.collect::<Result<Vec<_>, _>>()?;
+            let members = register(whole, nodes)?;
             let zones = vec![""; members.len()];
             let placement = plan(&zones, usize::from(shards) + 1, copies.into());
             Record::new("dev".into(), shards, members, placement)
@@ -67,17 +68,43 @@ pub(crate) fn found(
     Ok(())
 }
 
-/// A node of its own number, with a key that nobody else has.
-fn join(folder: &Folder, address: SocketAddr) -> Result<Member, RecordError> {
-    let made = rcgen::generate_simple_self_signed(vec![NAME.to_owned()]);
-    let made = made.map_err(|error| RecordError::wrong(folder, &error.to_string()))?;
-    let node = format!("{:016x}", rand::random::<u64>().max(1));
-    folder.replace(NODE, format!("{node}\n").as_bytes())?;
-    Record::write_key(folder, &made.signing_key.serialize_pem())?;
-    Ok(Member {
-        node,
-        address: address.to_string(),
-        certificate: Some(made.cert.pem()),
-        ..Member::default()
-    })
+/// What a node needs to be known to the others, and to know them.
+pub(crate) fn set_certificates(whole: &Folder, own: &mut Settings) {
+    own.peer.ca = vec![whole.path().join(AUTHORITY)];
+    own.peer.certificate = Some(own.data.join(CERTIFICATE));
+    own.peer.key = Some(own.data.join(KEY));
+}
+
+/// Gives each node a number, and a certificate of a new authority. Its key is not kept: nobody joins later.
+fn register(whole: &Folder, nodes: &[(Folder, &Settings)]) -> Result<Vec<Member>, RecordError> {
+    let failed = |error: rcgen::Error| RecordError::wrong(whole, &error.to_string());
+    let mut authority = CertificateParams::default();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    authority
+        .distinguished_name
+        .push(DnType::CommonName, "chatd nodes");
+    let key = KeyPair::generate().map_err(failed)?;
+    let authority = CertifiedIssuer::self_signed(authority, key).map_err(failed)?;
+    whole.replace(AUTHORITY, authority.pem().as_bytes())?;
+    let mut members = Vec::new();
+    for (number, (folder, own)) in (1..).zip(nodes) {
+        let name = format!("node-{number}");
+        let key = KeyPair::generate().map_err(failed)?;
+        let certificate = CertificateParams::new([name.clone()]).map_err(failed)?;
+        let certificate = certificate.signed_by(&key, &authority).map_err(failed)?;
+        let node = format!("{:016x}", rand::random::<u64>().max(1));
+        folder.replace(NODE, format!("{node}\n").as_bytes())?;
+        folder.replace(KEY, key.serialize_pem().as_bytes())?;
+        folder.replace(CERTIFICATE, certificate.pem().as_bytes())?;
+        members.push(Member {
+            node,
+            address: own.peer.listen.to_string(),
+            name: Some(name),
+            client_address: own.listen.first().map(ToString::to_string),
+            admin_address: Some(own.admin.listen.to_string()),
+            version: Some(env!("CARGO_PKG_VERSION").into()),
+            ..Member::default()
+        });
+    }
+    Ok(members)
 }

@@ -150,10 +150,6 @@ impl Record {
         Ok(folder.replace(FILE, &bytes)?)
     }
 
-    pub(super) fn write_key(folder: &Folder, pem: &str) -> Result<(), RecordError> {
-        Ok(folder.replace(KEY, pem.as_bytes())?)
-    }
-
     /// The record of a data directory; `None` for a node that is alone.
     ///
     /// # Errors
