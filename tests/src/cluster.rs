@@ -18,11 +18,26 @@ pub fn found(folder: &Path, nodes: usize, like: &Options) -> anyhow::Result<Vec<
     found_each(folder, vec![like.clone(); nodes])
 }
 
-/// The same for nodes that differ. The founding record is the one that `chatd/src/peer/record.rs` reads.
+/// The same for nodes that differ. Each shard is on three of them, and they lead in turns.
 ///
 /// # Errors
 /// If they cannot be written, or there is no port left.
 pub fn found_each(folder: &Path, nodes: Vec<Options>) -> anyhow::Result<Vec<Options>> {
+    let count = nodes.len();
+    let place = |shard| (0..count).cycle().skip(shard).take(count.min(3)).collect();
+    found_placed(folder, nodes, place)
+}
+
+/// The same with the nodes of each shard, who is to lead first. The founding record is the one that
+/// `chatd/src/peer/record.rs` reads.
+///
+/// # Errors
+/// If they cannot be written, or there is no port left.
+pub fn found_placed(
+    folder: &Path,
+    nodes: Vec<Options>,
+    place: impl Fn(usize) -> Vec<usize>,
+) -> anyhow::Result<Vec<Options>> {
     let names: Vec<_> = (1..=nodes.len())
         .map(|node| format!("{node:016x}"))
         .collect();
@@ -35,7 +50,10 @@ pub fn found_each(folder: &Path, nodes: Vec<Options>) -> anyhow::Result<Vec<Opti
         }));
         keys.push(made.signing_key.serialize_pem());
     }
-    let record = json!({"version": 1, "cluster": 7, "shards": 8, "nodes": members});
+    let placement: Vec<_> = (0..=8).map(place).collect();
+    let record = json!({
+        "version": 2, "cluster": 7, "shards": 8, "nodes": members, "placement": placement,
+    });
     let mut options = Vec::new();
     for ((name, key), own) in names.iter().zip(keys).zip(nodes) {
         let data = own.data.clone().unwrap_or_else(|| folder.join(name));
@@ -78,32 +96,33 @@ pub fn leads(nodes: &[Node], shard: u16) -> anyhow::Result<usize> {
     let leader = found.and_then(|found| found["led_by"].as_str());
     let leader = leader.with_context(|| format!("nobody leads shard {shard}"))?;
     for (at, node) in nodes.iter().enumerate() {
-        if fs::read_to_string(node.data().join("NODE"))?.trim() == leader {
+        if node.number()? == leader {
             return Ok(at);
         }
     }
     anyhow::bail!("{leader} is none of them")
 }
 
-/// The place of the node that leads most shards, as the first one sees it.
+/// How many shards a node leads, as it says itself.
 ///
 /// # Errors
-/// If that one does not answer.
-pub fn leads_most(nodes: &[Node]) -> anyhow::Result<usize> {
-    let (_, status) = nodes[0].get("/v1/cluster")?;
-    let status: Value = serde_json::from_str(&status)?;
+/// If it does not answer.
+pub fn led(node: &Node) -> anyhow::Result<usize> {
+    let status: Value = serde_json::from_str(&node.get("/v1/cluster")?.1)?;
     let shards = status["shards"].as_array().context("there are no shards")?;
-    let leads = |node: &Node| {
-        let number = fs::read_to_string(node.data().join("NODE"))?;
-        let led = shards
-            .iter()
-            .filter(|shard| shard["led_by"] == number.trim());
-        anyhow::Ok(led.count())
-    };
-    let leads = nodes
+    let number = node.number()?;
+    Ok(shards
         .iter()
-        .map(leads)
-        .collect::<anyhow::Result<Vec<_>>>()?;
+        .filter(|shard| shard["led_by"] == number)
+        .count())
+}
+
+/// The place of the node that leads most shards.
+///
+/// # Errors
+/// If one does not answer.
+pub fn leads_most(nodes: &[Node]) -> anyhow::Result<usize> {
+    let leads = nodes.iter().map(led).collect::<anyhow::Result<Vec<_>>>()?;
     let most = (0..nodes.len()).max_by_key(|at| leads[*at]);
     most.context("there are no nodes")
 }

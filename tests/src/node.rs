@@ -315,6 +315,15 @@ impl Node {
         &self.data
     }
 
+    /// The node's number, in hexadecimal.
+    ///
+    /// # Errors
+    /// If it has never started.
+    pub fn number(&self) -> std::io::Result<String> {
+        let text = std::fs::read_to_string(self.data.join("NODE"))?;
+        Ok(text.trim().to_owned())
+    }
+
     /// A folder that goes away with the node.
     #[must_use]
     pub fn folder(&self) -> &Path {
@@ -389,13 +398,25 @@ impl Drop for Node {
 /// # Errors
 /// If nobody answers within two seconds.
 pub fn http_get(address: SocketAddr, path: &str) -> std::io::Result<(u16, String)> {
+    http_get_with(address, path, "")
+}
+
+/// The same with more lines in its head.
+///
+/// # Errors
+/// The same.
+pub fn http_get_with(
+    address: SocketAddr,
+    path: &str,
+    headers: &str,
+) -> std::io::Result<(u16, String)> {
     let limit = Duration::from_secs(2);
     let mut stream = TcpStream::connect_timeout(&address, limit)?;
     stream.set_read_timeout(Some(limit))?;
     stream.set_write_timeout(Some(limit))?;
     write!(
         stream,
-        "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n"
+        "GET {path} HTTP/1.1\r\nHost: {address}\r\n{headers}Connection: close\r\n\r\n"
     )?;
     let mut answer = Vec::new();
     // Metrics of a node are far below this; more is not read.

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use chat_wire::{
     codec::{Encoding, decode, encode},
-    frame::{Body, Frame, Hello, Welcome},
+    frame::{self, Body, Frame, Hello, Welcome},
 };
 
 use crate::node::Node;
@@ -175,4 +175,28 @@ impl Socket {
             }
         }
     }
+}
+
+/// A SEND of a text, with an id of now.
+#[must_use]
+pub fn send(req: u32, to: &str, text: &str) -> Frame {
+    let now = std::time::SystemTime::now()
+        .duration_since(std::time::UNIX_EPOCH)
+        .expect("a clock");
+    let ms = u64::try_from(now.as_millis()).expect("a clock");
+    let mut id = [0; 16];
+    id[..6].copy_from_slice(&ms.to_be_bytes()[2..]);
+    (id[6], id[8]) = (0x70, 0x80);
+    id[12..].copy_from_slice(&req.to_be_bytes());
+    let send = frame::Send {
+        client_msg_id: Bytes::copy_from_slice(&id),
+        to: Some(frame::Target {
+            to: Some(frame::target::To::Name(to.into())),
+        }),
+        content: Some(frame::Content {
+            kind: Some(frame::content::Kind::Text(text.into())),
+        }),
+        ..frame::Send::default()
+    };
+    Frame::new(req, Body::Send(send))
 }

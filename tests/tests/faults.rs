@@ -1,5 +1,6 @@
-//! What happens to the machines of three nodes: the network is cut one way, a disk is full, a clock is set, the power
-//! is gone. People chat through all nodes meanwhile, and have in the end what was acknowledged, once and in order.
+//! What happens to the machines of three and of five nodes: a process is killed or stopped, the network is cut one way,
+//! a disk is full, a clock is set, the power is gone. People chat through the nodes meanwhile, and have in the end what
+//! was acknowledged, once and in order. Each node has a network namespace; who is not root gets loopback.
 
 use std::{
     fs,
@@ -16,17 +17,23 @@ use chat_tests::{
     cluster,
     disk::Disk,
     network::Network,
-    node::{Node, Options, READY_WITHIN, binary},
+    node::{Node, Options, READY_WITHIN, binary, signal},
     skip,
+    socket::{self, Socket},
 };
+use chat_wire::{
+    codec::Encoding,
+    frame::{Body, ConversationsGet, Hello},
+};
+use rustix::process::Signal;
 use tokio::time::timeout;
 
-const NODES: usize = 3;
 const WITHIN: Duration = Duration::from_secs(60);
 /// So long a node may lead what another one is to lead, and more.
 const GIVEN_BACK: Duration = Duration::from_secs(14);
 /// So small that much is flushed, and that nodes are ready soon.
 const SMALL: &str = "shards: {flush_bytes: 65536}\n\
+                     limits: {sends_per_second: 10000, sends_burst: 10000}\n\
                      log: {file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0, \
                      stop_free_bytes: 8388608, resume_free_bytes: 16777216}\n";
 
@@ -36,25 +43,70 @@ fn or_skip<T>(test: &str, made: anyhow::Result<T>) -> Option<T> {
         .ok()
 }
 
-/// Three nodes that differ by something.
-fn start(folder: &Path, own: impl Fn(usize) -> Options) -> anyhow::Result<Vec<Node>> {
-    let options = (0..NODES).map(|node| Options {
-        settings: Some(SMALL.into()),
-        ..own(node)
+/// Makes two tests of each scenario.
+macro_rules! with_three_and_five_nodes {
+    ($($scenario:ident,)*) => {
+        $(mod $scenario {
+            #[tokio::test(flavor = "multi_thread")]
+            async fn of_three() -> anyhow::Result<()> {
+                super::$scenario(3).await
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn of_five() -> anyhow::Result<()> {
+                super::$scenario(5).await
+            }
+        })*
+    };
+}
+
+with_three_and_five_nodes! {
+    leaders_that_are_killed_stop_nobody,
+    a_leader_that_is_stopped_and_wakes_up_stops_nobody,
+    a_leader_that_is_cut_off_one_way_stops_nobody,
+    a_leader_whose_disk_is_full_stops_nobody,
+    a_clock_that_is_set_to_another_hour_and_back_stops_nobody,
+    a_power_cut_of_all_nodes_takes_nothing_that_was_acknowledged,
+}
+
+/// Nodes that differ by something, each on a machine of its own if there is a network.
+fn start(
+    folder: &Path,
+    network: Option<&Network>,
+    count: usize,
+    own: impl Fn(usize) -> Options,
+) -> anyhow::Result<Vec<Node>> {
+    let options = (0..count).map(|node| {
+        let mut options = own(node);
+        if let Some(network) = network {
+            options.wrapper.splice(..0, network.wrapper(node));
+            options.host = network.address(node);
+        }
+        options
     });
-    let options = cluster::found_each(folder, options.collect())?.into_iter();
-    let mut nodes = options.map(Node::prepare).collect::<Result<Vec<_>, _>>()?;
-    run(&mut nodes)?;
+    let nodes = start_founded(cluster::found_each(folder, options.collect())?)?;
+    // What happens to a leader happens to the first one, as a rule.
+    nodes[0].wait_until(WITHIN, |node| Ok(cluster::led(node)? > 0))?;
     Ok(nodes)
 }
 
-/// The same, each on a machine of its own.
-fn start_apart(folder: &Path, network: &Network) -> anyhow::Result<Vec<Node>> {
-    start(folder, |node| Options {
-        wrapper: network.wrapper(node),
-        host: network.address(node),
-        ..Options::default()
-    })
+/// Three nodes, of which the first leads nothing.
+fn start_with_follower(folder: &Path, follower: Options) -> anyhow::Result<Vec<Node>> {
+    let options = vec![follower, Options::default(), Options::default()];
+    let place = |shard| vec![1 + shard % 2, 2 - shard % 2, 0];
+    let nodes = start_founded(cluster::found_placed(folder, options, place)?)?;
+    nodes[0].wait_until(WITHIN, |node| Ok(cluster::led(node)? == 0))?;
+    Ok(nodes)
+}
+
+fn start_founded(options: Vec<Options>) -> anyhow::Result<Vec<Node>> {
+    let small = options.into_iter().map(|own| Options {
+        settings: Some(SMALL.into()),
+        ..own
+    });
+    let mut nodes = small.map(Node::prepare).collect::<Result<Vec<_>, _>>()?;
+    run(&mut nodes)?;
+    Ok(nodes)
 }
 
 fn run(nodes: &mut [Node]) -> anyhow::Result<()> {
@@ -64,20 +116,128 @@ fn run(nodes: &mut [Node]) -> anyhow::Result<()> {
         .try_for_each(|node| node.wait_ready(READY_WITHIN))
 }
 
-/// First it hears nobody and all hear it, then it hears all and nobody hears it.
+async fn leaders_that_are_killed_stop_nobody(count: usize) -> anyhow::Result<()> {
+    let (folder, network) = (tempfile::tempdir()?, Network::new(count).ok());
+    let mut nodes = start(folder.path(), network.as_ref(), count, |_| {
+        Options::default()
+    })?;
+    let mut chatter = Chatter::begin(&nodes).await?;
+    for _ in 0..3 {
+        chatter.goes_on().await?;
+        let leader = cluster::leads_most(&nodes)?;
+        nodes[leader].kill();
+        chatter.goes_on().await?;
+        nodes[leader].restart()?;
+    }
+    // Two at once are the majority of some shards: those wait for them.
+    nodes[..2].iter_mut().for_each(Node::kill);
+    run(&mut nodes[..2])?;
+    chatter.goes_on().await?;
+    chatter.finish().await
+}
+
+/// It wakes up in the belief that it leads, with requests in its sockets that others have carried out since.
+async fn a_leader_that_is_stopped_and_wakes_up_stops_nobody(count: usize) -> anyhow::Result<()> {
+    let (folder, network) = (tempfile::tempdir()?, Network::new(count).ok());
+    let mut nodes = start(folder.path(), network.as_ref(), count, |_| {
+        Options::default()
+    })?;
+    let mut chatter = Chatter::begin(&nodes[1..]).await?;
+    chatter.goes_on().await?;
+    for told in [Signal::STOP, Signal::CONT] {
+        signal(nodes[0].process().context("it runs")?, told);
+        chatter.goes_on().await?;
+    }
+    counts_again(&mut nodes, chatter).await
+}
+
+/// The first node is needed for a majority from now on.
+async fn counts_again(nodes: &mut [Node], mut chatter: Chatter) -> anyhow::Result<()> {
+    nodes[1].kill();
+    chatter.goes_on().await?;
+    nodes[1].restart()?;
+    chatter.finish().await
+}
+
+/// 160 messages of 60 kB, to all shards, until each is acknowledged.
+async fn send_megabytes(node: &Node) -> anyhow::Result<()> {
+    let config = Config::new(node.websocket().parse()?, Token::dev("alice"), 1);
+    let (alice, _events) = Client::connect(config).await?;
+    for _ in 0..10 {
+        let mut pending = Vec::new();
+        for person in 0..16 {
+            let to = Target::name(format!("friend {person}"));
+            pending.push(alice.send(to, Content::text("x".repeat(60_000))).await?);
+        }
+        timeout(WITHIN, futures_util::future::try_join_all(pending)).await??;
+    }
+    Ok(())
+}
+
+/// Its connections stay open, and more is for it than they hold.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_one_way_stops_nobody() -> anyhow::Result<()> {
+async fn a_follower_that_stops_reading_stops_nobody_and_catches_up() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut nodes = start_with_follower(folder.path(), Options::default())?;
+    let mut chatter = Chatter::begin(&nodes[1..]).await?;
+    let follower = nodes[0].process().context("it runs")?;
+    signal(follower, Signal::STOP);
+    send_megabytes(&nodes[1]).await?;
+    nodes[1].wait_until(WITHIN, |node| {
+        Ok(node.log().contains("a node is not heard any more"))
+    })?;
+    let frames = nodes[1].metric("chatd_peer_frames_sent_total")?;
+    let bytes = nodes[1].metric("chatd_peer_bytes_sent_total")?;
+    ensure!(frames > 0.0 && bytes > 160.0 * 60_000.0, "{frames} {bytes}");
+    chatter.goes_on().await?;
+    signal(follower, Signal::CONT);
+    counts_again(&mut nodes, chatter).await
+}
+
+#[test]
+fn without_a_majority_reads_and_sends_are_refused_as_retryable_and_the_session_stays()
+-> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut nodes = start(folder.path(), None, 3, |_| Options::default())?;
+    let hello = Hello {
+        device: 1,
+        ..Hello::default()
+    };
+    let (mut alice, _) = Socket::attach(&nodes[0], Encoding::Proto, "alice", hello);
+    let send = socket::send(1, "bob", "hello").body.context("a SEND")?;
+    let requests = [send, Body::Conversations(ConversationsGet::default())];
+    nodes[1..].iter_mut().for_each(Node::kill);
+    for request in &requests {
+        let answer = alice.ask(2, request.clone());
+        ensure!(
+            matches!(&answer, Body::Error(error) if error.retryable),
+            "{answer:?}"
+        );
+    }
+    run(&mut nodes[1..])?;
+    let began = Instant::now();
+    for request in &requests {
+        while let Body::Error(error) = alice.ask(2, request.clone()) {
+            ensure!(error.retryable && began.elapsed() < WITHIN, "{error:?}");
+            std::thread::sleep(Duration::from_millis(error.retry_after_ms.into()));
+        }
+    }
+    Ok(())
+}
+
+/// First it hears nobody and all hear it, then it hears all and nobody hears it.
+async fn a_leader_that_is_cut_off_one_way_stops_nobody(count: usize) -> anyhow::Result<()> {
     let name = "a_leader_that_is_cut_off_one_way_stops_nobody";
-    let Some(network) = or_skip(name, Network::new(NODES)) else {
+    let Some(network) = or_skip(name, Network::new(count)) else {
         return Ok(());
     };
     let folder = tempfile::tempdir()?;
-    let nodes = start_apart(folder.path(), &network)?;
+    let nodes = start(folder.path(), Some(&network), count, |_| Options::default())?;
     let mut chatter = Chatter::begin(&nodes).await?;
     chatter.goes_on().await?;
     for is_heard in [true, false] {
         let leader = cluster::leads_most(&nodes)?;
-        for other in (0..NODES).filter(|other| *other != leader) {
+        for other in (0..count).filter(|other| *other != leader) {
             if is_heard {
                 network.cut(other, leader)?;
             } else {
@@ -95,11 +255,11 @@ async fn a_leader_that_is_cut_off_one_way_stops_nobody() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyhow::Result<()> {
     let name = "two_nodes_that_do_not_reach_each_other_let_the_third_one_lead";
-    let Some(network) = or_skip(name, Network::new(NODES)) else {
+    let Some(network) = or_skip(name, Network::new(3)) else {
         return Ok(());
     };
     let folder = tempfile::tempdir()?;
-    let nodes = start_apart(folder.path(), &network)?;
+    let nodes = start(folder.path(), Some(&network), 3, |_| Options::default())?;
     let mut chatter = Chatter::begin(&nodes).await?;
     network.cut(1, 2)?;
     network.cut(2, 1)?;
@@ -116,13 +276,15 @@ async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyh
     chatter.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_power_cut_of_all_nodes_takes_nothing_that_was_acknowledged() -> anyhow::Result<()> {
+async fn a_power_cut_of_all_nodes_takes_nothing_that_was_acknowledged(
+    count: usize,
+) -> anyhow::Result<()> {
     let name = "a_power_cut_of_all_nodes_takes_nothing_that_was_acknowledged";
     let Some(disk) = or_skip(name, Disk::mount(1 << 30)) else {
         return Ok(());
     };
-    let mut nodes = start(&disk.at(), |_| Options::default())?;
+    let network = Network::new(count).ok();
+    let mut nodes = start(&disk.at(), network.as_ref(), count, |_| Options::default())?;
     disk.sync()?;
     let mut chatter = Chatter::begin(&nodes).await?;
     for _ in 0..3 {
@@ -137,35 +299,63 @@ async fn a_power_cut_of_all_nodes_takes_nothing_that_was_acknowledged() -> anyho
 }
 
 /// What it led is led by others until there is room. They gave it back after ten seconds, and it refused everything.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_disk_is_full_stops_nobody() -> anyhow::Result<()> {
+async fn a_leader_whose_disk_is_full_stops_nobody(count: usize) -> anyhow::Result<()> {
     let name = "a_leader_whose_disk_is_full_stops_nobody";
     let Some(disk) = or_skip(name, Disk::mount(256 << 20)) else {
         return Ok(());
     };
     let folder = tempfile::tempdir()?;
-    let nodes = start(folder.path(), |node| Options {
+    let network = Network::new(count).ok();
+    let nodes = start(folder.path(), network.as_ref(), count, |node| Options {
         data: (node == 0).then(|| disk.at().join("data")),
         ..Options::default()
     })?;
     let mut chatter = Chatter::begin(&nodes).await?;
     chatter.goes_on().await?;
-    let is_full = |full: bool| {
-        let says = format!("\"disk_full\":{full}");
-        nodes[0].wait_until(WITHIN, |node| {
-            Ok(node.get("/v1/cluster")?.1.contains(&says))
-        })
-    };
     disk.fill()?;
-    is_full(true)?;
+    says_full(&nodes[0], true)?;
     let began = Instant::now();
     while began.elapsed() < GIVEN_BACK {
         chatter.goes_on().await?;
     }
     disk.make_room()?;
-    is_full(false)?;
+    says_full(&nodes[0], false)?;
     chatter.goes_on().await?;
     chatter.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_whose_disk_is_full_stops_nobody_and_catches_up() -> anyhow::Result<()> {
+    let name = "a_follower_whose_disk_is_full_stops_nobody_and_catches_up";
+    let Some(disk) = or_skip(name, Disk::mount(256 << 20)) else {
+        return Ok(());
+    };
+    let folder = tempfile::tempdir()?;
+    let follower = Options {
+        data: Some(disk.at().join("data")),
+        ..Options::default()
+    };
+    let mut nodes = start_with_follower(folder.path(), follower)?;
+    let mut chatter = Chatter::begin(&nodes).await?;
+    disk.fill()?;
+    says_full(&nodes[0], true)?;
+    // More than the log files take that it had made before.
+    send_megabytes(&nodes[1]).await?;
+    nodes[1].wait_until(WITHIN, |node| {
+        Ok(node.metric("chatd_follower_lag_entries")? > 200.0)
+    })?;
+    chatter.goes_on().await?;
+    disk.make_room()?;
+    says_full(&nodes[0], false)?;
+    counts_again(&mut nodes, chatter).await
+}
+
+/// Waits until a node says that its disk is full, or that it is not.
+fn says_full(node: &Node, full: bool) -> anyhow::Result<()> {
+    node.wait_until(WITHIN, |node| {
+        let status: serde_json::Value = serde_json::from_str(&node.get("/v1/cluster")?.1)?;
+        Ok(status["disk_full"] == full)
+    })
 }
 
 /// A program that asks for the time often must not read the file each time.
@@ -194,8 +384,9 @@ fn clock_of(file: &Path, read: (&str, &str)) -> anyhow::Result<Options> {
 }
 
 /// Who came while it was wrong had all messages refused, for as long as the connection lasted: they were dated by it.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_clock_that_is_set_to_another_hour_and_back_stops_nobody() -> anyhow::Result<()> {
+async fn a_clock_that_is_set_to_another_hour_and_back_stops_nobody(
+    count: usize,
+) -> anyhow::Result<()> {
     let name = "a_clock_that_is_set_to_another_hour_and_back_stops_nobody";
     let folder = tempfile::tempdir()?;
     let clock = folder.path().join("clock");
@@ -203,7 +394,17 @@ async fn a_clock_that_is_set_to_another_hour_and_back_stops_nobody() -> anyhow::
     let Some(wrong) = or_skip(name, clock_of(&clock, EACH_SECOND)) else {
         return Ok(());
     };
-    let mut nodes = start(folder.path(), |node| match node {
+    // For the node alone, and not for what enters its namespace.
+    let set = wrong
+        .environment
+        .into_iter()
+        .map(|(name, value)| [name, value].join("=".as_ref()));
+    let wrong = Options {
+        wrapper: std::iter::once("env".into()).chain(set).collect(),
+        ..Options::default()
+    };
+    let network = Network::new(count).ok();
+    let mut nodes = start(folder.path(), network.as_ref(), count, |node| match node {
         0 => wrong.clone(),
         _ => Options::default(),
     })?;
@@ -212,6 +413,8 @@ async fn a_clock_that_is_set_to_another_hour_and_back_stops_nobody() -> anyhow::
     chatter.goes_on().await?;
     fs::write(&clock, "+1h")?;
     nodes[0].wait_until(WITHIN, |node| Ok(clock_ahead_ms(node)? > HALF_AN_HOUR_MS))?;
+    ensure!(nodes[0].log().contains("see to its NTP"));
+    nodes[0].wait_until(WITHIN, |node| Ok(cluster::led(node)? == 0))?;
     // From now on the time there is that of the others, whatever the clock is set to.
     for hour in ["+1h", "-1h", "+0"] {
         fs::write(&clock, hour)?;

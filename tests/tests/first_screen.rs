@@ -7,16 +7,15 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use chat_tests::{
     node::{Node, Options},
-    socket::Socket,
+    socket::{Socket, send},
 };
 use chat_wire::{
     codec::Encoding,
     frame::{
-        Body, Content, ConversationsGet, ConversationsPage, Event, Frame, Hello, HistoryGet,
-        HistoryPage, Send, Target, Welcome, content, event, history_get, target,
+        Body, Content, ConversationsGet, ConversationsPage, Event, Hello, HistoryGet, HistoryPage,
+        Welcome, content, event, history_get,
     },
     ids::UserId,
 };
@@ -68,28 +67,6 @@ fn send_all<'a>(socket: &mut Socket, texts: impl ExactSizeIterator<Item = (Strin
             answered += 1;
         }
     }
-}
-
-fn send(req: u32, to: &str, text: &str) -> Frame {
-    let now = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .expect("a clock");
-    let ms = u64::try_from(now.as_millis()).expect("a clock");
-    let mut id = [0; 16];
-    id[..6].copy_from_slice(&ms.to_be_bytes()[2..]);
-    (id[6], id[8]) = (0x70, 0x80);
-    id[12..].copy_from_slice(&req.to_be_bytes());
-    let send = Send {
-        client_msg_id: Bytes::copy_from_slice(&id),
-        to: Some(Target {
-            to: Some(target::To::Name(to.into())),
-        }),
-        content: Some(Content {
-            kind: Some(content::Kind::Text(text.into())),
-        }),
-        ..Send::default()
-    };
-    Frame::new(req, Body::Send(send))
 }
 
 fn text(event: &Event) -> &str {
