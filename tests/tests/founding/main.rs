@@ -1,5 +1,5 @@
 //! Nodes that wait for each other become one cluster, as an operator does it: certificates, settings, one
-//! call.
+//! call. And who is not let in afterwards.
 
 use std::{
     fs,
@@ -11,9 +11,14 @@ use std::{
 use anyhow::{Context as _, ensure};
 use chat_client::{Client, Config, Content, Incoming, Target, Token};
 use chat_tests::{
-    node::{Node, Options, READY_WITHIN, binary},
+    node::{Node, Options, READY_WITHIN, binary, http_get_with},
     port::own_port,
 };
+use serde_json::Value;
+
+mod disks;
+mod peers;
+mod races;
 
 const TOKEN: &str = "a token of an operator";
 const WITHIN: Duration = Duration::from_secs(60);
@@ -65,6 +70,40 @@ impl Nodes {
 
     /// A node that waits to be named.
     fn launch(&self, at: usize, name: &str, certificates: &str) -> anyhow::Result<Node> {
+        let mut node = self.prepare(at, name, certificates)?;
+        node.launch()?;
+        Ok(node)
+    }
+
+    /// Several of them, which see each other.
+    fn waiting(&self, names: &[&str]) -> anyhow::Result<Vec<Node>> {
+        let launched = (0..)
+            .zip(names)
+            .map(|(at, name)| self.launch(at, name, "peer-certs"));
+        let nodes = launched.collect::<anyhow::Result<Vec<_>>>()?;
+        for node in &nodes {
+            sees(node, self.folder.path(), nodes.len())?;
+        }
+        Ok(nodes)
+    }
+
+    /// The same, of which the first so many are a cluster and ready.
+    fn founded(&self, names: &[&str], members: usize) -> anyhow::Result<Vec<Node>> {
+        let mut nodes = self.waiting(names)?;
+        let (status, said) = self.bootstrap(&nodes[0], &names[..members])?;
+        ensure!(status == 0, "{said}");
+        for node in &mut nodes[..members] {
+            node.wait_ready(READY_WITHIN)?;
+        }
+        Ok(nodes)
+    }
+
+    fn bootstrap(&self, asked: &Node, named: &[&str]) -> anyhow::Result<(i32, String)> {
+        let arguments = [&["cluster", "bootstrap"], named].concat();
+        chatctl(Some(asked), self.folder.path(), &arguments)
+    }
+
+    fn prepare(&self, at: usize, name: &str, certificates: &str) -> anyhow::Result<Node> {
         let file = |name: String| self.path(certificates).join(name).display().to_string();
         let join: Vec<_> = self
             .ports
@@ -74,6 +113,7 @@ impl Nodes {
         let settings = format!(
             "admin: {{token_file: {}}}\n\
              peer: {{listen: '127.0.0.1:{}', advertise: '{}', ca: [{}], certificate: {}, key: {}}}\n\
+             log: {{file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0}}\n\
              cluster: {{shards: {}, join: ['{}']}}\n",
             self.path("token").display(),
             self.ports[at],
@@ -84,13 +124,23 @@ impl Nodes {
             self.shards,
             join.join("', '"),
         );
-        let mut node = Node::prepare(Options {
+        Node::prepare(Options {
             settings: Some(settings),
             ..Options::default()
-        })?;
-        node.launch()?;
-        Ok(node)
+        })
     }
+}
+
+/// Waits until a node's log says something.
+fn logs(node: &Node, words: &str) -> anyhow::Result<()> {
+    node.wait_until(WITHIN, |node| Ok(node.log().contains(words)))
+}
+
+/// JSON from the admin port; null if it answers in words.
+fn get(node: &Node, path: &str) -> anyhow::Result<Value> {
+    let token = format!("Authorization: Bearer {TOKEN}\r\n");
+    let (_, said) = http_get_with(node.admin(), path, &token)?;
+    Ok(serde_json::from_str(&said).unwrap_or_default())
 }
 
 /// Waits until a node sees so many that wait with it.
@@ -98,7 +148,7 @@ fn sees(node: &Node, folder: &Path, count: usize) -> anyhow::Result<()> {
     let deadline = std::time::Instant::now() + READY_WITHIN;
     loop {
         let (status, said) = chatctl(Some(node), folder, &["-o", "json", "cluster", "nodes"])?;
-        let seen: Vec<serde_json::Value> = serde_json::from_str(&said).unwrap_or_default();
+        let seen: Vec<Value> = serde_json::from_str(&said).unwrap_or_default();
         if status == 0 && seen.len() == count {
             return Ok(());
         }
@@ -115,25 +165,14 @@ async fn four_nodes_that_wait_are_one_cluster_when_somebody_names_them() -> anyh
     let names = ["a", "b", "c", "d"];
     let all = Nodes::new(&names)?;
     let folder = all.folder.path();
-    let launched = names
-        .iter()
-        .enumerate()
-        .map(|(at, name)| all.launch(at, name, "peer-certs"));
-    let mut nodes = launched.collect::<anyhow::Result<Vec<_>>>()?;
-    sees(&nodes[0], folder, 4)?;
+    let mut nodes = all.waiting(&names)?;
     let (status, why) = nodes[0].get("/readyz")?;
     ensure!(
         status == 503 && why.contains("chatctl cluster bootstrap"),
         "{status} {why}"
     );
 
-    let bootstrap = |node: &Node, named: &[&str]| {
-        chatctl(
-            Some(node),
-            folder,
-            &[&["cluster", "bootstrap"], named].concat(),
-        )
-    };
+    let bootstrap = |node: &Node, named: &[&str]| all.bootstrap(node, named);
     let (status, said) = bootstrap(&nodes[0], &["a", "b"])?;
     ensure!(
         status == 1 && said.contains("each shard is to have 3 copies"),
@@ -184,6 +223,35 @@ async fn four_nodes_that_wait_are_one_cluster_when_somebody_names_them() -> anyh
     chat(&nodes[1..], "second").await?;
     nodes[0].restart()?;
     chat(&nodes, "third").await
+}
+
+#[test]
+fn registry_and_plan_are_rows_of_the_system_shard() -> anyhow::Result<()> {
+    let names = ["a", "b", "c"];
+    let all = Nodes::new(&names)?;
+    let nodes = all.founded(&names, 3)?;
+    for (at, node) in nodes.iter().enumerate() {
+        node.wait_until(WITHIN, |node| Ok(get(node, "/v1/registry")?.is_object()))?;
+        let rows = get(node, "/v1/registry")?;
+        ensure!(rows == get(&nodes[0], "/v1/registry")?);
+        let own = serde_json::json!({
+            "node": node.number()?, "name": names[at], "zone": "", "version": env!("CARGO_PKG_VERSION"),
+            "peer_address": format!("127.0.0.1:{}", all.ports[at]),
+            "client_address": node.address(), "admin_address": node.admin(),
+        });
+        ensure!(
+            rows["nodes"]
+                .as_array()
+                .is_some_and(|all| all.contains(&own)),
+            "{rows}"
+        );
+        let plan = rows["plan"].as_array().context("a plan")?;
+        let leads = plan
+            .iter()
+            .filter(|voters| voters[0]["node"] == own["node"]);
+        ensure!((plan.len(), leads.count()) == (9, 3), "{rows}");
+    }
+    Ok(())
 }
 
 /// Each writes to somebody at the next node, who hears it.
@@ -261,12 +329,7 @@ fn a_node_whose_certificate_another_authority_has_signed_is_not_seen() -> anyhow
 fn a_founding_that_was_cut_off_after_the_first_record_goes_on() -> anyhow::Result<()> {
     let names = ["a", "b", "c"];
     let all = Nodes::new(&names)?;
-    let launched = names
-        .iter()
-        .enumerate()
-        .map(|(at, name)| all.launch(at, name, "peer-certs"));
-    let mut nodes = launched.collect::<anyhow::Result<Vec<_>>>()?;
-    sees(&nodes[0], all.folder.path(), 3)?;
+    let mut nodes = all.waiting(&names)?;
     let members = nodes
         .iter()
         .zip(names)

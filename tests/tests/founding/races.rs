@@ -1,0 +1,102 @@
+//! Foundings that meet each other, or a crash.
+
+use super::*;
+
+/// Each founder wrote its record, and one cluster lacked the shared node for ever.
+#[test]
+fn two_bootstraps_at_once_that_shared_a_node_made_two_clusters() -> anyhow::Result<()> {
+    let names = ["a", "b", "c", "d", "e"];
+    let all = Nodes::new(&names)?;
+    let nodes = all.waiting(&names)?;
+    // The shared node has the highest number, so the founders are two.
+    let mut order: Vec<_> = (0..names.len()).collect();
+    order.sort_by_key(|at| nodes[*at].number().ok());
+    let sets = [[0, 2, 4], [1, 3, 4]].map(|set| set.map(|at| order[at]));
+    let call = |set: &[usize; 3]| all.bootstrap(&nodes[set[0]], &set.map(|at| names[at]));
+    let [one, other] = std::thread::scope(|scope| {
+        let calls = sets.each_ref().map(|set| scope.spawn(|| call(set)));
+        calls.map(|call| call.join().expect("it does not panic"))
+    });
+    let (won, lost) = match (one?, other?) {
+        ((0, _), (1, why)) if why.contains(" cluster ") => (sets[0], sets[1]),
+        ((1, why), (0, _)) if why.contains(" cluster ") => (sets[1], sets[0]),
+        both => anyhow::bail!("{both:?}"),
+    };
+    let is_member = |node: &Node| node.data().join("CLUSTER").exists();
+    for at in won {
+        nodes[at].wait_until(WITHIN, |node| Ok(is_member(node)))?;
+    }
+    ensure!(!is_member(&nodes[lost[0]]) && !is_member(&nodes[lost[1]]));
+    Ok(())
+}
+
+#[test]
+fn a_second_bootstrap_changes_nothing_and_a_node_that_belongs_elsewhere_is_refused()
+-> anyhow::Result<()> {
+    let names = ["a", "b", "c", "d", "e"];
+    let all = Nodes::new(&names)?;
+    let nodes = all.founded(&names, 3)?;
+    let record = fs::read(nodes[2].data().join("CLUSTER"))?;
+    let (status, said) = all.bootstrap(&nodes[2], &names[..3])?;
+    ensure!(status == 0, "{said}");
+    let (status, said) = all.bootstrap(&nodes[3], &names[2..])?;
+    ensure!(
+        status == 1 && said.contains("c is one of cluster"),
+        "{said}"
+    );
+    ensure!(fs::read(nodes[2].data().join("CLUSTER"))? == record);
+    for node in &nodes[3..] {
+        ensure!(!node.data().join("CLUSTER").exists());
+    }
+    Ok(())
+}
+
+/// Nobody but the founder knows whether it has written the record.
+#[test]
+fn a_promise_outlives_crashes_and_ends_when_its_founder_is_back_without_a_record()
+-> anyhow::Result<()> {
+    let names = ["a", "b", "c", "d"];
+    let all = Nodes::new(&names)?;
+    let mut nodes = all.waiting(&names)?;
+    let founder = (0..3).min_by_key(|at| nodes[*at].number().ok());
+    let founder = founder.context("there are three")?;
+    // It gets all promises, and cannot write its record.
+    let obstacle = nodes[founder].data().join("CLUSTER.new");
+    fs::create_dir(&obstacle)?;
+    let (status, said) = all.bootstrap(&nodes[3], &names[..3])?;
+    ensure!(status != 0 && said.contains("CLUSTER.new"), "{said}");
+    nodes.iter_mut().for_each(Node::kill);
+    fs::remove_dir(obstacle)?;
+    let others: Vec<_> = (0..4).filter(|at| *at != founder).collect();
+    let named: Vec<_> = others.iter().map(|at| names[*at]).collect();
+    others.iter().try_for_each(|at| nodes[*at].launch())?;
+    sees(&nodes[3], all.folder.path(), 3)?;
+    let (status, said) = all.bootstrap(&nodes[3], &named)?;
+    ensure!(status == 1 && said.contains("start that node"), "{said}");
+    nodes[founder].launch()?;
+    sees(&nodes[3], all.folder.path(), 4)?;
+    let (status, said) = all.bootstrap(&nodes[3], &named)?;
+    ensure!(status == 0, "{said}");
+    others
+        .iter()
+        .try_for_each(|at| nodes[*at].wait_ready(READY_WITHIN))
+}
+
+#[test]
+fn a_record_that_a_second_node_has_reaches_the_third_without_its_founder() -> anyhow::Result<()> {
+    let names = ["a", "b", "c"];
+    let all = Nodes::new(&names)?;
+    let mut nodes = all.waiting(&names)?;
+    nodes.sort_by_key(|node| node.number().ok());
+    let obstacle = nodes[2].data().join("CLUSTER.new");
+    fs::create_dir(&obstacle)?;
+    let (status, said) = all.bootstrap(&nodes[0], &names)?;
+    ensure!(status == 0, "{said}");
+    nodes[1].wait_until(WITHIN, |node| Ok(node.data().join("CLUSTER").exists()))?;
+    nodes.iter_mut().for_each(Node::kill);
+    fs::remove_dir(obstacle)?;
+    nodes[1..].iter_mut().try_for_each(Node::launch)?;
+    nodes[1..]
+        .iter_mut()
+        .try_for_each(|node| node.wait_ready(READY_WITHIN))
+}
