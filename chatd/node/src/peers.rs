@@ -330,13 +330,13 @@ impl Peers {
 
     /// What is said meanwhile wakes no writer before the end, so that a pass over all shards leaves as one frame.
     pub fn at_once(&self, speak: impl FnOnce()) {
-        let asleep = self.links.values().filter_map(|link| {
+        let idle = self.links.values().filter_map(|link| {
             let mut locked = lock(link);
             Some((link, locked.broke, locked.waker.take()?))
         });
-        let asleep: Vec<_> = asleep.collect();
+        let idle: Vec<_> = idle.collect();
         speak();
-        for (link, broke, waker) in asleep {
+        for (link, broke, waker) in idle {
             let mut link = lock(link);
             if link.broke == broke && link.waiting.bytes() == 0 {
                 link.waker.get_or_insert(waker);
