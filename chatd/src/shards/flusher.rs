@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use chat_core::peer::{Segments, ToNode};
 use chat_node::{
     flusher::{self, Flusher, FromFlusher},
     message::{ToFlusher, ToLog},
@@ -107,7 +108,12 @@ impl FlushThread {
                 FromFlusher::Worker(shard, to) => self.shared.tell(shard, to),
                 FromFlusher::Log(to) => goes_on &= watch::send(&self.log, Role::Log, to).is_ok(),
                 FromFlusher::Node(node, said) => {
-                    self.shared.peers.say(node, &said);
+                    if self.shared.peers.say(node, &said)
+                        && let ToNode::Segments(_, Segments::Piece { piece, .. }) = &said
+                    {
+                        let sent = &self.shared.metrics.snapshot_sent_bytes;
+                        sent.inc_by(piece.len() as u64);
+                    }
                 }
                 FromFlusher::Remark(remark) => tracing::warn!("{remark}"),
                 FromFlusher::Failed(reason) => {

@@ -12,7 +12,7 @@ use std::{
 use chat_core::{
     host::{Counters, ShardStatus, ToHost},
     message::{LIST_KEEPS, Now},
-    peer::{Segments, ToNode},
+    peer::ToNode,
     placement::map::SYSTEM,
     shard::walk::{WalkPage, WalkRequest},
 };
@@ -184,12 +184,6 @@ impl Thread {
                         .say(node, &ToNode::Replica(shard, message));
                 }
                 FromWorker::Segments(node, shard, said) => {
-                    if let Segments::Piece { piece, .. } = &said {
-                        self.shared
-                            .metrics
-                            .snapshot_sent_bytes
-                            .inc_by(piece.len() as u64);
-                    }
                     self.shared.peers.say(node, &ToNode::Segments(shard, said));
                 }
                 FromWorker::Led(shard, term) => self.shared.peers.led_here(shard, term),
