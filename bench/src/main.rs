@@ -8,6 +8,7 @@
 mod bystanders;
 mod link;
 mod message;
+mod meter;
 mod node;
 mod peer_link;
 mod report;
@@ -18,7 +19,8 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::{Parser, Subcommand};
 
-use rows::Plan;
+use link::Transport;
+use rows::{Plan, failover::Fault};
 
 /// Benchmarks of chatd.
 #[derive(Parser)]
@@ -58,7 +60,13 @@ enum Suite {
         /// Seconds of load in a round.
         #[arg(long, default_value_t = 5)]
         seconds: u64,
-        /// Beside NATS JetStream, in turns: the rows of sends only. Needs Go.
+        /// How often a node is killed in `failover`, and stopped in `pause`; the worst counts.
+        #[arg(long, default_value_t = 50)]
+        faults: usize,
+        /// Sends a second of the delivery row, instead of 3,000 and 17,000.
+        #[arg(long)]
+        rate: Option<u32>,
+        /// Beside NATS JetStream, in turns: the rows of sends and delivery only. Needs Go.
         #[cfg(feature = "compare")]
         #[arg(long)]
         compare: bool,
@@ -114,7 +122,19 @@ const ROWS: &[&str] = &[
 
 /// Of a cluster.
 const CLUSTER_ROWS: &[&str] = &[
-    "sends-16", "sends-1", "delivery", "groups", "pages", "failover", "rolling", "back", "idle",
+    "sends-16",
+    "sends-1",
+    "delivery",
+    "groups",
+    "pages",
+    "followers",
+    "slow-syncs",
+    "failover",
+    "pause",
+    "rolling",
+    "back",
+    "back-quic",
+    "idle",
 ];
 
 fn main() -> Result<()> {
@@ -142,6 +162,8 @@ fn main() -> Result<()> {
             only,
             rounds,
             seconds,
+            faults,
+            rate,
             #[cfg(feature = "compare")]
             compare,
         } => {
@@ -149,14 +171,14 @@ fn main() -> Result<()> {
                 rounds: rounds.max(1),
                 seconds: seconds.max(1),
                 quick: false,
-                rate: None,
+                rate,
             };
             #[cfg(feature = "compare")]
             if compare {
                 let run = |row| runtime.block_on(beside_nats(row, plan));
                 return each(rows::nats::ROWS, &only, run);
             }
-            let run = |row| runtime.block_on(cluster(row, plan));
+            let run = |row| runtime.block_on(cluster(row, plan, faults.max(1)));
             each(CLUSTER_ROWS, &only, run)
         }
         Suite::PeerLink {
@@ -226,16 +248,21 @@ async fn one_node(row: &str, plan: Plan) -> Result<()> {
     }
 }
 
-async fn cluster(row: &str, plan: Plan) -> Result<()> {
+async fn cluster(row: &str, plan: Plan, faults: usize) -> Result<()> {
     match row {
         "sends-16" => rows::cluster::sends(plan, 16).await,
         "sends-1" => rows::cluster::sends(plan, 1).await,
         "delivery" => rows::cluster::delivery(plan).await,
         "groups" => rows::cluster::groups(plan).await,
         "pages" => rows::cluster::pages(plan).await,
-        "failover" => rows::cluster::failover(plan).await,
+        "followers" => rows::cluster::followers(plan).await,
+        "slow-syncs" => rows::cluster::slow_syncs(plan).await,
+        "failover" => rows::failover::run(Fault::Kill, faults).await,
+        "pause" => rows::failover::run(Fault::Stop, faults).await,
         "rolling" => rows::clients::rolling(plan).await,
-        "back" => rows::clients::back(plan).await,
+        "back" => rows::clients::back(plan.rounds, Transport::WebSocket).await,
+        // It takes as long as a heartbeat, every time.
+        "back-quic" => rows::clients::back(1, Transport::Quic).await,
         "idle" => rows::cluster::idle(plan).await,
         _ => bail!("a row without a benchmark"),
     }
@@ -246,6 +273,7 @@ async fn beside_nats(row: &str, plan: Plan) -> Result<()> {
     match row {
         "sends-16" => rows::nats::sends(plan, 16).await,
         "sends-1" => rows::nats::sends(plan, 1).await,
+        "delivery" => rows::nats::delivery(plan).await,
         _ => bail!("a row without a benchmark"),
     }
 }

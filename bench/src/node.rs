@@ -1,6 +1,8 @@
 //! The server under test: the `chatd` beside this executable, in a process and a data
 //! directory of its own, with real syncs.
 
+mod founding;
+
 use std::{
     fs::{self, File},
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -11,7 +13,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+pub(crate) use founding::SHARDS;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 
@@ -56,27 +62,93 @@ impl Node {
     /// # Errors
     /// If they do not get ready.
     pub(crate) async fn start_three(settings: &[&str]) -> Result<Vec<Self>> {
+        Self::start_cluster(settings, SHARDS, 3).await
+    }
+
+    /// The same with so many shards, which the first `leaders` of the nodes lead.
+    ///
+    /// # Errors
+    /// If they do not get ready.
+    pub(crate) async fn start_cluster(
+        settings: &[&str],
+        shards: usize,
+        leaders: usize,
+    ) -> Result<Vec<Self>> {
         let arguments = arguments(&[WIDE, settings].concat());
         let folder = Arc::new(tempfile::tempdir().context("a folder for the nodes")?);
         let whole = folder.path().join("data");
         let first = free_port()?;
-        // As `--nodes` has them: they are free again, and none is where nodes hear each other.
         let ports = |number: u16| [at(first + 10 * number), at(first + 10 * number + 1)];
-        // In one process they found themselves.
-        let founding = [&arguments[..], &["--nodes=3".to_owned()]].concat();
-        let mut founding = Self::begin(&folder, &whole, None, ports(0), founding)?;
-        founding.wait_ready().await?;
-        drop(founding);
-        let mut nodes = Vec::new();
-        for number in 0..3 {
-            let data = whole.join(format!("node-{}", number + 1));
-            let node = Self::begin(&folder, &data, None, ports(number), arguments.clone())?;
-            nodes.push(node);
+        let data = |number: u16| whole.join(format!("node-{}", number + 1));
+        let places = [0, 1, 2].map(|it| (data(it), at(first + 10 * it + 2)));
+        founding::found(&places, shards, leaders)?;
+        let begin = |it| Self::begin(&folder, &data(it), None, ports(it), arguments.clone());
+        let mut nodes = (0..3).map(begin).collect::<Result<Vec<_>>>()?;
+        Self::settle(&mut nodes).await?;
+        Ok(nodes)
+    }
+
+    /// Starts them again under strace, which holds back the return of each sync and stops at no other call.
+    ///
+    /// # Errors
+    /// If there is no strace, or they do not get ready.
+    pub(crate) async fn slow_down_syncs(nodes: &mut [Self], by: Duration) -> Result<()> {
+        nodes.iter_mut().try_for_each(Self::kill)?;
+        for node in &mut *nodes {
+            let mut strace = Command::new("strace");
+            // With -D the child is the node itself.
+            strace.args([
+                "-D",
+                "-f",
+                "--seccomp-bpf",
+                "-o/dev/null",
+                "--trace=fdatasync",
+            ]);
+            strace.arg(format!("--inject=fdatasync:delay_exit={}", by.as_micros()));
+            strace.arg(&node.binary);
+            let child = spawn(
+                strace,
+                &node.data,
+                [node.address, node.admin],
+                &node.arguments,
+            );
+            node.child = child.context("slow syncs need strace: apt-get install strace")?;
         }
-        for node in &mut nodes {
+        Self::settle(nodes).await
+    }
+
+    /// Until all are ready, and every leader is where the plan wants it: none moves during a measurement.
+    async fn settle(nodes: &mut [Self]) -> Result<()> {
+        for node in &mut *nodes {
             node.wait_ready().await?;
         }
-        Ok(nodes)
+        let is_as_planned = |group: &Value| group["leader"] == group["replicas"][0]["node"];
+        nodes[0].wait_for_groups(is_as_planned).await
+    }
+
+    /// Waits until it sees every replica of the cluster follow its leader.
+    ///
+    /// # Errors
+    /// If that takes too long.
+    pub(crate) async fn wait_healthy(&self) -> Result<()> {
+        self.wait_for_groups(|_| true).await
+    }
+
+    async fn wait_for_groups(&self, is_so: impl Fn(&Value) -> bool) -> Result<()> {
+        let started = Instant::now();
+        loop {
+            let cluster: Value = serde_json::from_str(&self.get("/v1/cluster").await?)?;
+            let mut groups = cluster["groups"].as_array().into_iter().flatten();
+            let Some(group) = groups.find(|it| it["health"] != "healthy" || !is_so(it)) else {
+                return Ok(());
+            };
+            ensure!(
+                started.elapsed() < READY_WITHIN,
+                "it does not settle: {group}\n{}",
+                self.log()
+            );
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
     }
 
     /// Starts a node with the limits that it has by itself. `binary` is another chatd than
@@ -133,13 +205,20 @@ impl Node {
         Ok(())
     }
 
+    /// Sends it a signal.
+    ///
+    /// # Errors
+    /// If it is gone.
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.child), signal)?)
+    }
+
     /// Asks it to end, and waits until it has.
     ///
     /// # Errors
     /// If it does not, or says that something went wrong.
     pub(crate) async fn end(&mut self) -> Result<()> {
-        let process = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(process, rustix::process::Signal::TERM)?;
+        self.signal(Signal::TERM)?;
         let asked = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait()? {
@@ -255,9 +334,9 @@ impl Node {
         let started = Instant::now();
         loop {
             if self
-                .get("/v1/cluster")
+                .get("/readyz")
                 .await
-                .is_ok_and(|text| text.contains("\"ready\":true"))
+                .is_ok_and(|text| text == "ready\n")
             {
                 return Ok(());
             }
@@ -309,7 +388,7 @@ fn log_of(data: &Path) -> PathBuf {
 fn launch(
     binary: &Path,
     data: &Path,
-    [address, admin]: [SocketAddr; 2],
+    ports: [SocketAddr; 2],
     arguments: &[String],
 ) -> Result<Child> {
     if !binary.exists() {
@@ -318,11 +397,19 @@ fn launch(
             binary.display()
         );
     }
+    spawn(Command::new(binary), data, ports, arguments)
+}
+
+fn spawn(
+    mut command: Command,
+    data: &Path,
+    [address, admin]: [SocketAddr; 2],
+    arguments: &[String],
+) -> Result<Child> {
     let log = File::options()
         .create(true)
         .append(true)
         .open(log_of(data))?;
-    let mut command = Command::new(binary);
     command.arg("--dev").arg("--data").arg(data);
     command.arg(format!("--listen={address}"));
     command.arg(format!("--admin-listen={admin}"));

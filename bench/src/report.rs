@@ -41,8 +41,22 @@ pub(crate) struct Bar {
 impl Bar {
     /// Prints the median of the rounds beside the bar and the goal.
     pub(crate) fn print(&self, rounds: &[f64]) {
-        let value = median(rounds);
+        self.print_value(median(rounds), rounds);
+    }
+
+    /// The same for the worst round.
+    pub(crate) fn print_worst(&self, rounds: &[f64]) {
+        let worse = match self.better {
+            Better::Higher => f64::min,
+            Better::Lower => f64::max,
+        };
+        self.print_value(rounds.iter().copied().fold(f64::NAN, worse), rounds);
+    }
+
+    fn print_value(&self, value: f64, rounds: &[f64]) {
         let ratio = match self.better {
+            // Both may be 0.
+            _ if value == self.bar => 1.0,
             Better::Higher => value / self.bar,
             Better::Lower => self.bar / value,
         };
@@ -58,6 +72,28 @@ impl Bar {
         };
         println!("{}", serde_json::to_string(&line).expect("plain numbers"));
     }
+}
+
+/// Prints the median of a figure that has no bar.
+pub(crate) fn tell(name: &str, unit: &str, rounds: &[f64]) {
+    tell_value(name, unit, median(rounds), rounds);
+}
+
+/// The same for its highest round.
+pub(crate) fn tell_highest(name: &str, unit: &str, rounds: &[f64]) {
+    tell_value(
+        name,
+        unit,
+        rounds.iter().copied().fold(f64::NAN, f64::max),
+        rounds,
+    );
+}
+
+fn tell_value(name: &str, unit: &str, value: f64, rounds: &[f64]) {
+    let rounds: Vec<_> = rounds.iter().copied().map(round).collect();
+    let line =
+        serde_json::json!({"figure": name, "value": round(value), "unit": unit, "rounds": rounds});
+    println!("{line}");
 }
 
 /// The middle of the rounds; of two, the lower one.

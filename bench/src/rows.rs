@@ -3,6 +3,7 @@
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod delivery;
+pub(crate) mod failover;
 pub(crate) mod groups;
 pub(crate) mod idle;
 #[cfg(feature = "compare")]

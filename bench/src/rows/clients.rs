@@ -3,12 +3,13 @@
 
 use std::{
     collections::BTreeSet,
+    fs,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
 use chat_client::{
-    Client, Config, Content, Endpoint, Events, Incoming, Start, Target, Token,
+    Client, Config, Content, Endpoint, Events, Incoming, Network, Start, Target, Token, Trust,
     frame::{content::Kind, event::What},
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -20,8 +21,9 @@ use tokio::{
 
 use super::Plan;
 use crate::{
+    link::Transport,
     node::Node,
-    report::{Bar, Better},
+    report::{Bar, Better, tell},
 };
 
 const PAIRS: u32 = 64;
@@ -37,10 +39,10 @@ const WITHIN: Duration = Duration::from_secs(60);
 /// # Errors
 /// If a message is lost, or there twice.
 pub(crate) async fn rolling(plan: Plan) -> Result<()> {
-    let mut longest = Vec::new();
+    let (mut longest, mut p99) = (Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
         let mut nodes = Node::start_three(&[]).await?;
-        let endpoints = endpoints(&nodes)?;
+        let endpoints = endpoints(&nodes, Transport::WebSocket)?;
         let stop = watch::Sender::new(false);
         let mut pairs = Vec::new();
         for pair in 0..PAIRS {
@@ -54,12 +56,13 @@ pub(crate) async fn rolling(plan: Plan) -> Result<()> {
             tokio::time::sleep(SETTLES).await;
         }
         stop.send_replace(true);
-        let (mut sends, mut waited) = (0, Duration::ZERO);
+        let mut waits = Vec::new();
         for pair in pairs {
-            let (sent, wait) = pair.finish().await?;
-            sends += sent;
-            waited = waited.max(wait);
+            waits.extend(pair.finish().await?);
         }
+        waits.sort_unstable();
+        let (sends, waited) = (waits.len(), waits.last().context("nothing was sent")?);
+        p99.push(waits[sends * 99 / 100].as_secs_f64() * 1e3);
         eprintln!("{sends} sends, none lost, none there twice");
         longest.push(waited.as_secs_f64() * 1e3);
     }
@@ -72,7 +75,12 @@ pub(crate) async fn rolling(plan: Plan) -> Result<()> {
         bar: 3_000.0,
         goal: 1_000.0,
     }
-    .print(&longest);
+    .print_worst(&longest);
+    tell(
+        "three nodes restart in turns: wait for SENT, p99",
+        "ms",
+        &p99,
+    );
     Ok(())
 }
 
@@ -80,11 +88,17 @@ pub(crate) async fn rolling(plan: Plan) -> Result<()> {
 ///
 /// # Errors
 /// If one of them does not come back.
-pub(crate) async fn back(plan: Plan) -> Result<()> {
+pub(crate) async fn back(rounds: usize, transport: Transport) -> Result<()> {
     let mut took = Vec::new();
-    for _ in 0..plan.rounds {
+    for _ in 0..rounds {
         let mut nodes = Node::start_three(&[]).await?;
-        let endpoints = endpoints(&nodes)?;
+        let endpoints = endpoints(&nodes, transport)?;
+        let trusted = nodes[0].path("trusted.pem");
+        let certificates = nodes
+            .iter()
+            .map(|node| fs::read_to_string(node.certificate()));
+        fs::write(&trusted, certificates.collect::<Result<String, _>>()?)?;
+        let network = Network::default();
         let (came, mut comes) = mpsc::channel(DEVICES as usize);
         let mut devices = JoinSet::new();
         for device in 0..DEVICES {
@@ -92,6 +106,8 @@ pub(crate) async fn back(plan: Plan) -> Result<()> {
             let others = [1, 2].map(|other| endpoints[1 + (device + other) as usize % 2].clone());
             let config = Config {
                 others: others.into(),
+                trust: Trust::CaFile(trusted.clone()),
+                network: network.clone(),
                 ..Config::new(
                     endpoints[0].clone(),
                     Token::dev(&format!("device-{device}")),
@@ -112,8 +128,14 @@ pub(crate) async fn back(plan: Plan) -> Result<()> {
         }
         took.push(died.elapsed().as_secs_f64() * 1e3);
     }
+    let name = format!("a node dies: until its {DEVICES} devices are back elsewhere");
+    if transport == Transport::Quic {
+        // Nothing tells an idle client of QUIC: it finds out with its next heartbeat.
+        tell(&format!("{name}, idle over QUIC"), "ms", &took);
+        return Ok(());
+    }
     Bar {
-        name: format!("a node dies: until its {DEVICES} devices are back elsewhere"),
+        name,
         unit: "ms",
         better: Better::Lower,
         bar: 5_000.0,
@@ -136,14 +158,19 @@ async fn comes_back(client: Client, mut events: Events, came: mpsc::Sender<()>) 
     drop(client);
 }
 
-fn endpoints(nodes: &[Node]) -> Result<Vec<Endpoint>> {
-    let endpoint = |node: &Node| Ok(format!("ws://{}", node.address).parse()?);
+fn endpoints(nodes: &[Node], transport: Transport) -> Result<Vec<Endpoint>> {
+    let scheme = match transport {
+        Transport::WebSocket => "ws",
+        Transport::Tls => "wss",
+        Transport::Quic => "quic",
+    };
+    let endpoint = |node: &Node| Ok(format!("{scheme}://{}", node.address).parse()?);
     nodes.iter().map(endpoint).collect()
 }
 
 /// Somebody writes numbers to somebody at another node.
 struct Pair {
-    sender: JoinHandle<Result<(u32, Duration)>>,
+    sender: JoinHandle<Result<Vec<Duration>>>,
     receiver: JoinHandle<Result<()>>,
     said: watch::Sender<Option<u32>>,
 }
@@ -171,12 +198,12 @@ impl Pair {
         })
     }
 
-    /// How many messages were said, and the longest time until SENT.
-    async fn finish(self) -> Result<(u32, Duration)> {
-        let (sends, longest) = self.sender.await??;
-        self.said.send_replace(Some(sends));
+    /// The time until SENT of each message.
+    async fn finish(self) -> Result<Vec<Duration>> {
+        let waits = self.sender.await??;
+        self.said.send_replace(Some(waits.len().try_into()?));
         self.receiver.await??;
-        Ok((sends, longest))
+        Ok(waits)
     }
 }
 
@@ -185,10 +212,10 @@ async fn write(
     mut own: Events,
     pair: u32,
     stop: watch::Receiver<bool>,
-) -> Result<(u32, Duration)> {
+) -> Result<Vec<Duration>> {
     let mut pace = interval(Duration::from_secs(1) * PAIRS / SENDS_A_SECOND);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut sends, mut longest) = (0, Duration::ZERO);
+    let (mut sends, mut waits) = (0_u32, Vec::new());
     let mut unanswered = FuturesUnordered::new();
     while !*stop.borrow() || !unanswered.is_empty() {
         tokio::select! {
@@ -202,12 +229,12 @@ async fn write(
                     anyhow::Ok(begun.elapsed())
                 });
             }
-            Some(waited) = unanswered.next() => longest = longest.max(waited?),
+            Some(waited) = unanswered.next() => waits.push(waited?),
             incoming = own.recv() => drop(incoming.context("the writer has ended")?),
         }
     }
     client.close().await;
-    Ok((sends, longest))
+    Ok(waits)
 }
 
 /// Takes what comes until all that was said is here.

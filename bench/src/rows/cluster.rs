@@ -1,22 +1,15 @@
 //! Three nodes, each in a process of its own, with a copy of every shard.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result};
-use chat_wire::frame::{Body, target};
+use anyhow::Result;
 
 use super::{Plan, delivery, groups, pages, restart, sends, target};
 use crate::{
     link::{Link, Transport},
-    message,
-    node::Node,
-    report::{Bar, Better},
+    meter::{self, ENTRIES, Metered, SENDS, SYNCS, print_elections},
+    node::{Node, SHARDS},
+    report::{Bar, Better, tell},
 };
 
 /// What NATS JetStream takes with three replicas and a sync for each message: see docs/benchmarks.md.
@@ -24,23 +17,24 @@ const NATS_CPU_US: f64 = 42.0;
 const NATS_ONE_RATE: f64 = 9_200.0;
 const NATS_ONE_CPU_US: f64 = 149.0;
 
-/// Receivers whose shards are looked at while a node ends: each shard has some.
-const PROBES: u32 = 64;
-const PROBE_EVERY: Duration = Duration::from_millis(20);
+const SLOW_SYNC: Duration = Duration::from_millis(200);
 
 /// Sends that a majority has on its disk, and what all three servers take for one.
 ///
 /// # Errors
 /// If the load fails.
 pub(crate) async fn sends(plan: Plan, in_flight: u64) -> Result<()> {
-    let (mut rates, mut costs) = (Vec::new(), Vec::new());
+    let (mut rates, mut costs, mut metered) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
         let nodes = Node::start_three(&[]).await?;
-        let round = sends::round(&nodes, Transport::WebSocket, in_flight, plan.seconds).await?;
+        let load = sends::round(&nodes, Transport::WebSocket, in_flight, plan.seconds);
+        let (round, counted) = meter::during(&nodes, load).await?;
+        metered.push(counted);
         rates.push(round.rate);
         costs.push(round.cpu_us);
     }
-    let name = |what| format!("three nodes, sends 64 × {in_flight}: {what}");
+    let row = format!("three nodes, sends 64 × {in_flight}");
+    let name = |what| format!("{row}: {what}");
     let cpu = if in_flight > 1 {
         (NATS_CPU_US, 29.0)
     } else {
@@ -55,7 +49,7 @@ pub(crate) async fn sends(plan: Plan, in_flight: u64) -> Result<()> {
         (NATS_ONE_CPU_US, NATS_ONE_CPU_US / 2.0)
     };
     if in_flight > 1 {
-        eprintln!("{}: {rates:.0?}", name("rates"));
+        tell(&name("rate"), "1/s", &rates);
     }
     Bar {
         name: name("CPU of all servers a send"),
@@ -65,6 +59,7 @@ pub(crate) async fn sends(plan: Plan, in_flight: u64) -> Result<()> {
         goal: cpu.1,
     }
     .print(&costs);
+    print_log_work(&row, &metered);
     Ok(())
 }
 
@@ -73,28 +68,83 @@ pub(crate) async fn sends(plan: Plan, in_flight: u64) -> Result<()> {
 /// # Errors
 /// If the load fails.
 pub(crate) async fn delivery(plan: Plan) -> Result<()> {
-    for (rate, bar, goal) in [(3_000, 20.0, 5.0), (17_000, 100.0, 30.0)] {
-        let rate = plan.rate.unwrap_or(rate);
-        let (mut p50, mut p99) = (Vec::new(), Vec::new());
+    for rate in delivery_rates(plan) {
+        let mut rounds = Deliveries::default();
         for _ in 0..plan.rounds {
-            let nodes = Node::start_three(&[]).await?;
-            let found = delivery::round(&nodes, f64::from(rate), plan.seconds).await?;
-            #[expect(clippy::cast_precision_loss, reason = "microseconds")]
-            let ms = |quantile| found.value_at_quantile(quantile) as f64 / 1e3;
-            p50.push(ms(0.5));
-            p99.push(ms(0.99));
+            rounds.measure(rate, plan.seconds).await?;
         }
-        eprintln!("three nodes, {rate} sends/s: p50 {p50:?} ms");
+        rounds.print(rate);
+    }
+    Ok(())
+}
+
+/// Sends a second at which delivery is measured.
+pub(crate) fn delivery_rates(plan: Plan) -> Vec<u32> {
+    plan.rate
+        .map_or(vec![3_000, 17_000], |rate| vec![rate.max(1)])
+}
+
+/// Rounds of [`delivery()`].
+#[derive(Default)]
+pub(crate) struct Deliveries {
+    p50: Vec<f64>,
+    p99: Vec<f64>,
+    /// A second. Below the rate, the times are of those only that came.
+    delivered: Vec<f64>,
+    metered: Vec<Metered>,
+}
+
+impl Deliveries {
+    /// One more, on fresh nodes.
+    ///
+    /// # Errors
+    /// If the load fails.
+    #[expect(clippy::cast_precision_loss, reason = "for figures")]
+    pub(crate) async fn measure(&mut self, rate: u32, seconds: u64) -> Result<()> {
+        let nodes = Node::start_three(&[]).await?;
+        let load = delivery::round(&nodes, f64::from(rate), seconds);
+        let (found, counted) = meter::during(&nodes, load).await?;
+        let ms = |quantile| found.value_at_quantile(quantile) as f64 / 1e3;
+        self.p50.push(ms(0.5));
+        self.p99.push(ms(0.99));
+        self.delivered
+            .push(found.len() as f64 / (seconds + 1) as f64);
+        self.metered.push(counted);
+        Ok(())
+    }
+
+    pub(crate) fn print(&self, rate: u32) {
+        let row = format!("three nodes, delivery at {rate}/s");
+        let (bar, goal) = if rate <= 3_000 {
+            (20.0, 5.0)
+        } else {
+            (100.0, 30.0)
+        };
+        tell(&format!("{row}: delivered"), "1/s", &self.delivered);
+        tell(&format!("{row}: p50"), "ms", &self.p50);
         Bar {
-            name: format!("three nodes, delivery at {rate}/s: p99"),
+            name: format!("{row}: p99"),
             unit: "ms",
             better: Better::Lower,
             bar,
             goal,
         }
-        .print(&p99);
+        .print(&self.p99);
+        print_log_work(&row, &self.metered);
     }
-    Ok(())
+}
+
+/// What a send is to the log of one node, as leader or follower; and that nobody was elected.
+pub(crate) fn print_log_work(row: &str, rounds: &[Metered]) {
+    for (what, metric) in [("entries", ENTRIES), ("syncs", SYNCS)] {
+        let each = rounds.iter().map(|it| it.all(metric) / 3.0 / it.all(SENDS));
+        tell(
+            &format!("{row}: {what} of a node a send"),
+            "",
+            &each.collect::<Vec<_>>(),
+        );
+    }
+    print_elections(row, rounds);
 }
 
 /// A group of a thousand, whose members are at all nodes.
@@ -102,14 +152,19 @@ pub(crate) async fn delivery(plan: Plan) -> Result<()> {
 /// # Errors
 /// If a member does not get a message.
 pub(crate) async fn groups(plan: Plan) -> Result<()> {
-    let (mut times, mut costs) = (Vec::new(), Vec::new());
+    let (mut times, mut costs, mut metered) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
         let nodes = Node::start_three(&[]).await?;
-        let (time, cost) = groups::round(&nodes, 1_000).await?;
+        let ((time, cost), counted) = meter::during(&nodes, groups::round(&nodes, 1_000)).await?;
+        metered.push(counted);
         times.push(time);
         costs.push(cost);
     }
-    eprintln!("three nodes, group of 1000: CPU of all servers a delivery {costs:.1?} µs");
+    tell(
+        "three nodes, group of 1000: CPU of all servers a delivery",
+        "µs",
+        &costs,
+    );
     Bar {
         name: "three nodes, group of 1000 online: last one has it, p50".to_owned(),
         unit: "ms",
@@ -118,6 +173,7 @@ pub(crate) async fn groups(plan: Plan) -> Result<()> {
         goal: 20.0,
     }
     .print(&times);
+    print_elections("three nodes, group of 1000", &metered);
     Ok(())
 }
 
@@ -129,89 +185,85 @@ pub(crate) async fn pages(plan: Plan) -> Result<()> {
     const PAGES: u32 = 1_000;
     let nodes = Node::start_three(&[]).await?;
     restart::load(&target(&nodes[0])?, "sender", "reader", 10_000, 100).await?;
-    let mut costs = Vec::new();
+    let (mut costs, mut asked, mut metered) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..plan.rounds {
         let target = target(&nodes[round % nodes.len()])?;
         let (mut link, _) = Link::open(&target, Transport::WebSocket, "reader", 1, None).await?;
-        let cpu = sends::cpu_of(&nodes)?;
-        for req in 2..PAGES + 2 {
-            pages::page(&mut link, req).await?;
-        }
-        costs.push((sends::cpu_of(&nodes)? - cpu) * 1e6 / f64::from(PAGES));
+        let read = async {
+            let cpu = sends::cpu_of(&nodes)?;
+            for req in 2..PAGES + 2 {
+                pages::page(&mut link, req).await?;
+            }
+            Ok(sends::cpu_of(&nodes)? - cpu)
+        };
+        let (cpu, counted) = meter::during(&nodes, read).await?;
+        costs.push(cpu * 1e6 / f64::from(PAGES));
+        asked.push(counted.all("chatd_read_index_rounds_total") / f64::from(PAGES));
+        metered.push(counted);
     }
-    eprintln!("three nodes, page of 50: CPU of all servers {costs:.0?} µs");
+    let row = "three nodes, page of 50, one at a time";
+    tell(&format!("{row}: CPU of all servers"), "µs", &costs);
+    tell(&format!("{row}: ReadIndex rounds a read"), "", &asked);
+    print_elections(row, &metered);
     Ok(())
 }
 
-/// How long a SEND waits at most when a node is killed, over all shards.
+/// What a send costs a node that only follows: one node leads all shards and has all clients.
 ///
 /// # Errors
-/// If something is not answered at all.
-pub(crate) async fn failover(plan: Plan) -> Result<()> {
-    let mut nodes = Node::start_three(&[]).await?;
-    let mut worst = Vec::new();
-    for round in 0..plan.rounds {
-        let victim = round % nodes.len();
-        worst.push(one_failover(&mut nodes, victim).await?);
+/// If the load fails.
+pub(crate) async fn followers(plan: Plan) -> Result<()> {
+    let nodes = Node::start_cluster(&[], SHARDS, 1).await?;
+    let (leader, followers) = nodes.split_at(1);
+    for (name, rate) in [("64 × 1", None), ("3000/s", Some(3_000.0))] {
+        let (mut costs, mut metered) = (Vec::new(), Vec::new());
+        for _ in 0..plan.rounds {
+            let load = async {
+                let cpu = sends::cpu_of(followers)?;
+                if let Some(rate) = rate {
+                    delivery::round(leader, rate, plan.seconds).await?;
+                } else {
+                    sends::round(leader, Transport::WebSocket, 1, plan.seconds).await?;
+                }
+                Ok(sends::cpu_of(followers)? - cpu)
+            };
+            let (cpu, counted) = meter::during(&nodes, load).await?;
+            costs.push(cpu * 1e6 / 2.0 / counted.all(SENDS));
+            metered.push(counted);
+        }
+        let row = format!("a node that only follows, sends {name}");
+        tell(&format!("{row}: CPU a send"), "µs", &costs);
+        for (what, metric) in [("entries", ENTRIES), ("syncs", SYNCS)] {
+            let of_one = |it: &Metered| it.each(metric).skip(1).sum::<f64>() / 2.0 / it.all(SENDS);
+            let rounds: Vec<_> = metered.iter().map(of_one).collect();
+            tell(&format!("{row}: {what} a send"), "", &rounds);
+        }
+        print_elections(&row, &metered);
     }
-    Bar {
-        name: "three nodes, one is killed: the longest wait for SENT".to_owned(),
-        unit: "ms",
-        better: Better::Lower,
-        bar: 3_000.0,
-        goal: 1_000.0,
-    }
-    .print(&worst);
-    eprintln!(
-        "worst of all: {:.0} ms",
-        worst.iter().copied().fold(0.0, f64::max)
-    );
     Ok(())
 }
 
-async fn one_failover(nodes: &mut [Node], victim: usize) -> Result<f64> {
-    let others: Vec<_> = (0..nodes.len()).filter(|at| *at != victim).collect();
-    let stop = Arc::new(AtomicBool::new(false));
-    let mut probes = Vec::new();
-    for (probe, at) in (0..PROBES).zip(others.into_iter().cycle()) {
-        let name = format!("prober-{probe}");
-        let (link, _) =
-            Link::open(&target(&nodes[at])?, Transport::WebSocket, &name, 1, None).await?;
-        probes.push(tokio::spawn(self::probe(link, probe, Arc::clone(&stop))));
-    }
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    nodes[victim].kill()?;
-    tokio::time::sleep(Duration::from_secs(8)).await;
-    stop.store(true, Ordering::Relaxed);
-    let mut worst = Duration::ZERO;
-    for probe in probes {
-        worst = worst.max(probe.await??);
-    }
-    nodes[victim].start_again()?;
-    nodes[victim].wait_ready().await?;
-    Ok(worst.as_secs_f64() * 1e3)
-}
-
-/// The longest time from a SEND, which is said again when it is refused, until SENT.
-async fn probe(mut link: Link, probe: u32, stop: Arc<AtomicBool>) -> Result<Duration> {
-    let (origin, mut req, mut worst) = (Instant::now(), 0, Duration::ZERO);
-    let to = target::To::Name(format!("probed-{probe}"));
-    while !stop.load(Ordering::Relaxed) {
-        let begun = Instant::now();
-        loop {
-            req += 1;
-            link.queue(&message::send(req, &to, 16, message::stamp(origin)));
-            link.flush().await?;
-            let answer = tokio::time::timeout(Duration::from_secs(30), link.answer(req)).await;
-            if let Some(Body::Sent(_)) = answer.context("no answer")??.body {
-                break;
-            }
-            tokio::time::sleep(PROBE_EVERY).await;
-        }
-        worst = worst.max(begun.elapsed());
-        tokio::time::sleep(PROBE_EVERY).await;
-    }
-    Ok(worst)
+/// Full load on slow disks, for which the answers of followers wait: no leader may fall.
+///
+/// # Errors
+/// If strace is missing, or the load fails.
+pub(crate) async fn slow_syncs(plan: Plan) -> Result<()> {
+    let mut nodes = Node::start_three(&[]).await?;
+    Node::slow_down_syncs(&mut nodes, SLOW_SYNC).await?;
+    // One long round: nothing here is a median.
+    let seconds = plan.seconds * plan.rounds as u64;
+    let load = sends::round(&nodes, Transport::WebSocket, 16, seconds);
+    let (round, counted) = meter::during(&nodes, load).await?;
+    let row = format!("three nodes, sends 64 × 16, syncs of {SLOW_SYNC:?}");
+    let mean_ms = 1e3 * counted.all("chatd_log_sync_seconds_sum") / counted.all(SYNCS);
+    tell(&format!("{row}: rate"), "1/s", &[round.rate]);
+    tell(
+        &format!("{row}: a sync, as the nodes saw it"),
+        "ms",
+        &[mean_ms],
+    );
+    print_elections(&row, &[counted]);
+    Ok(())
 }
 
 /// What nodes take that have nothing to do.
@@ -219,15 +271,20 @@ async fn probe(mut link: Link, probe: u32, stop: Arc<AtomicBool>) -> Result<Dura
 /// # Errors
 /// If they do not get ready.
 pub(crate) async fn idle(plan: Plan) -> Result<()> {
-    let mut shares = Vec::new();
-    let nodes = Node::start_three(&["cluster.shards=256"]).await?;
+    let (mut shares, mut metered) = (Vec::new(), Vec::new());
+    let nodes = Node::start_cluster(&[], 256, 3).await?;
     for _ in 0..plan.rounds {
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let before = sends::cpu_of(&nodes)?;
-        tokio::time::sleep(Duration::from_secs(plan.seconds)).await;
+        let rest = async {
+            let before = sends::cpu_of(&nodes)?;
+            tokio::time::sleep(Duration::from_secs(plan.seconds)).await;
+            Ok(sends::cpu_of(&nodes)? - before)
+        };
+        let (cpu, counted) = meter::during(&nodes, rest).await?;
+        metered.push(counted);
         #[expect(clippy::cast_precision_loss, reason = "seconds")]
         let seconds = (nodes.len() as u64 * plan.seconds) as f64;
-        shares.push(100.0 * (sends::cpu_of(&nodes)? - before) / seconds);
+        shares.push(100.0 * cpu / seconds);
     }
     Bar {
         name: "three nodes, 256 shards, idle: a node's share of a core".to_owned(),
@@ -237,5 +294,6 @@ pub(crate) async fn idle(plan: Plan) -> Result<()> {
         goal: 0.5,
     }
     .print(&shares);
+    print_elections("three nodes, 256 shards, idle", &metered);
     Ok(())
 }

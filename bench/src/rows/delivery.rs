@@ -74,6 +74,8 @@ pub(crate) async fn round(nodes: &[Node], rate: f64, seconds: u64) -> Result<His
     let stop = Arc::new(AtomicBool::new(false));
     let (mut senders, mut receivers) = (Vec::new(), Vec::new());
     let every = Duration::from_secs_f64(f64::from(SENDERS) / rate);
+    // All are there before the load begins: handshakes would be part of what is measured.
+    let mut links = Vec::new();
     for (pair, at) in (0..SENDERS).zip((0..nodes.len()).cycle()) {
         let name = format!("receiver-{pair}");
         let next = &targets[(at + 1) % nodes.len()];
@@ -81,6 +83,9 @@ pub(crate) async fn round(nodes: &[Node], rate: f64, seconds: u64) -> Result<His
         receivers.push(tokio::spawn(receive(link, origin, Arc::clone(&stop))));
         let name = format!("sender-{pair}");
         let (link, _) = Link::open(&targets[at], Transport::WebSocket, &name, 1, None).await?;
+        links.push(link);
+    }
+    for (pair, link) in (0..).zip(links) {
         let first = every * pair / SENDERS;
         senders.push(tokio::spawn(send(
             link,

@@ -4,6 +4,7 @@
 //! Its servers and its load are the Go module in `bench/nats`; docs/benchmarks.md says how it is set up.
 
 use std::{
+    collections::BTreeMap,
     env, fs,
     io::ErrorKind,
     path::{Path, PathBuf},
@@ -13,15 +14,16 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
-use super::{Plan, sends};
+use super::{Plan, cluster, sends};
 use crate::{
     link::Transport,
+    meter,
     node::Node,
-    report::{Bar, Better, median},
+    report::{Bar, Better, median, tell},
 };
 
 /// Rows of the cluster that are compared.
-pub(crate) const ROWS: &[&str] = &["sends-16", "sends-1"];
+pub(crate) const ROWS: &[&str] = &["sends-16", "sends-1", "delivery"];
 
 const MODULE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nats");
 const SERVER: &str = "github.com/nats-io/nats-server/v2";
@@ -34,6 +36,10 @@ const STREAMS: [u32; 2] = [1, 64];
 struct Round {
     rate: f64,
     cpu_us: f64,
+    delivered: f64,
+    /// Of a paced load only.
+    p50_ms: f64,
+    p99_ms: f64,
 }
 
 /// Rate, and microseconds of CPU a send, of some rounds.
@@ -57,37 +63,106 @@ impl Rounds {
 pub(crate) async fn sends(plan: Plan, in_flight: u64) -> Result<()> {
     let programs = build()?;
     let mut ours = Rounds::default();
-    let mut theirs = STREAMS.map(|_| Rounds::default());
+    let (mut theirs, mut metered) = (Theirs::default(), Vec::new());
     for _ in 0..plan.rounds {
         let nodes = Node::start_three(&[]).await?;
-        let round = sends::round(&nodes, Transport::WebSocket, in_flight, plan.seconds).await?;
+        let load = sends::round(&nodes, Transport::WebSocket, in_flight, plan.seconds);
+        let (round, counted) = meter::during(&nodes, load).await?;
         // Nobody runs beside the others.
         drop(nodes);
         ours.push(round.rate, round.cpu_us);
-        for (streams, rounds) in STREAMS.into_iter().zip(&mut theirs) {
-            let round = round_of_nats(&programs, streams, in_flight, plan.seconds)?;
-            rounds.push(round.rate, round.cpu_us);
-        }
+        metered.push(counted);
+        theirs.measure(&programs, &format!("-in-flight={in_flight}"), plan.seconds)?;
     }
-    let rate = theirs.iter().map(|rounds| median(&rounds.rates));
-    let cost = theirs.iter().map(|rounds| median(&rounds.costs));
-    print(
-        in_flight,
-        &ours,
-        rate.fold(0.0, f64::max),
-        cost.fold(f64::INFINITY, f64::min),
-    );
+    for tls in [false, true] {
+        let rates = STREAMS.map(|streams| median(&theirs.of(tls, streams, |it| it.rate)));
+        let costs = STREAMS.map(|streams| median(&theirs.of(tls, streams, |it| it.cpu_us)));
+        print(
+            in_flight,
+            tls,
+            &ours,
+            rates[0].max(rates[1]),
+            costs[0].min(costs[1]),
+        );
+    }
+    cluster::print_log_work(&format!("three nodes, sends 64 × {in_flight}"), &metered);
     Ok(())
 }
 
+/// From send to delivery at a paced rate, of both.
+///
+/// # Errors
+/// If Go is missing, or a load fails.
+pub(crate) async fn delivery(plan: Plan) -> Result<()> {
+    let programs = build()?;
+    for rate in cluster::delivery_rates(plan) {
+        let (mut ours, mut theirs) = (cluster::Deliveries::default(), Theirs::default());
+        for _ in 0..plan.rounds {
+            ours.measure(rate, plan.seconds).await?;
+            theirs.measure(&programs, &format!("-pace={rate}"), plan.seconds)?;
+        }
+        ours.print(rate);
+        for &(tls, streams) in theirs.0.keys() {
+            let name = |what| {
+                format!(
+                    "{}, {streams} streams, delivery at {rate}/s: {what}",
+                    called(tls)
+                )
+            };
+            tell(
+                &name("delivered"),
+                "1/s",
+                &theirs.of(tls, streams, |it| it.delivered),
+            );
+            tell(&name("p50"), "ms", &theirs.of(tls, streams, |it| it.p50_ms));
+            tell(&name("p99"), "ms", &theirs.of(tls, streams, |it| it.p99_ms));
+        }
+    }
+    Ok(())
+}
+
+/// Rounds of NATS, by whether its servers speak TLS to each other, and by the number of streams.
+#[derive(Default)]
+struct Theirs(BTreeMap<(bool, u32), Vec<Round>>);
+
+impl Theirs {
+    /// One more of each kind.
+    fn measure(&mut self, programs: &Path, load: &str, seconds: u64) -> Result<()> {
+        for tls in [false, true] {
+            for streams in STREAMS {
+                let round = round_of_nats(programs, tls, streams, load, seconds)?;
+                self.0.entry((tls, streams)).or_default().push(round);
+            }
+        }
+        Ok(())
+    }
+
+    fn of(&self, tls: bool, streams: u32, figure: fn(&Round) -> f64) -> Vec<f64> {
+        self.0[&(tls, streams)].iter().map(figure).collect()
+    }
+}
+
+const fn called(tls: bool) -> &'static str {
+    if tls {
+        "NATS with TLS"
+    } else {
+        "NATS without TLS"
+    }
+}
+
 /// Bar and goal are multiples of what NATS takes.
-fn print(in_flight: u64, ours: &Rounds, rate: f64, cpu_us: f64) {
+fn print(in_flight: u64, tls: bool, ours: &Rounds, rate: f64, cpu_us: f64) {
     let (rates, costs) = if in_flight > 1 {
-        ((1.0, 1.5), (1.0, 0.7))
+        ((1.0, 1.4), (1.0, 0.7))
     } else {
         ((1.3, 2.0), (1.0, 0.5))
     };
-    let name = |what| format!("three nodes beside NATS, sends 64 × {in_flight}: {what}");
+    let name = |what| {
+        format!(
+            "three nodes beside {}, sends 64 × {in_flight}: {what}",
+            called(tls)
+        )
+    };
     Bar {
         name: name("rate"),
         unit: "1/s",
@@ -131,12 +206,19 @@ fn build() -> Result<PathBuf> {
     }
 }
 
-fn round_of_nats(programs: &Path, streams: u32, in_flight: u64, seconds: u64) -> Result<Round> {
+fn round_of_nats(
+    programs: &Path,
+    tls: bool,
+    streams: u32,
+    load: &str,
+    seconds: u64,
+) -> Result<Round> {
     let output = Command::new(programs.join("nats-load"))
         .arg("-server")
         .arg(programs.join("nats-server"))
         .arg(format!("-streams={streams}"))
-        .arg(format!("-in-flight={in_flight}"))
+        .arg(format!("-tls={tls}"))
+        .arg(load)
         .arg(format!("-seconds={seconds}"))
         .stderr(Stdio::inherit())
         .output()

@@ -1,0 +1,36 @@
+//! Data directories of three nodes that are one cluster. They are written here since the planner never lets one
+//! node lead every shard, and only then does a process show what following costs.
+
+use std::{fs, net::SocketAddr, path::PathBuf};
+
+use anyhow::Result;
+use serde_json::json;
+
+/// As many as a new cluster has by default.
+pub(crate) const SHARDS: usize = 64;
+
+/// Writes the founding record that `chatd/src/peer/record.rs` reads.
+pub(super) fn found(
+    nodes: &[(PathBuf, SocketAddr); 3],
+    shards: usize,
+    leaders: usize,
+) -> Result<()> {
+    let mut members = Vec::new();
+    for (number, (data, address)) in (1..).zip(nodes) {
+        let made = rcgen::generate_simple_self_signed(vec!["chatd-peer".to_owned()])?;
+        let node = format!("{number:016x}");
+        fs::create_dir_all(data)?;
+        fs::write(data.join("NODE"), format!("{node}\n"))?;
+        fs::write(data.join("CLUSTER-KEY"), made.signing_key.serialize_pem())?;
+        members.push(json!({"node": node, "address": address, "certificate": made.cert.pem()}));
+    }
+    let placed = |shard| [0, 1, 2].map(|next| (shard % leaders + next) % 3);
+    let record = json!({
+        "version": 2, "cluster": 1, "shards": shards, "nodes": members,
+        "placement": (0..=shards).map(placed).collect::<Vec<_>>(),
+    });
+    for (data, _) in nodes {
+        fs::write(data.join("CLUSTER"), record.to_string())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,175 @@
+//! The node that leads most is killed or stopped, again and again: how long until every shard answers SENT.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail};
+use chat_wire::{
+    frame::{Body, target::To},
+    ids::{MsgId, ShardId},
+};
+use rustix::process::Signal;
+use tokio::sync::watch;
+
+use super::target;
+use crate::{
+    link::{Link, Transport},
+    message, meter,
+    node::{Node, SHARDS},
+    report::{self, Bar, Better},
+};
+
+const PROBE_EVERY: Duration = Duration::from_millis(20);
+/// So long probes are on their way before the fault.
+const LEAD_IN: Duration = Duration::from_millis(200);
+/// Whoever waits longer waits for ever.
+const WITHIN: Duration = Duration::from_secs(30);
+
+/// What happens to the node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Fault {
+    /// SIGKILL: its kernel tells the others.
+    Kill,
+    /// SIGSTOP: nobody tells them.
+    Stop,
+}
+
+/// Runs the row.
+///
+/// # Errors
+/// If something is not answered at all.
+pub(crate) async fn run(fault: Fault, times: usize) -> Result<()> {
+    let mut nodes = Node::start_three(&[]).await?;
+    let receivers = one_in_each_shard(&nodes[0]).await?;
+    let mut waits = Vec::new();
+    for _ in 0..times {
+        waits.push(round(&mut nodes, &receivers, fault).await?.as_secs_f64() * 1e3);
+    }
+    let name =
+        |signal| format!("three nodes, {signal}: until SENT in every shard, worst of {times}");
+    match fault {
+        Fault::Kill => Bar {
+            name: name("SIGKILL"),
+            unit: "ms",
+            better: Better::Lower,
+            bar: 3_000.0,
+            goal: 1_000.0,
+        }
+        .print_worst(&waits),
+        Fault::Stop => report::tell_highest(&name("SIGSTOP"), "ms", &waits),
+    }
+    Ok(())
+}
+
+/// The number of a message says which shard has taken it.
+async fn one_in_each_shard(node: &Node) -> Result<Vec<To>> {
+    let mut scout = Prober::open(node, "scout").await?;
+    let mut found = BTreeMap::new();
+    for name in 0..100 * SHARDS {
+        let to = To::Name(format!("probed-{name}"));
+        found.insert(scout.send(&to).await?, to);
+        if found.len() == SHARDS {
+            return Ok(found.into_values().collect());
+        }
+    }
+    bail!(
+        "only {} of {SHARDS} shards have taken a message",
+        found.len()
+    )
+}
+
+async fn round(nodes: &mut [Node], receivers: &[To], fault: Fault) -> Result<Duration> {
+    let mut leads = Vec::new();
+    for node in &*nodes {
+        leads.push(meter::sum(
+            &node.get("/metrics").await?,
+            "chatd_shard_leader",
+        ));
+    }
+    let victim = (0..nodes.len()).max_by(|one, other| leads[*one].total_cmp(&leads[*other]));
+    let victim = victim.context("there are nodes")?;
+    let others = (0..nodes.len()).filter(|at| *at != victim).cycle();
+    let mut probers = Vec::new();
+    for (number, at) in (0..receivers.len()).zip(others) {
+        probers.push(Prober::open(&nodes[at], &format!("prober-{number}")).await?);
+    }
+    let struck = watch::Sender::new(false);
+    let probes = probers.into_iter().zip(receivers);
+    let probes =
+        probes.map(|(prober, to)| tokio::spawn(prober.run(to.clone(), struck.subscribe())));
+    let probes: Vec<_> = probes.collect();
+    tokio::time::sleep(LEAD_IN).await;
+    let began = Instant::now();
+    match fault {
+        Fault::Kill => nodes[victim].kill()?,
+        Fault::Stop => nodes[victim].signal(Signal::STOP)?,
+    }
+    struck.send_replace(true);
+    let mut last = began;
+    for probe in probes {
+        last = last.max(probe.await??);
+    }
+    match fault {
+        Fault::Kill => nodes[victim].start_again()?,
+        Fault::Stop => nodes[victim].signal(Signal::CONT)?,
+    }
+    nodes[victim].wait_ready().await?;
+    for node in nodes {
+        node.wait_healthy().await?;
+    }
+    Ok(last - began)
+}
+
+struct Prober {
+    link: Link,
+    req: u32,
+    origin: Instant,
+}
+
+impl Prober {
+    async fn open(node: &Node, name: &str) -> Result<Self> {
+        let (link, _) = Link::open(&target(node)?, Transport::WebSocket, name, 1, None).await?;
+        Ok(Self {
+            link,
+            req: 0,
+            origin: Instant::now(),
+        })
+    }
+
+    /// When the first message was acknowledged that was sent after the fault.
+    async fn run(mut self, to: To, struck: watch::Receiver<bool>) -> Result<Instant> {
+        loop {
+            let (is_after, next) = (*struck.borrow(), tokio::time::Instant::now() + PROBE_EVERY);
+            self.send(&to).await?;
+            if is_after {
+                return Ok(Instant::now());
+            }
+            tokio::time::sleep_until(next).await;
+        }
+    }
+
+    /// Until SENT.
+    async fn send(&mut self, to: &To) -> Result<ShardId> {
+        let sent = async {
+            loop {
+                self.req += 1;
+                self.link.queue(&message::send(
+                    self.req,
+                    to,
+                    16,
+                    message::stamp(self.origin),
+                ));
+                self.link.flush().await?;
+                if let Some(Body::Sent(sent)) = self.link.answer(self.req).await?.body {
+                    return Ok(MsgId(sent.msg_id).shard());
+                }
+                tokio::time::sleep(PROBE_EVERY).await;
+            }
+        };
+        tokio::time::timeout(WITHIN, sent)
+            .await
+            .context("no SENT")?
+    }
+}
