@@ -137,6 +137,11 @@ async fn a_node_that_was_away_stopped_all_writes_and_is_given_what_it_missed() -
     }
     hears(&mut events, &texts).await?;
     nodes[2].restart()?;
+    nodes[2].wait_until(WITHIN, |node| {
+        Ok(node.metric("chatd_snapshots_installed_total")? > 0.0)
+    })?;
+    let sent = |at: usize| nodes[at].metric("chatd_snapshot_sent_bytes_total");
+    ensure!(sent(0)? + sent(1)? > 0.0, "nobody has counted what it sent");
     // Nothing can be written now before the one that was away has what it missed.
     nodes[0].kill();
     let config = Config {
