@@ -10,8 +10,10 @@ use crate::store::ShardStore;
 
 /// A disk that has written nothing for so long, and should have, is as good as none.
 const HANGS_MS: u64 = 3_000;
-/// Between two shards that are given back to where they are to be led.
+/// So often shards are given back to where they are to be led, …
 const GIVE_BACK_MS: u64 = 1_000;
+/// … one of so many each time: the way back takes as long with 1,000 shards as with 16.
+const GIVE_BACK_PART: usize = 16;
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -41,7 +43,7 @@ impl Handover {
         shards.iter().any(waits)
     }
 
-    /// One shard at a time goes back to where it is to be led: each makes its sessions wait for a moment.
+    /// A few shards at a time go back to where they are to be led: each makes its sessions wait for a moment.
     pub(super) fn on_time<S: ShardStore>(
         &mut self,
         shards: &mut BTreeMap<ShardId, Shard<S>>,
@@ -54,8 +56,10 @@ impl Handover {
         }
         self.give_back_ms = now_ms + GIVE_BACK_MS;
         if self.look_who_may_lead(shards, shared, dirty) {
-            let mut shards = shards.iter_mut();
-            dirty.extend(shards.find_map(|(id, shard)| shard.give_back(now_ms).then_some(*id)));
+            let at_once = shards.len().div_ceil(GIVE_BACK_PART);
+            let shards = shards.iter_mut();
+            let given = shards.filter_map(|(id, shard)| shard.give_back(now_ms).then_some(*id));
+            dirty.extend(given.take(at_once));
         }
     }
 

@@ -470,21 +470,21 @@ fn the_first_message_of_a_pass_woke_the_writer_and_left_alone() {
     let woken = std::sync::Arc::new(Woken(AtomicBool::new(false)));
     let waker = Waker::from(woken.clone());
     let was_woken = || woken.0.swap(false, Ordering::Relaxed);
-    let sleep = || {
+    let drain = || {
         while peers
             .poll_write(to_b, &Context::from_waker(&waker))
             .is_ready()
         {}
     };
     let say = |node| assert!(peers.say(node, &ToNode::Leads(SHARD, 1)));
-    sleep();
+    drain();
     peers.at_once(|| say(C));
     peers.at_once(|| {
         say(B);
         assert!(!was_woken());
     });
     assert!(was_woken());
-    sleep();
+    drain();
     peers.at_once(|| assert!(peers.ended(from_b)));
     assert!(was_woken());
 }
