@@ -402,7 +402,7 @@ async fn finish(mut driver: Driver, error: ConnectError) {
 mod tests {
     use futures_util::SinkExt as _;
     use prost::Message as _;
-    use tokio::net::TcpListener;
+    use tokio::{io::AsyncReadExt as _, net::TcpListener};
     use tokio_websockets::{Message, ServerBuilder};
 
     use super::*;
@@ -426,6 +426,37 @@ mod tests {
         tokio::select! {
             _ = first.accept() => panic!("it is back where it was sent away"),
             _ = second.accept() => {}
+        }
+    }
+
+    #[tokio::test]
+    async fn the_node_of_a_goaway_is_dialled_by_the_configured_name_and_then_the_own_list() {
+        let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (own, named) = (listen().await, listen().await);
+        let at = format!("ws://localhost:{}", own.local_addr().unwrap().port());
+        let config = Config::new(at.parse().unwrap(), Token::dev("alice"), 1);
+        tokio::spawn(Client::connect(config));
+        let (stream, _) = own.accept().await.unwrap();
+        let (_, mut socket) = ServerBuilder::new().accept(stream).await.unwrap();
+        let goaway = frame::Frame::from(Body::Goaway(frame::Goaway {
+            endpoint: named.local_addr().unwrap().to_string(),
+            ..frame::Goaway::default()
+        }));
+        let goaway = Message::binary(goaway.encode_to_vec());
+        socket.send(goaway).await.unwrap();
+        let (mut stream, _) = tokio::select! {
+            _ = own.accept() => panic!("it is back where it was sent away"),
+            came = named.accept() => came.unwrap(),
+        };
+        let mut upgrade = String::new();
+        while !upgrade.ends_with("\r\n\r\n") {
+            upgrade.push(char::from(stream.read_u8().await.unwrap()));
+        }
+        assert!(upgrade.contains("localhost"), "{upgrade}");
+        drop(stream);
+        tokio::select! {
+            _ = named.accept() => panic!("it insists on a node that has failed"),
+            _ = own.accept() => {}
         }
     }
 }

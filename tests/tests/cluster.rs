@@ -304,3 +304,39 @@ async fn a_node_that_came_back_with_an_older_copy_of_its_directory_is_not_heard(
         Ok(cluster.is_ok_and(|(_, said)| said.contains("is an older copy of what it was")))
     })
 }
+
+/// Messages of 60 kB, one after the other.
+async fn send_long(from: &Client, count: usize) -> anyhow::Result<()> {
+    for _ in 0..count {
+        let text = Content::text("x".repeat(60_000));
+        let pending = from.send(Target::name("bob"), text).await?;
+        tokio::time::timeout(WITHIN, pending).await??;
+    }
+    Ok(())
+}
+
+/// Their shards are flushed with every few messages, also while their segments are on the way.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_given_segments_catches_up_under_load() -> anyhow::Result<()> {
+    let settings = "limits: {sends_per_second: 10000, sends_burst: 10000}\n\
+                    shards: {flush_bytes: 262144}\n\
+                    log: {file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0}\n";
+    let options = Options {
+        settings: Some(settings.into()),
+        ..Options::default()
+    };
+    let folder = tempfile::tempdir()?;
+    let mut nodes = started(folder.path(), &options)?;
+    let (alice, _own) = connect(&nodes[0], "alice").await?;
+    nodes[2].kill();
+    send_long(&alice, 100).await?;
+    let load = tokio::spawn(async move { send_long(&alice, usize::MAX).await });
+    // A node that lacks entries is not ready.
+    nodes[2].restart()?;
+    nodes[2].wait_until(WITHIN, |node| {
+        Ok(node.metric("chatd_snapshots_installed_total")? > 0.0 && node.get("/readyz")?.0 == 200)
+    })?;
+    ensure!(!load.is_finished(), "the load has ended");
+    load.abort();
+    Ok(())
+}

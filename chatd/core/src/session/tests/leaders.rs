@@ -107,6 +107,24 @@ fn what_was_too_long_to_be_kept_is_refused_when_its_leader_dies() {
     }
 }
 
+/// The session had submitted it twice, and its sender became a member between the two.
+#[test]
+fn a_message_that_was_refused_for_good_was_committed_all_the_same() {
+    let mut node = Node::new(1, 1);
+    let [ann, dora] = ["ann", "dora"].map(|name| node.attach(name, 1, None));
+    let group = follows_a_group(&mut node, ann);
+    let send = Node::send_of(node.id(), To::Group(group), "x");
+    node.disk_hangs = true;
+    node.frame(dora, 1, Body::Send(send.clone()));
+    node.run(10);
+    node.disk_hangs = false;
+    others_lead(&mut node);
+    node.run(1000);
+    assert_eq!(node.wait_error(dora, 1), Code::Unavailable);
+    node.frame(dora, 2, Body::Send(send));
+    assert!(!node.wait_error(dora, 2).retryable());
+}
+
 /// Its device has a newer one, which that leader had let in.
 #[test]
 fn an_older_session_of_a_device_does_not_take_over_at_the_next_leader() {
@@ -531,4 +549,23 @@ fn each_new_leader_gave_a_user_with_three_devices_a_full_bucket() {
         (limit * 3 / 4..=limit * 11 / 10).contains(&passed),
         "{passed} of {limit}"
     );
+}
+
+#[test]
+fn a_hole_in_its_events_makes_a_session_attach_again() {
+    let mut node = Node::new(1, 1);
+    let [ann, bob] = ["ann", "bob"].map(|name| node.attach(name, 1, None));
+    for req in 1..=3 {
+        // What is said to her meanwhile is lost, and nobody knows.
+        let deaf = (req == 2).then(|| node.clients.remove_entry(&ann).unwrap());
+        node.text(bob, req, "ann", "hello");
+        node.wait_sent(bob, req);
+        node.run(100);
+        node.clients.extend(deaf);
+    }
+    assert_eq!(node.events(ann).len(), 1);
+    node.run(2000);
+    let came = node.events(ann).into_iter().map(|event| event.inbox_seq);
+    assert_eq!(came.collect::<Vec<_>>(), [1, 2, 3]);
+    assert_eq!(node.closed(ann), None);
 }
