@@ -340,3 +340,33 @@ async fn a_node_that_is_given_segments_catches_up_under_load() -> anyhow::Result
     load.abort();
     Ok(())
 }
+
+/// What it had already counted as kept for it, and a full memtable is more than is ever kept.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_had_missed_a_few_entries_before_a_flush_was_given_segments()
+-> anyhow::Result<()> {
+    let options = Options {
+        settings: Some("limits: {sends_per_second: 10000, sends_burst: 10000}\n".into()),
+        ..Options::default()
+    };
+    let folder = tempfile::tempdir()?;
+    let mut nodes = started(folder.path(), &options)?;
+    let (alice, _own) = connect(&nodes[0], "alice").await?;
+    send_long(&alice, 265).await?;
+    nodes[2].kill();
+    send_long(&alice, 25).await?;
+    for node in &nodes[..2] {
+        node.wait_until(WITHIN, |node| {
+            let status: serde_json::Value = serde_json::from_str(&node.get("/v1/node")?.1)?;
+            let shards = status["shards"].as_array().context("shards")?;
+            Ok(shards.iter().any(|it| it["flushed"].as_u64() > Some(0)))
+        })?;
+    }
+    nodes[2].restart()?;
+    // Nothing is committed without it now.
+    nodes[1].kill();
+    send_long(&alice, 1).await?;
+    let installed = nodes[2].metric("chatd_snapshots_installed_total")?;
+    ensure!(installed < 1.0, "{installed}");
+    Ok(())
+}
