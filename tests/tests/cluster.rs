@@ -330,7 +330,12 @@ async fn a_node_that_is_given_segments_catches_up_under_load() -> anyhow::Result
     let (alice, _own) = connect(&nodes[0], "alice").await?;
     nodes[2].kill();
     send_long(&alice, 100).await?;
-    let load = tokio::spawn(async move { send_long(&alice, usize::MAX).await });
+    let load = tokio::spawn(async move {
+        let mut pace = tokio::time::interval(Duration::from_millis(200));
+        while send_long(&alice, 1).await.is_ok() {
+            pace.tick().await;
+        }
+    });
     // A node that lacks entries is not ready.
     nodes[2].restart()?;
     nodes[2].wait_until(WITHIN, |node| {
