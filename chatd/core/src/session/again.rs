@@ -7,7 +7,8 @@
 //! Where no majority is left sessions stay, since nobody could serve their clients.
 //!
 //! A request may be done twice. It has one effect: a message and a change of a group have ids
-//! of their own, and a read has no effect.
+//! of their own, and a read has no effect. A refusal leaves no trace, so that of one copy says nothing of the next: the
+//! client is told to try again.
 
 use bytes::Bytes;
 use chat_wire::{
@@ -133,11 +134,11 @@ impl Session {
     }
 
     /// All that has no answer from a shard, and the groups there whose marks are followed.
-    fn repeat(&self, shard: ShardId, out: &mut Vec<Output>) {
-        let Some(work) = &self.work else { return };
-        let requests = work.unanswered.of(shard).cloned();
+    fn repeat(&mut self, shard: ShardId, out: &mut Vec<Output>) {
+        let Some(work) = &mut self.work else { return };
+        let requests = work.unanswered.repeat(shard);
         out.extend(requests.map(|request| Output::Submit(ToShard { shard, request })));
-        for group in work.followed.keys() {
+        for group in self.work.iter().flat_map(|work| work.followed.keys()) {
             if router::of_group(&self.map, *group) == shard {
                 out.extend(self.follow_again(*group, Bytes::new()));
             }

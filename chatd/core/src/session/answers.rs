@@ -36,6 +36,10 @@ impl Session {
                 return self.not_led(now, shard);
             }
         }
+        if !refusal.code.retryable() && work.unanswered.may_yet_be_done(req) {
+            let unknown = "the shard's leader has changed meanwhile: try again";
+            refusal = Refusal::new(Code::Unavailable, unknown);
+        }
         // Else its session has forgotten it: nobody waits.
         let Some(pending) = work.answered(req) else {
             return;

@@ -191,6 +191,8 @@ struct Asked {
     shard: ShardId,
     /// `None` if it was too much to be kept.
     kept: Option<Kept>,
+    /// It was submitted again.
+    is_repeated: bool,
 }
 
 /// A request that counts among those of all sessions as long as it is kept.
@@ -240,6 +242,7 @@ impl Unanswered {
             asked_ms: now.mono_ms,
             shard: to.shard,
             kept,
+            is_repeated: false,
         });
     }
 
@@ -273,10 +276,20 @@ impl Unanswered {
         lost.map(|asked| asked.req).collect()
     }
 
-    /// What a shard has not answered.
-    pub(super) fn of(&self, shard: ShardId) -> impl Iterator<Item = &Request> {
-        let asked = self.asked.iter().filter(move |asked| asked.shard == shard);
-        asked.filter_map(|asked| Some(&asked.kept.as_ref()?.request))
+    /// What a shard has not answered, to be submitted again.
+    pub(super) fn repeat(&mut self, shard: ShardId) -> impl Iterator<Item = Request> {
+        let asked = self.asked.iter_mut().filter(move |it| it.shard == shard);
+        asked.filter_map(|asked| {
+            asked.is_repeated = true;
+            Some(asked.kept.as_ref()?.request.clone())
+        })
+    }
+
+    /// Whether it writes, and another copy of it may be on its way behind the one that is answered.
+    pub(super) fn may_yet_be_done(&self, req: u32) -> bool {
+        let asked = self.asked.iter().find(|it| it.req == req && it.is_repeated);
+        let kept = asked.and_then(|asked| asked.kept.as_ref());
+        kept.is_some_and(|it| matches!(it.request, Request::Send { .. } | Request::GroupOp { .. }))
     }
 
     pub(super) fn shard_of(&self, req: u32) -> Option<ShardId> {
