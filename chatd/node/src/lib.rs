@@ -19,5 +19,6 @@ mod room;
 mod round;
 mod rows;
 pub mod segments;
+mod stalls;
 mod store;
 pub mod worker;

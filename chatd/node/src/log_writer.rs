@@ -61,7 +61,7 @@ pub struct LogWriter {
     room: Arc<SharedRoom>,
     /// Replicas that are never stepped: they cannot be flushed.
     stuck: Vec<ReplicaKey>,
-    /// Those that cannot be flushed now: nobody leads them.
+    /// Those that cannot be flushed now: nobody leads them, or nothing is committed.
     leaderless: Vec<ReplicaKey>,
     copies: CopyAllowance,
     /// What is not durable yet. Workers bound what they have under way.
@@ -431,7 +431,7 @@ impl LogWriter {
                 }
                 let (records, damaged) = (copied.records, copied.damaged.len());
                 let remark = format!(
-                    "entries of shards that are down or have no leader were kept: {records}, of damaged shards: {damaged}"
+                    "entries of shards that are down or commit nothing were kept: {records}, of damaged shards: {damaged}"
                 );
                 out.push(FromLog::Remark(remark));
                 // One that waited for a leader was stepped. It hears this before anything that is not written for it.

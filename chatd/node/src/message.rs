@@ -49,7 +49,7 @@ pub enum ToLog {
     },
     /// A replica is not stepped any more: it will not be flushed.
     Stuck(ReplicaKey),
-    /// This replica was to be flushed, and has no leader who could have that done.
+    /// This replica was to be flushed, and has no leader who could have that done: none, or one that commits nothing.
     NoLeader(ReplicaKey),
     /// A flush found the disk full: give something up for it.
     RoomForFlush,

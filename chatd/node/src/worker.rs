@@ -14,11 +14,13 @@ use chat_core::{
         keys, settings,
         walk::{INBOXES_A_PAGE, WalkPage, WalkRequest, Walked},
     },
+    store::RaftLog as _,
 };
 use chat_wire::ids::{NodeId, ReplicaId, SessionId, ShardId};
 use logstore::{
     engine::Append,
     flush::Flushed,
+    log_index::LogIndex,
     reads::ReadError,
     replicas::ReplicaKey,
     shard::Shard,
@@ -32,6 +34,7 @@ use crate::{
     renewal::{Losses, Renewal},
     room::SharedRoom,
     segments::{Shipping, Writing, Written},
+    stalls::Stalls,
     store::RaftStore,
 };
 
@@ -85,8 +88,11 @@ pub struct Worker {
     flushing: BTreeSet<ShardId>,
     /// Those whose log still has what segments hold, for replicas that have it not yet.
     kept: BTreeSet<ShardId>,
+    /// What they may keep together.
+    kept_bytes: u64,
     /// Those of them that keep the oldest files of the log: they keep it no longer.
     pinning: BTreeSet<ShardId>,
+    stalls: Stalls,
     shipping: Shipping,
     /// What has arrived, and is not in the log yet.
     arrived: BTreeMap<ShardId, Box<Arrived>>,
@@ -104,14 +110,16 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Without shards.
-    pub(crate) fn new(host: Host<RaftStore>, room: Arc<SharedRoom>) -> Self {
+    /// One of so many `workers`, without shards.
+    pub(crate) fn new(host: Host<RaftStore>, room: Arc<SharedRoom>, workers: usize) -> Self {
         Self {
+            kept_bytes: room.capacity() / KEPT_PART / workers as u64,
             host,
             room,
             flushing: BTreeSet::new(),
             kept: BTreeSet::new(),
             pinning: BTreeSet::new(),
+            stalls: Stalls::default(),
             shipping: Shipping::default(),
             arrived: BTreeMap::new(),
             installing: VecDeque::new(),
@@ -208,7 +216,7 @@ impl Worker {
                     if self.kept.contains(&shard) {
                         self.pinning.insert(shard);
                     }
-                    if self.host.has_no_leader(shard) {
+                    if self.is_stalled(now, shard) || self.host.has_no_leader(shard) {
                         out.push(FromWorker::Log(ToLog::NoLeader(self.key(shard))));
                     }
                 }
@@ -237,6 +245,16 @@ impl Worker {
             }
             ToWorker::Finish => self.host.finish(),
         }
+    }
+
+    /// Whether a shard that is to be flushed waits for other nodes, or they for this one.
+    fn is_stalled(&mut self, now: Now, shard: ShardId) -> bool {
+        let Some(store) = self.host.store(shard).filter(|it| it.voters().len() > 1) else {
+            return false;
+        };
+        let committed = store.shard().log().hard_state().commit;
+        let frees_room = self.flushing.contains(&shard) || self.kept.contains(&shard);
+        self.stalls.flush_wanted(now.mono_ms, shard, committed) && !frees_room
     }
 
     /// One pass over the shards.
@@ -309,8 +327,8 @@ impl Worker {
     /// for it; or when it is too much or too old to wait for one that is away: that one gets segments.
     fn compact(&mut self, out: &mut Vec<FromWorker>) {
         let host = &mut self.host;
-        let keeps = host.map().len_with_system() as u64;
-        let most = (self.room.capacity() / KEPT_PART / keeps).min(KEPT_BYTES);
+        let keeps = self.kept.len().max(1) as u64;
+        let most = (self.kept_bytes / keeps).min(KEPT_BYTES);
         let pinning = std::mem::take(&mut self.pinning);
         self.kept.retain(|id| {
             let everywhere = host.everywhere(*id);
@@ -319,7 +337,16 @@ impl Worker {
             };
             let shard = store.shard_mut();
             let (key, position) = (shard.key(), shard.flushed());
-            let may_wait = shard.log().bytes() <= most && !pinning.contains(id);
+            // What is not flushed stays in any case.
+            let is_much = |log: &LogIndex| log.bytes_after(0) - log.bytes_after(position) > most;
+            // What all have is kept for nobody. The log's files keep it until the rest goes.
+            if everywhere < position
+                && is_much(shard.log())
+                && let Some(term) = shard.log().term(everywhere)
+            {
+                shard.log_mut().compact_to(everywhere, term);
+            }
+            let may_wait = !is_much(shard.log()) && !pinning.contains(id);
             if everywhere < position && may_wait {
                 return true;
             }

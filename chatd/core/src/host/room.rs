@@ -14,6 +14,9 @@
 //! their source's rows and come again; a source that cannot be confirmed refuses new SENDs
 //! at its outbox's bound, which frees nothing and holds up no flush.
 //!
+//! That holds for one node. A follower without room takes no entry, and so no flush behind one: if its
+//! shard needs it for a majority, its log makes room by copying forward (`chatd/node/src/stalls.rs`).
+//!
 //! **Who waits first.** A request is refused while its shard has more of the log than is
 //! free on the whole node, a delivery from half of that on: one heavy shard leaves room for
 //! all others, many leave some, and deliveries of what was accepted earlier leave room for
