@@ -19,7 +19,7 @@ use logstore::snapshot::{Arrival, ArrivalError, Arrived, SegmentList, Snapshot, 
 const OFFER_MS: u64 = 1_000;
 /// Who has asked for nothing for so long is offered what there is by now.
 const SILENT_MS: u64 = 10_000;
-/// A node that has sent no piece for so long may be gone, if another one offers its own: that one leads.
+/// A list of which no piece has come for so long gives way to another: its node may be gone, or have started again.
 const GONE_MS: u64 = 2_000;
 /// Bytes of a piece.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -155,13 +155,8 @@ impl Shipping {
             if (known.from, known.position) == (from, position) {
                 return Ok(self.next(shard));
             }
-            let patience_ms = if known.from == from {
-                SILENT_MS
-            } else {
-                GONE_MS
-            };
             // The flusher still has it, or it may come to its end.
-            if known.arrival.is_none() || now_ms < known.heard_ms + patience_ms {
+            if known.arrival.is_none() || now_ms < known.heard_ms + GONE_MS {
                 return Ok(None);
             }
             self.arriving.remove(&shard);

@@ -500,9 +500,9 @@ fn a_replica_that_had_to_stop_began_anew_with_segments_that_were_on_their_way() 
     }
 }
 
-/// It is there, and its disk may only be slow: all that has come would be thrown away.
+/// A node that offers a newer list sends nothing of the old one any more. The shard had no majority meanwhile.
 #[test]
-fn a_newer_list_of_the_same_node_waits_longer_than_that_of_another() {
+fn a_replica_waited_ten_seconds_for_a_list_that_its_restarted_leader_had_forgotten() {
     let (mut sender, mut receiver) = (Replica::new(), Replica::new());
     let mut to = Shipping::default();
     let [old, new] = [3, 1].map(|rows| {
@@ -511,5 +511,5 @@ fn a_newer_list_of_the_same_node_waits_longer_than_that_of_another() {
     });
     assert!(receiver.is_offered(&mut to, 0, A, &old).is_some());
     let mut is_taken = |now_ms| receiver.is_offered(&mut to, now_ms, A, &new).is_some();
-    assert!(!is_taken(SILENT_MS - 1) && is_taken(SILENT_MS));
+    assert!(!is_taken(GONE_MS - 1) && is_taken(GONE_MS));
 }
