@@ -385,6 +385,7 @@ fn refusals_that_came_late_left_a_follower_behind_for_ever() {
         leader.step(refusal(rejected)).unwrap();
         let next = leader.raft.raft.prs().get(2).unwrap().next_idx;
         assert_eq!(next, last + 1);
+        assert!(leader.raft.raft.msgs.iter().all(|it| it.index >= last));
     }
 }
 

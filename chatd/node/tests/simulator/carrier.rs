@@ -24,6 +24,8 @@ pub(crate) enum Carrier {
     ForgetsFlushes,
     /// The log never hears whom nobody can flush, and so copies nothing forward.
     NeverCopiesForward,
+    /// A leader never hears that a follower wants a flush.
+    DropsFlushWishes,
     /// What was applied of an outbox is never confirmed to its source.
     DropsConfirmations,
     /// What sessions ask is handed over twice when there is time.
@@ -76,7 +78,8 @@ impl Carrier {
         let (from, to) = (said.to, said.from);
         let answer = |says| ShardMessage { from, to, says };
         match (self, &mut said.says) {
-            (Self::DropsConfirmations, Says::OutboxApplied(_)) => Vec::new(),
+            (Self::DropsConfirmations, Says::OutboxApplied(_))
+            | (Self::DropsFlushWishes, Says::FlushWanted) => Vec::new(),
             (Self::SwapsChanges, Says::Outbox(items)) => {
                 swap_changes(items);
                 vec![said]

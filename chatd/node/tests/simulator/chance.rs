@@ -8,7 +8,7 @@ pub(crate) struct Chance(u64);
 
 impl Chance {
     pub(crate) const fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(mix64(seed))
     }
 
     pub(crate) fn next(&mut self) -> u64 {
@@ -17,7 +17,15 @@ impl Chance {
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
+    }
+
+    pub(crate) fn index(&mut self, len: usize) -> usize {
+        self.below(len as u64) as usize
+    }
+
+    pub(crate) fn pick<T: Copy>(&mut self, among: &[T]) -> T {
+        among[self.index(among.len())]
     }
 
     /// So many of a thousand times.

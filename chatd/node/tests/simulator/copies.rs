@@ -1,44 +1,31 @@
 //! What the copies of a shard go through, as it looks from outside: ends of logs that nobody has committed, logs
-//! that wait for a follower, leadership that is not taken. What a disk holds after a crash is a log that Raft can
-//! have written, and a leader cuts nothing that a follower lacks while there is room for it.
+//! that wait for a follower, leadership that is not taken. A leader cuts nothing that a follower lacks while there is room
+//! for it, and never goes back behind what a follower has acknowledged.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
-use chat_core::{host::Promise, message::Now};
-use chat_wire::ids::ShardId;
-use logstore::{engine, log_index::LogIndex};
+use chat_core::host::{PeerMessage, ShardStatus};
+use chat_wire::ids::{NodeId, ShardId};
 
 use crate::{
-    chance::Chance,
     happened::{Event, Happened},
+    ledger::Ledger,
     process::Process,
 };
-
-/// So long a leader waits for the one that it wants to lead; then it leads on.
-const HANDS_OVER_MS: u64 = 1_000;
 
 /// Of all shards together so much of the log is kept for followers at least, unless its files are needed.
 const KEPT_BYTES: u64 = 300 << 10;
 
 /// A copy, as it was looked at last.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug)]
 struct Seen {
-    applied: u64,
-    /// The end of its log, and the term there.
-    last: (u64, u64),
+    status: ShardStatus,
+    /// At the end of its log.
+    last_term: Option<u64>,
     first: u64,
     bytes: u64,
-    leads: bool,
-    /// The last flush behind which its log was kept for somebody else.
-    kept: u64,
-}
-
-/// Somebody is asked to lead.
-#[derive(Clone, Copy, Debug)]
-struct HandingOver {
-    from: usize,
-    term: u64,
-    until_ms: u64,
+    /// Term and end of its log when it asked another one to lead.
+    handed_over: Option<(u64, u64)>,
 }
 
 /// See the module.
@@ -46,148 +33,105 @@ struct HandingOver {
 pub(crate) struct Copies {
     /// (node, shard) → its copy.
     seen: BTreeMap<(usize, ShardId), Seen>,
-    /// (shard, position) → the term of what is committed there.
-    terms: BTreeMap<(ShardId, u64), u64>,
-    handing_over: BTreeMap<ShardId, HandingOver>,
-    /// (node, shard) → where a log ended when it had lost its end to another leader's.
-    shortened: BTreeMap<(usize, ShardId), u64>,
     pub(crate) happened: Happened,
 }
 
 impl Copies {
-    /// A node has begun: what its disk had is a log that Raft can have written.
-    pub(crate) fn begin(&mut self, at: usize, process: &Process) {
+    pub(crate) fn starts(&mut self, at: usize) {
         self.seen.retain(|(node, _), _| *node != at);
-        self.shortened.retain(|(node, _), _| *node != at);
-        let workers = process.running.iter().flat_map(|it| &it.node.workers);
-        for host in workers.map(|worker| worker.host()) {
-            for status in host.status() {
-                let log = host.store(status.shard).unwrap().shard().log();
-                check_terms(at, status.shard, log);
-            }
-        }
     }
 
-    /// A copy says what it has. If its log was shortened, its disk has to have forgotten the old end, too.
-    pub(crate) fn promises(
+    /// Whether a copy is as it was looked at last.
+    pub(crate) fn knows(&self, at: usize, process: &Process, status: &ShardStatus) -> bool {
+        self.seen.get(&(at, status.shard)).is_some_and(|seen| {
+            let first = || process.store(status.shard).unwrap().log().first_position();
+            seen.status == *status && (seen.first > status.flushed || seen.first == first())
+        })
+    }
+
+    /// A copy says something to another, in a step that has not been looked at yet.
+    pub(crate) fn says(
         &mut self,
-        chance: &mut Chance,
         at: usize,
         process: &Process,
-        shard: ShardId,
-        promise: Promise,
+        to: (NodeId, ShardId),
+        message: &PeerMessage,
     ) {
-        let last = self.shortened.get(&(at, shard)).copied();
-        let (Some(last), Promise::Has { position, .. }) = (last, promise) else {
+        let (node, shard) = to;
+        let (Some(seen), Some(store)) = (self.seen.get_mut(&(at, shard)), process.store(shard))
+        else {
             return;
         };
-        if position < last {
-            return;
+        let term = store.log().hard_state().term;
+        if message.hands_over() {
+            self.happened.once(Event::Transfer);
+            seen.handed_over = Some((term, store.log().last_position()));
         }
-        self.shortened.remove(&(at, shard));
-        let disk = process.disk.duplicate();
-        disk.crash(chance.next());
-        // A start needs more room than the node has there just now.
-        disk.set_capacity(None);
-        let opened = engine::open(Arc::new(disk), process.config.engine.clone()).unwrap();
-        check_terms(at, shard, &opened.replicas[&shard.0].log);
-    }
-
-    /// The leader of a shard asks another copy to lead.
-    pub(crate) fn hands_over(&mut self, now: Now, from: usize, shard: ShardId, term: u64) {
-        let until_ms = now.mono_ms + HANDS_OVER_MS;
-        let handing_over = HandingOver {
-            from,
-            term,
-            until_ms,
-        };
-        self.handing_over.entry(shard).or_insert(handing_over);
-    }
-
-    /// What a worker has done since it was looked at.
-    pub(crate) fn look(&mut self, now: Now, at: usize, worker: usize, process: &mut Process) {
-        let Some(running) = &process.running else {
-            return;
-        };
-        let host = running.node.workers[worker].host();
-        for status in host.status() {
-            let shard = status.shard;
-            let log = host.store(shard).unwrap().shard().log();
-            let before = self.seen.entry((at, shard)).or_default();
-            for position in before.applied + 1..=status.applied {
-                if let Some(term) = log.term(position) {
-                    self.terms.insert((shard, position), term);
-                }
-            }
-            // Nothing else is flushed before it was applied.
-            if before.applied > 0 && status.flushed > before.applied {
-                let (last, term) = before.last;
-                let committed = self.terms.get(&(shard, last));
-                let is_stale = committed.map_or(last > status.last, |known| *known != term);
-                if last > before.applied && is_stale {
-                    self.happened.once(Event::StaleTail);
-                }
-            }
-            let leads = host.leads(shard);
-            let first = log.first_position();
-            if first > before.first {
-                let has_room = !process.flush_wanted.remove(&shard)
-                    && before.bytes < KEPT_BYTES / host.map().len_with_system() as u64;
-                assert!(
-                    !(has_room && before.leads && leads) || host.everywhere(shard) >= first - 1,
-                    "a leader has cut what a follower lacks: shard {shard} on {at} begins with {first}"
-                );
-            }
-            let waits = leads && first <= status.flushed;
-            let kept = if waits && before.kept < status.flushed {
-                if host.everywhere(shard) < status.flushed {
-                    self.happened.once(Event::KeptLog);
-                }
-                status.flushed
-            } else {
-                before.kept
-            };
-            if before.last.0 > status.last {
-                self.shortened.insert((at, shard), status.last);
-            }
-            *before = Seen {
-                applied: status.applied,
-                last: end(log),
-                first,
-                bytes: log.bytes(),
-                leads,
-                kept,
-            };
-            self.has_handed_over(now, at, shard, leads.then_some(status.term));
+        let lag = seen.status.lags.iter().find(|lag| lag.0 == node);
+        if let (Some(after), Some(lag)) = (message.appends_after(), lag) {
+            assert!(
+                term != seen.status.term || after >= seen.status.last - lag.1,
+                "progress: a leader goes back behind what was acknowledged, to {after} of shard {shard}"
+            );
         }
     }
 
-    /// `leads`: in this term.
-    fn has_handed_over(&mut self, now: Now, at: usize, shard: ShardId, leads: Option<u64>) {
-        let (Some(known), Some(term)) = (self.handing_over.get(&shard), leads) else {
+    /// What a copy has done since it was looked at.
+    pub(crate) fn look(
+        &mut self,
+        at: usize,
+        process: &mut Process,
+        ledger: &Ledger,
+        status: ShardStatus,
+    ) {
+        let shard = status.shard;
+        let log = process.store(shard).unwrap().log();
+        let mut now = Seen {
+            last_term: log.term(status.last),
+            first: log.first_position(),
+            bytes: log.bytes(),
+            handed_over: None,
+            status,
+        };
+        let Some(before) = self.seen.get_mut(&(at, shard)) else {
+            self.seen.insert((at, shard), now);
             return;
         };
-        let leads_on = (known.from, known.term) == (at, term);
-        if leads_on && now.mono_ms > known.until_ms {
+        let (was, is) = (&before.status, &now.status);
+        // Nothing but a snapshot is flushed before it was applied.
+        if is.flushed > was.applied {
+            if was.last > was.applied && ledger.term(shard, was.last) != before.last_term {
+                self.happened.once(Event::StaleTail);
+            }
+        } else if was.last > is.last {
+            self.happened.once(Event::Shortened);
+        }
+        let everywhere = || process.worker(shard).unwrap().host().everywhere(shard);
+        if is.serves
+            && is.flushed > was.flushed
+            && now.first <= is.flushed
+            && everywhere() < is.flushed
+        {
+            self.happened.once(Event::KeptLog);
+        }
+        if now.first > before.first {
+            let is_needed = was.serves && is.serves && everywhere() < now.first - 1;
+            let has_room = !process.flush_wanted.remove(&shard)
+                && before.bytes < KEPT_BYTES / (u64::from(process.config.shards) + 1);
+            assert!(
+                !(is_needed && has_room),
+                "progress: a leader has cut what a follower lacks, shard {shard} on n{at}"
+            );
+        }
+        // Raft takes no entry while it hands over.
+        now.handed_over = before.handed_over.filter(|(term, _)| *term == is.term);
+        if now
+            .handed_over
+            .take_if(|(_, last)| is.last > *last)
+            .is_some()
+        {
             self.happened.once(Event::FailedTransfer);
         }
-        if term > known.term || (leads_on && now.mono_ms > known.until_ms) {
-            self.handing_over.remove(&shard);
-        }
+        *before = now;
     }
-}
-
-/// No leader has written a log in which they fall.
-fn check_terms(at: usize, shard: ShardId, log: &LogIndex) {
-    let terms = log.first_position()..=log.last_position();
-    let terms = terms.map(|position| log.term(position));
-    assert!(
-        terms.is_sorted(),
-        "terms fall in the log of shard {shard} on the disk of {at}"
-    );
-}
-
-fn end(log: &LogIndex) -> (u64, u64) {
-    let last = log.last_position();
-    (last, log.term(last).unwrap_or(0))
 }

@@ -5,14 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use chat_core::message::Now;
-use chat_wire::{
-    frame::{self, Body, Frame, group_change::Kind},
-    ids::UserId,
-};
+use chat_wire::frame::{self, Body, Frame, group_change::Kind};
 
 use crate::{
     chance::Chance,
-    person::{PEOPLE, Person, name},
+    person::{PEOPLE, Person, name, user},
     sending::{Asked, uuid},
 };
 
@@ -45,7 +42,7 @@ impl Change {
         };
         let number = |member: &frame::Member| {
             let mut people = 0..PEOPLE;
-            people.find(|number| UserId::of("default", &name(*number)).0 == member.user)
+            people.find(|number| user(*number).0 == member.user)
         };
         Self {
             come,
@@ -75,8 +72,9 @@ pub(crate) struct Member {
     heard: BTreeMap<u64, Heard>,
     /// Places in the group's log, and numbers, as its own messages were acknowledged.
     pub(crate) said: BTreeMap<u64, u64>,
-    /// Its own messages that were refused for good.
-    pub(crate) refused: BTreeSet<u64>,
+    /// Its own messages that were refused for good. Those that it had sent before, with the last msgId that it had
+    /// seen of the group then.
+    pub(crate) refused: BTreeMap<u64, Option<i64>>,
     /// Of who made it: who is in it.
     members: BTreeSet<u64>,
     changing: Option<Changing>,
@@ -89,7 +87,7 @@ impl Member {
             group: None,
             heard: BTreeMap::new(),
             said: BTreeMap::new(),
-            refused: BTreeSet::new(),
+            refused: BTreeMap::new(),
             members: BTreeSet::new(),
             changing: None,
         }
@@ -118,7 +116,7 @@ impl Member {
         req: &mut u32,
     ) -> Option<Frame> {
         let begins = begins && self.number == 0 && self.changing.is_none();
-        if begins && (self.group.is_none() || chance.permille(100)) {
+        if begins && (self.group.is_none() || chance.permille(300)) {
             self.changing = Some(Changing {
                 op_id: uuid(now, chance),
                 whom: self.group.map(|_| 1 + chance.below(PEOPLE - 1)),
@@ -139,7 +137,7 @@ impl Member {
             Some(whom) if self.members.contains(&whom) => Body::GroupRemove(frame::GroupRemove {
                 op_id,
                 group,
-                members: vec![UserId::of("default", &name(whom)).0],
+                members: vec![user(whom).0],
             }),
             Some(whom) => Body::GroupAdd(frame::GroupAdd {
                 op_id,
@@ -162,7 +160,11 @@ impl Member {
             Some(whom) if self.members.remove(&whom) => {}
             Some(whom) => drop(self.members.insert(whom)),
         }
-        assert_eq!(state.members as usize, self.members.len());
+        assert_eq!(
+            state.members as usize,
+            self.members.len(),
+            "rule 6: the group has other members"
+        );
     }
 
     /// An event of the group: later ones stand later in its log, and have higher numbers.
@@ -174,7 +176,11 @@ impl Member {
         );
         if let Some((seq, last)) = self.heard.last_key_value() {
             let rises = *seq < event.group_seq && last.msg_id < msg_id;
-            assert!(rises, "{}: {last:?}, then {event:?}", self.number);
+            assert!(
+                rises,
+                "rule 4: p{} has the group's events out of order\n{last:?}, then {event:?}",
+                self.number
+            );
         }
         self.heard.insert(event.group_seq, Heard { msg_id, what });
     }
@@ -201,17 +207,31 @@ pub(crate) fn compare(people: &[Person]) -> Result<u64, String> {
                 return Err(format!("{from} was told that {number} stands at {seq}"));
             }
         }
-        let is_refused = |heard: &&Heard| matches!(heard.what, What::Said { from: of, number } if of == from && member.refused.contains(&number));
-        if let Some(heard) = log.values().find(|heard| is_refused(heard)) {
-            return Err(format!("{heard:?} was refused"));
-        }
     }
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
+    // The msgId with which each has come in last.
+    let mut came: BTreeMap<u64, i64> = BTreeMap::new();
     for heard in log.values() {
-        if let What::Said { from, number } = heard.what
-            && last.insert(from, number).is_some_and(|last| last >= number)
-        {
-            return Err(format!("{heard:?} comes too late"));
+        match &heard.what {
+            What::Changed(Change { come: true, who }) => {
+                came.extend(who.iter().map(|who| (*who, heard.msg_id)))
+            }
+            What::Changed(_) => {}
+            What::Said { from, number } => {
+                match people[*from as usize].member.refused.get(number) {
+                    // An earlier try was unknown (R33), and has arrived when its sender was a member again.
+                    Some(Some(after)) if came.get(from) > Some(after) => {}
+                    Some(_) => {
+                        return Err(format!(
+                            "message {number} of p{from} was refused, and is in the group"
+                        ));
+                    }
+                    None if last.insert(*from, *number) >= Some(*number) => {
+                        return Err(format!("{heard:?} comes too late"));
+                    }
+                    None => {}
+                }
+            }
         }
     }
     let mut members: BTreeSet<u64> = BTreeSet::new();

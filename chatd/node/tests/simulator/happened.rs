@@ -1,99 +1,94 @@
 //! What must have happened in so many runs, or they say little.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
-/// Something that is counted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Event {
-    PowerCut,
-    Kill,
-    FailedWrite,
-    Flush,
-    FullDisk,
-    FullQueue,
-    /// A message of a person.
-    Acknowledged,
-    /// An entry of the group's log.
-    InGroup,
-    /// A page of history that was compared.
-    Page,
-    /// A node leads a shard in a new term.
-    Election,
-    /// All nodes lost power at once.
-    AllCut,
-    /// A link broke one way.
-    CutLink,
-    /// A log lost its end to that of another leader.
-    Shortened,
-    /// A replica took the segments of another one.
-    Installed,
-    /// … and with them lost an end of its log that was never committed.
-    StaleTail,
-    /// A promise was looked up on the disk.
-    LookedUp,
-    /// A leader asked another replica to lead, and had to lead on.
-    FailedTransfer,
-    /// A node ended with entries on their way to its disk that it had proposed as a leader.
-    UnsyncedLeader,
-    /// A leader's log was not cut at a flush, since a follower did not have it.
-    KeptLog,
-    /// A leader lost the others, and went on with its sessions.
-    CutOffLeader,
+macro_rules! events {
+    ($($event:ident: $text:literal,)*) => {
+        /// Something that is counted.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Event { $(#[doc = $text] $event,)* }
+
+        const TEXTS: &[&str] = &[$($text,)*];
+    };
 }
 
-impl Event {
-    pub(crate) const ALL: [Self; 20] = [
-        Self::PowerCut,
-        Self::Kill,
-        Self::FailedWrite,
-        Self::Flush,
-        Self::FullDisk,
-        Self::FullQueue,
-        Self::Acknowledged,
-        Self::InGroup,
-        Self::Page,
-        Self::Election,
-        Self::AllCut,
-        Self::CutLink,
-        Self::Shortened,
-        Self::Installed,
-        Self::LookedUp,
-        Self::StaleTail,
-        Self::FailedTransfer,
-        Self::UnsyncedLeader,
-        Self::KeptLog,
-        Self::CutOffLeader,
-    ];
+events! {
+    Shortened: "a shortened suffix",
+    StaleTail: "a snapshot into a stale tail",
+    FailedTransfer: "a failed transfer",
+    UnsyncedLeader: "a leader that ends with an unsynced tail",
+    Blackout: "all nodes cut at once",
+    KeptLog: "a flush whose log waits for a follower",
+    Installed: "a snapshot",
+    Election: "a new leader",
+    Transfer: "a transfer",
+    Flush: "a flush",
+    PowerCut: "a power cut",
+    Kill: "a kill",
+    Shutdown: "a shutdown",
+    Pause: "a pause",
+    FailedWrite: "a node that ends for a failed write or sync",
+    SlowDisk: "a slow disk",
+    FullDisk: "a node that finds its disk full",
+    FlippedBit: "a flipped bit",
+    Damaged: "a replica that is down or stops for damage",
+    ColdRead: "a read that waits for the disk",
+    ClockJump: "a clock that jumps",
+    OneWayCut: "a one-way cut",
+    Isolation: "a leader cut off with its clients",
+    BrokenLink: "a link that breaks",
+    Delay: "a slow connection",
+    Lost: "a lost message",
+    Duplicated: "a duplicated message",
+    Reordered: "a message that is held back",
+    FullQueue: "a full queue",
+    StaysBroken: "a node that stays broken while the others must serve",
+    CheckedAppend: "an append response, checked against its disk",
+    CheckedVote: "a vote, checked against its disk",
+    CheckedSent: "a SENT, checked against the disks",
+    Acknowledged: "an acknowledged message",
+    Repeated: "a retry that gets the first answer",
+    InGroup: "an entry of the group, compared",
+    Page: "a page of history, compared",
 }
 
 /// See the module.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Happened(BTreeMap<Event, u64>);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Happened(pub(crate) [u64; TEXTS.len()]);
+
+impl Default for Happened {
+    fn default() -> Self {
+        Self([0; TEXTS.len()])
+    }
+}
 
 impl fmt::Display for Happened {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines = Event::ALL.map(|event| format!("{event:<18?} {:>9}", self.count(event)));
-        f.write_str(&lines.join("\n"))
+        let mut lines = self.0.iter().zip(TEXTS);
+        lines.try_for_each(|(count, text)| writeln!(f, "{count:>10}  {text}"))
     }
 }
 
 impl Happened {
-    pub(crate) fn once(&mut self, event: Event) {
+    pub(crate) const fn once(&mut self, event: Event) {
         self.times(event, 1);
     }
 
-    pub(crate) fn times(&mut self, event: Event, count: u64) {
-        *self.0.entry(event).or_default() += count;
+    pub(crate) const fn times(&mut self, event: Event, count: u64) {
+        self.0[event as usize] += count;
     }
 
-    pub(crate) fn count(&self, event: Event) -> u64 {
-        self.0.get(&event).copied().unwrap_or(0)
+    pub(crate) const fn count(&self, event: Event) -> u64 {
+        self.0[event as usize]
     }
 
-    pub(crate) fn and(mut self, other: Self) -> Self {
-        for (event, count) in other.0 {
-            self.times(event, count);
-        }
-        self
+    pub(crate) fn and(self, other: &Self) -> Self {
+        Self(std::array::from_fn(|at| self.0[at] + other.0[at]))
+    }
+
+    /// What has never happened.
+    pub(crate) fn never(&self) -> Vec<&'static str> {
+        let never = self.0.iter().zip(TEXTS).filter(|(count, _)| **count == 0);
+        never.map(|(_, text)| *text).collect()
     }
 }

@@ -20,7 +20,7 @@ struct Asked {
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Conversation and msgId of each event that was given, by its place in the inbox.
-    given: BTreeMap<u64, (u64, i64)>,
+    pub(crate) given: BTreeMap<u64, (u64, i64)>,
     /// By conversation: the last message that somebody there was told to be with this person.
     pub(crate) owed: BTreeMap<u64, i64>,
     asked: Option<Asked>,
@@ -72,15 +72,22 @@ impl History {
         };
         self.pages += 1;
         let numbers: Vec<_> = page.events.iter().map(|event| event.msg_id).collect();
-        assert!(numbers.is_sorted_by(|a, b| a > b), "{numbers:?}");
+        assert!(
+            numbers.is_sorted_by(|a, b| a > b),
+            "rule 8: a page is out of order\n{numbers:?}"
+        );
         let newest = numbers.first().copied().unwrap_or(0);
         assert!(
             newest >= owed,
-            "an old state was read: {newest}, not {owed}"
+            "rule 8: an old state was read\n{newest}, not {owed}"
         );
         for event in page.events.iter().filter(|event| event.inbox_seq <= known) {
             let given = self.given.get(&event.inbox_seq);
-            assert_eq!(given, Some(&(page.conversation, event.msg_id)));
+            assert_eq!(
+                given,
+                Some(&(page.conversation, event.msg_id)),
+                "rule 8: history is not what was delivered"
+            );
         }
         let listed: BTreeSet<_> = numbers.iter().copied().collect();
         let reaches = if page.more {
@@ -94,6 +101,6 @@ impl History {
             .find(|(_, msg_id)| {
                 reaches.is_none_or(|from| *msg_id >= from) && !listed.contains(msg_id)
             });
-        assert_eq!(missing, None, "not in the page: {numbers:?}");
+        assert_eq!(missing, None, "rule 8: a page has a hole\n{numbers:?}");
     }
 }

@@ -1,122 +1,241 @@
-//! What was committed, for ever: the same entry at a position on every node, the same rows in its
-//! segments, one leader a term, and nothing promised to others that its disk does not have.
+//! Raft's invariants and the durability oracle, checked after every step of a worker.
+//!
+//! One leader a term, log matching, leader completeness; the same entry at a committed position and the same rows in a
+//! segment on every node, for ever. Every append response and vote is durable on the disk of its sender, every commit and
+//! SENT on a majority of disks, and every start finds what was durable.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
-use chat_core::host::Promise;
-use chat_wire::ids::ShardId;
-use logstore::{engine, log_index::LogEntry};
+use bytes::Bytes;
+use chat_core::host::{Promise, ShardStatus};
+use chat_wire::{
+    frame,
+    ids::{MsgId, ShardId},
+};
+use logstore::log_index::{LogEntry, LogIndex};
 
 use crate::{
-    chance::Chance,
+    durable::{Durable, Kept},
     happened::{Event, Happened},
     process::Process,
+    trace,
 };
 
-/// Of a thousand promises so many are looked up on the disk, which is read for that as after a
-/// power cut.
-const LOOKED_UP: u64 = 20;
+/// What is known of one shard.
+#[derive(Default)]
+struct Book {
+    /// Of its voters.
+    disks: Vec<Durable>,
+    committed: BTreeMap<u64, LogEntry>,
+    /// (position, term) → the term before it and the payload, of every entry that any log has had.
+    appended: BTreeMap<(u64, u64), (Option<u64>, Bytes)>,
+    /// Term → the node that leads.
+    leaders: BTreeMap<u64, usize>,
+    /// (position, part) → the digest of that segment's rows.
+    segments: BTreeMap<(u64, u16), [u8; 16]>,
+    /// By node.
+    compared: BTreeMap<usize, Compared>,
+}
+
+/// As far as a copy has been compared.
+#[derive(Clone, Copy, Default)]
+struct Compared {
+    applied: u64,
+    flushed: u64,
+    /// The end of its log, and the term there.
+    last: (u64, Option<u64>),
+}
+
+impl Book {
+    fn is_on_a_majority(&self, shard: ShardId, has: impl Fn(&Kept) -> bool) -> bool {
+        let with = self
+            .disks
+            .iter()
+            .filter(|disk| disk.with(shard, |kept| has(kept)));
+        2 * with.count() > self.disks.len()
+    }
+
+    /// True if it is news.
+    fn leads(&mut self, at: usize, status: &ShardStatus, log: &LogIndex) -> bool {
+        let ShardStatus { shard, term, .. } = *status;
+        if let Some(known) = self.leaders.insert(term, at) {
+            assert!(
+                known == at,
+                "one leader a term: n{known} and n{at} lead shard {shard} in {term}"
+            );
+            return false;
+        }
+        trace::note(at, || format!("s{shard} is led here in term {term}"));
+        assert!(
+            self.is_on_a_majority(shard, |kept| kept.is_bound(term, status.replica.0)),
+            "durability: a leader's votes are not on a majority of disks, shard {shard}, term {term}"
+        );
+        if let Some(older) = self.committed.values().rfind(|entry| entry.term < term) {
+            let position = older.position;
+            assert!(
+                position <= status.flushed || log.term(position) == Some(older.term),
+                "leader completeness: n{at} leads shard {shard} without {position}"
+            );
+        }
+        true
+    }
+
+    fn appends(&mut self, at: usize, shard: ShardId, before: Option<u64>, entry: &LogEntry) {
+        let known = self.appended.entry((entry.position, entry.term));
+        let known = known.or_insert_with(|| (before, entry.payload.clone()));
+        assert!(
+            known.0 == before && known.1 == entry.payload,
+            "log matching: shard {shard} differs at {} on n{at}",
+            entry.position
+        );
+    }
+
+    fn applies(&mut self, at: usize, shard: ShardId, entry: LogEntry) {
+        let (position, term) = (entry.position, entry.term);
+        if let Some(known) = self.committed.get(&position) {
+            return assert!(
+                *known == entry,
+                "ledger: shard {shard} differs at {position} on n{at}"
+            );
+        }
+        assert!(
+            self.is_on_a_majority(shard, |kept| kept.has(position, term)),
+            "durability: a commit is not on a majority of disks, {position} of shard {shard}"
+        );
+        self.committed.insert(position, entry);
+    }
+}
 
 /// See the module.
-#[derive(Default)]
 pub(crate) struct Ledger {
-    /// (shard, position) → what is committed there.
-    committed: BTreeMap<(ShardId, u64), LogEntry>,
-    /// (shard, term) → the node that leads.
-    leaders: BTreeMap<(ShardId, u64), usize>,
-    /// (node, shard) → as far as it has been compared.
-    compared: BTreeMap<(usize, ShardId), u64>,
-    /// (shard, position, part) → what each replica's segment of that flush says.
-    segments: BTreeMap<(ShardId, u64, u16), [u8; 16]>,
-    /// (node, shard) → the flush whose segments were compared.
-    flushed: BTreeMap<(usize, ShardId), u64>,
-    /// (node, shard) → the end of its log.
-    ends: BTreeMap<(usize, ShardId), u64>,
+    /// By shard.
+    books: Vec<Book>,
     pub(crate) happened: Happened,
 }
 
 impl Ledger {
-    /// A node applies its log again.
-    pub(crate) fn restarts(&mut self, at: usize) {
-        self.compared.retain(|(node, _), _| *node != at);
-        self.ends.retain(|(node, _), _| *node != at);
-        self.flushed.retain(|(node, _), _| *node != at);
-    }
-
-    /// What a worker has applied since it was looked at.
-    pub(crate) fn compare(&mut self, at: usize, worker: usize, process: &Process) {
-        let Some(running) = &process.running else {
-            return;
+    /// `placed`: the nodes of each shard.
+    pub(crate) fn new(placed: &[Vec<usize>], nodes: &[Process]) -> Self {
+        let book = |voters: &Vec<usize>| Book {
+            disks: voters.iter().map(|at| nodes[*at].durable.clone()).collect(),
+            ..Book::default()
         };
-        let host = running.node.workers[worker].host();
-        for status in host.status() {
-            let shard = status.shard;
-            if host.leads(shard) {
-                let leader = self.leaders.entry((shard, status.term));
-                let leader = *leader.or_insert_with(|| {
-                    self.happened.once(Event::Election);
-                    at
-                });
-                assert_eq!(leader, at, "two lead shard {shard} in term {}", status.term);
-            }
-            let before = self.ends.insert((at, shard), status.last);
-            if before.is_some_and(|before| before > status.last) {
-                self.happened.once(Event::Shortened);
-            }
-            let compared = self.compared.entry((at, shard)).or_default();
-            let log = host.store(shard).unwrap().shard().log();
-            for position in *compared + 1..=status.applied {
-                if let Some(entry) = log.entry(position) {
-                    let known = self.committed.entry((shard, position));
-                    let known = known.or_insert_with(|| entry.clone());
-                    assert!(
-                        *known == entry,
-                        "shard {shard} differs at {position} on {at}"
-                    );
-                }
-            }
-            *compared = status.applied.max(*compared);
-            if self.flushed.insert((at, shard), status.flushed) != Some(status.flushed) {
-                for meta in host.store(shard).unwrap().shard().segments() {
-                    let name = (shard, meta.name.position, meta.name.part);
-                    let known = *self.segments.entry(name).or_insert(meta.digest);
-                    assert_eq!(known, meta.digest, "{name:?} has other rows on {at}");
-                }
+        Self {
+            books: placed.iter().map(book).collect(),
+            happened: Happened::default(),
+        }
+    }
+
+    /// The term of what is committed at a position.
+    pub(crate) fn term(&self, shard: ShardId, position: u64) -> Option<u64> {
+        Some(
+            self.books[usize::from(shard.0)]
+                .committed
+                .get(&position)?
+                .term,
+        )
+    }
+
+    /// A node has started: it has its votes, and all that is committed of what was durable. What it has found beyond
+    /// that counts as durable from now on.
+    pub(crate) fn starts(&mut self, at: usize, process: &Process) {
+        for (shard, found) in process.found() {
+            let book = &mut self.books[usize::from(shard.0)];
+            book.compared.remove(&at);
+            let had = process
+                .durable
+                .with(shard, |kept| std::mem::replace(kept, found.clone()));
+            assert!(
+                found.is_bound(had.term, had.vote) || (found.term, 0) == (had.term, had.vote),
+                "recovery: a term or vote that was synced is gone, shard {shard} on n{at}"
+            );
+            let mut committed = book.committed.values();
+            if let Some(last) = committed.rfind(|it| had.has(it.position, it.term)) {
+                assert!(
+                    found.has(last.position, last.term),
+                    "recovery: an entry that was synced is gone, {} of shard {shard} on n{at}",
+                    last.position
+                );
             }
         }
     }
 
-    /// Whether a disk has what its node promises, whatever of the rest a power cut leaves.
-    pub(crate) fn keeps(
-        &mut self,
-        chance: &mut Chance,
-        process: &Process,
-        shard: ShardId,
-        promise: Promise,
-    ) {
-        if !chance.permille(LOOKED_UP) {
-            return;
+    /// What a copy has done since it was looked at.
+    pub(crate) fn compare(&mut self, at: usize, process: &Process, status: &ShardStatus) {
+        let shard = status.shard;
+        let (book, store) = (
+            &mut self.books[usize::from(shard.0)],
+            process.store(shard).unwrap(),
+        );
+        let log = store.log();
+        if process.leads(shard) && book.leads(at, status, log) {
+            self.happened.once(Event::Election);
         }
-        self.happened.once(Event::LookedUp);
-        let disk = process.disk.duplicate();
-        disk.crash(chance.next());
-        // A start needs more room than the node has there just now.
-        disk.set_capacity(None);
-        let opened = engine::open(Arc::new(disk), process.config.engine.clone()).unwrap();
-        let found = &opened.replicas[&shard.0];
-        let hard_state = found.log.hard_state();
-        match promise {
-            // A later leader may have cut what was promised to an older one.
-            Promise::Has { position, term } => assert!(
-                hard_state.term > term
-                    || found.log.last_position().max(found.flushed.0) >= position,
-                "{promise:?}, and the log of shard {shard} ends with {}",
-                found.log.last_position()
-            ),
-            Promise::Votes { term, candidate } => assert!(
-                hard_state.term > term || (hard_state.term, hard_state.vote) == (term, candidate.0),
-                "{promise:?}, and the disk has {hard_state:?}"
-            ),
+        let now = Compared {
+            applied: status.applied,
+            flushed: status.flushed,
+            last: (log.last_position(), log.term(log.last_position())),
+        };
+        let before = book.compared.insert(at, now).unwrap_or_default();
+        let has_its_end = log.term(before.last.0) == before.last.1;
+        let same = if has_its_end {
+            before.last.0
+        } else {
+            before.applied
+        };
+        for entry in (same + 1..=now.last.0).filter_map(|position| log.entry(position)) {
+            book.appends(at, shard, log.term(entry.position - 1), &entry);
         }
+        for entry in (before.applied + 1..=now.applied).filter_map(|position| log.entry(position)) {
+            book.applies(at, shard, entry);
+        }
+        if before.flushed != now.flushed {
+            for meta in store.segments() {
+                let name = (meta.name.position, meta.name.part);
+                let known = *book.segments.entry(name).or_insert(meta.digest);
+                assert!(
+                    known == meta.digest,
+                    "ledger: segment {name:?} of shard {shard} has other rows on n{at}"
+                );
+            }
+        }
+    }
+
+    /// An append response or a vote leaves a node.
+    pub(crate) fn promises(&mut self, process: &Process, shard: ShardId, promise: Promise) {
+        let log = process.store(shard).map(logstore::shard::Shard::log);
+        let (event, is_kept) = process.durable.with(shard, |kept| match promise {
+            Promise::Has { position, term } => {
+                // A later leader may have cut what was promised to an older one.
+                let log = log.filter(|log| log.hard_state().term == term);
+                let meant = log.and_then(|log| log.term(position));
+                let has = meant.map_or(kept.last() >= position, |term| kept.has(position, term));
+                (Event::CheckedAppend, has || kept.term > term)
+            }
+            Promise::Votes { term, candidate } => {
+                (Event::CheckedVote, kept.is_bound(term, candidate.0))
+            }
+        });
+        assert!(
+            is_kept,
+            "durability: a promise is not on its disk, {promise:?} of shard {shard}"
+        );
+        self.happened.once(event);
+    }
+
+    /// A SENT leaves a worker.
+    pub(crate) fn acknowledges(&mut self, sent: &frame::Sent) {
+        let shard = MsgId(sent.msg_id).shard();
+        let book = &self.books[usize::from(shard.0)];
+        let id: &[u8; 16] = sent.client_msg_id.first_chunk().unwrap();
+        let mut committed = book.committed.values();
+        let entry = committed.rfind(|entry| entry.payload.array_windows().any(|part| part == id));
+        assert!(
+            entry.is_some_and(
+                |it| book.is_on_a_majority(shard, |kept| kept.has(it.position, it.term))
+            ),
+            "durability: a SENT is not on a majority of disks, {sent:?}"
+        );
+        self.happened.once(Event::CheckedSent);
     }
 }

@@ -5,10 +5,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     mem,
+    sync::LazyLock,
 };
 
 use chat_core::{
-    message::{Identity, Now, Request, ToSession, ToShard},
+    message::{Identity, Now, Request, ToShard},
     session::{Input, Output, Session},
 };
 use chat_node::peers::Asked;
@@ -25,6 +26,8 @@ use crate::{
     history::History,
     sending::{Message, Sending, uuid},
     sight::Sight,
+    trace,
+    world::index,
 };
 
 /// People who write to each other.
@@ -32,8 +35,30 @@ pub(crate) const PEOPLE: u64 = 5;
 /// In place of a person: their group.
 const GROUP: u64 = PEOPLE;
 
+/// A client would have given up on a SENT that takes longer.
+const TIMEOUT_MS: u64 = 5_000;
+
 pub(crate) fn name(person: u64) -> String {
     format!("p{person}")
+}
+
+pub(crate) fn user(person: u64) -> UserId {
+    static USERS: LazyLock<Vec<UserId>> = LazyLock::new(|| {
+        (0..PEOPLE)
+            .map(|it| UserId::of("default", &name(it)))
+            .collect()
+    });
+    USERS[person as usize]
+}
+
+/// Of a message. Some are long: the log is small.
+fn text_of(from: u64, to: u64, number: u64) -> String {
+    let padding = if number.is_multiple_of(5) {
+        number % 7 * 1_000
+    } else {
+        200
+    };
+    format!("{from} {to} {number} {}", "x".repeat(padding as usize))
 }
 
 /// What a session that is over says.
@@ -57,6 +82,7 @@ pub(crate) struct Connected {
 /// See the module.
 pub(crate) struct Person {
     number: u64,
+    device: u64,
     pub(crate) connected: Option<Connected>,
     /// Those that are over, and of whose end not every shard has heard.
     leaving: Vec<Connected>,
@@ -70,12 +96,19 @@ pub(crate) struct Person {
     sending: Sending,
     /// Those that were acknowledged.
     pub(crate) acknowledged: u64,
+    /// Of those: too late, and by the answer to a retry.
+    pub(crate) late: u64,
+    pub(crate) repeated: u64,
+    /// The clocks of nodes are as close as R38 wants them.
+    clocks_agree: bool,
+    /// msgIds by (from, to, number), as they were delivered.
+    pub(crate) heard: BTreeMap<(u64, u64, u64), i64>,
     /// The last event that it keeps.
     pub(crate) inbox_seq: u64,
     /// (from, to) → the number of the last message, in the order of the inbox.
     pub(crate) last: BTreeMap<(u64, u64), u64>,
     /// msgIds by (to, number), as they were acknowledged.
-    said: BTreeMap<(u64, u64), i64>,
+    pub(crate) said: BTreeMap<(u64, u64), i64>,
     /// The last message seen in each conversation.
     seen: BTreeMap<u64, i64>,
     /// By peer: the last message from there that it has acknowledged.
@@ -90,9 +123,10 @@ pub(crate) struct Person {
 }
 
 impl Person {
-    pub(crate) fn new(number: u64) -> Self {
+    pub(crate) fn new(number: u64, clocks_agree: bool) -> Self {
         Self {
             number,
+            device: 1,
             connected: None,
             leaving: Vec::new(),
             attached: false,
@@ -102,6 +136,10 @@ impl Person {
             req: 0,
             sending: Sending::default(),
             acknowledged: 0,
+            late: 0,
+            repeated: 0,
+            clocks_agree,
+            heard: BTreeMap::new(),
             inbox_seq: 0,
             last: BTreeMap::new(),
             said: BTreeMap::new(),
@@ -115,13 +153,35 @@ impl Person {
         }
     }
 
+    /// The same person with a new device, which has nothing. What the first one has acknowledged still counts.
+    pub(crate) fn with_another_device(&self) -> Self {
+        Self {
+            device: self.device + 1,
+            got: self.got.clone(),
+            ..Self::new(self.number, self.clocks_agree)
+        }
+    }
+
     pub(crate) const fn is_attached(&self) -> bool {
         self.attached
     }
 
-    /// It looks at its device again in so many ms.
-    pub(crate) const fn looks_away(&mut self, now: Now, ms: u64) {
-        self.back_ms = now.mono_ms + ms;
+    pub(crate) const fn looks_away(&mut self, until_ms: u64) {
+        self.back_ms = until_ms;
+    }
+
+    /// Where it is connected.
+    pub(crate) fn node(&self) -> Option<usize> {
+        self.connected.as_ref().map(|it| index(it.id.node))
+    }
+
+    /// Whether its session wants a tick.
+    pub(crate) fn is_due(&self, now: Now) -> bool {
+        let due_ms = self
+            .connected
+            .as_ref()
+            .and_then(|it| it.session.deadline_ms());
+        due_ms.is_some_and(|due_ms| due_ms <= now.mono_ms)
     }
 
     pub(crate) const fn is_away(&self, now: Now) -> bool {
@@ -188,7 +248,7 @@ impl Person {
             min_version: 1,
             max_version: 1,
             token: name(self.number),
-            device: 1,
+            device: self.device,
             resume: Some(resume),
             ..frame::Hello::default()
         })
@@ -266,7 +326,7 @@ impl Person {
         if let Some(frame) = self.sight.asks(&mut self.req) {
             return Some(frame);
         }
-        if begins && self.sending.has_room() && (self.sending.is_quiet() || chance.permille(300)) {
+        if begins && self.sending.has_room() {
             // To the group from when it is known.
             let to = chance.below(PEOPLE + u64::from(self.member.group.is_some()));
             let to = if self.keeps_to_itself {
@@ -276,17 +336,13 @@ impl Person {
             };
             let conversation = self.conversation(to);
             let after = self.seen.get(&conversation).copied().unwrap_or(0);
-            self.sending.begin(to, uuid(now, chance), after);
+            self.sending.begin(now, to, uuid(now, chance), after);
         }
         let sending = self.sending.next(now)?;
         self.req += 1;
         sending.asked.ask(self.req);
-        // Some are long: the log is small.
-        let padding = "x".repeat((sending.number % 7 * sending.number % 5 * 1_500) as usize);
-        let text = format!(
-            "{} {} {} {padding}",
-            self.number, sending.to, sending.number
-        );
+        sending.tries += 1;
+        let text = text_of(self.number, sending.to, sending.number);
         let send = frame::Send {
             client_msg_id: sending.id.clone(),
             to: Some(frame::Target {
@@ -313,13 +369,19 @@ impl Person {
     /// The conversation as it sees it.
     fn conversation(&self, with: u64) -> u64 {
         let group = self.member.group.filter(|_| with == GROUP);
-        group.unwrap_or_else(|| UserId::of("default", &name(with)).0)
+        group.unwrap_or_else(|| user(with).0)
     }
 
     /// Says that it has seen a conversation.
     fn sees(&self, chance: &mut Chance) -> Option<Frame> {
-        let at = chance.below(self.seen.len().max(1) as u64) as usize;
-        let (conversation, seen_up_to) = self.seen.iter().nth(at)?;
+        let (conversation, last) = self.seen.iter().nth(chance.index(self.seen.len()))?;
+        // Not up to a message of its own: the peer's shard has numbered that, maybe above some that are yet to come.
+        let is_group = self.member.group == Some(*conversation);
+        let seen_up_to = if is_group {
+            last
+        } else {
+            self.got.get(conversation)?
+        };
         let mark = frame::Mark {
             conversation: *conversation,
             seen_up_to: *seen_up_to,
@@ -333,14 +395,21 @@ impl Person {
         let mut submitted = Vec::new();
         while let Some(input) = inputs.pop() {
             let mut out = Vec::new();
-            let Some(Connected { session, .. }) = &mut self.connected else {
+            let Some(Connected { session, id, .. }) = &mut self.connected else {
                 return submitted;
             };
+            let (node, number) = (index(id.node), self.number);
+            if let Input::Frame(frame) = &input {
+                trace::bytes(number, &codec::encode(Encoding::Proto, frame));
+                trace::note(node, || format!("p{number} says {}", trace::frame(frame)));
+            }
             session.step(now, input, &mut out);
             for output in out {
                 match output {
                     Output::Write { bytes, .. } => {
                         let frame = codec::decode(Encoding::Proto, &bytes, usize::MAX).unwrap();
+                        trace::bytes(number, &bytes);
+                        trace::note(node, || format!("p{number} hears {}", trace::frame(&frame)));
                         let is_away = now.mono_ms < self.back_ms;
                         if let Some(Connected { written, .. }) = &mut self.connected
                             && (is_away || !written.is_empty())
@@ -376,23 +445,19 @@ impl Person {
         submitted
     }
 
-    pub(crate) fn told(&mut self, now: Now, message: ToSession) -> Vec<ToShard> {
-        self.input(now, Input::Host(message))
-    }
-
     /// What it answers.
     fn hears(&mut self, now: Now, frame: Frame) -> Vec<Frame> {
         match frame.body.unwrap() {
             Body::Welcome(welcome) => {
                 assert!(
                     welcome.inbox_head >= self.inbox_seq,
-                    "{}: the inbox ends before what was delivered",
+                    "rule 1: the inbox of p{} ends before what was delivered",
                     self.number
                 );
                 self.generation = welcome.generation;
                 self.attached = true;
             }
-            Body::Gap(gap) => panic!("{}: events are gone: {gap:?}", self.number),
+            Body::Gap(gap) => panic!("rule 3: events of p{} are gone: {gap:?}", self.number),
             Body::Event(batch) => {
                 let count = u32::try_from(batch.events.len()).unwrap();
                 batch.events.iter().for_each(|event| self.keeps(event));
@@ -406,16 +471,30 @@ impl Person {
             Body::Sent(sent) => {
                 let sending = self.sending.acknowledged(&sent.client_msg_id);
                 if let Some(Message {
-                    to, number, after, ..
+                    to,
+                    number,
+                    after,
+                    begun_ms,
+                    ..
                 }) = sending
                 {
-                    assert!(sent.msg_id > after, "{}: before its question", self.number);
+                    assert!(
+                        sent.msg_id > after || !self.clocks_agree,
+                        "rule 8: an answer of p{} sorts before its question",
+                        self.number
+                    );
                     self.acknowledged += 1;
-                    let mut others = self.said.iter().filter(|((of, _), _)| *of == to);
+                    self.late += u64::from(now.mono_ms > begun_ms + TIMEOUT_MS);
+                    self.repeated += u64::from(sent.duplicate);
+                    let mut others = self.said.range((to, 0)..(to + 1, 0));
                     let is_in_order = |((_, other), msg_id): (&(u64, u64), &i64)| {
                         other.cmp(&number) == msg_id.cmp(&sent.msg_id)
                     };
-                    assert!(others.all(is_in_order), "{}: {to}, {number}", self.number);
+                    assert!(
+                        others.all(is_in_order),
+                        "rule 4: message {number} of p{} to p{to} is numbered out of order",
+                        self.number
+                    );
                     self.said.insert((to, number), sent.msg_id);
                     if to == GROUP {
                         self.member.said.insert(sent.seq, number);
@@ -434,7 +513,9 @@ impl Person {
                 if let Some(sending) = self.sending.asked_as(frame.req) {
                     let is_final = Code::from_number(error.code) == Some(Code::NotMember);
                     if sending.to == GROUP && is_final {
-                        self.member.refused.insert(sending.number);
+                        self.member
+                            .refused
+                            .insert(sending.number, (sending.tries > 1).then_some(sending.after));
                         let id = sending.id.clone();
                         self.sending.acknowledged(&id);
                     } else {
@@ -443,7 +524,10 @@ impl Person {
                 } else if let Some(asked) = self.member.asked().filter(|it| it.req == frame.req) {
                     asked.refused(now, &error);
                 } else if self.history.is_asked(frame.req) {
-                    assert!(error.retryable, "{error:?}");
+                    assert!(
+                        error.retryable,
+                        "rule 10: a read is refused for good, {error:?}"
+                    );
                     self.history.forget();
                 } else {
                     self.sight.refused(frame.req);
@@ -463,7 +547,11 @@ impl Person {
         }
         let before = self.marks.insert(whose, marks).unwrap_or_default();
         let rises = marks.0 >= before.0 && marks.1 >= before.1 && marks.0 >= marks.1;
-        assert!(rises, "{}: {before:?}, then {receipt:?}", self.number);
+        assert!(
+            rises,
+            "rule 5: marks fall at p{}\n{before:?}, then {receipt:?}",
+            self.number
+        );
     }
 
     /// Rules 1 to 4: each event once, in order, without a gap, and for nobody else.
@@ -471,7 +559,7 @@ impl Person {
         assert_eq!(
             event.inbox_seq,
             self.inbox_seq + 1,
-            "{}: in order",
+            "rule 3: the events of p{} are not in sequence",
             self.number
         );
         self.inbox_seq = event.inbox_seq;
@@ -494,22 +582,30 @@ impl Person {
         };
         let mut words = text.split(' ').map(|word| word.parse().unwrap_or(0));
         let [from, to, number] = [0; 3].map(|_: u64| words.next().unwrap());
-        assert_eq!(event.sender, UserId::of("default", &name(from)).0);
+        assert_eq!(event.sender, user(from).0, "rule 7: another sender");
+        assert!(
+            *text == text_of(from, to, number),
+            "rule 7: a body that nobody sent"
+        );
         if to == GROUP {
             return self.member.hears(event, What::Said { from, number });
         }
         assert!(
             from == self.number || to == self.number,
-            "{}: a stranger's {text}",
+            "rule 6: p{} has a stranger's message",
             self.number
         );
         if from != self.number {
-            self.got.insert(event.sender, event.msg_id);
+            self.got
+                .insert(event.sender, event.msg_id.max(self.has_of(event.sender)));
         }
         let last = self.last.insert((from, to), number).unwrap_or(0);
-        assert_eq!(number, last + 1, "{}: {from} to {to}", self.number);
-        if let Some(said) = self.said.get(&(to, number)).filter(|_| from == self.number) {
-            assert_eq!(*said, event.msg_id, "its copy has the number that was said");
-        }
+        assert_eq!(
+            number,
+            last + 1,
+            "rule 1: p{} has not the next message of p{from} to p{to}",
+            self.number
+        );
+        self.heard.insert((from, to, number), event.msg_id);
     }
 }

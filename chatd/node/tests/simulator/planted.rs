@@ -1,11 +1,20 @@
-//! The bugs that the simulator must find, each with the seed to begin with.
+//! The bugs that the simulator must find. `planted.txt` has the seed that found each of them last:
+//! `cargo xtask sim --plant all --record` writes it.
 
-use std::{any::Any, panic::catch_unwind};
+use std::{collections::BTreeMap, fs};
 
 use chat_core::plant::Plant as Core;
 use logstore::plant::Plant as Disk;
 
-use crate::{carrier::Carrier, live};
+use crate::{
+    carrier::Carrier,
+    run::{Run, Verdict, in_parallel},
+    scenario::{Fault, Scenario},
+};
+
+/// A bug that none of so many seeds finds is a defect of the simulator.
+pub(crate) const FOUND_WITHIN: u64 = 2_000;
+const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulator/planted.txt");
 
 /// Where a bug is planted.
 #[derive(Clone, Copy, Debug)]
@@ -21,81 +30,107 @@ pub(crate) enum Bug {
 /// See the module.
 pub(crate) struct Planted {
     pub(crate) bug: Bug,
-    /// Nodes of the run.
-    pub(crate) nodes: u64,
-    /// Where the test begins to look. None: it is too rare, and only campaigns look for it.
-    pub(crate) seed: Option<u64>,
+    /// Seeds without these faults count as tried, and are not run.
+    needs: &'static [Fault],
 }
 
-const fn planted(bug: Bug, nodes: u64, seed: u64) -> Planted {
-    let seed = Some(seed);
-    Planted { bug, nodes, seed }
+const fn planted(bug: Bug, needs: &'static [Fault]) -> Planted {
+    Planted { bug, needs }
 }
 
-/// None of the first 200 seeds finds it.
-const fn rare(bug: Bug, nodes: u64) -> Planted {
-    let seed = None;
-    Planted { bug, nodes, seed }
-}
-
-/// `cargo xtask sim --plant all` says which seeds find them now. Not a manifest in one slot: two writes of thousands
-/// would have to be hit, which the crash sweeps of logstore do.
-pub(crate) const ALL: [Planted; 29] = [
-    planted(Bug::Disk(Disk::AckBeforeSync), 1, 0),
-    planted(Bug::Disk(Disk::SkipDirSync), 1, 0),
-    planted(Bug::Disk(Disk::RetrySync), 1, 0),
-    planted(Bug::Disk(Disk::NoTailCopy), 1, 0),
-    planted(Bug::Disk(Disk::RecycleBeforeManifest), 1, 0),
-    planted(Bug::Disk(Disk::CutProvenDamage), 1, 0),
-    planted(Bug::Disk(Disk::BodyUnchecked), 1, 1),
-    planted(Bug::Carrier(Carrier::ForgetsFlushes), 1, 0),
-    planted(Bug::Carrier(Carrier::DropsConfirmations), 1, 0),
-    planted(Bug::Disk(Disk::AckBeforeSync), 3, 0),
-    planted(Bug::Disk(Disk::SkipDirSync), 3, 0),
-    planted(Bug::Disk(Disk::RetrySync), 3, 1),
-    planted(Bug::Carrier(Carrier::AcksEarly), 3, 0),
-    planted(Bug::Carrier(Carrier::ForgetsVotes), 3, 0),
-    planted(Bug::Carrier(Carrier::NewDisk), 3, 12),
-    planted(Bug::Carrier(Carrier::KeepsCutEnds), 3, 9),
-    rare(Bug::Core(Core::BelievesLateRefusals), 3),
-    rare(Bug::Core(Core::ForgetsRefused), 3),
-    rare(Bug::Core(Core::ReadsUnasked), 3),
-    planted(Bug::Carrier(Carrier::CutsAtFlush), 3, 0),
-    planted(Bug::Disk(Disk::KeepsHotRows), 3, 0),
-    planted(Bug::Core(Core::KeepsCache), 3, 0),
-    planted(Bug::Core(Core::RightsBeforeDedup), 3, 9),
-    planted(Bug::Carrier(Carrier::TellsOwnCopy), 4, 0),
-    planted(Bug::Carrier(Carrier::ConfirmsUnapplied), 3, 3),
-    planted(Bug::Carrier(Carrier::SwapsChanges), 3, 2),
-    planted(Bug::Carrier(Carrier::ConfirmsMarks), 3, 0),
-    planted(Bug::Carrier(Carrier::AcksWhatWasSent), 3, 0),
-    planted(Bug::Carrier(Carrier::ForgetsWatched), 3, 0),
+/// Not a manifest in one slot: two writes of thousands would have to be hit,
+/// which the crash sweeps of logstore do.
+pub(crate) static ALL: [Planted; 26] = [
+    planted(Bug::Disk(Disk::AckBeforeSync), &[]),
+    planted(Bug::Disk(Disk::SkipDirSync), &[Fault::PowerCut]),
+    planted(Bug::Disk(Disk::RetrySync), &[Fault::FailedSync]),
+    planted(
+        Bug::Disk(Disk::NoTailCopy),
+        &[Fault::FailedSync, Fault::PowerCut],
+    ),
+    planted(Bug::Disk(Disk::RecycleBeforeManifest), &[]),
+    planted(Bug::Disk(Disk::CutProvenDamage), &[]),
+    planted(Bug::Disk(Disk::BodyUnchecked), &[Fault::PowerCut]),
+    planted(Bug::Carrier(Carrier::ForgetsFlushes), &[Fault::FullDisk]),
+    planted(Bug::Carrier(Carrier::AcksEarly), &[]),
+    planted(Bug::Carrier(Carrier::ForgetsVotes), &[]),
+    planted(Bug::Carrier(Carrier::NewDisk), &[]),
+    planted(Bug::Core(Core::BelievesLateRefusals), &[Fault::Reordering]),
+    planted(Bug::Core(Core::RightsBeforeDedup), &[]),
+    planted(Bug::Carrier(Carrier::DropsConfirmations), &[]),
+    planted(Bug::Carrier(Carrier::ConfirmsUnapplied), &[]),
+    planted(Bug::Carrier(Carrier::SwapsChanges), &[]),
+    planted(Bug::Carrier(Carrier::ConfirmsMarks), &[]),
+    planted(Bug::Carrier(Carrier::KeepsCutEnds), &[]),
+    planted(
+        Bug::Core(Core::ForgetsRefused),
+        &[Fault::Transfer, Fault::Loss],
+    ),
+    planted(Bug::Core(Core::ReadsUnasked), &[Fault::Isolation]),
+    planted(Bug::Carrier(Carrier::AcksWhatWasSent), &[Fault::Clients]),
+    planted(Bug::Carrier(Carrier::ForgetsWatched), &[]),
+    planted(Bug::Carrier(Carrier::CutsAtFlush), &[]),
+    planted(Bug::Disk(Disk::KeepsHotRows), &[]),
+    planted(Bug::Core(Core::KeepsCache), &[]),
+    planted(Bug::Carrier(Carrier::TellsOwnCopy), &[]),
 ];
 
 impl Planted {
     /// As `--plant` names it.
     pub(crate) fn name(&self) -> String {
-        let bug = match self.bug {
+        match self.bug {
             Bug::Disk(bug) => format!("{bug:?}"),
             Bug::Core(bug) => format!("{bug:?}"),
             Bug::Carrier(bug) => format!("{bug:?}"),
-        };
-        format!("{bug}/{}", self.nodes)
+        }
     }
 
-    /// What a run of this seed finds, if anything: the rule that was broken.
-    pub(crate) fn found_by(&self, seed: u64) -> Option<String> {
-        let found = catch_unwind(|| live(self.nodes, seed, Some(self.bug)));
-        found.err().map(|broken| rule(&*broken))
+    pub(crate) fn named(name: &str) -> &'static Self {
+        let found = ALL.iter().find(|it| it.name().eq_ignore_ascii_case(name));
+        found.unwrap_or_else(|| panic!("{name} is none of {:?}", ALL.each_ref().map(Self::name)))
+    }
+
+    /// The first run that fails with the bug, and not without it.
+    pub(crate) fn find(&self, seeds: impl Iterator<Item = u64>) -> Option<Run> {
+        let may_find = |seed: &u64| {
+            self.needs
+                .iter()
+                .all(|fault| Scenario::of(*seed).has(*fault))
+        };
+        let mut runs = seeds
+            .filter(may_find)
+            .map(|seed| Run::of(seed, Some(self.bug)));
+        runs.find(|run| {
+            matches!(run.verdict, Verdict::Failed(_)) && Run::of(run.seed, None).is_ok()
+        })
     }
 }
 
-/// The first line of what a panic says.
-fn rule(broken: &(dyn Any + Send)) -> String {
-    let text = broken.downcast_ref::<String>().map(String::as_str);
-    let text = text.or_else(|| broken.downcast_ref::<&str>().copied());
-    let first = text.and_then(|text| text.lines().next());
-    let first = first.unwrap_or("a panic without words");
-    let first = first.trim_start_matches("assertion `left == right` failed: ");
-    first.chars().take(90).collect()
+fn recorded() -> BTreeMap<String, u64> {
+    let text = fs::read_to_string(RECORDED).unwrap();
+    let lines = text.lines().map(|line| line.split_once(' ').unwrap());
+    lines
+        .map(|(name, seed)| (name.to_owned(), seed.parse().unwrap()))
+        .collect()
+}
+
+pub(crate) fn record(found: impl Iterator<Item = (String, u64)>) {
+    let mut all = recorded();
+    all.extend(found);
+    let lines = all.iter().map(|(name, seed)| format!("{name} {seed}\n"));
+    fs::write(RECORDED, lines.collect::<String>()).unwrap();
+}
+
+/// By its recorded seed. What a seed does changes with the code of the nodes: then the next ones are tried, which only
+/// takes longer.
+#[test]
+fn each_planted_bug_is_found() {
+    let recorded = recorded();
+    let missed = in_parallel(ALL.iter(), |planted| {
+        let first = recorded.get(&planted.name()).copied().unwrap_or(0);
+        let found = planted.find((first..FOUND_WITHIN).chain(0..first));
+        found.is_none().then(|| planted.name())
+    });
+    let missed: Vec<_> = missed.into_iter().flatten().collect();
+    assert!(missed.is_empty(), "not found: {missed:?}");
 }

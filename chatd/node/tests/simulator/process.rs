@@ -25,14 +25,20 @@ use chat_node::{
 use chat_wire::ids::{NodeId, SessionId, ShardId};
 use logstore::{
     engine::Append,
+    shard::Shard,
     storage::simulated::{Fault, SimulatedDisk},
 };
 
 use crate::{
     carrier::{Carrier, Ends},
     chance::Chance,
+    durable::{Durable, Kept},
     happened::{Event, Happened},
+    trace,
+    world::index,
 };
+
+mod disk;
 
 pub(crate) const WORKERS: usize = 2;
 
@@ -44,7 +50,9 @@ pub(crate) struct Running {
     to_log: VecDeque<ToLog>,
     to_flusher: VecDeque<ToFlusher>,
     to_prepare: VecDeque<Prepare>,
-    pub(crate) to_read: VecDeque<Read>,
+    to_read: VecDeque<Read>,
+    /// When the log had last finished something.
+    logged_ms: u64,
 }
 
 impl Running {
@@ -57,6 +65,7 @@ impl Running {
             to_flusher: VecDeque::new(),
             to_prepare: VecDeque::new(),
             to_read: VecDeque::new(),
+            logged_ms: 0,
         }
     }
 
@@ -105,7 +114,12 @@ pub(crate) type ToOwn = (NodeId, SessionId, ToSession);
 /// See the module.
 pub(crate) struct Process {
     pub(crate) disk: SimulatedDisk,
+    pub(crate) durable: Durable,
     pub(crate) config: Config,
+    /// Sessions and shards find them full.
+    pub(crate) has_short_queues: bool,
+    /// The flusher does nothing before.
+    pub(crate) flushes_from_ms: u64,
     pub(crate) running: Option<Running>,
     /// Counts the processes.
     pub(crate) start: u32,
@@ -127,6 +141,7 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn new(
         disk: SimulatedDisk,
+        durable: Durable,
         config: Config,
         others: Vec<NodeId>,
         carrier: Carrier,
@@ -137,6 +152,9 @@ impl Process {
             config,
             running: None,
             start: 0,
+            durable,
+            has_short_queues: false,
+            flushes_from_ms: 0,
             others,
             to_sessions: VecDeque::new(),
             carrier,
@@ -148,60 +166,69 @@ impl Process {
         }
     }
 
-    pub(crate) fn fault(&mut self, chance: &mut Chance) {
-        match chance.below(10_000) {
-            0..8 => {
-                let effect = self.disk.effects() + 1 + chance.below(20);
-                self.disk.plan(effect, Fault::PowerOff);
-            }
-            8..12 => {
-                self.happened.once(Event::Kill);
-                self.stop(SimulatedDisk::kill);
-            }
-            12..15 => {
-                self.happened.once(Event::FullDisk);
-                let free = chance.below(1 << 20);
-                self.disk.set_capacity(Some(self.disk.used() + free));
-            }
-            15..20 => {
-                self.fails = true;
-                let effect = self.disk.effects() + 1 + chance.below(20);
-                self.disk.plan(effect, Fault::Io);
-            }
-            20..45 => self.disk.set_capacity(None),
-            // Other programs need the memory: what is read next waits for the disk.
-            45..65 => self.disk.evict(),
-            _ => {}
-        }
+    fn note(&self, text: impl FnOnce() -> String) {
+        trace::note(index(self.config.host.node), text);
     }
 
-    pub(crate) fn start(&mut self, now: Now, chance: &mut Chance, faults: bool) {
-        if faults && chance.permille(100) {
-            let effect = self.disk.effects() + 1 + chance.below(20);
-            self.disk.plan(effect, Fault::PowerOff);
-        }
+    /// It may come to nothing.
+    pub(crate) fn start(&mut self, now: Now, chance: &mut Chance) {
         self.config.host.seed = chance.next();
         if self.carrier == Carrier::NewDisk && chance.permille(100) {
             self.disk = SimulatedDisk::new();
-            self.config.storage = Arc::new(self.disk.clone());
+            self.config.storage = Arc::new(self.durable.on(self.disk.clone()));
         }
         let opened = opening::open(&self.config, now, Hooks::NONE);
         if self.disk.is_off() {
             return self.lose_power(chance);
         }
-        let mut node = match opened {
+        let node = match opened {
             Ok(node) => node,
-            // On a full disk a node may have to wait for its files.
             Err(error) => {
-                self.disk.set_capacity(None);
-                let again = opening::open(&self.config, now, Hooks::NONE);
-                again.unwrap_or_else(|_| panic!("{error}"))
+                self.note(|| format!("cannot start: {error}"));
+                // On a full disk a node may have to wait for its files.
+                let is_bounded = self.config.storage.free_bytes().unwrap() < u64::MAX;
+                assert!(is_bounded || self.fails || self.rots, "recovery: {error}");
+                return self.stop(SimulatedDisk::kill);
             }
         };
-        assert_eq!(node.down, [], "nothing was damaged");
-        // Short ones: sessions and shards find them full.
-        (node.queues.sessions, node.queues.shards) = (6, 12);
+        for down in &node.down {
+            self.damaged(ShardId(down.shard), &down.reason);
+        }
         self.run(node);
+    }
+
+    fn damaged(&mut self, shard: ShardId, reason: &str) {
+        assert!(
+            self.rots,
+            "recovery: shard {shard} is down on a sound disk\n{reason}"
+        );
+        self.note(|| format!("s{shard} is down: {reason}"));
+        self.happened.once(Event::Damaged);
+    }
+
+    /// What a start has found of each shard.
+    pub(crate) fn found(&self) -> Vec<(ShardId, Kept)> {
+        let found = |shard| {
+            self.store(shard)
+                .map(|it| (shard, Kept::of(it.log(), it.flushed())))
+        };
+        (0..=self.config.shards)
+            .map(ShardId)
+            .filter_map(found)
+            .collect()
+    }
+
+    /// The node is asked to end.
+    pub(crate) fn finish(&mut self) {
+        (0..WORKERS).for_each(|worker| drop(self.give(worker, ToWorker::Finish)));
+    }
+
+    /// Whether a worker's thread would be awake.
+    pub(crate) fn is_due(&self, worker: usize, now: Now) -> bool {
+        self.running.as_ref().is_some_and(|running| {
+            let due_ms = running.node.workers[worker].deadline_ms();
+            !running.to_workers[worker].is_empty() || due_ms.is_some_and(|ms| ms <= now.mono_ms)
+        })
     }
 
     fn run(&mut self, node: opening::Node) {
@@ -221,6 +248,7 @@ impl Process {
 
     /// The power was cut at an effect of the disk, and comes back.
     pub(crate) fn lose_power(&mut self, chance: &mut Chance) {
+        self.note(|| "FAULT PowerCut".into());
         self.happened.once(Event::PowerCut);
         let seed = chance.next();
         self.stop(|disk| disk.crash(seed));
@@ -229,7 +257,8 @@ impl Process {
     /// A machine says that a write or sync has failed: the process ends, and what it wrote
     /// stays in the page cache.
     fn failed(&mut self, reason: &str) {
-        assert!(self.fails, "{reason}");
+        assert!(self.fails, "a node ends on a sound disk: {reason}");
+        self.note(|| format!("FAULT FailedSync: {reason}"));
         self.happened.once(Event::FailedWrite);
         self.stop(SimulatedDisk::kill);
     }
@@ -255,6 +284,9 @@ impl Process {
             let Some(event) = queue.pop_front() else {
                 break;
             };
+            if let ToWorker::Host(ToHost::FlushWanted { shard }) = event {
+                self.flush_wanted.insert(shard);
+            }
             worker.take(now, event, &mut out);
         }
         worker.host_mut().set_busy(self.peers.busy());
@@ -284,8 +316,7 @@ impl Process {
                 FromWorker::Log(to) => self.give_log(to),
                 FromWorker::Flusher(to) => self.give_flusher(to),
                 FromWorker::Read(read) => self.with(|running| running.to_read.push_back(read)),
-                FromWorker::Stopped(..) if self.rots => {}
-                FromWorker::Stopped(shard, reason) => panic!("shard {shard} stopped: {reason}"),
+                FromWorker::Stopped(shard, reason) => self.damaged(shard, &reason),
             }
         }
         outward
@@ -297,26 +328,25 @@ impl Process {
     }
 
     pub(crate) fn status(&self, shard: ShardId) -> Option<ShardStatus> {
-        let mut shards = self.shards().into_iter();
+        let mut shards = self.worker(shard)?.host().status().into_iter();
         shards.find(|status| status.shard == shard)
     }
 
-    /// As far as it has applied the log of a shard.
-    pub(crate) fn applied(&self, shard: ShardId) -> u64 {
-        self.status(shard).map_or(0, |status| status.applied)
+    pub(crate) fn worker(&self, shard: ShardId) -> Option<&Worker> {
+        Some(&self.running.as_ref()?.node.workers[worker_of(shard, WORKERS)])
+    }
+
+    pub(crate) fn store(&self, shard: ShardId) -> Option<&Shard> {
+        Some(self.worker(shard)?.host().store(shard)?.shard())
     }
 
     pub(crate) fn leads(&self, shard: ShardId) -> bool {
-        let mut workers = self.running.iter().flat_map(|it| &it.node.workers);
-        workers.any(|worker| worker.host().leads(shard))
+        self.worker(shard).is_some_and(|it| it.host().leads(shard))
     }
 
     /// Everything that the log of a shard has written.
     pub(crate) fn rows(&self, shard: ShardId) -> Vec<(Key, Row)> {
-        let running = self.running.as_ref().unwrap();
-        let store = running.node.workers[worker_of(shard, WORKERS)]
-            .host()
-            .store(shard);
+        let store = self.worker(shard).unwrap().host().store(shard);
         let all = Range {
             from: Key::new(0, 0, &[]),
             to: Key::new(u64::MAX, u8::MAX, &[u8::MAX; 32]),
@@ -352,7 +382,7 @@ impl Process {
                     let is_vote = |append: &Append| matches!(append, Append::HardState { .. });
                     commit.appends.retain(|append| !is_vote(append));
                 }
-                Carrier::KeepsCutEnds => {
+                Carrier::KeepsCutEnds if !self.others.is_empty() => {
                     let appends = commit.appends.iter_mut();
                     appends.for_each(|append| self.ends.keep(append));
                 }
@@ -386,7 +416,11 @@ impl Process {
             return Ok(());
         };
         let queue = &mut running.to_workers[worker];
-        if !running.node.queues.take(&to, queue.len()) {
+        let mut queues = running.node.queues;
+        if self.has_short_queues {
+            (queues.sessions, queues.shards) = (6, 8 + usize::from(self.config.shards));
+        }
+        if !queues.take(&to, queue.len()) {
             self.happened.once(Event::FullQueue);
             return Err(to);
         }
@@ -396,137 +430,6 @@ impl Process {
             "too much is owed"
         );
         Ok(())
-    }
-
-    pub(crate) fn log(&mut self, now: Now, events: u64) {
-        let mut out = Vec::new();
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        let log = &mut running.node.log;
-        let mut ended = Ok(());
-        if running.to_log.is_empty() {
-            ended = log.rest();
-        }
-        for _ in 0..events {
-            let Some(to) = running.to_log.pop_front() else {
-                break;
-            };
-            log.take(now.mono_ms, to, &mut out);
-        }
-        let ended = ended.and_then(|()| log.commit(&mut out));
-        if self.disk.is_off() {
-            return;
-        }
-        if let Err(error) = ended {
-            return self.failed(&error.to_string());
-        }
-        self.log_said(out);
-        let mut out = Vec::new();
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        let ended = running.node.log.look_after(now.mono_ms, &mut out);
-        if self.disk.is_off() {
-            return;
-        }
-        match ended {
-            Ok(()) => self.log_said(out),
-            Err(error) => self.failed(&error.to_string()),
-        }
-    }
-
-    fn log_said(&mut self, out: Vec<log_writer::FromLog>) {
-        for said in out {
-            match said {
-                log_writer::FromLog::Worker(_, ToWorker::Persisted(_))
-                    if self.carrier == Carrier::AcksEarly => {}
-                log_writer::FromLog::Worker(shard, to) => {
-                    match &to {
-                        ToWorker::Flushed(_) => self.happened.once(Event::Flush),
-                        ToWorker::Host(ToHost::FlushWanted { shard }) => {
-                            self.flush_wanted.insert(*shard);
-                        }
-                        _ => {}
-                    }
-                    if let ToWorker::Persisted(readies) = &to
-                        && readies.iter().any(|(_, ready)| *ready == 0)
-                    {
-                        self.happened.once(Event::Installed);
-                    }
-                    self.tell_worker(shard, to);
-                }
-                log_writer::FromLog::DiskFull(full) => self.with(|running| {
-                    for queue in &mut running.to_workers {
-                        queue.push_back(ToWorker::Host(ToHost::DiskFull(full)));
-                    }
-                }),
-                log_writer::FromLog::Prepare(job) => self.with(|running| {
-                    running.to_prepare.push_back(job);
-                    assert!(running.to_prepare.len() <= 2, "one file of each kind");
-                }),
-                log_writer::FromLog::Remark(_) => {}
-            }
-        }
-    }
-
-    pub(crate) fn flush(&mut self, now_ms: u64) {
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        let mut out = Vec::new();
-        running.flusher.due(now_ms, &mut out);
-        match running.to_flusher.pop_front() {
-            Some(ToFlusher::Flush(job)) => running.flusher.flush(now_ms, *job, &mut out),
-            Some(ToFlusher::Copy(copying)) => running.flusher.copy(copying, &mut out),
-            Some(ToFlusher::Write(writing)) => running.flusher.write(writing, &mut out),
-            Some(ToFlusher::Renewed(shard)) => drop(running.node.losses.renewed(shard)),
-            Some(ToFlusher::Free(_)) | None => {}
-        }
-        if self.disk.is_off() {
-            return;
-        }
-        for said in out {
-            match said {
-                flusher::FromFlusher::Worker(_, ToWorker::FlushAgain(_))
-                    if self.carrier == Carrier::ForgetsFlushes => {}
-                flusher::FromFlusher::Worker(
-                    shard,
-                    ToWorker::Host(ToHost::CannotFlush { reason, .. }),
-                ) if !self.rots => {
-                    panic!("shard {shard}: {reason}")
-                }
-                flusher::FromFlusher::Worker(shard, to) => self.tell_worker(shard, to),
-                flusher::FromFlusher::Log(to) => self.give_log(to),
-                flusher::FromFlusher::Node(node, said) => {
-                    self.peers.say(node, &said);
-                }
-                flusher::FromFlusher::Remark(_) => {}
-                flusher::FromFlusher::Failed(reason) => return self.failed(&reason),
-            }
-        }
-    }
-
-    pub(crate) fn prepare(&mut self) {
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        if let Some(job) = running.to_prepare.pop_front() {
-            let prepared = job.run();
-            if !self.disk.is_off() {
-                self.give_log(ToLog::Prepared(prepared));
-            }
-        }
-    }
-
-    pub(crate) fn read(&mut self) {
-        let Some(running) = &mut self.running else {
-            return;
-        };
-        if let Some(read) = running.to_read.pop_front() {
-            let (shard, warmed) = read.run();
-            self.tell_worker(shard, warmed);
-        }
     }
 }
 

@@ -10,7 +10,7 @@ use chat_wire::{error::Code, frame};
 use crate::chance::Chance;
 
 /// Messages of a person that are not acknowledged.
-const MOST: usize = 4;
+pub(crate) const MOST: usize = 4;
 
 /// A request that is repeated until it is answered.
 #[derive(Clone, Copy, Debug, Default)]
@@ -39,7 +39,11 @@ impl Asked {
     /// Only what may be tried again is refused here.
     pub(crate) fn refused(&mut self, now: Now, error: &frame::Error) {
         let code = Code::from_number(error.code);
-        assert!(error.retryable, "{code:?} {}", error.message);
+        assert!(
+            error.retryable,
+            "rule 10: refused for good, {code:?} {}",
+            error.message
+        );
         self.again_ms = now.mono_ms + 1 + u64::from(error.retry_after_ms.max(20));
     }
 }
@@ -61,6 +65,8 @@ pub(crate) struct Message {
     pub(crate) id: Bytes,
     /// The last message of the conversation that its sender had seen.
     pub(crate) after: i64,
+    pub(crate) begun_ms: u64,
+    pub(crate) tries: u32,
     pub(crate) asked: Asked,
 }
 
@@ -88,7 +94,7 @@ impl Sending {
         self.begun.get(&to).copied().unwrap_or(0) - under_way.count() as u64
     }
 
-    pub(crate) fn begin(&mut self, to: u64, id: Bytes, after: i64) {
+    pub(crate) fn begin(&mut self, now: Now, to: u64, id: Bytes, after: i64) {
         let number = self.begun.entry(to).or_default();
         *number += 1;
         self.messages.push(Message {
@@ -96,6 +102,8 @@ impl Sending {
             number: *number,
             id,
             after,
+            begun_ms: now.mono_ms,
+            tries: 0,
             asked: Asked::default(),
         });
     }

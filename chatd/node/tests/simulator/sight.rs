@@ -2,12 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::{
-    frame::{self, Body, Frame, PresenceState},
-    ids::UserId,
-};
+use chat_wire::frame::{self, Body, Frame, PresenceState};
 
-use crate::person::{PEOPLE, name};
+use crate::person::{PEOPLE, user};
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -31,9 +28,7 @@ impl Sight {
         }
         *req += 1;
         self.asked = Some(*req);
-        let users = (0..PEOPLE)
-            .map(|person| UserId::of("default", &name(person)).0)
-            .collect();
+        let users = (0..PEOPLE).map(|person| user(person).0).collect();
         let subscribe = frame::PresenceSubscribe { users };
         Some(Frame::new(*req, Body::PresenceSubscribe(subscribe)))
     }
@@ -51,7 +46,7 @@ impl Sight {
     }
 
     pub(crate) fn sees(&self, person: u64) -> bool {
-        let user = UserId::of("default", &name(person)).0;
+        let user = user(person).0;
         self.online.contains(&user)
     }
 }

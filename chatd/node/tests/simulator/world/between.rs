@@ -1,51 +1,79 @@
 //! What lies between nodes: connections that begin, close at one end first, fall silent, and lose what was
-//! on its way. Of what replicas say to each other some is lost, comes twice or late also while a connection
+//! on its way. Of what replicas and shards say to each other some is lost, comes twice or late also while a connection
 //! stands.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, VecDeque},
     task::{Context, Poll, Waker},
 };
 
-use bytes::{BufMut as _, BytesMut};
-use chat_core::{host::PeerMessage, message::ShardMessage};
+use bytes::{Buf as _, BufMut as _, BytesMut};
+use chat_core::message::ShardMessage;
 use chat_node::peers::{Asked, Connection, Ear, Ended, Here, Incoming, Way};
 
 use super::*;
 
-/// So long a connection may be silent before its ends give it up.
-const SILENT_MS: u64 = 500;
-/// Of a thousand times that a leader asks another replica to lead.
+/// Of a thousand messages that may be, so many are lost, if that fault is on …
+const LOST: u64 = 20;
+/// … and so many of those by which a leader asks another replica to lead.
 const LOST_HAND_OVERS: u64 = 300;
-/// What replicas say passes each other by so many places.
-const PASS_BY: u64 = 8;
+const DUPLICATED: u64 = 30;
+const REORDERED: u64 = 120;
+/// A connection that can begin does so once in so many ms.
+const CONNECTS_MS: u64 = 30;
 
 /// See the module.
-#[derive(Default)]
 pub(super) struct Between {
-    /// From the first node to the second.
-    wires: BTreeMap<(usize, usize), Wire>,
-    /// Nothing comes from the first to the second.
-    cut: BTreeSet<(usize, usize)>,
-    /// To a node's replica of a shard.
-    late: Vec<(usize, ShardId, Box<PeerMessage>)>,
+    /// By the node that writes, and the node that hears.
+    routes: Vec<Vec<Route>>,
+    /// What is held back, by when it arrives and a number: from a node, to a node.
+    late: BTreeMap<(u64, u64), (usize, usize, ToNode)>,
+}
+
+/// From one node to another.
+#[derive(Default)]
+struct Route {
+    wire: Option<Box<Wire>>,
+    cut_until_ms: u64,
+    slow_until_ms: u64,
+    delay_ms: u64,
 }
 
 impl Between {
+    pub(super) fn new(nodes: usize) -> Self {
+        let routes = |_| (0..nodes).map(|_| Route::default()).collect();
+        Self {
+            routes: (0..nodes).map(routes).collect(),
+            late: BTreeMap::new(),
+        }
+    }
+
     pub(super) fn heal(&mut self) {
-        self.cut.clear();
+        for route in self.routes.iter_mut().flatten() {
+            (route.cut_until_ms, route.slow_until_ms) = (0, 0);
+        }
     }
 
-    /// Nothing comes from a node, and nothing to it.
-    fn cut_off(&mut self, at: usize, nodes: usize) {
-        let others = (0..nodes).filter(|other| *other != at);
-        self.cut
-            .extend(others.flat_map(|other| [(at, other), (other, at)]));
+    pub(super) fn cut(&mut self, from: usize, to: usize, until_ms: u64) {
+        self.routes[from][to].cut_until_ms = until_ms;
     }
 
-    fn is_cut_off(&self, at: usize, nodes: usize) -> bool {
-        let mut others = (0..nodes).filter(|other| *other != at);
-        others.all(|other| self.cut.contains(&(at, other)) && self.cut.contains(&(other, at)))
+    pub(super) fn delay(&mut self, from: usize, to: usize, delay_ms: u64, until_ms: u64) {
+        let route = &mut self.routes[from][to];
+        (route.delay_ms, route.slow_until_ms) = (delay_ms, until_ms);
+    }
+
+    pub(super) fn reset(&mut self, from: usize, to: usize) {
+        if let Some(wire) = &mut self.routes[from][to].wire {
+            wire.is_reset = true;
+        }
+    }
+
+    /// Whether nobody hears a node.
+    pub(super) fn is_cut_off(&self, at: usize, now_ms: u64) -> bool {
+        self.routes[at]
+            .iter()
+            .all(|route| now_ms < route.cut_until_ms)
     }
 }
 
@@ -56,10 +84,12 @@ struct Wire {
     /// `None` if its writer has closed it.
     writer: Option<Connection>,
     hearer: Hearer,
-    bytes: BytesMut,
-    incoming: Incoming,
+    /// Whole frames, and when they arrive at the earliest.
+    on_the_way: VecDeque<(u64, BytesMut)>,
     /// Since when nothing comes through.
     silent_ms: Option<u64>,
+    is_reset: bool,
+    incoming: Incoming,
 }
 
 /// The end that hears.
@@ -72,35 +102,41 @@ enum Hearer {
 
 impl World {
     pub(super) fn tend_links(&mut self, faults: bool) {
-        let nodes = self.nodes.len() as u64;
-        let [from, to, at] = [0; 3].map(|_: u8| self.chance.below(nodes) as usize);
-        if from != to {
-            self.tend_wire(from, to, faults);
+        for from in 0..self.nodes.len() {
+            for to in (0..self.nodes.len()).filter(|to| *to != from) {
+                if self.chance.permille(RUNS) {
+                    self.tend_wire(from, to, faults);
+                }
+            }
         }
-        // As many as come, however many shards there are.
-        for _ in 0..=self.between.late.len() / 16 {
-            self.deliver_late(faults);
+        while let Some(first) = self.between.late.first_entry()
+            && first.key().0 <= self.now.mono_ms
+        {
+            let (from, to, said) = first.remove();
+            self.arrives(from, to, &mut Ear::new(node(from)), said);
         }
-        self.tell_sessions(at);
     }
 
     /// Both ends of a connection look what there is.
     fn tend_wire(&mut self, from: usize, to: usize, faults: bool) {
-        let is_cut = self.between.cut.contains(&(from, to));
+        let is_cut = self.now.mono_ms < self.between.routes[from][to].cut_until_ms
+            || self.is_paused(from)
+            || self.is_paused(to);
         let is_there = |node: &Process| node.running.is_some();
         let [one, other] = [from, to].map(|at| is_there(&self.nodes[at]));
         let starts = (self.nodes[from].start, self.nodes[to].start);
-        let Some(mut wire) = self.between.wires.remove(&(from, to)) else {
-            if one && other && !is_cut {
+        let Some(mut wire) = self.between.routes[from][to].wire.take() else {
+            if one && other && !is_cut && self.chance.below(CONNECTS_MS) == 0 {
                 let wire = Wire {
                     starts,
                     writer: Some(self.nodes[from].peers.begins(node(to), Way::Out)),
                     hearer: Hearer::NotYet,
-                    bytes: BytesMut::new(),
+                    on_the_way: VecDeque::new(),
+                    is_reset: false,
                     incoming: Incoming::default(),
                     silent_ms: None,
                 };
-                self.between.wires.insert((from, to), wire);
+                self.between.routes[from][to].wire = Some(Box::new(wire));
             }
             return;
         };
@@ -113,11 +149,15 @@ impl World {
         wire.silent_ms = is_cut.then(|| wire.silent_ms.unwrap_or(self.now.mono_ms));
         let is_silent = wire
             .silent_ms
-            .is_some_and(|since| self.now.mono_ms >= since + SILENT_MS);
-        self.write(from, to, &mut wire, is_silent);
-        self.hear(from, to, &mut wire, is_silent, faults);
+            .is_some_and(|since| self.now.mono_ms >= since + self.scenario.silent_ms);
+        if !self.is_paused(from) {
+            self.write(from, to, &mut wire, is_silent);
+        }
+        if !self.is_paused(to) {
+            self.hear(from, to, &mut wire, is_silent, faults);
+        }
         if wire.writer.is_some() || !matches!(wire.hearer, Hearer::Closed) {
-            self.between.wires.insert((from, to), wire);
+            self.between.routes[from][to].wire = Some(wire);
         }
     }
 
@@ -125,21 +165,31 @@ impl World {
         let Some(connection) = wire.writer else {
             return;
         };
-        let peers = Arc::clone(&self.nodes[from].peers);
+        let (now_ms, route) = (self.now.mono_ms, &self.between.routes[from][to]);
+        let delay_ms = if now_ms < route.slow_until_ms {
+            route.delay_ms
+        } else {
+            0
+        };
         let context = Context::from_waker(Waker::noop());
-        match peers.poll_write(connection, &context) {
-            Poll::Ready(Some(frame)) => wire.bytes.put(frame),
-            Poll::Pending if !is_silent && !matches!(wire.hearer, Hearer::Closed) => {}
-            _ => {
-                wire.writer = None;
-                // What was on its way may arrive all the same.
-                if self.chance.permille(500) {
-                    wire.bytes.clear();
+        loop {
+            match self.nodes[from].peers.poll_write(connection, &context) {
+                Poll::Ready(Some(frame)) => {
+                    let mut bytes = BytesMut::with_capacity(frame.remaining());
+                    bytes.put(frame);
+                    trace::bytes((from << 8 | to) as u64, &bytes);
+                    wire.on_the_way.push_back((now_ms + delay_ms, bytes));
                 }
-                if peers.ended(connection) {
-                    self.lost(from, to);
-                }
+                Poll::Pending if !is_silent && !matches!(wire.hearer, Hearer::Closed) => return,
+                _ => break,
             }
+        }
+        wire.writer = None;
+        // Some of what was on its way may arrive all the same.
+        wire.on_the_way
+            .truncate(self.chance.index(wire.on_the_way.len() + 1));
+        if self.nodes[from].peers.ended(connection) {
+            self.lost(from, to);
         }
     }
 
@@ -151,20 +201,24 @@ impl World {
                 Hearer::Hears(peers.begins(node(from), Way::In), Ear::new(node(from)))
             }
             Hearer::Hears(connection, mut ear) => {
-                let mut is_over = is_silent || peers.is_over(connection);
-                let most = if wire.silent_ms.is_some() { 0 } else { 20 };
-                for _ in 0..self.chance.below(most + 1) {
-                    match wire.incoming.decode(&mut wire.bytes).unwrap() {
-                        // Known to be lossy: it gets worse than a connection makes it.
-                        Some(ToNode::Replica(shard, message)) => {
-                            self.between.late.push((to, shard, message));
+                let (now_ms, is_open) = (self.now.mono_ms, wire.silent_ms.is_none());
+                while let Some((_, mut bytes)) =
+                    wire.on_the_way.pop_front_if(|it| is_open && it.0 <= now_ms)
+                {
+                    while let Some(said) = wire.incoming.decode(&mut bytes).unwrap() {
+                        if !faults || self.is_in_time(from, to, &said) {
+                            self.arrives(from, to, &mut ear, said);
                         }
-                        Some(said) => ear.take(&peers, &mut self.nodes[to], said),
-                        None => is_over |= wire.writer.is_none(),
                     }
                 }
                 ear.offer(&mut self.nodes[to]);
-                if is_over || ear.is_full() || (faults && self.chance.permille(1)) {
+                let is_closed = is_open && wire.writer.is_none() && wire.on_the_way.is_empty();
+                if is_closed
+                    || is_silent
+                    || wire.is_reset
+                    || peers.is_over(connection)
+                    || ear.is_full()
+                {
                     if peers.ended(connection) {
                         self.lost(to, from);
                     }
@@ -186,6 +240,8 @@ impl World {
 
     /// The link between two nodes has broken, as the first one knows.
     fn lost(&mut self, at: usize, other: usize) {
+        trace::note(at, || format!("the link to n{other} breaks"));
+        self.happened.once(Event::BrokenLink);
         for (session, shards) in self.asked(at, |asked| asked.lost(node(other))) {
             for shard in shards {
                 self.tell(at, node(other), session, ToSession::NotLed(shard));
@@ -205,7 +261,7 @@ impl World {
     }
 
     /// Some of what is said to the sessions of a node arrives.
-    fn tell_sessions(&mut self, at: usize) {
+    pub(super) fn tell_sessions(&mut self, at: usize) {
         let peers = Arc::clone(&self.nodes[at].peers);
         let context = Context::from_waker(Waker::noop());
         if let Poll::Ready(moved) = peers.poll_moved(&context) {
@@ -235,7 +291,7 @@ impl World {
     }
 
     /// A worker says something to where a shard is led.
-    pub(super) fn say_to_shard(&mut self, at: usize, message: Box<ShardMessage>) {
+    pub(super) fn say_to_shard(&mut self, at: usize, message: Box<ShardMessage>, faults: bool) {
         let tells_own = self.carrier == Carrier::TellsOwnCopy;
         let own = &mut self.nodes[at];
         let has_copy = tells_own && own.status(message.to).is_some();
@@ -244,34 +300,58 @@ impl World {
             Some(leader) => {
                 own.peers.say(leader, &ToNode::Shard(message));
             }
-            None => own.tell_worker(message.to, ToWorker::Host(ToHost::Shard(message))),
+            None => {
+                let said = ToNode::Shard(message);
+                if !faults || self.is_in_time(at, at, &said) {
+                    self.arrives(at, at, &mut Ear::new(node(at)), said);
+                }
+            }
         }
     }
 
-    /// One message between replicas arrives, or is lost, or comes again.
-    fn deliver_late(&mut self, faults: bool) {
-        let waiting = self.between.late.len() as u64;
-        if waiting == 0 {
-            return;
+    fn arrives(&mut self, from: usize, to: usize, ear: &mut Ear, said: ToNode) {
+        trace::arrow(from, to, || trace::said(&said));
+        let peers = Arc::clone(&self.nodes[to].peers);
+        ear.take(&peers, &mut self.nodes[to], said);
+    }
+
+    /// What is known to be lossy gets worse than a connection makes it. False if it is lost, or comes later.
+    fn is_in_time(&mut self, from: usize, to: usize, said: &ToNode) -> bool {
+        let lost = match said {
+            ToNode::Replica(_, message) if message.hands_over() => LOST_HAND_OVERS,
+            ToNode::Replica(..) | ToNode::Shard(_) | ToNode::Segments(..) => LOST,
+            _ => return true,
+        };
+        let mut strikes =
+            |fault, permille| self.chance.permille(permille) && self.scenario.has(fault);
+        if strikes(Fault::Loss, lost) {
+            trace::arrow(from, to, || format!("LOST {}", trace::said(said)));
+            self.happened.once(Event::Lost);
+            return false;
         }
-        let first = self.chance.below(PASS_BY.min(waiting)) as usize;
-        let (to, shard, message) = self.between.late.remove(first);
-        // A leader that hands over asks once, and leads on if nobody has heard it.
-        if message.hands_over() && self.chance.permille(LOST_HAND_OVERS) {
-            return;
+        let twice = strikes(Fault::Duplication, DUPLICATED);
+        if !twice && !strikes(Fault::Reordering, REORDERED) {
+            return true;
         }
-        if faults && self.chance.permille(20) {
-            return;
-        }
-        if faults && self.chance.permille(10) {
-            self.between.late.push((to, shard, message.clone()));
-        }
-        let to_host = ToHost::Peer { shard, message };
-        self.nodes[to].tell_worker(shard, ToWorker::Host(to_host));
+        self.happened.once(if twice {
+            Event::Duplicated
+        } else {
+            Event::Reordered
+        });
+        let most_ms = self
+            .chance
+            .pick(&[10, 30, 100, if twice { 3_000 } else { 100 }]);
+        let when = (
+            self.now.mono_ms + self.chance.below(most_ms),
+            self.chance.next(),
+        );
+        self.between.late.insert(when, (from, to, said.clone()));
+        twice
     }
 
     /// A node has ended, and with it its sessions.
     pub(super) fn ended(&mut self, at: usize) {
+        trace::note(at, || "ends".into());
         for person in &mut self.people {
             person.forgotten(node(at));
         }
@@ -281,7 +361,7 @@ impl World {
         }
     }
 
-    fn say_gone(&mut self, at: usize) {
+    pub(super) fn say_gone(&mut self, at: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != at) {
             for worker in 0..WORKERS {
                 let gone = ToHost::Gone { node: node(at) };
@@ -289,75 +369,4 @@ impl World {
             }
         }
     }
-
-    /// Links break one way, and heal; a node that lives is taken for gone; now and then all nodes lose
-    /// power at once.
-    pub(super) fn fault_between(&mut self) {
-        let nodes = self.nodes.len() as u64;
-        if nodes == 1 {
-            return;
-        }
-        let link = (
-            self.chance.below(nodes) as usize,
-            self.chance.below(nodes) as usize,
-        );
-        match self.chance.below(20_000) {
-            0..20 => {
-                self.happened.once(Event::CutLink);
-                self.between.cut.insert(link);
-            }
-            20..60 => {
-                self.between.cut.remove(&link);
-            }
-            60..65 => self.between.heal(),
-            65..67 => {
-                self.happened.once(Event::AllCut);
-                for node in &mut self.nodes {
-                    node.lose_power(&mut self.chance);
-                }
-                self.between.late.clear();
-                (0..self.nodes.len()).for_each(|at| self.ended(at));
-            }
-            67..70 => self.say_gone(link.0),
-            70..78 => self.cut_off_leader(),
-            78..84 => {
-                let better_not = self.chance.permille(500);
-                self.better_not_lead(link.0, better_not);
-            }
-            _ => {}
-        }
-    }
-
-    /// A node has another clock than the others, or does not reach all of them; or no longer.
-    pub(super) fn better_not_lead(&mut self, at: usize, better_not: bool) {
-        for worker in 0..WORKERS {
-            let event = ToHost::BetterNotLead(better_not);
-            Here::tell_worker(&mut self.nodes[at], worker, event);
-        }
-    }
-
-    /// The leader of a shard loses the others, and does not know it yet. They may take it for gone, and then have another one
-    /// at once.
-    fn cut_off_leader(&mut self) {
-        let shard = ShardId(1 + self.chance.below(self.nodes[0].config.shards.into()) as u16);
-        let Some(leader) = self.nodes.iter().position(|node| node.leads(shard)) else {
-            return;
-        };
-        self.happened.once(Event::CutOffLeader);
-        self.between.cut_off(leader, self.nodes.len());
-        if self.chance.permille(500) {
-            self.say_gone(leader);
-        }
-    }
-
-    /// Whether the node of a person has lost all others.
-    pub(super) fn is_cut_off(&self, person: usize) -> bool {
-        let nodes = self.nodes.len();
-        let mut all = (0..nodes).filter(|at| self.people[person].is_at(node(*at)));
-        all.any(|at| nodes > 1 && self.between.is_cut_off(at, nodes))
-    }
-}
-
-const fn node(at: usize) -> NodeId {
-    NodeId(FIRST_NODE + at as u64)
 }

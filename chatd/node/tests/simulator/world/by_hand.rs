@@ -4,7 +4,18 @@ use super::*;
 
 impl World {
     pub(super) fn plain(seed: u64) -> Self {
-        Self::new(seed, None, 1)
+        use Fault::{Clients, ColdPages, FailedSync, FullDisk, Kill, Loss, PowerCut, ShortQueues};
+        let faults = [
+            Loss,
+            PowerCut,
+            Kill,
+            FullDisk,
+            FailedSync,
+            ColdPages,
+            ShortQueues,
+            Clients,
+        ];
+        Self::new(Scenario::by_hand(seed, 1, &faults), None)
     }
 
     pub(super) fn chat(&mut self, turns: u64) {
@@ -27,8 +38,14 @@ impl World {
         }
     }
 
-    /// As a start, but shards may be down.
+    /// As a start, but shards may be down, and losses may have been accepted: another history begins.
     pub(super) fn open(&mut self) -> Vec<u16> {
-        self.nodes[0].open(self.now)
+        let down = self.nodes[0].open(self.now);
+        self.ledger = Ledger::new(&self.placed, &self.nodes);
+        self.copies.starts(0);
+        for (shard, found) in self.nodes[0].found() {
+            self.nodes[0].durable.with(shard, |kept| *kept = found);
+        }
+        down
     }
 }

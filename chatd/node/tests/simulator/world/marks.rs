@@ -1,9 +1,7 @@
 //! Rule 5: who is told what of whose messages has arrived.
 
-use chat_wire::ids::UserId;
-
 use super::World;
-use crate::person::name;
+use crate::person::user;
 
 impl World {
     /// Nothing is DELIVERED that its receiver has not acknowledged.
@@ -15,7 +13,7 @@ impl World {
                 let told = self.people[at].delivered_to(peer);
                 assert!(
                     told <= has,
-                    "DELIVERED before it was acknowledged: {at} to {other}, {told}, not {has}"
+                    "rule 5: DELIVERED before it was acknowledged, p{at} to p{other}\n{told}, not {has}"
                 );
             }
         }
@@ -35,5 +33,5 @@ impl World {
 }
 
 fn id(person: usize) -> u64 {
-    UserId::of("default", &name(person as u64)).0
+    user(person as u64).0
 }

@@ -101,7 +101,7 @@ fn the_last_copy_of_a_shard_without_a_leader_filled_the_log_of_its_node() {
     for at in [0, 2] {
         world.stop(at, |disk| disk.crash(1));
     }
-    world.stay_away.clear();
+    world.heal();
     world.run(2_000);
 }
 
@@ -112,20 +112,19 @@ fn a_log_that_copies_nothing_forward_is_found() {
 }
 
 fn chat_beside_a_shard_without_a_leader(bug: Option<Bug>) -> World {
-    let mut world = World::new(1, bug, 4);
+    let mut world = World::new(Scenario::by_hand(1, 4, &[]), bug);
     let acknowledged = |world: &World| {
         let people = world.people.iter();
         people.map(|person| person.acknowledged).sum::<u64>()
     };
-    let chat = |world: &mut World| (0..20_000).for_each(|_| world.turn(false, true));
+    let chat = |world: &mut World| world.chat(2_000);
     // Else all that each may have under way would soon be for the shard without a leader.
     for person in &mut world.people {
         person.keeps_to_itself = true;
     }
     chat(&mut world);
     for away in [1, 3] {
-        world.stop(away, SimulatedDisk::kill);
-        world.stay_away.push(away);
+        world.break_for_ever(away, liveness::Broken::Down);
     }
     // Shards 2 and 4, where four of five people are, have two copies left. A log has three mebibytes.
     for part in 0..20 {

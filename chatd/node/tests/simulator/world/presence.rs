@@ -5,9 +5,8 @@ use crate::person::{PEOPLE, Person};
 
 use super::World;
 
-/// Many signals find a queue of twelve full: several rounds of saying them again.
-const MOST_TO_AGREE: u64 = 20_000;
-const STEP_MS: u64 = 20;
+/// Several rounds of saying again whom one watches.
+const AGREE_MS: u64 = 100_000;
 
 impl World {
     /// Rule 9: everybody who stays sees who is there, if they have written to him.
@@ -17,14 +16,7 @@ impl World {
         if self.people[leaves].connected.is_some() {
             self.disconnect(leaves);
         }
-        for _ in 0..MOST_TO_AGREE {
-            if self.disagreement().is_none() {
-                return;
-            }
-            self.wait(STEP_MS);
-            self.turn(false, false);
-        }
-        panic!("{leaves} has left: {}", self.disagreement().unwrap());
+        self.until(AGREE_MS, false, |world| world.disagreement());
     }
 
     fn disagreement(&self) -> Option<String> {
@@ -41,7 +33,7 @@ impl World {
         let (of, who) = wrong.next()?;
         let [watcher, other] = [of, who].map(|at| &self.people[at as usize]);
         Some(format!(
-            "{of}, attached: {}, sees {who}: {}, attached: {}",
+            "rule 9: p{of}, attached: {}, sees p{who}: {}, attached: {}",
             is_there(watcher),
             watcher.sight.sees(who),
             is_there(other)

@@ -1,92 +1,121 @@
-//! When nothing is said any more everything comes to rest: then all that was acknowledged is where it belongs, and
-//! all copies are the same.
+//! When all is healed and nothing is said any more everything comes to rest: then all that was acknowledged is where it
+//! belongs, and all copies are the same.
 
-use std::collections::BTreeSet;
+use super::*;
+use crate::group;
 
-use chat_wire::ids::ShardId;
-
-use super::{MOST_TO_SETTLE, World};
-use crate::{
-    group,
-    happened::Event,
-    person::{PEOPLE, Person},
-    process::Process,
-};
+/// Everybody has everything after so long.
+const SETTLES_MS: u64 = 30_000;
 
 impl World {
-    /// Rule 5: what was acknowledged is with who sent it and with whom it was for.
-    pub(super) fn is_settled(&self) -> bool {
-        let has = |person: &Person, from: u64, to: u64, count: u64| {
-            person.last.get(&(from, to)).copied().unwrap_or(0) >= count
-        };
-        (0..PEOPLE).all(|from| {
-            let sender = &self.people[from as usize];
-            sender.is_quiet()
-                && (0..PEOPLE).all(|to| {
-                    let count = sender.sent_to(to);
-                    has(sender, from, to, count) && has(&self.people[to as usize], from, to, count)
-                })
-        }) && self.marks_agree()
-            && group::compare(&self.people).is_ok()
-    }
-
-    pub(super) fn compare(&mut self) {
-        let in_group = group::compare(&self.people).unwrap();
-        self.happened.times(Event::InGroup, in_group);
-        for from in 0..PEOPLE {
-            let sender = &self.people[from as usize];
-            assert!(sender.is_quiet(), "{from} cannot send any more");
-            for to in 0..PEOPLE {
-                let count = sender.sent_to(to);
+    pub(super) fn come_to_rest(&mut self) {
+        trace::heading("all nodes are healthy from here on, and nothing new is said");
+        self.heal();
+        self.until(SETTLES_MS, false, |world| world.unsettled());
+        self.happened
+            .times(Event::InGroup, group::compare(&self.people).unwrap());
+        for (from, sender) in (0..).zip(&self.people) {
+            for (&(to, number), msg_id) in sender.said.range(..(PEOPLE, 0)) {
                 for person in [sender, &self.people[to as usize]] {
-                    let has = person.last.get(&(from, to)).copied().unwrap_or(0);
-                    assert_eq!(has, count, "of {from} to {to}");
+                    assert!(
+                        person.heard.get(&(from, to, number)) == Some(msg_id),
+                        "rule 8: SENT named another msgId than message {number} of p{from} to p{to} has"
+                    );
                 }
             }
         }
-        assert!(self.marks_agree(), "marks are not what was acknowledged");
     }
 
-    /// The same log has written the same rows everywhere.
-    pub(super) fn agree_on_every_row(&mut self) {
-        let shards = self.nodes[0].config.shards;
-        let has_copy = |shard: u16| {
-            move |node: &&Process| {
-                let founding = node.config.founding.as_ref();
-                let mut voters = founding
-                    .map_or(&[][..], |all| &all[usize::from(shard)])
-                    .iter();
-                founding.is_none() || voters.any(|voter| voter.node == node.config.host.node.0)
+    fn unsettled(&self) -> Option<String> {
+        for (from, sender) in (0..).zip(&self.people) {
+            if !sender.is_quiet() {
+                return Some(format!("rule 10: a request of p{from} is never answered"));
             }
-        };
-        for _ in 0..MOST_TO_SETTLE {
-            let is_same = |shard| {
-                let with_copy = self.nodes.iter().filter(has_copy(shard));
-                let positions = with_copy.map(|node| node.applied(ShardId(shard)));
-                positions.collect::<BTreeSet<_>>().len() == 1
-            };
-            if (0..=shards).all(is_same) {
-                break;
+            for to in 0..PEOPLE {
+                let count = sender.sent_to(to);
+                for who in [from, to] {
+                    let has = self.people[who as usize]
+                        .last
+                        .get(&(from, to))
+                        .copied()
+                        .unwrap_or(0);
+                    if has != count {
+                        return Some(format!(
+                            "rule 1: p{who} has {has} of {count} messages of p{from} to p{to}"
+                        ));
+                    }
+                }
             }
-            self.turn(false, false);
         }
-        let far: Vec<_> = self.nodes.iter().map(Process::shards).collect();
-        for number in 0..=shards {
-            let shard = ShardId(number);
-            let mut with_copy = self.nodes.iter().filter(has_copy(number));
-            let rows = |node: &Process| (node.applied(shard), node.rows(shard));
-            let first = rows(with_copy.next().unwrap());
-            for node in with_copy {
-                let other = rows(node);
-                let mut pairs = first.1.iter().zip(&other.1);
-                let differs = pairs.find(|(one, other)| one != other);
+        if !self.marks_agree() {
+            return Some("rule 5: at rest marks are not what was acknowledged".into());
+        }
+        group::compare(&self.people)
+            .err()
+            .map(|wrong| format!("rule 6: {wrong}"))
+    }
+
+    /// Rules 1 and 2: a second device of each person is given the whole inbox, and it is what the first one was given.
+    pub(super) fn read_on_new_devices(&mut self) {
+        trace::heading("everybody reads everything on a new device");
+        (0..self.people.len()).for_each(|who| self.disconnect(who));
+        if self.scenario.has(Fault::Blackout) {
+            self.black_out();
+        }
+        self.away = None;
+        let second = self
+            .people
+            .iter()
+            .map(Person::with_another_device)
+            .collect();
+        let first = std::mem::replace(&mut self.people, second);
+        self.until(SETTLES_MS, false, |world| {
+            let mut pairs = first.iter().zip(&world.people);
+            let who =
+                pairs.position(|(first, second)| first.history.given != second.history.given)?;
+            Some(format!(
+                "rule 2: a new device of p{who} is not given what the first one was"
+            ))
+        });
+        (0..self.people.len()).for_each(|who| self.disconnect(who));
+        self.people = first;
+    }
+
+    /// The nodes with a copy of a shard, but for one whose disk rots.
+    fn whole_copies(&self, shard: ShardId) -> impl Iterator<Item = &Process> {
+        let all = self.placed[usize::from(shard.0)]
+            .iter()
+            .map(|at| &self.nodes[*at]);
+        all.filter(|node| !node.rots)
+    }
+
+    fn unfinished(&self, shard: ShardId) -> Option<String> {
+        let copies: Vec<_> = self
+            .whole_copies(shard)
+            .map(|node| node.status(shard))
+            .collect();
+        let far = |at: usize| copies[at].as_ref().map(|it| (it.applied, it.flushed));
+        if (0..copies.len()).any(|at| far(at).is_none() || far(at) != far(0)) {
+            return Some(format!("rest: a copy of shard {shard} never catches up"));
+        }
+        let waits = copies.iter().flatten().any(|it| it.outbox_entries > 0);
+        waits.then(|| format!("rest: an outbox of shard {shard} never empties"))
+    }
+
+    /// Rule 2: the same log has written the same rows everywhere.
+    pub(super) fn agree_on_every_row(&mut self) {
+        let shards = (0..=self.scenario.shards).map(ShardId);
+        self.until(SETTLES_MS, false, |world| {
+            shards.clone().find_map(|shard| world.unfinished(shard))
+        });
+        for shard in shards {
+            let mut copies = self.whole_copies(shard).map(|node| node.rows(shard));
+            let first = copies.next().unwrap();
+            for other in copies {
                 assert!(
                     other == first,
-                    "shard {shard} at {} and {}: {} and {} rows, {differs:?}: {far:#?}",
-                    first.0,
-                    other.0,
-                    first.1.len(),
-                    other.1.len(),
+                    "rule 2: copies of shard {shard} have other rows\n{:?}",
+                    first.iter().zip(&other).find(|(one, other)| one != other)
                 );
             }
         }

@@ -82,12 +82,7 @@ impl World {
 
     /// The node ends as it is asked to.
     fn finish(&mut self) {
-        let Some(running) = &mut self.nodes[0].running else {
-            return;
-        };
-        for queue in &mut running.to_workers {
-            queue.push_back(ToWorker::Finish);
-        }
+        self.nodes[0].finish();
         for _ in 0..5_000 {
             self.quiet(1);
             let Some(running) = &self.nodes[0].running else {
@@ -240,14 +235,7 @@ fn a_node_that_ends_in_order_or_is_short_of_memory_loses_nothing_and_no_room() {
                 world.finish();
             }
         }
-        world.nodes[0].disk.set_capacity(None);
-        for _ in 0..MOST_TO_SETTLE {
-            if world.is_settled() {
-                break;
-            }
-            world.turn(false, false);
-        }
-        world.compare();
+        world.come_to_rest();
         world.quiet(5_000);
         let node = &world.nodes[0].running.as_ref().unwrap().node;
         let cold = |worker: &chat_node::worker::Worker| worker.host().counters().cold_reads;
@@ -258,23 +246,6 @@ fn a_node_that_ends_in_order_or_is_short_of_memory_loses_nothing_and_no_room() {
         let log = &node.log;
         assert_eq!(log.lendable(), log.room().ready_bytes, "room is lost");
     }
-}
-
-/// Nothing was ever cold here, so the readers had nothing to do.
-#[test]
-fn the_simulator_gives_each_machine_work() {
-    let mut reads = 0;
-    for seed in 0..5 {
-        let mut world = World::plain(seed);
-        for _ in 0..20_000 {
-            world.turn(true, true);
-            reads += world.nodes[0]
-                .running
-                .as_ref()
-                .map_or(0, |running| running.to_read.len());
-        }
-    }
-    assert!(reads > 0, "no read was asked for");
 }
 
 /// Requests of one session, a message of so many bytes each.
@@ -387,7 +358,8 @@ fn whatever_rots_the_node_serves_again_when_all_losses_are_accepted() {
                 }
             }
             let down = world.open();
-            world.quiet(300);
+            // Some damage is found only when it is read.
+            world.quiet(if round > 3 { 3_000 } else { 300 });
             let stopped: Vec<_> = world.nodes[0]
                 .running
                 .iter()
@@ -419,7 +391,6 @@ fn whatever_rots_the_node_serves_again_when_all_losses_are_accepted() {
                 world.nodes[0].disk.kill();
             }
         }
-        world.quiet(3_000);
         let workers = &world.nodes[0].running.as_ref().unwrap().node.workers;
         for status in workers.iter().flat_map(|worker| worker.host().status()) {
             assert!(status.serves, "{status:?}");

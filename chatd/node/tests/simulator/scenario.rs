@@ -1,0 +1,194 @@
+//! What a seed chooses before its run begins: nodes, shards, sizes, and which faults there are.
+//!
+//! Each seed turns on about half of the faults (swarm testing): with all of them at once, a restart would soon
+//! clear away whatever another fault has left stuck.
+
+use std::fmt;
+
+use crate::chance::Chance;
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// Messages between replicas, and between shards, are lost.
+    Loss,
+    /// They come twice.
+    Duplication,
+    /// They pass each other.
+    Reordering,
+    /// A connection is slow for a while.
+    Delay,
+    /// A connection is reset.
+    Reset,
+    /// Nothing comes from one node to another.
+    OneWayCut,
+    /// A leader loses all other nodes, and keeps its clients.
+    Isolation,
+    /// A node that lives is taken for gone.
+    FalseAlarm,
+    /// At any effect on the disk: what was not synced is torn or lost.
+    PowerCut,
+    /// The same on all nodes at once.
+    Blackout,
+    /// SIGKILL: the page cache stays.
+    Kill,
+    /// SIGTERM: the node hands over what it leads, and ends.
+    Shutdown,
+    /// SIGSTOP, and SIGCONT later.
+    Pause,
+    SlowDisk,
+    /// No segment is written, while the log goes on and fills.
+    SlowFlush,
+    FullDisk,
+    /// A write or a sync fails.
+    FailedSync,
+    /// In the log or a segment of one node.
+    FlippedBit,
+    /// What is read next waits for the disk.
+    ColdPages,
+    /// By two seconds at most, forwards or back.
+    ClockJump,
+    /// By minutes: more than R38 allows for the order of question and answer.
+    FarClockJump,
+    /// A node gives away what it leads.
+    Transfer,
+    /// Sessions and shards find the queues of workers full.
+    ShortQueues,
+    /// People lose their connection, or look away.
+    Clients,
+}
+
+/// With the mean time between two of them, in ms; 0 for what lasts as long as there are faults.
+const FAULTS: [(Fault, u64); 24] = [
+    (Fault::Loss, 0),
+    (Fault::Duplication, 0),
+    (Fault::Reordering, 0),
+    (Fault::Delay, 3_000),
+    (Fault::Reset, 3_000),
+    (Fault::OneWayCut, 8_000),
+    (Fault::Isolation, 10_000),
+    (Fault::FalseAlarm, 10_000),
+    (Fault::PowerCut, 10_000),
+    (Fault::Blackout, 25_000),
+    (Fault::Kill, 15_000),
+    (Fault::Shutdown, 20_000),
+    (Fault::Pause, 12_000),
+    (Fault::SlowDisk, 8_000),
+    (Fault::FullDisk, 12_000),
+    (Fault::FailedSync, 12_000),
+    (Fault::FlippedBit, 8_000),
+    (Fault::ColdPages, 500),
+    (Fault::ClockJump, 8_000),
+    (Fault::FarClockJump, 15_000),
+    (Fault::Transfer, 5_000),
+    (Fault::ShortQueues, 0),
+    (Fault::Clients, 1_000),
+    (Fault::SlowFlush, 8_000),
+];
+
+/// A node that is alone waits for no election, so its faults come so many times as often.
+const ALONE_TIMES: u64 = 6;
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub(crate) struct Scenario {
+    pub(crate) seed: u64,
+    pub(crate) nodes: usize,
+    /// Without the system shard.
+    pub(crate) shards: u16,
+    /// Of each shard.
+    pub(crate) copies: usize,
+    /// The log's budget: so small that who is away for seconds is given segments.
+    pub(crate) log_files: u64,
+    /// So long a connection may be silent before its ends give it up.
+    pub(crate) silent_ms: u64,
+    /// Those that are turned on, as in [`FAULTS`].
+    pub(crate) faults: Vec<(Fault, u64)>,
+}
+
+impl Scenario {
+    /// Of ten seeds six have 3 nodes × 8 shards, one has 65 shards, and three have 1 to 7 nodes.
+    pub(crate) fn of(seed: u64) -> Self {
+        let mut chance = Chance::new(!seed);
+        let (nodes, shards) = match seed % 10 {
+            2 => (1, 4),
+            5 => (chance.pick(&[2, 4, 4]), 8),
+            8 => (chance.pick(&[5, 6, 7]), 8),
+            9 => (3, 64),
+            _ => (3, 8),
+        };
+        let mut faults = Vec::new();
+        for (fault, every_ms) in FAULTS {
+            let permille = match fault {
+                // No replica is repaired yet: the others have to be a majority.
+                Fault::FlippedBit if nodes < 3 => 0,
+                // Each of these excuses something from a rule.
+                Fault::FlippedBit | Fault::FarClockJump => 200,
+                _ => 500,
+            };
+            let times = match nodes {
+                1 if !matches!(fault, Fault::Pause | Fault::SlowDisk | Fault::Clients) => {
+                    ALONE_TIMES
+                }
+                _ => chance.pick(&[1, 1, 1, 3]),
+            };
+            if chance.permille(permille) {
+                faults.push((fault, every_ms / times));
+            }
+        }
+        Self {
+            seed,
+            nodes,
+            shards,
+            copies: if nodes >= 5 {
+                chance.pick(&[3, 5])
+            } else {
+                nodes.min(3)
+            },
+            log_files: if shards > 8 {
+                6
+            } else {
+                chance.pick(&[6, 6, 10])
+            },
+            silent_ms: chance.pick(&[500, 5_000]),
+            faults,
+        }
+    }
+
+    /// For tests that want one thing to happen: four shards, and these faults, often.
+    pub(crate) fn by_hand(seed: u64, nodes: usize, faults: &[Fault]) -> Self {
+        let chosen = FAULTS.iter().filter(|(fault, _)| faults.contains(fault));
+        Self {
+            seed,
+            nodes,
+            shards: 4,
+            copies: nodes.min(3),
+            log_files: 6,
+            silent_ms: 500,
+            faults: chosen
+                .map(|(fault, ms)| (*fault, ms / ALONE_TIMES))
+                .collect(),
+        }
+    }
+
+    pub(crate) fn has(&self, fault: Fault) -> bool {
+        self.faults.iter().any(|(on, _)| *on == fault)
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            seed,
+            nodes,
+            shards,
+            copies,
+            ..
+        } = self;
+        let faults: Vec<_> = self.faults.iter().map(|(fault, _)| fault).collect();
+        write!(
+            f,
+            "seed {seed}: {nodes} nodes, {shards} + 1 shards with {copies} copies, {faults:?}"
+        )
+    }
+}
