@@ -318,7 +318,9 @@ impl Peers {
             return false;
         };
         let mut link = lock(link);
-        if !link.is_whole() || !budget::has_room(&link.waiting, said) {
+        // The other node learns first that the link is whole, and asks: its answers wait for the way back.
+        let is_open = link.is_whole() || (link.hears && matches!(said, ToNode::Session(..)));
+        if !is_open || !budget::has_room(&link.waiting, said) {
             return false;
         }
         link.waiting.push(said);
@@ -455,6 +457,7 @@ impl Peers {
             return true;
         }
         *link.way(connection.way) = false;
+        link.waiting = Outgoing::default();
         false
     }
 

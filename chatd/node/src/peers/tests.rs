@@ -87,6 +87,21 @@ fn nothing_is_said_before_both_ways_stand_and_then_who_leads_what() {
     assert_eq!(written(&peers, out).unwrap(), [ToNode::Lives(1, 2)]);
 }
 
+/// The welcome was still on its way here: no link broke, so nobody asked again.
+#[test]
+fn an_answer_was_dropped_while_the_link_was_whole_at_the_other_end_only() {
+    let peers = Peers::new(A, [B]);
+    let answer = |shard| ToNode::Session(session(B), ToSession::NotLed(ShardId(shard)));
+    assert!(!peers.say(B, &answer(1)));
+    let first = peers.begins(B, Way::In);
+    assert!(peers.say(B, &answer(2)));
+    assert!(!peers.ended(first));
+    let _second = peers.begins(B, Way::In);
+    assert!(peers.say(B, &answer(3)));
+    let out = peers.begins(B, Way::Out);
+    assert_eq!(written(&peers, out).unwrap(), [answer(3)]);
+}
+
 /// An answer had no way back while one way was down, and who had asked waited for it for ever.
 #[test]
 fn a_link_breaks_with_either_of_its_ways_and_takes_the_other_along() {
