@@ -70,9 +70,9 @@ pub struct Metrics {
     /// Tokens that were checked, by the result.
     pub logins: Family<Reason, Counter>,
     /// Frames written to each other node.
-    pub peer_frames_sent: Family<Follower, Counter>,
+    pub peer_frames_sent: Family<Peer, Counter>,
     /// Their bytes, before TLS.
-    pub peer_bytes_sent: Family<Follower, Counter>,
+    pub peer_bytes_sent: Family<Peer, Counter>,
     /// Frames from clients.
     pub frames_received: Counter,
     /// Frames to clients.
@@ -98,7 +98,7 @@ pub struct Thread {
 
 /// Another node.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct Follower {
+pub struct Peer {
     /// In hexadecimal.
     pub node: String,
 }

@@ -5,7 +5,7 @@
 //! number. Who speaks another [`VERSION`] is refused before the first frame.
 //!
 //! Whoever speaks here is a node of the cluster, and trusted as one: what it says is decoded within the
-//! length of its frame, and not judged.
+//! length of its message, and not judged.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use chat_wire::ids::{NodeId, SessionId, ShardId};
@@ -22,7 +22,7 @@ use coded::Coded;
 
 /// Of all that is said between nodes.
 pub const VERSION: u32 = 6;
-/// Bytes of a frame at most: entries of a mebibyte, or one that is longer, and what stands around them.
+/// Bytes of a message at most: entries of a mebibyte, or one that is longer, and what stands around them.
 pub const MAX_FRAME_BYTES: usize = 64 * 1024 * 1024;
 /// A shorter payload is cheaper to copy than to share.
 const SHARED_BYTES: usize = 1024;
@@ -94,7 +94,7 @@ pub enum Segments {
 pub struct NoFrame;
 
 impl ToNode {
-    /// Writes a frame.
+    /// Writes a message behind its length.
     pub fn encode(&self, out: &mut BytesMut) {
         let at = out.len();
         out.put_u32_le(0);
@@ -127,7 +127,7 @@ impl ToNode {
         shared
     }
 
-    /// Takes the next whole frame from what has arrived.
+    /// Takes the next whole message from what has arrived.
     ///
     /// # Errors
     /// [`NoFrame`].

@@ -42,7 +42,7 @@ use super::{
 use crate::{
     folder::Folder,
     mailboxes::Sessions,
-    metrics::{Follower, Metrics},
+    metrics::{Metrics, Peer},
     shards::Shards,
     watch::Watch,
 };
@@ -375,7 +375,7 @@ impl Links {
         // Some sandboxes lack the option; the link works without it.
         #[cfg(target_os = "linux")]
         drop(socket2::SockRef::from(stream.get_ref().0).set_tcp_notsent_lowat(UNSENT_BYTES));
-        let to = Follower {
+        let to = Peer {
             node: format!("{:016x}", node.0),
         };
         let frames = self.metrics.peer_frames_sent.get_or_create(&to).clone();

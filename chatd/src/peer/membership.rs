@@ -2,9 +2,8 @@
 //!
 //! A node that is told to join waits. Somebody names the nodes, to any of them: the one with the lowest
 //! number gets a promise of each (`promise`), writes the founding record to its disk, and then it is so.
-//! Whoever lacks the record is offered it
-//! whenever a link to it is tried, by any node that has it: so nothing has to be remembered of what was
-//! cut off in the middle. A node takes one record, ever.
+//! Whoever lacks the record is offered it whenever a link to it is tried, by any node that has it: so nothing
+//! has to be remembered of what was cut off in the middle. A node takes one record, ever.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,6 @@
 //! A node promises itself to one founding at a time, durably: the file PROMISE. A founder writes its record only
 //! when all nodes have promised, and asks them in the order of their numbers. So of two foundings that share a
-//! node exactly one comes about.
+//! node at most one comes about.
 //!
 //! No time ends a promise. It ends when its founder says that it has neither that record nor that founding under
 //! way, which is so after a refusal and after a crash, and then for ever.

@@ -259,22 +259,15 @@ impl ShardReport {
     }
 
     fn new(thread: u32, status: ShardStatus) -> Self {
+        let named = |(node, lag): (NodeId, u64)| (hexadecimal(node), lag);
         Self {
             shard: status.shard.0,
             replica: format!("{:016x}", status.replica.0),
             thread,
             serves: status.serves,
             led_by: status.led_by.map(hexadecimal),
-            lags: status
-                .lags
-                .into_iter()
-                .map(|(node, lag)| (hexadecimal(node), lag))
-                .collect(),
-            lag_bytes: status
-                .lag_bytes
-                .into_iter()
-                .map(|(node, lag)| (hexadecimal(node), lag))
-                .collect(),
+            lags: status.lags.into_iter().map(named).collect(),
+            lag_bytes: status.lag_bytes.into_iter().map(named).collect(),
             elections: status.elections,
             transfers: status.transfers,
             read_rounds: status.read_rounds,
