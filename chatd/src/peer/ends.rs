@@ -3,11 +3,14 @@
 //! its disk has lost something: what it had acknowledged would be gone with its vote, so it is not heard. Nor is a
 //! second process of a node while the first is connected: the two would vote twice.
 //!
+//! A node that was away has not heard how far the others got. So whoever is told by one node that it has lost
+//! something links with none, until that one welcomes it.
+//!
 //! Known limits: each node says how far it is once a second, and that is written down every ten seconds.
 //! What was acknowledged later is not missed, if nobody else who has it is there.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -33,6 +36,8 @@ pub(super) struct Ends {
 #[derive(Default)]
 struct Known {
     nodes: BTreeMap<NodeId, Last>,
+    /// Those who know of more than this process has.
+    knows_more: BTreeSet<NodeId>,
     is_written: bool,
     write_at_ms: u64,
 }
@@ -95,6 +100,7 @@ impl Ends {
         let nodes = written.unwrap_or_default().into_iter().filter_map(node);
         let known = Known {
             nodes: nodes.collect(),
+            knows_more: BTreeSet::new(),
             is_written: !restored,
             write_at_ms: 0,
         };
@@ -145,6 +151,22 @@ impl Ends {
         let known = self.known();
         let last = known.nodes.get(&node);
         last.is_some_and(|last| last.is_another_that_lives(nonce))
+    }
+
+    /// A node has answered the greeting of this process.
+    pub(super) fn answered(&self, node: NodeId, answer: Answer) {
+        if answer == Answer::Lost {
+            self.known().knows_more.insert(node);
+        } else if answer == Answer::Welcome {
+            self.known().knows_more.remove(&node);
+        }
+    }
+
+    /// Whether this process has to stay away from a node, since others have found that it has lost something.
+    /// Those themselves are greeted again: they may have been put back, too.
+    pub(super) fn stays_away_from(&self, node: NodeId) -> bool {
+        let known = self.known();
+        !known.knows_more.is_empty() && !known.knows_more.contains(&node)
     }
 
     /// Writes down what is new, if it is time.
@@ -211,6 +233,24 @@ mod tests {
         assert_eq!(admit(&again, 2, 4, 900).err(), Some(Answer::Lost));
         admit(&again, 2, 6, 700).unwrap();
         admit(&open(&folder, true), 3, 1, 1).expect("all nodes were put back");
+    }
+
+    /// The two were a majority, and messages that the first one still had were overwritten there.
+    #[test]
+    fn an_older_copy_that_one_node_refused_voted_with_one_that_had_been_away() {
+        let folder = tempfile::tempdir().unwrap();
+        let (ends, away) = (open(&folder, false), NodeId(2));
+        assert!(!ends.stays_away_from(away));
+        for (node, answer) in [
+            (NODE, Answer::Lost),
+            (away, Answer::Welcome),
+            (NODE, Answer::Starting),
+        ] {
+            ends.answered(node, answer);
+            assert!(ends.stays_away_from(away) && !ends.stays_away_from(NODE));
+        }
+        ends.answered(NODE, Answer::Welcome);
+        assert!(!ends.stays_away_from(away));
     }
 
     /// The two took the link from each other, and both voted.

@@ -321,6 +321,7 @@ impl Links {
         if !shown.is_some_and(|shown| member.has_shown(&shown)) {
             return Err(io::Error::other("another node answers there"));
         }
+        self.has_lost_nothing(node)?;
         let greeting = Greeting {
             cluster: self.record.cluster,
             from: self.membership.node(),
@@ -330,6 +331,9 @@ impl Links {
         stream.write_all(&greeting.encode()).await?;
         stream.flush().await?;
         let answer = Answer::decode(stream.read_u8().await?);
+        if let Some(answer) = answer {
+            self.ends.answered(node, answer);
+        }
         if answer == Some(Answer::Joining) {
             let offered = self.membership.offer(place, &self.record).await;
             offered.map_err(|refused| io::Error::other(refused.text))?;
@@ -353,6 +357,17 @@ impl Links {
                 )))
             }
         }
+    }
+
+    /// Else it would vote with a node that does not know of the loss.
+    fn has_lost_nothing(&self, node: NodeId) -> io::Result<()> {
+        if self.ends.stays_away_from(node) {
+            let why = Answer::Lost.refusal().unwrap_or_default();
+            return Err(io::Error::other(format!(
+                "this node is refused by another one, and so links with none: {why}"
+            )));
+        }
+        Ok(())
     }
 
     /// Both connections of a link have to be with one process.
@@ -399,6 +414,7 @@ impl Links {
                 ));
             };
             self.is_heard(node, nonce)?;
+            self.has_lost_nothing(node)?;
             frames.inc();
             bytes.inc_by(frame.remaining() as u64);
             let written = async {
