@@ -202,7 +202,7 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
             entry_bytes: most_bytes,
             ..config.host.clone()
         });
-        Worker::new(host, Arc::clone(&room))
+        Worker::new(host, Arc::clone(&room), config.workers.max(1))
     };
     let mut workers: Vec<_> = (0..config.workers.max(1)).map(|_| worker()).collect();
     let count = workers.len();
