@@ -323,7 +323,8 @@ impl Peers {
         if !is_open || !budget::has_room(&link.waiting, said) {
             return false;
         }
-        link.waiting.push(said);
+        let instead = budget::instead_of_page(&link.waiting, said);
+        link.waiting.push(instead.as_ref().unwrap_or(said));
         let waker = link.waker.take();
         drop(link);
         wake(waker);

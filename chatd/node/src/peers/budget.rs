@@ -2,8 +2,12 @@
 //! class has a share of it: a follower that catches up fills the share of appends, and no request is refused for it.
 
 use chat_core::{
-    message::{Request, ToShard},
+    message::{Request, ToSession, ToShard},
     peer::ToNode,
+};
+use chat_wire::{
+    error::{Code, Refusal},
+    frame::Body,
 };
 
 use super::frames::{Class, Outgoing};
@@ -20,10 +24,38 @@ pub(super) const CONTROL_BYTES: usize = 4 * MIB;
 pub(super) const BULK_BYTES: usize = 12 * MIB;
 /// With so much data, events stay in their inboxes and the sessions there are behind; …
 const EVENT_BYTES: usize = 4 * MIB;
+/// … long pages are OVERLOADED; …
+const PAGE_BYTES: usize = 12 * MIB;
 /// … what shards say to each other stays in their outboxes; …
 const SHARD_BYTES: usize = 16 * MIB;
-/// … and requests are OVERLOADED.
+/// … and requests and all pages are OVERLOADED.
 pub(super) const REQUEST_BYTES: usize = 24 * MIB;
+
+/// A page is long from here on.
+const LONG_BYTES: usize = 32 * 1024;
+/// When a page that found no room is asked for again.
+const RETRY_MS: u32 = 200;
+
+/// What is said in the place of a page that has no room. A few bytes ask for one, so clients could fill the
+/// budget with them; and it has no effect, so it can be refused after it was read.
+pub(super) fn instead_of_page(waiting: &Outgoing, said: &ToNode) -> Option<ToNode> {
+    let ToNode::Session(session, ToSession::Answer { req, body }) = said else {
+        return None;
+    };
+    let is_page = matches!(
+        body,
+        Body::HistoryPage(_) | Body::ConversationsPage(_) | Body::MembersPage(_)
+    );
+    let bytes = waiting.bytes_of(Class::Data);
+    let is_full = bytes > REQUEST_BYTES || (bytes > PAGE_BYTES && body.encoded_len() >= LONG_BYTES);
+    (is_page && is_full).then(|| {
+        let refusal = Refusal {
+            retry_after_ms: Some(RETRY_MS),
+            ..Refusal::new(Code::Overloaded, "too many pages wait: try again")
+        };
+        ToNode::Session(*session, ToSession::Refused { req: *req, refusal })
+    })
+}
 
 /// Whether this may wait, too.
 pub(super) fn has_room(waiting: &Outgoing, said: &ToNode) -> bool {

@@ -2,6 +2,7 @@
 
 use bytes::{Buf as _, Bytes};
 use chat_core::peer::{NoFrame, Segments};
+use chat_wire::frame::{Body, ConversationsPage};
 
 use super::*;
 use crate::peers::{
@@ -76,6 +77,27 @@ fn no_class_waits_for_what_is_queued_of_the_others() {
         assert!(peers.say(B, &short(8)));
         assert_eq!(in_first_frame(&peers, to_b), [short(8)]);
     }
+}
+
+#[test]
+fn the_pages_of_one_user_ended_the_link_of_all() {
+    let page = |bytes| {
+        let body = Body::ConversationsPage(ConversationsPage {
+            next: Bytes::from(filling(bytes)),
+            ..ConversationsPage::default()
+        });
+        ToNode::Session(session(B), ToSession::Answer { req: 7, body })
+    };
+    let (peers, [to_b, ..]) = connected();
+    let (long, short, count) = (page(LONG), page(100), 2 * BUDGET_BYTES / LONG);
+    assert!((0..count).all(|_| peers.say(B, &long)));
+    assert!(peers.say(B, &short));
+    let heard = written(&peers, to_b).expect("the link stands");
+    assert!(heard[0] == long && heard[count] == short);
+    assert!(matches!(
+        &heard[count - 1],
+        ToNode::Session(_, ToSession::Refused { req: 7, refusal }) if refusal.code.retryable()
+    ));
 }
 
 /// The follower rejected it, and all entries in flight were sent again.
