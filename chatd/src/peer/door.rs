@@ -2,7 +2,7 @@
 //! link; some only ask or tell something once, which is how a cluster is founded.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Mutex, OnceLock, PoisonError},
     time::Duration,
 };
@@ -22,7 +22,7 @@ use hyper_util::{rt::TokioIo, service::TowerToHyperService};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::oneshot,
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
@@ -64,6 +64,24 @@ pub(crate) struct Door {
     warns_at_ms: Mutex<BTreeMap<&'static str, u64>>,
 }
 
+/// Handshakes under way, the oldest first. At the bound that one gives way: a node needs milliseconds, so whoever
+/// only holds connections open keeps none out.
+#[derive(Default)]
+struct Places(VecDeque<oneshot::Sender<()>>);
+
+impl Places {
+    /// One of so many. It is free when this is dropped, and taken away when this resolves.
+    fn take(&mut self, most: usize) -> oneshot::Receiver<()> {
+        self.0.retain(|place| !place.is_closed());
+        if self.0.len() >= most {
+            self.0.pop_front();
+        }
+        let (kept, place) = oneshot::channel();
+        self.0.push_back(kept);
+        place
+    }
+}
+
 impl Door {
     /// Lets them in from now on, for ever.
     #[must_use]
@@ -87,16 +105,17 @@ impl Door {
     }
 
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        let places = [STRANGERS, KNOWN].map(|places| Arc::new(Semaphore::new(places)));
+        let (mut known, mut strangers) = (Places::default(), Places::default());
         loop {
             let Ok((stream, address)) = listener.accept().await else {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             };
             // Whoever comes from where no node is must not take the places of those who do.
-            let known = self.membership.lookout().is_known(address.ip());
-            let Ok(place) = Arc::clone(&places[usize::from(known)]).try_acquire_owned() else {
-                continue;
+            let place = if self.membership.lookout().is_known(address.ip()) {
+                known.take(KNOWN)
+            } else {
+                strangers.take(STRANGERS)
             };
             let door = Arc::clone(&self);
             tokio::spawn(async move {
@@ -104,20 +123,22 @@ impl Door {
                     tracing::debug!(%address, %error, "no node has connected");
                 }
             });
+            // Whoever has given way needs a turn to close its socket.
+            tokio::task::yield_now().await;
         }
     }
 
-    async fn greet(&self, stream: TcpStream, place: OwnedSemaphorePermit) -> Result<()> {
+    async fn greet(&self, stream: TcpStream, place: oneshot::Receiver<()>) -> Result<()> {
         stream.set_nodelay(true)?;
         let tls = self.membership.certificates().current();
         let acceptor = TlsAcceptor::from(Arc::clone(&tls.server));
-        let mut stream = timeout(GREET, acceptor.accept(stream)).await??;
+        let mut stream = tokio::select! {
+            accepted = timeout(GREET, acceptor.accept(stream)) => accepted??,
+            _ = place => bail!("it has shown no certificate, and others came"),
+        };
         let protocol = stream.get_ref().1.alpn_protocol().map(<[u8]>::to_vec);
         match protocol.as_deref() {
-            Some(ONCE) => {
-                drop(place);
-                return timeout(ONCE_WITHIN, self.answer(stream)).await?;
-            }
+            Some(ONCE) => return timeout(ONCE_WITHIN, self.answer(stream)).await?,
             Some(_) => {}
             None => bail!("it has not said which version it speaks"),
         }
@@ -135,7 +156,6 @@ impl Door {
         };
         timeout(GREET, stream.write_all(&answer)).await??;
         timeout(GREET, stream.flush()).await??;
-        drop(place);
         if let Ok((links, heard)) = judged {
             links.hear(greeting.from, heard, stream).await;
         }
@@ -255,6 +275,20 @@ mod tests {
 
     use super::*;
     use crate::peer::membership::tests::{member, of};
+
+    #[test]
+    fn silent_connections_kept_a_node_out() {
+        use oneshot::error::TryRecvError::{Closed, Empty};
+
+        let mut places = Places::default();
+        let mut oldest = places.take(2);
+        drop(places.take(2));
+        let silent = places.take(2);
+        assert_eq!(oldest.try_recv(), Err(Empty));
+        let node = places.take(2);
+        let places_now = [oldest, silent, node].map(|mut place| place.try_recv());
+        assert_eq!(places_now, [Err(Closed), Err(Empty), Err(Empty)]);
+    }
 
     /// Its address had become another node's, with the same certificate: that one took what was for it.
     #[test]
