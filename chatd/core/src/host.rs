@@ -348,6 +348,21 @@ impl<S: ShardStore> Host<S> {
         self.at(to.shard, |shard, shared| shard.request(shared, to.request));
     }
 
+    /// Confirmed reads that have waited for their turn.
+    fn serve_confirmed(&mut self) {
+        self.shared.confirmed.begin_pass();
+        while let Some(to) = self.shared.confirmed.next(self.shared.now.mono_ms) {
+            if !self.leads(to.shard) {
+                self.shared.not_led(to.shard, &to.request);
+                continue;
+            }
+            self.at(to.shard, |shard, shared| {
+                let mut leading = shard.leading().expect("it leads");
+                leading.serve_read(shared, to.request);
+            });
+        }
+    }
+
     fn want_flush(&mut self, shard: ShardId) {
         self.at(shard, Shard::want_flush);
     }
@@ -363,6 +378,7 @@ impl<S: ShardStore> Host<S> {
 
     fn sessions_are_gone(&mut self, node: NodeId) {
         self.turns.forget_node(node);
+        self.shared.confirmed.forget_node(node);
         for (id, shard) in &mut self.shards {
             if shard.forget_node(&mut self.shared, node) {
                 self.dirty.insert(*id);
@@ -391,12 +407,13 @@ impl<S: ShardStore> Host<S> {
     /// Whether requests wait for their turn.
     #[must_use]
     pub fn has_requests_waiting(&self) -> bool {
-        self.turns.is_waiting()
+        self.turns.is_waiting() || self.shared.confirmed.is_waiting()
     }
 
     /// The longest that a request has waited for its turn since this was asked last, in ms.
     pub fn take_waited_ms(&mut self, now: Now) -> u64 {
-        self.turns.take_waited_ms(now.mono_ms)
+        let reads_ms = self.shared.confirmed.take_waited_ms(now.mono_ms);
+        self.turns.take_waited_ms(now.mono_ms).max(reads_ms)
     }
 
     /// While the disk is full nobody waits for what may be written much later.
@@ -428,6 +445,7 @@ impl<S: ShardStore> Host<S> {
         while let Some(to) = self.turns.next(now.mono_ms) {
             self.serve(to);
         }
+        self.serve_confirmed();
         self.hand_out(out);
         self.shared.apply_bytes = MAX_APPLY_BYTES;
         for _ in 0..MAX_PASSES {
@@ -597,7 +615,7 @@ impl<S: ShardStore> Host<S> {
         }
         if !self.dirty.is_empty()
             || !self.shared.effects.is_empty()
-            || self.turns.is_waiting()
+            || self.has_requests_waiting()
             || self.shared.cold_reads.has_next()
         {
             return Some(self.shared.now.mono_ms);

@@ -8,13 +8,15 @@ use super::{
     flushes::Gain,
     leader::Leading,
     queue::Waiter,
-    refusals::{disk_full, no_room},
+    refusals::{disk_full, no_room, too_many_reads},
     room::MAX_WAIT_MS,
     shared::Shared,
+    turns::Admitted,
 };
 use crate::{
     command::{Command, Flush},
     delivery::Wanted,
+    message::ToShard,
     shard::marks,
     store::{ShardStore, Unreadable},
 };
@@ -37,8 +39,17 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Answers the reads that may be answered, and asks the others for those that came since.
     fn read_confirmed(&mut self, shared: &mut Shared) {
-        for read in self.leader.confirmed.take(self.copy.applied) {
-            self.serve_read(shared, read);
+        let (shard, now_ms) = (self.copy.id, shared.now.mono_ms);
+        for request in self.leader.confirmed.take(self.copy.applied) {
+            match shared.confirmed.admit(ToShard { shard, request }, now_ms) {
+                Admitted::Now(to) => self.serve_read(shared, to.request),
+                Admitted::Later => {}
+                Admitted::Refused(refused) => {
+                    for to in refused {
+                        shared.refuse_request(&to.request, too_many_reads());
+                    }
+                }
+            }
         }
         if let Some(round) = self.leader.confirmed.ask(shared.now.mono_ms) {
             self.copy.replica.confirm(round);

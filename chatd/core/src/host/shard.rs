@@ -427,7 +427,10 @@ impl<S: ShardStore> Shard<S> {
     pub(super) fn request(&mut self, shared: &mut Shared, request: Request) {
         match request {
             Request::Attach(attach) => self.attach(shared, attach),
-            Request::Detach { session, .. } => self.detach(shared, session),
+            Request::Detach { session, user } => {
+                shared.confirmed.forget(user, |other| other == session);
+                self.detach(shared, session);
+            }
             request => match self.leading() {
                 Some(mut leading) => leading.request(shared, request),
                 None => self.not_led(shared, &request),

@@ -15,6 +15,7 @@ use super::{
     refusals::refused,
     room::{ENTRY_COST, Room},
     trail::Trail,
+    turns::Turns,
 };
 use crate::{
     message::{Now, Origin, Request, Says, ShardMessage, ToSession},
@@ -45,6 +46,8 @@ pub(super) struct Shared {
     pub(super) apply_bytes: usize,
     pub(super) trail: Arc<Trail>,
     pub(super) cold_reads: ColdReads,
+    /// Reads that a majority has confirmed. Their first turn only put them into a round: they take another to be done.
+    pub(super) confirmed: Turns,
     /// RECEIPTs to those who follow groups.
     pub(super) receipts: Pace,
     /// PRESENCE of those who come and go.
@@ -59,6 +62,7 @@ impl Shared {
             busy: Vec::new(),
             event_bytes: None,
             room: Room::new(ENTRY_COST),
+            confirmed: Turns::new(settings.turn_units, settings.pass_units),
             settings,
             now: Now::default(),
             disk_full: false,

@@ -191,7 +191,7 @@ impl Turns {
     }
 
     /// A session is over: nobody reads its answers, and what it would begin never ends.
-    fn forget(&mut self, user: UserId, is_over: impl Fn(SessionId) -> bool) {
+    pub(super) fn forget(&mut self, user: UserId, is_over: impl Fn(SessionId) -> bool) {
         if !self.waiting.contains_key(&user) {
             return;
         }

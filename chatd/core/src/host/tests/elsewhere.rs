@@ -257,6 +257,41 @@ fn a_leader_that_is_cut_off_answers_no_read() {
     );
 }
 
+/// Thousands of one user's pages were in memory at once, and whoever asked next waited for all of them.
+#[test]
+fn all_reads_that_a_round_had_confirmed_were_done_in_one_pass() {
+    const READS: u32 = 2_000;
+    let mut leads = OneOfThree::leads();
+    let ask = |leads: &mut OneOfThree, user, req| {
+        let request = Request::Read {
+            origin: Origin {
+                session: nth(user),
+                req,
+            },
+            user: UserId(user),
+            read: Read::Conversations {
+                cursor: Bytes::new(),
+                limit: 1,
+            },
+        };
+        let shard = ShardId(0);
+        leads
+            .host
+            .step(leads.now, ToHost::Session(ToShard { shard, request }));
+    };
+    (0..READS).for_each(|req| ask(&mut leads, 1, req));
+    // The first rounds are lost.
+    while leads.host.has_requests_waiting() {
+        leads.host.poll(leads.now, &mut Vec::new());
+    }
+    ask(&mut leads, 2, READS);
+    let passes: Vec<_> = (0..500).map(|_| leads.run(10)).collect();
+    assert!(passes.iter().all(|said| said.len() < 1_000));
+    assert_eq!(passes.iter().flatten().count(), READS as usize + 1);
+    let is_others = |said: &ToSession| matches!(said, ToSession::Answer { req: READS, .. });
+    assert!(passes.iter().flatten().take(1_000).any(is_others));
+}
+
 /// Followers are not looked at with each tick while they hear their leader.
 #[test]
 fn a_follower_asks_for_votes_after_the_timeout_and_at_once_if_the_leader_is_gone() {
