@@ -10,7 +10,7 @@ use crate::{peer::Survey, shards::ReplicaSummary};
 /// A follower that lacks so many entries does not keep up: under load some dozens are on their way.
 const BEHIND_ENTRIES: u64 = 1_000;
 
-/// Of a shard; of a cluster, that of its worst shard.
+/// Of a shard; of a cluster, that of its worst shard, and degraded at best while a link is cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Health {
@@ -160,5 +160,15 @@ mod tests {
         assert_eq!(stepped_down, (Unavailable, vec![Leaderless; 3]));
         let not_heard_here = seen([of_b(), Err("no link".into()), of_b()]);
         assert_eq!(not_heard_here.0, Degraded);
+    }
+
+    /// Whoever restarts one node after the other goes on when all is healthy.
+    #[test]
+    fn a_replica_that_has_not_caught_up_is_behind_however_little_it_lacks() {
+        let of_a = || says(2, Some("a"), 1);
+        let mut restarted = of_a().unwrap();
+        restarted.replicas.get_mut(&1).unwrap().caught_up = false;
+        let expected = (Degraded, vec![Leader, Follower, Behind]);
+        assert_eq!(seen([of_a(), of_a(), Ok(restarted)]), expected);
     }
 }

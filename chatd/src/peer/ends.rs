@@ -3,14 +3,13 @@
 //! its disk has lost something: what it had acknowledged would be gone with its vote, so it is not heard. Nor is a
 //! second process of a node while the first is connected: the two would vote twice.
 //!
-//! A node that was away has not heard how far the others got. So whoever is told by one node that it has lost
-//! something links with none, until that one welcomes it.
+//! What the refused process does then is in `standing`.
 //!
-//! Known limits: each node says how far it is once a second, and that is written down every ten seconds.
+//! Known limits: each node says how far it is four times a second, and that is written down every ten seconds.
 //! What was acknowledged later is not missed, if nobody else who has it is there.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -36,8 +35,6 @@ pub(super) struct Ends {
 #[derive(Default)]
 struct Known {
     nodes: BTreeMap<NodeId, Last>,
-    /// Those who know of more than this process has.
-    knows_more: BTreeSet<NodeId>,
     is_written: bool,
     write_at_ms: u64,
 }
@@ -100,7 +97,6 @@ impl Ends {
         let nodes = written.unwrap_or_default().into_iter().filter_map(node);
         let known = Known {
             nodes: nodes.collect(),
-            knows_more: BTreeSet::new(),
             is_written: !restored,
             write_at_ms: 0,
         };
@@ -151,22 +147,6 @@ impl Ends {
         let known = self.known();
         let last = known.nodes.get(&node);
         last.is_some_and(|last| last.is_another_that_lives(nonce))
-    }
-
-    /// A node has answered the greeting of this process.
-    pub(super) fn answered(&self, node: NodeId, answer: Answer) {
-        if answer == Answer::Lost {
-            self.known().knows_more.insert(node);
-        } else if answer == Answer::Welcome {
-            self.known().knows_more.remove(&node);
-        }
-    }
-
-    /// Whether this process has to stay away from a node, since others have found that it has lost something.
-    /// Those themselves are greeted again: they may have been put back, too.
-    pub(super) fn stays_away_from(&self, node: NodeId) -> bool {
-        let known = self.known();
-        !known.knows_more.is_empty() && !known.knows_more.contains(&node)
     }
 
     /// Writes down what is new, if it is time.
@@ -235,24 +215,6 @@ mod tests {
         admit(&open(&folder, true), 3, 1, 1).expect("all nodes were put back");
     }
 
-    /// The two were a majority, and messages that the first one still had were overwritten there.
-    #[test]
-    fn an_older_copy_that_one_node_refused_voted_with_one_that_had_been_away() {
-        let folder = tempfile::tempdir().unwrap();
-        let (ends, away) = (open(&folder, false), NodeId(2));
-        assert!(!ends.stays_away_from(away));
-        for (node, answer) in [
-            (NODE, Answer::Lost),
-            (away, Answer::Welcome),
-            (NODE, Answer::Starting),
-        ] {
-            ends.answered(node, answer);
-            assert!(ends.stays_away_from(away) && !ends.stays_away_from(NODE));
-        }
-        ends.answered(NODE, Answer::Welcome);
-        assert!(!ends.stays_away_from(away));
-    }
-
     /// The two took the link from each other, and both voted.
     #[test]
     fn a_second_process_of_a_node_was_heard_while_the_first_lived() {
@@ -276,5 +238,44 @@ mod tests {
             .unwrap();
         let ends = open(&folder, false);
         assert!(admit(&ends, 2, 1, 699).is_err() && admit(&ends, 2, 1, 700).is_ok());
+    }
+
+    /// A node whose disk is full cannot count its start, and the tail of a log may not be synced yet.
+    #[test]
+    fn a_node_is_heard_with_the_same_start_and_without_what_it_never_called_synced() {
+        let folder = tempfile::tempdir().unwrap();
+        let ends = open(&folder, false);
+        admit(&ends, 1, 5, 900).unwrap();
+        ends.heard(NODE, 700);
+        admit(&ends, 2, 5, 700).unwrap();
+    }
+
+    #[test]
+    fn a_new_process_and_a_restore_are_written_down_at_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let ends = open(&folder, false);
+        for start in [5, 6] {
+            admit(&ends, start, start, 0).unwrap();
+            ends.write(0).unwrap();
+        }
+        let older = || admit(&open(&folder, false), 1, 5, 0).err();
+        assert_eq!(older(), Some(Answer::Lost));
+        open(&folder, true).write(0).unwrap();
+        assert_eq!(older(), None);
+    }
+
+    #[test]
+    fn a_write_that_failed_is_tried_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let (ends, in_the_way) = (open(&folder, false), folder.path().join(FILE));
+        ends.heard(NODE, 700);
+        std::fs::create_dir(&in_the_way).unwrap();
+        assert!(ends.write(0).is_err());
+        std::fs::remove_dir(&in_the_way).unwrap();
+        ends.write(WRITTEN_EVERY_MS).unwrap();
+        assert_eq!(
+            admit(&open(&folder, false), 1, 1, 699).err(),
+            Some(Answer::Lost)
+        );
     }
 }

@@ -121,3 +121,22 @@ impl Promises {
             .map_err(|error| error.to_string())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// Else those who are promised to the first would take themselves to be free.
+    #[test]
+    fn an_attempt_that_waits_does_not_hide_the_one_under_way() {
+        let promises = Promises::default();
+        let attempt = |cluster: &str| promises.attempt(cluster.into()).now_or_never();
+        let first = attempt("a").unwrap();
+        assert!(attempt("b").is_none());
+        assert_eq!(promises.under_way().as_deref(), Some("a"));
+        drop(first);
+        assert_eq!(*promises.under_way(), None);
+    }
+}

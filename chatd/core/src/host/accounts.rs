@@ -346,4 +346,14 @@ mod tests {
             assert!(!account.is_new(&settings, now), "bucket {number}");
         }
     }
+
+    #[test]
+    fn devices_that_all_have_nothing_left_make_no_debt_at_a_new_leader() {
+        let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
+        let mut accounts = Accounts::default();
+        for device in (1..=5).map(|device| (UserId(1), DeviceId(device))) {
+            let allowance = accounts.begin(&settings, Now::default(), device, Some(0));
+            assert!(allowance.wait_ms <= 1, "{}", allowance.wait_ms);
+        }
+    }
 }

@@ -61,4 +61,14 @@ mod tests {
         }
         assert!((30..70).contains(&second_succeeds), "{second_succeeds}");
     }
+
+    /// Two that have split the votes must not do so in every term.
+    #[test]
+    fn the_others_wait_longer_than_the_planned_leader_and_differently_in_each_term() {
+        let voters = [1, 2, 3].map(|replica| PlacedReplica { replica, node: 0 });
+        let drawn = || (0..200).map(|term| timeout_ticks(&voters, ReplicaId(2), 7, term));
+        assert_eq!(drawn().min(), Some(ELECTION_TICKS + TICKS_APART));
+        // Raft ends the process at twice the timeout.
+        assert!(drawn().min() < drawn().max() && drawn().max() < Some(2 * ELECTION_TICKS));
+    }
 }

@@ -334,6 +334,70 @@ fn a_leader_whose_followers_had_ended_led_on() {
     assert!(!leader.is_leader());
 }
 
+/// The second member leads, and the first one is planned to.
+fn led_by_the_second() -> Group {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    group
+}
+
+#[test]
+fn a_leader_that_ends_is_succeeded_even_if_all_others_decline() {
+    let mut group = led_by_the_second();
+    (1..=MEMBERS).for_each(|id| group.member(id).replica.decline(true));
+    assert!(group.member(2).replica.hand_over(true));
+    group.settle(&[]);
+    assert!(group.member(3).replica.is_leader());
+}
+
+/// Who comes back later may lack much of the log, and nothing is proposed during a transfer.
+#[test]
+fn a_successor_that_answers_after_an_election_timeout_does_not_take_over() {
+    for (silent_ticks, takes_over) in [(HEARTBEAT_TICKS, true), (ELECTION_TICKS + 1, false)] {
+        let mut group = led_by_the_second();
+        assert!(group.member(2).replica.give_back());
+        for tick in 0..silent_ticks + HEARTBEAT_TICKS {
+            group.member(2).replica.tick();
+            group.take();
+            group
+                .on_their_way
+                .retain(|it| tick >= silent_ticks || it.to() != ReplicaId(1));
+            group.settle(&[]);
+        }
+        assert_eq!(group.member(1).replica.is_leader(), takes_over);
+    }
+}
+
+#[test]
+fn a_transfer_ends_with_the_process_of_the_successor_and_the_next_goes_to_another() {
+    let mut group = led_by_the_second();
+    assert!(group.member(2).replica.hand_over(true));
+    for _ in 0..10 {
+        group.take();
+        group.on_their_way.retain(|it| !it.hands_over());
+        group.deliver();
+    }
+    let leader = &mut group.member(2).replica;
+    assert!(leader.is_handing_over());
+    leader.voter_is_gone(ReplicaId(3));
+    assert!(!leader.is_handing_over() && leader.hand_over(true));
+    group.settle(&[]);
+    assert!(group.member(1).replica.is_leader());
+}
+
+/// Two that ask at once split the votes, and wait for an election timeout.
+#[test]
+fn the_second_in_the_succession_gives_the_first_its_time() {
+    let mut group = led_by_the_second();
+    group.member(3).replica.voter_is_gone(ReplicaId(2));
+    for tick in 0..=election::TICKS_APART {
+        group.member(3).replica.tick();
+        group.take();
+        assert_eq!(group.on_their_way.is_empty(), tick < election::TICKS_APART);
+    }
+}
+
 /// It lacked no more than the last entry that was gone, and was never offered segments.
 #[test]
 fn who_needs_the_entry_right_before_a_log_is_behind() {

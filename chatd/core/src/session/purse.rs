@@ -363,4 +363,23 @@ mod tests {
         purse.spent_before(&limits, now, -1_000_000);
         assert_eq!(purse.passes(&limits, now), Ok(()));
     }
+
+    #[test]
+    fn a_new_leader_hears_of_less_only_while_the_users_bucket_was_empty_lately() {
+        let limits = Limits::default();
+        let at = |mono_ms| Now {
+            mono_ms,
+            ..Now::default()
+        };
+        let mut purse = Purse::new(&limits, at(1_000));
+        let full = purse.left(&limits, at(1_000));
+        // As with each attachment.
+        purse.wait(at(1_000), Wait::User, 0);
+        assert_eq!(purse.left(&limits, at(1_000)), full);
+        purse.wait(at(1_000), Wait::User, 500);
+        assert_eq!(purse.left(&limits, at(1_000)), 0);
+        purse.wait(at(1_100), Wait::User, 0);
+        assert_eq!(purse.left(&limits, at(1_100)), 0);
+        assert_eq!(purse.left(&limits, at(100_000)), full);
+    }
 }

@@ -322,6 +322,40 @@ fn a_follower_asks_for_votes_after_the_timeout_and_at_once_if_the_leader_is_gone
     }
 }
 
+#[test]
+fn a_leader_sends_a_heartbeat_every_300_ms() {
+    const HEARTBEAT: u8 = 5;
+    let mut leads = OneOfThree::leads();
+    leads.told.clear();
+    leads.run(3_000);
+    leads.told.retain(|told| *told == HEARTBEAT);
+    assert_eq!(leads.told.len(), 10);
+}
+
+#[test]
+fn a_sixteenth_of_the_shards_goes_back_at_a_time_and_at_least_one() {
+    for (ranges, at_once) in [(1, 1), (32, 3)] {
+        let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(ranges)));
+        let (mut host, now) = (Host::new(settings), Now::default());
+        for shard in (0..=ranges).map(ShardId) {
+            let store = MemoryStore::with_voters(&[2, 1, 3].map(ReplicaId));
+            host.add_shard(shard, ReplicaId(1), store, now).unwrap();
+        }
+        let mut leads = OneOfThree {
+            host,
+            now,
+            is_cut_off: false,
+            told: Vec::new(),
+        };
+        // They are elected in the second second, and lead for ten before they give back.
+        for (ms, transfers) in [(11_000, 0), (1_500, at_once)] {
+            leads.run(ms);
+            let begun: u64 = leads.host.status().iter().map(|it| it.transfers).sum();
+            assert_eq!(begun, transfers);
+        }
+    }
+}
+
 /// Each fits the log alone. The reserve is for what frees room.
 #[test]
 fn entries_of_another_leader_take_no_more_room_together_than_there_is() {

@@ -222,3 +222,47 @@ fn a_link_that_refuses_what_comes_once_ends() {
     assert!(!peers.say(B, &data(1)));
     assert!(written(&peers, to_b).is_none() && peers.ended(to_b));
 }
+
+/// As a follower gets them that catches up. Long payloads are shared, and short ones copied.
+#[test]
+fn an_append_of_many_entries_arrives_whole_through_vectored_writes() {
+    let mut bytes = BytesMut::new();
+    of_replica(SHARD, (1, NUMBERS), None).encode(&mut bytes);
+    // It ends with the count of its entries.
+    bytes.truncate(bytes.len() - 4);
+    bytes.put_u32_le(5);
+    for (position, length) in (1..).zip([2_000_u32, 3_000, 10, 4_000, 20]) {
+        bytes.put_u64_le(position);
+        bytes.put_u64_le(1);
+        bytes.put_u8(0);
+        bytes.put_u32_le(length);
+        bytes.put_slice(&filling(length as usize));
+    }
+    let length = u32::try_from(bytes.len() - 4).unwrap();
+    bytes[..4].copy_from_slice(&length.to_le_bytes());
+    let said = ToNode::decode(&mut bytes).unwrap().unwrap();
+
+    let (peers, [to_b, ..]) = connected();
+    assert!(peers.say(B, &said));
+    let (mut frame, mut arrived) = (frame(&peers, to_b).unwrap(), BytesMut::new());
+    while frame.has_remaining() {
+        let (mut slices, before) = ([std::io::IoSlice::new(&[]); 3], arrived.len());
+        let filled = frame.chunks_vectored(&mut slices);
+        slices[..filled].iter().for_each(|it| arrived.put_slice(it));
+        frame.advance(arrived.len() - before);
+    }
+    assert!(Incoming::default().decode(&mut arrived) == Ok(Some(said)));
+}
+
+#[test]
+fn a_frame_that_lacks_its_last_byte_waits_for_it() {
+    let (peers, [to_b, ..]) = connected();
+    assert!(peers.say(B, &data(30)));
+    let mut frame = frame(&peers, to_b).unwrap();
+    let (mut incoming, mut arrived) = (Incoming::default(), BytesMut::new());
+    while frame.has_remaining() {
+        assert_eq!(incoming.decode(&mut arrived), Ok(None));
+        arrived.put_u8(frame.get_u8());
+    }
+    assert_eq!(incoming.decode(&mut arrived), Ok(Some(data(30))));
+}
