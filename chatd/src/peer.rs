@@ -16,6 +16,8 @@ mod membership;
 mod promise;
 mod reach;
 pub(crate) mod record;
+mod silence;
+mod standing;
 mod survey;
 
 pub(crate) use certificate::{Certificates, Files};
@@ -26,4 +28,4 @@ pub(crate) use link::Links;
 pub(crate) use lookout::{Card, Wishes};
 pub(crate) use membership::Membership;
 pub(crate) use record::Record;
-pub(crate) use survey::{Survey, survey};
+pub(crate) use survey::{Survey, note_cuts, survey};

@@ -208,6 +208,17 @@ impl Admin {
         membership.filter(|membership| membership.record().is_none())
     }
 
+    /// The answer while there are no shards. `chatctl` knows a joining node by these words.
+    fn not_open(&self) -> (StatusCode, String) {
+        let why = match self.joining() {
+            Some(_) => {
+                "this node waits to be named as one of a cluster: chatctl cluster bootstrap\n"
+            }
+            None => "the data directory is being opened and its log read\n",
+        };
+        (StatusCode::SERVICE_UNAVAILABLE, why.into())
+    }
+
     /// The data directory is open. Only the first time counts.
     pub(crate) fn opened(&self, shards: Shards) {
         // There is one data directory.
@@ -329,15 +340,9 @@ async fn healthz(State(admin): State<Arc<Admin>>) -> (StatusCode, String) {
     (StatusCode::SERVICE_UNAVAILABLE, lines.collect())
 }
 
-const OPENING: &str = "the data directory is being opened and its log read\n";
-
 async fn readyz(State(admin): State<Arc<Admin>>) -> (StatusCode, String) {
-    if admin.joining().is_some() {
-        let waits = "this node waits to be named as one of a cluster: chatctl cluster bootstrap\n";
-        return (StatusCode::SERVICE_UNAVAILABLE, waits.into());
-    }
     let Some(status) = admin.status().await else {
-        return (StatusCode::SERVICE_UNAVAILABLE, OPENING.into());
+        return admin.not_open();
     };
     let draining = admin.draining.load(Ordering::Relaxed);
     match unready(&status, draining, admin.authenticator.has_keys()) {
@@ -389,10 +394,14 @@ async fn cluster(State(admin): State<Arc<Admin>>) -> Response {
     }
     let (status, mut survey) = tokio::join!(admin.status(), admin.survey());
     let (Some(status), Some(shards)) = (status, admin.shards.get()) else {
-        return (StatusCode::SERVICE_UNAVAILABLE, OPENING).into_response();
+        return admin.not_open().into_response();
     };
     survey.insert(status.node.clone(), Ok(shards.summary(&status)));
     let record = admin.membership.get().and_then(|of| of.record());
+    let is_cut = record
+        .as_ref()
+        .is_some_and(|it| peer::note_cuts(&mut survey, &it.nodes));
+    let at_best = is_cut.then_some(Health::Degraded);
     let placement: Vec<Vec<String>> = match &record {
         Some(record) => {
             let number = |replica: &PlacedReplica| format!("{:016x}", replica.node);
@@ -433,7 +442,7 @@ async fn cluster(State(admin): State<Arc<Admin>>) -> Response {
     let cluster = Cluster {
         cluster: record.as_ref().map(|record| record.number()),
         name: record.as_ref().map(|record| &*record.name),
-        health: groups.iter().map(|group| group.health).max(),
+        health: groups.iter().map(|group| group.health).chain(at_best).max(),
         nodes: members.map(other).collect(),
         groups: &groups,
         own: admin.own(&status),
@@ -450,7 +459,7 @@ async fn node(State(admin): State<Arc<Admin>>) -> Response {
 
 async fn segments(State(admin): State<Arc<Admin>>, Path(shard): Path<u16>) -> Response {
     let Some(shards) = admin.shards.get() else {
-        return (StatusCode::SERVICE_UNAVAILABLE, OPENING).into_response();
+        return admin.not_open().into_response();
     };
     let Some(membership) = admin.membership.get() else {
         let alone = "this node is alone: its shards have no other copies\n";
@@ -471,7 +480,7 @@ async fn segments(State(admin): State<Arc<Admin>>, Path(shard): Path<u16>) -> Re
 
 async fn registry(State(admin): State<Arc<Admin>>) -> Response {
     let Some(shards) = admin.shards.get().cloned() else {
-        return (StatusCode::SERVICE_UNAVAILABLE, OPENING).into_response();
+        return admin.not_open().into_response();
     };
     let read = tokio::task::spawn_blocking(move || shards.registry()).await;
     match read.unwrap_or_else(|error| Err(error.to_string())) {

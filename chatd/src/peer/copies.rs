@@ -53,7 +53,7 @@ pub(crate) async fn copies(
             let told = timeout(WITHIN, get(membership, member, &path)).await;
             told.unwrap_or_else(|late| Err(late.to_string()))
         } else {
-            Err(why_unlinked(membership, member))
+            Err(why_unlinked(membership, member).await)
         };
         ShardCopy {
             node: member.node.clone(),

@@ -251,7 +251,7 @@ async fn promise(
 
 async fn summary(State(links): State<Option<Arc<Links>>>) -> Response {
     let summary = match links {
-        Some(links) => survey::summary(links.shards()).await,
+        Some(links) => survey::summary(links.membership(), links.shards()).await,
         None => Err("it starts".into()),
     };
     let summary = summary.map_err(|why| (StatusCode::SERVICE_UNAVAILABLE, why));

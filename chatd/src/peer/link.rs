@@ -38,6 +38,8 @@ use super::{
     lives::Lives,
     membership::Membership,
     record::{Member, Record},
+    silence::{BEAT, Silence},
+    standing::Standing,
 };
 use crate::{
     folder::Folder,
@@ -52,9 +54,9 @@ const AGAIN: Duration = Duration::from_millis(100);
 /// The same if it has no address, or answers as another one.
 const SELDOM: Duration = Duration::from_secs(1);
 /// For a connection and its handshake.
-const CONNECT: Duration = Duration::from_secs(5);
-/// Whoever says nothing for so long is gone, and its connections with it.
-const SILENT: Duration = Duration::from_secs(5);
+const CONNECT: Duration = Duration::from_secs(2);
+/// Whoever takes no frame for so long is gone, and its connections with it.
+const WRITE: Duration = Duration::from_secs(5);
 /// What a full queue has not taken is offered again.
 const OFFER_AGAIN: Duration = Duration::from_millis(10);
 /// Sessions are told of new leaders so often at most: each time all of them are looked at.
@@ -78,7 +80,7 @@ pub struct Links {
     lives: Arc<Lives>,
     ends: Arc<Ends>,
     metrics: Arc<Metrics>,
-    process: Process,
+    standing: Standing,
 }
 
 /// A node is heard over one connection at a time.
@@ -129,6 +131,8 @@ impl Links {
         let ends = Arc::new(Ends::open(folder, restored)?);
         let own = membership.node();
         let others = record.members().filter(|(node, _)| *node != own);
+        let folder = Folder::open(membership.folder())?;
+        let standing = Standing::open(folder, process, peers.others().collect(), restored)?;
         let links = Arc::new(Self {
             peers: Arc::clone(peers),
             shards: shards.clone(),
@@ -139,12 +143,13 @@ impl Links {
             lives: Arc::new(Lives::new(Arc::clone(&ends))),
             ends,
             metrics: Arc::clone(metrics),
-            process,
+            standing,
         });
         tokio::spawn(watch.task("leaders", Arc::clone(&links).tell_moved()));
         let lives = Arc::clone(&links.lives);
         let tells = lives.tell(Arc::clone(peers), shards.clone());
         tokio::spawn(watch.task("lives", tells));
+        tokio::spawn(watch.task("ends", Arc::clone(&links.lives).write_ends()));
         for node in links.ears.keys() {
             tokio::spawn(watch.task("peer", Arc::clone(&links).connect(*node)));
         }
@@ -158,7 +163,12 @@ impl Links {
 
     /// The boot nonce of this process.
     pub(super) const fn nonce(&self) -> u64 {
-        self.process.nonce
+        self.standing.process().nonce
+    }
+
+    /// With whom this node is a cluster.
+    pub(super) fn membership(&self) -> &Membership {
+        &self.membership
     }
 
     /// The shards of this node.
@@ -226,6 +236,7 @@ impl Links {
         ear: &mut Ear,
     ) -> Result<()> {
         let (mut incoming, mut arrived) = (Incoming::default(), BytesMut::new());
+        let mut silence = Silence::new();
         loop {
             while let Some(said) = incoming.decode(&mut arrived)? {
                 if let Some(said) = self.lives.hear(node, said) {
@@ -243,12 +254,9 @@ impl Links {
             if arrived.capacity() - arrived.len() < READ_BYTES / 8 {
                 arrived.reserve(READ_BYTES);
             }
-            let within = if waits { OFFER_AGAIN } else { SILENT };
-            match timeout(within, stream.read_buf(&mut arrived)).await {
-                Ok(Ok(0)) => return Ok(()),
-                Ok(read) => drop(read?),
-                Err(_) if waits => {}
-                Err(_) => bail!("it has said nothing for {} s", SILENT.as_secs()),
+            let within = if waits { OFFER_AGAIN } else { BEAT };
+            if !silence.read(stream, &mut arrived, within).await? {
+                return Ok(());
             }
         }
     }
@@ -263,7 +271,7 @@ impl Links {
         let member = self.record.member(node).expect("its links are to members");
         let mut was_there = false;
         loop {
-            let greeted = match self.dial(node, member).await {
+            let greeted = match self.admitted(node, member).await {
                 Ok(greeted) => greeted,
                 Err(error) => {
                     // It has ended, and nobody listens any more where it did.
@@ -292,19 +300,42 @@ impl Links {
         }
     }
 
+    /// A connection over which this process may speak.
+    async fn admitted(&self, node: NodeId, member: &Member) -> io::Result<Greeted> {
+        let mut has_answered = false;
+        let dialled = self.dial(node, member, &mut has_answered).await;
+        if !has_answered {
+            self.standing.tried(node, None);
+        }
+        let greeted = dialled?;
+        self.standing.judged().await;
+        self.has_lost_nothing(node)?;
+        Ok(greeted)
+    }
+
     /// Tries all addresses that the node's name has: one that has moved may be at a new one.
-    async fn dial(&self, node: NodeId, member: &Member) -> io::Result<Greeted> {
+    async fn dial(
+        &self,
+        node: NodeId,
+        member: &Member,
+        has_answered: &mut bool,
+    ) -> io::Result<Greeted> {
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for address in self.membership.lookout().resolve(&member.address).await? {
             let tls = self.membership.certificates().current();
             let connected = async {
                 let stream = dial(address, Arc::clone(&tls.link)).await?;
-                self.greet(node, member, address, stream).await
+                self.greet(node, member, address, stream, has_answered)
+                    .await
             };
             match timeout(CONNECT, connected).await {
                 Ok(Ok(greeted)) => return Ok(greeted),
                 Ok(Err(error)) => last = in_words(error),
-                Err(late) => last = late.into(),
+                Err(_) => {
+                    last = io::Error::other(
+                        "nothing answers there: see to that machine and the network",
+                    )
+                }
             }
         }
         Err(last)
@@ -316,6 +347,7 @@ impl Links {
         member: &Member,
         place: SocketAddr,
         mut stream: client::TlsStream<TcpStream>,
+        has_answered: &mut bool,
     ) -> io::Result<Greeted> {
         let shown = Shown::by(stream.get_ref().1);
         if !shown.is_some_and(|shown| member.has_shown(&shown)) {
@@ -326,14 +358,13 @@ impl Links {
             cluster: self.record.cluster,
             from: self.membership.node(),
             to: node,
-            process: self.process,
+            process: self.standing.process(),
         };
         stream.write_all(&greeting.encode()).await?;
         stream.flush().await?;
         let answer = Answer::decode(stream.read_u8().await?);
-        if let Some(answer) = answer {
-            self.ends.answered(node, answer);
-        }
+        *has_answered = true;
+        self.standing.tried(node, answer);
         if answer == Some(Answer::Joining) {
             let offered = self.membership.offer(place, &self.record).await;
             offered.map_err(|refused| io::Error::other(refused.text))?;
@@ -361,7 +392,7 @@ impl Links {
 
     /// Else it would vote with a node that does not know of the loss.
     fn has_lost_nothing(&self, node: NodeId) -> io::Result<()> {
-        if self.ends.stays_away_from(node) {
+        if self.standing.stays_away_from(node) {
             let why = Answer::Lost.refusal().unwrap_or_default();
             return Err(io::Error::other(format!(
                 "this node is refused by another one, and so links with none: {why}"
@@ -421,7 +452,7 @@ impl Links {
                 writer.write_all_buf(&mut frame).await?;
                 writer.flush().await
             };
-            timeout(SILENT, written).await??;
+            timeout(WRITE, written).await??;
         }
     }
 }

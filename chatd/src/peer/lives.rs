@@ -1,7 +1,7 @@
-//! What nodes tell each other each second, whatever else they do: that they live, what time it is there, how far their
+//! What nodes tell each other four times a second, whatever else they do: that they live, what time it is there, how far their
 //! logs are and whom they reach. From that a node knows whether others had better lead.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use chat_core::peer::ToNode;
 use chat_node::peers::Peers;
@@ -11,11 +11,12 @@ use super::{
     clocks::{self, Clocks},
     ends::Ends,
     reach::Reach,
+    silence::BEAT,
 };
 use crate::{clock, shards::Shards};
 
-/// It is said so often.
-const TELLS: Duration = Duration::from_secs(1);
+/// What is not urgent is done once in so many beats.
+const SELDOM: u32 = 4;
 
 /// See the module.
 pub(super) struct Lives {
@@ -54,41 +55,61 @@ impl Lives {
 
     /// Tells all others, for ever. While this node's clock is wrong, or somebody out of reach, others lead, if they can.
     pub(super) async fn tell(self: Arc<Self>, peers: Arc<Peers>, shards: Shards) {
-        let (mut was_wrong, mut was_cut_off) = (false, false);
-        loop {
-            tokio::time::sleep(TELLS).await;
+        let (mut is_wrong, mut was_cut_off) = (false, false);
+        for beat in (1..=SELDOM).cycle() {
+            tokio::time::sleep(BEAT).await;
             let (now, linked) = (clock::system(), peers.linked());
-            for node in peers.others() {
-                let lives = ToNode::Lives(now.unix_ms, shards.log_end());
-                peers.say(node, &lives);
-                peers.say(node, &ToNode::Reaches(linked.clone()));
+            peers.at_once(|| {
+                for node in peers.others() {
+                    peers.say(node, &ToNode::Lives(now.unix_ms, shards.log_end()));
+                    peers.say(node, &ToNode::Reaches(linked.clone()));
+                }
+            });
+            if beat == SELDOM {
+                is_wrong = self.is_clock_wrong(is_wrong, &shards);
             }
-            let ahead_ms = self.clocks.ahead_ms(now);
-            // One at the limit would be right and wrong in turns.
-            let limit_ms = clocks::WRONG_MS / (1 + u64::from(was_wrong));
-            let is_wrong = ahead_ms.unsigned_abs() > limit_ms;
-            if is_wrong != was_wrong {
-                tracing::warn!(
-                    ahead_ms,
-                    is_wrong,
-                    "this node's clock against those of the others: see to its NTP"
-                );
-            }
-            clock::correct(is_wrong.then_some((now, ahead_ms)));
-            shards.note_clock_ahead(ahead_ms);
             let nodes = 1 + peers.others().count();
             let is_cut_off = self.reach.is_cut_off(now.mono_ms, &linked, nodes);
-            if is_cut_off != was_cut_off {
+            if is_cut_off && !was_cut_off {
                 tracing::warn!(
-                    is_cut_off,
                     "others reach a node that this one does not: see `chatctl cluster nodes` here, and the network between the two"
                 );
+            } else if was_cut_off && !is_cut_off {
+                tracing::info!("this node misses none any more that others reach");
             }
-            shards.better_not_lead(is_wrong || is_cut_off);
+            if beat == SELDOM || is_cut_off != was_cut_off {
+                shards.better_not_lead(is_wrong || is_cut_off);
+            }
             peers.note_cut_off(self.reach.others_may_lead(&linked, nodes));
-            (was_wrong, was_cut_off) = (is_wrong, is_cut_off);
+            was_cut_off = is_cut_off;
+        }
+    }
+
+    /// Compares the clocks, and dates by those of the others if this one is wrong.
+    fn is_clock_wrong(&self, was_wrong: bool, shards: &Shards) -> bool {
+        let now = clock::system();
+        let ahead_ms = self.clocks.ahead_ms(now);
+        // One at the limit would be right and wrong in turns.
+        let limit_ms = clocks::WRONG_MS / (1 + u64::from(was_wrong));
+        let is_wrong = ahead_ms.unsigned_abs() > limit_ms;
+        if is_wrong != was_wrong {
+            tracing::warn!(
+                ahead_ms,
+                is_wrong,
+                "this node's clock against those of the others: see to its NTP"
+            );
+        }
+        clock::correct(is_wrong.then_some((now, ahead_ms)));
+        shards.note_clock_ahead(ahead_ms);
+        is_wrong
+    }
+
+    /// Writes down how far the others are, for ever. A task of its own: a slow disk must not make this node silent.
+    pub(super) async fn write_ends(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(BEAT * SELDOM).await;
             let ends = Arc::clone(&self.ends);
-            let written = tokio::task::spawn_blocking(move || ends.write(now.mono_ms)).await;
+            let written = tokio::task::spawn_blocking(move || ends.write(clock::mono_ms())).await;
             if let Ok(Err(error)) = written {
                 tracing::warn!(%error, "how far the others' logs are is not written down");
             }

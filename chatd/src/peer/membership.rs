@@ -156,7 +156,15 @@ impl Membership {
 
     async fn found_now(&self, named: &[String]) -> Result<Arc<Record>, Refused> {
         if let Some(record) = self.record() {
-            return same(&self.own.name, record, named);
+            let record = same(&self.own.name, record, named)?;
+            try_join_all(
+                record
+                    .nodes
+                    .iter()
+                    .map(|member| self.is_not_replaced(member)),
+            )
+            .await?;
+            return Ok(record);
         }
         let places = self.lookout.seen().await;
         let others = places
@@ -209,6 +217,20 @@ impl Membership {
         }
         let record = self.carry_out(&chosen).await?;
         same(&self.own.name, record, named)
+    }
+
+    /// Who calls again for a node that has lost its directory must not be told that it is done.
+    async fn is_not_replaced(&self, member: &Member) -> Result<(), Refused> {
+        let there = self.lookout.at(&member.address).await;
+        if there.is_empty() || there.iter().any(|(_, card)| card.node == member.node) {
+            return Ok(());
+        }
+        let text = format!(
+            "the cluster was founded before, with node {} at {}. Another one answers there now, and stays out: \
+             put back the data directory that it had; a node cannot be replaced yet",
+            member.node, member.address
+        );
+        Err(refused(StatusCode::CONFLICT, text))
     }
 
     /// Founds a cluster of these nodes, this one first. Returns this node's record: another call may have been faster.

@@ -11,9 +11,11 @@ use chat_wire::ids::NodeId;
 
 /// What was heard longer ago counts no more.
 const HEARD_WITHIN_MS: u64 = 5_000;
-/// A link that has been gone for less is being made again: a node that starts is not reached by all at once, and some
-/// addresses of its name may have to be given up first.
-const GONE_MS: u64 = 15_000;
+/// A link has broken: by then it is made again, or the others have said that they miss that node, too.
+const BROKEN_MS: u64 = 1_000;
+/// A node that comes back is not reached by all at once. Both leave time to hand over before sessions without a leader
+/// are sent away, which is after five seconds.
+const GONE_MS: u64 = 3_000;
 
 /// See the module. Its bound is the nodes of the cluster.
 #[derive(Debug, Default)]
@@ -23,7 +25,9 @@ pub(super) struct Reach(Mutex<Known>);
 struct Known {
     /// Of each other node: when it said whom it reaches, and whom.
     said: BTreeMap<NodeId, (u64, Vec<NodeId>)>,
-    /// Since when a node is reached by others and not from here.
+    /// Those that this node reached when it looked last.
+    linked: Vec<NodeId>,
+    /// Nodes that are reached by others and not from here, and when that has lasted too long.
     missing: BTreeMap<NodeId, u64>,
     /// Nobody listens where they did: they have ended, and serve nobody.
     ended: BTreeSet<NodeId>,
@@ -59,6 +63,7 @@ impl Reach {
     /// reaches, itself among them, of so many in all.
     pub(super) fn is_cut_off(&self, now_ms: u64, linked: &[NodeId], nodes: usize) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut known.linked, linked.to_vec());
         let Known { said, missing, .. } = &mut *known;
         let fresh = said
             .iter()
@@ -73,9 +78,14 @@ impl Reach {
         reached.retain(|node, by| !linked.contains(node) && (reaches_few || reached_by_most(*by)));
         missing.retain(|node, _| reached.contains_key(node));
         for node in reached.into_keys() {
-            missing.entry(node).or_insert(now_ms);
+            let patience_ms = if before.contains(&node) {
+                BROKEN_MS
+            } else {
+                GONE_MS
+            };
+            missing.entry(node).or_insert(now_ms + patience_ms);
         }
-        missing.values().any(|since| now_ms >= since + GONE_MS)
+        missing.values().any(|due_ms| now_ms >= *due_ms)
     }
 }
 
@@ -98,6 +108,15 @@ mod tests {
         // It was there for a moment.
         assert!(!reach.is_cut_off(GONE_MS, &[A, B, C], 3));
         assert!(!reach.is_cut_off(GONE_MS, &[A, C], 3));
+    }
+
+    #[test]
+    fn leaders_left_a_broken_link_only_after_its_sessions_had_ended() {
+        let reach = Reach::default();
+        reach.heard(0, C, vec![A, B, C]);
+        assert!(!reach.is_cut_off(0, &[A, B, C], 3));
+        assert!(!reach.is_cut_off(250, &[A, C], 3));
+        assert!(reach.is_cut_off(1_250, &[A, C], 3));
     }
 
     #[test]

@@ -18,6 +18,8 @@ use crate::shards::{Shards, Summary};
 /// A node that hangs must not keep an operator from seeing the others.
 const WITHIN: Duration = Duration::from_secs(1);
 
+const NO_LINK: &str = "there is no link to it";
+
 /// By node, in hexadecimal: what it has said, or why it has not.
 pub(crate) type Survey = BTreeMap<String, Result<Summary, String>>;
 
@@ -34,7 +36,7 @@ pub(crate) async fn survey(membership: &Membership, shards: &Shards) -> Survey {
             let said = timeout(WITHIN, get(membership, member, "/summary")).await;
             said.unwrap_or_else(|_| Err(format!("it does not answer within {WITHIN:?}")))
         } else {
-            Err(why_unlinked(membership, member))
+            Err(why_unlinked(membership, member).await)
         };
         (member.node.clone(), said)
     });
@@ -42,15 +44,47 @@ pub(crate) async fn survey(membership: &Membership, shards: &Shards) -> Survey {
 }
 
 /// What this node answers.
-pub(super) async fn summary(shards: &Shards) -> Result<Summary, String> {
-    let shards = shards.clone();
+pub(super) async fn summary(membership: &Membership, shards: &Shards) -> Result<Summary, String> {
+    let (shards, linked) = (shards.clone(), shards.peers().linked());
     let asked = tokio::task::spawn_blocking(move || shards.summary(&shards.status()));
-    asked.await.map_err(|error| error.to_string())
+    let mut summary = asked.await.map_err(|error| error.to_string())?;
+    let record = membership.record();
+    let members = record.iter().flat_map(|record| record.members());
+    for (_, member) in members.filter(|(node, _)| !linked.contains(node)) {
+        let trouble = membership.lookout().trouble(&member.address);
+        summary.unlinked.insert(member.node.clone(), trouble);
+    }
+    Ok(summary)
 }
 
-pub(super) fn why_unlinked(membership: &Membership, member: &Member) -> String {
-    let trouble = membership.lookout().trouble(&member.address);
-    trouble.unwrap_or_else(|| "there is no link to it".into())
+/// If nothing is wrong with the way there, the other node knows what is with the way back.
+pub(super) async fn why_unlinked(membership: &Membership, member: &Member) -> String {
+    if let Some(trouble) = membership.lookout().trouble(&member.address) {
+        return trouble;
+    }
+    let said = timeout(WITHIN, get::<Summary>(membership, member, "/summary")).await;
+    let said = said.ok().and_then(Result::ok);
+    let why = said.and_then(|mut said| said.unlinked.remove(&membership.card().node)?);
+    why.map_or_else(|| NO_LINK.into(), |why| format!("it runs, and says: {why}"))
+}
+
+/// Adds the links that are missing between two nodes which both have answered to their problems. True if there is one.
+pub(crate) fn note_cuts(survey: &mut Survey, members: &[Member]) -> bool {
+    let answers = |member: &&Member| survey.get(&member.node).is_some_and(Result::is_ok);
+    let there: Vec<_> = members.iter().filter(answers).collect();
+    let mut is_cut = false;
+    for summary in survey.values_mut().flatten() {
+        for Member { node, address, .. } in &there {
+            if let Some(why) = summary.unlinked.get(node) {
+                let why = why.as_deref().unwrap_or("that one does not connect");
+                summary
+                    .problems
+                    .push(format!("it has no link to {address}: {why}"));
+                is_cut = true;
+            }
+        }
+    }
+    is_cut
 }
 
 /// Asks a member, at each address of its name until it answers.

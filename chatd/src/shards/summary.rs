@@ -23,6 +23,8 @@ pub(crate) struct Summary {
     pub clock_ahead_ms: i64,
     /// Since it started.
     pub messages_lost: u64,
+    /// The nodes that it has no link to, and why, if it knows.
+    pub unlinked: BTreeMap<String, Option<String>>,
     /// Those that run, by shard.
     pub replicas: BTreeMap<u16, ReplicaSummary>,
 }
@@ -65,6 +67,7 @@ impl Summary {
             problems: problems.take(PROBLEMS).collect(),
             clock_ahead_ms: metrics.clock_ahead_ms.get(),
             messages_lost: metrics.messages_lost.get(),
+            unlinked: BTreeMap::new(),
             replicas: replicas.collect(),
         }
     }

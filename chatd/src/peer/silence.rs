@@ -1,0 +1,72 @@
+//! When a node that says nothing counts as gone. Silence is counted in reads that found nothing, not by the clock:
+//! a reader that was itself starved or stopped has missed one of them, and reads again before it judges.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bytes::BytesMut;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt as _},
+    time::timeout,
+};
+
+/// Each node says so often that it lives.
+pub(super) const BEAT: Duration = Duration::from_millis(250);
+/// About when Raft gives up a leader, too. What sessions had asked there is refused half a second later.
+const GONE: Duration = Duration::from_millis(1_500);
+/// The first word waits for the connection the other way, and for `standing`.
+const FIRST_WORD: Duration = Duration::from_secs(6);
+
+/// Of one connection.
+pub(super) struct Silence {
+    left: Duration,
+}
+
+impl Silence {
+    pub(super) const fn new() -> Self {
+        Self { left: FIRST_WORD }
+    }
+
+    /// Reads what comes within a time, a [`BEAT`] at most. False at the end of the stream.
+    ///
+    /// # Errors
+    /// Those of the stream, and if the node counts as gone.
+    pub(super) async fn read(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        arrived: &mut BytesMut,
+        within: Duration,
+    ) -> Result<bool> {
+        if let Ok(read) = timeout(within, stream.read_buf(arrived)).await {
+            self.left = GONE;
+            return Ok(read? > 0);
+        }
+        self.left = self.left.saturating_sub(within);
+        ensure!(!self.left.is_zero(), "it has fallen silent");
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncWriteExt as _, duplex};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn silence_was_noticed_late_and_a_starved_reader_must_not_take_its_own_for_it() {
+        let ((mut there, mut here), mut arrived) = (duplex(8), BytesMut::new());
+        let mut silence = Silence::new();
+        let mut read = async || silence.read(&mut here, &mut arrived, BEAT).await;
+        there.write_u8(1).await.unwrap();
+        read().await.unwrap();
+        let (starved, ()) = tokio::join!(read(), async { std::thread::sleep(GONE + BEAT) });
+        assert!(starved.unwrap());
+        there.write_u8(2).await.unwrap();
+        let mut beats = 0;
+        while read().await.is_ok() {
+            beats += 1;
+        }
+        assert_eq!(beats, 6);
+    }
+}

@@ -1,0 +1,187 @@
+//! Whether this process may vote, by what the others know of its node (`ends`). A node that was away has not heard how
+//! far the others got, and would be a majority with an older copy of one of them. So a process that starts says nothing
+//! until each node has answered its greeting or could not be reached, and one that any node refuses for a loss links with
+//! none, until that node welcomes it.
+//!
+//! The file REFUSED keeps a refusal over restarts, with what the process had said of its directory. Later ones say the
+//! same: each start is counted and writes to the log, so an older copy would outgrow what is known of its original.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use anyhow::{Context as _, Result};
+use chat_wire::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+
+use super::greeting::{Answer, Process};
+use crate::folder::{Folder, FolderError};
+
+const FILE: &str = "REFUSED";
+const FILE_BYTES: u64 = 64 * 1024;
+/// A node that takes longer to start must not keep a majority from serving.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(4);
+
+/// See the module.
+pub(super) struct Standing {
+    folder: Folder,
+    process: Process,
+    known: watch::Sender<Known>,
+    waits_until: Instant,
+}
+
+struct Known {
+    /// Those that have not judged this process, and may yet.
+    awaited: BTreeSet<NodeId>,
+    refusal: Refusal,
+    is_written: bool,
+}
+
+/// As the file has it.
+#[derive(Default, Deserialize, Serialize)]
+struct Refusal {
+    /// Nodes that know of more than the directory has. Without any, the rest says nothing.
+    by: BTreeSet<u64>,
+    start: u64,
+    log_end: u64,
+}
+
+impl Refusal {
+    fn write(&self, folder: &Folder) -> Result<(), FolderError> {
+        folder.replace(FILE, &serde_json::to_vec(self).expect("numbers"))
+    }
+}
+
+impl Standing {
+    /// Of a process among other nodes. A refusal is void if all were `restored` together.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub(super) fn open(
+        folder: Folder,
+        mut process: Process,
+        others: BTreeSet<NodeId>,
+        restored: bool,
+    ) -> Result<Self> {
+        let mut refusal = Refusal::default();
+        match folder.read(FILE, FILE_BYTES)? {
+            Some(_) if restored => refusal.write(&folder)?,
+            Some(text) => {
+                refusal = serde_json::from_slice(&text).context(
+                    "the file REFUSED is damaged. Other nodes had found this data directory to be an older copy: \
+                     put back the one that this node had",
+                )?;
+            }
+            None => {}
+        }
+        if refusal.by.is_empty() {
+            (refusal.start, refusal.log_end) = (process.start, process.log_end);
+        } else {
+            (process.start, process.log_end) = (refusal.start, refusal.log_end);
+        }
+        Ok(Self {
+            folder,
+            process,
+            known: watch::Sender::new(Known {
+                awaited: others,
+                refusal,
+                is_written: true,
+            }),
+            waits_until: Instant::now() + ANSWERS_WITHIN,
+        })
+    }
+
+    /// What this process says of itself.
+    pub(super) const fn process(&self) -> Process {
+        self.process
+    }
+
+    /// A node was tried, and has answered the greeting so, or not at all.
+    pub(super) fn tried(&self, node: NodeId, answer: Option<Answer>) {
+        self.known.send_modify(|known| {
+            let is_new = match answer {
+                Some(Answer::Starting) => return,
+                Some(Answer::Lost) => known.refusal.by.insert(node.0),
+                Some(Answer::Welcome) => known.refusal.by.remove(&node.0),
+                _ => false,
+            };
+            known.awaited.remove(&node);
+            if is_new || !known.is_written {
+                let written = known.refusal.write(&self.folder);
+                known.is_written = written.is_ok();
+                if let (Err(error), true) = (written, is_new) {
+                    tracing::warn!(%error, "whether this node is refused is not written down");
+                }
+            }
+        });
+    }
+
+    /// Waits until all that can be asked have judged this process.
+    pub(super) async fn judged(&self) {
+        let mut known = self.known.subscribe();
+        let judged = known.wait_for(|known| known.awaited.is_empty());
+        drop(timeout_at(self.waits_until, judged).await);
+    }
+
+    /// Whether this process has to stay away from a node, since others have found that it has lost something.
+    /// Those themselves are greeted again: they may have been put back, too.
+    pub(super) fn stays_away_from(&self, node: NodeId) -> bool {
+        let by = &self.known.borrow().refusal.by;
+        !by.is_empty() && !by.contains(&node.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const KNOWS: NodeId = NodeId(1 << 63);
+    const AWAY: NodeId = NodeId(2);
+
+    fn start(folder: &tempfile::TempDir, start: u64, restored: bool) -> Standing {
+        let process = Process {
+            nonce: start,
+            start,
+            log_end: 10 * start,
+        };
+        let folder = Folder::open(folder.path()).unwrap();
+        Standing::open(folder, process, [KNOWS, AWAY].into(), restored).unwrap()
+    }
+
+    #[tokio::test]
+    async fn an_older_copy_linked_before_the_node_that_knew_better_had_answered() {
+        let folder = tempfile::tempdir().unwrap();
+        for last in [None, Some(Answer::Lost)] {
+            let standing = start(&folder, 1, false);
+            standing.tried(AWAY, Some(Answer::Welcome));
+            standing.tried(KNOWS, Some(Answer::Starting));
+            assert!(standing.judged().now_or_never().is_none());
+            standing.tried(KNOWS, last);
+            assert!(standing.judged().now_or_never().is_some());
+            assert_eq!(standing.stays_away_from(AWAY), last.is_some());
+        }
+    }
+
+    #[test]
+    fn a_refusal_was_forgotten_or_outgrown_by_starting_again() {
+        let folder = tempfile::tempdir().unwrap();
+        start(&folder, 1, false).tried(KNOWS, Some(Answer::Lost));
+        let again = start(&folder, 2, false);
+        again.tried(KNOWS, None);
+        again.tried(AWAY, Some(Answer::Welcome));
+        assert!(again.stays_away_from(AWAY) && !again.stays_away_from(KNOWS));
+        let said = again.process();
+        assert_eq!((said.nonce, said.start, said.log_end), (2, 1, 10));
+        again.tried(KNOWS, Some(Answer::Welcome));
+        let welcome = start(&folder, 3, false);
+        assert!(!welcome.stays_away_from(AWAY) && welcome.process().start == 3);
+        welcome.tried(KNOWS, Some(Answer::Lost));
+        for restored in [true, false] {
+            assert!(!start(&folder, 4, restored).stays_away_from(AWAY));
+        }
+    }
+}
