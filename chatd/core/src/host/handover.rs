@@ -78,15 +78,15 @@ impl Handover {
         }
         let hangs = now_ms >= self.written_ms + HANGS_MS;
         let declines = shared.finishing || shared.disk_full || shared.better_not_lead || hangs;
-        for shard in shards.values_mut() {
-            shard.copy.replica.decline(declines);
-        }
         // Where nobody was better, this one is now.
         self.open.clear();
-        if declines {
-            self.open.extend(shards.keys());
-            self.go_on(shards, shared, dirty);
+        for (id, shard) in shards.iter_mut() {
+            // A copy that waits for its flushes applies nothing, and would serve nothing.
+            let declines = declines || shard.copy.flushes.is_blocked();
+            shard.copy.replica.decline(declines);
+            self.open.extend(declines.then_some(*id));
         }
+        self.go_on(shards, shared, dirty);
         !declines
     }
 

@@ -28,6 +28,10 @@ const RECORDED: &[(u64, &str)] = &[
         118,
         "a replica waited ten seconds for the segments of a dead node",
     ),
+    (
+        1178,
+        "a replica that waited for its flushes was made leader, and served nothing",
+    ),
 ];
 
 #[test]
@@ -59,4 +63,26 @@ fn serve_after_a_followers_log_was_full(bug: Option<Bug>) {
     world.chat(10_000);
     world.carrier = Carrier::Right;
     world.serve_beside(&[]);
+}
+
+/// It had all of the log, and could not apply it before its slow disk had written the segments of earlier flushes.
+#[test]
+fn a_replica_that_waited_for_its_flushes_was_made_leader_and_served_nothing() {
+    let mut world = World::new(Scenario::by_hand(1, 3, &[]), None);
+    let (shard, slow) = (ShardId(0), world.placed[0][0]);
+    let idle = |world: &mut World, ms| (0..ms).for_each(|_| world.turn(false, false));
+    world.nodes[slow].flushes_from_ms = u64::MAX;
+    world.begin(Fault::Transfer, slow, 8_000);
+    for _ in 0..16 {
+        idle(&mut world, 500);
+        world.nodes[slow].tell_worker(shard, ToWorker::Host(ToHost::FlushWanted { shard }));
+    }
+    // The plan wants it to lead.
+    idle(&mut world, 10_000);
+    let status = world.nodes[slow].status(shard).unwrap();
+    assert!(status.applied < status.committed, "{status:?}");
+    assert!(
+        world.nodes.iter().any(|node| node.leads(shard)),
+        "nobody serves"
+    );
 }
