@@ -78,6 +78,8 @@ pub(crate) struct Member {
     /// Of who made it: who is in it.
     members: BTreeSet<u64>,
     changing: Option<Changing>,
+    /// Where its last change stands in the log.
+    changed_at: u64,
 }
 
 impl Member {
@@ -90,6 +92,7 @@ impl Member {
             refused: BTreeMap::new(),
             members: BTreeSet::new(),
             changing: None,
+            changed_at: 0,
         }
     }
 
@@ -152,6 +155,7 @@ impl Member {
         let Some(Changing { whom, .. }) = self.changing.take_if(|it| it.asked.req == req) else {
             return;
         };
+        self.changed_at = state.group_seq;
         match whom {
             None => {
                 self.group = Some(state.group);
@@ -201,6 +205,9 @@ pub(crate) fn compare(people: &[Person]) -> Result<u64, String> {
     }
     for member in people.iter().map(|person| &person.member) {
         let from = member.number;
+        if member.changed_at > log.len() as u64 {
+            return Err(format!("nobody has the change at {}", member.changed_at));
+        }
         for (seq, number) in &member.said {
             let number = *number;
             if log.get(seq).map(|heard| &heard.what) != Some(&What::Said { from, number }) {

@@ -24,6 +24,7 @@ use crate::{
     chance::Chance,
     group::{Change, Member, What},
     history::History,
+    scenario::{Fault, Scenario},
     sending::{Message, Sending, uuid},
     sight::Sight,
     trace,
@@ -101,6 +102,8 @@ pub(crate) struct Person {
     pub(crate) repeated: u64,
     /// The clocks of nodes are as close as R38 wants them.
     clocks_agree: bool,
+    /// A leader may find that a block which it is to read is damaged.
+    disks_rot: bool,
     /// msgIds by (from, to, number), as they were delivered.
     pub(crate) heard: BTreeMap<(u64, u64, u64), i64>,
     /// The last event that it keeps.
@@ -123,7 +126,7 @@ pub(crate) struct Person {
 }
 
 impl Person {
-    pub(crate) fn new(number: u64, clocks_agree: bool) -> Self {
+    pub(crate) fn new(number: u64, scenario: &Scenario) -> Self {
         Self {
             number,
             device: 1,
@@ -138,7 +141,8 @@ impl Person {
             acknowledged: 0,
             late: 0,
             repeated: 0,
-            clocks_agree,
+            clocks_agree: !scenario.has(Fault::FarClockJump),
+            disks_rot: scenario.has(Fault::FlippedBit),
             heard: BTreeMap::new(),
             inbox_seq: 0,
             last: BTreeMap::new(),
@@ -154,11 +158,11 @@ impl Person {
     }
 
     /// The same person with a new device, which has nothing. What the first one has acknowledged still counts.
-    pub(crate) fn with_another_device(&self) -> Self {
+    pub(crate) fn with_another_device(&self, scenario: &Scenario) -> Self {
         Self {
             device: self.device + 1,
             got: self.got.clone(),
-            ..Self::new(self.number, self.clocks_agree)
+            ..Self::new(self.number, scenario)
         }
     }
 
@@ -524,8 +528,9 @@ impl Person {
                 } else if let Some(asked) = self.member.asked().filter(|it| it.req == frame.req) {
                     asked.refused(now, &error);
                 } else if self.history.is_asked(frame.req) {
+                    let is_damaged = Code::from_number(error.code) == Some(Code::Damaged);
                     assert!(
-                        error.retryable,
+                        error.retryable || (is_damaged && self.disks_rot),
                         "rule 10: a read is refused for good, {error:?}"
                     );
                     self.history.forget();

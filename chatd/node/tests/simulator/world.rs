@@ -187,7 +187,7 @@ impl World {
             Process::new(disk, durable, config, others.collect(), carrier)
         };
         let nodes: Vec<_> = (0..count).map(process).collect();
-        let person = |number| Person::new(number, !scenario.has(Fault::FarClockJump));
+        let person = |number| Person::new(number, &scenario);
         Self {
             chance: Chance::new(scenario.seed),
             ailments: vec![Ailments::default(); count],

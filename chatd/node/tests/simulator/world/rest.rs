@@ -66,7 +66,7 @@ impl World {
         let second = self
             .people
             .iter()
-            .map(Person::with_another_device)
+            .map(|it| it.with_another_device(&self.scenario))
             .collect();
         let first = std::mem::replace(&mut self.people, second);
         self.until(SETTLES_MS, false, |world| {
