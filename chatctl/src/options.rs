@@ -51,7 +51,8 @@ pub(crate) struct Global {
     #[arg(long, global = true, value_name = "FILE", env = "CHATCTL_CA_FILE")]
     pub(crate) ca_file: Option<PathBuf>,
     /// The admin port, for status, cluster, doctor and audit --replicas; of several, separated by commas, the
-    /// first that answers. TLS after https://, and for a token to another machine unless after http://
+    /// first member that answers. TLS after https://, and to another machine with a token or --admin-ca-file
+    /// unless after http://
     #[arg(
         long,
         global = true,

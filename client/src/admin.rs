@@ -173,7 +173,7 @@ impl Admin {
             return Err(AdminError::Refused {
                 path: path.to_owned(),
                 status: answer.status,
-                text: answer.text,
+                text: answer.text.trim_end().to_owned(),
             });
         }
         serde_json::from_str(&answer.text).map_err(|error| AdminError::NotAdmin {

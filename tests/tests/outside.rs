@@ -215,7 +215,7 @@ fn from_another_machine_the_admin_token_travels_in_tls() -> Result<()> {
         1,
         "this node is alone",
     )?;
-    let without_token = format!("--admin https://{admin} --admin-ca-file cert.pem status");
+    let without_token = format!("--admin {admin} --admin-ca-file cert.pem status");
     says(&folder, &without_token, 4, "HTTP 401")?;
     let another = format!("--admin https://{admin} --admin-ca-file data/tls/cert.pem status");
     says(&folder, &another, 1, "invalid peer certificate")

@@ -10,6 +10,9 @@ use crate::{
     output,
 };
 
+const LEFT_OUT: &str = "Others are a cluster without this node: ask one of them with --admin. If this node was a member, \
+                        put back the data directory that it had; none can be added or replaced yet";
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Options {
     /// Make one cluster of nodes that wait for it. Said to any of them, once.
@@ -85,7 +88,11 @@ fn nodes(global: &Global, cluster: &Value) -> Result<(), Failure> {
         for (address, why) in troubles.into_iter().flatten() {
             output::remark(&format!("Nobody is reached at {address}: {}", plain(why)));
         }
-        output::remark("They wait to be one cluster: chatctl cluster bootstrap NODE...");
+        output::remark(if is_left_out(cluster) {
+            LEFT_OUT
+        } else {
+            "They wait to be one cluster: chatctl cluster bootstrap NODE..."
+        });
     }
     Ok(())
 }
@@ -94,8 +101,18 @@ fn is_joining(cluster: &Value) -> bool {
     cluster["joining"] == true
 }
 
+/// Whether a node that waits sees others that do not.
+fn is_left_out(cluster: &Value) -> bool {
+    list(cluster, "seen")
+        .iter()
+        .any(|it| it["cluster"].is_string())
+}
+
 fn groups(cluster: &Value) -> Result<&[Value], Failure> {
     match list(cluster, "groups") {
+        [] if is_left_out(cluster) => {
+            Err(Failure::new(FAILED, "this node is in no cluster").hint(LEFT_OUT))
+        }
         [] if is_joining(cluster) => Err(Failure::new(FAILED, "there is no cluster yet")
             .hint("`chatctl cluster nodes` lists who waits for `chatctl cluster bootstrap`")),
         [] => Err(

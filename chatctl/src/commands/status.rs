@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chat_client::{Trust, admin::Admin};
+use chat_client::{Endpoint, Trust, admin::Admin};
 use clap::Args;
 use serde_json::Value;
 
@@ -22,7 +22,8 @@ pub(crate) struct Options {
     shards: bool,
 }
 
-/// The first admin port that answers, or else the last one.
+/// The first admin port that answers, or else the last one. A node that waits to join knows of no cluster: it is
+/// taken only if no other answers.
 pub(crate) async fn admin(global: &Global) -> Result<Admin, Failure> {
     let credential = match &global.admin_token_file {
         None => None,
@@ -35,14 +36,32 @@ pub(crate) async fn admin(global: &Global) -> Result<Admin, Failure> {
     };
     let authorities = global.admin_ca_file.as_ref().or(global.ca_file.as_ref());
     let trust = authorities.cloned().map_or(Trust::System, Trust::CaFile);
-    let at = |address: &String| Admin::new(address, credential.clone()).trusting(trust.clone());
+    let at = |address: &String| {
+        // Who names an authority for this port expects TLS, with or without a token.
+        let wants_tls =
+            global.admin_ca_file.is_some() && !address.contains("://") && !is_local(address);
+        let scheme = if wants_tls { "https://" } else { "" };
+        Admin::new(&format!("{scheme}{address}"), credential.clone()).trusting(trust.clone())
+    };
     let (last, others) = global.admin.split_last().expect("the option has a default");
-    for admin in others.iter().map(at) {
-        if let Ok(Ok(_)) = tokio::time::timeout(PATIENCE, admin.healthy()).await {
-            return Ok(admin);
+    if others.is_empty() {
+        return Ok(at(last));
+    }
+    let mut joining = None;
+    for admin in global.admin.iter().map(at) {
+        if let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, admin.ready()).await {
+            if !answer.text.contains("waits to be named") {
+                return Ok(admin);
+            }
+            joining.get_or_insert(admin);
         }
     }
-    Ok(at(last))
+    Ok(joining.unwrap_or_else(|| at(last)))
+}
+
+fn is_local(address: &str) -> bool {
+    let endpoint = Admin::new(address, None).address().parse::<Endpoint>();
+    endpoint.is_ok_and(|it| it.is_loopback())
 }
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {

@@ -41,6 +41,12 @@ fn presence(nodes: &[Value], report: &mut Report) {
     if missing.is_empty() {
         return report.good("nodes of the cluster", format!("all {all} are there"));
     }
+    let is_kept_out = |why: &String| why.contains("is refused") || why.contains("waits to join");
+    let advice = if missing.iter().any(is_kept_out) {
+        "one is not let in, though it is reached: do what is said of it, and start any that is missing"
+    } else {
+        "start what is missing, or see to the network between them"
+    };
     // Not each node has each shard: how bad it is, the shards say.
     report.add(
         "nodes of the cluster",
@@ -50,7 +56,7 @@ fn presence(nodes: &[Value], report: &mut Report) {
             all - missing.len(),
             missing.join("; ")
         ),
-        "start what is missing, or see to the network between them",
+        advice,
     );
 }
 
