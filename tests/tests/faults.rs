@@ -261,6 +261,16 @@ async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyh
     let folder = tempfile::tempdir()?;
     let nodes = start(folder.path(), Some(&network), 3, |_| Options::default())?;
     let mut chatter = Chatter::begin(&nodes).await?;
+    // Their sessions were ended before the leaders moved.
+    let attach = |person: usize| {
+        let hello = Hello {
+            device: 1,
+            ..Hello::default()
+        };
+        let name = format!("guest {person}");
+        Socket::attach(&nodes[1 + person % 2], Encoding::Proto, &name, hello).0
+    };
+    let mut guests: Vec<_> = (0..16).map(attach).collect();
     network.cut(1, 2)?;
     network.cut(2, 1)?;
     nodes[0].wait_until(WITHIN, |node| {
@@ -271,7 +281,19 @@ async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyh
         Ok(led > 0 && led == status.matches("\"led_by\":").count())
     })?;
     chatter.goes_on().await?;
+    for guest in &mut guests {
+        guest.ask(2, Body::Conversations(ConversationsGet::default()));
+    }
+    // The third one called the cluster healthy.
+    nodes[0].wait_until(WITHIN, |node| {
+        let (_, said) = node.get("/v1/cluster")?;
+        let cluster: serde_json::Value = serde_json::from_str(&said)?;
+        Ok(cluster["health"] == "degraded" && said.matches("it has no link to").count() == 2)
+    })?;
     network.heal()?;
+    nodes[1].wait_until(WITHIN, |node| {
+        Ok(node.log().contains("misses none any more"))
+    })?;
     chatter.goes_on().await?;
     chatter.finish().await
 }

@@ -21,6 +21,20 @@ async fn a_node_that_comes_back_with_an_empty_disk_waits_under_a_new_number() ->
     let (status, said) = all.bootstrap(&nodes[2], &names)?;
     ensure!(status == 1 && said.contains("is one of cluster"), "{said}");
     ensure!(get(&nodes[2], "/v1/cluster")?["joining"] == true);
+    // The tools advised a founding, and then said that it was done.
+    let (status, said) = all.bootstrap(&nodes[0], &names)?;
+    ensure!(status == 1 && said.contains("stays out"), "{said}");
+    let member = format!("--admin {} cluster status", nodes[0].admin());
+    for (words, expected) in [
+        ("cluster status", "a cluster without this node"),
+        ("cluster nodes", "a cluster without this node"),
+        ("audit --replicas", "waits to be named"),
+        (&member, "of 3 answer"),
+    ] {
+        let words: Vec<_> = words.split(' ').collect();
+        let (_, said) = chatctl(Some(&nodes[2]), all.folder.path(), &words)?;
+        ensure!(said.contains(expected) && !said.contains('⏎'), "{said}");
+    }
     chatter.goes_on().await?;
     chatter.finish().await
 }
@@ -32,11 +46,7 @@ async fn of_two_nodes_with_the_same_data_the_second_is_refused() -> anyhow::Resu
     let mut nodes = all.founded(&names[..3], 3)?;
     let mut copy = all.prepare(3, "c", "peer-certs")?;
     nodes[2].kill();
-    let copied = Command::new("cp")
-        .arg("-rT")
-        .args([nodes[2].data(), copy.data()])
-        .status()?;
-    ensure!(copied.success(), "{copied}");
+    copy_directory(nodes[2].data(), copy.data())?;
     nodes[2].restart()?;
     nodes[2].wait_until(WITHIN, |node| {
         Ok(!get(node, "/v1/cluster")?
@@ -52,5 +62,62 @@ async fn of_two_nodes_with_the_same_data_the_second_is_refused() -> anyhow::Resu
     let mut chatter = Chatter::begin(&nodes[1..]).await?;
     chatter.goes_on().await?;
     ensure!(copy.get("/readyz")?.0 == 503);
+    chatter.finish().await
+}
+
+fn copy_directory(from: &Path, to: &Path) -> anyhow::Result<()> {
+    let copied = Command::new("cp").arg("-rT").args([from, to]).status()?;
+    ensure!(copied.success(), "{copied}");
+    Ok(())
+}
+
+/// The two were a majority, and what the first node had acknowledged was overwritten there.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_copy_that_one_node_refused_voted_with_one_that_had_been_away()
+-> anyhow::Result<()> {
+    const KNOWS: usize = 0;
+    const AWAY: usize = 1;
+    const OLD: usize = 2;
+    let names = ["a", "b", "c"];
+    let all = Nodes::new(&names)?;
+    let mut nodes = all.founded(&names, 3)?;
+    let says = |node: &Node, words: &[&str], expected: &str| {
+        node.wait_until(WITHIN, |node| {
+            let (_, said) = chatctl(Some(node), all.folder.path(), words)?;
+            Ok(said.contains(expected))
+        })
+    };
+    nodes[AWAY].kill();
+    nodes[OLD].kill();
+    copy_directory(nodes[OLD].data(), &all.path("older"))?;
+    // The copy is behind by its starts too, whatever was heard of its log.
+    nodes[OLD].restart()?;
+    nodes[OLD].kill();
+    nodes[OLD].restart()?;
+    let mut chatter = Chatter::begin(&nodes[..=KNOWS]).await?;
+    chatter.goes_on().await?;
+    let (ends, number) = (nodes[KNOWS].data().join("ENDS"), nodes[OLD].number()?);
+    nodes[KNOWS].wait_until(WITHIN, |_| {
+        let ends: Value =
+            serde_json::from_slice(&fs::read(&ends).unwrap_or_default()).unwrap_or_default();
+        Ok(ends[&number][2] == 3)
+    })?;
+    nodes[OLD].kill();
+    fs::remove_dir_all(nodes[OLD].data())?;
+    copy_directory(&all.path("older"), nodes[OLD].data())?;
+    nodes[OLD].launch()?;
+    says(&nodes[KNOWS], &["cluster", "nodes"], "is an older copy")?;
+    let doctor = ["--server", &nodes[KNOWS].websocket(), "doctor"];
+    says(&nodes[KNOWS], &doctor, "one is not let in")?;
+
+    // Nobody who knows of the loss runs any more.
+    nodes[KNOWS].kill();
+    nodes[OLD].kill();
+    nodes[OLD].launch()?;
+    nodes[AWAY].launch()?;
+    says(&nodes[AWAY], &["cluster", "nodes"], "links with none")?;
+    nodes[KNOWS].restart()?;
+    chatter.goes_on().await?;
+    ensure!(nodes[OLD].get("/readyz")?.0 == 503);
     chatter.finish().await
 }
