@@ -27,3 +27,16 @@ impl Stalls {
         now_ms >= *since_ms + STALLED_MS
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_is_stalled_a_second_after_its_last_commit() {
+        let mut stalls = Stalls::default();
+        let wanted = [(5_000, 7), (5_999, 7), (6_000, 7), (6_001, 8), (7_001, 8)];
+        let stalled = wanted.map(|(ms, committed)| stalls.flush_wanted(ms, ShardId(1), committed));
+        assert_eq!(stalled, [false, false, true, false, true]);
+    }
+}

@@ -69,4 +69,12 @@ mod tests {
         }
         assert_eq!(beats, 6);
     }
+
+    #[tokio::test]
+    async fn the_first_word_may_take_longer_and_short_reads_count_as_short() {
+        let ((_there, mut here), mut arrived) = (duplex(8), BytesMut::new());
+        let (mut silence, within) = (Silence::new(), Duration::from_millis(1));
+        assert!(silence.read(&mut here, &mut arrived, within).await.unwrap());
+        assert_eq!(silence.left + within, FIRST_WORD);
+    }
 }

@@ -184,4 +184,15 @@ mod tests {
             assert!(!start(&folder, 4, restored).stays_away_from(AWAY));
         }
     }
+
+    #[test]
+    fn a_refusal_that_could_not_be_written_is_written_with_the_next_answer() {
+        let folder = tempfile::tempdir().unwrap();
+        let (standing, in_the_way) = (start(&folder, 1, false), folder.path().join(FILE));
+        std::fs::create_dir(&in_the_way).unwrap();
+        standing.tried(KNOWS, Some(Answer::Lost));
+        std::fs::remove_dir(&in_the_way).unwrap();
+        standing.tried(KNOWS, Some(Answer::Lost));
+        assert!(start(&folder, 2, false).stays_away_from(AWAY));
+    }
 }

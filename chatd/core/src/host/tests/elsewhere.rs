@@ -292,6 +292,57 @@ fn all_reads_that_a_round_had_confirmed_were_done_in_one_pass() {
     assert!(passes.iter().flatten().take(1_000).any(is_others));
 }
 
+/// A leader at which some of so many reads of one session are confirmed, and wait for their turn.
+fn with_confirmed_reads(reads: u32) -> (OneOfThree, Vec<ToSession>) {
+    let mut leads = OneOfThree::leads();
+    for req in 0..reads {
+        let request = Request::Read {
+            origin: Origin {
+                session: nth(1),
+                req,
+            },
+            user: UserId(1),
+            read: Read::Conversations {
+                cursor: Bytes::new(),
+                limit: 1,
+            },
+        };
+        let shard = ShardId(0);
+        let asks = ToHost::Session(ToShard { shard, request });
+        leads.host.step(leads.now, asks);
+    }
+    while leads.host.has_requests_waiting() {
+        leads.host.poll(leads.now, &mut Vec::new());
+    }
+    let said = (0..500).map(|_| leads.run(10)).find(|it| !it.is_empty());
+    assert!(leads.host.has_requests_waiting());
+    (leads, said.unwrap())
+}
+
+#[test]
+fn confirmed_reads_end_with_their_session() {
+    let (shard, session, user) = (ShardId(0), nth(1), UserId(1));
+    let request = Request::Detach { session, user };
+    let detach = ToHost::Session(ToShard { shard, request });
+    for end in [detach, ToHost::Left { node: session.node }] {
+        let (mut leads, _) = with_confirmed_reads(2_000);
+        leads.host.step(leads.now, end);
+        assert!(!leads.host.has_requests_waiting());
+    }
+}
+
+#[test]
+fn confirmed_reads_that_wait_are_refused_when_another_one_leads() {
+    let (mut leads, mut said) = with_confirmed_reads(2_000);
+    // A heartbeat of a later term.
+    let message = Box::new(says((5, 9), [0; 3], &Bytes::new(), Vec::new()));
+    let shard = ShardId(0);
+    leads.host.step(leads.now, ToHost::Peer { shard, message });
+    leads.is_cut_off = true;
+    said.extend(leads.run(2_000));
+    assert_eq!(said.last(), Some(&ToSession::NotLed(shard)));
+}
+
 /// Followers are not looked at with each tick while they hear their leader.
 #[test]
 fn a_follower_asks_for_votes_after_the_timeout_and_at_once_if_the_leader_is_gone() {

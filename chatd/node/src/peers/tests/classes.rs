@@ -100,6 +100,18 @@ fn the_pages_of_one_user_ended_the_link_of_all() {
     ));
 }
 
+#[test]
+fn short_pages_do_not_end_a_link_either() {
+    const SHORT: usize = 30_000;
+    let body = Body::ConversationsPage(ConversationsPage {
+        next: Bytes::from(filling(SHORT)),
+        ..ConversationsPage::default()
+    });
+    let page = ToNode::Session(session(B), ToSession::Answer { req: 7, body });
+    let (peers, _connections) = connected();
+    assert!((0..2 * BUDGET_BYTES / SHORT).all(|_| peers.say(B, &page)));
+}
+
 /// The follower rejected it, and all entries in flight were sent again.
 #[test]
 fn an_empty_append_passed_the_entries_before_it() {
