@@ -13,6 +13,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
+use anyhow::bail;
 use chat_wire::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
@@ -63,15 +64,31 @@ impl Last {
 /// Counts this start durably, and returns its number. On a full disk that is the number of the start before.
 ///
 /// # Errors
-/// [`FolderError`].
-pub(super) fn count_start(folder: &Folder) -> Result<u64, FolderError> {
-    let text = folder.read(STARTS, 64)?.unwrap_or_default();
-    let before: u64 = serde_json::from_slice(&text).unwrap_or(0);
+/// [`FolderError`], and if the count is lost: the others would take this node for an older copy, unless all were
+/// `restored` together.
+pub(super) fn count_start(folder: &Folder, restored: bool) -> anyhow::Result<u64> {
+    let text = folder.read(STARTS, 64)?;
+    let before = match text.map(|text| serde_json::from_slice::<u64>(&text)) {
+        Some(Ok(before)) => before,
+        _ if restored => 0,
+        None if !has_heard_of_starts(folder)? => 0,
+        _ => bail!(
+            "the file STARTS of the data directory is damaged or missing. If nothing else is, write into it how often \
+             this node has started: the third number of its entry in the other nodes' file ENDS, the highest of them"
+        ),
+    };
     let start = before.saturating_add(1);
     match folder.replace(STARTS, format!("{start}\n").as_bytes()) {
         Err(error) if error.kind() == std::io::ErrorKind::StorageFull => Ok(before),
-        written => written.map(|()| start),
+        written => Ok(written.map(|()| start)?),
     }
+}
+
+/// Whoever knows how often others have started has counted a start of its own before.
+fn has_heard_of_starts(folder: &Folder) -> Result<bool, FolderError> {
+    let text = folder.read(FILE, FILE_BYTES)?.unwrap_or_default();
+    let nodes: BTreeMap<String, Written> = serde_json::from_slice(&text).unwrap_or_default();
+    Ok(nodes.values().any(|Written(_, _, start)| *start > 0))
 }
 
 impl Ends {
@@ -233,11 +250,25 @@ mod tests {
     fn starts_are_counted_and_a_file_without_them_is_read() {
         let folder = tempfile::tempdir().unwrap();
         let own = Folder::open(folder.path()).unwrap();
-        assert_eq!([(); 2].map(|()| count_start(&own).unwrap()), [1, 2]);
+        assert_eq!([(); 2].map(|()| count_start(&own, false).unwrap()), [1, 2]);
         own.replace(FILE, br#"{"1000000000000000":[700,1]}"#)
             .unwrap();
         let ends = open(&folder, false);
         assert!(admit(&ends, 2, 1, 699).is_err() && admit(&ends, 2, 1, 700).is_ok());
+    }
+
+    /// The others refused the node for good, and blamed its log.
+    #[test]
+    fn a_lost_count_of_starts_began_again_without_a_word() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = Folder::open(folder.path()).unwrap();
+        let refusal = || count_start(&own, false).unwrap_err().to_string();
+        own.replace(FILE, br#"{"1000000000000000":[700,1,4]}"#)
+            .unwrap();
+        assert!(refusal().contains(STARTS), "it is missing");
+        own.replace(STARTS, b"x").unwrap();
+        assert!(refusal().contains(STARTS), "it is damaged");
+        assert_eq!(count_start(&own, true).unwrap(), 1);
     }
 
     /// A node whose disk is full cannot count its start, and the tail of a log may not be synced yet.

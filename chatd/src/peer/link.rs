@@ -125,7 +125,7 @@ impl Links {
         let folder = Folder::open(membership.folder())?;
         let process = Process {
             nonce: rand::random(),
-            start: ends::count_start(&folder)?,
+            start: ends::count_start(&folder, restored)?,
             log_end: shards.began_at(),
         };
         let ends = Arc::new(Ends::open(folder, restored)?);
