@@ -74,7 +74,8 @@ impl Standing {
                      put back the one that this node had",
                 )?;
             }
-            None => {}
+            // So that this directory, copied over a refused one, replaces that one's file. A full disk does without.
+            None => drop(refusal.write(&folder)),
         }
         if refusal.by.is_empty() {
             (refusal.start, refusal.log_end) = (process.start, process.log_end);
@@ -164,6 +165,16 @@ mod tests {
             assert!(standing.judged().now_or_never().is_some());
             assert_eq!(standing.stays_away_from(AWAY), last.is_some());
         }
+    }
+
+    #[test]
+    fn the_right_directory_stayed_refused_when_it_was_copied_over_the_older_one() {
+        let [right, older] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        start(&right, 5, false).tried(KNOWS, Some(Answer::Welcome));
+        start(&older, 1, false).tried(KNOWS, Some(Answer::Lost));
+        std::fs::copy(right.path().join(FILE), older.path().join(FILE)).unwrap();
+        let again = start(&older, 6, false);
+        assert!(!again.stays_away_from(AWAY) && again.process().start == 6);
     }
 
     #[test]
