@@ -56,7 +56,10 @@ impl Coded for Bytes {
 
     fn take(from: &mut Bytes) -> Option<Self> {
         let length = u32::take(from)? as usize;
-        (length <= from.len()).then(|| from.split_to(length))
+        // A slice would keep all that was read with it, for as long as it waits in a log or for a client.
+        let own = Self::copy_from_slice(from.get(..length)?);
+        from.advance(length);
+        Some(own)
     }
 }
 

@@ -212,17 +212,14 @@ impl Coded for Event {
 
     fn take(from: &mut Bytes) -> Option<Self> {
         let inbox_seq = u64::take(from)?;
-        // It may wait for a slow client: it must not keep all that was read with it.
-        let own =
-            |from: &mut Bytes| <Bytes as Coded>::take(from).map(|it| Bytes::copy_from_slice(&it));
-        let header = Header::decode(&own(from)?).ok()?;
+        let header = Header::decode(&<Bytes as Coded>::take(from)?).ok()?;
         let (scheme, flags) = Coded::take(from)?;
         let body = chat_wire::body::Body {
             scheme,
             flags,
             salt: Coded::take(from)?,
             commitment: Coded::take(from)?,
-            content: own(from)?,
+            content: <Bytes as Coded>::take(from)?,
         };
         Some(Self {
             inbox_seq,

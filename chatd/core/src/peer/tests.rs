@@ -323,14 +323,10 @@ fn everything_arrives_as_it_was_said_however_it_is_cut() {
 
 /// One of 300 bytes in a mailbox held the 256 KiB that a link had read at once, and was counted as 300.
 #[test]
-fn an_event_that_waits_for_a_client_keeps_nothing_else_in_memory() {
+fn what_waited_for_a_client_kept_all_that_was_read_with_it() {
     const READ: usize = 256 * 1024;
-    let events = to_sessions().into_iter();
-    let events = events.filter(|message| matches!(message, ToSession::Events(_)));
     let mut arrived = BytesMut::with_capacity(READ);
-    for message in events {
-        ToNode::Session(nth(5), message).encode(&mut arrived);
-    }
+    all().iter().for_each(|said| said.encode(&mut arrived));
     let mut waiting = Vec::new();
     while let Some(said) = ToNode::decode(&mut arrived).unwrap() {
         waiting.push(said);

@@ -270,12 +270,7 @@ impl Coded for PeerMessage {
         let aside = Coded::take(from)?;
         raft.context = Coded::take(from)?;
         let entries: Vec<LogEntry> = Coded::take(from)?;
-        // They stay in the log for long: a small one must not keep all that was read with it.
-        let own = |entry: LogEntry| LogEntry {
-            payload: Bytes::copy_from_slice(&entry.payload),
-            ..entry
-        };
-        let entries: Vec<Entry> = entries.into_iter().map(own).map(guest::to_raft).collect();
+        let entries: Vec<Entry> = entries.into_iter().map(guest::to_raft).collect();
         raft.entries = entries.into();
         Some(Self { raft, aside })
     }
