@@ -51,9 +51,21 @@ struct Last {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Heard(Arc<()>);
 
-/// As the file has it: end of the log, boot nonce, and the start number, which older files lack.
+/// As the file has it: end of the log, boot nonce, start number and [`checksum`]. Older files lack the last two.
 #[derive(Deserialize, Serialize)]
-struct Written(u64, u64, #[serde(default)] u64);
+struct Written(
+    u64,
+    u64,
+    #[serde(default)] u64,
+    #[serde(default)] Option<u32>,
+);
+
+/// A damaged entry would refuse a sound node, which then links with nobody.
+fn checksum(process: &Process) -> u32 {
+    let numbers = [process.log_end, process.nonce, process.start].map(u64::to_le_bytes);
+    let [a, b, c, d, ..] = *blake3::hash(numbers.as_flattened()).as_bytes();
+    u32::from_le_bytes([a, b, c, d])
+}
 
 impl Last {
     fn is_another_that_lives(&self, nonce: u64) -> bool {
@@ -88,7 +100,7 @@ pub(super) fn count_start(folder: &Folder, restored: bool) -> anyhow::Result<u64
 fn has_heard_of_starts(folder: &Folder) -> Result<bool, FolderError> {
     let text = folder.read(FILE, FILE_BYTES)?.unwrap_or_default();
     let nodes: BTreeMap<String, Written> = serde_json::from_slice(&text).unwrap_or_default();
-    Ok(nodes.values().any(|Written(_, _, start)| *start > 0))
+    Ok(nodes.values().any(|Written(_, _, start, _)| *start > 0))
 }
 
 impl Ends {
@@ -101,13 +113,19 @@ impl Ends {
         // A file that cannot be read is as none: it is written anew.
         let written: Option<BTreeMap<String, Written>> =
             text.and_then(|text| serde_json::from_slice(&text).ok());
-        let node = |(node, Written(log_end, nonce, start)): (String, Written)| {
+        let node = |(node, Written(log_end, nonce, start, sum)): (String, Written)| {
             let node = u64::from_str_radix(&node, 16).ok()?;
             let process = Process {
                 nonce,
                 start,
                 log_end,
             };
+            if sum.is_some_and(|sum| sum != checksum(&process)) {
+                tracing::warn!(
+                    "what the file ENDS says of node {node:016x} is damaged, and is forgotten"
+                );
+                return None;
+            }
             let heard = Heard::default();
             Some((NodeId(node), Last { process, heard }))
         };
@@ -178,7 +196,12 @@ impl Ends {
         // Before the write: what is heard meanwhile is not in it.
         (known.is_written, known.write_at_ms) = (true, now_ms + WRITTEN_EVERY_MS);
         let nodes = known.nodes.iter().map(|(node, Last { process, .. })| {
-            let written = Written(process.log_end, process.nonce, process.start);
+            let written = Written(
+                process.log_end,
+                process.nonce,
+                process.start,
+                Some(checksum(process)),
+            );
             (format!("{:016x}", node.0), written)
         });
         let nodes: BTreeMap<_, _> = nodes.collect();
@@ -208,6 +231,20 @@ mod tests {
                 log_end,
             },
         )
+    }
+
+    #[test]
+    fn a_flipped_bit_in_the_file_refused_a_sound_node() {
+        let folder = tempfile::tempdir().unwrap();
+        let ends = open(&folder, false);
+        admit(&ends, 2, 5, 0).unwrap();
+        ends.heard(NODE, 700);
+        ends.write(0).unwrap();
+        let path = folder.path().join(FILE);
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert!(text.contains("[700,2,"));
+        std::fs::write(path, text.replace("[700,2,", "[700,3,")).unwrap();
+        admit(&open(&folder, false), 2, 5, 0).unwrap();
     }
 
     /// It voted, and messages that two of three nodes had acknowledged were gone without a word.
