@@ -244,7 +244,10 @@ impl Link {
             let payload = self.input.split_to(len).freeze();
             match opcode {
                 0x2 => return Ok(Some(payload)),
-                0x8 => bail!("the server closed the connection: {:?}", payload.get(2..)),
+                0x8 => bail!(
+                    "the server closed the connection: {:?}",
+                    payload.get(2..).map(String::from_utf8_lossy)
+                ),
                 _ => {}
             }
         }

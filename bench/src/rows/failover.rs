@@ -152,15 +152,13 @@ impl Prober {
 
     /// Until SENT.
     async fn send(&mut self, to: &To) -> Result<ShardId> {
+        // What was refused comes again under its id: no other message passes it.
+        let mut send = message::send(0, to, 16, message::stamp(self.origin));
         let sent = async {
             loop {
                 self.req += 1;
-                self.link.queue(&message::send(
-                    self.req,
-                    to,
-                    16,
-                    message::stamp(self.origin),
-                ));
+                send.req = self.req;
+                self.link.queue(&send);
                 self.link.flush().await?;
                 if let Some(Body::Sent(sent)) = self.link.answer(self.req).await?.body {
                     return Ok(MsgId(sent.msg_id).shard());
