@@ -269,6 +269,12 @@ impl<S: ShardStore> Replica<S> {
         if self.leader().is_some() {
             self.campaign_in = None;
         }
+        // It may have asked before the others knew that the leader is gone.
+        let raft = &self.raft.raft;
+        let is_unheard = raft.state == StateRole::PreCandidate && !self.gone.is_empty();
+        if is_unheard && raft.election_elapsed == 2 * election::TICKS_APART {
+            self.campaign_in = Some(0);
+        }
         self.campaign_in = match self.campaign_in {
             Some(0) => {
                 // Whoever has a leader refuses. Then the usual time passes.

@@ -317,6 +317,22 @@ fn when_a_leaders_process_is_gone_another_one_leads_at_once() {
     assert!(others.any(|member| member.replica.is_leader()));
 }
 
+/// The other one lacked an entry and could not win: the shard waited for an election timeout.
+#[test]
+fn a_successor_asked_once_before_the_other_knew_that_the_leader_is_gone() {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    group.member(1).replica.voter_is_gone(ReplicaId(2));
+    for _ in 0..2 * election::TICKS_APART {
+        assert!(!group.members[0].replica.is_leader());
+        group.member(1).replica.tick();
+        group.settle(&[]);
+        group.member(3).replica.voter_is_gone(ReplicaId(2));
+    }
+    assert!(group.members[0].replica.is_leader());
+}
+
 /// Until it had counted twice who is there: its clients waited for that long for a refusal.
 #[test]
 fn a_leader_whose_followers_had_ended_led_on() {
