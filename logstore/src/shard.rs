@@ -372,7 +372,8 @@ impl Shard {
     }
 
     fn check_news(&self, position: u64) -> Result<(), ArrivalError> {
-        if position <= self.applied {
+        // Entries that write no row are flushed without being applied here.
+        if position <= self.applied.max(self.frozen_position()) {
             return Err(ArrivalError::Known);
         }
         Ok(())

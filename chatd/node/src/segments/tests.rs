@@ -513,3 +513,14 @@ fn a_replica_waited_ten_seconds_for_a_list_that_its_restarted_leader_had_forgott
     let mut is_taken = |now_ms| receiver.is_offered(&mut to, now_ms, A, &new).is_some();
     assert!(!is_taken(GONE_MS - 1) && is_taken(GONE_MS));
 }
+
+/// Its last entries had written no row, so it took them for news. Its log refused the record.
+#[test]
+fn a_late_offer_of_older_segments_ended_a_node() {
+    let (mut sender, mut receiver) = (Replica::new(), Replica::new());
+    [1, 0].into_iter().for_each(|rows| sender.flush(rows));
+    [1, 0, 0].into_iter().for_each(|rows| receiver.flush(rows));
+    let old = sender.offers(&mut Shipping::default(), OFFER_MS).unwrap();
+    let said = receiver.is_offered(&mut Shipping::default(), 0, A, &old);
+    assert_eq!(said, Some(Segments::Has { position: 2 }));
+}

@@ -28,6 +28,7 @@ const RECORDED: &[(u64, &str)] = &[
         118,
         "a replica waited ten seconds for the segments of a dead node",
     ),
+    (257, "a late offer of older segments ended a node"),
     (
         1178,
         "a replica that waited for its flushes was made leader, and served nothing",
