@@ -478,6 +478,8 @@ impl<S: ShardStore> Replica<S> {
     /// What is committed stands in the log of every leader to come: so this is true whoever leads.
     fn say_where_it_begins(&mut self) {
         if let (Some(position), Some(leader)) = (self.begins_at, self.leader()) {
+            // So does what stands in all logs, and the leader may have nothing before it any more.
+            let position = position.max(self.heard.everywhere.min(self.positions().0));
             let mut message = Message::default();
             message.set_msg_type(MessageType::MsgAppendResponse);
             (message.from, message.to) = (self.id.0, leader.0);

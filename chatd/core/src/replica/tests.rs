@@ -523,6 +523,34 @@ fn a_message_from_or_to_a_stale_replica_id_changes_nothing() {
     }
 }
 
+/// A new leader went on from there, where its log was cut, and offered segments.
+#[test]
+fn a_replica_that_had_restarted_claimed_less_than_all_knew_it_to_have() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    for _ in 0..2 {
+        group.member(1).replica.propose(Bytes::from_static(b"x"));
+        group.settle(&[]);
+    }
+    let store = group.members[2].replica.store().clone().restarted();
+    let mut third = Replica::new(ShardId(1), ReplicaId(3), store, 7).unwrap();
+    assert_eq!(third.positions(), (3, 2));
+    let mut heartbeat = Message::default();
+    heartbeat.set_msg_type(MessageType::MsgHeartbeat);
+    (heartbeat.from, heartbeat.to, heartbeat.term) = (1, 3, 1);
+    let aside = group.members[0].replica.aside();
+    third.step(PeerMessage::new(heartbeat, aside)).unwrap();
+    let said = third.take().unwrap().messages;
+    assert_eq!(
+        said.iter().find_map(PeerMessage::promise),
+        Some(Promise::Has {
+            position: 3,
+            term: 1
+        })
+    );
+}
+
 /// Raft ends the process when it hears of a commit beyond the end of its log.
 #[test]
 fn a_replica_that_lost_what_it_had_acknowledged_ended_the_process() {
