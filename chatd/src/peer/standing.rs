@@ -200,6 +200,7 @@ mod tests {
     fn a_refusal_that_could_not_be_written_is_written_with_the_next_answer() {
         let folder = tempfile::tempdir().unwrap();
         let (standing, in_the_way) = (start(&folder, 1, false), folder.path().join(FILE));
+        std::fs::remove_file(&in_the_way).unwrap();
         std::fs::create_dir(&in_the_way).unwrap();
         standing.tried(KNOWS, Some(Answer::Lost));
         std::fs::remove_dir(&in_the_way).unwrap();
