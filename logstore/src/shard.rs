@@ -373,7 +373,7 @@ impl Shard {
 
     fn check_news(&self, position: u64) -> Result<(), ArrivalError> {
         // Entries that write no row are flushed without being applied here.
-        if position <= self.applied.max(self.frozen_position()) {
+        if position <= self.applied.max(self.flushed) {
             return Err(ArrivalError::Known);
         }
         Ok(())
