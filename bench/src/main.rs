@@ -6,13 +6,18 @@
 //! ratios and CPU a message carry over, rates do not.
 
 mod bystanders;
+mod cost;
 mod link;
+mod loads;
 mod message;
 mod meter;
 mod node;
 mod peer_link;
 mod report;
 mod rows;
+mod service;
+mod turns;
+mod usage;
 
 use std::path::PathBuf;
 
@@ -71,6 +76,8 @@ enum Suite {
         #[arg(long)]
         compare: bool,
     },
+    /// What one message costs, in turns with another build of chatd.
+    Cost(cost::Plan),
     /// What a link between two nodes costs, over QUIC and over TCP: see docs/decisions.
     PeerLink {
         /// MiB sent in a round.
@@ -181,6 +188,7 @@ fn main() -> Result<()> {
             let run = |row| runtime.block_on(cluster(row, plan, faults.max(1)));
             each(CLUSTER_ROWS, &only, run)
         }
+        Suite::Cost(plan) => runtime.block_on(cost::run(&plan)),
         Suite::PeerLink {
             mib,
             rounds,

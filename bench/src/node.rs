@@ -17,6 +17,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use crate::usage;
 pub(crate) use founding::SHARDS;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
@@ -54,7 +55,15 @@ impl Node {
     /// # Errors
     /// If it does not get ready.
     pub(crate) async fn start(settings: &[&str]) -> Result<Self> {
-        Self::with_default_limits(None, &[WIDE, settings].concat()).await
+        Self::one_of(None, settings).await
+    }
+
+    /// The same of another program than the chatd beside this one.
+    ///
+    /// # Errors
+    /// If it does not get ready.
+    pub(crate) async fn one_of(binary: Option<&Path>, settings: &[&str]) -> Result<Self> {
+        Self::with_default_limits(binary.map(Path::to_owned), &[WIDE, settings].concat()).await
     }
 
     /// Founds a cluster of three, each in a process of its own, with the limits of [`Self::start`].
@@ -62,7 +71,15 @@ impl Node {
     /// # Errors
     /// If they do not get ready.
     pub(crate) async fn start_three(settings: &[&str]) -> Result<Vec<Self>> {
-        Self::start_cluster(settings, SHARDS, 3).await
+        Self::three_of(None, settings).await
+    }
+
+    /// The same of another program than the chatd beside this one.
+    ///
+    /// # Errors
+    /// If they do not get ready.
+    pub(crate) async fn three_of(binary: Option<&Path>, settings: &[&str]) -> Result<Vec<Self>> {
+        Self::start_cluster(binary, settings, SHARDS, 3).await
     }
 
     /// The same with so many shards, which the first `leaders` of the nodes lead.
@@ -70,6 +87,7 @@ impl Node {
     /// # Errors
     /// If they do not get ready.
     pub(crate) async fn start_cluster(
+        binary: Option<&Path>,
         settings: &[&str],
         shards: usize,
         leaders: usize,
@@ -82,7 +100,15 @@ impl Node {
         let data = |number: u16| whole.join(format!("node-{}", number + 1));
         let places = [0, 1, 2].map(|it| (data(it), at(first + 10 * it + 2)));
         founding::found(&places, shards, leaders)?;
-        let begin = |it| Self::begin(&folder, &data(it), None, ports(it), arguments.clone());
+        let begin = |it| {
+            Self::begin(
+                &folder,
+                &data(it),
+                binary.map(Path::to_owned),
+                ports(it),
+                arguments.clone(),
+            )
+        };
         let mut nodes = (0..3).map(begin).collect::<Result<Vec<_>>>()?;
         Self::settle(&mut nodes).await?;
         Ok(nodes)
@@ -284,17 +310,12 @@ impl Node {
     /// # Errors
     /// If the process is gone.
     pub(crate) fn anonymous_bytes(&self) -> Result<f64> {
-        self.status_bytes("RssAnon:")
+        usage::bytes(self.process(), "status", "RssAnon:")
     }
 
-    fn status_bytes(&self, name: &'static str) -> Result<f64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.child.id()))?;
-        let line = status
-            .lines()
-            .find(|line| line.starts_with(name))
-            .context(name)?;
-        let kib: f64 = line.split_whitespace().nth(1).context(name)?.parse()?;
-        Ok(kib * 1024.0)
+    /// The id of its process.
+    pub(crate) fn process(&self) -> u32 {
+        self.child.id()
     }
 
     /// The certificate that it made for itself.
@@ -364,16 +385,7 @@ impl Drop for Node {
 /// # Errors
 /// If the process is gone.
 pub(crate) fn cpu_seconds(process: u32) -> Result<f64> {
-    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
-    let fields: Vec<_> = stat
-        .rsplit_once(')')
-        .context("stat")?
-        .1
-        .split_whitespace()
-        .collect();
-    let ticks: f64 = fields[11].parse::<f64>()? + fields[12].parse::<f64>()?;
-    #[expect(clippy::cast_precision_loss, reason = "a hundred or so")]
-    Ok(ticks / rustix::param::clock_ticks_per_second() as f64)
+    usage::seconds(process).map(|(user, kernel)| user + kernel)
 }
 
 fn arguments(settings: &[&str]) -> Vec<String> {

@@ -107,6 +107,7 @@ pub(crate) fn median(rounds: &[f64]) -> f64 {
     sorted[(sorted.len() - 1) / 2]
 }
 
-fn round(value: f64) -> f64 {
+/// To three decimals.
+pub(crate) fn round(value: f64) -> f64 {
     (value * 1000.0).round() / 1000.0
 }

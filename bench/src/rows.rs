@@ -17,6 +17,7 @@ use anyhow::Result;
 use crate::{
     link::{Link, Seen, Target, Transport},
     node::Node,
+    service::ACK_EVERY,
 };
 use chat_wire::frame::{Ack, Body};
 
@@ -50,9 +51,6 @@ pub(crate) const fn label(transport: Transport) -> &'static str {
         Transport::Quic => "quic",
     }
 }
-
-/// Acknowledges every this many events.
-const ACK_EVERY: u64 = 64;
 
 /// Takes events until `last` was seen, acknowledging like a client does.
 ///

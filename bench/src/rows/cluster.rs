@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::{Plan, delivery, groups, pages, restart, sends, target};
+use super::{Plan, pages, restart, sends, target};
 use crate::{
     link::{Link, Transport},
+    loads::{group, paced},
     meter::{self, ENTRIES, Metered, SENDS, SYNCS, print_elections},
     node::{Node, SHARDS},
     report::{Bar, Better, tell},
+    service::Chat,
 };
 
 /// What NATS JetStream takes with three replicas and a sync for each message: see docs/benchmarks.md.
@@ -31,7 +33,7 @@ pub(crate) async fn sends(plan: Plan, in_flight: u64) -> Result<()> {
         let (round, counted) = meter::during(&nodes, load).await?;
         metered.push(counted);
         rates.push(round.rate);
-        costs.push(round.cpu_us);
+        costs.push(round.cost.cpu_us);
     }
     let row = format!("three nodes, sends 64 × {in_flight}");
     let name = |what| format!("{row}: {what}");
@@ -99,16 +101,14 @@ impl Deliveries {
     ///
     /// # Errors
     /// If the load fails.
-    #[expect(clippy::cast_precision_loss, reason = "for figures")]
     pub(crate) async fn measure(&mut self, rate: u32, seconds: u64) -> Result<()> {
         let nodes = Node::start_three(&[]).await?;
-        let load = delivery::round(&nodes, f64::from(rate), seconds);
+        let chat = Chat::at(&nodes)?;
+        let load = paced::round(&chat, f64::from(rate), seconds);
         let (found, counted) = meter::during(&nodes, load).await?;
-        let ms = |quantile| found.value_at_quantile(quantile) as f64 / 1e3;
-        self.p50.push(ms(0.5));
-        self.p99.push(ms(0.99));
-        self.delivered
-            .push(found.len() as f64 / (seconds + 1) as f64);
+        self.p50.push(found.p50_ms);
+        self.p99.push(found.p99_ms);
+        self.delivered.push(found.delivered);
         self.metered.push(counted);
         Ok(())
     }
@@ -155,10 +155,12 @@ pub(crate) async fn groups(plan: Plan) -> Result<()> {
     let (mut times, mut costs, mut metered) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
         let nodes = Node::start_three(&[]).await?;
-        let ((time, cost), counted) = meter::during(&nodes, groups::round(&nodes, 1_000)).await?;
+        let chat = Chat::at(&nodes)?;
+        let load = group::round(&chat, 1_000, plan.seconds);
+        let (found, counted) = meter::during(&nodes, load).await?;
         metered.push(counted);
-        times.push(time);
-        costs.push(cost);
+        times.push(found.last_ms);
+        costs.push(found.cost.cpu_us);
     }
     tell(
         "three nodes, group of 1000: CPU of all servers a delivery",
@@ -213,7 +215,7 @@ pub(crate) async fn pages(plan: Plan) -> Result<()> {
 /// # Errors
 /// If the load fails.
 pub(crate) async fn followers(plan: Plan) -> Result<()> {
-    let nodes = Node::start_cluster(&[], SHARDS, 1).await?;
+    let nodes = Node::start_cluster(None, &[], SHARDS, 1).await?;
     let (leader, followers) = nodes.split_at(1);
     for (name, rate) in [("64 × 1", None), ("3000/s", Some(3_000.0))] {
         let (mut costs, mut metered) = (Vec::new(), Vec::new());
@@ -221,7 +223,7 @@ pub(crate) async fn followers(plan: Plan) -> Result<()> {
             let load = async {
                 let cpu = sends::cpu_of(followers)?;
                 if let Some(rate) = rate {
-                    delivery::round(leader, rate, plan.seconds).await?;
+                    paced::round(&Chat::at(leader)?, rate, plan.seconds).await?;
                 } else {
                     sends::round(leader, Transport::WebSocket, 1, plan.seconds).await?;
                 }
@@ -272,7 +274,7 @@ pub(crate) async fn slow_syncs(plan: Plan) -> Result<()> {
 /// If they do not get ready.
 pub(crate) async fn idle(plan: Plan) -> Result<()> {
     let (mut shares, mut metered) = (Vec::new(), Vec::new());
-    let nodes = Node::start_cluster(&[], 256, 3).await?;
+    let nodes = Node::start_cluster(None, &[], 256, 3).await?;
     for _ in 0..plan.rounds {
         tokio::time::sleep(Duration::from_secs(2)).await;
         let rest = async {

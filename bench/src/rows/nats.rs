@@ -70,7 +70,7 @@ pub(crate) async fn sends(plan: Plan, in_flight: u64) -> Result<()> {
         let (round, counted) = meter::during(&nodes, load).await?;
         // Nobody runs beside the others.
         drop(nodes);
-        ours.push(round.rate, round.cpu_us);
+        ours.push(round.rate, round.cost.cpu_us);
         metered.push(counted);
         theirs.measure(&programs, &format!("-in-flight={in_flight}"), plan.seconds)?;
     }

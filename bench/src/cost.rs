@@ -1,0 +1,274 @@
+//! What one message costs, beside what it cost with another build of chatd: both take turns, on
+//! fresh nodes, and never run at the same time.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Instant,
+};
+
+use anyhow::{Result, ensure};
+use clap::ValueEnum;
+use serde_json::json;
+
+use crate::{
+    loads::{full, group, paced, pairs},
+    meter::{self, ENTRIES, Metered, SENDS, SYNCS},
+    node::Node,
+    report::{Better, round},
+    service::Chat,
+    turns::{self, Figure, Series, Spread},
+    usage::{self, Cost},
+};
+
+/// What is measured.
+#[derive(clap::Args)]
+pub(crate) struct Plan {
+    /// The chatd to compare with.
+    #[arg(long, value_name = "PATH")]
+    before: Option<PathBuf>,
+    /// Another program than the `chatd` beside this one.
+    #[arg(long, value_name = "PATH")]
+    after: Option<PathBuf>,
+    /// A setting of that program only, `name=value`; may be repeated.
+    #[arg(long, value_name = "SETTING")]
+    set: Vec<String>,
+    /// Only these rows.
+    #[arg(long, value_name = "ROW,...", value_delimiter = ',')]
+    only: Vec<Row>,
+    /// Rounds of each program; the median counts.
+    #[arg(long, default_value_t = 7)]
+    rounds: usize,
+    /// Seconds that are measured in a round, after one of warm-up.
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// Messages of the row `kill`. Memory is read after a tenth of them, and after all.
+    #[arg(long, default_value_t = 1_000_000)]
+    messages: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Row {
+    #[value(name = "paced-2000")]
+    Paced2000,
+    #[value(name = "paced-5000")]
+    Paced5000,
+    #[value(name = "paced-10000")]
+    Paced10000,
+    #[value(name = "sends-1")]
+    Sends1,
+    #[value(name = "sends-16")]
+    Sends16,
+    #[value(name = "group-100")]
+    Group100,
+    #[value(name = "group-1000")]
+    Group1000,
+    #[value(name = "three-2000")]
+    Three2000,
+    #[value(name = "three-1")]
+    Three1,
+    #[value(name = "three-16")]
+    Three16,
+    #[value(alias = "memory")]
+    Kill,
+}
+
+const AFTER: usize = 0;
+const BEFORE: usize = 1;
+
+/// Prints JSON lines after each row, and a table at the end.
+///
+/// # Errors
+/// If a turn has failed; the others are taken and printed all the same.
+pub(crate) async fn run(plan: &Plan) -> Result<()> {
+    let settings = plan.set.iter().map(String::as_str).collect();
+    let mut sides = vec![(plan.after.as_deref(), settings)];
+    sides.extend(plan.before.as_deref().map(|it| (Some(it), Vec::new())));
+    let rows = if plan.only.is_empty() {
+        Row::value_variants()
+    } else {
+        &plan.only
+    };
+    let (mut table, mut failed) = (Vec::new(), 0);
+    for &row in rows {
+        let (mut all, started) = (Vec::new(), Instant::now());
+        for side in turns::order(sides.len(), plan.rounds) {
+            let (program, settings) = &sides[side];
+            match turn(plan, row, *program, settings).await {
+                Ok(figures) => Series::add(&mut all, side, figures),
+                Err(error) => {
+                    eprintln!("{row:?}, {}: {error:#}", ["after", "before"][side]);
+                    failed += 1;
+                }
+            }
+        }
+        eprintln!("{row:?} took {:.0?}", started.elapsed());
+        table.extend(all.iter().map(print));
+    }
+    println!("\n| figure | unit | before | after | ratio | ranges | bar; goal | |");
+    println!("{}|\n{}", "| --- ".repeat(8), table.join("\n"));
+    ensure!(
+        failed == 0,
+        "{failed} turns failed and are missing from the figures: see above"
+    );
+    Ok(())
+}
+
+async fn turn(
+    plan: &Plan,
+    row: Row,
+    program: Option<&Path>,
+    settings: &[&str],
+) -> Result<Vec<Figure>> {
+    let mut nodes = match row {
+        Row::Three2000 | Row::Three1 | Row::Three16 => Node::three_of(program, settings).await?,
+        _ => vec![Node::one_of(program, settings).await?],
+    };
+    let (cpu, times, seconds) = (Some((0.5, 0.3)), Some((0.8, 0.5)), plan.seconds);
+    match row {
+        Row::Paced2000 => at_pace(&nodes, 2_000, seconds, cpu, times).await,
+        Row::Paced5000 => at_pace(&nodes, 5_000, seconds, cpu, None).await,
+        Row::Paced10000 => at_pace(&nodes, 10_000, seconds, None, times).await,
+        Row::Sends1 => sends(&nodes, 1, seconds, Some((0.7, 0.5)), Some((1.3, 1.8))).await,
+        Row::Sends16 | Row::Three16 => sends(&nodes, 16, seconds, Some((1.0, 0.7)), None).await,
+        Row::Group100 => fan_out(&nodes, 100, seconds).await,
+        Row::Group1000 => fan_out(&nodes, 1_000, seconds).await,
+        Row::Three2000 => at_pace(&nodes, 2_000, seconds, Some((0.6, 0.4)), None).await,
+        Row::Three1 => sends(&nodes, 1, seconds, Some((0.6, 0.4)), None).await,
+        Row::Kill => fill_and_kill(&mut nodes[0], plan.messages).await,
+    }
+}
+
+type Bar = Option<(f64, f64)>;
+
+async fn at_pace(
+    nodes: &[Node],
+    rate: u32,
+    seconds: u64,
+    cpu: Bar,
+    times: Bar,
+) -> Result<Vec<Figure>> {
+    let chat = Chat::at(nodes)?;
+    let (found, counted) = meter::during(nodes, paced::round(&chat, rate.into(), seconds)).await?;
+    let work = format!("{}{rate}/s", place(nodes));
+    let mut figures = of_a_send(&work, found.cost, &counted, cpu);
+    figures.extend([
+        Figure::new(&work, "delivery p50", "ms", found.p50_ms).with_bar(times),
+        Figure::new(&work, "delivery p99", "ms", found.p99_ms).with_bar(times),
+        Figure::rate(&work, "delivered", found.delivered),
+    ]);
+    Ok(figures)
+}
+
+async fn sends(
+    nodes: &[Node],
+    in_flight: u64,
+    seconds: u64,
+    cpu: Bar,
+    rate: Bar,
+) -> Result<Vec<Figure>> {
+    let chat = Chat::at(nodes)?;
+    let (found, counted) = meter::during(nodes, full::round(&chat, in_flight, seconds)).await?;
+    let work = format!("{}64 × {in_flight}", place(nodes));
+    let mut figures = of_a_send(&work, found.cost, &counted, cpu);
+    figures.push(Figure::rate(&work, "rate", found.rate).with_bar(rate));
+    Ok(figures)
+}
+
+fn place(nodes: &[Node]) -> &'static str {
+    if nodes.len() > 1 { "three nodes, " } else { "" }
+}
+
+/// All are of all nodes together.
+fn of_a_send(work: &str, cost: Cost, counted: &Metered, cpu: Bar) -> Vec<Figure> {
+    let each = |metric| counted.all(metric) / counted.all(SENDS);
+    vec![
+        Figure::new(work, "CPU a send", "µs", cost.cpu_us).with_bar(cpu),
+        Figure::new(work, "entries a send", "", each(ENTRIES)),
+        Figure::new(work, "syncs a send", "", each(SYNCS)),
+        Figure::new(work, "wake-ups a send", "", cost.wake_ups),
+    ]
+}
+
+async fn fan_out(nodes: &[Node], members: usize, seconds: u64) -> Result<Vec<Figure>> {
+    let found = group::round(&Chat::at(nodes)?, members, seconds).await?;
+    let (work, bar) = (format!("group of {members}"), Some((0.8, 0.6)));
+    Ok(vec![
+        Figure::new(&work, "CPU a delivery", "µs", found.cost.cpu_us).with_bar(bar),
+        Figure::new(&work, "the kernel's share", "%", found.cost.kernel_percent),
+        Figure::new(&work, "last member has it", "ms", found.last_ms).with_bar(bar),
+    ])
+}
+
+/// One load of 64 × 16, which runs on while memory is read and when the node is killed.
+async fn fill_and_kill(node: &mut Node, messages: u64) -> Result<Vec<Figure>> {
+    let chat = Chat::at(std::slice::from_ref(node))?;
+    let mut load = full::Load::begin(&chat, 16).await?;
+    let mut figures = Vec::new();
+    for count in [messages / 10, messages] {
+        load.until_delivered(count).await?;
+        let work = format!("after {count} messages");
+        for (line, bar) in [("RssAnon:", Some((0.5, 0.25))), ("RssFile:", None)] {
+            let mib = usage::bytes(node.process(), "status", line)? / f64::from(1 << 20);
+            figures.push(Figure::new(&work, line.trim_end_matches(':'), "MiB", mib).with_bar(bar));
+        }
+    }
+    node.kill()?;
+    drop(load);
+    node.start_again()?;
+    let (ready, acknowledged) = pairs::come_back(&chat, node.wait_ready()).await?;
+    for (what, seconds) in [("ready", ready), ("all senders acknowledged", acknowledged)] {
+        figures.push(
+            Figure::new("kill -9 in 64 × 16", what, "s", seconds).with_bar(Some((0.4, 0.15))),
+        );
+    }
+    Ok(figures)
+}
+
+/// Prints the JSON line, and returns the line of the table.
+fn print(series: &Series) -> String {
+    let Figure {
+        name,
+        unit,
+        better,
+        bar,
+        ..
+    } = &series.figure;
+    let (before, after) = (series.of(BEFORE), series.of(AFTER));
+    let both = before.as_ref().zip(after.as_ref());
+    let ratio = both.map(|(before, after)| round(after.median / before.median));
+    let overlap = both.map(|(before, after)| before.overlaps(after));
+    let met = ratio
+        .zip(*bar)
+        .map(|(ratio, (bar, _))| is_met(*better, ratio, bar, overlap == Some(true)));
+    let line = json!({
+        "figure": name, "unit": unit, "before": before, "after": after, "ratio": ratio,
+        "overlap": overlap, "bar": bar.map(|it| it.0), "goal": bar.map(|it| it.1), "met": met,
+    });
+    println!("{line}");
+    let sign = if *better == Better::Lower {
+        '≤'
+    } else {
+        '≥'
+    };
+    let cells = [
+        before.as_ref().map(Spread::to_string),
+        after.as_ref().map(Spread::to_string),
+        ratio.map(|ratio| format!("{ratio:.2} ×")),
+        overlap.map(|it| if it { "overlap" } else { "apart" }.to_owned()),
+        bar.map(|(bar, goal)| format!("{sign} {bar:.1}; {goal}")),
+        met.map(|it| if it { "**met**" } else { "**missed**" }.to_owned()),
+    ];
+    format!(
+        "| {name} | {unit} | {} |",
+        cells.map(Option::unwrap_or_default).join(" | ")
+    )
+}
+
+/// A change counts only if the ranges are apart. A bar of 1 asks for none.
+fn is_met(better: Better, ratio: f64, bar: f64, overlap: bool) -> bool {
+    let is_reached = match better {
+        Better::Lower => ratio <= bar,
+        Better::Higher => ratio >= bar,
+    };
+    is_reached && (!overlap || bar == 1.0)
+}

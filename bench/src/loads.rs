@@ -1,0 +1,6 @@
+//! The loads that rows are made of, for any service.
+
+pub(crate) mod full;
+pub(crate) mod group;
+pub(crate) mod paced;
+pub(crate) mod pairs;

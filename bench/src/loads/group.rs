@@ -1,0 +1,76 @@
+//! One message at a time to a group whose members are all online, at all servers.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use tokio::{sync::mpsc, task::JoinSet, time::timeout};
+
+use super::pairs::WITHIN;
+use crate::{
+    message,
+    report::median,
+    service::{Heard, Service, Session, names},
+    usage::{Cost, Usage},
+};
+
+/// What one round found.
+pub(crate) struct Round {
+    /// Until the last member has a message: the median.
+    pub(crate) last_ms: f64,
+    /// Of a delivery.
+    pub(crate) cost: Cost,
+}
+
+/// Measures a new group for some seconds.
+///
+/// # Errors
+/// If a member does not get a message.
+pub(crate) async fn round(service: &impl Service, members: usize, seconds: u64) -> Result<Round> {
+    let founded = timeout(WITHIN, service.group(&names("member", members))).await;
+    let (to, mut sessions) = founded.context("the group is not founded")??;
+    let mut sender = sessions.swap_remove(0);
+    // One slot a member: at most one message is under way.
+    let (got, mut has) = mpsc::channel(members);
+    let mut listeners = JoinSet::new();
+    for session in sessions {
+        listeners.spawn(listen(session, got.clone()));
+    }
+    let (before, origin) = (Usage::of(service.processes())?, Instant::now());
+    let mut times = Vec::new();
+    while origin.elapsed().as_secs() < seconds {
+        let started = Instant::now();
+        sender.send(&to, message::stamp(origin));
+        sender.flush().await?;
+        let all = timeout(WITHIN, collect(&mut has, members - 1)).await;
+        all.context("a member did not get the message")??;
+        times.push(started.elapsed().as_secs_f64() * 1e3);
+        // Own copy and answer are taken, so that nothing piles up.
+        while let Ok(heard) = timeout(Duration::from_millis(1), sender.next()).await {
+            if let Heard::Refused(why) = heard? {
+                bail!("a send was refused: {why}");
+            }
+        }
+    }
+    let deliveries = (times.len() * members) as u64;
+    Ok(Round {
+        last_ms: median(&times),
+        cost: Usage::of(service.processes())?.each_since(&before, deliveries),
+    })
+}
+
+async fn listen(mut session: impl Session, got: mpsc::Sender<u32>) -> Result<()> {
+    loop {
+        if let Heard::Messages(count, _) = session.next().await? {
+            got.send(count).await?;
+        }
+        session.flush().await?;
+    }
+}
+
+async fn collect(has: &mut mpsc::Receiver<u32>, members: usize) -> Result<()> {
+    let mut missing = u32::try_from(members)?;
+    while missing > 0 {
+        missing = missing.saturating_sub(has.recv().await.context("all members are gone")?);
+    }
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! What a load needs of a chat service, so that the same code loads ours and those beside it.
+
+use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
+use chat_wire::frame::{Ack, Body, Frame, GroupCreate, event::What, target::To};
+use prost::Message as _;
+
+use crate::{
+    link::{Link, Seen, Target, Transport},
+    message,
+    node::Node,
+};
+
+/// Of each message.
+pub(crate) const TEXT_BYTES: usize = 300;
+/// A device acknowledges every this many events.
+pub(crate) const ACK_EVERY: u64 = 64;
+
+/// Running servers, as their clients see them.
+pub(crate) trait Service {
+    type Session: Session;
+
+    /// Whose CPU counts.
+    fn processes(&self) -> &[u32];
+
+    /// Attaches somebody to their inbox. Consecutive places are at different servers, if there are several.
+    async fn open(&self, name: &str, place: usize) -> Result<Self::Session>;
+
+    /// A new group: its address, and a session of each member, to whom nothing is under way.
+    async fn group(&self, members: &[String]) -> Result<(To, Vec<Self::Session>)>;
+}
+
+/// A connection of one device. It acknowledges what it receives as its service wants it, with the next flush.
+pub(crate) trait Session: Send + 'static {
+    /// Queues a message that carries `stamp`.
+    fn send(&mut self, to: &To, stamp: u64);
+
+    /// Writes what is queued.
+    fn flush(&mut self) -> impl Future<Output = Result<()>> + Send;
+
+    /// The next thing that the server says. Nothing is lost if the wait is given up.
+    fn next(&mut self) -> impl Future<Output = Result<Heard>> + Send;
+
+    /// The same, if it has been read already.
+    fn arrived(&mut self) -> Result<Option<Heard>>;
+
+    /// The stamps in [`Heard::Messages`].
+    fn stamps(messages: Bytes) -> Result<Vec<u64>>;
+}
+
+/// What a server says.
+pub(crate) enum Heard {
+    /// A message is on the disk.
+    Sent,
+    /// It is not, and why.
+    Refused(String),
+    /// So many messages, not decoded.
+    Messages(u32, Bytes),
+    Other,
+}
+
+/// Servers that speak our protocol.
+pub(crate) struct Chat {
+    pub(crate) targets: Vec<Target>,
+    pub(crate) transport: Transport,
+    pub(crate) processes: Vec<u32>,
+}
+
+impl Chat {
+    /// Nodes, over WebSocket.
+    ///
+    /// # Errors
+    /// If a certificate cannot be read.
+    pub(crate) fn at(nodes: &[Node]) -> Result<Self> {
+        let target = |node: &Node| Target::new(node.address, &node.certificate());
+        Ok(Self {
+            targets: nodes.iter().map(target).collect::<Result<_>>()?,
+            transport: Transport::WebSocket,
+            processes: nodes.iter().map(Node::process).collect(),
+        })
+    }
+}
+
+impl Service for Chat {
+    type Session = Device;
+
+    fn processes(&self) -> &[u32] {
+        &self.processes
+    }
+
+    async fn open(&self, name: &str, place: usize) -> Result<Device> {
+        let target = &self.targets[place % self.targets.len()];
+        let (link, _) = Link::open(target, self.transport, name, 1, None).await?;
+        Ok(Device {
+            link,
+            req: 1,
+            acked: 0,
+        })
+    }
+
+    async fn group(&self, members: &[String]) -> Result<(To, Vec<Device>)> {
+        let mut devices = open_all(self, members, 0).await?;
+        let create = GroupCreate {
+            op_id: Bytes::copy_from_slice(uuid::Uuid::now_v7().as_bytes()),
+            name: "bench".into(),
+            members: members[1..].to_vec(),
+        };
+        let founder = &mut devices[0].link;
+        founder.queue(&Frame::new(1, Body::GroupCreate(create)));
+        founder.flush().await?;
+        let group = match founder.answer(1).await?.body {
+            Some(Body::GroupState(state)) => state.group,
+            other => bail!("no group: {other:?}"),
+        };
+        for device in &mut devices[1..] {
+            // The event of the creation.
+            while !matches!(device.next().await?, Heard::Messages(..)) {}
+        }
+        Ok((To::Group(group), devices))
+    }
+}
+
+/// A session for each name, at the places from `first` on.
+///
+/// # Errors
+/// If one is refused.
+pub(crate) async fn open_all<S: Service>(
+    service: &S,
+    names: &[String],
+    first: usize,
+) -> Result<Vec<S::Session>> {
+    const AT_ONCE: usize = 16;
+    let mut sessions = Vec::new();
+    for names in names.chunks(AT_ONCE) {
+        let placed = names.iter().zip(first + sessions.len()..);
+        let opening = placed.map(|(name, place)| service.open(name, place));
+        sessions.extend(futures_util::future::try_join_all(opening).await?);
+    }
+    Ok(sessions)
+}
+
+/// `role-0`, `role-1` and so on.
+pub(crate) fn names(role: &str, count: usize) -> Vec<String> {
+    (0..count)
+        .map(|number| format!("{role}-{number}"))
+        .collect()
+}
+
+/// A session of [`Chat`].
+pub(crate) struct Device {
+    pub(crate) link: Link,
+    req: u32,
+    acked: u64,
+}
+
+impl Device {
+    fn hear(&mut self, frame: Bytes) -> Result<Heard> {
+        Ok(match self.link.look(frame)? {
+            Seen::Answer(frame) => match Frame::decode(frame)?.body {
+                Some(Body::Sent(_)) => Heard::Sent,
+                other => Heard::Refused(format!("{other:?}")),
+            },
+            Seen::Events(count, inbox_seq, frame) => {
+                if inbox_seq >= self.acked + ACK_EVERY {
+                    self.acked = inbox_seq;
+                    self.link.queue(&Body::Ack(Ack { inbox_seq }).into());
+                }
+                Heard::Messages(count, frame)
+            }
+            Seen::Other => Heard::Other,
+        })
+    }
+}
+
+impl Session for Device {
+    fn send(&mut self, to: &To, stamp: u64) {
+        self.req += 1;
+        self.link
+            .queue(&message::send(self.req, to, TEXT_BYTES, stamp));
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        self.link.flush().await
+    }
+
+    async fn next(&mut self) -> Result<Heard> {
+        let frame = self.link.frame().await?;
+        self.hear(frame)
+    }
+
+    fn arrived(&mut self) -> Result<Option<Heard>> {
+        self.link
+            .arrived()?
+            .map(|frame| self.hear(frame))
+            .transpose()
+    }
+
+    fn stamps(messages: Bytes) -> Result<Vec<u64>> {
+        let Some(Body::Event(batch)) = Frame::decode(messages)?.body else {
+            bail!("not an EVENT");
+        };
+        let stamps = batch
+            .events
+            .into_iter()
+            .filter_map(|event| match event.what {
+                Some(What::Message(it)) => {
+                    Some(message::stamp_of(&it.client_msg_id).context("a stamp"))
+                }
+                _ => None,
+            });
+        stamps.collect()
+    }
+}

@@ -1,0 +1,117 @@
+//! What the processes of a server take, their children included, by `/proc`.
+//!
+//! Known limits: CPU comes in hundredths of a second for each process, and the wake-ups of a
+//! thread that ends are lost with it.
+
+use std::{collections::BTreeMap, ffi::OsString, fs};
+
+use anyhow::{Context as _, Result};
+
+/// What processes have taken since they began.
+#[derive(Default)]
+pub(crate) struct Usage {
+    user_seconds: f64,
+    kernel_seconds: f64,
+    /// Voluntary context switches, by thread.
+    wake_ups: BTreeMap<OsString, f64>,
+}
+
+/// What one piece of work took.
+#[derive(Clone, Copy)]
+pub(crate) struct Cost {
+    /// User and kernel.
+    pub(crate) cpu_us: f64,
+    /// Of the CPU.
+    pub(crate) kernel_percent: f64,
+    /// Voluntary context switches.
+    pub(crate) wake_ups: f64,
+}
+
+impl Usage {
+    /// Until now.
+    ///
+    /// # Errors
+    /// If a process is gone.
+    pub(crate) fn of(processes: &[u32]) -> Result<Self> {
+        let mut usage = Self::default();
+        for process in with_children(processes) {
+            let (user, kernel) = match seconds(process) {
+                // Its parent counts what a child took that has ended.
+                Err(_) if !processes.contains(&process) => continue,
+                other => other?,
+            };
+            usage.user_seconds += user;
+            usage.kernel_seconds += kernel;
+            for thread in threads(process) {
+                let status = fs::read_to_string(thread.path().join("status")).unwrap_or_default();
+                if let Some(count) = field(&status, "voluntary_ctxt_switches:") {
+                    usage.wake_ups.insert(thread.file_name(), count);
+                }
+            }
+        }
+        Ok(usage)
+    }
+
+    /// What each of `count` pieces of work took since `before`.
+    pub(crate) fn each_since(&self, before: &Self, count: u64) -> Cost {
+        let kernel = self.kernel_seconds - before.kernel_seconds;
+        let cpu = self.user_seconds - before.user_seconds + kernel;
+        let grown =
+            |(thread, now): (&OsString, &f64)| now - before.wake_ups.get(thread).unwrap_or(&0.0);
+        Cost {
+            cpu_us: cpu * 1e6 / count as f64,
+            kernel_percent: 100.0 * kernel / cpu,
+            wake_ups: self.wake_ups.iter().map(grown).sum::<f64>() / count as f64,
+        }
+    }
+}
+
+/// Seconds of CPU of a process and of its children that have ended: user, and kernel.
+///
+/// # Errors
+/// If the process is gone.
+pub(crate) fn seconds(process: u32) -> Result<(f64, f64)> {
+    let stat = stat(process)?;
+    let ticks = stat[11..15].iter().map(|ticks| ticks.parse());
+    let ticks: Vec<f64> = ticks.collect::<Result<_, _>>()?;
+    let hertz = rustix::param::clock_ticks_per_second() as f64;
+    Ok(((ticks[0] + ticks[2]) / hertz, (ticks[1] + ticks[3]) / hertz))
+}
+
+/// A line in kB of a file of a process, such as `RssAnon:` of `status`, in bytes.
+///
+/// # Errors
+/// If the process is gone.
+pub(crate) fn bytes(process: u32, file: &str, name: &'static str) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{process}/{file}"))?;
+    Ok(field(&text, name).context(name)? * 1024.0)
+}
+
+/// These, and then those that they have started.
+pub(crate) fn with_children(processes: &[u32]) -> Vec<u32> {
+    // Not every kernel has `/proc/<pid>/task/<tid>/children`.
+    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let children = all.filter_map(|entry| {
+        let process = entry.file_name().to_str()?.parse().ok()?;
+        let parent = stat(process).ok()?.get(1)?.parse().ok()?;
+        processes.contains(&parent).then_some(process)
+    });
+    processes.iter().copied().chain(children).collect()
+}
+
+/// The fields after the name, which may hold anything.
+fn stat(process: u32) -> Result<Vec<String>> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let (_, rest) = stat.rsplit_once(')').context("stat")?;
+    Ok(rest.split_whitespace().map(str::to_owned).collect())
+}
+
+fn threads(process: u32) -> impl Iterator<Item = fs::DirEntry> {
+    let folder = fs::read_dir(format!("/proc/{process}/task"));
+    folder.into_iter().flatten().flatten()
+}
+
+fn field(text: &str, name: &str) -> Option<f64> {
+    let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+    rest.split_whitespace().next()?.parse().ok()
+}
