@@ -72,7 +72,22 @@ impl Header {
     /// If the name is longer than 255 bytes: names are checked where they enter.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(FIXED_BYTES + self.sender_name.len());
+        let mut out = BytesMut::with_capacity(self.encoded_len());
+        self.encode_to(&mut out);
+        out.freeze()
+    }
+
+    /// Bytes of the stored form.
+    #[must_use]
+    pub fn encoded_len(&self) -> usize {
+        FIXED_BYTES + self.sender_name.len()
+    }
+
+    /// Appends the stored form.
+    ///
+    /// # Panics
+    /// As [`Header::encode`].
+    pub fn encode_to(&self, out: &mut BytesMut) {
         out.put_u8(VERSION);
         out.put_u8(self.kind as u8);
         out.put_u8(self.flags);
@@ -82,7 +97,6 @@ impl Header {
         out.put_u64(self.group_seq);
         out.put_u8(u8::try_from(self.sender_name.len()).expect("names are at most 128 bytes"));
         out.put_slice(&self.sender_name);
-        out.freeze()
     }
 
     /// Reads the stored form.

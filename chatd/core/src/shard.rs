@@ -1,11 +1,10 @@
-//! The shard as a state machine: `step(command, found)` says which rows it needs,
-//! or what the command does. Pure: it reads no clock, randomness, settings or cache.
+//! The shard as a state machine: `step` reads rows, and says what a command does. Pure: it
+//! reads no clock, randomness or local settings, and changes nothing itself.
 //! Leader and followers run the same function over the same log and get the same
 //! writes; only the leader's answers and deliveries leave the node.
 
 pub(crate) mod conversations;
 pub(crate) mod effects;
-pub(crate) mod found;
 pub(crate) mod group;
 pub(crate) mod inbox;
 pub mod keys;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::{copy::ShardCopy, interface::Effect, shared::Shared};
 use crate::{
-    command::{self, Batch, Command},
+    command::{self, Batch, Command, Settings},
     replica::{Committed, Content},
     shard::{
         effects::{Effects, Notice},
@@ -92,7 +92,7 @@ impl<S: ShardStore> ShardCopy<S> {
         let writes = run.finish();
         self.write(shared, position, writes);
         for effects in &effects {
-            self.take_settings(effects);
+            take_settings(&mut self.settings, effects);
         }
         Ok(effects)
     }
@@ -108,7 +108,7 @@ impl<S: ShardStore> ShardCopy<S> {
         assert!(committed > self.applied, "there is nothing to follow");
         let leads_in = self.replica.is_leader().then(|| self.replica.term());
         let mut run = Run::new(self.replica.store(), &mut self.cache);
-        let (mut last, mut payloads, mut settings) = (self.applied, 0, Vec::new());
+        let (mut last, mut payloads, mut settings) = (self.applied, 0, None);
         while last < committed && payloads + run.rows() * ROW_BYTES < RUN_BYTES {
             let entry = self.replica.committed(last + 1);
             if leads_in == Some(entry.term) {
@@ -123,8 +123,9 @@ impl<S: ShardStore> ShardCopy<S> {
                         break;
                     };
                     shared.trail.apply(entry.position);
-                    let effects = run.entry(self.id, entry.position, payload, &batch)?;
-                    settings.extend(effects.into_iter().filter(has_settings));
+                    run.entry_with(self.id, entry.position, payload, &batch, |effects| {
+                        take_settings(&mut settings, effects);
+                    })?;
                 }
             }
             payloads += entry.payload_bytes();
@@ -133,8 +134,8 @@ impl<S: ShardStore> ShardCopy<S> {
         shared.apply_bytes = shared.apply_bytes.saturating_sub(payloads);
         let writes = run.finish();
         self.write(shared, last, writes);
-        for effects in &settings {
-            self.take_settings(effects);
+        if settings.is_some() {
+            self.settings = settings;
         }
         Ok(last)
     }
@@ -144,14 +145,6 @@ impl<S: ShardStore> ShardCopy<S> {
         shared.apply_bytes = shared.apply_bytes.saturating_sub(bytes);
         if !writes.is_empty() {
             self.replica.store_mut().apply(position, writes);
-        }
-    }
-
-    fn take_settings(&mut self, effects: &Effects) {
-        for notice in &effects.notices {
-            if let Notice::Settings(new) = notice {
-                self.settings = Some(new.clone());
-            }
         }
     }
 
@@ -177,7 +170,10 @@ fn flushes(batch: &Batch) -> bool {
     commands.any(|command| matches!(command, Command::Flush(_)))
 }
 
-fn has_settings(effects: &Effects) -> bool {
-    let mut notices = effects.notices.iter();
-    notices.any(|notice| matches!(notice, Notice::Settings(_)))
+fn take_settings(settings: &mut Option<Settings>, effects: &Effects) {
+    for notice in &effects.notices {
+        if let Notice::Settings(new) = notice {
+            *settings = Some(new.clone());
+        }
+    }
 }

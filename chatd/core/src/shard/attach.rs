@@ -7,14 +7,14 @@ use crate::{
     command::Attach,
     shard::{
         changes::Changes,
-        effects::{Answer, Effects},
+        effects::Answer,
         keys::{self, Device, Head},
         profile::open_inbox,
         view::{Stepped, View, refuse, user},
     },
 };
 
-pub(crate) fn attach(shard: &View<'_>, attach: &Attach) -> Stepped<Effects> {
+pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -> Stepped<()> {
     let user = user(attach.user)?;
     let inbox = user.key();
     shard.owns(inbox)?;
@@ -27,16 +27,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach) -> Stepped<Effects> {
     let device = DeviceId(attach.device);
     let limit = shard.devices() as usize;
     let all = keys::all(inbox, keys::DEVICE, &[], limit + 1);
-    shard.want(
-        &[
-            keys::profile(inbox),
-            keys::head(inbox),
-            keys::device(inbox, device),
-        ],
-        &[all],
-    )?;
-    let mut changes = Changes::for_rows(4);
-    if !open_inbox(shard, user, &attach.app, &attach.name, &mut changes)? {
+    if !open_inbox(shard, user, &attach.app, &attach.name, changes)? {
         return refuse(
             Code::NameCollision,
             "this name's id belongs to another name already: choose another name",
@@ -71,14 +62,15 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach) -> Stepped<Effects> {
             seen_ms: shard.context.ts_ms,
         },
     );
-    Ok(changes.answer(Answer::Attached {
+    changes.answer(Answer::Attached {
         head: head.seq,
         cursor,
         oldest: head.oldest(),
         marks_version: head.marks_version,
         dropped,
         known: known.is_some(),
-    }))
+    });
+    Ok(())
 }
 
 /// The device that makes room, if all places are taken: one without a session if there is one, of
@@ -94,7 +86,7 @@ fn longest_unseen(
         return Ok(None);
     }
     let mut oldest: Option<(bool, u64, DeviceId)> = None;
-    for (key, row) in rows {
+    for (key, row) in &rows {
         let seen_ms = keys::decode::<Device>(key, row)?.seen_ms;
         let device = keys::word(key.sub(), 0);
         let this = (present.contains(&device), seen_ms, DeviceId(device));

@@ -1,7 +1,7 @@
 //! Collects what a command does.
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::ids::MsgId;
+use chat_wire::{event::Header, ids::MsgId};
 use prost::Message;
 
 use super::{
@@ -10,29 +10,42 @@ use super::{
 };
 use crate::store::{BodyRef, Key, Value, Write};
 
-/// See the module. Small values share one buffer.
+/// Bytes of a buffer that values share.
+const BUFFER_BYTES: usize = 1024;
+/// Most values are shorter; for a longer one the buffer grows.
+const VALUE_BYTES: usize = 128;
+
+/// See the module. One serves command after command, so that most of them allocate nothing for it.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
+    /// Rows to write, in order; a later one of the same key wins.
+    pub(crate) writes: Vec<Write>,
     pub(crate) effects: Effects,
     buffer: BytesMut,
 }
 
 impl Changes {
-    /// Room for this many rows.
-    pub(crate) fn for_rows(rows: usize) -> Self {
-        let mut changes = Self::default();
-        changes.effects.writes.reserve_exact(rows);
-        changes.buffer.reserve(rows * 48);
-        changes
+    /// Nothing has happened.
+    pub(super) fn clear(&mut self) {
+        self.writes.clear();
+        self.effects.clear();
     }
 
     /// Encodes a value without writing it.
     pub(crate) fn encode(&mut self, value: &impl Message) -> Bytes {
-        let len = value.encoded_len();
-        if self.buffer.capacity() < len {
-            self.buffer.reserve(len.max(1024));
+        self.value(|out| value.encode(out).expect("a BytesMut grows"))
+    }
+
+    /// The same for the header of an event.
+    pub(crate) fn encode_header(&mut self, header: &Header) -> Bytes {
+        self.value(|out| header.encode_to(out))
+    }
+
+    fn value(&mut self, write: impl FnOnce(&mut BytesMut)) -> Bytes {
+        if self.buffer.capacity() < VALUE_BYTES {
+            self.buffer.reserve(BUFFER_BYTES);
         }
-        value.encode(&mut self.buffer).expect("a BytesMut grows");
+        write(&mut self.buffer);
         self.buffer.split().freeze()
     }
 
@@ -44,17 +57,13 @@ impl Changes {
 
     /// Writes a number.
     pub(crate) fn put_number(&mut self, key: Key, number: u64) {
-        if self.buffer.capacity() < 8 {
-            self.buffer.reserve(1024);
-        }
-        self.buffer.extend_from_slice(&number.to_be_bytes());
-        let header = self.buffer.split().freeze();
+        let header = self.value(|out| out.extend_from_slice(&number.to_be_bytes()));
         self.put_bytes(key, header, None);
     }
 
     /// Writes a value as it is, perhaps with a body.
     pub(crate) fn put_bytes(&mut self, key: Key, header: Bytes, body: Option<BodyRef>) {
-        self.effects.writes.push(Write {
+        self.writes.push(Write {
             key,
             value: Some(Value { header, body }),
         });
@@ -62,7 +71,7 @@ impl Changes {
 
     /// Deletes a row.
     pub(crate) fn delete(&mut self, key: Key) {
-        self.effects.writes.push(Write { key, value: None });
+        self.writes.push(Write { key, value: None });
     }
 
     /// Keeps the last message id.
@@ -74,8 +83,7 @@ impl Changes {
         self.effects.notices.push(notice);
     }
 
-    pub(crate) fn answer(mut self, answer: Answer) -> Effects {
+    pub(crate) fn answer(&mut self, answer: Answer) {
         self.effects.answer = Some(answer);
-        self.effects
     }
 }

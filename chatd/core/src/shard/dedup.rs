@@ -3,7 +3,6 @@
 //! send. Below the floor nothing is guessed: TOO_OLD, whether or not the row still
 //! stands, so that replicas agree.
 
-use bytes::Bytes;
 use chat_wire::{
     error::Code,
     ids::{ClientId, InboxKey, UserId},
@@ -17,19 +16,19 @@ use crate::shard::{
 
 /// An id on its way through its home.
 #[derive(Debug)]
-pub(crate) struct Attempt<'a> {
+pub(crate) struct Attempt {
     /// The key of the receiver's inbox, or of the group.
     pub(crate) home: InboxKey,
     pub(crate) sender: UserId,
     pub(crate) id: ClientId,
     pub(crate) digest: u64,
-    /// The id in flight before; empty for none.
-    pub(crate) previous: &'a Bytes,
+    /// The id in flight before.
+    pub(crate) previous: Option<ClientId>,
     /// The floor of this home.
     pub(crate) dedup_before_ms: u64,
 }
 
-impl Attempt<'_> {
+impl Attempt {
     /// The key of the answer.
     pub(crate) fn key(&self) -> crate::store::Key {
         keys::dedup(self.home, self.sender, self.id)
@@ -71,16 +70,15 @@ impl Attempt<'_> {
     /// good itself is told that, so that a client which pipelines to somebody who does not
     /// exist hears so of each message at once (R37).
     pub(crate) fn in_turn(&self, shard: &View<'_>) -> Stepped<()> {
-        if self.previous.is_empty() {
+        let Some(previous) = self.previous else {
             return Ok(());
-        }
-        let previous = client_id(self.previous)?;
+        };
         // One that is too old or from the future was refused for good: nobody waits for it.
         let ms = previous.unix_ms();
         let never = ms < self.dedup_before_ms || ahead(shard, ms);
         if shard.context.rules.turn_before_rights() || !never {
-            let row = shard.row(&keys::dedup(self.home, self.sender, previous))?;
-            if row.is_none() {
+            let answer = keys::dedup(self.home, self.sender, previous);
+            if !shard.has(&answer)? {
                 return refuse(
                     Code::OutOfOrder,
                     "the message before this one failed: send that one again first",
@@ -95,20 +93,7 @@ fn ahead(shard: &View<'_>, ms: u64) -> bool {
     ms > shard.context.ts_ms.saturating_add(ID_AHEAD_MS)
 }
 
-/// The keys that an [`Attempt`] reads.
-pub(crate) fn keys(
-    home: InboxKey,
-    sender: UserId,
-    id: ClientId,
-    previous: &Bytes,
-) -> Stepped<impl Iterator<Item = crate::store::Key>> {
-    let previous = if previous.is_empty() {
-        None
-    } else {
-        Some(client_id(previous)?)
-    };
-    Ok([Some(id), previous]
-        .into_iter()
-        .flatten()
-        .map(move |id| keys::dedup(home, sender, id)))
+/// The id that a SEND names as in flight before it; empty for none.
+pub(crate) fn previous(id: &[u8]) -> Stepped<Option<ClientId>> {
+    (!id.is_empty()).then(|| client_id(id)).transpose()
 }

@@ -1,5 +1,4 @@
-//! What goes in and out of `step`: what a command finds in its entry, the rows it needs, and what
-//! it does.
+//! What goes in and out of `step`: what a command finds in its entry, and what it means for others.
 
 use bytes::Bytes;
 use chat_wire::{
@@ -9,25 +8,11 @@ use chat_wire::{
     ids::{ClientId, DeviceId, ShardId, UserId},
 };
 
-use crate::{
-    command::{self, RemoteMark, Rules},
-    store::{Key, Range, Unreadable, Write},
-};
+use crate::command::{self, RemoteMark, Rules};
 
-/// What `step` asks for before it can go on. Bounded: see each command.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Needs {
-    /// Single rows, whether they exist or not.
-    pub keys: Vec<Key>,
-    /// Bounded ranges.
-    pub ranges: Vec<Range>,
-}
-
-/// What a command does.
+/// What a command does beside writing rows.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Effects {
-    /// Rows to write, in order; a later one of the same key wins.
-    pub writes: Vec<Write>,
     /// For whoever waits for the command; none for commands nobody waits for.
     pub answer: Option<Answer>,
     /// New events of inboxes here, for live sessions. The body is the command's.
@@ -44,6 +29,29 @@ pub(crate) struct Effects {
     pub notices: Vec<Notice>,
     /// How far it went: for its price, and for nothing else.
     pub reach: Reach,
+}
+
+impl Effects {
+    /// Forgets all, and keeps the room for the next command.
+    pub(super) fn clear(&mut self) {
+        let Self {
+            answer,
+            events,
+            outbox,
+            receipts,
+            pending,
+            member_marks,
+            notices,
+            reach,
+        } = self;
+        (*answer, *reach) = (None, Reach::default());
+        events.clear();
+        outbox.clear();
+        receipts.clear();
+        pending.clear();
+        member_marks.clear();
+        notices.clear();
+    }
 }
 
 /// What a command's price follows from beside its bytes.
@@ -153,17 +161,6 @@ pub(crate) enum Notice {
         /// The owner of the full inbox.
         user: UserId,
     },
-}
-
-/// Either what a command needs first, or what it does.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Step {
-    /// Call again with these found.
-    Needs(Needs),
-    /// Nothing more is needed: what the command does.
-    Effects(Box<Effects>),
-    /// A row that was found has no value of its kind: applying stops here.
-    Unreadable(Unreadable),
 }
 
 /// What a command finds in its own entry.

@@ -27,8 +27,8 @@ use crate::{
     command::{Effect, GroupChanged, GroupMessage, GroupOp},
     shard::{
         changes::Changes,
-        dedup::{self, Attempt},
-        effects::{Answer, Effects, Notice},
+        dedup::Attempt,
+        effects::{Answer, Notice},
         group::rules::{Asked, Plan},
         keys::{self, Answered, Group, GroupHead, MAX_VALUE_BYTES, Member, OpAnswer},
         number,
@@ -43,43 +43,26 @@ const NAMED_BYTES: usize = 3072;
 const LEFT_MEMBERS: usize = 64;
 
 /// A change of a group.
-pub(crate) fn op(shard: &View<'_>, op: &GroupOp) -> Stepped<Effects> {
+pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepped<()> {
     let actor = user(op.actor)?;
     let id = client_id(&op.op_id)?;
     let Some(group) = ConversationId(op.group).group() else {
         return refuse(Code::InvalidArgument, "that is not the id of a group");
     };
     shard.owns(group.key())?;
-    let none = Bytes::new();
-    let mut wanted = vec![
-        keys::group(group),
-        keys::group_head(group),
-        keys::member(group, actor.key()),
-    ];
-    wanted.extend(dedup::keys(group.key(), actor, id, &none)?);
-    if op.members.len() <= shard.group_members() as usize {
-        wanted.extend(
-            op.members
-                .iter()
-                .map(|member| keys::member(group, UserId(member.user).key())),
-        );
-    }
-    shard.want(&wanted, &[])?;
     let row: Option<Group> = shard.read(&keys::group(group))?;
     let attempt = Attempt {
         home: group.key(),
         sender: actor,
         id,
         digest: op.digest,
-        previous: &none,
+        previous: None,
         dedup_before_ms: row.as_ref().map_or(0, |row| row.dedup_before_ms),
     };
     if let Some(first) = attempt.first_answer(shard)? {
-        return Ok(Effects {
-            answer: Some(Answer::Group(state(group, &first, true))),
-            notices: vec![Notice::Duplicate { id: Some(id) }],
-            ..Effects::default()
-        });
+        changes.answer(Answer::Group(state(group, &first, true)));
+        changes.notice(Notice::Duplicate { id: Some(id) });
+        return Ok(());
     }
     if let Some(code) = Code::from_number(op.beyond) {
         return refuse(
@@ -94,20 +77,19 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp) -> Stepped<Effects> {
         group,
     };
     let plan = rules::plan(&found, row)?;
-    apply(&found, id, plan)
+    apply(&found, id, plan, changes)
 }
 
-fn apply(found: &Asked<'_>, id: ClientId, mut plan: Plan) -> Stepped<Effects> {
+fn apply(found: &Asked<'_>, id: ClientId, mut plan: Plan, changes: &mut Changes) -> Stepped<()> {
     let (shard, group, op) = (found.shard, found.group, found.op);
     let mut head: GroupHead = shard.read(&keys::group_head(group))?.unwrap_or_default();
-    let mut changes = Changes::for_rows(8 + 2 * plan.joined.len());
     let mut msg_id = MsgId(0);
     if !plan.idle {
         msg_id = next(shard, &mut head, 0)?;
         let before = shards_of(&plan.row)?;
         let after = count(shard, &before, &plan)?;
         store_shards(&mut plan.row, &after);
-        write_members(group, &plan, head.seq, &mut changes);
+        write_members(group, &plan, head.seq, changes);
         let mut outboxes = Outboxes::read(
             shard,
             before
@@ -123,8 +105,8 @@ fn apply(found: &Asked<'_>, id: ClientId, mut plan: Plan) -> Stepped<Effects> {
             sender: found.actor.0,
             sender_name: op.actor_name.clone(),
         };
-        tell(found, &plan, &event, &mut outboxes, &mut changes)?;
-        outboxes.finish(&mut changes);
+        tell(found, &plan, &event, &mut outboxes, changes)?;
+        outboxes.finish(changes);
         let header = Header {
             kind: Kind::GroupChange,
             flags: 0,
@@ -162,7 +144,8 @@ fn apply(found: &Asked<'_>, id: ClientId, mut plan: Plan) -> Stepped<Effects> {
         }),
     };
     changes.put(keys::dedup(group.key(), found.actor, id), &answered);
-    Ok(changes.answer(Answer::Group(state(group, &answered, false))))
+    changes.answer(Answer::Group(state(group, &answered, false)));
+    Ok(())
 }
 
 /// The next place in a group's log.

@@ -17,7 +17,7 @@ use crate::{
     shard::{
         changes::Changes,
         dedup::{self, Attempt},
-        effects::{Answer, Effects, NewEvent, Notice},
+        effects::{Answer, NewEvent, Notice},
         keys::{self, Answered, Conversation, Head},
         number,
         outbox::Outboxes,
@@ -37,39 +37,28 @@ pub(crate) fn asked(shard: &View<'_>, send: &Send) -> Stepped<(UserId, ClientId)
 }
 
 /// SEND to a person or to oneself.
-pub(crate) fn send(shard: &View<'_>, send: &Send) -> Stepped<Effects> {
+pub(crate) fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Stepped<()> {
     let (sender, id) = asked(shard, send)?;
     let receiver = user(send.to)?;
     let home = receiver.key();
     shard.owns(home)?;
     let copy_to = shard.shard_of(sender.key());
-    let mut wanted = vec![
-        keys::head(home),
-        keys::profile(home),
-        keys::outbox_state(copy_to),
-    ];
-    wanted.extend(dedup::keys(home, sender, id, &send.previous)?);
-    shard.want(&wanted, &[])?;
-
     let mut head: Head = shard.read(&keys::head(home))?.unwrap_or_default();
     let attempt = Attempt {
         home,
         sender,
         id,
         digest: send.digest,
-        previous: &send.previous,
+        previous: dedup::previous(&send.previous)?,
         dedup_before_ms: head.dedup_before_ms,
     };
     if let Some(first) = attempt.first_answer(shard)? {
-        return Ok(Effects {
-            answer: Some(Answer::Sent(sent(send, &first, 0, true))),
-            notices: vec![Notice::Duplicate { id: Some(id) }],
-            ..Effects::default()
-        });
+        changes.answer(Answer::Sent(sent(send, &first, 0, true)));
+        changes.notice(Notice::Duplicate { id: Some(id) });
+        return Ok(());
     }
     new_fits(shard, send)?;
-    let mut changes = Changes::for_rows(8);
-    let receiver_name = open_receiver(shard, send, receiver, &mut changes)?;
+    let receiver_name = open_receiver(shard, send, receiver, changes)?;
     let Some(seq) = next(&mut head) else {
         return refuse(Code::OutOfRange, "the receiver's inbox has no number left");
     };
@@ -88,8 +77,8 @@ pub(crate) fn send(shard: &View<'_>, send: &Send) -> Stepped<Effects> {
         sender_name: Bytes::copy_from_slice(send.sender_name.as_bytes()),
     };
     let body = shard.body(pair(sender, receiver), msg_id);
-    let stored = header.encode();
-    post(shard, &mut changes, receiver, head, header, stored, body);
+    let stored = changes.encode_header(&header);
+    post(shard, changes, receiver, head, header, stored, body);
     let answered = Answered {
         seq,
         msg_id: msg_id.0,
@@ -108,10 +97,12 @@ pub(crate) fn send(shard: &View<'_>, send: &Send) -> Stepped<Effects> {
             msg_id: msg_id.0,
         });
         let mut outboxes = Outboxes::read(shard, [copy_to])?;
-        outboxes.push(shard.context.shard, copy_to, copy, Some(body), &mut changes)?;
-        outboxes.finish(&mut changes);
+        changes.effects.outbox.reserve_exact(1);
+        outboxes.push(shard.context.shard, copy_to, copy, Some(body), changes)?;
+        outboxes.finish(changes);
     }
-    Ok(changes.answer(Answer::Sent(sent(send, &answered, 0, false))))
+    changes.answer(Answer::Sent(sent(send, &answered, 0, false)));
+    Ok(())
 }
 
 /// Whether a message that did not come before is within the limits. `beyond` is what its
@@ -162,7 +153,7 @@ fn open_receiver(
     changes: &mut Changes,
 ) -> Stepped<String> {
     if let Some(name) = &send.to_name {
-        if shard.known_users_only() && shard.row(&keys::profile(receiver.key()))?.is_none() {
+        if shard.known_users_only() && !shard.has(&keys::profile(receiver.key()))? {
             return refuse(
                 Code::NotFound,
                 "no such user here: only who has connected once can be written to",
@@ -194,7 +185,6 @@ pub(crate) fn sent_copy(shard: &View<'_>, copy: &SentCopy, changes: &mut Changes
     let inbox = sender.key();
     let conversation = ConversationId(copy.conversation);
     let name_key = keys::conversation(inbox, conversation);
-    shard.want(&[keys::head(inbox), keys::profile(inbox), name_key], &[])?;
     if !open_inbox(shard, sender, &copy.app, &copy.sender_name, changes)? {
         changes.notice(Notice::NameCollision { user: sender });
         return Ok(());
@@ -205,7 +195,7 @@ pub(crate) fn sent_copy(shard: &View<'_>, copy: &SentCopy, changes: &mut Changes
         return Ok(());
     }
     // A user's name never changes: the id follows from it.
-    if shard.row(&name_key)?.is_none() {
+    if !shard.has(&name_key)? {
         let name = Bytes::copy_from_slice(copy.conversation_name.as_bytes());
         changes.put(name_key, &Conversation { name });
     }
@@ -220,7 +210,7 @@ pub(crate) fn sent_copy(shard: &View<'_>, copy: &SentCopy, changes: &mut Changes
         sender_name: Bytes::copy_from_slice(copy.sender_name.as_bytes()),
     };
     let body = shard.body(pair(sender, UserId(copy.conversation)), msg_id);
-    let stored = header.encode();
+    let stored = changes.encode_header(&header);
     post(shard, changes, sender, head, header, stored, body);
     Ok(())
 }

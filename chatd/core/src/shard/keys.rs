@@ -226,12 +226,6 @@ pub fn roster(group: GroupId, member: InboxKey) -> Key {
     Key::new(SHARD.0, ROSTER, &two(group.0, member.0))
 }
 
-/// The member's inbox of a key made by [`roster`].
-#[must_use]
-pub(crate) fn roster_inbox(key: &Key) -> InboxKey {
-    InboxKey(word(key.sub(), 8))
-}
-
 /// An entry of an outbox. `row` never begins anew.
 #[must_use]
 pub fn outbox(destination: ShardId, row: u64) -> Key {
@@ -353,6 +347,9 @@ pub(crate) fn posting_seq(key: &Key, row: &Row) -> Result<u64, Unreadable> {
 /// # Errors
 /// [`Unreadable`] if the bytes are not of this kind.
 pub fn decode<M: Message + Default>(key: &Key, row: &Row) -> Result<M, Unreadable> {
-    M::decode(row.header.clone())
-        .map_err(|error| Unreadable(format!("row {key:?} holds no value of its family: {error}")))
+    M::decode(row.header.clone()).map_err(|error| no_value(key, &error))
+}
+
+pub(super) fn no_value(key: &Key, error: &prost::DecodeError) -> Unreadable {
+    Unreadable(format!("row {key:?} holds no value of its family: {error}"))
 }

@@ -19,7 +19,7 @@ use crate::{
     command::{self, ConversationMark, RemoteMark},
     shard::{
         changes::Changes,
-        effects::{Effects, NewReceipt, Notice},
+        effects::{NewReceipt, Notice},
         keys::{self, Device, Head, Mark, MarkOf, MemberMark},
         view::{Stepped, View},
     },
@@ -30,7 +30,7 @@ use crate::{
 #[derive(Debug)]
 struct Book<'a> {
     shard: &'a View<'a>,
-    changes: Changes,
+    changes: &'a mut Changes,
     heads: BTreeMap<UserId, Head>,
     marks: BTreeMap<(UserId, ConversationId, UserId), Mark>,
 }
@@ -44,10 +44,10 @@ struct Raised {
 }
 
 impl<'a> Book<'a> {
-    fn new(shard: &'a View<'a>) -> Self {
+    fn new(shard: &'a View<'a>, changes: &'a mut Changes) -> Self {
         Self {
             shard,
-            changes: Changes::default(),
+            changes,
             heads: BTreeMap::new(),
             marks: BTreeMap::new(),
         }
@@ -132,7 +132,7 @@ impl<'a> Book<'a> {
         Ok(())
     }
 
-    fn finish(mut self) -> Effects {
+    fn finish(self) {
         for ((inbox, conversation, user), mark) in &self.marks {
             self.changes
                 .put(keys::mark(inbox.key(), *conversation, *user), mark);
@@ -140,7 +140,6 @@ impl<'a> Book<'a> {
         for (user, head) in &self.heads {
             self.changes.put(keys::head(user.key()), head);
         }
-        self.changes.effects
     }
 }
 
@@ -163,26 +162,8 @@ const fn receipt(
 
 /// What devices of this shard have acknowledged and seen. An item beyond its inbox's
 /// head, or of a device that is not known, is passed over.
-pub(crate) fn acks(shard: &View<'_>, acks: &command::Acks) -> Stepped<Effects> {
-    let (mut wanted, mut ranges) = (Vec::new(), Vec::new());
-    for ack in &acks.devices {
-        let user = UserId(ack.user);
-        let inbox = user.key();
-        wanted.push(keys::head(inbox));
-        if ack.device != 0 {
-            wanted.push(keys::device(inbox, DeviceId(ack.device)));
-        }
-        for mark in &ack.marks {
-            let conversation = ConversationId(mark.conversation);
-            wanted.push(keys::mark(inbox, conversation, user));
-            let said = [mark.delivered, mark.seen]
-                .into_iter()
-                .filter(|said| *said > 0);
-            ranges.extend(said.map(|said| stands_on(shard, user, conversation, said)));
-        }
-    }
-    shard.want(&wanted, &ranges)?;
-    let mut book = Book::new(shard);
+pub(crate) fn acks(shard: &View<'_>, acks: &command::Acks, changes: &mut Changes) -> Stepped<()> {
+    let mut book = Book::new(shard, changes);
     let mut devices: BTreeMap<_, Device> = BTreeMap::new();
     for ack in &acks.devices {
         let user = UserId(ack.user);
@@ -214,7 +195,8 @@ pub(crate) fn acks(shard: &View<'_>, acks: &command::Acks) -> Stepped<Effects> {
     for (key, device) in devices {
         book.changes.put(key, &device);
     }
-    Ok(book.finish())
+    book.finish();
+    Ok(())
 }
 
 fn own_mark(
@@ -228,10 +210,8 @@ fn own_mark(
         if said <= 0 {
             return Ok(0);
         }
-        let last = shard
-            .range(&stands_on(shard, user, conversation, said))?
-            .first();
-        Ok(last.map_or(0, |(key, _)| {
+        let last = shard.range(&stands_on(shard, user, conversation, said))?;
+        Ok(last.first().map_or(0, |(key, _)| {
             said.min(keys::word(key.sub(), 8).cast_signed())
         }))
     };
@@ -273,36 +253,21 @@ fn stands_on(shard: &View<'_>, user: UserId, conversation: ConversationId, said:
 
 /// Marks from other shards, for inboxes and groups that live here. All are confirmed,
 /// also those that change nothing or belong to nobody.
-pub(crate) fn remote(shard: &View<'_>, marks: &command::Marks) -> Stepped<Effects> {
-    let mut wanted = Vec::with_capacity(marks.marks.len() * 3);
-    for mark in &marks.marks {
-        let (target, user) = (ConversationId(mark.target), UserId(mark.user));
-        match target.group() {
-            Some(group) => wanted.extend([
-                keys::member(group, user.key()),
-                keys::member_mark(group, user.key()),
-            ]),
-            None => {
-                let inbox = UserId(target.0).key();
-                wanted.extend([
-                    keys::profile(inbox),
-                    keys::head(inbox),
-                    keys::mark(inbox, user.into(), user),
-                ]);
-            }
-        }
-    }
-    shard.want(&wanted, &[])?;
-    let mut book = Book::new(shard);
+pub(crate) fn remote(
+    shard: &View<'_>,
+    marks: &command::Marks,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let mut book = Book::new(shard, changes);
     let mut members: BTreeMap<(GroupId, UserId), MemberMark> = BTreeMap::new();
     for mark in &marks.marks {
         let user = UserId(mark.user);
         if let Some(group) = ConversationId(mark.target).group() {
-            member_mark(shard, group, mark, &mut members, &mut book.changes)?;
+            member_mark(shard, group, mark, &mut members, book.changes)?;
             continue;
         }
         let inbox = UserId(mark.target);
-        if shard.row(&keys::profile(inbox.key()))?.is_none() {
+        if !shard.has(&keys::profile(inbox.key()))? {
             continue;
         }
         let said = (mark.delivered, mark.seen);
@@ -316,7 +281,8 @@ pub(crate) fn remote(shard: &View<'_>, marks: &command::Marks) -> Stepped<Effect
     }
     book.changes
         .notice(Notice::MarksApplied(marks.marks.clone()));
-    Ok(book.finish())
+    book.finish();
+    Ok(())
 }
 
 fn member_mark(
@@ -327,12 +293,11 @@ fn member_mark(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let user = UserId(said.user);
-    let is_member = shard.row(&keys::member(group, user.key()))?.is_some();
+    let is_member = shard.has(&keys::member(group, user.key()))?;
     // Who was removed while the mark was on its way has read it all the same, and finds it
     // again when they come back. A stranger has no message of the group to mark.
     let is_kept = is_member
-        || !shard.context.rules.marks_of_members_only()
-            && shard.row(&keys::group_head(group))?.is_some();
+        || !shard.context.rules.marks_of_members_only() && shard.has(&keys::group_head(group))?;
     if !is_kept {
         return Ok(());
     }
@@ -361,18 +326,14 @@ fn member_mark(
 }
 
 /// Destinations have these marks: pending rows go, unless they were raised meanwhile.
-pub(crate) fn confirm(shard: &View<'_>, confirm: &command::MarksConfirm) -> Stepped<Effects> {
-    let pending: Vec<_> = confirm
-        .marks
-        .iter()
-        .map(|mark| {
-            let home = InboxKey(chat_wire::ids::mix64(mark.target));
-            keys::pending_mark(shard.shard_of(home), mark.target, UserId(mark.user))
-        })
-        .collect();
-    shard.want(&pending, &[])?;
-    let mut changes = Changes::default();
-    for (key, mark) in pending.into_iter().zip(&confirm.marks) {
+pub(crate) fn confirm(
+    shard: &View<'_>,
+    confirm: &command::MarksConfirm,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    for mark in &confirm.marks {
+        let home = InboxKey(chat_wire::ids::mix64(mark.target));
+        let key = keys::pending_mark(shard.shard_of(home), mark.target, UserId(mark.user));
         let sent = MemberMark {
             delivered: mark.delivered,
             seen: mark.seen,
@@ -381,7 +342,7 @@ pub(crate) fn confirm(shard: &View<'_>, confirm: &command::MarksConfirm) -> Step
             changes.delete(key);
         }
     }
-    Ok(changes.effects)
+    Ok(())
 }
 
 /// Marks that wait for their destinations, at most `limit` behind `after`.

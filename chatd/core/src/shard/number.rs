@@ -73,9 +73,8 @@ fn counts(shard: &View<'_>, clock_ms: u64, after: MsgId, stands: &[Key]) -> Step
     if ahead_ms > AFTER_KNOWN_AHEAD_MS {
         return Ok(false);
     }
-    shard.want(stands, &[])?;
     for key in stands {
-        if shard.row(key)?.is_some() {
+        if shard.has(key)? {
             return Ok(true);
         }
     }

@@ -13,14 +13,14 @@
 use bytes::Bytes;
 use chat_wire::{error::Code, ids::ShardId};
 use prost::Message as _;
-use std::collections::BTreeMap;
+use smallvec::SmallVec;
 
 use crate::{
     command::{self, Deliver, Effect, OutboxEffect},
     message::OutboxItem,
     shard::{
         changes::Changes,
-        effects::{Effects, NewOutboxEntry, Notice},
+        effects::{NewOutboxEntry, Notice},
         keys::{self, Incarnation, MAX_VALUE_BYTES, OutboxRow, OutboxState},
         view::{Stepped, View, refuse},
     },
@@ -48,7 +48,8 @@ impl OutboxState {
 #[derive(Debug)]
 pub(crate) struct Outboxes {
     incarnation: Incarnation,
-    states: BTreeMap<ShardId, OutboxState>,
+    /// By destination.
+    states: SmallVec<[(ShardId, OutboxState); 1]>,
     limit_bytes: u64,
 }
 
@@ -59,13 +60,7 @@ impl Outboxes {
         destinations: impl IntoIterator<Item = ShardId>,
     ) -> Stepped<Self> {
         let incarnation: Incarnation = shard.read(&keys::incarnation())?.unwrap_or_default();
-        let destinations: Vec<_> = destinations.into_iter().collect();
-        let wanted: Vec<_> = destinations
-            .iter()
-            .map(|d| keys::outbox_state(*d))
-            .collect();
-        shard.want(&wanted, &[])?;
-        let mut states = BTreeMap::new();
+        let mut states = SmallVec::new();
         for destination in destinations {
             let state = shard
                 .read(&keys::outbox_state(destination))?
@@ -73,8 +68,10 @@ impl Outboxes {
                     handshake: incarnation.earlier > 0,
                     ..OutboxState::default()
                 });
-            states.insert(destination, state);
+            states.push((destination, state));
         }
+        states.sort_unstable_by_key(|(destination, _)| *destination);
+        states.dedup();
         Ok(Self {
             incarnation,
             states,
@@ -91,10 +88,10 @@ impl Outboxes {
         body: Option<BodyRef>,
         changes: &mut Changes,
     ) -> Stepped<()> {
-        let state = self
+        let at = self
             .states
-            .get_mut(&destination)
-            .expect("the states of all destinations were read");
+            .binary_search_by_key(&destination, |(to, _)| *to);
+        let (_, state) = &mut self.states[at.expect("the states of all destinations were read")];
         let mut row = OutboxRow {
             // Long enough for whatever the sum becomes: its length is counted in it.
             sum_bytes: u64::MAX,
@@ -160,11 +157,16 @@ impl Outboxes {
 }
 
 /// A destination has applied everything up to a number.
-pub(crate) fn confirm(shard: &View<'_>, confirm: &command::OutboxConfirm) -> Stepped<Effects> {
+pub(crate) fn confirm(
+    shard: &View<'_>,
+    confirm: &command::OutboxConfirm,
+    changes: &mut Changes,
+) -> Stepped<()> {
     let destination = shard_id(confirm.destination)?;
     let key = keys::outbox_state(destination);
     let Some(mut state) = shard.read::<OutboxState>(&key)? else {
-        return Ok(duplicate());
+        changes.notice(Notice::Duplicate { id: None });
+        return Ok(());
     };
     let incarnation: Incarnation = shard.read(&keys::incarnation())?.unwrap_or_default();
     // What lies beyond the newest row was said to an outbox that is gone.
@@ -174,24 +176,28 @@ pub(crate) fn confirm(shard: &View<'_>, confirm: &command::OutboxConfirm) -> Ste
         .min(state.last)
         .min(state.confirmed.saturating_add(MAX_CONFIRMED_ROWS));
     if incarnation.incarnation != confirm.incarnation || state.handshake || row <= state.confirmed {
-        return Ok(duplicate());
+        changes.notice(Notice::Duplicate { id: None });
+        return Ok(());
     }
-    let mut changes = Changes::default();
-    drop_rows(shard, destination, &mut state, row, &mut changes)?;
+    drop_rows(shard, destination, &mut state, row, changes)?;
     changes.put(key, &state);
-    Ok(changes.effects)
+    Ok(())
 }
 
 /// Outboxes begin anew: nothing leaves before destinations have said what they had.
-pub(crate) fn incarnation(shard: &View<'_>, command: &command::Incarnation) -> Stepped<Effects> {
+pub(crate) fn incarnation(
+    shard: &View<'_>,
+    command: &command::Incarnation,
+    changes: &mut Changes,
+) -> Stepped<()> {
     let old: Incarnation = shard.read(&keys::incarnation())?.unwrap_or_default();
     if command.incarnation == old.incarnation || command.incarnation == 0 {
-        return Ok(duplicate());
+        changes.notice(Notice::Duplicate { id: None });
+        return Ok(());
     }
     // One row a shard: 4,096 at most.
     let all = keys::all(keys::SHARD, keys::OUTBOX_STATE, &[], usize::from(u16::MAX));
-    let mut changes = Changes::default();
-    for (key, row) in shard.range(&all)? {
+    for (key, row) in &shard.range(&all)? {
         let mut state: OutboxState = keys::decode(key, row)?;
         state.cut = if state.handshake {
             state.cut.min(state.last)
@@ -209,38 +215,43 @@ pub(crate) fn incarnation(shard: &View<'_>, command: &command::Incarnation) -> S
             since_ms: shard.context.ts_ms.max(old.since_ms.saturating_add(1)),
         },
     );
-    Ok(changes.effects)
+    Ok(())
 }
 
 /// A destination says what it had applied of the incarnations before.
-pub(crate) fn handshake(shard: &View<'_>, command: &command::Handshake) -> Stepped<Effects> {
+pub(crate) fn handshake(
+    shard: &View<'_>,
+    command: &command::Handshake,
+    changes: &mut Changes,
+) -> Stepped<()> {
     let destination = shard_id(command.destination)?;
     let key = keys::outbox_state(destination);
     let incarnation: Incarnation = shard.read(&keys::incarnation())?.unwrap_or_default();
     let Some(mut state) = shard.read::<OutboxState>(&key)? else {
-        return Ok(duplicate());
+        changes.notice(Notice::Duplicate { id: None });
+        return Ok(());
     };
     if !state.handshake || incarnation.incarnation != command.incarnation {
-        return Ok(duplicate());
+        changes.notice(Notice::Duplicate { id: None });
+        return Ok(());
     }
-    let mut changes = Changes::default();
     let applied = command.applied.saturating_sub(state.shift);
     let row = applied.min(state.cut);
     if row > state.confirmed {
         if row - state.confirmed > MAX_CONFIRMED_ROWS {
             // The rest follows when the destination is asked again.
             let part = state.confirmed + MAX_CONFIRMED_ROWS;
-            drop_rows(shard, destination, &mut state, part, &mut changes)?;
+            drop_rows(shard, destination, &mut state, part, changes)?;
             changes.put(key, &state);
-            return Ok(changes.effects);
+            return Ok(());
         }
-        drop_rows(shard, destination, &mut state, row, &mut changes)?;
+        drop_rows(shard, destination, &mut state, row, changes)?;
     }
     // It knows of entries that this shard lost: new ones must be numbered behind them.
     state.shift += applied.saturating_sub(state.cut);
     state.handshake = false;
     changes.put(key, &state);
-    Ok(changes.effects)
+    Ok(())
 }
 
 fn drop_rows(
@@ -259,13 +270,6 @@ fn drop_rows(
     state.confirmed = upto;
     state.confirmed_bytes = sum.unwrap_or(state.confirmed_bytes);
     Ok(())
-}
-
-fn duplicate() -> Effects {
-    Effects {
-        notices: vec![Notice::Duplicate { id: None }],
-        ..Effects::default()
-    }
 }
 
 /// A shard's number from a command.

@@ -16,7 +16,7 @@ use crate::{
     command::{Deliver, Effect, GroupChanged, GroupMessage},
     shard::{
         changes::Changes,
-        effects::{Effects, Notice},
+        effects::Notice,
         inbox,
         keys::{self, Conversation, Head, Roster, Source},
         outbox::shard_id,
@@ -26,11 +26,11 @@ use crate::{
     store::{Key, Range, Row, ShardStore, Unreadable},
 };
 
-/// Roster rows read at once; a longer roster takes one round more a page.
+/// Roster rows read at once.
 pub(crate) const ROSTER_PAGE: usize = 4096;
 
 /// An entry of an outbox arrives.
-pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver) -> Stepped<Effects> {
+pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) -> Stepped<()> {
     let from = shard_id(deliver.source)?;
     let key = keys::source(from);
     let known: Option<Source> = shard.read(&key)?;
@@ -39,7 +39,6 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver) -> Stepped<Effects> {
         applied: 0,
         since_ms: deliver.since_ms,
     });
-    let mut changes = Changes::default();
     let applied = |source: &Source, previous| Notice::Applied {
         source: from,
         incarnation: source.incarnation,
@@ -51,24 +50,24 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver) -> Stepped<Effects> {
         if source.incarnation != deliver.incarnation {
             if deliver.since_ms <= source.since_ms {
                 changes.notice(Notice::Duplicate { id: None });
-                return Ok(changes.effects);
+                return Ok(());
             }
             source.incarnation = deliver.incarnation;
             source.since_ms = deliver.since_ms;
         }
         changes.put(key, &source);
         changes.notice(applied(&source, Some(source.applied)));
-        return Ok(changes.effects);
+        return Ok(());
     }
     if source.incarnation != deliver.incarnation {
         // Of an incarnation that is over, or of one that has not asked yet.
         changes.notice(Notice::Duplicate { id: None });
-        return Ok(changes.effects);
+        return Ok(());
     }
     if deliver.number <= source.applied {
         changes.notice(Notice::Duplicate { id: None });
         changes.notice(applied(&source, None));
-        return Ok(changes.effects);
+        return Ok(());
     }
     if deliver.confirmed > source.applied && deliver.confirmed < deliver.number {
         changes.notice(Notice::OutboxGap {
@@ -84,13 +83,13 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver) -> Stepped<Effects> {
         "what was applied is applied once"
     );
     if deliver.number == source.applied + 1 {
-        apply(shard, deliver, &mut changes)?;
+        apply(shard, deliver, changes)?;
         source.applied = deliver.number;
         changes.put(key, &source);
     }
     // With a hole before it the entry waits: the source sees from where to repeat.
     changes.notice(applied(&source, None));
-    Ok(changes.effects)
+    Ok(())
 }
 
 fn apply(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) -> Stepped<()> {
@@ -113,13 +112,8 @@ fn apply(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) -> Stepped<
 /// Adds who joins, tells all, removes who goes: in this order.
 fn group_change(shard: &View<'_>, change: &GroupChanged, changes: &mut Changes) -> Stepped<()> {
     let group = GroupId(change.group);
-    let mut wanted = Vec::with_capacity(change.joined.len() * 2);
-    for member in &change.joined {
-        let inbox = UserId(member.user).key();
-        wanted.extend([keys::profile(inbox), keys::head(inbox)]);
-    }
-    shard.want(&wanted, &[roster_page(group, None)])?;
-    let mut members = members_here(shard, group)?;
+    let here = members_here(shard, group)?.into_iter();
+    let mut members: BTreeMap<_, _> = here.map(|user| (user.key(), user)).collect();
     for member in &change.joined {
         join(shard, change, member, &mut members, changes)?;
     }
@@ -137,6 +131,7 @@ fn group_change(shard: &View<'_>, change: &GroupChanged, changes: &mut Changes) 
         }
     }
     if let Some(event) = &change.event {
+        let members: Vec<_> = members.into_values().collect();
         fan_out(shard, event, Kind::GroupChange, &members, changes)?;
     }
     for user in &change.left {
@@ -161,7 +156,7 @@ fn join(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let user = UserId(member.user);
-    if shard.known_users_only() && shard.row(&keys::profile(user.key()))?.is_none() {
+    if shard.known_users_only() && !shard.has(&keys::profile(user.key()))? {
         // The group's events reach them from when they have connected.
         changes.notice(Notice::Undeliverable { user });
         if !names(&change.app, &member.name, user) {
@@ -183,40 +178,15 @@ fn join(
     Ok(())
 }
 
-/// Those who have an inbox.
-fn who_connected(
-    shard: &View<'_>,
-    members: &BTreeMap<InboxKey, UserId>,
-) -> Stepped<BTreeMap<InboxKey, UserId>> {
-    let wanted: Vec<_> = members.keys().map(|inbox| keys::profile(*inbox)).collect();
-    shard.want(&wanted, &[])?;
-    let mut here = BTreeMap::new();
-    for (inbox, user) in members {
-        if shard.row(&keys::profile(*inbox))?.is_some() {
-            here.insert(*inbox, *user);
-        }
-    }
-    Ok(here)
-}
-
 /// Writes a group's event into the inbox of each member.
 fn fan_out(
     shard: &View<'_>,
     message: &GroupMessage,
     kind: Kind,
-    members: &BTreeMap<InboxKey, UserId>,
+    members: &[UserId],
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let here;
-    let members = if shard.known_users_only() {
-        here = who_connected(shard, members)?;
-        &here
-    } else {
-        members
-    };
-    let wanted: Vec<_> = members.keys().map(|inbox| keys::head(*inbox)).collect();
-    shard.want(&wanted, &[])?;
-    changes.effects.writes.reserve(members.len() * 3);
+    changes.writes.reserve(members.len() * 3 + 1);
     changes.effects.events.reserve(members.len());
     let theirs = Header {
         kind,
@@ -227,28 +197,25 @@ fn fan_out(
         group_seq: message.group_seq,
         sender_name: Bytes::copy_from_slice(message.sender_name.as_bytes()),
     };
-    let own = Header {
-        kind: if kind == Kind::Message {
-            Kind::Own
-        } else {
-            kind
-        },
-        ..theirs.clone()
-    };
-    let (theirs_stored, own_stored) = (theirs.encode(), own.encode());
+    let theirs_stored = changes.encode_header(&theirs);
     let body = shard.body(message.group, theirs.msg_id);
-    for (inbox, user) in members {
-        let mut head: Head = shard.read(&keys::head(*inbox))?.unwrap_or_default();
+    for user in members {
+        let inbox = user.key();
+        if shard.known_users_only() && !shard.has(&keys::profile(inbox))? {
+            continue;
+        }
+        let mut head: Head = shard.read(&keys::head(inbox))?.unwrap_or_default();
         if inbox::next(&mut head).is_none() {
             changes.notice(Notice::Undeliverable { user: *user });
             continue;
         }
-        let (header, stored) = if *user == theirs.sender {
-            (&own, &own_stored)
+        let mut header = theirs.clone();
+        let stored = if *user == header.sender && kind == Kind::Message {
+            header.kind = Kind::Own;
+            changes.encode_header(&header)
         } else {
-            (&theirs, &theirs_stored)
+            theirs_stored.clone()
         };
-        let (header, stored) = (header.clone(), stored.clone());
         inbox::post(shard, changes, *user, head, header, stored, body);
     }
     Ok(())
@@ -268,13 +235,14 @@ fn roster_page(group: GroupId, after: Option<&Key>) -> Range {
 }
 
 /// Members of a group who live here, by inbox key.
-fn members_here(shard: &View<'_>, group: GroupId) -> Stepped<BTreeMap<InboxKey, UserId>> {
+fn members_here(shard: &View<'_>, group: GroupId) -> Stepped<Vec<UserId>> {
     let mut page = roster_page(group, None);
-    let mut members = BTreeMap::new();
+    let mut members = Vec::new();
     loop {
         let rows = shard.range(&page)?;
-        for (key, row) in rows {
-            members.insert(keys::roster_inbox(key), roster_user(key, row)?);
+        members.reserve(rows.len());
+        for (key, row) in &rows {
+            members.push(roster_user(key, row)?);
         }
         match rows.last() {
             Some((last, _)) if rows.len() == page.limit => page = roster_page(group, Some(last)),
@@ -290,7 +258,9 @@ fn roster_user(key: &Key, row: &Row) -> Result<UserId, Unreadable> {
         #[prost(fixed64, tag = "1")]
         user: u64,
     }
-    keys::decode::<User>(key, row).map(|row| UserId(row.user))
+    let row: User =
+        prost::Message::decode(&row.header[..]).map_err(|error| keys::no_value(key, &error))?;
+    Ok(UserId(row.user))
 }
 
 /// Members of a group who live here, at most `limit`, behind `after`: for typing,

@@ -5,41 +5,51 @@
 
 use bytes::Bytes;
 use chat_wire::ids::ShardId;
-use std::collections::BTreeMap;
+use std::{cell::RefCell, collections::BTreeMap, mem};
 
 use crate::{
-    command::{Batch, Command},
+    command::{Batch, Command, Settings},
     shard::{
+        changes::Changes,
         effects::{Context, Effects},
-        found::{Found, Rows},
         keys,
-        step::drive,
+        step::step,
+        view::{self, Rows, View},
     },
     store::{Direction, Key, Range, Row, ShardStore, Unreadable, Value, Write},
 };
 
+mod cache;
 mod written;
 
+pub(crate) use cache::Cache;
 use written::Written;
+
+/// Rows of a SEND; most other commands write fewer.
+const COMMAND_ROWS: usize = 7;
 
 /// The entries that are being applied. Drop it without [`Run::finish`] and nothing happened.
 #[derive(Debug)]
 pub(crate) struct Run<'a, S> {
-    over: Over<'a, S>,
-    found: Found,
+    over: RefCell<Over<'a, S>>,
+    /// What their row says, once it is read: every command looks at it.
+    settings: Option<Settings>,
+    /// Of the last command.
+    changes: Changes,
 }
 
 impl<'a, S: ShardStore> Run<'a, S> {
     /// Nothing is applied yet.
     pub(crate) fn new(store: &'a S, cache: &'a mut Cache) -> Self {
         Self {
-            over: Over {
+            over: RefCell::new(Over {
                 store,
                 cache,
                 payloads: Vec::new(),
                 written: Written::default(),
-            },
-            found: Found::default(),
+            }),
+            settings: None,
+            changes: Changes::default(),
         }
     }
 
@@ -54,8 +64,29 @@ impl<'a, S: ShardStore> Run<'a, S> {
         payload: &Bytes,
         batch: &Batch,
     ) -> Result<Vec<Effects>, Unreadable> {
-        self.over.payloads.push((position, payload.clone()));
         let mut all = Vec::with_capacity(batch.items.len());
+        self.entry_with(shard, position, payload, batch, |effects| {
+            all.push(mem::take(effects))
+        })?;
+        Ok(all)
+    }
+
+    /// The same for one who keeps few effects or none: `each` is shown those of each command.
+    ///
+    /// # Errors
+    /// As of [`Run::entry`].
+    pub(crate) fn entry_with(
+        &mut self,
+        shard: ShardId,
+        position: u64,
+        payload: &Bytes,
+        batch: &Batch,
+        mut each: impl FnMut(&mut Effects),
+    ) -> Result<(), Unreadable> {
+        let over = self.over.get_mut();
+        over.payloads.push((position, payload.clone()));
+        over.written.reserve(batch.items.len() * COMMAND_ROWS);
+        self.changes.writes.reserve(COMMAND_ROWS);
         for item in batch.items.iter().flatten() {
             let context = Context {
                 shard,
@@ -66,17 +97,18 @@ impl<'a, S: ShardStore> Run<'a, S> {
                 body_offset: item.body_offset,
                 body: &item.body,
             };
-            all.push(self.step(&context, &item.command)?);
+            self.command(&context, &item.command)?;
+            each(&mut self.changes.effects);
         }
-        Ok(all)
+        Ok(())
     }
 
     /// Rows that are to be written.
     pub(crate) fn rows(&self) -> usize {
-        self.over.written.len()
+        self.over.borrow().written.len()
     }
 
-    /// Applies one command. Its writes are kept here: those of the effects are empty.
+    /// Applies one command. Its writes are kept here.
     ///
     /// # Errors
     /// [`Unreadable`] if a row cannot be read or verified: all of it must be dropped.
@@ -85,20 +117,32 @@ impl<'a, S: ShardStore> Run<'a, S> {
         context: &Context<'_>,
         command: &Command,
     ) -> Result<Effects, Unreadable> {
-        let mut effects = drive(context, command, &mut self.found, &mut self.over)?;
-        for write in effects.writes.drain(..) {
-            self.over.written.push(write);
+        self.command(context, command)?;
+        Ok(mem::take(&mut self.changes.effects))
+    }
+
+    fn command(&mut self, context: &Context<'_>, command: &Command) -> Result<(), Unreadable> {
+        if self.settings.is_none() {
+            self.settings = view::read(&self.over, &keys::settings())?;
         }
-        Ok(effects)
+        let shard = View::new(context, &self.over, self.settings.as_ref());
+        step(&shard, command, &mut self.changes)?;
+        for write in self.changes.writes.drain(..) {
+            if write.key.family == keys::SETTINGS {
+                self.settings = None;
+            }
+            self.over.get_mut().written.push(write);
+        }
+        Ok(())
     }
 
     /// What the store has to apply, in this order.
     #[must_use]
     pub(crate) fn finish(self) -> Vec<Write> {
-        let Over { cache, written, .. } = self.over;
+        let Over { cache, written, .. } = self.over.into_inner();
         let writes = written.into_writes();
         for write in &writes {
-            cache.written(&write.key, write.value.as_ref());
+            cache.put(&write.key, write.value.as_ref().map(|it| &it.header[..]));
         }
         writes
     }
@@ -114,7 +158,18 @@ struct Over<'a, S> {
     written: Written,
 }
 
-impl<S> Over<'_, S> {
+// Reading fills the cache and the indexes of writes, which no command can tell.
+impl<S: ShardStore> Rows for RefCell<Over<'_, S>> {
+    fn value(&self, key: &Key, look: &mut dyn FnMut(&[u8])) -> Result<(), Unreadable> {
+        self.borrow_mut().value(key, look)
+    }
+
+    fn range(&self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable> {
+        self.borrow_mut().rows(range)
+    }
+}
+
+impl<S: ShardStore> Over<'_, S> {
     fn as_row(&self, value: &Value) -> Row {
         let body = value.body.map(|place| {
             let entered = |(position, _): &(u64, Bytes)| *position;
@@ -128,20 +183,23 @@ impl<S> Over<'_, S> {
             body,
         }
     }
-}
 
-impl<S: ShardStore> Rows for Over<'_, S> {
-    fn row(&mut self, key: &Key) -> Result<Option<Row>, Unreadable> {
-        self.written.index(key, key);
-        if let Some(written) = self.written.get(key) {
-            return Ok(written.as_ref().map(|value| self.as_row(value)));
+    fn value(&mut self, key: &Key, look: &mut dyn FnMut(&[u8])) -> Result<(), Unreadable> {
+        let stored;
+        let value = if let Some(written) = self.written.get(key) {
+            written.as_ref().map(|value| &value.header[..])
+        } else if let Some(cached) = self.cache.get(key) {
+            cached
+        } else {
+            stored = self.store.get(key)?;
+            let value = stored.as_ref().map(|row| &row.header[..]);
+            self.cache.put(key, value);
+            value
+        };
+        if let Some(value) = value {
+            look(value);
         }
-        if let Some(row) = self.cache.row(key) {
-            return Ok(row);
-        }
-        let row = self.store.get(key)?;
-        self.cache.read(key, row.as_ref());
-        Ok(row)
+        Ok(())
     }
 
     fn rows(&mut self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable> {
@@ -171,88 +229,6 @@ impl<S: ShardStore> Rows for Over<'_, S> {
             Direction::Falling => merged.into_iter().rev().take(range.limit).collect(),
         })
     }
-}
-
-/// Small rows of one shard that were read or written lately: heads, profiles,
-/// settings, groups. A fixed number of slots; a row that needs a taken slot takes it.
-/// It must be made anew whenever the store changes by anything but applying
-/// [`Run::finish`]'s writes.
-#[derive(Clone, Debug)]
-pub(crate) struct Cache {
-    slots: Vec<Option<(Key, Option<Bytes>)>>,
-}
-
-impl Cache {
-    /// A cache of at least this many slots, 1 at least.
-    #[must_use]
-    pub(crate) fn new(slots: usize) -> Self {
-        Self {
-            slots: vec![None; slots.next_power_of_two()],
-        }
-    }
-
-    fn row(&self, key: &Key) -> Option<Option<Row>> {
-        if !is_cached(key.family) {
-            return None;
-        }
-        match &self.slots[self.slot(key)] {
-            Some((cached, header)) if cached == key => {
-                Some(header.clone().map(|header| Row { header, body: None }))
-            }
-            _ => None,
-        }
-    }
-
-    fn read(&mut self, key: &Key, row: Option<&Row>) {
-        if row.is_none_or(|row| row.body.is_none()) {
-            self.put(key, row.map(|row| &row.header));
-        }
-    }
-
-    fn written(&mut self, key: &Key, value: Option<&Value>) {
-        self.put(key, value.map(|value| &value.header));
-    }
-
-    // Copies: a slice would keep a whole block or entry in memory.
-    fn put(&mut self, key: &Key, header: Option<&Bytes>) {
-        if is_cached(key.family) {
-            let slot = self.slot(key);
-            self.slots[slot] = Some((*key, header.map(|bytes| Bytes::copy_from_slice(bytes))));
-        }
-    }
-
-    fn slot(&self, key: &Key) -> usize {
-        let sub = key.sub();
-        let mut hash = key.inbox ^ u64::from(key.family).rotate_left(32);
-        for at in (0..sub.len()).step_by(8) {
-            hash = chat_wire::ids::mix64(hash ^ keys::word(sub, at));
-        }
-        // Inbox keys are mixed, and the shard's own rows are few.
-        let hash = hash ^ hash >> 32;
-        usize::try_from(hash & 0xffff_ffff).expect("32 bits") & (self.slots.len() - 1)
-    }
-}
-
-/// Rows without bodies that are read again and again; not those that are new with
-/// every message.
-const fn is_cached(family: u8) -> bool {
-    matches!(
-        family,
-        keys::PROFILE
-            | keys::DEVICE
-            | keys::HEAD
-            | keys::MARK
-            | keys::CONVERSATION
-            | keys::GROUP
-            | keys::MEMBER
-            | keys::MEMBER_MARK
-            | keys::GROUP_HEAD
-            | keys::OUTBOX_STATE
-            | keys::SOURCE
-            | keys::SETTINGS
-            | keys::LAST
-            | keys::INCARNATION
-    )
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::{
     command::{self, Bootstrap, Command, Floor, Placement, Registry, Settings},
     shard::{
         changes::Changes,
-        effects::{Effects, Notice},
+        effects::Notice,
         keys::{self, Group, Head, Incarnation},
         view::{Stepped, View, refuse},
     },
@@ -18,9 +18,12 @@ use crate::{
 };
 
 /// The cluster begins: once.
-pub(crate) fn bootstrap(shard: &View<'_>, bootstrap: &Bootstrap) -> Stepped<Effects> {
-    let mut changes = Changes::default();
-    if shard.row(&keys::cluster())?.is_some() {
+pub(crate) fn bootstrap(
+    shard: &View<'_>,
+    bootstrap: &Bootstrap,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    if shard.has(&keys::cluster())? {
         changes.notice(Notice::Duplicate { id: None });
     } else {
         let mut identity = bootstrap.clone();
@@ -33,16 +36,15 @@ pub(crate) fn bootstrap(shard: &View<'_>, bootstrap: &Bootstrap) -> Stepped<Effe
             changes.put(keys::plan(shard), planned);
         }
     }
-    Ok(changes.effects)
+    Ok(())
 }
 
 /// Newer settings win; the first ones also name the shard's first incarnation.
-pub(crate) fn settings(shard: &View<'_>, new: &Settings) -> Stepped<Effects> {
+pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) -> Stepped<()> {
     if !(1..=u32::from(chat_wire::ids::MAX_SHARD)).contains(&new.shards) {
         return refuse(Code::InvalidArgument, "a map has 1 to 4,095 shards");
     }
-    let mut changes = Changes::default();
-    if new.incarnation != 0 && shard.row(&keys::incarnation())?.is_none() {
+    if new.incarnation != 0 && !shard.has(&keys::incarnation())? {
         changes.put(
             keys::incarnation(),
             &Incarnation {
@@ -61,7 +63,7 @@ pub(crate) fn settings(shard: &View<'_>, new: &Settings) -> Stepped<Effects> {
         changes.put(keys::settings(), new);
         changes.notice(Notice::Settings(new.clone()));
     }
-    Ok(changes.effects)
+    Ok(())
 }
 
 /// Why a shard is not led here.
@@ -69,7 +71,7 @@ pub const VOTES_ELSEWHERE: &str = "other nodes vote in it, and this one knows of
                                    file CLUSTER of its data directory back";
 
 /// Who votes changes by one revision at a time.
-pub(crate) fn placement(shard: &View<'_>, new: &Placement) -> Stepped<Effects> {
+pub(crate) fn placement(shard: &View<'_>, new: &Placement, changes: &mut Changes) -> Stepped<()> {
     let old: Placement = shard.read(&keys::placement())?.unwrap_or_default();
     if new.revision != old.revision + 1 {
         return refuse(
@@ -77,19 +79,16 @@ pub(crate) fn placement(shard: &View<'_>, new: &Placement) -> Stepped<Effects> {
             "the placement has changed meanwhile: look at it again",
         );
     }
-    let mut changes = Changes::default();
     changes.put(keys::placement(), new);
-    Ok(changes.effects)
+    Ok(())
 }
 
 /// An inbox begins later, a group forgets answers: merged by max.
-pub(crate) fn floor(shard: &View<'_>, floor: &Floor) -> Stepped<Effects> {
+pub(crate) fn floor(shard: &View<'_>, floor: &Floor, changes: &mut Changes) -> Stepped<()> {
     let inbox = InboxKey(floor.inbox);
     let (head_key, profile_key) = (keys::head(inbox), keys::profile(inbox));
     let group_key = Key::new(inbox.0, keys::GROUP, &[]);
-    shard.want(&[head_key, profile_key, group_key], &[])?;
-    let mut changes = Changes::default();
-    if shard.row(&profile_key)?.is_some() {
+    if shard.has(&profile_key)? {
         let mut head: Head = shard.read(&head_key)?.unwrap_or_default();
         // Nothing that does not exist yet can be gone.
         let oldest = floor.oldest_seq.min(head.seq.saturating_add(1));
@@ -101,7 +100,7 @@ pub(crate) fn floor(shard: &View<'_>, floor: &Floor) -> Stepped<Effects> {
         row.dedup_before_ms = row.dedup_before_ms.max(floor.dedup_before_ms);
         changes.put(group_key, &row);
     }
-    Ok(changes.effects)
+    Ok(())
 }
 
 /// The settings that a shard's log has.

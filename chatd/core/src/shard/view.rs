@@ -1,6 +1,6 @@
-//! What a command sees of its shard: settings, limits, and the rows that were found for it.
+//! What a command sees of its shard: settings, limits, and rows.
 
-use std::borrow::Cow;
+use std::fmt;
 
 use chat_wire::{
     error::{Code, Refusal},
@@ -9,11 +9,7 @@ use chat_wire::{
 };
 use prost::Message;
 
-use super::{
-    effects::{Context, Needs},
-    found::Found,
-    keys,
-};
+use super::{effects::Context, keys};
 use crate::{
     command::Settings,
     placement::map::ShardMap,
@@ -23,10 +19,9 @@ use crate::{
 /// Bytes of one destination's outbox if the settings do not say: 64 MiB.
 const OUTBOX_BYTES: u64 = 64 << 20;
 
-/// Why a command is not done yet, or never will be.
+/// Why a command comes to nothing.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    Needs(Needs),
     Refused(Refusal),
     Unreadable(Unreadable),
 }
@@ -44,34 +39,59 @@ pub(crate) fn refuse<T>(code: Code, message: impl Into<String>) -> Stepped<T> {
     Err(Stop::Refused(Refusal::new(code, message)))
 }
 
-/// What a command sees of its shard.
+/// Where a command reads: a store under the writes of the commands before it. A row that may
+/// exist but cannot be verified is [`Unreadable`].
+pub(crate) trait Rows {
+    /// Shows `look` the value of a row, where it stands, if there is one.
+    fn value(&self, key: &Key, look: &mut dyn FnMut(&[u8])) -> Result<(), Unreadable>;
+
+    /// Reads rows in order.
+    fn range(&self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable>;
+}
+
+impl fmt::Debug for dyn Rows + '_ {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Rows")
+    }
+}
+
+/// The value of a row, decoded.
+pub(super) fn read<M: Message + Default>(
+    rows: &dyn Rows,
+    key: &Key,
+) -> Result<Option<M>, Unreadable> {
+    let mut found = None;
+    rows.value(key, &mut |value| found = Some(M::decode(value)))?;
+    found
+        .transpose()
+        .map_err(|error| keys::no_value(key, &error))
+}
+
+/// What a command sees of its shard: not what it writes itself.
 #[derive(Debug)]
 pub(crate) struct View<'a> {
     pub(crate) context: &'a Context<'a>,
-    found: &'a Found,
-    settings: Option<Cow<'a, Settings>>,
+    rows: &'a dyn Rows,
+    settings: Option<&'a Settings>,
 }
 
 impl<'a> View<'a> {
-    pub(super) fn new(context: &'a Context<'a>, found: &'a Found) -> Stepped<Self> {
-        let mut shard = Self {
+    /// `settings` is what their row says.
+    pub(super) fn new(
+        context: &'a Context<'a>,
+        rows: &'a dyn Rows,
+        settings: Option<&'a Settings>,
+    ) -> Self {
+        Self {
             context,
-            found,
-            settings: None,
-        };
-        shard.want(&[keys::settings(), keys::incarnation(), keys::last()], &[])?;
-        let key = keys::settings();
-        if let Some(row) = shard.row(&key)? {
-            let known = found.settings(row).map(Cow::Borrowed);
-            let settings = known.map_or_else(|| keys::decode(&key, row).map(Cow::Owned), Ok);
-            shard.settings = Some(settings?);
+            rows,
+            settings,
         }
-        Ok(shard)
     }
 
     /// The settings as this log has them.
     pub(crate) fn settings(&self) -> Option<&Settings> {
-        self.settings.as_deref()
+        self.settings
     }
 
     /// Refuses commands before the shard knows its settings, or by another map.
@@ -89,58 +109,26 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Asks for all that is missing of these, in one round. What is named twice is read
-    /// twice: looking for it among thousands would cost more.
-    pub(crate) fn want(&self, keys: &[Key], ranges: &[Range]) -> Stepped<()> {
-        let mut needs = Needs::default();
-        for key in keys {
-            if self.found.row(key).is_none() {
-                needs.keys.push(*key);
-            }
-        }
-        for range in ranges {
-            if self.found.range(range).is_none() {
-                needs.ranges.push(*range);
-            }
-        }
-        if needs.keys.is_empty() && needs.ranges.is_empty() {
-            Ok(())
-        } else {
-            Err(Stop::Needs(needs))
-        }
+    /// Whether a row exists.
+    pub(crate) fn has(&self, key: &Key) -> Stepped<bool> {
+        let mut exists = false;
+        self.rows.value(key, &mut |_| exists = true)?;
+        Ok(exists)
     }
 
-    /// A row that was found, or asks for it.
-    pub(crate) fn row(&self, key: &Key) -> Stepped<Option<&'a Row>> {
-        self.found.row(key).ok_or_else(|| {
-            Stop::Needs(Needs {
-                keys: vec![*key],
-                ..Needs::default()
-            })
-        })
-    }
-
-    /// A row's value that was found, or asks for it.
+    /// The value of a row.
     pub(crate) fn read<M: Message + Default>(&self, key: &Key) -> Stepped<Option<M>> {
-        match self.row(key)? {
-            None => Ok(None),
-            Some(row) => Ok(Some(keys::decode(key, row)?)),
-        }
+        Ok(read(self.rows, key)?)
     }
 
-    /// Rows that were found, or asks for them.
-    pub(crate) fn range(&self, range: &Range) -> Stepped<&'a [(Key, Row)]> {
-        self.found.range(range).ok_or_else(|| {
-            Stop::Needs(Needs {
-                ranges: vec![*range],
-                ..Needs::default()
-            })
-        })
+    /// Rows in order.
+    pub(crate) fn range(&self, range: &Range) -> Stepped<Vec<(Key, Row)>> {
+        Ok(self.rows.range(range)?)
     }
 
     /// Which shard owns a key.
     pub(crate) fn shard_of(&self, key: InboxKey) -> ShardId {
-        let shards = self.settings.as_ref().map_or(1, |settings| settings.shards);
+        let shards = self.settings.map_or(1, |settings| settings.shards);
         ShardMap::even_owner(u16::try_from(shards).unwrap_or(u16::MAX), key)
     }
 
@@ -165,7 +153,7 @@ impl<'a> View<'a> {
 
     /// Whether naming somebody makes no inbox. A log that has not heard of it says no.
     pub(crate) fn known_users_only(&self) -> bool {
-        let settings = self.settings.as_ref();
+        let settings = self.settings;
         settings.is_some_and(|settings| settings.known_users_only)
     }
 
@@ -186,7 +174,6 @@ impl<'a> View<'a> {
     /// Bytes of one destination's outbox at most.
     pub(crate) fn outbox_bytes(&self) -> u64 {
         self.settings
-            .as_ref()
             .map(|settings| settings.outbox_bytes)
             .filter(|bytes| *bytes != 0)
             .unwrap_or(OUTBOX_BYTES)

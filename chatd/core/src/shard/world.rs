@@ -227,7 +227,7 @@ impl World {
             let mut run = Run::new(&store, &mut cache);
             for entry in entries {
                 let batch = command::decode(&entry.payload).unwrap();
-                run.entry(shard, entry.position, &entry.payload, &batch)
+                run.entry_with(shard, entry.position, &entry.payload, &batch, |_| {})
                     .unwrap();
             }
             let last = entries.last().unwrap_or(last).position;

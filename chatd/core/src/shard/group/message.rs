@@ -14,7 +14,7 @@ use crate::{
     shard::{
         changes::Changes,
         dedup::{self, Attempt},
-        effects::{Answer, Effects, Notice},
+        effects::{Answer, Notice},
         inbox::{asked, new_fits, sent},
         keys::{self, Answered, Group, GroupHead},
         outbox::Outboxes,
@@ -22,37 +22,37 @@ use crate::{
     },
 };
 
-pub(crate) fn send(shard: &View<'_>, send: &Send, group: GroupId) -> Stepped<Effects> {
+pub(crate) fn send(
+    shard: &View<'_>,
+    send: &Send,
+    group: GroupId,
+    changes: &mut Changes,
+) -> Stepped<()> {
     let (sender, id) = asked(shard, send)?;
     let home = group.key();
     shard.owns(home)?;
     let member = keys::member(group, sender.key());
-    let mut wanted = vec![keys::group(group), keys::group_head(group), member];
-    wanted.extend(dedup::keys(home, sender, id, &send.previous)?);
-    shard.want(&wanted, &[])?;
     let row: Option<Group> = shard.read(&keys::group(group))?;
     let attempt = Attempt {
         home,
         sender,
         id,
         digest: send.digest,
-        previous: &send.previous,
+        previous: dedup::previous(&send.previous)?,
         dedup_before_ms: row.as_ref().map_or(0, |row| row.dedup_before_ms),
     };
-    let forgets = is_planted!(RightsBeforeDedup) && shard.row(&member)?.is_none();
+    let forgets = is_planted!(RightsBeforeDedup) && !shard.has(&member)?;
     if let Some(first) = attempt.first_answer(shard)?.filter(|_| !forgets) {
-        return Ok(Effects {
-            answer: Some(Answer::Sent(sent(send, &first, first.seq, true))),
-            notices: vec![Notice::Duplicate { id: Some(id) }],
-            ..Effects::default()
-        });
+        changes.answer(Answer::Sent(sent(send, &first, first.seq, true)));
+        changes.notice(Notice::Duplicate { id: Some(id) });
+        return Ok(());
     }
     new_fits(shard, send)?;
     let row = match row {
         Some(row) if row.app == send.app.as_bytes() => row,
         _ => return refuse(Code::NotFound, "no such group here"),
     };
-    if shard.row(&member)?.is_none() {
+    if !shard.has(&member)? {
         return refuse(
             Code::NotMember,
             "only members may send to a group, and you are none (or no longer)",
@@ -64,7 +64,6 @@ pub(crate) fn send(shard: &View<'_>, send: &Send, group: GroupId) -> Stepped<Eff
     let mut head: GroupHead = shard.read(&keys::group_head(group))?.unwrap_or_default();
     let msg_id = super::next(shard, &mut head, send.after)?;
     let body = shard.body(group.0, msg_id);
-    let mut changes = Changes::for_rows(4 + 2 * shards.len());
     let header = Header {
         kind: Kind::Message,
         flags: 0,
@@ -102,9 +101,10 @@ pub(crate) fn send(shard: &View<'_>, send: &Send, group: GroupId) -> Stepped<Eff
             destination,
             Effect::GroupMessage(message.clone()),
             Some(body),
-            &mut changes,
+            changes,
         )?;
     }
-    outboxes.finish(&mut changes);
-    Ok(changes.answer(Answer::Sent(sent(send, &answered, head.seq, false))))
+    outboxes.finish(changes);
+    changes.answer(Answer::Sent(sent(send, &answered, head.seq, false)));
+    Ok(())
 }

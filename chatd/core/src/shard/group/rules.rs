@@ -154,7 +154,7 @@ fn add(found: &Asked<'_>, actor: &Member, mut plan: Plan) -> Stepped<Plan> {
     let mut already = Vec::new();
     for member in named(found)? {
         let key = keys::member(found.group, UserId(member.user).key());
-        if found.shard.row(&key)?.is_none() {
+        if !found.shard.has(&key)? {
             joined.insert(member.user, as_member(member));
         } else {
             already.push(member.user);

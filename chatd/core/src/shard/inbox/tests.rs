@@ -251,7 +251,7 @@ fn a_sequence_number_that_would_overflow_is_refused() {
     };
     let mut changes = Changes::default();
     changes.put(keys::head(bob.user().key()), &full);
-    world.write(shard, changes.effects.writes);
+    world.write(shard, changes.writes);
     let id = world.id();
     let send = world.send_command(&alice, bob.user().0, id);
     assert_eq!(refused(&world.commit_send(&send, "y")), Code::OutOfRange);
@@ -268,7 +268,7 @@ fn a_sent_copy_to_a_full_inbox_does_not_block_the_outbox() {
     };
     changes.put(keys::head(alice.user().key()), &full);
     let shard = world.home(alice.user().key());
-    world.write(shard, changes.effects.writes);
+    world.write(shard, changes.writes);
     world.send(&alice, &bob, "x");
     let from = world.home(bob.user().key());
     let item = world.waiting(from, shard).remove(0);
@@ -500,7 +500,7 @@ fn a_missing_event_is_never_passed_over() {
     let shard = world.home(bob.user().key());
     let mut changes = Changes::default();
     changes.delete(keys::event(bob.user().key(), 2));
-    world.write(shard, changes.effects.writes);
+    world.write(shard, changes.writes);
     let store = world.store_of(bob.user());
     assert!(events(store, bob.user(), 0, 10, 9999).is_err());
 }

@@ -34,7 +34,7 @@ fn put_ahead(world: &mut World, unix_ms: u64) {
     for shard in shards {
         let mut changes = Changes::default();
         changes.put_last(MsgId::new(unix_ms - MSG_ID_EPOCH_MS, shard, 0));
-        world.write(shard, changes.effects.writes);
+        world.write(shard, changes.writes);
     }
 }
 

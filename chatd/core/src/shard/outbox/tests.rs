@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     command::Send,
     shard::{
-        effects::Answer,
+        effects::{Answer, Effects},
         settings,
         world::{Person, World, person, refused, sent},
     },

@@ -1,4 +1,5 @@
 use super::*;
+use crate::shard::effects::Effects;
 use crate::{
     command,
     shard::world::{Person, World, person, text},

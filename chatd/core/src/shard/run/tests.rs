@@ -29,6 +29,13 @@ fn store(rows: Vec<Write>) -> MemoryStore {
     store
 }
 
+fn read(over: &mut Over<'_, MemoryStore>, n: u8) -> Option<Bytes> {
+    let mut found = None;
+    let mut keep = |value: &[u8]| found = Some(Bytes::copy_from_slice(value));
+    over.value(&key(n), &mut keep).unwrap();
+    found
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
@@ -52,7 +59,7 @@ proptest! {
         for (n, value) in &above {
             over.written.push(write(*n, *value));
             if value.is_some_and(|value| value < 32) {
-                prop_assert!(over.row(&key(*n)).unwrap().is_some());
+                prop_assert!(read(&mut over, *n).is_some());
             }
         }
         let range = Range {
@@ -63,7 +70,7 @@ proptest! {
             body_bytes: usize::MAX,
         };
         prop_assert_eq!(over.rows(&range), flat.range(&range));
-        prop_assert_eq!(over.row(&key(from)), flat.get(&key(from)));
+        prop_assert_eq!(read(&mut over, from), flat.get(&key(from)).unwrap().map(|row| row.header));
         let below = below.iter().map(|(n, v)| write(*n, Some(*v)));
         let after = store(below.chain(over.written.into_writes()).collect());
         for n in 0..20 {
@@ -76,7 +83,7 @@ proptest! {
 fn an_entry_that_is_dropped_leaves_no_trace_in_the_cache() {
     let store = store(vec![]);
     let mut cache = Cache::new(64);
-    let settings = crate::command::Settings {
+    let settings = Settings {
         version: 1,
         shards: 1,
         epoch: 1,
@@ -103,25 +110,36 @@ fn an_entry_that_is_dropped_leaves_no_trace_in_the_cache() {
     let mut entry = Run::new(&store, &mut cache);
     entry.step(&context, &settings.into()).unwrap();
     assert_eq!(entry.finish().len(), 1);
-    assert!(cache.row(&keys::settings()).flatten().is_some());
+    assert!(cache.get(&keys::settings()).flatten().is_some());
 }
 
 #[test]
 fn the_cache_holds_no_more_rows_than_it_has_slots_and_no_row_with_a_body() {
     let mut cache = Cache::new(5);
-    assert_eq!(cache.slots.len(), 8);
-    let row = Row {
-        header: Bytes::from_static(b"x"),
-        body: None,
-    };
-    for n in 0..1000 {
-        cache.read(&keys::head(InboxKey(n)), Some(&row));
-        assert!(cache.row(&keys::head(InboxKey(n))).is_some());
+    let heads = (0..1000).map(|n| keys::head(InboxKey(n)));
+    for head in heads.clone() {
+        cache.put(&head, Some(b"x"));
+        assert!(cache.get(&head).is_some());
     }
-    assert_eq!(cache.slots.iter().flatten().count(), 8);
+    assert_eq!(heads.filter(|head| cache.get(head).is_some()).count(), 8);
     let event = keys::event(InboxKey(1), 1);
-    cache.read(&event, Some(&row));
-    assert_eq!(cache.row(&event), None);
+    cache.put(&event, Some(b"x"));
+    assert_eq!(cache.get(&event), None);
+}
+
+#[test]
+fn a_command_sees_the_settings_that_the_one_before_it_wrote() {
+    let mut world = crate::shard::world::World::new(1);
+    let newer = Settings {
+        version: 100,
+        shards: 1,
+        ..Default::default()
+    };
+    let effects = world.apply_all(ShardId(1), vec![(newer.into(), Bytes::new()); 2]);
+    assert_eq!(
+        effects[1].notices,
+        [crate::shard::effects::Notice::Duplicate { id: None }]
+    );
 }
 
 #[test]

@@ -2,87 +2,127 @@
 //!
 //! Most rows are new with each message and read by no later command: events, postings, entries of outboxes. And most
 //! that are read were not written: settings, profiles. Sorting the ones and searching for the others was a tenth of
-//! applying. So writes stand in a list until a row of their family is asked for.
+//! applying. So writes stand in a list, and a family gets an index when one of its rows is asked for.
 
-use std::collections::{BTreeMap, btree_map};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    ops::RangeInclusive,
+};
 
 use crate::store::{Key, Value, Write};
 
-/// Where the writes of a family stand: never in both places, so their order is kept.
+/// Where in the list the last write of each row of a family stands.
+type Index = BTreeMap<Key, usize>;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Family {
     Unwritten,
     Listed,
-    Indexed,
+    /// By which of the indexes.
+    Indexed(u8),
 }
 
 #[derive(Debug)]
 pub(super) struct Written {
     families: [Family; 256],
-    listed: Vec<Write>,
-    indexed: BTreeMap<Key, Option<Value>>,
+    list: Vec<Write>,
+    indexes: Vec<Index>,
 }
 
 impl Default for Written {
     fn default() -> Self {
         Self {
             families: [Family::Unwritten; 256],
-            listed: Vec::new(),
-            indexed: BTreeMap::new(),
+            list: Vec::new(),
+            indexes: Vec::new(),
         }
     }
 }
 
 impl Written {
     pub(super) fn len(&self) -> usize {
-        self.listed.len() + self.indexed.len()
+        self.list.len()
     }
 
+    pub(super) fn reserve(&mut self, writes: usize) {
+        self.list.reserve(writes);
+    }
+
+    #[inline]
     pub(super) fn push(&mut self, write: Write) {
-        let family = &mut self.families[usize::from(write.key.family)];
-        if *family == Family::Indexed {
-            self.indexed.insert(write.key, write.value);
-        } else {
-            *family = Family::Listed;
-            self.listed.push(write);
-        }
-    }
-
-    /// Comes before rows of `from ..= to` are asked for. Goes through the list once a family at most.
-    pub(super) fn index(&mut self, from: &Key, to: &Key) {
-        let families = if from.inbox == to.inbox {
-            from.family..=to.family
-        } else {
-            0..=u8::MAX
-        };
-        for number in families {
-            let family = &mut self.families[usize::from(number)];
-            if *family == Family::Listed {
-                *family = Family::Indexed;
-                let writes = self.listed.extract_if(.., |it| it.key.family == number);
-                self.indexed.extend(writes.map(|it| (it.key, it.value)));
+        match &mut self.families[usize::from(write.key.family)] {
+            Family::Indexed(index) => match self.indexes[usize::from(*index)].entry(write.key) {
+                Entry::Occupied(at) => self.list[*at.get()].value = write.value,
+                Entry::Vacant(at) => {
+                    at.insert(self.list.len());
+                    self.list.push(write);
+                }
+            },
+            family => {
+                *family = Family::Listed;
+                self.list.push(write);
             }
         }
     }
 
     /// `Some(None)`: it was deleted.
-    pub(super) fn get(&self, key: &Key) -> Option<&Option<Value>> {
-        match self.families[usize::from(key.family)] {
-            Family::Unwritten => None,
-            Family::Listed => unreachable!("a row is asked for before its family is indexed"),
-            Family::Indexed => self.indexed.get(key),
-        }
+    pub(super) fn get(&mut self, key: &Key) -> Option<&Option<Value>> {
+        self.index_family(key.family);
+        let at = self.index_of(key.family)?.get(key)?;
+        Some(&self.list[*at].value)
     }
 
-    pub(super) fn range(&self, from: &Key, to: &Key) -> btree_map::Range<'_, Key, Option<Value>> {
-        self.indexed.range(*from..=*to)
+    /// Comes before [`Self::range`].
+    pub(super) fn index(&mut self, from: &Key, to: &Key) {
+        families(from, to).for_each(|family| self.index_family(family));
+    }
+
+    /// The rows of `from ..= to`, family by family.
+    pub(super) fn range(
+        &self,
+        from: &Key,
+        to: &Key,
+    ) -> impl Iterator<Item = (&Key, &Option<Value>)> {
+        families(from, to)
+            .filter_map(|family| self.index_of(family))
+            .flat_map(move |index| index.range(from..=to))
+            .map(|(key, at)| (key, &self.list[*at].value))
     }
 
     /// Of two for one row the later counts.
-    pub(super) fn into_writes(mut self) -> Vec<Write> {
-        let indexed = self.indexed.into_iter();
-        self.listed
-            .extend(indexed.map(|(key, value)| Write { key, value }));
-        self.listed
+    pub(super) fn into_writes(self) -> Vec<Write> {
+        self.list
+    }
+
+    /// Goes through the list once a family at most.
+    fn index_family(&mut self, number: u8) {
+        let family = &mut self.families[usize::from(number)];
+        if *family == Family::Listed {
+            *family = Family::Indexed(u8::try_from(self.indexes.len()).expect("one a family"));
+            let writes = self
+                .list
+                .iter()
+                .zip(0..)
+                .filter(|(it, _)| it.key.family == number);
+            let mut index = Index::new();
+            index.extend(writes.map(|(it, at)| (it.key, at)));
+            self.indexes.push(index);
+        }
+    }
+
+    fn index_of(&self, family: u8) -> Option<&Index> {
+        match self.families[usize::from(family)] {
+            Family::Unwritten => None,
+            Family::Listed => unreachable!("a row is asked for before its family is indexed"),
+            Family::Indexed(index) => Some(&self.indexes[usize::from(index)]),
+        }
+    }
+}
+
+fn families(from: &Key, to: &Key) -> RangeInclusive<u8> {
+    if from.inbox == to.inbox {
+        from.family..=to.family
+    } else {
+        0..=u8::MAX
     }
 }

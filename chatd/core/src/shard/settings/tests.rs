@@ -1,4 +1,5 @@
 use super::*;
+use crate::shard::effects::Effects;
 use crate::{
     command::PlacedReplica,
     shard::world::{START_MS, World, message, person, refused},

@@ -2,10 +2,11 @@ use super::*;
 use crate::{
     command,
     shard::{
-        changes::Changes,
+        effects::{Context, Effects},
         keys,
         world::{START_MS, World, message, person},
     },
+    store::Write,
 };
 use bytes::Bytes;
 use chat_wire::{
@@ -13,7 +14,12 @@ use chat_wire::{
     ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, ShardId},
 };
 
-fn rounds(world: &World, command: &Command, body: &Bytes, shard: ShardId) -> (usize, Effects) {
+fn stepped(
+    world: &World,
+    command: &Command,
+    body: &Bytes,
+    shard: ShardId,
+) -> (Effects, Vec<Write>) {
     let store = &world.stores[&shard];
     let context = Context {
         shard,
@@ -24,16 +30,7 @@ fn rounds(world: &World, command: &Command, body: &Bytes, shard: ShardId) -> (us
         body_offset: 0,
         body,
     };
-    let mut found = Found::default();
-    found.begin(&mut &*store).unwrap();
-    for round in 0.. {
-        match step(&context, command, &found) {
-            Step::Needs(needs) => found.fill(&needs, &mut &*store).unwrap(),
-            Step::Effects(effects) => return (round, *effects),
-            Step::Unreadable(why) => panic!("{why}"),
-        }
-    }
-    unreachable!("a loop without an end")
+    run(&context, command, store).unwrap()
 }
 
 fn a_send(world: &mut World) -> (Command, ShardId) {
@@ -47,23 +44,16 @@ fn a_send(world: &mut World) -> (Command, ShardId) {
 }
 
 #[test]
-fn most_commands_ask_once() {
-    let mut world = World::new(4);
-    let (alice, bob) = (person("alice"), person("bob"));
-    world.send(&alice, &bob, "x");
-    let (send, shard) = a_send(&mut world);
-    assert_eq!(rounds(&world, &send, &message("x"), shard).0, 1);
-    let item = (1..=4)
-        .map(ShardId)
-        .find_map(|to| world.waiting(shard, to).pop().map(|item| (to, item)))
-        .unwrap();
-    let deliver = item.1.deliver.into();
-    assert!(rounds(&world, &deliver, &item.1.body, item.0).0 <= 2);
-    let group = world.create(&alice, &[&bob]);
-    let id = world.id();
-    let send = world.send_command(&alice, group.0, id).into();
-    let home = world.home(group.key());
-    assert_eq!(rounds(&world, &send, &message("x"), home).0, 2);
+fn a_command_that_is_refused_half_way_leaves_nothing() {
+    let mut world = World::new(1);
+    let (Command::Send(mut send), shard) = a_send(&mut world) else {
+        unreachable!("it is a SEND");
+    };
+    // Its turn is looked at when the receiver's inbox is made already.
+    send.previous = Bytes::copy_from_slice(&world.id().0);
+    let (effects, writes) = stepped(&world, &send.into(), &message("x"), shard);
+    assert_eq!(crate::shard::world::refused(&effects), Code::OutOfOrder);
+    assert_eq!((writes, effects.reach.inboxes), (vec![], 0));
 }
 
 #[test]
@@ -72,9 +62,9 @@ fn the_same_command_over_the_same_rows_has_the_same_effects() {
     world.send(&person("alice"), &person("bob"), "x");
     let (send, shard) = a_send(&mut world);
     let body = message("x");
-    let once = rounds(&world, &send, &body, shard).1;
-    assert!(once.writes.len() > 5);
-    assert_eq!(rounds(&world, &send, &body, shard).1, once);
+    let once = stepped(&world, &send, &body, shard);
+    assert!(once.1.len() > 5);
+    assert_eq!(stepped(&world, &send, &body, shard), once);
 }
 
 #[test]
@@ -88,7 +78,7 @@ fn a_row_that_holds_no_value_of_its_family_stops_the_shard() {
         Bytes::from_static(b"\xff\xff\xff"),
         None,
     );
-    world.write(shard, changes.effects.writes);
+    world.write(shard, changes.writes);
     let store = &world.stores[&shard];
     let context = Context {
         shard,
