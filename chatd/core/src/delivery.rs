@@ -219,6 +219,8 @@ impl Delivery {
             feed.credits -= 1;
             if feed.pending.is_empty() {
                 self.pending.push(session);
+                // Mostly it stays the only one.
+                feed.pending.reserve_exact(1);
             }
             let (header, body) = (header.clone(), body.clone());
             feed.pending.push(Event {

@@ -178,8 +178,10 @@ macro_rules! coded_protobuf {
             }
 
             fn take(from: &mut bytes::Bytes) -> Option<Self> {
-                let bytes = <bytes::Bytes as $crate::peer::coded::Coded>::take(from)?;
-                prost::Message::decode(bytes).ok()
+                let length = <u32 as $crate::peer::coded::Coded>::take(from)? as usize;
+                let value = prost::Message::decode(from.get(..length)?).ok();
+                bytes::Buf::advance(from, length);
+                value
             }
         })*
     };

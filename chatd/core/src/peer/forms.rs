@@ -202,7 +202,8 @@ impl Coded for frame::Body {
 impl Coded for Event {
     fn put(&self, out: &mut BytesMut) {
         self.inbox_seq.put(out);
-        self.header.encode().put(out);
+        put_length(self.header.encoded_len(), out);
+        self.header.encode_to(out);
         let body = &self.body;
         (body.scheme, body.flags).put(out);
         out.extend_from_slice(&body.salt);

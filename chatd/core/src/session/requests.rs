@@ -99,9 +99,14 @@ pub fn send_digest(send: &frame::Send, to: ConversationId) -> u64 {
         .as_ref()
         .map(prost::Message::encode_to_vec)
         .unwrap_or_default();
+    digest_of(&content, send, to)
+}
+
+/// `content` is that of `send`, encoded.
+fn digest_of(content: &[u8], send: &frame::Send, to: ConversationId) -> u64 {
     let mut hash = blake3::Hasher::new();
     hash.update(&len32(content.len()));
-    hash.update(&content);
+    hash.update(content);
     hash.update(&to.0.to_be_bytes());
     hash.update(&send.reply_to.to_be_bytes());
     hash.update(&len32(send.mentions.len()));
@@ -157,22 +162,29 @@ pub(super) fn build_send(
         to,
         to_name,
         beyond,
-        send,
+        mut send,
         ..
     } = checked;
-    let digest = send_digest(&send, to);
     let message = frame::Message {
-        content: send.content,
+        content: send.content.take(),
         reply_to: send.reply_to,
-        mentions: send.mentions,
+        mentions: send.mentions.clone(),
         silent: send.silent,
         client_msg_id: Bytes::copy_from_slice(&id.0),
     };
+    let encoded = message.encode_to_vec();
+    // The content is the first field: behind a byte for its number, and its length.
+    let content_bytes = message
+        .content
+        .as_ref()
+        .map_or(0, prost::Message::encoded_len);
+    let content = &encoded[1 + prost::length_delimiter_len(content_bytes)..][..content_bytes];
+    let digest = digest_of(content, &send, to);
     let command = command::Send {
         app: identity.app.clone(),
         sender: identity.user.0,
         sender_name: identity.name.clone(),
-        client_id: Bytes::copy_from_slice(&id.0),
+        client_id: message.client_msg_id,
         to: to.0,
         to_name,
         after: send.after,
@@ -183,7 +195,7 @@ pub(super) fn build_send(
         beyond: number(beyond),
     };
     let body = match beyond {
-        None => body::seal(body::SCHEME_MESSAGE, salt, &message.encode_to_vec()),
+        None => body::seal(body::SCHEME_MESSAGE, salt, &encoded),
         Some(_) => Bytes::new(),
     };
     Request::Send {

@@ -575,6 +575,24 @@ fn an_idle_session_is_small_and_frees_what_requests_needed() {
 }
 
 #[test]
+fn a_command_has_the_digest_of_its_frame_however_long_the_content_is() {
+    let mut node = Node::new(1, 1);
+    let session = node.attach("ann", 1, None);
+    let ann = node.clients[&session].session.identity.clone().unwrap();
+    for bytes in (1..140).chain(16_370..16_390) {
+        let mut frame = Node::send_of(node.id(), bob(), &"x".repeat(bytes));
+        (frame.reply_to, frame.mentions, frame.silent) = (7, vec![1, 2], true);
+        let checked = requests::check_send(frame.clone(), &ann, &Limits::default(), node.now);
+        let origin = crate::message::Origin { session, req: 1 };
+        let request = requests::build_send(checked.unwrap(), &ann, None, origin, [0; 16]);
+        let crate::message::Request::Send { send, .. } = request else {
+            panic!("{request:?}");
+        };
+        assert_eq!(send.digest, send_digest(&frame, ConversationId(send.to)));
+    }
+}
+
+#[test]
 fn digests_tell_messages_apart_and_ignore_what_does_not_count() {
     let mut node = Node::new(1, 1);
     let send = Node::send_of(node.id(), bob(), "x");
