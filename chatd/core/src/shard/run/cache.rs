@@ -14,7 +14,7 @@ type Cached = SmallVec<[u8; 23]>;
 /// [`super::Run::finish`]'s writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Cache {
-    pub(super) slots: Vec<Option<(Key, Option<Cached>)>>,
+    slots: Vec<Option<(Key, Option<Cached>)>>,
     most_slots: usize,
 }
 
