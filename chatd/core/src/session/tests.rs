@@ -585,7 +585,7 @@ fn a_command_has_the_digest_of_its_frame_however_long_the_content_is() {
         let checked = requests::check_send(frame.clone(), &ann, &Limits::default(), node.now);
         let origin = crate::message::Origin { session, req: 1 };
         let request = requests::build_send(checked.unwrap(), &ann, None, origin, [0; 16]);
-        let crate::message::Request::Send { send, .. } = request else {
+        let Request::Send { send, .. } = request else {
             panic!("{request:?}");
         };
         assert_eq!(send.digest, send_digest(&frame, ConversationId(send.to)));
