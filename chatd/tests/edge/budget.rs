@@ -4,9 +4,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use chat_wire::{
-    codec::Encoding,
+    codec::{self, Encoding},
     frame::{Body, Content, Frame, GroupCreate, Send, Target, content, target},
 };
+use futures_util::{SinkExt as _, StreamExt as _};
+use tokio::sync::Semaphore;
+use tokio_websockets::Message;
 
 use crate::{
     client::{Client, hello, text},
@@ -16,7 +19,7 @@ use crate::{
 const MEMBERS: u32 = 1_023;
 const SENDS: u32 = 384;
 /// SENDs that wait for an answer.
-const WINDOW: u32 = 64;
+const WINDOW: usize = 64;
 /// Six files of the smallest size.
 const SETTINGS: [&str; 5] = [
     "dev=true",
@@ -58,20 +61,36 @@ fn to_group(req: u32, group: u64) -> Frame {
 /// Sends as fast as it may. How many were accepted; the rest was refused with an error
 /// that says to come again.
 async fn flood(from: &mut Client, group: u64) -> usize {
-    let (mut accepted, mut asked, mut answered) = (0, 0, 0);
-    while answered < SENDS {
-        while asked < SENDS && asked < answered + WINDOW {
-            asked += 1;
-            from.send(&to_group(1_000 + asked, group)).await;
+    // It reads while it writes: the server takes nothing from a client that takes nothing.
+    let (mut sink, mut stream) = (&mut from.socket).split();
+    let window = Semaphore::new(WINDOW);
+    let writes = async {
+        for req in 1_000..1_000 + SENDS {
+            window.acquire().await.unwrap().forget();
+            let bytes = codec::encode(Encoding::Proto, &to_group(req, group));
+            sink.send(Message::binary(bytes)).await.unwrap();
         }
-        match from.body().await {
-            Body::Sent(_) => accepted += 1,
-            Body::Error(error) => assert!(error.retryable, "{error:?}"),
-            _ => continue,
+    };
+    let reads = async {
+        let (mut accepted, mut answered) = (0, 0);
+        while answered < SENDS {
+            let message = stream.next().await.unwrap().unwrap();
+            assert!(message.is_binary(), "{message:?}");
+            let bytes = Bytes::copy_from_slice(message.as_payload());
+            match codec::decode(Encoding::Proto, &bytes, usize::MAX)
+                .unwrap()
+                .body
+            {
+                Some(Body::Sent(_)) => accepted += 1,
+                Some(Body::Error(error)) => assert!(error.retryable, "{error:?}"),
+                _ => continue,
+            }
+            answered += 1;
+            window.add_permits(1);
         }
-        answered += 1;
-    }
-    accepted
+        accepted
+    };
+    tokio::join!(writes, reads).1
 }
 
 /// Sends until it is accepted, as a client does: the same again, since what comes behind it
