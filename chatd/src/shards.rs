@@ -52,9 +52,11 @@ mod load;
 mod readers;
 mod registry;
 mod segments;
+mod solo;
 mod status;
 mod summary;
 mod thread;
+mod wake;
 
 pub(crate) use segments::InSegments;
 pub(crate) use status::{DownShard, NodeStatus, ShardReport};
@@ -64,6 +66,7 @@ use commit::LogThread;
 use flusher::FlushThread;
 use load::Load;
 use thread::{Thread, ToThread};
+use wake::Sleepers;
 
 /// How long an answer of a shard thread is waited for.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -105,6 +108,7 @@ pub(crate) struct Shared {
     queues: Vec<Sender<ToThread>>,
     /// Their bounds.
     bounds: Queues,
+    sleepers: Sleepers,
     disk_full: AtomicBool,
     stopping: AtomicBool,
     failed: AtomicBool,
@@ -172,6 +176,22 @@ impl Shared {
         if watch::send(&self.queues[thread], shard_thread(thread), to).is_err() {
             tracing::debug!(thread, "a shard thread has ended: the node is stopping");
         }
+        self.sleepers.wake_for(thread);
+    }
+
+    /// False if the log thread has ended.
+    fn send_to_log(&self, log: &Sender<ToLog>, to: ToLog) -> bool {
+        let sent = watch::send(log, Role::Log, to);
+        self.sleepers.log.wake();
+        sent.is_ok()
+    }
+
+    /// Asks a shard thread, and waits. `None` if it is too busy or gone.
+    fn ask<T>(&self, thread: usize, question: impl FnOnce(Sender<T>) -> ToThread) -> Option<T> {
+        let (answer, told) = bounded(1);
+        self.queues[thread].try_send(question(answer)).ok()?;
+        self.sleepers.wake_for(thread);
+        told.recv_timeout(ANSWER_TIMEOUT).ok()
     }
 
     /// For what comes again if the queue does not take it: then it is given back.
@@ -190,7 +210,9 @@ impl Shared {
                 ToThread::Work(to) => to,
                 _ => unreachable!("what comes back is what was sent"),
             }
-        })
+        })?;
+        self.sleepers.wake_for(thread);
+        Ok(())
     }
 
     fn spawn(
@@ -287,17 +309,21 @@ impl Shards {
             readers_queue,
         } = Parts::new(config, sessions, metrics)?;
         let shared = Arc::clone(&shards.shared);
-        let log_thread = shared.spawn(Role::Log, Arc::default(), move || log_thread.run())?;
+        let trails: Vec<_> = threads.iter().map(|it| it.worker.host().trail()).collect();
+        let threads: Vec<_> = threads.into_iter().map(Mutex::new).map(Arc::new).collect();
+        let lent: Vec<_> = threads.iter().map(Arc::downgrade).collect();
+        let log_thread = shared.spawn(Role::Log, Arc::default(), move || log_thread.run(&lent))?;
         let flush_thread = shared.spawn(Role::Flush, Arc::default(), move || flusher.run())?;
-        let pool_log = log.clone();
-        let prepare = move || commit::prepare_files(&pool_queue, &pool_log);
+        let (pool_log, pool_shared) = (log.clone(), Arc::clone(&shared));
+        let prepare = move || commit::prepare_files(&pool_queue, &pool_log, &pool_shared);
         let pool_thread = shared.spawn(Role::Pool, Arc::default(), prepare)?;
         let reader_threads = readers::start(&readers_queue, &shared)?;
         let shard_threads = threads
             .into_iter()
-            .map(|thread| {
-                let (role, trail) = (shard_thread(thread.index), thread.worker.host().trail());
-                shared.spawn(role, trail, move || thread.run())
+            .zip(trails)
+            .enumerate()
+            .map(|(index, (thread, trail))| {
+                shared.spawn(shard_thread(index), trail, move || Thread::run(&thread))
             })
             .collect::<Result<_, _>>()?;
         let join = Join {
@@ -366,6 +392,7 @@ impl Shards {
         let ages =
             threads.map(|(age, queue)| age.look(now_ms, || queue.try_send(ToThread::Age).is_ok()));
         let queue_ms = ages.max().unwrap_or(0);
+        (0..self.threads()).for_each(|thread| self.shared.sleepers.wake_for(thread));
         (queue_ms, load.log_percent.load(Ordering::Relaxed))
     }
 
@@ -453,12 +480,8 @@ impl Shards {
     /// How the node is. Waits for every shard thread: call it off the event loop.
     #[must_use]
     pub fn status(&self) -> NodeStatus {
-        let mut threads = Vec::new();
-        for queue in &self.shared.queues {
-            let (answer, status) = bounded(1);
-            let asked = queue.try_send(ToThread::Status(answer)).is_ok();
-            threads.push(status.recv_timeout(ANSWER_TIMEOUT).ok().filter(|_| asked));
-        }
+        let ask = |thread| self.shared.ask(thread, ToThread::Status);
+        let threads = (0..self.threads()).map(ask).collect();
         let down = self.shared.down();
         let status = NodeStatus::new(
             self.shared.node,
@@ -487,10 +510,10 @@ impl Shards {
         if let Some(down) = down.iter().find(|down| down.shard == shard.0) {
             return Err(format!("it is down there: {}", down.reason));
         }
-        let (answer, told) = bounded(1);
-        let queue = &self.shared.queues[self.shared.thread_of(shard)];
-        let asked = queue.try_send(ToThread::Segments(shard, answer)).ok();
-        let told = asked.and_then(|()| told.recv_timeout(ANSWER_TIMEOUT).ok());
+        let thread = self.shared.thread_of(shard);
+        let told = self
+            .shared
+            .ask(thread, |answer| ToThread::Segments(shard, answer));
         told.ok_or("its thread there does not answer in time")?
             .ok_or_else(|| "it does not run there now".into())
     }
@@ -501,10 +524,8 @@ impl Shards {
     /// # Errors
     /// Why they are not known, for people.
     pub fn registry(&self) -> Result<serde_json::Value, String> {
-        let (answer, told) = bounded(1);
-        let queue = &self.shared.queues[self.shared.thread_of(SYSTEM)];
-        let asked = queue.try_send(ToThread::Registry(answer)).ok();
-        let told = asked.and_then(|()| told.recv_timeout(ANSWER_TIMEOUT).ok());
+        let thread = self.shared.thread_of(SYSTEM);
+        let told = self.shared.ask(thread, ToThread::Registry);
         told.ok_or("the thread of shard 0 does not answer in time: try again")?
     }
 
@@ -517,13 +538,12 @@ impl Shards {
     /// loop. `None` if the thread is too busy or gone.
     #[must_use]
     pub fn walk_page(&self, request: WalkRequest) -> Option<WalkPage> {
-        let (answer, page) = bounded(1);
-        let queue = &self.shared.queues[self.shared.thread_of(request.shard)];
-        if queue.len() >= self.shared.bounds.sessions {
+        let thread = self.shared.thread_of(request.shard);
+        if self.shared.queues[thread].len() >= self.shared.bounds.sessions {
             return None;
         }
-        queue.try_send(ToThread::Walk(request, answer)).ok()?;
-        page.recv_timeout(ANSWER_TIMEOUT).ok()
+        self.shared
+            .ask(thread, |answer| ToThread::Walk(request, answer))
     }
 }
 
@@ -576,6 +596,7 @@ impl Parts {
             metrics,
             queues,
             bounds,
+            sleepers: Sleepers::new(node.workers.len()),
             disk_full: AtomicBool::new(node.disk_full),
             stopping: AtomicBool::new(false),
             failed: AtomicBool::new(false),
@@ -604,6 +625,7 @@ impl Parts {
             shared: Arc::clone(&shared),
             said: Vec::new(),
             counted: Counters::default(),
+            stop_ms: None,
         });
         let threads = threads.collect();
         // The flush thread and the readers end with the last shard thread.
@@ -646,7 +668,7 @@ impl Join {
         for thread in self.reader_threads {
             join(thread);
         }
-        drop(self.log.send(ToLog::Stop));
+        self.shared.send_to_log(&self.log, ToLog::Stop);
         drop(self.log);
         join(self.log_thread);
         join(self.pool_thread);

@@ -19,7 +19,7 @@ use std::{
     panic::PanicHookInfo,
     pin::Pin,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll},
@@ -30,7 +30,7 @@ use std::{
 use chat_core::host::{Footprint, Trail};
 use crossbeam_channel::{Receiver, RecvError, RecvTimeoutError, SendError, Sender};
 
-use crate::planted;
+use crate::{clock, planted};
 
 /// A thread with work that has done nothing for so long is stuck.
 pub(crate) const STUCK_MS: u64 = 60_000;
@@ -76,7 +76,7 @@ enum Doing {
     Works,
     /// In a call to the disk, which takes as long as the disk takes.
     Disk,
-    /// Waits for room in the queue of another thread.
+    /// Waits for room in the queue of another thread, or for its lock.
     Sends(Role),
     Ended,
 }
@@ -474,6 +474,39 @@ fn asks() {
         planted::thread(role);
     }
     says(Doing::Waits);
+}
+
+/// Waits until this thread is woken, or until then on the clock that never goes back.
+pub(crate) fn park_until(due_ms: u64) {
+    asks();
+    if let wait_ms @ 1.. = due_ms.saturating_sub(clock::mono_ms()) {
+        std::thread::park_timeout(Duration::from_millis(wait_ms));
+    }
+    says(Doing::Works);
+}
+
+/// Takes a lock that one other thread may hold.
+pub(crate) fn lock<T>(mutex: &Mutex<T>, other: Role) -> MutexGuard<'_, T> {
+    says(Doing::Sends(other));
+    let locked = mutex.lock().expect("a panic under it ends the node");
+    says(Doing::Works);
+    locked
+}
+
+/// Does the work of another thread: a panic in it is told as that one's, with the place on `trail`.
+pub(crate) fn in_place_of<T>(mut role: Role, mut trail: Arc<Trail>, run: impl FnOnce() -> T) -> T {
+    let mut swap = || {
+        HERE.with_borrow_mut(|here| {
+            if let Some(here) = here {
+                std::mem::swap(&mut here.role, &mut role);
+                std::mem::swap(&mut here.trail, &mut trail);
+            }
+        });
+    };
+    swap();
+    let result = run();
+    swap();
+    result
 }
 
 /// Waits for the next from this thread's queue, at most so long.

@@ -1,10 +1,10 @@
 //! The log thread: gives [`chat_node::log_writer`] what has come while the last sync ran, and
-//! carries what it says to the other threads.
+//! carries what it says to the other threads. While the node runs [solo](super::solo) it steps the shards too.
 
 use std::{
     fs::File,
     io::{BufWriter, Write as _},
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, Mutex, Weak, atomic::Ordering},
     time::{Duration, Instant},
 };
 
@@ -14,10 +14,14 @@ use chat_node::{
     message::{ToLog, ToWorker},
     preparer::Prepare,
 };
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, Sender};
 use logstore::engine::LogError;
 
-use super::{Shared, thread::ToThread};
+use super::{
+    Shared,
+    solo::Solo,
+    thread::{Thread, ToThread},
+};
 use crate::{
     clock,
     watch::{self, Role},
@@ -59,25 +63,44 @@ impl LogThread {
 
     /// Runs until it is told to stop, or a write or sync fails: then nothing more is
     /// acknowledged, and the node ends.
-    pub(super) fn run(mut self) {
-        if let Err(error) = self.serve() {
+    pub(super) fn run(mut self, threads: &[Weak<Mutex<Thread>>]) {
+        if let Err(error) = self.serve(threads) {
             self.shared
                 .fail(format!("the log cannot be written: {error}"));
         }
     }
 
-    fn serve(&mut self) -> Result<(), LogError> {
+    fn serve(&mut self, threads: &[Weak<Mutex<Thread>>]) -> Result<(), LogError> {
+        let shared = Arc::clone(&self.shared);
+        let (sleepers, round_began_ms) = (&shared.sleepers, &shared.load.round_began_ms);
+        sleepers.log.register();
+        let (mut solo, mut rest_ms) = (Solo::default(), clock::mono_ms() + self.writer.wait_ms());
         loop {
-            let wait = Duration::from_millis(self.writer.wait_ms());
-            let first = match watch::receive_within(&self.queue, wait) {
-                Ok(to) => Some(to),
-                Err(RecvTimeoutError::Timeout) => None,
-                Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            let (began, began_ms, was_solo) =
+                (Instant::now(), clock::mono_ms(), sleepers.is_solo());
+            round_began_ms.store(began_ms, Ordering::Relaxed);
+            let pass_ms = if was_solo {
+                pass_for(threads)
+            } else {
+                u64::MAX
             };
-            if self.step(clock::mono_ms(), first)? {
-                // A round that still waits was acknowledged to nobody.
-                return self.writer.rest();
+            let first = self.queue.try_recv().ok();
+            let commits = first.is_some();
+            if commits || began_ms >= rest_ms {
+                if self.step(began_ms, first)? {
+                    // A round that still waits was acknowledged to nobody.
+                    return self.writer.rest();
+                }
+                rest_ms = clock::mono_ms() + self.writer.wait_ms();
             }
+            round_began_ms.store(u64::MAX, Ordering::Relaxed);
+            let is_solo = solo.next(clock::mono_ms(), was_solo, began.elapsed(), commits);
+            sleepers.set_solo(is_solo && !shared.stopping.load(Ordering::Acquire));
+            watch::park_until(if self.queue.is_empty() {
+                rest_ms.min(pass_ms)
+            } else {
+                0
+            });
         }
     }
 
@@ -151,10 +174,17 @@ impl LogThread {
     }
 }
 
+/// A pass of each shard thread that has something to do, in its place. When the next one is due.
+fn pass_for(threads: &[Weak<Mutex<Thread>>]) -> u64 {
+    let pass =
+        |thread: &Weak<Mutex<Thread>>| Some(thread.upgrade()?.try_lock().ok()?.pass_as_guest());
+    threads.iter().filter_map(pass).min().unwrap_or(u64::MAX)
+}
+
 /// Gives the pool thread its work: see [`chat_node::preparer`].
-pub(super) fn prepare_files(jobs: &Receiver<Prepare>, log: &Sender<ToLog>) {
+pub(super) fn prepare_files(jobs: &Receiver<Prepare>, log: &Sender<ToLog>, shared: &Shared) {
     while let Ok(job) = watch::receive(jobs) {
-        if watch::send(log, Role::Log, ToLog::Prepared(job.run())).is_err() {
+        if !shared.send_to_log(log, ToLog::Prepared(job.run())) {
             return;
         }
     }

@@ -16,10 +16,7 @@ use chat_wire::ids::ShardId;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use super::Shared;
-use crate::{
-    clock,
-    watch::{self, Role},
-};
+use crate::{clock, watch};
 
 /// See the module.
 pub(super) struct FlushThread {
@@ -106,7 +103,7 @@ impl FlushThread {
         for said in self.said.drain(..) {
             match said {
                 FromFlusher::Worker(shard, to) => self.shared.tell(shard, to),
-                FromFlusher::Log(to) => goes_on &= watch::send(&self.log, Role::Log, to).is_ok(),
+                FromFlusher::Log(to) => goes_on &= self.shared.send_to_log(&self.log, to),
                 FromFlusher::Node(node, said) => {
                     if self.shared.peers.say(node, &said)
                         && let ToNode::Segments(_, Segments::Piece { piece, .. }) = &said

@@ -11,6 +11,8 @@ pub(super) struct Load {
     /// How far the log was on the disk when the node began, and is now.
     pub(super) log_began_at: u64,
     pub(super) log_end: AtomicU64,
+    /// When the log thread began its present round; `u64::MAX` between two.
+    pub(super) round_began_ms: AtomicU64,
 }
 
 impl Load {
@@ -19,6 +21,7 @@ impl Load {
             queues: (0..threads).map(|_| QueueAge::default()).collect(),
             log_percent: AtomicU64::new(0),
             log_began_at,
+            round_began_ms: AtomicU64::new(u64::MAX),
             log_end: AtomicU64::new(0),
         }
     }

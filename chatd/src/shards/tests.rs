@@ -53,6 +53,7 @@ fn ready(node: Node) -> Node {
     node
 }
 
+mod solo;
 mod stepped;
 
 fn engine_options() -> engine::Options {

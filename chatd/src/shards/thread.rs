@@ -1,13 +1,11 @@
 //! A shard thread: gives [`chat_node::worker`] what comes into its one bounded queue, and
-//! carries what it says. It owns its shards without locks, and waits for its queue alone.
+//! carries what it says. It waits for its queue alone. Its shards are behind one lock, which the log
+//! thread takes while the node runs [solo](super::solo).
 //!
 //! The queue is shared by sessions, other shard threads and the log thread, so that
 //! one wait serves them all. [`chat_node::queues`] says who finds it full, and who never does.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, atomic::Ordering};
 
 use chat_core::{
     host::{Counters, ShardStatus, ToHost},
@@ -22,14 +20,14 @@ use chat_node::{
     worker::{FromWorker, Worker},
 };
 use chat_wire::ids::ShardId;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, Sender};
 
 use crate::{
     clock,
     watch::{self, Role},
 };
 
-use super::{Shared, segments::InSegments};
+use super::{Shared, segments::InSegments, shard_thread, solo::STALL_MS};
 
 /// At its end a thread waits for its commits for so long: a disk that takes nothing must not
 /// keep the node.
@@ -38,6 +36,8 @@ const STOP_AT_MOST_MS: u64 = 5_000;
 const HANDS_OVER_MS: u64 = 1_000;
 /// Events taken before the shards are stepped: larger batches cost latency.
 const EVENTS_A_PASS: usize = 1024;
+/// A thread without shards looks so often whether the node has failed.
+const LONGEST_WAIT_MS: u64 = 1_000;
 
 /// What a shard thread is told.
 pub(super) enum ToThread {
@@ -69,57 +69,93 @@ pub(super) struct Thread {
     pub(super) said: Vec<FromWorker>,
     /// What the metrics know of the host's counters.
     pub(super) counted: Counters,
+    /// When it was told to stop.
+    pub(super) stop_ms: Option<u64>,
 }
 
 impl Thread {
     /// Runs until it is told to stop, or the node fails.
-    pub(super) fn run(mut self) {
-        let mut told_ms: Option<u64> = None;
-        self.step(clock::now());
-        loop {
-            let mut stop = false;
-            match watch::receive_within(&self.queue, self.wait()) {
-                Ok(event) => stop |= self.take(clock::now(), event),
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+    pub(super) fn run(this: &Mutex<Self>) {
+        let lock = || watch::lock(this, Role::Log);
+        let (index, shared) = {
+            let this = lock();
+            (this.index, Arc::clone(&this.shared))
+        };
+        let sleepers = &shared.sleepers;
+        sleepers.shards[index].register();
+        while !shared.failed.load(Ordering::Acquire) {
+            if sleepers.is_solo() {
+                let began_ms = shared.load.round_began_ms.load(Ordering::Relaxed);
+                if clock::mono_ms() >= began_ms.saturating_add(STALL_MS) {
+                    sleepers.set_solo(false);
+                }
+                watch::park_until(clock::mono_ms() + STALL_MS);
+                continue;
             }
-            for _ in 1..EVENTS_A_PASS {
-                let Ok(event) = self.queue.try_recv() else {
-                    break;
-                };
-                stop |= self.take(clock::now(), event);
-            }
-            let now = clock::now();
-            if stop {
-                told_ms = Some(now.mono_ms);
-            }
-            if self.shared.failed.load(Ordering::Acquire) {
+            let mut this = lock();
+            let due_ms = this.pass_if_due();
+            if this.is_over(clock::mono_ms()) {
                 return;
             }
-            self.step(now);
-            if let Some(told_ms) = told_ms {
-                let hands_over =
-                    now.mono_ms < told_ms + HANDS_OVER_MS && self.worker.host().is_handing_over();
-                if self.worker.is_done() && !hands_over {
-                    return;
-                }
-                if now.mono_ms >= told_ms + STOP_AT_MOST_MS {
-                    let commits = self.worker.commits_in_flight();
-                    tracing::warn!(commits, "the disk is behind: what it has not taken is left");
-                    return;
-                }
+            drop(this);
+            if sleepers.is_solo() {
+                // It may have found the lock taken.
+                sleepers.log.wake();
+            } else {
+                watch::park_until(due_ms);
             }
         }
     }
 
-    fn wait(&self) -> Duration {
-        let now_ms = clock::mono_ms();
-        let due_ms = self.worker.deadline_ms().unwrap_or(now_ms + 1000);
-        Duration::from_millis(due_ms.saturating_sub(now_ms).min(1000))
+    /// As [`Self::pass_if_due`], on the log thread. A panic is told as one of these shards.
+    pub(super) fn pass_as_guest(&mut self) -> u64 {
+        let (role, trail) = (shard_thread(self.index), self.worker.host().trail());
+        watch::in_place_of(role, trail, || self.pass_if_due())
     }
 
-    /// Takes what has come. True if it says stop.
-    pub(super) fn take(&mut self, now: Now, event: ToThread) -> bool {
+    /// Takes what has come, and steps the shards. When that is due next.
+    fn pass_if_due(&mut self) -> u64 {
+        let now = clock::now();
+        if self.due_ms(now.mono_ms) <= now.mono_ms {
+            for _ in 0..EVENTS_A_PASS {
+                let Ok(event) = self.queue.try_recv() else {
+                    break;
+                };
+                self.take(now, event);
+            }
+            if !self.shared.failed.load(Ordering::Acquire) {
+                self.step(clock::now());
+            }
+        }
+        self.due_ms(now.mono_ms)
+    }
+
+    fn due_ms(&self, now_ms: u64) -> u64 {
+        if self.queue.is_empty() {
+            self.worker
+                .deadline_ms()
+                .unwrap_or(now_ms + LONGEST_WAIT_MS)
+        } else {
+            now_ms
+        }
+    }
+
+    /// Whether it was told to stop, and has nothing more to wait for.
+    fn is_over(&self, now_ms: u64) -> bool {
+        let Some(stop_ms) = self.stop_ms else {
+            return false;
+        };
+        if now_ms >= stop_ms + STOP_AT_MOST_MS {
+            let commits = self.worker.commits_in_flight();
+            tracing::warn!(commits, "the disk is behind: what it has not taken is left");
+            return true;
+        }
+        let hands_over = now_ms < stop_ms + HANDS_OVER_MS && self.worker.host().is_handing_over();
+        self.worker.is_done() && !hands_over
+    }
+
+    /// Takes what has come.
+    pub(super) fn take(&mut self, now: Now, event: ToThread) {
         match event {
             ToThread::Work(to) => {
                 self.worker.take(now, to, &mut self.said);
@@ -155,10 +191,9 @@ impl Thread {
             }
             ToThread::Stop => {
                 self.worker.take(now, ToWorker::Finish, &mut self.said);
-                return true;
+                self.stop_ms = Some(now.mono_ms);
             }
         }
-        false
     }
 
     /// One pass over the shards.
@@ -189,7 +224,7 @@ impl Thread {
                 FromWorker::Led(shard, term) => self.shared.peers.led_here(shard, term),
                 FromWorker::Log(to) => {
                     // The log thread ends first only when it has failed; then this one does too.
-                    if watch::send(&self.log, Role::Log, to).is_err() {
+                    if !self.shared.send_to_log(&self.log, to) {
                         tracing::debug!("the log thread has ended: the node is stopping");
                     }
                 }

@@ -408,7 +408,7 @@ fn a_thread_that_ends_answers_those_who_wait_for_their_turn() {
     while let Ok(event) = thread.queue.try_recv() {
         thread.take(node.now, event);
     }
-    assert!(thread.take(node.now, ToThread::Stop));
+    thread.take(node.now, ToThread::Stop);
     for _ in 0..COUNT {
         thread.step(node.now);
         if thread.worker.is_done() {
