@@ -72,6 +72,12 @@ enum Row {
     Kill,
 }
 
+impl Row {
+    const fn is_of_three(self) -> bool {
+        matches!(self, Self::Three2000 | Self::Three1 | Self::Three16)
+    }
+}
+
 const AFTER: usize = 0;
 const BEFORE: usize = 1;
 
@@ -83,25 +89,23 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let settings = plan.set.iter().map(String::as_str).collect();
     let mut sides = vec![(plan.after.as_deref(), settings)];
     sides.extend(plan.before.as_deref().map(|it| (Some(it), Vec::new())));
-    let rows = if plan.only.is_empty() {
-        Row::value_variants()
-    } else {
-        &plan.only
-    };
+    let mut rows = Row::value_variants().to_vec();
+    rows.retain(|row| plan.only.is_empty() || plan.only.contains(row));
     let (mut table, mut failed) = (Vec::new(), 0);
-    for &row in rows {
+    // A cluster takes longer to settle than a row to run: its rows share one, the lightest first.
+    for rows in rows.chunk_by(|a, b| a.is_of_three() && b.is_of_three()) {
         let (mut all, started) = (Vec::new(), Instant::now());
         for side in turns::order(sides.len(), plan.rounds) {
             let (program, settings) = &sides[side];
-            match turn(plan, row, *program, settings).await {
+            match turn(plan, rows, *program, settings).await {
                 Ok(figures) => Series::add(&mut all, side, figures),
                 Err(error) => {
-                    eprintln!("{row:?}, {}: {error:#}", ["after", "before"][side]);
+                    eprintln!("{rows:?}, {}: {error:#}", ["after", "before"][side]);
                     failed += 1;
                 }
             }
         }
-        eprintln!("{row:?} took {:.0?}", started.elapsed());
+        eprintln!("{rows:?} took {:.0?}", started.elapsed());
         table.extend(all.iter().map(print));
     }
     println!("\n| figure | unit | before | after | ratio | ranges | bar; goal | |");
@@ -115,25 +119,34 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
 
 async fn turn(
     plan: &Plan,
-    row: Row,
+    rows: &[Row],
     program: Option<&Path>,
     settings: &[&str],
 ) -> Result<Vec<Figure>> {
-    let mut nodes = match row {
-        Row::Three2000 | Row::Three1 | Row::Three16 => Node::three_of(program, settings).await?,
-        _ => vec![Node::one_of(program, settings).await?],
+    let mut nodes = if rows[0].is_of_three() {
+        Node::three_of(program, settings).await?
+    } else {
+        vec![Node::one_of(program, settings).await?]
     };
+    let mut figures = Vec::new();
+    for &row in rows {
+        figures.extend(measure(plan, row, &mut nodes).await?);
+    }
+    Ok(figures)
+}
+
+async fn measure(plan: &Plan, row: Row, nodes: &mut [Node]) -> Result<Vec<Figure>> {
     let (cpu, times, seconds) = (Some((0.5, 0.3)), Some((0.8, 0.5)), plan.seconds);
     match row {
-        Row::Paced2000 => at_pace(&nodes, 2_000, seconds, cpu, times).await,
-        Row::Paced5000 => at_pace(&nodes, 5_000, seconds, cpu, None).await,
-        Row::Paced10000 => at_pace(&nodes, 10_000, seconds, None, times).await,
-        Row::Sends1 => sends(&nodes, 1, seconds, Some((0.7, 0.5)), Some((1.3, 1.8))).await,
-        Row::Sends16 | Row::Three16 => sends(&nodes, 16, seconds, Some((1.0, 0.7)), None).await,
-        Row::Group100 => fan_out(&nodes, 100, seconds).await,
-        Row::Group1000 => fan_out(&nodes, 1_000, seconds).await,
-        Row::Three2000 => at_pace(&nodes, 2_000, seconds, Some((0.6, 0.4)), None).await,
-        Row::Three1 => sends(&nodes, 1, seconds, Some((0.6, 0.4)), None).await,
+        Row::Paced2000 => at_pace(nodes, 2_000, seconds, cpu, times).await,
+        Row::Paced5000 => at_pace(nodes, 5_000, seconds, cpu, None).await,
+        Row::Paced10000 => at_pace(nodes, 10_000, seconds, None, times).await,
+        Row::Sends1 => sends(nodes, 1, seconds, Some((0.7, 0.5)), Some((1.3, 1.8))).await,
+        Row::Sends16 | Row::Three16 => sends(nodes, 16, seconds, Some((1.0, 0.7)), None).await,
+        Row::Group100 => fan_out(nodes, 100, seconds).await,
+        Row::Group1000 => fan_out(nodes, 1_000, seconds).await,
+        Row::Three2000 => at_pace(nodes, 2_000, seconds, Some((0.6, 0.4)), None).await,
+        Row::Three1 => sends(nodes, 1, seconds, Some((0.6, 0.4)), None).await,
         Row::Kill => fill_and_kill(&mut nodes[0], plan.messages).await,
     }
 }
@@ -271,4 +284,35 @@ fn is_met(better: Better, ratio: f64, bar: f64, overlap: bool) -> bool {
         Better::Higher => ratio >= bar,
     };
     is_reached && (!overlap || bar == 1.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(figure: fn(f64) -> Figure, bar: f64, before: [f64; 3], after: [f64; 3]) -> String {
+        let mut all = Vec::new();
+        for (turn, side) in turns::order(2, 3).enumerate() {
+            let value = if side == BEFORE { before } else { after }[turn / 2];
+            Series::add(
+                &mut all,
+                side,
+                vec![figure(value).with_bar(Some((bar, bar)))],
+            );
+        }
+        print(&all[0])
+    }
+
+    #[test]
+    fn a_gain_counts_only_if_the_ranges_are_apart() {
+        let cost = |value| Figure::new("", "", "", value);
+        let before = [9.0, 10.0, 11.0];
+        assert!(line(cost, 0.5, before, [4.0, 4.0, 8.0]).contains("**met"));
+        assert!(line(cost, 0.5, before, [4.0, 4.0, 9.0]).contains("**missed"));
+        assert!(line(cost, 0.5, before, [6.0; 3]).contains("**missed"));
+        assert!(line(cost, 1.0, before, before).contains("**met"));
+        let rate = |value| Figure::rate("", "", value);
+        assert!(line(rate, 1.3, before, [14.0; 3]).contains("**met"));
+        assert!(line(rate, 1.3, before, [4.0; 3]).contains("**missed"));
+    }
 }

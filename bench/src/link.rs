@@ -39,10 +39,20 @@ impl Target {
     /// # Errors
     /// If the certificate cannot be read.
     pub(crate) fn new(address: SocketAddr, certificate: &Path) -> Result<Self> {
+        Self::trusting(address, Some(certificate))
+    }
+
+    /// The same; without a certificate, only plain WebSockets reach it.
+    ///
+    /// # Errors
+    /// If the certificate cannot be read.
+    pub(crate) fn trusting(address: SocketAddr, certificate: Option<&Path>) -> Result<Self> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = |alpn: &[u8]| -> Result<rustls::ClientConfig> {
             let mut roots = rustls::RootCertStore::empty();
-            roots.add(CertificateDer::from_pem_file(certificate)?)?;
+            if let Some(certificate) = certificate {
+                roots.add(CertificateDer::from_pem_file(certificate)?)?;
+            }
             let mut config = rustls::ClientConfig::builder_with_provider(Arc::clone(&provider))
                 .with_safe_default_protocol_versions()?
                 .with_root_certificates(roots)

@@ -6,6 +6,8 @@
 //! ratios and CPU a message carry over, rates do not.
 
 mod bystanders;
+#[cfg(feature = "compare")]
+mod compare;
 mod cost;
 mod link;
 mod loads;
@@ -78,6 +80,9 @@ enum Suite {
     },
     /// What one message costs, in turns with another build of chatd.
     Cost(cost::Plan),
+    /// One node in turns with NATS JetStream and with PostgreSQL behind a gateway. Needs Go and PostgreSQL.
+    #[cfg(feature = "compare")]
+    Compare(compare::Plan),
     /// What a link between two nodes costs, over QUIC and over TCP: see docs/decisions.
     PeerLink {
         /// MiB sent in a round.
@@ -189,6 +194,8 @@ fn main() -> Result<()> {
             each(CLUSTER_ROWS, &only, run)
         }
         Suite::Cost(plan) => runtime.block_on(cost::run(&plan)),
+        #[cfg(feature = "compare")]
+        Suite::Compare(plan) => runtime.block_on(compare::run(&plan)),
         Suite::PeerLink {
             mib,
             rounds,

@@ -430,12 +430,13 @@ fn spawn(
     command.spawn().context("chatd cannot be started")
 }
 
-fn at(port: u16) -> SocketAddr {
+/// On loopback.
+pub(crate) fn at(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
 /// The first of [`PORTS`] on which nobody listens. Runs at the same time look in different places first.
-fn free_port() -> Result<u16> {
+pub(crate) fn free_port() -> Result<u16> {
     let firsts = LISTENS.step_by(usize::from(PORTS));
     let own = usize::try_from(std::process::id())? % firsts.len();
     let mut firsts = firsts.clone().cycle().skip(own).take(firsts.len());

@@ -91,11 +91,7 @@ impl Service for Chat {
     async fn open(&self, name: &str, place: usize) -> Result<Device> {
         let target = &self.targets[place % self.targets.len()];
         let (link, _) = Link::open(target, self.transport, name, 1, None).await?;
-        Ok(Device {
-            link,
-            req: 1,
-            acked: 0,
-        })
+        Ok(Device::new(link))
     }
 
     async fn group(&self, members: &[String]) -> Result<(To, Vec<Device>)> {
@@ -150,10 +146,18 @@ pub(crate) fn names(role: &str, count: usize) -> Vec<String> {
 pub(crate) struct Device {
     pub(crate) link: Link,
     req: u32,
-    acked: u64,
+    unacknowledged: u64,
 }
 
 impl Device {
+    pub(crate) fn new(link: Link) -> Self {
+        Self {
+            link,
+            req: 1,
+            unacknowledged: 0,
+        }
+    }
+
     fn hear(&mut self, frame: Bytes) -> Result<Heard> {
         Ok(match self.link.look(frame)? {
             Seen::Answer(frame) => match Frame::decode(frame)?.body {
@@ -161,8 +165,9 @@ impl Device {
                 other => Heard::Refused(format!("{other:?}")),
             },
             Seen::Events(count, inbox_seq, frame) => {
-                if inbox_seq >= self.acked + ACK_EVERY {
-                    self.acked = inbox_seq;
+                self.unacknowledged += u64::from(count);
+                if self.unacknowledged >= ACK_EVERY {
+                    self.unacknowledged = 0;
                     self.link.queue(&Body::Ack(Ack { inbox_seq }).into());
                 }
                 Heard::Messages(count, frame)

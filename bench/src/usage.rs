@@ -1,4 +1,4 @@
-//! What the processes of a server take, their children included, by `/proc`.
+//! What the processes of a server take, by `/proc`.
 //!
 //! Known limits: CPU comes in hundredths of a second for each process, and the wake-ups of a
 //! thread that ends are lost with it.
@@ -31,13 +31,13 @@ impl Usage {
     /// Until now.
     ///
     /// # Errors
-    /// If a process is gone.
+    /// If the first process is gone.
     pub(crate) fn of(processes: &[u32]) -> Result<Self> {
         let mut usage = Self::default();
-        for process in with_children(processes) {
+        for &process in processes {
             let (user, kernel) = match seconds(process) {
                 // Its parent counts what a child took that has ended.
-                Err(_) if !processes.contains(&process) => continue,
+                Err(_) if process != processes[0] => continue,
                 other => other?,
             };
             usage.user_seconds += user;
@@ -87,20 +87,11 @@ pub(crate) fn bytes(process: u32, file: &str, name: &'static str) -> Result<f64>
     Ok(field(&text, name).context(name)? * 1024.0)
 }
 
-/// These, and then those that they have started.
-pub(crate) fn with_children(processes: &[u32]) -> Vec<u32> {
-    // Not every kernel has `/proc/<pid>/task/<tid>/children`.
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let children = all.filter_map(|entry| {
-        let process = entry.file_name().to_str()?.parse().ok()?;
-        let parent = stat(process).ok()?.get(1)?.parse().ok()?;
-        processes.contains(&parent).then_some(process)
-    });
-    processes.iter().copied().chain(children).collect()
-}
-
-/// The fields after the name, which may hold anything.
-fn stat(process: u32) -> Result<Vec<String>> {
+/// The fields of `stat` after the name, which may hold anything: state, parent, and so on.
+///
+/// # Errors
+/// If the process is gone.
+pub(crate) fn stat(process: u32) -> Result<Vec<String>> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat"))?;
     let (_, rest) = stat.rsplit_once(')').context("stat")?;
     Ok(rest.split_whitespace().map(str::to_owned).collect())

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
-use super::pairs::WITHIN;
+use super::pairs::{WARM_UP, WITHIN};
 use crate::{
     message,
     report::median,
@@ -35,22 +35,28 @@ pub(crate) async fn round(service: &impl Service, members: usize, seconds: u64) 
     for session in sessions {
         listeners.spawn(listen(session, got.clone()));
     }
-    let (before, origin) = (Usage::of(service.processes())?, Instant::now());
-    let mut times = Vec::new();
-    while origin.elapsed().as_secs() < seconds {
-        let started = Instant::now();
-        sender.send(&to, message::stamp(origin));
-        sender.flush().await?;
-        let all = timeout(WITHIN, collect(&mut has, members - 1)).await;
-        all.context("a member did not get the message")??;
-        times.push(started.elapsed().as_secs_f64() * 1e3);
-        // Own copy and answer are taken, so that nothing piles up.
-        while let Ok(heard) = timeout(Duration::from_millis(1), sender.next()).await {
-            if let Heard::Refused(why) = heard? {
-                bail!("a send was refused: {why}");
+    let origin = Instant::now();
+    let mut send_for = async |period| {
+        let (begun, mut times) = (Instant::now(), Vec::new());
+        while begun.elapsed() < period {
+            let started = Instant::now();
+            sender.send(&to, message::stamp(origin));
+            sender.flush().await?;
+            let all = timeout(WITHIN, collect(&mut has, members - 1)).await;
+            all.context("a member did not get the message")??;
+            times.push(started.elapsed().as_secs_f64() * 1e3);
+            // Own copy and answer are taken, so that nothing piles up.
+            while let Ok(heard) = timeout(Duration::from_millis(1), sender.next()).await {
+                if let Heard::Refused(why) = heard? {
+                    bail!("a send was refused: {why}");
+                }
             }
         }
-    }
+        Ok(times)
+    };
+    send_for(WARM_UP).await?;
+    let before = Usage::of(service.processes())?;
+    let times = send_for(Duration::from_secs(seconds)).await?;
     let deliveries = (times.len() * members) as u64;
     Ok(Round {
         last_ms: median(&times),

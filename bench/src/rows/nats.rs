@@ -182,7 +182,7 @@ fn print(in_flight: u64, tls: bool, ours: &Rounds, rate: f64, cpu_us: f64) {
 }
 
 /// Builds the load and the server beside this executable, in the versions of the module.
-fn build() -> Result<PathBuf> {
+pub(crate) fn build() -> Result<PathBuf> {
     let folder = env::current_exe()?.with_file_name("nats");
     fs::create_dir_all(&folder)?;
     let built = Command::new("go")

@@ -16,7 +16,7 @@ use crate::{
     report::{Bar, Better},
 };
 
-const PAGE: u32 = 50;
+pub(crate) const PAGE: u32 = 50;
 /// Conversations besides the long one, and the events of each: more than a page of both.
 const OTHERS: u64 = 60;
 const EVENTS_OF_OTHERS: u64 = 100;
@@ -132,8 +132,16 @@ async fn first_screen(target: &Target, device: u64, events: u64) -> Result<(f64,
 /// # Errors
 /// If they are fewer than a page.
 pub(crate) async fn page(link: &mut Link, req: u32) -> Result<()> {
+    page_of(link, UserId::of("default", "sender").0, req).await
+}
+
+/// The same of any conversation.
+///
+/// # Errors
+/// If they are fewer than a page.
+pub(crate) async fn page_of(link: &mut Link, conversation: u64, req: u32) -> Result<()> {
     let get = HistoryGet {
-        conversation: UserId::of("default", "sender").0,
+        conversation,
         from: Some(From::Before(0)),
         limit: PAGE,
     };

@@ -22,6 +22,7 @@ pub(crate) async fn start(plan: Plan) -> Result<()> {
     let mut node = Node::start(&[
         "log.budget_bytes=4294967296",
         "shards.flush_bytes=1073741824",
+        "shards.memory_bytes=4294967296",
     ])
     .await?;
     let target = target(&node)?;

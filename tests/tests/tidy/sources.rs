@@ -169,7 +169,10 @@ fn nothing_names_this_machine_or_a_registry() {
     ]
     .map(|parts| parts.concat());
     let mut found = Vec::new();
-    for file in FILES.iter().filter(|file| file.path != "Cargo.lock") {
+    for file in FILES
+        .iter()
+        .filter(|file| !file.path.ends_with("Cargo.lock"))
+    {
         for (number, line) in (1..).zip(file.text.lines()) {
             // A folder of ours may be called so, below another.
             let stands_alone = |at: usize| !line[..at].ends_with(char::is_alphanumeric);

@@ -1,0 +1,130 @@
+//! The tables and their statements: each is prepared, one round trip, and a transaction of its own.
+//!
+//! A message is one row, also to a group, and its id comes from one sequence, so that no send
+//! waits for another's lock. Known limit: ids may commit out of order, and a cursor then skips one.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use deadpool_postgres::{Manager, Pool};
+use futures_util::future::try_join_all;
+use tokio_postgres::{Config, NoTls, Row, types::ToSql};
+
+use crate::frames::{Event, Payload};
+
+const SCHEMA: &str = "
+    CREATE TABLE IF NOT EXISTS messages (
+        id bigserial, inbox bigint, sender bigint, ts_ms bigint, client_id bytea, content bytea,
+        PRIMARY KEY (inbox, id), UNIQUE (sender, client_id));
+    CREATE TABLE IF NOT EXISTS groups (id bigserial PRIMARY KEY, members bigint[]);
+    CREATE TABLE IF NOT EXISTS cursors (
+        inbox bigint, device bigint, id bigint, PRIMARY KEY (inbox, device));";
+const READY_WITHIN: Duration = Duration::from_secs(120);
+/// Pending messages that are read at once.
+pub const BATCH: usize = 512;
+
+#[derive(Clone)]
+pub struct Database(Pool);
+
+impl Database {
+    /// Waits for the server, and opens all connections.
+    pub async fn open(socket_folder: &str, connections: usize) -> Result<Self> {
+        let mut config = Config::new();
+        config.host_path(socket_folder).user("postgres");
+        // Each statement has one good plan, the scan of an index: planning it again is waste.
+        config.options(
+            "-c plan_cache_mode=force_generic_plan -c enable_seqscan=off \
+             -c enable_bitmapscan=off -c enable_sort=off -c jit=off",
+        );
+        let pool = Pool::builder(Manager::new(config, NoTls))
+            .max_size(connections)
+            .build()?;
+        let started = Instant::now();
+        while pool.get().await.is_err() && started.elapsed() < READY_WITHIN {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        pool.get().await?.batch_execute(SCHEMA).await?;
+        try_join_all((0..connections).map(|_| pool.get())).await?;
+        Ok(Self(pool))
+    }
+
+    /// The id of the message, once it is on the disk. A retry gets the id of the first attempt.
+    pub async fn insert(
+        &self,
+        inbox: i64,
+        sender: i64,
+        ts_ms: i64,
+        message: &Payload,
+    ) -> Result<i64> {
+        let sql = "INSERT INTO messages (inbox, sender, ts_ms, client_id, content)
+            VALUES ($1, $2, $3, $4, $5)
+            ON CONFLICT (sender, client_id) DO UPDATE SET ts_ms = messages.ts_ms RETURNING id";
+        let (id, content) = (&message.client_msg_id, &message.content);
+        let rows = self
+            .query(sql, &[&inbox, &sender, &ts_ms, id, content])
+            .await?;
+        Ok(rows[0].get(0))
+    }
+
+    pub async fn pending(&self, inbox: i64, after: i64) -> Result<Vec<Event>> {
+        let sql = "SELECT id, sender, ts_ms, client_id, content FROM messages
+            WHERE inbox = $1 AND id > $2 ORDER BY id LIMIT $3";
+        let rows = self.query(sql, &[&inbox, &after, &(BATCH as i64)]).await?;
+        Ok(rows.iter().map(event).collect())
+    }
+
+    /// The newest messages from one sender.
+    pub async fn page(&self, inbox: i64, sender: i64, limit: i64) -> Result<Vec<Event>> {
+        let sql = "SELECT id, sender, ts_ms, client_id, content FROM messages
+            WHERE inbox = $1 AND sender = $2 ORDER BY id DESC LIMIT $3";
+        let rows = self.query(sql, &[&inbox, &sender, &limit]).await?;
+        Ok(rows.iter().map(event).collect())
+    }
+
+    pub async fn cursor(&self, inbox: i64, device: i64) -> Result<Option<i64>> {
+        let sql = "SELECT id FROM cursors WHERE inbox = $1 AND device = $2";
+        let rows = self.query(sql, &[&inbox, &device]).await?;
+        Ok(rows.first().map(|row| row.get(0)))
+    }
+
+    /// Without a sync: if it is lost, messages only come again.
+    pub async fn move_cursor(&self, inbox: i64, device: i64, id: i64) -> Result<()> {
+        let sql = "INSERT INTO cursors VALUES ($1, $2, $3)
+            ON CONFLICT (inbox, device) DO UPDATE SET id = $3
+            RETURNING set_config('synchronous_commit', 'off', true)";
+        self.query(sql, &[&inbox, &device, &id]).await.map(drop)
+    }
+
+    pub async fn create_group(&self, members: &[i64]) -> Result<i64> {
+        let sql = "INSERT INTO groups (members) VALUES ($1) RETURNING id";
+        Ok(self.query(sql, &[&members]).await?[0].get(0))
+    }
+
+    pub async fn groups(&self) -> Result<Vec<(i64, Vec<i64>)>> {
+        let rows = self.query("SELECT id, members FROM groups", &[]).await?;
+        Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+    }
+
+    async fn query(&self, sql: &str, values: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>> {
+        // Boxed, so that an idle session does not carry the state of a query.
+        Box::pin(async {
+            let client = self.0.get().await?;
+            let statement = client.prepare_cached(sql).await?;
+            Ok(client.query(&statement, values).await?)
+        })
+        .await
+    }
+}
+
+fn event(row: &Row) -> Event {
+    Event {
+        inbox_seq: row.get(0),
+        conversation: row.get(1),
+        sender: row.get(1),
+        ts_ms: row.get(2),
+        message: Some(Payload {
+            client_msg_id: row.get(3),
+            content: row.get(4),
+        }),
+    }
+}

@@ -1,0 +1,38 @@
+//! Chat as a team would write it on PostgreSQL: a WebSocket gateway with one commit a send and
+//! fan-out within the process. `bench compare` builds and starts it.
+//!
+//! It does what the loads ask for and no more: it believes every token, has no limits, and
+//! cannot run twice on one database.
+
+mod database;
+mod frames;
+mod online;
+mod session;
+
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use tokio::net::TcpListener;
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let arguments: Vec<_> = std::env::args().collect();
+    let [_, address, socket_folder, pool] = &arguments[..] else {
+        bail!("usage: gateway LISTEN_ADDRESS POSTGRES_SOCKET_FOLDER POOL_SIZE");
+    };
+    let database = database::Database::open(socket_folder, pool.parse()?).await?;
+    let online = Arc::new(online::Online::default());
+    for (group, members) in database.groups().await? {
+        online.add_group(group, members);
+    }
+    let listener = TcpListener::bind(address).await?;
+    loop {
+        let (stream, _) = listener.accept().await?;
+        let (database, online) = (database.clone(), Arc::clone(&online));
+        tokio::spawn(async move {
+            if let Err(error) = session::serve(stream, &database, &online).await {
+                eprintln!("a session has ended: {error:#}");
+            }
+        });
+    }
+}

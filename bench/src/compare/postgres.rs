@@ -1,0 +1,193 @@
+//! PostgreSQL with the settings of `initdb`, so with a sync for each commit, behind `bench/gateway`.
+
+use std::{
+    env, fs,
+    net::SocketAddr,
+    os::unix::{fs::chown, process::CommandExt as _},
+    path::{Path, PathBuf},
+    process::Command,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use tempfile::TempDir;
+
+use super::system::{Server, System};
+use crate::{
+    link::{Target, Transport},
+    loads::pairs::WITHIN,
+    node::{at, free_port},
+    service::{Chat, Service as _},
+    usage,
+};
+
+const GATEWAY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/gateway");
+const TARGET: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target");
+/// Where Debian has a folder for each version.
+const VERSIONS: &str = "/usr/lib/postgresql";
+/// PostgreSQL refuses to run as root.
+const NOBODY: u32 = 65_534;
+
+pub(super) struct Programs {
+    postgres: PathBuf,
+    gateway: PathBuf,
+}
+
+impl Programs {
+    /// Finds the newest PostgreSQL, and builds the gateway.
+    pub(super) fn find() -> Result<Self> {
+        let versions = fs::read_dir(VERSIONS).into_iter().flatten().flatten();
+        let debian = versions.map(|it| it.path().join("bin")).max();
+        let path = env::var_os("PATH").unwrap_or_default();
+        let postgres = env::split_paths(&path)
+            .chain(debian)
+            .find(|it| it.join("initdb").exists());
+        let postgres = postgres.context(
+            "PostgreSQL is missing: apt-get install postgresql, or put its initdb on the PATH",
+        )?;
+        let built = Command::new("cargo")
+            .args([
+                "build",
+                "--release",
+                "--locked",
+                "--quiet",
+                "--target-dir",
+                TARGET,
+            ])
+            .current_dir(GATEWAY)
+            .status()
+            .with_context(|| format!("cargo build in {GATEWAY}"))?;
+        ensure!(built.success(), "the gateway was not built: see above");
+        Ok(Self {
+            postgres,
+            gateway: Path::new(TARGET).join("release/gateway"),
+        })
+    }
+
+    fn command(&self, name: &str, folder: &Path) -> Command {
+        let mut command = Command::new(self.postgres.join(name));
+        command.current_dir(folder).args(["-D", "data"]);
+        if geteuid().is_root() {
+            command.uid(NOBODY).gid(NOBODY);
+        }
+        command
+    }
+}
+
+pub(super) struct Postgres {
+    gateway: Server,
+    database: Server,
+    address: SocketAddr,
+    _folder: TempDir,
+}
+
+impl Postgres {
+    pub(super) async fn start(programs: &Programs, pool: usize) -> Result<Self> {
+        let own = tempfile::tempdir()?;
+        let folder = own.path();
+        if geteuid().is_root() {
+            chown(folder, Some(NOBODY), Some(NOBODY))?;
+        }
+        let mut initdb = programs.command("initdb", folder);
+        let made = initdb
+            .args(["--username=postgres", "--auth=trust", "--no-locale"])
+            .output()?;
+        ensure!(
+            made.status.success(),
+            "initdb: {}",
+            String::from_utf8_lossy(&made.stderr)
+        );
+        // It trusts whoever comes, so its socket is in the data directory, which only its owner enters.
+        let sockets = folder.join("data");
+        let mut database = programs.command("postgres", folder);
+        database.arg("--listen_addresses=").arg("-k").arg(&sockets);
+        let address = at(free_port()?);
+        let mut gateway = Command::new(&programs.gateway);
+        gateway
+            .arg(address.to_string())
+            .arg(sockets)
+            .arg(pool.to_string());
+        let mut system = Self {
+            database: Server::start(database, folder)?,
+            gateway: Server::start(gateway, folder)?,
+            address,
+            _folder: own,
+        };
+        system.ready().await?;
+        Ok(system)
+    }
+
+    /// Not every kernel lists them in `/proc/<pid>/task/<tid>/children`.
+    fn backends(&self) -> Vec<u32> {
+        let parent = self.database.child.id().to_string();
+        let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let all = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        all.filter(|it| usage::stat(*it).is_ok_and(|stat| stat[1] == parent))
+            .collect()
+    }
+
+    fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.database.child), signal)?)
+    }
+}
+
+impl System for Postgres {
+    type Service = Chat;
+
+    fn service(&self) -> Result<Chat> {
+        let mut processes = vec![self.gateway.child.id(), self.database.child.id()];
+        processes.extend(self.backends());
+        Ok(Chat {
+            targets: vec![Target::trusting(self.address, None)?],
+            transport: Transport::WebSocket,
+            processes,
+        })
+    }
+
+    async fn crash(&mut self) -> Result<()> {
+        // Stopped, it neither starts children nor frees their ids.
+        self.signal(Signal::STOP)?;
+        let backends = self.backends();
+        for backend in &backends {
+            kill_process(
+                Pid::from_raw(backend.cast_signed()).context("a pid")?,
+                Signal::KILL,
+            )?;
+        }
+        self.database.kill()?;
+        self.gateway.kill()?;
+        // It does not start while any of them holds the shared memory.
+        let lives = |it: &u32| usage::stat(*it).is_ok_and(|stat| stat[0] != "Z");
+        let killed = Instant::now();
+        while backends.iter().any(lives) {
+            ensure!(
+                killed.elapsed() < WITHIN,
+                "one of the processes {backends:?} does not end"
+            );
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        self.database.start_again()?;
+        self.gateway.start_again()
+    }
+
+    async fn ready(&mut self) -> Result<()> {
+        let chat = self.service()?;
+        self.database
+            .until(async || chat.open("probe", 0).await.map(drop))
+            .await
+    }
+}
+
+impl Drop for Postgres {
+    /// An immediate shutdown: SIGKILL would leave its shared memory behind.
+    fn drop(&mut self) {
+        if matches!(self.database.child.try_wait(), Ok(None))
+            && [Signal::QUIT, Signal::CONT]
+                .into_iter()
+                .all(|it| self.signal(it).is_ok())
+        {
+            drop(self.database.child.wait());
+        }
+    }
+}
