@@ -223,6 +223,14 @@ impl LogIndex {
         next.map_or(0, |next| self.end_offset() - next.offset)
     }
 
+    /// Bytes of RAM that the entries behind `after` hold, up to `last`, in constant time.
+    pub(crate) fn bytes_between(&self, after: u64, last: u64) -> u64 {
+        let payloads = self
+            .bytes_after(after)
+            .saturating_sub(self.bytes_after(last));
+        payloads + last.saturating_sub(after) * SLOT_BYTES
+    }
+
     fn end_offset(&self) -> u64 {
         let last = self.slots.back();
         last.map_or(0, |last| last.offset + last.payload.len() as u64)

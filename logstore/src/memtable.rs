@@ -7,17 +7,15 @@
 //!
 //! One ordered map serves points, ranges and lists alike. A list of groups or a
 //! count walks the rows of one inbox only, and the whole memtable is bounded by
-//! its flush (about 16 MiB), so it needs no index of its own.
+//! its flush (16 MiB at most, by default), so it needs no index of its own.
 
 use crate::key::{BodyRef, Key, Row, Shape, Write};
 use bytes::Bytes;
 use headers::{HeaderAt, Headers};
-use std::collections::{BTreeMap, btree_map};
+use runs::Runs;
 
 mod headers;
-
-/// What a row costs beside its header: key, slot and its share of tree nodes.
-const ROW_BYTES: u64 = 96;
+mod runs;
 
 /// How many bodies back a row's body is looked for, so that the rows of a fan-out
 /// share one. A row that misses it costs 40 bytes and nothing else.
@@ -25,15 +23,15 @@ const RECENT_BODIES: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct Memtable {
-    rows: BTreeMap<Key, StoredRow>,
+    rows: Runs<StoredRow>,
     headers: Headers,
     bodies: Vec<Body>,
     /// By position.
     payloads: Vec<(u64, Bytes)>,
-    /// Of bodies and payloads.
-    shared_bytes: u64,
+    payload_bytes: u64,
 }
 
+#[derive(Clone, Copy)]
 struct StoredRow {
     /// Of a deleted row the place that its next header may take.
     header: HeaderAt,
@@ -103,23 +101,15 @@ impl Memtable {
                     (value.header, body)
                 }
             };
-            match self.rows.entry(key) {
-                btree_map::Entry::Vacant(vacant) => {
-                    let header = self.headers.push(&header);
-                    vacant.insert(StoredRow {
-                        header,
-                        deleted,
-                        body,
-                    });
-                }
-                btree_map::Entry::Occupied(mut occupied) => {
-                    let slot = occupied.get_mut();
-                    if !deleted {
-                        slot.header = self.headers.replace(slot.header, &header);
-                    }
-                    (slot.deleted, slot.body) = (deleted, body);
-                }
-            }
+            self.rows.update(key, |old| StoredRow {
+                header: match old {
+                    None => self.headers.push(&header),
+                    Some(old) if deleted => old.header,
+                    Some(old) => self.headers.replace(old.header, &header),
+                },
+                deleted,
+                body,
+            });
         }
     }
 
@@ -133,7 +123,7 @@ impl Memtable {
         new.dedup();
         for position in new {
             let bytes = payload(position).expect("the body's entry is still in the log");
-            self.shared_bytes += bytes.len() as u64;
+            self.payload_bytes += bytes.len() as u64;
             self.payloads.push((position, bytes));
         }
     }
@@ -155,7 +145,6 @@ impl Memtable {
             at,
             payload: number(index),
         });
-        self.shared_bytes += size_of::<Body>() as u64;
         number(self.bodies.len())
     }
 
@@ -170,17 +159,15 @@ impl Memtable {
         from: &Key,
         to: &Key,
     ) -> impl DoubleEndedIterator<Item = (Key, Seen<'a>)> + use<'a> {
-        let rows = (from <= to).then(|| self.rows.range(*from..=*to));
-        rows.into_iter()
-            .flatten()
-            .map(|(key, slot)| (*key, Seen { table: self, slot }))
+        let rows = self.rows.range(*from, *to);
+        rows.map(|(key, slot)| (key, Seen { table: self, slot }))
     }
 
     /// All rows, rising.
     pub(crate) fn rows(&self) -> impl Iterator<Item = (Key, Seen<'_>)> {
         self.rows
             .iter()
-            .map(|(key, slot)| (*key, Seen { table: self, slot }))
+            .map(|(key, slot)| (key, Seen { table: self, slot }))
     }
 
     /// The groups of a posting family of an inbox with the highest order of each,
@@ -189,7 +176,7 @@ impl Memtable {
         let mut groups = Vec::new();
         let from = Key::first(inbox, family);
         let mut to = Key::last(inbox, family);
-        while let Some((key, _)) = self.rows.range(from..=to).next_back() {
+        while let Some((key, _)) = self.rows.range(from, to).next_back() {
             let group = key.number(0);
             groups.push((group, key.number(8)));
             let Some(below) = group.checked_sub(1) else {
@@ -207,20 +194,21 @@ impl Memtable {
         let mut spans = Vec::new();
         let mut next = Some(from);
         while let Some(inbox) = next.filter(|inbox| *inbox <= to && spans.len() < limit) {
-            let Some((key, _)) = self.rows.range(Key::first(inbox, family)..).next() else {
+            let Some((key, _)) = self
+                .rows
+                .range(Key::first(inbox, family), Key::last(to, u8::MAX))
+                .next()
+            else {
                 break;
             };
             let found = key.inbox;
-            if found > to {
-                break;
-            }
             next = if key.family > family {
                 found.checked_add(1)
             } else {
                 Some(found)
             };
             if found == inbox && key.family == family {
-                let highest = self.rows.range(..=Key::last(inbox, family)).next_back();
+                let highest = self.rows.range(key, Key::last(inbox, family)).next_back();
                 let last = highest.map_or(0, |(key, _)| key.number(0));
                 spans.push(Span {
                     inbox,
@@ -234,7 +222,13 @@ impl Memtable {
     }
 
     pub(crate) fn bytes(&self) -> u64 {
-        self.rows.len() as u64 * ROW_BYTES + self.headers.bytes() + self.shared_bytes
+        self.own_bytes() + self.payload_bytes
+    }
+
+    /// Without the payloads that it shares with the log.
+    pub(crate) fn own_bytes(&self) -> u64 {
+        let lists = size_of_val(&self.bodies[..]) + size_of_val(&self.payloads[..]);
+        self.rows.bytes() + self.headers.bytes() + lists as u64
     }
 }
 

@@ -19,7 +19,7 @@
     reason = "a memory map and a signal handler have no safe interface"
 )]
 
-use crate::storage::{Map, Sealed};
+use crate::storage::{Map, Sealed, Use};
 use memmap2::Mmap;
 use rustix::param::page_size;
 use std::{
@@ -37,7 +37,7 @@ use std::{
 pub(crate) const FAULTS: &str = "faults";
 
 /// Maps whose faults are noted.
-const WATCHED: usize = 1024;
+const WATCHED: usize = 8192;
 
 /// Words of a path that are noted: paths of segments have 48 bytes.
 const PATH_WORDS: usize = 8;
@@ -53,28 +53,28 @@ pub(crate) fn map(sealed: Sealed, path: &str, faults: &Arc<fs::File>) -> io::Res
         return Ok(Arc::new(View {
             map: None,
             _watched: None,
-            _sealed: sealed,
+            _sealed: None,
         }));
     }
-    // SAFETY: as long as `sealed` is there, which the view keeps until it is unmapped, no
+    // SAFETY: as long as `sealed` is there, which the view keeps while it can be read, no
     // handle of this process can write the file or cut it: `Written` is refused. The lock
     // file of the data directory keeps other processes of ours out. So the bytes under the
-    // map do not change and the file does not shrink while the map lives.
+    // map do not change and the file does not shrink while the map is read.
     let map = unsafe { Mmap::map(file)? };
     let watched = Watched::enter(&map, path, faults);
     Ok(Arc::new(View {
         _watched: watched,
         map: Some(map),
-        _sealed: sealed,
+        _sealed: Some(sealed.close()),
     }))
 }
 
 struct View {
     // Dropped in this order: the table forgets the place before it is unmapped, and the
-    // file may be written again after that.
+    // seal ends while the map still holds the inode.
     _watched: Option<Watched>,
+    _sealed: Option<Use>,
     map: Option<Mmap>,
-    _sealed: Sealed,
 }
 
 impl Map for View {
@@ -95,6 +95,10 @@ impl Map for View {
 
     fn len(&self) -> u64 {
         self.map.as_ref().map_or(0, |map| map.len() as u64)
+    }
+
+    fn has_descriptor(&self) -> bool {
+        false
     }
 
     fn is_resident(&self, offset: u64, len: u64) -> bool {

@@ -12,7 +12,7 @@ use crate::{
     key::{Key, Row, Shape},
     memtable::{Memtable, Seen},
     segment::{
-        cursor::{GroupCursor, RowCursor, Share},
+        cursor::{GroupCursor, Missing, RowCursor, Share},
         reader::Segment,
     },
 };
@@ -170,8 +170,12 @@ impl<'a> Rows<'a> {
         for table in self.memtables() {
             merge.add_older([Layer::new(table, from, to, direction)]);
         }
+        let mut missing = self.missing_in_memory(from, to, limit);
         for segment in self.segments() {
-            match RowCursor::share(segment, from, to, direction)? {
+            if missing.is_empty() {
+                break;
+            }
+            match RowCursor::share(segment, from, to, direction, &mut missing)? {
                 Share::Nothing => {}
                 Share::Behind(key) => merge.add_older([Layer::Later { segment, key }]),
                 Share::Unknown => {
@@ -205,6 +209,20 @@ impl<'a> Rows<'a> {
             merge.head(next, age, number);
         }
         Ok(rows)
+    }
+
+    /// Looks at `limit` rows at most.
+    fn missing_in_memory(self, from: &Key, to: &Key, limit: usize) -> Missing {
+        let mut missing = Missing::new(from, to);
+        if from.shape() == Shape::Append && (from.inbox, from.family) == (to.inbox, to.family) {
+            let falling = self.memtables().flat_map(|it| it.range(from, to).rev());
+            for (key, _) in falling.take(limit) {
+                if !missing.found(key.number(0), key.number(0)) {
+                    break;
+                }
+            }
+        }
+        missing
     }
 
     /// How many postings stand from `from` to `to`, both included and of the same

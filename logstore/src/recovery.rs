@@ -87,6 +87,7 @@ pub(crate) fn find(
     let wanted = Wanted {
         log_id: checkpoint.log_id,
         first_lsn: checkpoint.first_lsn,
+        keeps_entries: false,
         check_lengths: !is_planted!(options.plant, CrcWithoutLength),
         check_bodies: !is_planted!(options.plant, BodyUnchecked),
     };
@@ -94,8 +95,12 @@ pub(crate) fn find(
         .iter()
         .filter_map(|name| wal::file_number(name))
         .collect();
-    let files = scan_files(storage, &numbers, &checkpoint, wanted, options.scan_threads)?;
+    let mut files = scan_files(storage, &numbers, &checkpoint, wanted, options.scan_threads)?;
     let chain = Chain::new(&files, &checkpoint, options.plant);
+    let is_needed = replay::needed_entries(&files, &chain, &checkpoint);
+    scan::in_parallel(&mut files, options.scan_threads, |file| {
+        scan::load(storage, file, wanted, &is_needed)
+    })?;
     let replayed = replay::replay(&files, &chain, &checkpoint, options.plant)?;
     let live = Live::new(&files, &chain);
     let used: BTreeSet<u32> = live.files().iter().map(|file| file.number).collect();
@@ -193,6 +198,7 @@ pub fn dump(storage: &dyn Storage, options: &Options) -> Result<Option<Dump>, Op
     let wanted = Wanted {
         log_id: found.checkpoint.log_id,
         first_lsn: found.checkpoint.first_lsn,
+        keeps_entries: true,
         check_lengths: true,
         check_bodies: true,
     };
@@ -268,8 +274,9 @@ fn scan_files(
     }
     let mut files: Vec<ScannedFile> = Vec::new();
     while !waiting.is_empty() {
-        let batch: Vec<u32> = std::mem::take(&mut waiting).into_iter().collect();
-        files.extend(scan::scan_all(storage, &batch, wanted, threads)?);
+        let mut batch: Vec<u32> = std::mem::take(&mut waiting).into_iter().collect();
+        let scan = |number: &mut u32| scan::scan(storage, *number, wanted);
+        files.extend(scan::in_parallel(&mut batch, threads, scan)?);
         // The first frame of the next file may be the one that is damaged.
         for frame in files.iter().flat_map(|file| &file.frames) {
             let next = frame.header.next_file;

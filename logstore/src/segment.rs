@@ -23,6 +23,7 @@ pub(crate) mod filter;
 pub(crate) mod footer;
 pub(crate) mod inbox;
 pub(crate) mod postings;
+mod prefixes;
 pub(crate) mod reader;
 pub(crate) mod repair;
 pub(crate) mod table;

@@ -242,6 +242,13 @@ impl Shard {
         self.active.bytes()
     }
 
+    /// Bytes of memory that one more flush would free, when the log is applied up to `applied`: the active
+    /// memtable and its part of the log, also entries that left no row.
+    #[must_use]
+    pub fn held_bytes(&self, applied: u64) -> u64 {
+        self.active.own_bytes() + self.log.bytes_between(self.frozen_position(), applied)
+    }
+
     /// Freezes everything applied so far: called when the flush entry at `position`
     /// is applied, before its own writes. False, and nothing done, when
     /// [`MAX_FROZEN`] memtables wait already: try again after the next

@@ -14,7 +14,7 @@ mod seal;
 #[cfg(feature = "simulated")]
 pub mod simulated;
 
-pub(crate) use seal::Sealed;
+pub(crate) use seal::{Sealed, Use};
 
 /// A directory tree on some disk.
 pub trait Storage: Send + Sync {
@@ -165,5 +165,10 @@ pub trait Map: Send + Sync {
     /// Whether there are no bytes.
     fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Whether it keeps a file open.
+    fn has_descriptor(&self) -> bool {
+        true
     }
 }

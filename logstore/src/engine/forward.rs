@@ -63,6 +63,7 @@ impl Log {
         let wanted = Wanted {
             log_id: self.writer.numbers().log_id,
             first_lsn: oldest.first_lsn,
+            keeps_entries: true,
             check_lengths: true,
             check_bodies: true,
         };

@@ -65,7 +65,7 @@ fn a_deleted_row_is_known_to_be_deleted() {
     table.apply(vec![Write { key, value: None }], log);
     assert!(table.get(&key).unwrap().header().is_none());
     assert!(table.get(&Key::new(1, 0, b"other")).is_none());
-    assert_eq!(table.bytes(), ROW_BYTES + 5);
+    assert_eq!(table.bytes(), runs::KEY_BYTES + 5);
     table.apply(vec![put(key, b"", None)], log);
     assert_eq!(table.get(&key).unwrap().header(), Some(&b""[..]));
 }
@@ -77,9 +77,9 @@ fn a_row_that_is_written_again_takes_no_more_room() {
     for _ in 1..=1000 {
         table.apply(vec![put(key, b"twelve bytes", None)], log);
     }
-    assert_eq!(table.bytes(), ROW_BYTES + 12);
+    assert_eq!(table.bytes(), runs::KEY_BYTES + 12);
     table.apply(vec![put(key, b"longer than before", None)], log);
-    assert_eq!(table.bytes(), ROW_BYTES + 12 + 18);
+    assert_eq!(table.bytes(), runs::KEY_BYTES + 12 + 18);
     assert_eq!(
         table.get(&key).unwrap().header(),
         Some(&b"longer than before"[..])

@@ -133,6 +133,26 @@ pub(crate) fn replay(
     replay_with(files, chain, checkpoint, plant, &behind_segments)
 }
 
+/// Tells by its frame's lsn and its header whether a start needs the body of an entry: a log keeps it, or
+/// nothing proves it and it is written again.
+pub(crate) fn needed_entries(
+    files: &[ScannedFile],
+    chain: &Chain,
+    checkpoint: &Checkpoint,
+) -> impl Fn(u64, &RecordHeader) -> bool + use<> {
+    let mut ahead = Replayed {
+        replicas: checkpoint.replicas.clone(),
+        ..Replayed::default()
+    };
+    // No replay lets a log begin earlier than this.
+    ahead.look_ahead(files, chain, &BTreeSet::new());
+    let (logs, proof) = (ahead.logs, chain.proof);
+    move |lsn, header| {
+        let log = logs.get(&ReplicaKey::of(header));
+        lsn > proof || log.is_none_or(|log| header.position >= log.first_position())
+    }
+}
+
 fn replay_with(
     files: &[ScannedFile],
     chain: &Chain,
@@ -221,6 +241,12 @@ impl Replayed {
                 };
                 if header.kind == kind::LOSS_ACCEPTED {
                     self.accepted.take(lsn, header, body);
+                }
+                if !matches!(
+                    header.kind,
+                    kind::SEGMENTS | kind::COMPACTED_TO | kind::INSTALLED
+                ) {
+                    continue;
                 }
                 let to = (header.position, header.term);
                 let of = needless.entry(ReplicaKey::of(header)).or_default();

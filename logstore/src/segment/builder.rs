@@ -74,11 +74,22 @@ pub(crate) type Heads<'a> = dyn FnMut(u64) -> Result<Option<inbox::Head>, ReadEr
 
 /// Cuts the rows of a flush into the parts that become segments.
 pub(crate) fn parts(rows: &Rows<'_>, target_bytes: u64) -> Vec<Range<usize>> {
+    let row_bytes = |key: &Key, seen: &Seen<'_>| {
+        (9 + key.sub().len() + seen.header().map_or(0, <[u8]>::len)) as u64
+    };
+    let body_bytes = |seen: &Seen<'_>| seen.body_ref().map_or(0, |body| u64::from(body.len));
+    // Nearly always it is one part even if no body is shared, and none has to be remembered.
+    let unshared = rows
+        .iter()
+        .map(|(key, seen)| row_bytes(key, seen) + body_bytes(seen));
+    if !rows.is_empty() && unshared.sum::<u64>() < target_bytes {
+        return std::iter::once(0..rows.len()).collect();
+    }
     let mut parts = Vec::new();
     let (mut start, mut bytes) = (0, 0);
     let mut bodies = HashSet::new();
     for (index, (key, seen)) in rows.iter().enumerate() {
-        bytes += 9 + key.sub().len() as u64 + seen.header().map_or(0, |header| header.len() as u64);
+        bytes += row_bytes(key, seen);
         if let Some(body) = seen.body_ref().filter(|body| bodies.insert(*body)) {
             bytes += u64::from(body.len);
         }
@@ -200,16 +211,16 @@ fn write_bodies(
     sink: &mut Sink<'_>,
     rows: &Rows<'_>,
 ) -> Result<((u32, u32), BodyPlaces), BuildError> {
-    let mut counts = HashMap::<BodyRef, (u64, usize)>::new();
-    for (index, (_, seen)) in rows.iter().enumerate() {
-        if let Some(body) = seen.body_ref() {
-            counts.entry(body).or_insert((0, index)).0 += 1;
-        }
-    }
-    let mut shared: Vec<_> = counts
-        .into_iter()
-        .filter(|(body, (rows, _))| *rows > 1 && rows * u64::from(body.len) > SHARED_BYTES)
-        .map(|(body, (_, index))| (body, index))
+    let uses = rows.iter().enumerate();
+    let mut uses: Vec<_> = uses
+        .filter_map(|(index, (_, seen))| Some((seen.body_ref()?, index)))
+        .collect();
+    // Those of each inbox are in order already, which this sort makes use of.
+    uses.sort_by_key(|(body, _)| *body);
+    let mut shared: Vec<_> = uses
+        .chunk_by(|a, b| a.0 == b.0)
+        .filter(|of| of.len() > 1 && of.len() as u64 * u64::from(of[0].0.len) > SHARED_BYTES)
+        .map(|of| of[0])
         .collect();
     shared.sort_unstable_by_key(|(at, _)| (at.group, at.order, at.position, at.offset, at.len));
     let first = sink.next();

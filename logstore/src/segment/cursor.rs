@@ -151,13 +151,44 @@ pub(crate) enum Share {
     Unknown,
 }
 
+/// The sequence numbers of a range of an append family that newer layers may lack. When they have a row for
+/// each, older segments have nothing to add.
+pub(crate) struct Missing {
+    lowest: u64,
+    /// `None`: not one.
+    highest: Option<u64>,
+}
+
+impl Missing {
+    pub(crate) fn new(from: &Key, to: &Key) -> Self {
+        Self {
+            lowest: from.number(0),
+            highest: Some(to.number(0)),
+        }
+    }
+
+    /// A layer has all of these. False if that says nothing, since higher ones are missing.
+    pub(crate) fn found(&mut self, first: u64, last: u64) -> bool {
+        let joins = self.highest.is_some_and(|it| (first..=last).contains(&it));
+        if joins {
+            self.highest = first.checked_sub(1).filter(|it| *it >= self.lowest);
+        }
+        joins
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.highest.is_none()
+    }
+}
+
 impl RowCursor {
-    /// What a segment may have of a range, as its filter and its index of inboxes say.
+    /// What a segment may have of a range, as its highest order and its index of inboxes say.
     pub(crate) fn share(
-        segment: &Segment,
+        segment: &Arc<Segment>,
         from: &Key,
         to: &Key,
         direction: Direction,
+        missing: &mut Missing,
     ) -> Result<Share, ReadError> {
         let meta = segment.meta();
         if from > to || *from > meta.max || *to < meta.min {
@@ -166,7 +197,15 @@ impl RowCursor {
         if from.inbox != to.inbox {
             return Ok(Share::Unknown);
         }
-        if !segment.holds_inbox(from.inbox)? {
+        match segment.posting_ceiling(from, to)? {
+            Some(ceiling) if ceiling < *from => return Ok(Share::Nothing),
+            Some(ceiling) if direction == Direction::Falling => {
+                return Ok(Share::Behind(ceiling.min(*to)));
+            }
+            _ => {}
+        }
+        let is_own = from.inbox == 0 && from.shape() == Shape::State;
+        if is_own && group_of(from) == group_of(to) && !Self::may_hold_prefix(segment, from) {
             return Ok(Share::Nothing);
         }
         if from.family != to.family || from.shape() != Shape::Append {
@@ -179,13 +218,39 @@ impl RowCursor {
         let Some(here) = here else {
             return Ok(Share::Nothing);
         };
+        if here.count > here.last - here.first {
+            missing.found(here.first, here.last);
+        }
         Ok(Share::Behind(match direction {
             Direction::Rising => Key::append(from.inbox, from.family, here.first).max(*from),
             Direction::Falling => Key::up_to(from.inbox, from.family, here.last).min(*to),
         }))
     }
 
-    /// The cursors that a range needs in a segment that has a share of it: one or two.
+    fn may_hold_prefix(segment: &Arc<Segment>, key: &Key) -> bool {
+        let known = || segment.prefixes().may_hold(key.family, key.number(0));
+        // Blocks that are cold or damaged are the matter of those reads that need them.
+        let learnt = || {
+            Self::learn_prefixes(segment, key.family)
+                .ok()
+                .and_then(|()| known())
+        };
+        known().or_else(learnt).unwrap_or(true)
+    }
+
+    fn learn_prefixes(segment: &Arc<Segment>, family: u8) -> Result<(), ReadError> {
+        let (from, to) = (Key::first(0, family), Key::last(0, family));
+        let rows = &segment.open()?.summary.rows;
+        let mut cursor = Self::seek(segment, rows, &from, &to, Direction::Rising)?;
+        segment.prefixes().learn(family, || {
+            let next = cursor
+                .key()
+                .map(|key| cursor.advance().map(|()| key.number(0)));
+            next.transpose()
+        })
+    }
+
+    /// The cursors that a range needs in a segment that may have a share of it: two at most.
     pub(crate) fn open(
         segment: &Arc<Segment>,
         from: &Key,
@@ -193,6 +258,9 @@ impl RowCursor {
         direction: Direction,
     ) -> Result<Vec<Self>, ReadError> {
         let families = if from.inbox == to.inbox {
+            if !segment.holds_inbox(from.inbox)? {
+                return Ok(Vec::new());
+            }
             from.family..=to.family
         } else {
             0..=u8::MAX

@@ -87,17 +87,22 @@ impl std::fmt::Display for Part {
 /// Bounds on what is mapped.
 #[derive(Clone, Copy, Debug)]
 pub struct MapLimits {
-    /// Files at once. Default: 512.
+    /// Files at once. Default: 4,096.
     pub maps: usize,
     /// Bytes at once; a file that is larger is mapped alone. Default: 64 GiB of
     /// address space.
     pub bytes: u64,
 }
 
+impl MapLimits {
+    /// Files at once where each takes a descriptor, since they are read by calls.
+    pub const DESCRIPTORS: usize = 512;
+}
+
 impl Default for MapLimits {
     fn default() -> Self {
         Self {
-            maps: 512,
+            maps: 4096,
             bytes: 64 << 30,
         }
     }
@@ -241,8 +246,13 @@ impl SegmentFiles {
             return Ok(open.clone());
         }
         let bytes = open.map.len();
+        let most = if open.map.has_descriptor() {
+            self.limits.maps.min(MapLimits::DESCRIPTORS)
+        } else {
+            self.limits.maps
+        };
         while !maps.open.is_empty()
-            && (maps.open.len() >= self.limits.maps || maps.bytes + bytes > self.limits.bytes)
+            && (maps.open.len() >= most || maps.bytes + bytes > self.limits.bytes)
         {
             let oldest = maps
                 .open

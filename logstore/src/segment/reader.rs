@@ -13,7 +13,9 @@ use super::{
     filter,
     footer::{FilterPlace, Section, SegmentMeta, Summary},
     inbox::Record,
-    postings, table,
+    postings,
+    prefixes::Prefixes,
+    table,
 };
 use crate::{
     key::{Key, Row, Shape},
@@ -24,10 +26,13 @@ use bytes::Bytes;
 use std::{
     io,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
+
+/// Blocks of groups that are read to learn a segment's highest order. Of one with more it stays unknown.
+const ORDER_BLOCKS: u32 = 8;
 
 /// A sealed segment of a replica. Open only while it is read.
 pub(crate) struct Segment {
@@ -44,6 +49,8 @@ struct Sealed {
     files: Arc<SegmentFiles>,
     /// No record of the log names it: the file goes with its last handle.
     is_unnamed: AtomicBool,
+    highest_order: OnceLock<u64>,
+    prefixes: Prefixes,
 }
 
 impl Drop for Sealed {
@@ -71,6 +78,8 @@ impl Segment {
             meta,
             files,
             is_unnamed: AtomicBool::new(false),
+            highest_order: OnceLock::new(),
+            prefixes: Prefixes::default(),
         });
         Arc::new(Self { file, waits: true })
     }
@@ -89,6 +98,10 @@ impl Segment {
 
     pub(crate) fn meta(&self) -> &SegmentMeta {
         &self.file.meta
+    }
+
+    pub(super) fn prefixes(&self) -> &Prefixes {
+        &self.file.prefixes
     }
 
     /// Opens the file and compares its footer with what the log says of it.
@@ -171,7 +184,10 @@ impl Segment {
                 let sequence = key.number(0);
                 Ok(sequences.is_some_and(|s| s.first <= sequence && sequence <= s.last))
             }
-            Shape::Posting => self.holds_inbox(key.inbox),
+            Shape::Posting => {
+                let ceiling = self.posting_ceiling(key, key)?;
+                Ok(ceiling.is_none_or(|it| *key <= it) && self.holds_inbox(key.inbox)?)
+            }
         }
     }
 
@@ -262,6 +278,50 @@ impl Segment {
         Ok(spans)
     }
 
+    /// For a range of postings of one group: a key above which none of them is here. Orders rise with time,
+    /// so who asks for the newest ones need not look into old segments.
+    pub(crate) fn posting_ceiling(&self, from: &Key, to: &Key) -> Result<Option<Key>, ReadError> {
+        let group = |key: &Key| (key.inbox, key.family, key.number(0));
+        if from.shape() != Shape::Posting || group(from) != group(to) {
+            return Ok(None);
+        }
+        let order = match self.file.highest_order.get() {
+            Some(order) => *order,
+            None => match self.read_highest_order() {
+                Err(ReadError::Cold) => return Err(ReadError::Cold),
+                // Damage to the list of groups does not keep postings from being read.
+                read => *self
+                    .file
+                    .highest_order
+                    .get_or_init(|| read.unwrap_or(u64::MAX)),
+            },
+        };
+        Ok(Some(Key::posting(
+            from.inbox,
+            from.family,
+            from.number(0),
+            order,
+        )))
+    }
+
+    fn read_highest_order(&self) -> Result<u64, ReadError> {
+        let groups = &self.open()?.summary.groups;
+        if groups.blocks > ORDER_BLOCKS {
+            return Ok(u64::MAX);
+        }
+        let mut highest = 0;
+        for number in groups.first..groups.first + groups.blocks {
+            let content = self.block(number, Kind::Groups)?;
+            let entries = table::View::new(&content).and_then(|view| view.entries());
+            for entry in entries.ok_or_else(|| self.malformed(number))? {
+                let read = postings::read_group_key(entry.key());
+                let (_, (order, _)) = read.ok_or_else(|| self.malformed(number))?;
+                highest = order.max(highest);
+            }
+        }
+        Ok(highest)
+    }
+
     /// How many postings stand below a key, or at it if it is included: one block of
     /// the index and one of postings, however many there are.
     fn rank(&self, summary: &Summary, key: &Key, included: bool) -> Result<u64, ReadError> {
@@ -308,6 +368,12 @@ impl Segment {
             || *to < self.file.meta.min
             || *from > self.file.meta.max
             || self.file.meta.postings == 0
+        {
+            return Ok(0);
+        }
+        if self
+            .posting_ceiling(from, to)?
+            .is_some_and(|ceiling| ceiling < *from)
         {
             return Ok(0);
         }

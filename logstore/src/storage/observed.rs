@@ -159,6 +159,10 @@ impl Map for ObservedMap {
         self.inner.len()
     }
 
+    fn has_descriptor(&self) -> bool {
+        self.inner.has_descriptor()
+    }
+
     fn is_resident(&self, offset: u64, len: u64) -> bool {
         self.inner.is_resident(offset, len)
     }

@@ -26,7 +26,7 @@ fn uses() -> MutexGuard<'static, BTreeMap<Inode, i64>> {
 
 /// One use of a file, until it is dropped.
 #[derive(Debug)]
-struct Use {
+pub(crate) struct Use {
     inode: Inode,
     /// 1 or -1.
     step: i64,
@@ -91,8 +91,8 @@ impl Written {
 /// A file that nobody writes as long as this is there.
 #[derive(Debug)]
 pub(crate) struct Sealed {
+    entered: Use,
     file: fs::File,
-    _use: Use,
 }
 
 impl Sealed {
@@ -100,14 +100,17 @@ impl Sealed {
     /// If it is open for writing.
     pub(crate) fn new(file: fs::File) -> io::Result<Self> {
         let entered = Use::enter(&file, -1)?;
-        Ok(Self {
-            file,
-            _use: entered,
-        })
+        Ok(Self { entered, file })
     }
 
     pub(crate) fn file(&self) -> &fs::File {
         &self.file
+    }
+
+    /// Closes the descriptor: a map needs none. What is left must be dropped before the map, or another
+    /// file may get the inode's number meanwhile.
+    pub(crate) fn close(self) -> Use {
+        self.entered
     }
 }
 

@@ -2,21 +2,22 @@
 //!
 //! From frame to frame while they are sound; behind one that is not, block by
 //! block, because what follows tells whether durable data was lost. Reads go
-//! through windows of 1 MiB, and bodies are slices of them: a live entry holds at
-//! most its window in RAM. Known limit: a block that the disk cannot read counts as
-//! damaged.
+//! through one window, and bodies that are kept are copied out of it. Most entries of a log
+//! are in segments already, so a start only checks them, and then [`load`]s those that it
+//! needs. Known limit: a block that the disk cannot read counts as damaged.
 
 use crate::{
     storage::{File, Storage},
     wal::{
         self,
-        frame::{self, BLOCK, FrameHeader, HEADER, NotAFrame, RECORD, RecordHeader, Salt},
+        frame::{self, BLOCK, FrameHeader, HEADER, NotAFrame, RECORD, RecordHeader, Salt, kind},
     },
 };
 use bytes::Bytes;
 use std::{io, ops::Range, sync::Arc};
 
-const WINDOW: usize = 1 << 20;
+/// Small enough to stay in the processor's cache.
+const WINDOW: usize = 128 << 10;
 
 /// A sound frame header, where it stands.
 #[derive(Clone, Debug)]
@@ -64,7 +65,7 @@ pub enum ScanError {
         /// The frame's format.
         format: u16,
     },
-    /// The file cannot be opened.
+    /// The file cannot be opened, or read a second time.
     #[error("log file {file}: {source}")]
     Io {
         /// The file's number.
@@ -79,6 +80,8 @@ pub enum ScanError {
 pub(crate) struct Wanted {
     pub(crate) log_id: u64,
     pub(crate) first_lsn: u64,
+    /// If not, the body of a sound entry is empty until it is [`load`]ed.
+    pub(crate) keeps_entries: bool,
     /// False only for planted bugs.
     pub(crate) check_lengths: bool,
     pub(crate) check_bodies: bool,
@@ -117,37 +120,67 @@ pub(crate) fn first(
     })
 }
 
-/// Scans files, several at once.
-pub(crate) fn scan_all(
-    storage: &dyn Storage,
-    numbers: &[u32],
-    wanted: Wanted,
+/// Does something with each file, on so many threads. The results are in no order.
+pub(crate) fn in_parallel<F: Send, T: Send>(
+    files: &mut [F],
     threads: usize,
-) -> Result<Vec<ScannedFile>, ScanError> {
-    let share = numbers.len().div_ceil(threads.max(1)).max(1);
-    if share >= numbers.len() {
-        return numbers
-            .iter()
-            .map(|number| scan(storage, *number, wanted))
-            .collect();
+    work: impl Fn(&mut F) -> Result<T, ScanError> + Sync,
+) -> Result<Vec<T>, ScanError> {
+    let threads = threads.min(files.len());
+    if threads <= 1 {
+        return files.iter_mut().map(work).collect();
+    }
+    // In turns: what is needed of a log stands in files that follow each other.
+    let mut shares: Vec<_> = (0..threads).map(|_| Vec::new()).collect();
+    for (at, file) in files.iter_mut().enumerate() {
+        shares[at % threads].push(file);
     }
     std::thread::scope(|scope| {
-        let scan_share = |share: &[u32]| -> Result<Vec<ScannedFile>, ScanError> {
-            share
-                .iter()
-                .map(|number| scan(storage, *number, wanted))
-                .collect()
-        };
-        let running: Vec<_> = numbers
-            .chunks(share)
-            .map(|share| scope.spawn(move || scan_share(share)))
+        let running: Vec<_> = shares
+            .into_iter()
+            .map(|share| scope.spawn(|| share.into_iter().map(&work).collect::<Vec<_>>()))
             .collect();
-        let mut files = Vec::with_capacity(numbers.len());
-        for thread in running {
-            files.extend(thread.join().expect("a scan does not panic")?);
-        }
-        Ok(files)
+        let done = running
+            .into_iter()
+            .flat_map(|thread| thread.join().expect("a scan does not panic"));
+        done.collect()
     })
+}
+
+/// Reads the bodies of those sound entries again that are needed, by their frame's lsn and their header.
+pub(crate) fn load(
+    storage: &dyn Storage,
+    scanned: &mut ScannedFile,
+    wanted: Wanted,
+    is_needed: impl Fn(u64, &RecordHeader) -> bool,
+) -> Result<(), ScanError> {
+    let mut windows = Windows::open(storage, scanned.number, WINDOW)?;
+    let changed = |lsn| ScanError::Io {
+        file: scanned.number,
+        source: io::Error::other(format!(
+            "frame {lsn} was sound a moment ago and is not now: check the disk, and start again"
+        )),
+    };
+    for frame in &scanned.frames {
+        let FrameHeader { epoch, lsn, .. } = frame.header;
+        let salt = Salt::new(epoch, lsn);
+        let mut offset = frame.offset + (HEADER + frame.records.len() * RECORD) as u64;
+        for (index, record) in scanned.records[frame.records.clone()]
+            .iter_mut()
+            .enumerate()
+        {
+            let (head, len) = (&record.header, record.header.length as usize);
+            if head.kind == kind::ENTRY && record.body.is_some() && is_needed(lsn, head) {
+                let body = windows.at(offset, len).map(|bytes| &bytes[..len]);
+                let body = body.filter(|body| {
+                    !wanted.check_bodies || salt.body_crc(index, body) == head.body_crc
+                });
+                record.body = Some(Bytes::copy_from_slice(body.ok_or_else(|| changed(lsn))?));
+            }
+            offset += len as u64;
+        }
+    }
+    Ok(())
 }
 
 /// All frames of a file that are wanted, with their bodies checked.
@@ -231,8 +264,9 @@ fn bodies(
     let start = HEADER + heads.len() * RECORD;
     let body_bytes = header.body_bytes as usize;
     let bytes = frame::frame_bytes(heads.len(), body_bytes);
-    let whole = windows.shared(offset, start + body_bytes);
-    if whole.is_none() && offset + bytes as u64 > windows.len {
+    let runs_over = offset + bytes as u64 > windows.len;
+    let whole = windows.at(offset, start + body_bytes);
+    if whole.is_none() && runs_over {
         return None;
     }
     let salt = Salt::new(header.epoch, header.lsn);
@@ -241,12 +275,13 @@ fn bodies(
     for (index, head) in heads.iter().enumerate() {
         let range = at..at + head.length as usize;
         at = range.end;
-        let body = whole.as_ref().map(|whole| whole.slice(range));
+        let body = whole.map(|whole| &whole[range]);
         let body =
             body.filter(|body| !wanted.check_bodies || salt.body_crc(index, body) == head.body_crc);
+        let is_kept = wanted.keeps_entries || head.kind != kind::ENTRY;
         scanned.records.push(FoundRecord {
             header: *head,
-            body,
+            body: body.map(|body| Bytes::copy_from_slice(if is_kept { body } else { &[] })),
         });
     }
     let bytes = bytes as u64;
@@ -260,12 +295,12 @@ fn bodies(
     Some(bytes)
 }
 
-/// Reads a file in windows that can be shared.
+/// Reads a file through a window.
 struct Windows {
     file: Arc<dyn File>,
     len: u64,
     start: u64,
-    window: Bytes,
+    window: Vec<u8>,
     /// How much is read at once.
     width: usize,
 }
@@ -281,7 +316,7 @@ impl Windows {
             len: file.len().map_err(io)?,
             file,
             start: 0,
-            window: Bytes::new(),
+            window: Vec::new(),
             width,
         })
     }
@@ -290,12 +325,6 @@ impl Windows {
     fn at(&mut self, offset: u64, needed: usize) -> Option<&[u8]> {
         let from = self.load(offset, needed)?;
         Some(&self.window[from..])
-    }
-
-    /// Exactly `needed` bytes, shared with the window.
-    fn shared(&mut self, offset: u64, needed: usize) -> Option<Bytes> {
-        let from = self.load(offset, needed)?;
-        Some(self.window.slice(from..from + needed))
     }
 
     /// Makes a window hold the range, and says where in it the range begins.
@@ -307,20 +336,62 @@ impl Windows {
             let left = usize::try_from(self.len - offset).unwrap_or(usize::MAX);
             let wide = needed.max(self.width).min(left);
             // Where the disk fails in a wide window, the range alone may be sound.
-            self.window = self
-                .read(offset, wide)
+            self.read(offset, wide)
                 .or_else(|_| self.read(offset, needed))
                 .ok()?;
-            self.start = offset;
         }
         let from = usize::try_from(offset - self.start).ok()?;
         (from + needed <= self.window.len()).then_some(from)
     }
 
-    fn read(&self, offset: u64, len: usize) -> io::Result<Bytes> {
-        let mut bytes = vec![0; len];
-        let read = self.file.read_at(&mut bytes, offset)?;
-        bytes.truncate(read);
-        Ok(bytes.into())
+    fn read(&mut self, offset: u64, len: usize) -> io::Result<()> {
+        self.start = offset;
+        self.window.resize(len, 0);
+        let read = self.file.read_at(&mut self.window, offset);
+        self.window.truncate(*read.as_ref().unwrap_or(&0));
+        read.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{storage::simulated::SimulatedDisk, wal::frame::Record};
+
+    #[test]
+    fn only_needed_entries_are_loaded_and_they_are_checked_again() {
+        let records = [1, 2].map(|position| Record {
+            header: RecordHeader {
+                kind: kind::ENTRY,
+                position,
+                ..RecordHeader::default()
+            },
+            body: b"body",
+        });
+        let (disk, mut bytes) = (SimulatedDisk::new(), Vec::new());
+        frame::encode(
+            &mut bytes,
+            FrameHeader {
+                lsn: 1,
+                ..FrameHeader::default()
+            },
+            &records,
+        );
+        disk.create_dir(wal::DIRECTORY).unwrap();
+        let file = disk.create(&wal::file_path(0)).unwrap();
+        file.write_at(&bytes, 0).unwrap();
+        let wanted = Wanted {
+            log_id: 0,
+            first_lsn: 1,
+            keeps_entries: false,
+            check_lengths: true,
+            check_bodies: true,
+        };
+        let mut scanned = scan(&disk, 0, wanted).unwrap();
+        file.write_at(b"B", (HEADER + 2 * RECORD) as u64).unwrap();
+        load(&disk, &mut scanned, wanted, |_, head| head.position == 2).unwrap();
+        let bodies = scanned.records.iter().map(|it| it.body.clone().unwrap());
+        assert_eq!(bodies.collect::<Vec<_>>(), ["", "body"]);
+        assert!(load(&disk, &mut scanned, wanted, |_, _| true).is_err());
     }
 }

@@ -1,6 +1,6 @@
 //! What a shard refuses, and what it never holds more of than it says.
 
-use crate::fixture::{Put, Rig, planted};
+use crate::fixture::{Put, Rig, files, planted};
 use logstore::{
     cache::BlockCache,
     flush::FlushError,
@@ -293,4 +293,34 @@ fn a_row_that_was_read_before_a_flush_is_the_newer_one_after_it() {
         assert_eq!(read(key), Some(vec![round]));
         assert_eq!(read(other), (round > 1).then(|| vec![round]));
     }
+}
+
+#[test]
+fn a_shard_holds_its_applied_entries_until_they_are_frozen_also_if_no_row_is_left_of_them() {
+    let mut rig = Rig::new(SegmentOptions::default());
+    for _ in 0..2 {
+        for _ in 0..10 {
+            rig.put(
+                vec![(Key::new(1, 0, b""), vec![1], Some(vec![7; 10_000]))],
+                &[],
+            );
+        }
+        let applied = rig.shard.applied();
+        assert_eq!(rig.shard.held_bytes(applied) / 10_000, 10);
+        assert_eq!(rig.shard.held_bytes(applied - 3) / 10_000, 7);
+        rig.freeze_and_flush();
+        assert_eq!(rig.shard.held_bytes(applied), 0);
+    }
+}
+
+#[test]
+fn segments_that_take_a_descriptor_each_are_fewer_than_maps() {
+    let mut rig = Rig::new(SegmentOptions::default());
+    for inbox in 0..=MapLimits::DESCRIPTORS as u64 {
+        rig.put(vec![(Key::new(inbox, 0, b""), vec![1], None)], &[]);
+        rig.freeze_and_flush();
+    }
+    rig.files = files(&rig.disk, 0, MapLimits::default().maps);
+    rig.restart();
+    assert_eq!(rig.files.mapped().0, MapLimits::DESCRIPTORS);
 }

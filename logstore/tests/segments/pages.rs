@@ -97,7 +97,7 @@ fn a_page_from_the_middle_is_read_from_the_segment_that_has_it() {
 }
 
 #[test]
-fn a_page_of_a_conversation_costs_its_postings_in_each_segment_and_the_blocks_of_its_rows() {
+fn a_page_of_a_conversation_costs_the_postings_of_one_segment_and_the_blocks_of_its_rows() {
     const GROUP: u64 = 3;
     let rig = large_inbox();
     let posting = |order| Key::posting(INBOX, INCOMING, GROUP, order);
@@ -108,9 +108,25 @@ fn a_page_of_a_conversation_costs_its_postings_in_each_segment_and_the_blocks_of
             .range(&posting(0), &posting(u64::MAX), Direction::Falling, 50);
         newest = rows.unwrap().iter().map(|(key, _)| key.number(8)).collect();
     });
-    // A page of the filter, the table of places, a block of postings and its index: how
-    // far the postings of a group reach is told by no index.
-    assert_eq!(counts, [4; 5]);
+    // Of an older one the list of groups, which says how far its postings reach.
+    assert!(counts[3] <= 2 && counts[4] <= 5, "{counts:?}");
+    let unread = |rig: &Rig| {
+        assert_eq!(rig.shard.get(&posting(EVENTS)).unwrap(), None);
+        let (from, to) = (posting(EVENTS - 100), posting(u64::MAX));
+        assert_eq!(rig.shard.rows().count(&from, &to).unwrap(), 5);
+        assert_eq!(
+            rig.shard
+                .range(&from, &to, Direction::Rising, 50)
+                .unwrap()
+                .len(),
+            5
+        );
+    };
+    assert_eq!(
+        waits(&rig, unread),
+        [],
+        "nor are they read for what is newer"
+    );
     assert_eq!(newest.len(), 50);
     let counts = waits(&rig, |rig| {
         for number in &newest {
@@ -141,5 +157,57 @@ fn what_a_newer_layer_deletes_at_the_edge_of_a_segment_stays_deleted() {
         let rows = rig.shard.range(&from, &to, order, 50).unwrap();
         let sequences: Vec<_> = rows.iter().map(|(key, _)| key.number(0)).collect();
         assert_eq!(sequences, expected);
+    }
+}
+
+#[test]
+fn older_segments_are_not_asked_for_events_that_newer_layers_have_without_a_gap() {
+    let mut rig = Rig::new(SegmentOptions::default());
+    for layer in [&[1, 3][..], &[2, 4], &[5, 6], &[7, 8]] {
+        for number in layer {
+            rig.put(message(INBOX, *number).to_vec(), &[]);
+        }
+        rig.freeze_and_flush();
+    }
+    rig.files = files(&rig.disk, 0, 16);
+    rig.restart();
+    rig.put([9, 10].map(|it| message(INBOX, it)).concat(), &[]);
+    let key = |number| Key::append(INBOX, EVENT, number);
+    for (from, segments) in [(9, 0), (8, 1), (7, 1), (6, 2), (3, 4)] {
+        rig.disk.evict();
+        let asked = waits(&rig, |rig| {
+            let rows = rig.shard.range(&key(from), &key(10), Direction::Rising, 50);
+            assert!(rows.unwrap().iter().map(|it| it.0.number(0)).eq(from..=10));
+        });
+        assert_eq!(asked.len(), segments, "from {from}");
+    }
+}
+
+/// That was a third of the time of a start, and grew with every flush.
+#[test]
+fn the_roster_of_a_group_was_sought_in_every_segment() {
+    let mut rig = Rig::new(SegmentOptions::default());
+    let key = |group, member| Key::posting(0, 120, group, member);
+    for group in 1..=5 {
+        let rows = [key(0, group), key(group, 1), key(group, 2), key(9, group)];
+        let removed = (group == 5).then(|| key(2, 1));
+        rig.put(
+            rows.map(|key| (key, vec![1], None)).to_vec(),
+            removed.as_slice(),
+        );
+        rig.freeze_and_flush();
+    }
+    rig.files = files(&rig.disk, 0, 16);
+    rig.restart();
+    // The first read learns what each has.
+    for (group, members, segments) in [(1, 2, 5), (3, 2, 1), (2, 1, 2), (9, 5, 5), (7, 0, 0)] {
+        rig.disk.evict();
+        let asked = waits(&rig, |rig| {
+            let rows = rig
+                .shard
+                .range(&key(group, 0), &key(group, 99), Direction::Rising, 50);
+            assert_eq!(rows.unwrap().len(), members);
+        });
+        assert_eq!(asked.len(), segments, "group {group}");
     }
 }

@@ -294,3 +294,23 @@ fn an_entry_that_rots_has_cut_what_stood_behind_it() {
     let log = log.frame([rotten(entry(2))]).frame(flushed(2)).replayed();
     assert_eq!((damage(&log), log.logs[&A].last_position()), (None, 2));
 }
+
+#[test]
+fn a_start_loads_no_entry_that_is_flushed_and_given_free_unless_nothing_proves_it() {
+    for (flushed, compacted) in [(2, 3), (3, 2)] {
+        let ends = [
+            control(kind::SEGMENTS, flushed),
+            control(kind::COMPACTED_TO, compacted),
+        ];
+        let files = [History::new().entries(1..=4).frame(ends).file];
+        let checkpoint = Checkpoint {
+            first_lsn: 1,
+            ..Checkpoint::default()
+        };
+        let chain = Chain::new(&files, &checkpoint, Planted::default());
+        let is_needed = needed_entries(&files, &chain, &checkpoint);
+        let needed = |lsn| [1, 2, 3, 4].map(|position| is_needed(lsn, &entry(position).header));
+        assert_eq!(needed(2), [false, false, true, true]);
+        assert_eq!(needed(3), [true; 4]);
+    }
+}

@@ -201,3 +201,22 @@ fn a_log_takes_its_next_file_when_sockets_have_taken_all_descriptors() {
     let ran = String::from_utf8_lossy(&ended.stdout).into_owned();
     assert!(ran.contains("1 passed"), "{ran}");
 }
+
+#[test]
+fn a_map_keeps_no_descriptor() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = Disk::new(folder.path()).unwrap();
+    disk.create("mapped")
+        .unwrap()
+        .write_at(b"bytes", 0)
+        .unwrap();
+    let path = folder.path().join("mapped").canonicalize().unwrap();
+    let is_open = || {
+        let mut all = fs::read_dir("/proc/self/fd").unwrap().flatten();
+        all.any(|it| fs::read_link(it.path()).is_ok_and(|to| to == path))
+    };
+    let map = disk.map("mapped").unwrap();
+    assert!(!is_open() && !map.has_descriptor());
+    let by_calls = disk.read("mapped").unwrap();
+    assert!(is_open() && by_calls.has_descriptor());
+}

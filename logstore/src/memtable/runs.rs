@@ -1,0 +1,249 @@
+//! An ordered map for keys that mostly count up.
+//!
+//! Events, postings and entries of outboxes differ from their neighbours in the last eight bytes only. Such
+//! neighbours form a run: one key in the tree, and a sorted list of those endings. So the tree stays small, and
+//! a row takes a quarter of the memory. Known limit: keys that come in falling order gain nothing.
+
+use crate::key::{Key, MAX_SUB, Shape};
+use std::collections::BTreeMap;
+
+/// What a key in the tree costs with its value. Nodes are little more than half full.
+pub(super) const KEY_BYTES: u64 = 112;
+
+/// Rows of a run, which an insertion may have to move. At the bound another one begins.
+const MAX_RUN: usize = 128;
+
+pub(super) struct Runs<V> {
+    /// By the first key of each. No key lies between two rows of a run.
+    tree: BTreeMap<Key, Run<V>>,
+    list_bytes: u64,
+}
+
+enum Run<V> {
+    One(V),
+    #[expect(clippy::box_collection, reason = "a single row is smaller than a Vec")]
+    Many(Box<Vec<(u64, V)>>),
+}
+
+impl<V> Default for Runs<V> {
+    fn default() -> Self {
+        Self {
+            tree: BTreeMap::new(),
+            list_bytes: 0,
+        }
+    }
+}
+
+impl<V: Copy> Runs<V> {
+    /// Sets a row to what `write` makes of the one that is there.
+    pub(super) fn update(&mut self, key: Key, mut write: impl FnMut(Option<V>) -> V) {
+        // These end in random bytes: looking for a neighbour would be a second search, in vain.
+        if key.shape() == Shape::Dedup {
+            let entry = self.tree.entry(key);
+            let entry = entry.and_modify(|run| *run.row_mut(0) = write(Some(*run.row(0))));
+            entry.or_insert_with(|| Run::One(write(None)));
+            return;
+        }
+        if let Some((first, run)) = self.tree.range_mut(..=key).next_back() {
+            let at = match run.search(first, &key) {
+                Ok(at) => return *run.row_mut(at) = write(Some(*run.row(at))),
+                Err(at) => at,
+            };
+            if run.len() < MAX_RUN && have_one_stem(first, &key) {
+                self.list_bytes -= run.list_bytes();
+                run.insert(first, at, (ending(&key), write(None)));
+                self.list_bytes += run.list_bytes();
+                return;
+            }
+            if let Run::Many(rows) = run
+                && at < rows.len()
+            {
+                let next = with_ending(first, rows[at].0);
+                let rest = Run::Many(Box::new(rows.split_off(at)));
+                self.list_bytes += rest.list_bytes();
+                self.tree.insert(next, rest);
+            }
+        }
+        self.tree.insert(key, Run::One(write(None)));
+    }
+
+    pub(super) fn get(&self, key: &Key) -> Option<&V> {
+        let (first, run) = self.tree.range(..=key).next_back()?;
+        Some(run.row(run.search(first, key).ok()?))
+    }
+
+    /// Rows from `from` to `to`, both included.
+    pub(super) fn range(&self, from: Key, to: Key) -> impl DoubleEndedIterator<Item = (Key, &V)> {
+        let before = self.tree.range(..=from).next_back();
+        let start = before.map_or(from, |(first, _)| *first);
+        let runs = self.tree.range(start.min(to)..=to);
+        runs.flat_map(move |(first, run)| {
+            let start = run.search(first, &from).unwrap_or_else(|at| at);
+            let end = run.search(first, &to).map_or_else(|at| at, |at| at + 1);
+            (start..end).map(|at| (run.key(first, at), run.row(at)))
+        })
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Key, &V)> {
+        let runs = self.tree.iter();
+        runs.flat_map(|(first, run)| (0..run.len()).map(|at| (run.key(first, at), run.row(at))))
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.tree.len() as u64 * KEY_BYTES + self.list_bytes
+    }
+}
+
+impl<V: Copy> Run<V> {
+    /// As a binary search of a slice.
+    fn search(&self, first: &Key, key: &Key) -> Result<usize, usize> {
+        match self {
+            Self::Many(rows) if have_one_stem(first, key) => {
+                let ending = ending(key);
+                if rows.last().is_some_and(|last| last.0 < ending) {
+                    return Err(rows.len());
+                }
+                rows.binary_search_by_key(&ending, |row| row.0)
+            }
+            // Only a key of another length can lie between the rows.
+            Self::Many(rows)
+                if first.sub().len() != key.sub().len() && have_one_family(first, key) =>
+            {
+                Err(rows.partition_point(|row| with_ending(first, row.0) < *key))
+            }
+            _ if key == first => Ok(0),
+            _ if key < first => Err(0),
+            _ => Err(self.len()),
+        }
+    }
+
+    fn insert(&mut self, first: &Key, at: usize, row: (u64, V)) {
+        match self {
+            Self::One(only) => *self = Self::Many(Box::new(vec![(ending(first), *only), row])),
+            Self::Many(rows) => rows.insert(at, row),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::One(_) => 1,
+            Self::Many(rows) => rows.len(),
+        }
+    }
+
+    fn key(&self, first: &Key, at: usize) -> Key {
+        match self {
+            Self::One(_) => *first,
+            Self::Many(rows) => with_ending(first, rows[at].0),
+        }
+    }
+
+    fn row(&self, at: usize) -> &V {
+        match self {
+            Self::One(only) => only,
+            Self::Many(rows) => &rows[at].1,
+        }
+    }
+
+    fn row_mut(&mut self, at: usize) -> &mut V {
+        match self {
+            Self::One(only) => only,
+            Self::Many(rows) => &mut rows[at].1,
+        }
+    }
+
+    fn list_bytes(&self) -> u64 {
+        match self {
+            Self::One(_) => 0,
+            Self::Many(rows) => {
+                (size_of::<Vec<V>>() + rows.capacity() * size_of::<(u64, V)>()) as u64
+            }
+        }
+    }
+}
+
+fn have_one_family(a: &Key, b: &Key) -> bool {
+    (a.inbox, a.family) == (b.inbox, b.family)
+}
+
+/// Whether both have an ending, and differ in nothing else.
+fn have_one_stem(a: &Key, b: &Key) -> bool {
+    let stems = a
+        .sub()
+        .split_last_chunk::<8>()
+        .zip(b.sub().split_last_chunk::<8>());
+    have_one_family(a, b) && stems.is_some_and(|((a, _), (b, _))| a == b)
+}
+
+fn ending(key: &Key) -> u64 {
+    key.number(key.sub().len() - 8)
+}
+
+fn with_ending(key: &Key, ending: u64) -> Key {
+    let (mut sub, len) = ([0; MAX_SUB], key.sub().len());
+    sub[..len].copy_from_slice(key.sub());
+    sub[len - 8..len].copy_from_slice(&ending.to_be_bytes());
+    Key::new(key.inbox, key.family, &sub[..len])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::{collection::vec, prelude::*, sample::select};
+
+    /// Of several lengths, so that they fall between the rows of each other's runs.
+    fn key() -> impl Strategy<Value = Key> {
+        let lengths = select(&[0, 7, 8, 8, 8, 9, 16][..]);
+        (
+            0..2_u64,
+            select(&[1, 1, 64][..]),
+            0..600_u64,
+            0..3_u64,
+            lengths,
+        )
+            .prop_map(|(inbox, family, high, low, len)| {
+                Key::new(inbox, family, &Key::posting(0, 0, high, low).sub()[..len])
+            })
+    }
+
+    proptest! {
+        #[test]
+        fn it_answers_as_an_ordered_map(
+            rising in 0..300_u64,
+            keys in vec(key(), 0..200),
+            ranges in vec((key(), key()), 20),
+        ) {
+            let (mut runs, mut model) = (Runs::default(), BTreeMap::new());
+            let rising = (0..rising).map(|number| Key::append(0, 1, 2 * number));
+            for (value, key) in rising.chain(keys).enumerate() {
+                let before = model.insert(key, value);
+                runs.update(key, |old| {
+                    assert_eq!(old, before);
+                    value
+                });
+            }
+            let all = || model.iter().map(|(key, value)| (*key, value));
+            prop_assert!(runs.iter().eq(all()));
+            prop_assert!(all().all(|(key, value)| runs.get(&key) == Some(value)));
+            for (from, to) in ranges {
+                let within = || all().filter(|(key, _)| (from..=to).contains(key));
+                prop_assert_eq!(runs.get(&from), model.get(&from));
+                prop_assert!(runs.range(from, to).eq(within()));
+                prop_assert!(runs.range(from, to).rev().eq(within().rev()));
+            }
+            prop_assert!(runs.tree.values().all(|run| run.len() <= MAX_RUN));
+            prop_assert_eq!(runs.list_bytes, runs.tree.values().map(Run::list_bytes).sum::<u64>());
+        }
+    }
+
+    #[test]
+    fn rows_that_count_up_fill_their_runs() {
+        let mut runs = Runs::default();
+        for number in 0..4 * MAX_RUN as u64 {
+            runs.update(Key::append(1, 32, number), |_| number);
+            runs.update(Key::posting(1, 40, 7, number * 1_000), |_| number);
+        }
+        assert_eq!(runs.tree.len(), 8);
+        assert_eq!(runs.bytes(), 8 * (KEY_BYTES + 24 + 16 * MAX_RUN as u64));
+    }
+}
