@@ -38,7 +38,7 @@ static EXHAUSTED: AtomicU64 = AtomicU64::new(0);
 pub(crate) struct Needs {
     /// Log files, one more while it is made.
     pub log_files: u64,
-    /// Segments, as many as are mapped, and those that a flush writes.
+    /// Segments that are read without a map, and those that a flush writes.
     pub segments: u64,
     /// Sockets that listen.
     pub listeners: u64,

@@ -96,6 +96,7 @@ pub async fn run(settings: Settings) -> Result<()> {
 
 /// `listens` is called when its ports are open.
 async fn serve(settings: &Settings, listens: impl FnOnce(Listening)) -> Result<()> {
+    process::use_small_pages();
     let mut stop = Stop::listen().context("signals cannot be listened for")?;
     let Some(node) = start(settings, &mut stop).await? else {
         return Ok(());
@@ -295,7 +296,7 @@ fn connections(settings: &Settings, workers: usize) -> Result<usize> {
     let needs = Needs {
         // The pool's, those for control records, one that is made, the manifest.
         log_files: log.budget_bytes / log.file_bytes + log.pool_files as u64 + 4,
-        segments: MapLimits::default().maps as u64 + FLUSH_FILES,
+        segments: MapLimits::DESCRIPTORS as u64 + FLUSH_FILES,
         listeners: (settings.listen.len() * (workers + 1) + 1) as u64,
         admin: port::CONNECTIONS as u64 + 1,
     };
@@ -508,7 +509,6 @@ async fn follow_recovery(admin: Arc<Admin>, words: Arc<LastWords>) {
         let settled =
             |shard: &ShardReport| shard.serves || shard.stopped.is_some() || shard.led_by.is_some();
         if status.silent_threads == 0 && status.shards.iter().all(settled) {
-            process::use_small_pages();
             words.settle();
             if status.ready {
                 let seconds = began.elapsed().as_secs_f64();

@@ -28,6 +28,7 @@ mod incoming;
 mod interface;
 mod leader;
 mod lookup;
+mod memory;
 mod neighbours;
 mod outgoing;
 mod people;
@@ -90,10 +91,9 @@ const MAX_PASSES: usize = 32;
 /// shards behind. So nobody waits for all that a large change does in many shards, and a
 /// long log is applied shard after shard: the first ones serve while the others are at it.
 const MAX_APPLY_BYTES: usize = 4 * 1024 * 1024;
-/// Shards that are flushed at once when memory is short.
-const FLUSHED_AT_ONCE: usize = 8;
-/// Those that hold less are not: there would be ever more and smaller segments.
-const SHORT_FLUSH_BYTES: u64 = 256 * 1024;
+/// What shards without other copies apply besides in one poll, until they lead: under the load of returning clients polls
+/// are long, and every group waits for the last shard. With copies others serve meanwhile, and heartbeats must not wait.
+const RECOVERY_BYTES: usize = 8 * MAX_APPLY_BYTES;
 /// A tick of Raft, in ms.
 pub const TICK_MS: u64 = 50;
 
@@ -112,7 +112,10 @@ pub struct Host<S: ShardStore> {
     ticks: usize,
     /// Shards that count every tick, since they miss a leader. All others are looked at with the heartbeats.
     electing: BTreeSet<ShardId>,
+    /// Shards that may take of [`RECOVERY_BYTES`].
+    recovering: BTreeSet<ShardId>,
     handover: Handover,
+    memory: memory::Budget,
     /// The shard that the next poll begins with.
     next_shard: ShardId,
     shared: Shared,
@@ -140,7 +143,9 @@ impl<S: ShardStore> Host<S> {
             next_tick_ms: 0,
             ticks: 0,
             electing: BTreeSet::new(),
+            recovering: BTreeSet::new(),
             handover: Handover::default(),
+            memory: memory::Budget::default(),
             next_shard: ShardId(0),
             shared: Shared::new(settings),
             leaving: Vec::new(),
@@ -166,6 +171,7 @@ impl<S: ShardStore> Host<S> {
         // Who votes alone needs to wait for nobody.
         if member.is_alone() {
             member.campaign()?;
+            self.recovering.insert(shard);
         }
         self.down.remove(&shard);
         let mut new = Shard::new(shard, member);
@@ -394,12 +400,7 @@ impl<S: ShardStore> Host<S> {
 
     /// Flushes the shards that hold most in memory, a few at a time.
     fn flush_largest(&mut self) {
-        let least = (self.shared.settings.flush_bytes / 8).min(SHORT_FLUSH_BYTES);
-        let held = |shard: &Shard<S>| shard.copy.replica.store().unflushed_bytes();
-        let held = self.shards.iter().map(|(id, shard)| (held(shard), *id));
-        let mut largest: Vec<_> = held.filter(|(bytes, _)| *bytes >= least).collect();
-        largest.sort_unstable_by(|a, b| b.cmp(a));
-        for (_, id) in largest.into_iter().take(FLUSHED_AT_ONCE) {
+        for id in memory::when_short(memory::held(&self.shards), &self.shared.settings) {
             self.want_flush(id);
         }
     }
@@ -446,6 +447,7 @@ impl<S: ShardStore> Host<S> {
             self.serve(to);
         }
         self.serve_confirmed();
+        self.recover();
         self.hand_out(out);
         self.shared.apply_bytes = MAX_APPLY_BYTES;
         for _ in 0..MAX_PASSES {
@@ -468,6 +470,20 @@ impl<S: ShardStore> Host<S> {
         }
     }
 
+    fn recover(&mut self) {
+        let of_others = std::mem::replace(&mut self.shared.apply_bytes, RECOVERY_BYTES);
+        let mut recovering = std::mem::take(&mut self.recovering);
+        recovering.retain(|id| {
+            let shard = self.shards.get(id);
+            let goes_on = shard.is_some_and(|it| it.leader.is_none() && it.copy.stopped.is_none());
+            if goes_on && self.shared.apply_bytes > 0 {
+                self.advance(*id);
+            }
+            goes_on
+        });
+        (self.recovering, self.shared.apply_bytes) = (recovering, of_others);
+    }
+
     fn tick(&mut self, now_ms: u64) {
         // A long pause of the process is one tick, not a hundred.
         self.next_tick_ms = (self.next_tick_ms + TICK_MS).max(now_ms.saturating_sub(TICK_MS) + 1);
@@ -486,6 +502,10 @@ impl<S: ShardStore> Host<S> {
         self.shared.trail.leave();
         self.handover
             .go_on(&mut self.shards, &self.shared, &mut self.dirty);
+        let held = memory::held(&self.shards);
+        for id in self.memory.over(now_ms, held, &self.shared.settings) {
+            self.want_flush(id);
+        }
     }
 
     /// All that is led here says so at once: another node hears and answers it together. A follower counts one tick,

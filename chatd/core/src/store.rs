@@ -150,6 +150,9 @@ pub trait ShardStore: RaftLog + ReadRows {
     /// Bytes applied since the last freeze.
     fn unflushed_bytes(&self) -> u64;
 
+    /// Bytes of memory that one more flush would free, of rows and of entries up to `applied`.
+    fn held_bytes(&self, applied: u64) -> u64;
+
     /// Bytes of the log that no segment holds yet.
     fn log_bytes(&self) -> u64;
 }

@@ -49,7 +49,8 @@ pub struct Config {
     pub workers: usize,
     /// How many ranges the map has: taken at the first start only.
     pub shards: u16,
-    /// What each host is told; `map` and `entry_bytes` follow from what the directory holds.
+    /// What each host is told; `map` and `entry_bytes` follow from what the directory holds, and
+    /// `memory_bytes` is divided among them.
     pub host: HostSettings,
     /// Shards that have panicked again and again, and where: they stay down.
     pub panicked: Vec<Panicked>,
@@ -200,6 +201,7 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
         let host = Host::new(HostSettings {
             map: Arc::clone(&map),
             entry_bytes: most_bytes,
+            memory_bytes: config.host.memory_bytes / config.workers.max(1) as u64,
             ..config.host.clone()
         });
         Worker::new(host, Arc::clone(&room), config.workers.max(1))

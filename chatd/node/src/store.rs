@@ -117,6 +117,10 @@ impl ShardStore for RaftStore {
         self.shard.memtable_bytes()
     }
 
+    fn held_bytes(&self, applied: u64) -> u64 {
+        self.shard.held_bytes(applied)
+    }
+
     fn log_bytes(&self) -> u64 {
         self.log().bytes()
     }

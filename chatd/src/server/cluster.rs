@@ -262,6 +262,7 @@ async fn start_shards(
                 presence_coalesce_ms: own.presence_coalesce_ms,
                 slow_consumer_ms: own.slow_consumer_ms,
                 flush_bytes: own.flush_bytes,
+                memory_bytes: own.memory_bytes,
                 user_devices: settings.limits.user_devices,
                 new_inboxes_per_hour: settings.limits.new_inboxes_per_hour,
                 // The map is that of the data, once it is read.

@@ -5,7 +5,8 @@ use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// From now on memory comes in small pages: a fault that clears 2 MiB holds a shard
-/// thread up for milliseconds. Where they cannot be turned off the node works all the same.
+/// thread up for milliseconds, and half-used huge pages of a start would stay.
+/// Where they cannot be turned off the node works all the same.
 pub(super) fn use_small_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "huge pages stay on");

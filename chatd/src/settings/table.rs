@@ -287,6 +287,9 @@ settings! {{
         slow_consumer_ms: u64 = "30000", "ms", range(1_000, 600_000);
         /// Bytes applied to a shard after which it is flushed to segments.
         flush_bytes: u64 = "16777216", "bytes", range(65_536, 1_073_741_824);
+        /// Bytes of memtables and log entries that all shards together keep unflushed; beyond it the
+        /// largest are flushed. More gives fewer and larger segments, and a longer start.
+        memory_bytes: u64 = "50331648", "bytes", range(1_048_576, 1_099_511_627_776);
     }
 
     /// The write-ahead log and the segments.

@@ -11,7 +11,7 @@ use crate::{
     store::ShardStore,
 };
 
-/// Slots of the cache of small rows, a shard.
+/// Slots of the cache of small rows, a shard at most.
 const CACHE_SLOTS: usize = 4096;
 
 /// See the module.

@@ -329,6 +329,10 @@ impl ShardStore for MemoryStore {
         self.unflushed_bytes
     }
 
+    fn held_bytes(&self, _applied: u64) -> u64 {
+        self.unflushed_bytes
+    }
+
     fn log_bytes(&self) -> u64 {
         self.log_bytes
     }

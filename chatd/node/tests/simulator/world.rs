@@ -148,6 +148,12 @@ fn config(
         shards: scenario.shards,
         host: HostSettings {
             flush_bytes: 64 << 10,
+            // In every third run it is tight, and differs from node to node: so followers ask for flushes.
+            memory_bytes: if scenario.seed % 3 == 2 {
+                (32 << 10) << at
+            } else {
+                u64::MAX
+            },
             outbox_bytes: 128 << 10,
             // To be lost they must leave the host.
             short_cut: !scenario.has(Fault::Loss),

@@ -40,6 +40,8 @@ pub struct HostSettings {
     pub slow_consumer_ms: u64,
     /// Bytes applied after which a flush is proposed.
     pub flush_bytes: u64,
+    /// Bytes that its shards hold unflushed together, beyond which the largest are flushed.
+    pub memory_bytes: u64,
     /// Bytes of an entry at most, unless one command alone is longer.
     pub entry_bytes: usize,
     /// Shard 0 repeats the settings to all shards this often.
@@ -78,6 +80,7 @@ impl HostSettings {
             presence_coalesce_ms: 1_000,
             slow_consumer_ms: 30_000,
             flush_bytes: 16 * 1024 * 1024,
+            memory_bytes: 48 * 1024 * 1024,
             entry_bytes: MAX_ENTRY_BYTES,
             settings_repeat_ms: 1_000,
             user_devices: 2,

@@ -180,6 +180,29 @@ fn a_log_with_many_flushes_is_applied_as_fast_as_they_are_written() {
     assert!(node.host.status()[1].serves);
 }
 
+/// No shard alone was worth a flush, and together they held a gibibyte, which a start applied again.
+#[test]
+fn the_shards_of_a_host_stay_within_one_budget_of_memory() {
+    const BUDGET: u64 = 3_000_000;
+    let mut node = Node::with(8, 1, |host, session| {
+        host.memory_bytes = BUDGET;
+        session.limits.sends_burst = 100_000;
+    });
+    let ann = node.attach("ann", 1, None);
+    let mut most = 0;
+    for req in 1..=60 {
+        node.text(ann, req, &format!("user{req}"), &"x".repeat(60_000));
+        node.wait_sent(ann, req);
+        node.run(400);
+        let stores = node.host.shards.values().map(|it| it.copy.replica.store());
+        most = most.max(stores.map(crate::store::ShardStore::unflushed_bytes).sum());
+    }
+    assert!(
+        (BUDGET * 9 / 10..BUDGET * 11 / 10).contains(&most),
+        "{most}"
+    );
+}
+
 /// Near its cap a node flushed every memtable of 256 KiB four times a second, for ever.
 #[test]
 fn when_memory_is_short_large_memtables_are_flushed_and_small_ones_are_not() {
@@ -235,6 +258,37 @@ fn a_shard_that_had_applied_all_it_had_taken_stood_still() {
             node.host.status().iter().all(|shard| shard.serves)
         });
     }
+}
+
+/// They took turns with those that served already, and the node was ready seconds later.
+#[test]
+fn shards_that_recover_apply_more_in_a_poll_than_those_that_serve_and_not_all() {
+    use crate::{
+        host::{MAX_APPLY_BYTES, RECOVERY_BYTES},
+        store::RaftLog,
+    };
+    let mut node = Node::with(16, 1, |host, session| {
+        (host.flush_bytes, host.memory_bytes) = (1 << 40, 1 << 40);
+        host.turn_units = u32::MAX;
+        session.limits.sends_burst = 100_000;
+    });
+    let ann = node.attach("ann", 1, None);
+    for req in 1..=640 {
+        node.text(ann, req, &format!("user{req}"), &"x".repeat(60_000));
+        node.wait_sent(ann, req);
+    }
+    node.crash();
+    let left = |node: &Node| -> u64 {
+        let copies = node.host.shards.values().map(|it| &it.copy);
+        copies
+            .map(|it| RaftLog::bytes_after(it.replica.store(), it.applied))
+            .sum()
+    };
+    let before = left(&node);
+    node.host.poll(node.now, &mut Vec::new());
+    let applied = usize::try_from(before - left(&node)).unwrap();
+    let expected = RECOVERY_BYTES - MAX_APPLY_BYTES..RECOVERY_BYTES + 2 * MAX_APPLY_BYTES;
+    assert!(expected.contains(&applied), "{applied} of {before}");
 }
 
 #[test]

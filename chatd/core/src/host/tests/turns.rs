@@ -276,6 +276,7 @@ fn shards_with_a_long_log_apply_it_in_turns_and_nobody_waits_for_them() {
     let mut node = Node::with(8, 1, |host, session| {
         host.turn_units = u32::MAX;
         host.flush_bytes = 1 << 40;
+        host.memory_bytes = 1 << 40;
         session.limits.sends_burst = 100_000;
     });
     let ann = node.attach("ann", 1, None);

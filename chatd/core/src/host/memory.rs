@@ -1,0 +1,135 @@
+//! Which shards are flushed for the sake of memory: those that hold most, so that segments are as large as they can be.
+//!
+//! What is not flushed is also what a start applies again, so one budget limits both (decision 28). Known limit: the
+//! budget begins flushes and refuses nothing. While the disk is slower than the writers, memtables grow to `flush_bytes`.
+
+use chat_wire::ids::ShardId;
+use std::collections::BTreeMap;
+
+use super::{interface::HostSettings, shard::Shard};
+use crate::store::ShardStore;
+
+/// Shards that are flushed at once when the process is near its cap.
+const FLUSHED_AT_ONCE: usize = 8;
+/// Those that hold less are not flushed for memory: there would be ever more and smaller segments.
+const LEAST_BYTES: u64 = 256 * 1024;
+/// A leader has the same rows and a budget of its own, and a wish that crosses its flush leads to a tiny segment. So
+/// followers ask only beyond so many budgets …
+const FOLLOWERS_BUDGETS: u64 = 2;
+/// … and no more often than this.
+const FOLLOWERS_ASK_MS: u64 = 1_000;
+
+/// What a flush of a shard would free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Held {
+    bytes: u64,
+    shard: ShardId,
+    leads: bool,
+}
+
+/// Shards that have stopped do not count: the others could not make up for them.
+pub(super) fn held<S: ShardStore>(shards: &BTreeMap<ShardId, Shard<S>>) -> Vec<Held> {
+    let running = shards.values().filter(|it| it.copy.stopped.is_none());
+    running
+        .map(|it| Held {
+            bytes: it.copy.replica.store().held_bytes(it.copy.applied),
+            shard: it.copy.id,
+            leads: it.leader.is_some(),
+        })
+        .collect()
+}
+
+/// Whom to flush when the process is near its cap.
+pub(super) fn when_short(held: Vec<Held>, settings: &HostSettings) -> Vec<ShardId> {
+    let largest = largest_first(held, settings).take(FLUSHED_AT_ONCE);
+    largest.map(|it| it.shard).collect()
+}
+
+/// Keeps a host within [`HostSettings::memory_bytes`].
+#[derive(Debug, Default)]
+pub(super) struct Budget {
+    followers_ask_from_ms: u64,
+}
+
+impl Budget {
+    /// Whom to flush now. They are named again until their memtables are frozen.
+    pub(super) fn over(
+        &mut self,
+        now_ms: u64,
+        held: Vec<Held>,
+        settings: &HostSettings,
+    ) -> Vec<ShardId> {
+        let mut total: u64 = held.iter().map(|it| it.bytes).sum();
+        let may_ask = now_ms >= self.followers_ask_from_ms;
+        let mut flushed = Vec::new();
+        for next in largest_first(held, settings) {
+            if total <= settings.memory_bytes {
+                break;
+            }
+            if next.leads {
+                flushed.push(next.shard);
+            } else if may_ask && total / FOLLOWERS_BUDGETS > settings.memory_bytes {
+                self.followers_ask_from_ms = now_ms + FOLLOWERS_ASK_MS;
+                flushed.push(next.shard);
+            }
+            // Also if that is left to its leader: no smaller one is flushed in its place.
+            total -= next.bytes;
+        }
+        flushed
+    }
+}
+
+fn largest_first(mut held: Vec<Held>, settings: &HostSettings) -> impl Iterator<Item = Held> {
+    let least = (settings.flush_bytes / 8).min(LEAST_BYTES);
+    held.retain(|it| it.bytes >= least);
+    held.sort_unstable();
+    held.into_iter().rev()
+}
+
+#[cfg(test)]
+mod tests {
+    use chat_wire::ids::NodeId;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::placement::map::ShardMap;
+
+    /// With a budget of 1,000 KiB, of shards 0, 1 … that hold so many and lead or not.
+    fn over(budget: &mut Budget, now_ms: u64, shards: &[(u64, bool)]) -> Vec<u16> {
+        let settings = HostSettings {
+            memory_bytes: 1_000 << 10,
+            ..HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)))
+        };
+        let held = (0..).zip(shards).map(|(number, &(kib, leads))| Held {
+            bytes: kib << 10,
+            shard: ShardId(number),
+            leads,
+        });
+        let flushed = budget.over(now_ms, held.collect(), &settings);
+        flushed.iter().map(|shard| shard.0).collect()
+    }
+
+    #[test]
+    fn the_largest_are_flushed_until_the_rest_fits_and_tiny_ones_never() {
+        let led = |kib: [u64; 5]| over(&mut Budget::default(), 0, &kib.map(|kib| (kib, true)));
+        assert!(led([300, 400, 300, 0, 0]).is_empty());
+        assert_eq!(led([300, 400, 300, 1, 0]), [1]);
+        assert_eq!(led([500, 600, 500, 700, 0]), [3, 1]);
+        assert_eq!(led([255, 255, 256, 255, 255]), [2]);
+    }
+
+    #[test]
+    fn a_follower_asks_beyond_twice_the_budget_and_once_a_second() {
+        let budget = &mut Budget::default();
+        assert!(over(budget, 0, &[(1_500, false), (500, true)]).is_empty());
+        let shards = [
+            (1_500, false),
+            (1_400, false),
+            (1_300, true),
+            (1_200, false),
+        ];
+        assert_eq!(over(budget, 10, &shards), [0, 1, 2]);
+        assert_eq!(over(budget, 1_009, &shards), [2]);
+        assert_eq!(over(budget, 1_010, &shards), [0, 1, 2]);
+    }
+}
