@@ -303,6 +303,16 @@ pub struct Deliver {
     pub since_ms: u64,
 }
 
+impl Deliver {
+    /// Whose sent copy it is, if it is one.
+    pub(crate) fn sent_copy_of(&self) -> Option<chat_wire::ids::UserId> {
+        match self.effect.as_ref()?.effect.as_ref()? {
+            Effect::SentCopy(copy) => Some(chat_wire::ids::UserId(copy.sender)),
+            Effect::GroupMessage(_) | Effect::GroupChange(_) => None,
+        }
+    }
+}
+
 /// What an outbox entry does at its destination.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OutboxEffect {

@@ -39,6 +39,7 @@ mod refusals;
 mod relay;
 mod requests;
 mod room;
+mod sent_copies;
 mod sessions;
 mod settings;
 mod shard;
@@ -91,6 +92,9 @@ const MAX_PASSES: usize = 32;
 /// shards behind. So nobody waits for all that a large change does in many shards, and a
 /// long log is applied shard after shard: the first ones serve while the others are at it.
 const MAX_APPLY_BYTES: usize = 4 * 1024 * 1024;
+/// A poll ends when it has a group's message for so many sessions: their sockets are written while the shards
+/// behind apply it.
+const FAN_OUT_A_POLL: usize = 32;
 /// What shards without other copies apply besides in one poll, until they lead: under the load of returning clients polls
 /// are long, and every group waits for the last shard. With copies others serve meanwhile, and heartbeats must not wait.
 const RECOVERY_BYTES: usize = 8 * MAX_APPLY_BYTES;
@@ -118,6 +122,8 @@ pub struct Host<S: ShardStore> {
     memory: memory::Budget,
     /// The shard that the next poll begins with.
     next_shard: ShardId,
+    /// The last poll ended at [`FAN_OUT_A_POLL`]: the next one applies only what that one still could have.
+    interrupted: bool,
     shared: Shared,
     /// Effects while they are handed out: kept for its memory.
     leaving: Vec<Effect>,
@@ -147,6 +153,7 @@ impl<S: ShardStore> Host<S> {
             handover: Handover::default(),
             memory: memory::Budget::default(),
             next_shard: ShardId(0),
+            interrupted: false,
             shared: Shared::new(settings),
             leaving: Vec::new(),
         }
@@ -449,25 +456,7 @@ impl<S: ShardStore> Host<S> {
         self.serve_confirmed();
         self.recover();
         self.hand_out(out);
-        self.shared.apply_bytes = MAX_APPLY_BYTES;
-        for _ in 0..MAX_PASSES {
-            let mut dirty = std::mem::take(&mut self.dirty);
-            let mut next = self.next_shard;
-            while let Some(id) = dirty.range(next..).next().or(dirty.first()).copied() {
-                dirty.remove(&id);
-                next = ShardId(id.0.wrapping_add(1));
-                let applies = self.shared.apply_bytes > 0;
-                self.advance(id);
-                // Those behind it do all but apply, and begin the next time.
-                if applies && self.shared.apply_bytes == 0 {
-                    self.next_shard = next;
-                }
-            }
-            self.hand_out(out);
-            if self.dirty.is_empty() || self.shared.apply_bytes == 0 {
-                break;
-            }
-        }
+        self.advance_dirty(out);
     }
 
     fn recover(&mut self) {
@@ -482,6 +471,36 @@ impl<S: ShardStore> Host<S> {
             goes_on
         });
         (self.recovering, self.shared.apply_bytes) = (recovering, of_others);
+    }
+
+    fn advance_dirty(&mut self, out: &mut Vec<Effect>) {
+        if !std::mem::take(&mut self.interrupted) {
+            self.shared.apply_bytes = MAX_APPLY_BYTES;
+        }
+        self.shared.fanned_out = 0;
+        for _ in 0..MAX_PASSES {
+            let mut dirty = std::mem::take(&mut self.dirty);
+            let mut next = self.next_shard;
+            while let Some(id) = dirty.range(next..).next().or(dirty.first()).copied() {
+                if self.shared.fanned_out >= FAN_OUT_A_POLL && self.shared.apply_bytes > 0 {
+                    (self.interrupted, self.next_shard) = (true, id);
+                    self.dirty.append(&mut dirty);
+                    return self.hand_out(out);
+                }
+                dirty.remove(&id);
+                next = ShardId(id.0.wrapping_add(1));
+                let applies = self.shared.apply_bytes > 0;
+                self.advance(id);
+                // Those behind it do all but apply, and begin the next time.
+                if applies && self.shared.apply_bytes == 0 {
+                    self.next_shard = next;
+                }
+            }
+            self.hand_out(out);
+            if self.dirty.is_empty() || self.shared.apply_bytes == 0 {
+                break;
+            }
+        }
     }
 
     fn tick(&mut self, now_ms: u64) {

@@ -40,7 +40,15 @@ impl<S: ShardStore> Leading<'_, S> {
     /// Answers the reads that may be answered, and asks the others for those that came since.
     fn read_confirmed(&mut self, shared: &mut Shared) {
         let (shard, now_ms) = (self.copy.id, shared.now.mono_ms);
-        for request in self.leader.confirmed.take(self.copy.applied) {
+        let mut reads = self.leader.confirmed.take(self.copy.applied);
+        while let Some(read) = self.leader.sent_copies.release(now_ms) {
+            if self.copy.replica.is_alone() {
+                reads.push(read);
+            } else {
+                self.read_when_confirmed(shared, read);
+            }
+        }
+        for request in reads {
             match shared.confirmed.admit(ToShard { shard, request }, now_ms) {
                 Admitted::Now(to) => self.serve_read(shared, to.request),
                 Admitted::Later => {}

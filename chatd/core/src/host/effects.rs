@@ -48,6 +48,9 @@ impl<S: ShardStore> Leading<'_, S> {
         effects: Effects,
         waiter: Waiter,
     ) -> Result<(), Unreadable> {
+        if matches!(&item.command, Command::Deliver(it) if it.sent_copy_of().is_some()) {
+            self.leader.sent_copies.applied();
+        }
         for notice in effects.notices {
             self.notice(shared, item, notice);
         }

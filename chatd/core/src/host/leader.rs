@@ -14,7 +14,7 @@ use super::{
     accounts::Accounts, acks::Acks, confirmed::Confirmed, copy::ShardCopy, flushes::NextFlush,
     followers::Followers, incoming::Incoming, interface::HostSettings, outgoing::Outgoing,
     people::People, proposals::Proposals, queue::Waiter, relay::Relay, room::MAX_WAIT_MS,
-    shared::Shared,
+    sent_copies::SentCopies, shared::Shared,
 };
 use crate::{
     delivery::Delivery,
@@ -38,6 +38,7 @@ pub(super) struct Leader {
     pub(super) confirmed: Confirmed,
     pub(super) outgoing: Outgoing,
     pub(super) incoming: Incoming,
+    pub(super) sent_copies: SentCopies,
     pub(super) relay: Relay,
     pub(super) people: People,
     pub(super) followers: Followers,
@@ -94,6 +95,7 @@ impl Leader {
             self.proposals.due_ms(),
             self.acks.due_ms(settings),
             self.confirmed.due_ms(),
+            self.sent_copies.due_ms(),
             self.outgoing.due_ms(),
             self.relay.due_ms(),
             self.people.due_ms(),
@@ -147,14 +149,22 @@ impl Leader {
         let mut all: BTreeSet<_> = waiters.filter_map(|waiter| waiter.session()).collect();
         all.extend(self.delivery.sessions());
         all.extend(self.followers.sessions());
-        all.extend(self.confirmed.requests().map(Request::session));
+        all.extend(self.reads().map(Request::session));
         all
+    }
+
+    /// Those that wait.
+    fn reads(&self) -> impl Iterator<Item = &Request> {
+        self.confirmed.requests().chain(self.sent_copies.requests())
     }
 
     /// The shard has stopped, and no other copy of it can lead: whoever waits is told.
     pub(super) fn end(mut self, shared: &mut Shared, refusal: &Refusal) {
         for waiter in self.proposals.take_all() {
             shared.refuse_waiter(waiter, refusal.clone());
+        }
+        for read in self.reads() {
+            shared.refuse_request(read, refusal.clone());
         }
         for session in self.delivery.sessions() {
             shared.tell(session, ToSession::Close(refusal.clone()));

@@ -19,6 +19,9 @@ use crate::{
     store::{ShardStore, Unreadable},
 };
 
+/// A sent copy waits only so long for company if a second device is connected: the one that sent it has SENT.
+const WATCHED_MS: u64 = 2;
+
 impl<S: ShardStore> Leading<'_, S> {
     /// Streams as the state has them: all that is not confirmed leaves again.
     pub(super) fn load_outboxes(&mut self, shared: &Shared) -> Result<(), Unreadable> {
@@ -86,9 +89,18 @@ impl<S: ShardStore> Leading<'_, S> {
             let state = state.unwrap_or_default();
             self.leader.incoming.begin(from, &state);
         }
-        let proposals = &mut self.leader.proposals;
-        let propose = |deliver, body| proposals.push_own(deliver, body);
-        self.leader.incoming.arrive(from, items, propose);
+        let leader = &mut *self.leader;
+        leader.incoming.arrive(from, items, |deliver, body| {
+            let sender = deliver.sent_copy_of();
+            let is_queued = leader.proposals.push_own(deliver, body);
+            if let Some(sender) = sender.filter(|_| is_queued) {
+                leader.sent_copies.arrived(sender);
+                if leader.delivery.of_user(sender).len() > 1 {
+                    leader.proposals.hurry(shared.now.mono_ms + WATCHED_MS);
+                }
+            }
+            is_queued
+        });
         Ok(())
     }
 

@@ -4,8 +4,8 @@
 //! What somebody asks for goes before what comes by itself: copies of messages for other shards'
 //! groups, marks, confirmations. A quarter of each entry is for those, so that they never stop; and they
 //! leave room in the log for what is asked for next. An entry costs every copy of the shard far more than one more command
-//! in it: so marks, cursors and confirmations ride along with the next entry that cannot wait, or leave after
-//! [`RIDES_MS`].
+//! in it: so sent copies, marks, cursors and confirmations ride along with the next entry that cannot wait, or leave after
+//! [`RIDES_MS`]. They stand first in that entry, or an answer would be in an inbox before its question.
 
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -24,8 +24,13 @@ use crate::{
 
 /// Of an entry at least so much is for what comes by itself, if there is any.
 const OWN_PART: usize = 4;
-/// So long marks, cursors and confirmations wait for company.
-const RIDES_MS: u64 = 50;
+/// So long at most do commands wait for company.
+pub(super) const RIDES_MS: u64 = 50;
+/// They leave at multiples of this, so that those of many shards share a sync.
+const DEPARTURES_MS: u64 = 10;
+/// So many of them are company enough for each other, and so are bodies of so many bytes.
+const MAX_RIDERS: usize = 64;
+const MAX_RIDERS_BYTES: usize = 32 * 1024;
 /// Entries proposed and not applied at most. While the disk is slow the next entries
 /// grow instead.
 pub(super) const MAX_ENTRIES_IN_FLIGHT: usize = 8;
@@ -70,11 +75,20 @@ impl Proposals {
             body,
             waiter,
         };
-        if queued.waiter.session().is_some() || queued.begins() {
-            self.asked.push(queued)
+        self.queue_of(&queued).push(queued)
+    }
+
+    fn queue_of(&mut self, queued: &Queued) -> &mut Queue {
+        if queued.is_asked() {
+            &mut self.asked
         } else {
-            self.own.push(queued)
+            &mut self.own
         }
+    }
+
+    /// What waits for company leaves by then.
+    pub(super) fn hurry(&mut self, by_ms: u64) {
+        self.rides_until_ms = Some(self.rides_until_ms.map_or(by_ms, |until| until.min(by_ms)));
     }
 
     /// Adds a command that nobody waits for. False if the queue is full.
@@ -98,7 +112,10 @@ impl Proposals {
 
     /// Whether all that waits may do so for longer.
     fn rides(&self, now_ms: u64) -> bool {
-        let may_wait = self.asked.commands.is_empty() && self.own.urgent == 0;
+        let may_wait = self.asked.commands.is_empty()
+            && self.own.urgent == 0
+            && self.own.commands.len() < MAX_RIDERS
+            && self.own.bytes < MAX_RIDERS_BYTES;
         may_wait && self.rides_until_ms.is_some_and(|until| now_ms < until)
     }
 
@@ -138,7 +155,7 @@ impl Proposals {
             self.short_since_ms = None;
             self.rides_until_ms = None;
         } else {
-            self.rides_until_ms.get_or_insert(now.mono_ms + RIDES_MS);
+            self.hurry((now.mono_ms + RIDES_MS) / DEPARTURES_MS * DEPARTURES_MS);
         }
         // Also while nothing can be proposed: who is short must not look again at once, for ever.
         self.look_again_ms = now.mono_ms + RETRY_ROOM_MS;
@@ -153,8 +170,10 @@ impl Proposals {
         } else {
             entry_bytes / OWN_PART
         };
+        self.take_riders(&mut batch, &mut taken, own_bytes, room);
+        let riders = taken.len();
         let reserve = self.take_asked(&mut batch, &mut taken, entry_bytes - own_bytes, room);
-        let asked = taken.len();
+        let asked = taken.len() - riders;
         if !reserve {
             self.take_own(&mut batch, &mut taken, entry_bytes, room);
         }
@@ -173,11 +192,8 @@ impl Proposals {
             if is_planted!(ForgetsRefused) {
                 return 0;
             }
-            for queued in taken.drain(asked..).rev() {
-                self.own.put_back(queued);
-            }
             for queued in taken.into_iter().rev() {
-                self.asked.put_back(queued);
+                self.queue_of(&queued).put_back(queued);
             }
             self.short_since_ms.get_or_insert(now.mono_ms);
             return 0;
@@ -193,6 +209,32 @@ impl Proposals {
             waiters: taken.into_iter().map(|queued| queued.waiter).collect(),
         });
         count
+    }
+
+    /// What has waited for company, as far as it fits into so many bytes together with the first request: that one is
+    /// never left behind for it.
+    fn take_riders(
+        &mut self,
+        batch: &mut BatchBuilder,
+        taken: &mut Vec<Queued>,
+        most_bytes: usize,
+        room: &Room,
+    ) {
+        let Some(first) = self.asked.commands.front().filter(|it| !it.begins()) else {
+            return;
+        };
+        let first_bytes = batch.bytes_with(&first.command, &first.body);
+        while taken.len() < MAX_RIDERS
+            && let Some(next) = self.own.commands.front().filter(|it| it.rides())
+        {
+            let bytes = batch.bytes_with(&next.command, &next.body) + first_bytes;
+            if bytes > most_bytes || !room.fits_beside_requests(bytes) {
+                break;
+            }
+            let queued = self.own.pop().expect("it was looked at");
+            batch.push(&queued.command, &queued.body);
+            taken.push(queued);
+        }
     }
 
     /// As much of what was asked for as fits into an entry of so many bytes, or one command. True if
@@ -351,234 +393,4 @@ fn propose_entry<S: ShardStore>(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::message::Origin;
-    use crate::simulated::nth;
-    use crate::{
-        host::room::{EntryCost, LogRoom},
-        replica::Replica,
-        store::memory::MemoryStore,
-    };
-    use chat_wire::ids::{ReplicaId, ShardId};
-
-    fn waiter(req: u32) -> Waiter {
-        let session = nth(1);
-        Waiter::Request(Origin { session, req })
-    }
-
-    fn reqs(waiters: &[Waiter]) -> Vec<u32> {
-        let req = |waiter: &Waiter| match waiter {
-            Waiter::Request(origin) => Some(origin.req),
-            _ => None,
-        };
-        waiters.iter().filter_map(req).collect()
-    }
-
-    fn proposed(position: u64, term: u64, req: u32) -> Proposed {
-        Proposed {
-            position,
-            term,
-            waiters: vec![waiter(req)],
-        }
-    }
-
-    /// The only copy of a shard.
-    fn leads() -> ShardCopy<MemoryStore> {
-        let (shard, id) = (ShardId(1), ReplicaId(1));
-        let mut replica = Replica::new(shard, id, MemoryStore::new(id), 0).unwrap();
-        replica.campaign().unwrap();
-        ShardCopy::new(shard, replica)
-    }
-
-    #[test]
-    fn an_entry_answers_its_own_waiters_and_those_of_cut_entries_are_lost() {
-        let mut proposals = Proposals::default();
-        // The second was cut by another term's entry.
-        let in_flight = [proposed(5, 2, 1), proposed(6, 2, 2)];
-        proposals.in_flight = in_flight.into();
-        let mut lost = Vec::new();
-        assert!(reqs(&proposals.take(4, 2, &mut lost)).is_empty());
-        assert_eq!(reqs(&proposals.take(5, 2, &mut lost)), [1]);
-        assert!(lost.is_empty());
-        assert!(reqs(&proposals.take(6, 3, &mut lost)).is_empty());
-        assert_eq!(reqs(&lost), [2]);
-        assert!(proposals.in_flight.is_empty());
-    }
-
-    /// Raft takes no more than so much that is uncommitted. What it refused was dropped, and who
-    /// waited for it was told that the shard has another leader.
-    #[test]
-    fn what_raft_refuses_stays_queued_in_its_order() {
-        let (shard, id) = (ShardId(1), ReplicaId(1));
-        let mut replica = Replica::new(shard, id, MemoryStore::new(id), 0).unwrap();
-        replica.campaign().unwrap();
-        assert!(replica.is_leader());
-        let piece = Bytes::from(vec![7; 8 << 20]);
-        while replica.propose(piece.clone()).is_some() {}
-        let mut copy = ShardCopy::new(shard, replica);
-        let mut proposals = Proposals::default();
-        let cost = EntryCost {
-            overhead: 0,
-            block: 1,
-        };
-        let mut room = Room::new(cost);
-        for req in 1..=3 {
-            // Small enough to be in one entry together.
-            let body = Bytes::from(vec![7; 100]);
-            let flush = crate::command::Flush {};
-            assert!(proposals.push(flush, body, waiter(req)).is_ok());
-        }
-        let now = Now::default();
-        let count = proposals.propose(&mut copy, (now, 0), 8 << 20, &mut room);
-        assert_eq!((count, proposals.queued(), copy.unsent.bytes()), (0, 3, 0));
-        assert!(proposals.is_short() && proposals.in_flight.is_empty());
-        assert_eq!(reqs(&proposals.take_waiters()), [1, 2, 3]);
-        assert_eq!(proposals.asked.bytes, 0);
-    }
-
-    /// Sixty members of a large group wrote, and whoever wrote to anybody waited behind 16 MB of
-    /// copies for their group, in each shard, and was then told that the disk is too slow.
-    #[test]
-    fn what_was_asked_for_waited_behind_copies_for_a_group() {
-        let mut copy = leads();
-        let mut proposals = Proposals::default();
-        let flush = || crate::command::Flush {};
-        let body = Bytes::from(vec![7; 64 << 10]);
-        while proposals.push_own(flush(), body.clone()) {}
-        assert!(proposals.push(flush(), body, waiter(1)).is_ok());
-        let cost = EntryCost {
-            overhead: 0,
-            block: 1,
-        };
-        let mut room = Room::new(cost);
-        let now = (Now::default(), 0);
-        let count = proposals.propose(&mut copy, now, 512 << 10, &mut room);
-        // It goes first, and the rest of the entry is for what waited longer.
-        assert!(count > 5, "{count}");
-        assert_eq!(reqs(&proposals.take_waiters()), [1]);
-        assert_eq!(proposals.asked.commands.len(), 0);
-        // What is left of the room is for who asks next.
-        room.lend(LogRoom {
-            lent: 100 << 10,
-            free: u64::MAX,
-            capacity: 100 << 20,
-        });
-        assert_eq!(proposals.propose(&mut copy, now, 512 << 10, &mut room), 0);
-        let asked = proposals.push(flush(), Bytes::from(vec![7; 64 << 10]), waiter(2));
-        assert!(asked.is_ok());
-        assert_eq!(proposals.propose(&mut copy, now, 512 << 10, &mut room), 1);
-    }
-
-    /// Each mark and each confirmation was an entry, which every copy of the shard writes, syncs and applies.
-    #[test]
-    fn what_nobody_waits_for_took_entries_of_its_own() {
-        let mut copy = leads();
-        let mut room = Room::new(EntryCost {
-            overhead: 0,
-            block: 1,
-        });
-        let mut proposals = Proposals::default();
-        let mut propose = |proposals: &mut Proposals, mono_ms| {
-            let now = Now {
-                mono_ms,
-                ..Now::default()
-            };
-            proposals.propose(&mut copy, (now, 0), 512 << 10, &mut room)
-        };
-        let marks = crate::command::Marks::default;
-        assert!(proposals.push_own(marks(), Bytes::new()));
-        assert_eq!(propose(&mut proposals, 1_000), 0);
-        assert!(!proposals.has_more(1_000) && proposals.due_ms() == Some(1_000 + RIDES_MS));
-        // With what somebody asks for,
-        let flush = || crate::command::Flush {};
-        assert!(proposals.push(flush(), Bytes::new(), waiter(1)).is_ok());
-        assert!(proposals.has_more(1_010));
-        assert_eq!(propose(&mut proposals, 1_010), 2);
-        assert_eq!(proposals.due_ms(), None);
-        // alone when it has waited,
-        assert!(proposals.push_own(marks(), Bytes::new()));
-        assert_eq!(propose(&mut proposals, 2_000), 0);
-        assert!(proposals.push_own(marks(), Bytes::new()));
-        assert_eq!(propose(&mut proposals, 2_000 + RIDES_MS), 2);
-        // and with what cannot wait.
-        assert!(proposals.push_own(marks(), Bytes::new()));
-        assert!(proposals.push_own(flush(), Bytes::new()));
-        assert_eq!(propose(&mut proposals, 3_000), 2);
-    }
-
-    /// Small things of the shard's own went by, and the time for which the request had waited began anew each time.
-    #[test]
-    fn a_request_without_room_waited_for_as_long_as_anything_else_found_some() {
-        let mut copy = leads();
-        let mut room = Room::new(EntryCost {
-            overhead: 0,
-            block: 1,
-        });
-        let mut proposals = Proposals::default();
-        let flush = || crate::command::Flush {};
-        let body = Bytes::from(vec![7; 64 << 10]);
-        assert!(proposals.push(flush(), body, waiter(1)).is_ok());
-        for mono_ms in [1_000, 1_500, 2_000] {
-            room.lend(LogRoom {
-                lent: 32 << 10,
-                free: u64::MAX,
-                capacity: 1 << 20,
-            });
-            assert!(proposals.push_own(flush(), Bytes::new()));
-            let now = Now {
-                mono_ms,
-                ..Now::default()
-            };
-            let count = proposals.propose(&mut copy, (now, 0), 512 << 10, &mut room);
-            assert_eq!((count, proposals.short_since_ms()), (1, Some(1_000)));
-        }
-    }
-
-    #[test]
-    fn waiters_are_taken_once_and_what_is_in_flight_stays_there() {
-        let mut proposals = Proposals::default();
-        proposals.in_flight.push_back(proposed(5, 2, 1));
-        let flush = || crate::command::Flush {};
-        assert!(proposals.push_own(flush(), Bytes::from_static(b"own")));
-        let body = Bytes::from_static(b"asked for");
-        assert!(proposals.push(flush(), body, waiter(2)).is_ok());
-        assert_eq!(reqs(&proposals.take_waiters()), [1, 2]);
-        assert!(proposals.take_waiters().is_empty());
-        assert_eq!((proposals.queued(), proposals.own.bytes), (1, 3));
-        let mut lost = Vec::new();
-        let waiters = proposals.take(5, 2, &mut lost);
-        assert_eq!((waiters.len(), reqs(&waiters).len(), lost.len()), (1, 0, 0));
-    }
-
-    #[test]
-    fn when_leadership_is_gone_everybody_who_waits_is_told() {
-        let mut proposals = Proposals::default();
-        proposals.in_flight.push_back(proposed(5, 2, 1));
-        assert!(proposals.push_own(crate::command::Flush {}, Bytes::new()));
-        assert!(
-            proposals
-                .push(crate::command::Flush {}, Bytes::new(), waiter(2))
-                .is_ok()
-        );
-        assert_eq!(reqs(&proposals.take_all()), [1, 2]);
-        assert_eq!(proposals.queued(), 0);
-    }
-
-    /// Entries of an outbox are applied in their order only.
-    #[test]
-    fn what_raft_refuses_and_nobody_waits_for_keeps_its_order_too() {
-        let mut copy = leads();
-        let piece = Bytes::from(vec![7; 8 << 20]);
-        while copy.replica.propose(piece.clone()).is_some() {}
-        let mut proposals = Proposals::default();
-        for number in 1..=3 {
-            assert!(proposals.push_own(crate::command::Flush {}, Bytes::from(vec![number; 100])));
-        }
-        let mut room = Room::new(crate::host::ENTRY_COST);
-        let now = (Now::default(), 0);
-        assert_eq!(proposals.propose(&mut copy, now, 8 << 20, &mut room), 0);
-        let queued = proposals.own.commands.iter();
-        assert!(queued.map(|queued| queued.body[0]).eq(1..=3));
-    }
-}
+mod tests;

@@ -64,15 +64,21 @@ impl Queued {
         )
     }
 
-    /// Whether it may wait for company. Not the copy of a message for its sender: an answer would be there before it.
-    const fn rides(&self) -> bool {
-        matches!(
-            self.command,
+    /// Whether it goes before what comes by itself.
+    pub(super) fn is_asked(&self) -> bool {
+        self.waiter.session().is_some() || self.begins()
+    }
+
+    /// Whether it may wait for company.
+    pub(super) fn rides(&self) -> bool {
+        match &self.command {
             Command::Acks(_)
-                | Command::Marks(_)
-                | Command::MarksConfirm(_)
-                | Command::OutboxConfirm(_)
-        )
+            | Command::Marks(_)
+            | Command::MarksConfirm(_)
+            | Command::OutboxConfirm(_) => true,
+            Command::Deliver(deliver) => deliver.sent_copy_of().is_some(),
+            _ => false,
+        }
     }
 }
 

@@ -56,7 +56,10 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.leader.delivery.credit(now_ms, session, events);
             }
             read @ (Request::Read { .. } | Request::ReadGroup { .. }) => {
-                self.read_as_leader(shared, read)
+                match self.leader.sent_copies.hold(shared.now.mono_ms, read) {
+                    Some(read) => self.read_as_leader(shared, read),
+                    None => self.leader.proposals.hurry(shared.now.mono_ms),
+                }
             }
             Request::PresenceSubscribe {
                 origin,
@@ -130,7 +133,13 @@ impl<S: ShardStore> Leading<'_, S> {
             shared.refuse_request(&read, refusal);
         } else if self.copy.replica.is_alone() || is_planted!(ReadsUnasked) {
             self.serve_read(shared, read);
-        } else if let Err(read) = self.leader.confirmed.push(read) {
+        } else {
+            self.read_when_confirmed(shared, read);
+        }
+    }
+
+    pub(super) fn read_when_confirmed(&mut self, shared: &mut Shared, read: Request) {
+        if let Err(read) = self.leader.confirmed.push(read) {
             shared.refuse_request(&read, too_many_reads());
         }
     }

@@ -44,6 +44,8 @@ pub(super) struct Shared {
     pub(super) room: Room,
     /// What may still be applied in this poll.
     pub(super) apply_bytes: usize,
+    /// Sessions that were given a group's message in this poll.
+    pub(super) fanned_out: usize,
     pub(super) trail: Arc<Trail>,
     pub(super) cold_reads: ColdReads,
     /// Reads that a majority has confirmed. Their first turn only put them into a round: they take another to be done.
@@ -68,6 +70,7 @@ impl Shared {
             disk_full: false,
             better_not_lead: false,
             finishing: false,
+            fanned_out: 0,
             apply_bytes: 0,
             trail: Arc::default(),
             cold_reads: ColdReads::default(),
@@ -103,6 +106,8 @@ impl Shared {
     pub(super) fn tell(&mut self, session: SessionId, message: ToSession) {
         if let ToSession::Events(events) = &message {
             self.counters.delivered += events.len() as u64;
+            self.fanned_out +=
+                usize::from(events.first().is_some_and(|it| it.header.group_seq > 0));
             self.count_for_link(session.node, events);
         }
         self.effects.push(Effect::ToSession { session, message });

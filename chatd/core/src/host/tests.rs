@@ -11,6 +11,7 @@ mod groups;
 mod neighbours;
 mod people;
 mod recovery;
+mod riders;
 mod room;
 mod turns;
 

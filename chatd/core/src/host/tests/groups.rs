@@ -425,3 +425,23 @@ fn who_followed_a_group_and_was_told_to_ask_again_follows_it_still() {
     node.run(100);
     assert_eq!(node.host.followers(shard), 0);
 }
+
+#[test]
+fn the_first_members_of_a_large_group_waited_until_all_shards_had_applied_its_message() {
+    let mut node = Node::new(16, 3);
+    let names: Vec<_> = (0..100).map(|number| format!("member{number}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let sessions: Vec<_> = names.iter().map(|it| node.attach(it, 1, None)).collect();
+    let group = group_of(&mut node, sessions[0], 1, &names[1..]).group;
+    node.run(1_000);
+    say(&mut node, sessions[1], 1, group, "hello");
+    let have = |node: &Node| {
+        sessions
+            .iter()
+            .filter(|it| node.texts(**it) == ["hello"])
+            .count()
+    };
+    node.run_until(100, |node| have(node) > 0);
+    assert!(have(&node) < 50, "{}", have(&node));
+    node.run_until(10, |node| have(node) == 100);
+}

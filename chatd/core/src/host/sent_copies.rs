@@ -1,0 +1,75 @@
+//! Sent copies between their arrival and their sender's inbox, and reads that wait for them.
+//!
+//! A sent copy [rides along](super::proposals). Whoever reads right after SENT expects to find it, so such a read
+//! waits until the copies that came before it are applied; but not for a disk that is full or hangs.
+
+use std::collections::VecDeque;
+
+use chat_wire::ids::UserId;
+
+use crate::message::Request;
+
+/// Reads of a shard that wait; one more is served as things are.
+const MAX_HELD: usize = 256;
+/// So is one that has waited for so long.
+pub(super) const HELD_MS: u64 = 200;
+
+#[derive(Debug)]
+struct Held {
+    /// How many copies are applied when its last one is.
+    behind: u64,
+    until_ms: u64,
+    read: Request,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct SentCopies {
+    /// In the order of the log. Bounded by the leader's queue and its entries in flight.
+    senders: VecDeque<UserId>,
+    applied: u64,
+    held: VecDeque<Held>,
+}
+
+impl SentCopies {
+    /// One was queued.
+    pub(super) fn arrived(&mut self, sender: UserId) {
+        self.senders.push_back(sender);
+    }
+
+    /// The oldest one was applied, whatever came of it.
+    pub(super) fn applied(&mut self) {
+        self.senders.pop_front();
+        self.applied += 1;
+    }
+
+    /// Keeps a read that has to wait, and gives any other back.
+    pub(super) fn hold(&mut self, now_ms: u64, read: Request) -> Option<Request> {
+        if let Request::Read { user, .. } = read
+            && self.held.len() < MAX_HELD
+            && let Some(last) = self.senders.iter().rposition(|sender| *sender == user)
+        {
+            self.held.push_back(Held {
+                behind: self.applied + last as u64 + 1,
+                until_ms: now_ms + HELD_MS,
+                read,
+            });
+            return None;
+        }
+        Some(read)
+    }
+
+    /// The next read that waits no more.
+    pub(super) fn release(&mut self, now_ms: u64) -> Option<Request> {
+        let is_free = |held: &mut Held| held.behind <= self.applied || held.until_ms <= now_ms;
+        Some(self.held.pop_front_if(is_free)?.read)
+    }
+
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        Some(self.held.front()?.until_ms)
+    }
+
+    pub(super) fn requests(&self) -> impl Iterator<Item = &Request> {
+        self.held.iter().map(|held| &held.read)
+    }
+}
