@@ -610,7 +610,8 @@ impl Parts {
             ),
         });
 
-        let (log_sender, log_queue) = bounded(bounds.log);
+        // What is said again fills one half at most: while solo, the log thread would wait for itself.
+        let (log_sender, log_queue) = bounded(2 * bounds.log);
         let (flusher, flusher_queue) = bounded(bounds.flusher);
         let (pool, pool_queue) = bounded(bounds.preparer);
         let (readers, readers_queue) = bounded(bounds.readers);

@@ -222,6 +222,9 @@ impl Thread {
                     self.shared.peers.say(node, &ToNode::Segments(shard, said));
                 }
                 FromWorker::Led(shard, term) => self.shared.peers.led_here(shard, term),
+                // One for each wish of the log, and those pile up while a thread is held up. It is said again.
+                FromWorker::Log(ToLog::NoLeader(_)) if self.log.len() >= self.shared.bounds.log => {
+                }
                 FromWorker::Log(to) => {
                     // The log thread ends first only when it has failed; then this one does too.
                     if !self.shared.send_to_log(&self.log, to) {

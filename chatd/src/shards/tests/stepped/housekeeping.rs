@@ -554,3 +554,18 @@ fn a_flush_that_is_asked_for_twice_is_done_once() {
     let files = node.disk.files().into_iter();
     assert_eq!(files.filter(|file| file.starts_with(&prefix)).count(), 1);
 }
+
+/// Wishes for flushes had piled up. It answered each in a shard thread's place, until its queue was full.
+#[test]
+fn the_log_thread_waited_for_room_in_its_own_queue() {
+    let mut node = Stepped::new(6);
+    let thread = &mut node.parts.threads[0];
+    let store = thread.worker.host().store(ShardId(0)).unwrap();
+    let (key, places) = (store.shard().key(), thread.log.capacity().unwrap());
+    for _ in 0..places {
+        let said = chat_node::worker::FromWorker::Log(ToLog::NoLeader(key));
+        thread.said.push(said);
+        thread.step(node.now);
+        assert!(!thread.log.is_full());
+    }
+}
