@@ -124,6 +124,8 @@ pub struct Host<S: ShardStore> {
     next_shard: ShardId,
     /// The last poll ended at [`FAN_OUT_A_POLL`]: the next one applies only what that one still could have.
     interrupted: bool,
+    /// And it did not come round to the first shard: users have no new turns, which those behind would wait for.
+    keeps_turns: bool,
     shared: Shared,
     /// Effects while they are handed out: kept for its memory.
     leaving: Vec<Effect>,
@@ -154,6 +156,7 @@ impl<S: ShardStore> Host<S> {
             memory: memory::Budget::default(),
             next_shard: ShardId(0),
             interrupted: false,
+            keeps_turns: false,
             shared: Shared::new(settings),
             leaving: Vec::new(),
         }
@@ -363,7 +366,6 @@ impl<S: ShardStore> Host<S> {
 
     /// Confirmed reads that have waited for their turn.
     fn serve_confirmed(&mut self) {
-        self.shared.confirmed.begin_pass();
         while let Some(to) = self.shared.confirmed.next(self.shared.now.mono_ms) {
             if !self.leads(to.shard) {
                 self.shared.not_led(to.shard, &to.request);
@@ -449,7 +451,10 @@ impl<S: ShardStore> Host<S> {
             self.dirty.insert(due);
         }
         self.next_waiting();
-        self.turns.begin_pass();
+        if !std::mem::take(&mut self.keeps_turns) {
+            self.turns.begin_pass();
+            self.shared.confirmed.begin_pass();
+        }
         while let Some(to) = self.turns.next(now.mono_ms) {
             self.serve(to);
         }
@@ -483,6 +488,7 @@ impl<S: ShardStore> Host<S> {
             let mut next = self.next_shard;
             while let Some(id) = dirty.range(next..).next().or(dirty.first()).copied() {
                 if self.shared.fanned_out >= FAN_OUT_A_POLL && self.shared.apply_bytes > 0 {
+                    self.keeps_turns = id > self.next_shard;
                     (self.interrupted, self.next_shard) = (true, id);
                     self.dirty.append(&mut dirty);
                     return self.hand_out(out);
