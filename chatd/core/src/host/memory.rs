@@ -27,10 +27,12 @@ pub(super) struct Held {
     leads: bool,
 }
 
-/// Shards that have stopped do not count: the others could not make up for them.
+/// Shards that have stopped do not count: the others could not make up for them. Nor do those that stand before a
+/// flush and wait for the disk: one more would free nothing here, and be a tiny segment on every copy.
 pub(super) fn held<S: ShardStore>(shards: &BTreeMap<ShardId, Shard<S>>) -> Vec<Held> {
     let running = shards.values().filter(|it| it.copy.stopped.is_none());
     running
+        .filter(|it| !it.copy.flushes.is_blocked())
         .map(|it| Held {
             bytes: it.copy.replica.store().held_bytes(it.copy.applied),
             shard: it.copy.id,

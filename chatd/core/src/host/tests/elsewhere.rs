@@ -684,3 +684,11 @@ fn a_disk_that_is_always_busy_does_not_hang_while_it_writes() {
         assert_eq!(may, may_lead);
     }
 }
+
+#[test]
+fn a_follower_that_could_not_write_its_flushes_asked_for_one_more_each_second() {
+    let (mut shard, _) = one_of_three();
+    shard.copy.flushes.block();
+    let shards = std::collections::BTreeMap::from([(shard.copy.id, shard)]);
+    assert!(crate::host::memory::held(&shards).is_empty());
+}
