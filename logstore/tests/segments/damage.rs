@@ -317,3 +317,25 @@ fn looking_into_a_file_gives_its_rows_its_blocks_and_its_inboxes() {
     assert_eq!(found, [(1, 3, 1), (2, 3, 1), (3, 3, 1)]);
     assert_eq!(inboxes[0].sequences, [(32, 1, 1, 1)]);
 }
+
+#[test]
+fn a_roster_in_a_damaged_segment_is_not_taken_for_empty() {
+    let mut rig = Rig::new(SegmentOptions::default());
+    let key = |member| Key::posting(0, 120, 7, member);
+    rig.put(vec![(key(1), vec![1], None)], &[]);
+    rig.freeze_and_flush();
+    let (path, flushed) = (segment_path(&rig.disk), rig.shard.flushed());
+    let mut errors = 0;
+    for at in 0..rig.disk.bytes(&path).unwrap().len() {
+        let disk = rig.disk.duplicate();
+        disk.flip(&path, at, 1).unwrap();
+        let (log, files) = (LogIndex::new(), files(&disk, 0, 4));
+        if let Ok(shard) = Shard::open(KEY, log, flushed, &rig.segments, &files, rig.options) {
+            match shard.range(&key(0), &key(9), Direction::Rising, 9) {
+                Ok(rows) => assert_eq!(rows.len(), 1, "byte {at}"),
+                Err(_) => errors += 1,
+            }
+        }
+    }
+    assert!(errors > 0);
+}

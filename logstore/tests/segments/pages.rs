@@ -211,3 +211,29 @@ fn the_roster_of_a_group_was_sought_in_every_segment() {
         assert_eq!(asked.len(), segments, "group {group}");
     }
 }
+
+#[test]
+fn the_newest_posting_is_found_behind_any_number_of_blocks_of_groups() {
+    for inboxes in [1_000, 20_000] {
+        let mut rig = Rig::new(SegmentOptions::default());
+        let key = |inbox| Key::posting(inbox, INCOMING, 1, inbox);
+        rig.put(
+            (1..=inboxes)
+                .map(|it| (key(it), vec![0; 8], None))
+                .collect(),
+            &[],
+        );
+        rig.freeze_and_flush();
+        assert!(rig.shard.get(&key(inboxes)).unwrap().is_some(), "{inboxes}");
+    }
+}
+
+#[test]
+fn a_range_over_several_prefixes_is_not_judged_by_its_first() {
+    let mut rig = Rig::new(SegmentOptions::default());
+    let key = |group| Key::posting(0, 120, group, 1);
+    rig.put(vec![(key(2), vec![1], None)], &[]);
+    rig.freeze_and_flush();
+    let rows = rig.shard.range(&key(1), &key(3), Direction::Rising, 9);
+    assert_eq!(rows.unwrap().len(), 1);
+}

@@ -73,3 +73,50 @@ impl SentCopies {
         self.held.iter().map(|held| &held.read)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        message::{Origin, Read},
+        simulated::nth,
+    };
+
+    fn is_held(copies: &mut SentCopies, user: u64) -> bool {
+        let read = Request::Read {
+            origin: Origin {
+                session: nth(user),
+                req: 1,
+            },
+            user: UserId(user),
+            read: Read::Conversations {
+                cursor: bytes::Bytes::new(),
+                limit: 1,
+            },
+        };
+        copies.hold(0, read).is_none()
+    }
+
+    #[test]
+    fn a_read_waits_for_the_last_copy_of_its_user_and_for_no_later_one() {
+        let mut copies = SentCopies::default();
+        for sender in [3, 1, 2, 1, 2] {
+            copies.arrived(UserId(sender));
+        }
+        copies.applied();
+        assert!(!is_held(&mut copies, 3) && is_held(&mut copies, 1));
+        for _ in 0..3 {
+            assert!(copies.release(0).is_none());
+            copies.applied();
+        }
+        assert!(copies.release(0).is_some());
+    }
+
+    #[test]
+    fn only_so_many_reads_wait_for_copies() {
+        let mut copies = SentCopies::default();
+        copies.arrived(UserId(1));
+        assert!((0..MAX_HELD).all(|_| is_held(&mut copies, 1)));
+        assert!(!is_held(&mut copies, 1));
+    }
+}

@@ -229,3 +229,64 @@ fn what_raft_refuses_and_nobody_waits_for_keeps_its_order_too() {
     let queued = proposals.own.commands.iter();
     assert!(queued.map(|queued| queued.body[0]).eq(1..=3));
 }
+
+/// So many that may wait for company, each with a body of so many bytes.
+fn riders(count: usize, bytes: usize) -> Proposals {
+    let mut proposals = Proposals::default();
+    for _ in 0..count {
+        assert!(proposals.push_own(crate::command::Marks::default(), vec![7; bytes].into()));
+    }
+    proposals
+}
+
+/// The commands of the next entry, with so much room in the log.
+fn next_entry(proposals: &mut Proposals, entry_bytes: usize, lent: u64) -> u32 {
+    let mut room = Room::new(EntryCost {
+        overhead: 0,
+        block: 1,
+    });
+    room.lend(LogRoom {
+        lent,
+        free: u64::MAX,
+        capacity: 100 << 20,
+    });
+    proposals.propose(&mut leads(), (Now::default(), 0), entry_bytes, &mut room)
+}
+
+#[test]
+fn riders_that_are_many_or_long_do_not_wait() {
+    for (count, bytes, waits) in [
+        (MAX_RIDERS - 1, 0, true),
+        (MAX_RIDERS, 0, false),
+        (1, MAX_RIDERS_BYTES - 1, true),
+        (1, MAX_RIDERS_BYTES, false),
+    ] {
+        let left = next_entry(&mut riders(count, bytes), 1 << 20, 1 << 20);
+        assert_eq!(left == 0, waits, "{count} of {bytes} bytes");
+    }
+}
+
+#[test]
+fn riders_take_neither_the_entry_nor_the_room_of_the_first_request() {
+    for (entry_bytes, lent) in [(64 << 10, 1 << 20), (1 << 20, 64 << 10)] {
+        let mut proposals = riders(1, 10 << 10);
+        let body = Bytes::from(vec![7; 60 << 10]);
+        assert!(
+            proposals
+                .push(crate::command::Flush {}, body, waiter(1))
+                .is_ok()
+        );
+        assert_eq!(next_entry(&mut proposals, entry_bytes, lent), 1);
+        assert_eq!(reqs(&proposals.in_flight[0].waiters), [1]);
+    }
+}
+
+/// Before its settings a shard refuses them.
+#[test]
+fn riders_stay_behind_what_a_shard_begins_with() {
+    let mut proposals = riders(1, 0);
+    let settings = crate::command::Settings::default();
+    assert!(proposals.push(settings, Bytes::new(), waiter(1)).is_ok());
+    assert_eq!(next_entry(&mut proposals, 1 << 20, 1 << 20), 2);
+    assert_eq!(reqs(&proposals.in_flight[0].waiters[..1]), [1]);
+}

@@ -685,6 +685,52 @@ fn a_disk_that_is_always_busy_does_not_hang_while_it_writes() {
     }
 }
 
+/// A leader that is cut off, and a read there that waits for a sent copy.
+fn with_a_held_read() -> OneOfThree {
+    let mut leads = OneOfThree::leads();
+    leads.is_cut_off = true;
+    let (shard, user) = (ShardId(0), UserId(1));
+    let leader = leads.host.shards.get_mut(&shard).unwrap().leader.as_mut();
+    leader.unwrap().sent_copies.arrived(user);
+    let request = Request::Read {
+        origin: Origin {
+            session: nth(1),
+            req: 1,
+        },
+        user,
+        read: Read::Conversations {
+            cursor: Bytes::new(),
+            limit: 1,
+        },
+    };
+    let asks = ToHost::Session(ToShard { shard, request });
+    leads.host.step(leads.now, asks);
+    assert_eq!(leads.run(20), []);
+    leads
+}
+
+#[test]
+fn a_read_that_has_waited_for_a_copy_still_needs_a_majority() {
+    let mut leads = with_a_held_read();
+    assert_eq!(leads.run(480), []);
+    leads.is_cut_off = false;
+    let said = leads.run(1_000);
+    assert!(
+        matches!(said[..], [ToSession::Answer { req: 1, .. }]),
+        "{said:?}"
+    );
+}
+
+#[test]
+fn a_read_that_waits_for_a_copy_hears_that_another_one_leads() {
+    let mut leads = with_a_held_read();
+    // A heartbeat of a later term.
+    let message = Box::new(says((5, 9), [0; 3], &Bytes::new(), Vec::new()));
+    let shard = ShardId(0);
+    leads.host.step(leads.now, ToHost::Peer { shard, message });
+    assert_eq!(leads.run(100), [ToSession::NotLed(shard)]);
+}
+
 #[test]
 fn a_follower_that_could_not_write_its_flushes_asked_for_one_more_each_second() {
     let (mut shard, _) = one_of_three();

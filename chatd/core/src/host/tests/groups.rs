@@ -445,3 +445,20 @@ fn the_first_members_of_a_large_group_waited_until_all_shards_had_applied_its_me
     assert!(have(&node) < 50, "{}", have(&node));
     node.run_until(10, |node| have(node) == 100);
 }
+
+#[test]
+fn a_poll_that_a_fan_out_ended_goes_on_where_it_was_with_what_it_had_left() {
+    let mut node = Node::new(16, 3);
+    let names: Vec<_> = (0..100).map(|number| format!("member{number}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let sessions: Vec<_> = names.iter().map(|it| node.attach(it, 1, None)).collect();
+    let group = group_of(&mut node, sessions[0], 1, &names[1..]).group;
+    node.run(1_000);
+    say(&mut node, sessions[1], 1, group, "hello");
+    let began_with = node.host.next_shard;
+    node.run_until(100, |node| node.host.interrupted);
+    assert_ne!(node.host.next_shard, began_with);
+    node.host.shared.apply_bytes = 10_000;
+    node.host.poll(node.now, &mut Vec::new());
+    assert!(node.host.shared.apply_bytes < 10_000);
+}

@@ -633,3 +633,14 @@ fn each_shard_has_an_incarnation_of_its_own() {
     assert_eq!(all.len(), 9);
     assert!(!all.contains(&0));
 }
+
+#[test]
+fn a_shard_that_has_stopped_takes_nothing_of_the_budget_of_memory() {
+    let mut node = Node::new(2, 1);
+    let counted = |node: &Node| crate::host::memory::held(&node.host.shards).len();
+    let before = counted(&node);
+    let (shard, reason) = (node.shard_of("ann"), "a test says so".into());
+    node.host
+        .step(node.now, ToHost::CannotFlush { shard, reason });
+    assert_eq!(counted(&node), before - 1);
+}

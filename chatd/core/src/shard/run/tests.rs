@@ -161,3 +161,14 @@ fn an_unreadable_row_is_an_error_and_not_absent() {
     let flush = crate::command::Flush {}.into();
     assert!(entry.step(&context, &flush).is_err());
 }
+
+#[test]
+fn a_row_that_a_run_deletes_is_absent_in_the_cache() {
+    let (store, key) = (store(vec![]), keys::head(InboxKey(1)));
+    let mut cache = Cache::new(8);
+    cache.put(&key, Some(b"x"));
+    let mut run = Run::new(&store, &mut cache);
+    run.over.get_mut().written.push(Write { key, value: None });
+    assert_eq!(run.finish().len(), 1);
+    assert_eq!(cache.get(&key), Some(None));
+}
