@@ -231,5 +231,18 @@ impl<S: ShardStore> Over<'_, S> {
     }
 }
 
+/// What one command does over a store.
+#[cfg(test)]
+pub(crate) fn one(
+    context: &Context<'_>,
+    command: &Command,
+    store: &impl ShardStore,
+) -> Result<(Effects, Vec<Write>), Unreadable> {
+    let mut cache = Cache::new(1);
+    let mut run = Run::new(store, &mut cache);
+    let effects = run.step(context, command)?;
+    Ok((effects, run.finish()))
+}
+
 #[cfg(test)]
 mod tests;

@@ -67,18 +67,5 @@ fn attempt(shard: &View<'_>, command: &Command, changes: &mut Changes) -> Steppe
     }
 }
 
-/// What one command does over a store.
-#[cfg(test)]
-pub(crate) fn run(
-    context: &super::effects::Context<'_>,
-    command: &Command,
-    store: &impl crate::store::ShardStore,
-) -> Result<(super::effects::Effects, Vec<crate::store::Write>), Unreadable> {
-    let mut cache = super::run::Cache::new(1);
-    let mut run = super::run::Run::new(store, &mut cache);
-    let effects = run.step(context, command)?;
-    Ok((effects, run.finish()))
-}
-
 #[cfg(test)]
 mod tests;

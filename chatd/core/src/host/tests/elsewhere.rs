@@ -735,6 +735,6 @@ fn a_read_that_waits_for_a_copy_hears_that_another_one_leads() {
 fn a_follower_that_could_not_write_its_flushes_asked_for_one_more_each_second() {
     let (mut shard, _) = one_of_three();
     shard.copy.flushes.block();
-    let shards = std::collections::BTreeMap::from([(shard.copy.id, shard)]);
+    let shards = BTreeMap::from([(shard.copy.id, shard)]);
     assert!(crate::host::memory::held(&shards).is_empty());
 }

@@ -73,7 +73,7 @@ fn an_entry_of_an_unknown_kind_stops_the_shard() {
         body_offset: 0,
         body: &Bytes::new(),
     };
-    let stopped = crate::shard::step::run(&context, &deliver.into(), store);
+    let stopped = crate::shard::run::one(&context, &deliver.into(), store);
     assert!(matches!(stopped, Err(Unreadable(why)) if why.contains("newer version")));
     world.send(&person("alice"), &person("bob"), "x");
 }

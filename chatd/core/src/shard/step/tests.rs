@@ -1,4 +1,5 @@
 use super::*;
+use crate::shard::run;
 use crate::{
     command,
     shard::{
@@ -30,7 +31,7 @@ fn stepped(
         body_offset: 0,
         body,
     };
-    run(&context, command, store).unwrap()
+    run::one(&context, command, store).unwrap()
 }
 
 fn a_send(world: &mut World) -> (Command, ShardId) {
@@ -89,7 +90,7 @@ fn a_row_that_holds_no_value_of_its_family_stops_the_shard() {
         body_offset: 0,
         body: &message("x"),
     };
-    assert!(run(&context, &send, store).is_err());
+    assert!(run::one(&context, &send, store).is_err());
 }
 
 #[test]
