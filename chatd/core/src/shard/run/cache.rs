@@ -5,17 +5,23 @@ use smallvec::SmallVec;
 
 use crate::{shard::keys, store::Key};
 
+const FIRST_SLOTS: usize = 64;
+/// Evictions a slot before it grows: rows that are used once, as those of an idle session, are not worth a slot each.
+const EVICTIONS_TO_GROW: usize = 4;
+
 /// Heads and the other values that change with each message stand in their slots.
 type Cached = SmallVec<[u8; 23]>;
 
 /// Small rows of one shard that were read or written lately: heads, profiles,
-/// settings, groups. Its slots double when two rows need the same one; at their bound the newer row takes it.
+/// settings, groups. Of two rows that need the same slot the newer takes it, and the slots double when that keeps happening.
 /// It must be made anew whenever the store changes by anything but applying
 /// [`super::Run::finish`]'s writes.
 #[derive(Clone, Debug)]
 pub(crate) struct Cache {
     slots: Vec<Option<(Key, Option<Cached>)>>,
     most_slots: usize,
+    /// Since it grew last.
+    evictions: usize,
 }
 
 impl Cache {
@@ -23,8 +29,9 @@ impl Cache {
     #[must_use]
     pub(crate) fn new(slots: usize) -> Self {
         Self {
-            slots: vec![None],
+            slots: vec![None; slots.next_power_of_two().min(FIRST_SLOTS)],
             most_slots: slots,
+            evictions: 0,
         }
     }
 
@@ -44,7 +51,8 @@ impl Cache {
             let is_taken = self.slots[slot]
                 .as_ref()
                 .is_some_and(|(other, _)| other != key);
-            if is_taken && self.slots.len() < self.most_slots {
+            self.evictions += usize::from(is_taken && self.slots.len() < self.most_slots);
+            if self.evictions > EVICTIONS_TO_GROW * self.slots.len() {
                 self.grow();
                 slot = self.slot(key);
             }
@@ -53,6 +61,7 @@ impl Cache {
     }
 
     fn grow(&mut self) {
+        self.evictions = 0;
         let doubled = vec![None; self.slots.len() * 2];
         for row in std::mem::replace(&mut self.slots, doubled)
             .into_iter()
@@ -101,14 +110,26 @@ mod tests {
     use super::*;
     use chat_wire::ids::InboxKey;
 
+    /// Each collision doubled the slots, which so grew with the square of the rows.
     #[test]
-    fn few_rows_take_few_slots_and_stay_when_it_grows() {
+    fn the_rows_of_an_idle_session_took_nine_kilobytes_of_slots() {
         let mut cache = Cache::new(4096);
-        let heads = [0, 0, 1, 1, 2, 3].map(|n| keys::head(InboxKey(n)));
-        for head in &heads {
-            cache.put(head, None);
+        for number in 0..200 {
+            cache.put(&keys::head(InboxKey(mix64(number))), None);
         }
-        assert_eq!(cache.slots.len(), 4);
-        assert!(heads.iter().all(|head| cache.get(head).is_some()));
+        assert_eq!(cache.slots.len(), FIRST_SLOTS);
+    }
+
+    #[test]
+    fn rows_that_keep_evicting_each_other_make_it_grow_up_to_its_bound() {
+        let heads = [0, 128].map(|number| keys::head(InboxKey(number)));
+        for (most, slots, kept) in [(4096, 256, 2), (128, 128, 1)] {
+            let mut cache = Cache::new(most);
+            for head in heads.iter().cycle().take(10_000) {
+                cache.put(head, None);
+            }
+            let cached = heads.iter().filter(|head| cache.get(head).is_some());
+            assert_eq!((cache.slots.len(), cached.count()), (slots, kept));
+        }
     }
 }
