@@ -34,6 +34,17 @@ pub(super) fn group_of(
     state(node.wait(session, req))
 }
 
+/// A group of 100 over 16 shards, all attached and at rest.
+pub(super) fn hundred_online() -> (Node, Vec<SessionId>, u64) {
+    let mut node = Node::new(16, 3);
+    let names: Vec<_> = (0..100).map(|number| format!("member{number}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    let sessions: Vec<_> = names.iter().map(|it| node.attach(it, 1, None)).collect();
+    let group = group_of(&mut node, sessions[0], 1, &names[1..]).group;
+    node.run(1_000);
+    (node, sessions, group)
+}
+
 pub(super) fn say(node: &mut Node, session: SessionId, req: u32, group: u64, text: &str) {
     let send = Node::send_of(node.id(), To::Group(group), text);
     node.frame(session, req, Body::Send(send));
@@ -428,12 +439,7 @@ fn who_followed_a_group_and_was_told_to_ask_again_follows_it_still() {
 
 #[test]
 fn the_first_members_of_a_large_group_waited_until_all_shards_had_applied_its_message() {
-    let mut node = Node::new(16, 3);
-    let names: Vec<_> = (0..100).map(|number| format!("member{number}")).collect();
-    let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let sessions: Vec<_> = names.iter().map(|it| node.attach(it, 1, None)).collect();
-    let group = group_of(&mut node, sessions[0], 1, &names[1..]).group;
-    node.run(1_000);
+    let (mut node, sessions, group) = hundred_online();
     say(&mut node, sessions[1], 1, group, "hello");
     let have = |node: &Node| {
         sessions
@@ -448,12 +454,7 @@ fn the_first_members_of_a_large_group_waited_until_all_shards_had_applied_its_me
 
 #[test]
 fn a_poll_that_a_fan_out_ended_goes_on_where_it_was_with_what_it_had_left() {
-    let mut node = Node::new(16, 3);
-    let names: Vec<_> = (0..100).map(|number| format!("member{number}")).collect();
-    let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let sessions: Vec<_> = names.iter().map(|it| node.attach(it, 1, None)).collect();
-    let group = group_of(&mut node, sessions[0], 1, &names[1..]).group;
-    node.run(1_000);
+    let (mut node, sessions, group) = hundred_online();
     say(&mut node, sessions[1], 1, group, "hello");
     let began_with = node.host.next_shard;
     node.run_until(100, |node| node.host.interrupted);

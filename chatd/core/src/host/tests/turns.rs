@@ -348,13 +348,8 @@ fn a_change_that_was_asked_for_is_made_although_its_session_has_ended() {
 /// Who wrote to a shard behind waited for all of those passes.
 #[test]
 fn each_piece_of_a_fan_out_gave_those_who_read_another_pass() {
-    use super::groups::{group_of, say};
-    let mut node = Node::new(16, 3);
-    let names: Vec<_> = (0..100).map(|number| format!("member{number}")).collect();
-    let names: Vec<_> = names.iter().map(String::as_str).collect();
-    let sessions: Vec<_> = names.iter().map(|it| node.attach(it, 1, None)).collect();
-    let group = group_of(&mut node, sessions[0], 1, &names[1..]).group;
-    node.run(1_000);
+    use super::groups::{hundred_online, say};
+    let (mut node, sessions, group) = hundred_online();
     node.host.next_shard = ShardId(0);
     say(&mut node, sessions[1], 1, group, "hello");
     node.run_until(100, |node| node.host.interrupted);
