@@ -15,13 +15,11 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
-    time::Duration,
 };
 
 use chat_core::{
-    host::{Counters, ToHost, Trail},
-    message::{ShardMessage, ToSession, ToShard},
-    peer::ToNode,
+    host::{Counters, ToHost},
+    message::{ToSession, ToShard},
     placement::map::{SYSTEM, ShardMap},
     shard::walk::{WalkPage, WalkRequest},
 };
@@ -30,18 +28,17 @@ use chat_node::{
     opening::{self, Hooks},
     peers::{Forwarded, Peers},
     preparer::Prepare,
-    queues::Queues,
     reader::Read,
 };
 use chat_wire::ids::{NodeId, SessionId, ShardId};
-use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use logstore::storage::observed::{Observed, Observer};
 use tokio::sync::Notify;
 
 use crate::{
     clock,
     mailboxes::{Mailbox, Sessions},
-    metrics::{self, Metrics},
+    metrics::Metrics,
     planted,
     watch::{self, Role, Watch},
 };
@@ -52,6 +49,7 @@ mod load;
 mod readers;
 mod registry;
 mod segments;
+mod shared;
 mod solo;
 mod status;
 mod summary;
@@ -59,17 +57,16 @@ mod thread;
 mod wake;
 
 pub(crate) use segments::InSegments;
+pub(crate) use shared::StartError;
 pub(crate) use status::{DownShard, NodeStatus, ShardReport};
 pub(crate) use summary::{ReplicaSummary, Summary};
 
 use commit::LogThread;
 use flusher::FlushThread;
 use load::Load;
-use thread::{Thread, ToThread};
+use shared::{Shared, ToThread, shard_thread};
+use thread::Thread;
 use wake::Sleepers;
-
-/// How long an answer of a shard thread is waited for.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the shards of a node are built from.
 pub struct Config {
@@ -81,192 +78,6 @@ pub struct Config {
     pub watch: Arc<Watch>,
     /// The other nodes of the cluster.
     pub peers: Arc<Peers>,
-}
-
-/// Why the shards of a node cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The data directory cannot be used.
-    #[error(transparent)]
-    Open(#[from] opening::OpenError),
-    /// A thread or a file could not be made.
-    #[error("{what}: {source}")]
-    Io {
-        /// What was tried.
-        what: &'static str,
-        /// What the system said.
-        source: std::io::Error,
-    },
-}
-
-/// What the threads share.
-pub(crate) struct Shared {
-    node: NodeId,
-    sessions: Arc<Sessions>,
-    peers: Arc<Peers>,
-    metrics: Arc<Metrics>,
-    queues: Vec<Sender<ToThread>>,
-    /// Their bounds.
-    bounds: Queues,
-    sleepers: Sleepers,
-    disk_full: AtomicBool,
-    stopping: AtomicBool,
-    failed: AtomicBool,
-    failure: OnceLock<String>,
-    failure_told: Notify,
-    down: Mutex<Vec<DownShard>>,
-    watch: Arc<Watch>,
-    load: Load,
-}
-
-impl Shared {
-    fn threads(&self) -> usize {
-        self.queues.len()
-    }
-
-    fn thread_of(&self, shard: ShardId) -> usize {
-        opening::worker_of(shard, self.queues.len())
-    }
-
-    /// Tells the worker of a shard. What it is owed finds a place; what comes again is dropped at a
-    /// full queue, and nobody ever waits for that.
-    fn tell(&self, shard: ShardId, to: ToWorker) {
-        let thread = self.thread_of(shard);
-        let is_owed = self.bounds.take(&to, usize::MAX);
-        if is_owed {
-            self.send_to_thread(thread, ToThread::Work(to));
-        } else if self.offer(thread, to).is_err() {
-            self.count_full(thread);
-        }
-    }
-
-    /// A shard of this node says something to a session here, or of another node.
-    fn tell_session(&self, session: SessionId, message: ToSession) {
-        if self.peers.is_own(session) {
-            self.tell_own(self.node, session, message);
-        } else {
-            // Its node hears that the link has broken.
-            self.peers
-                .say(session.node, &ToNode::Session(session, message));
-        }
-    }
-
-    /// A node says something to a session here. Who is gone needs nothing any more.
-    fn tell_own(&self, from: NodeId, session: SessionId, mut message: ToSession) {
-        if let ToSession::NotLed(_) = message {
-            let Some(mailbox) = self.sessions.mailbox(session) else {
-                return;
-            };
-            message = self.peers.told(&mailbox.asked, from, message);
-        }
-        self.sessions.send(session, message);
-    }
-
-    /// To where a shard is led.
-    fn tell_leader(&self, message: Box<ShardMessage>) {
-        match self.peers.leader_elsewhere(message.to) {
-            Some(node) => {
-                self.peers.say(node, &ToNode::Shard(message));
-            }
-            None => self.tell(message.to, ToWorker::Host(ToHost::Shard(message))),
-        }
-    }
-
-    fn send_to_thread(&self, thread: usize, to: ToThread) {
-        if watch::send(&self.queues[thread], shard_thread(thread), to).is_err() {
-            tracing::debug!(thread, "a shard thread has ended: the node is stopping");
-        }
-        self.sleepers.wake_for(thread);
-    }
-
-    /// False if the log thread has ended.
-    fn send_to_log(&self, log: &Sender<ToLog>, to: ToLog) -> bool {
-        let sent = watch::send(log, Role::Log, to);
-        self.sleepers.log.wake();
-        sent.is_ok()
-    }
-
-    /// Asks a shard thread, and waits. `None` if it is too busy or gone.
-    fn ask<T>(&self, thread: usize, question: impl FnOnce(Sender<T>) -> ToThread) -> Option<T> {
-        let (answer, told) = bounded(1);
-        self.queues[thread].try_send(question(answer)).ok()?;
-        self.sleepers.wake_for(thread);
-        told.recv_timeout(ANSWER_TIMEOUT).ok()
-    }
-
-    /// For what comes again if the queue does not take it: then it is given back.
-    #[expect(
-        clippy::result_large_err,
-        reason = "it comes back by value: nothing is copied or boxed on the way in"
-    )]
-    fn offer(&self, thread: usize, to: ToWorker) -> Result<(), ToWorker> {
-        let queue = &self.queues[thread];
-        if !self.bounds.take(&to, queue.len()) {
-            return Err(to);
-        }
-        queue.try_send(ToThread::Work(to)).map_err(|error| {
-            let (TrySendError::Full(to) | TrySendError::Disconnected(to)) = error;
-            match to {
-                ToThread::Work(to) => to,
-                _ => unreachable!("what comes back is what was sent"),
-            }
-        })?;
-        self.sleepers.wake_for(thread);
-        Ok(())
-    }
-
-    fn spawn(
-        &self,
-        role: Role,
-        trail: Arc<Trail>,
-        run: impl FnOnce() + Send + 'static,
-    ) -> Result<JoinHandle<()>, StartError> {
-        let spawned = self.watch.spawn(role, trail, run);
-        spawned.map_err(|source| StartError::Io {
-            what: "a thread cannot be started",
-            source,
-        })
-    }
-
-    fn count_full(&self, thread: usize) {
-        let thread = u32::try_from(thread).unwrap_or(u32::MAX);
-        self.metrics
-            .shard_queue_full
-            .get_or_create(&metrics::Thread { thread })
-            .inc();
-    }
-
-    fn down(&self) -> Vec<DownShard> {
-        self.down
-            .lock()
-            .expect("nothing panics while it holds this")
-            .clone()
-    }
-
-    fn shard_stopped(&self, shard: ShardId, reason: String) {
-        tracing::error!(shard = shard.0, reason, "a shard has stopped");
-        let mut down = self
-            .down
-            .lock()
-            .expect("nothing panics while it holds this");
-        down.push(DownShard {
-            shard: shard.0,
-            reason,
-        });
-    }
-
-    /// A write or sync failed: nothing is acknowledged any more, and the node ends.
-    fn fail(&self, reason: String) {
-        tracing::error!(
-            reason,
-            "the node stops: a failed write is never tried again"
-        );
-        if self.failure.set(reason).is_ok() {
-            self.watch.ask_to_end();
-            self.failed.store(true, Ordering::Release);
-            self.failure_told.notify_waiters();
-        }
-    }
 }
 
 /// The way to the shards. Cheap to clone.
@@ -706,10 +517,6 @@ impl Observer for DiskCalls {
     fn ends(&self) {
         watch::disk_ends();
     }
-}
-
-fn shard_thread(index: usize) -> Role {
-    Role::Shards(u16::try_from(index).expect("settings allow 256"))
 }
 
 #[cfg(test)]

@@ -44,6 +44,7 @@ mod sessions;
 mod settings;
 mod shard;
 mod shared;
+mod ticks;
 mod timers;
 mod trail;
 mod turns;
@@ -65,7 +66,7 @@ use crate::{
     message::{LIST_KEEPS, Now, ShardMessage, ToShard},
     placement::map::ShardMap,
     plant,
-    replica::{HEARTBEAT_TICKS, Replica},
+    replica::Replica,
     store::ShardStore,
 };
 use cold_reads::Purpose;
@@ -73,6 +74,7 @@ use copy::ShardCopy;
 use handover::Handover;
 use shard::Shard;
 use shared::Shared;
+use ticks::Ticks;
 use timers::Timers;
 use turns::{Admitted, Turns};
 
@@ -81,6 +83,7 @@ pub use interface::{Counters, Effect, HostError, HostSettings, ShardStatus, ToHo
 pub use lookup::Lookup;
 pub use refusals::refused;
 pub use room::{ENTRY_COST, EntryCost, LogRoom, Returned, largest_entry_bytes};
+pub use ticks::TICK_MS;
 pub use trail::{Footprint, Trail};
 
 pub use crate::replica::{PeerMessage, Promise, ToPersist};
@@ -98,8 +101,6 @@ const FAN_OUT_A_POLL: usize = 32;
 /// What shards without other copies apply besides in one poll, until they lead: under the load of returning clients polls
 /// are long, and every group waits for the last shard. With copies others serve meanwhile, and heartbeats must not wait.
 const RECOVERY_BYTES: usize = 8 * MAX_APPLY_BYTES;
-/// A tick of Raft, in ms.
-pub const TICK_MS: u64 = 50;
 
 /// The shards of one thread. Add them, then alternate: [`Host::step`] with everything
 /// that happened, [`Host::poll`] once, do the effects; poll again at
@@ -112,10 +113,7 @@ pub struct Host<S: ShardStore> {
     turns: Turns,
     /// Shards that are here and cannot be stepped, and why.
     down: BTreeMap<ShardId, Down>,
-    next_tick_ms: u64,
-    ticks: usize,
-    /// Shards that count every tick, since they miss a leader. All others are looked at with the heartbeats.
-    electing: BTreeSet<ShardId>,
+    ticks: Ticks,
     /// Shards that may take of [`RECOVERY_BYTES`].
     recovering: BTreeSet<ShardId>,
     handover: Handover,
@@ -148,9 +146,7 @@ impl<S: ShardStore> Host<S> {
             timers: Timers::default(),
             turns: Turns::new(settings.turn_units, settings.pass_units),
             down: BTreeMap::new(),
-            next_tick_ms: 0,
-            ticks: 0,
-            electing: BTreeSet::new(),
+            ticks: Ticks::default(),
             recovering: BTreeSet::new(),
             handover: Handover::default(),
             memory: memory::Budget::default(),
@@ -188,10 +184,10 @@ impl<S: ShardStore> Host<S> {
         new.copy.cache = plant::kept((self.shared.settings.seed, shard.0), new.copy.cache);
         // Those that are here go on at their time: replicas that take over segments come one after the other.
         if self.shards.is_empty() {
-            self.next_tick_ms = now.mono_ms + TICK_MS;
+            self.ticks.begin(now.mono_ms);
         }
         self.shards.insert(shard, new);
-        self.electing.insert(shard);
+        self.ticks.misses_leader(shard);
         self.dirty.insert(shard);
         self.shared.now = now;
         Ok(())
@@ -385,7 +381,7 @@ impl<S: ShardStore> Host<S> {
     fn node_is_gone(&mut self, node: NodeId) {
         for shard in self.shards.values_mut() {
             if shard.node_is_gone(node) {
-                self.electing.insert(shard.copy.id);
+                self.ticks.misses_leader(shard.copy.id);
                 self.dirty.insert(shard.copy.id);
             }
         }
@@ -442,7 +438,7 @@ impl<S: ShardStore> Host<S> {
     /// delivers, until nothing more can be done without the disk.
     pub fn poll(&mut self, now: Now, out: &mut Vec<Effect>) {
         self.shared.now = now;
-        while now.mono_ms >= self.next_tick_ms && !self.shards.is_empty() {
+        while now.mono_ms >= self.ticks.due_ms() && !self.shards.is_empty() {
             self.tick(now.mono_ms);
         }
         self.handover
@@ -510,44 +506,13 @@ impl<S: ShardStore> Host<S> {
     }
 
     fn tick(&mut self, now_ms: u64) {
-        // A long pause of the process is one tick, not a hundred.
-        self.next_tick_ms = (self.next_tick_ms + TICK_MS).max(now_ms.saturating_sub(TICK_MS) + 1);
-        self.ticks += 1;
-        self.electing.retain(|id| {
-            let Some(shard) = self.shards.get_mut(id).filter(|it| it.misses_leader()) else {
-                return false;
-            };
-            self.dirty
-                .extend(shard.tick(&mut self.shared, 1).then_some(*id));
-            true
-        });
-        if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
-            self.beat();
-        }
-        self.shared.trail.leave();
+        self.ticks
+            .tick(&mut self.shards, &mut self.shared, &mut self.dirty);
         self.handover
             .go_on(&mut self.shards, &self.shared, &mut self.dirty);
         let held = memory::held(&self.shards);
         for id in self.memory.over(now_ms, held, &self.shared.settings) {
             self.want_flush(id);
-        }
-    }
-
-    /// All that is led here says so at once: another node hears and answers it together. A follower counts one tick,
-    /// which the next word of its leader undoes; if none came, it counts all since then.
-    fn beat(&mut self) {
-        for (id, shard) in &mut self.shards {
-            let ticks = if shard.copy.replica.is_leader() {
-                HEARTBEAT_TICKS
-            } else if !shard.misses_leader() {
-                1
-            } else if self.electing.insert(*id) {
-                HEARTBEAT_TICKS
-            } else {
-                continue;
-            };
-            self.dirty
-                .extend(shard.tick(&mut self.shared, ticks).then_some(*id));
         }
     }
 
@@ -665,7 +630,7 @@ impl<S: ShardStore> Host<S> {
         {
             return Some(self.shared.now.mono_ms);
         }
-        let next_tick_ms = self.next_tick_ms;
+        let next_tick_ms = self.ticks.due_ms();
         Some(
             self.timers
                 .first_ms()

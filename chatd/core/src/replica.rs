@@ -20,11 +20,12 @@ use raft::{
     Config, RawNode, StateRole,
     eraftpb::{Entry, Message, MessageType},
 };
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 mod election;
 mod guest;
 mod peer;
+mod succession;
 
 use crate::{
     plant::is_planted,
@@ -32,6 +33,7 @@ use crate::{
 };
 use guest::Guest;
 use peer::Aside;
+use succession::Succession;
 
 pub(crate) use election::{ELECTION_TICKS, HEARTBEAT_TICKS};
 pub use peer::{PeerMessage, Promise};
@@ -140,25 +142,12 @@ pub(crate) struct Counts {
     pub read_rounds: u64,
 }
 
-/// Who was asked to take over, and has not answered.
-#[derive(Clone, Copy, Debug)]
-struct Successor {
-    replica: ReplicaId,
-    /// Whether it is to lead even if it had better not.
-    must: bool,
-    /// Until the question is given up.
-    ticks: usize,
-}
-
 /// One copy of a shard.
 pub(crate) struct Replica<S: ShardStore> {
     shard: ShardId,
     id: ReplicaId,
     raft: RawNode<Guest<S>>,
-    seed: u64,
-    /// Ticks until this replica asks for votes, because the leader's process is gone.
-    campaign_in: Option<usize>,
-    successor: Option<Successor>,
+    succession: Succession,
     counts: Counts,
     /// The last ready that went to the disk, and the last one of which it is known to be there.
     sent_to_disk: u64,
@@ -171,10 +160,6 @@ pub(crate) struct Replica<S: ShardStore> {
     caught_up: bool,
     /// It had better not lead.
     declines: bool,
-    /// Others that had better not.
-    declining: BTreeSet<ReplicaId>,
-    /// Others whose process has ended, and that have said nothing since.
-    gone: BTreeSet<ReplicaId>,
     /// As far as everything was committed here when it began. The leader is told so until it sends
     /// entries: else it would look for the end of this log in its own, where that may be gone.
     begins_at: Option<u64>,
@@ -219,9 +204,7 @@ impl<S: ShardStore> Replica<S> {
             shard,
             id,
             raft,
-            seed,
-            campaign_in: None,
-            successor: None,
+            succession: Succession::new(seed),
             counts: Counts::default(),
             sent_to_disk: 0,
             persisted: 0,
@@ -229,8 +212,6 @@ impl<S: ShardStore> Replica<S> {
             heard: Aside::default(),
             caught_up: false,
             declines: false,
-            declining: BTreeSet::new(),
-            gone: BTreeSet::new(),
             begins_at: None,
         };
         replica.begins_at = (!replica.is_alone()).then(|| replica.positions().1);
@@ -260,86 +241,17 @@ impl<S: ShardStore> Replica<S> {
 
     /// A tick has passed.
     pub(crate) fn tick(&mut self) {
-        self.set_timeout();
-        self.raft.tick();
-        self.successor = self.successor.and_then(|asked| {
-            let ticks = asked.ticks.checked_sub(1)?;
-            self.is_leader().then_some(Successor { ticks, ..asked })
-        });
-        if self.leader().is_some() {
-            self.campaign_in = None;
-        }
-        // It may have asked before the others knew that the leader is gone.
-        let raft = &self.raft.raft;
-        let is_unheard = raft.state == StateRole::PreCandidate && !self.gone.is_empty();
-        if is_unheard && raft.election_elapsed == 2 * election::TICKS_APART {
-            self.campaign_in = Some(0);
-        }
-        self.campaign_in = match self.campaign_in {
-            Some(0) => {
-                // Whoever has a leader refuses. Then the usual time passes.
-                drop(self.raft.campaign());
-                None
-            }
-            ticks => ticks.map(|ticks| ticks - 1),
-        };
+        self.succession.tick(&mut self.raft);
     }
 
-    /// The process of another voter is gone. If it led, this replica forgets it, or it would refuse its vote to others
-    /// for as long as a leader may be silent, and asks for votes itself unless another one does first. A leader that is left
-    /// without a majority steps down, so that who waits here is told.
+    /// See [`Succession::voter_is_gone`].
     pub(crate) fn voter_is_gone(&mut self, gone: ReplicaId) {
-        self.gone.insert(gone);
-        let (voters, term) = (self.store().voters(), self.term());
-        if self.leader() == Some(gone) {
-            self.campaign_in = Some(election::succession_ticks(voters, self.id, gone));
-            self.raft.raft.become_follower(term, 0);
-        } else if self.is_leader() && 2 * self.gone.len() >= voters.len() {
-            self.raft.raft.become_follower(term, 0);
-        } else if let Some(progress) = self.raft.raft.mut_prs().get_mut(gone.0) {
-            progress.recent_active = false;
-            self.raft.raft.lead_transferee.take_if(|to| *to == gone.0);
-        }
+        self.succession.voter_is_gone(&mut self.raft, gone);
     }
 
-    /// Gives leadership to another one that is there, of those that had not better decline it the one with most of the
-    /// log; to one of the others only if this one ends. It may come to nothing: then this one leads on. False if
-    /// nobody is known to be there, which is so for a moment each second.
+    /// See [`Succession::hand_over`]. True also if there is nothing to hand over.
     pub(crate) fn hand_over(&mut self, ends: bool) -> bool {
-        if !self.is_leader() || self.is_alone() {
-            return true;
-        }
-        let others = self.raft.raft.prs().iter();
-        let there = others.filter(|(id, progress)| **id != self.id.0 && progress.recent_active);
-        let declines = |id: &u64| self.declining.contains(&ReplicaId(*id));
-        let better = there.filter(|(id, _)| ends || !declines(id));
-        let next = better.max_by_key(|(id, progress)| (!declines(id), progress.matched, **id));
-        let Some(next) = next.map(|(id, _)| *id) else {
-            return false;
-        };
-        self.ask_to_lead(ReplicaId(next), ends);
-        true
-    }
-
-    /// Raft takes no proposal during a transfer, and one that fails takes an election timeout: so it begins only when
-    /// the other one has [answered](Self::answered) a heartbeat.
-    fn ask_to_lead(&mut self, replica: ReplicaId, must: bool) {
-        self.successor = Some(Successor {
-            replica,
-            must,
-            ticks: ELECTION_TICKS,
-        });
-        self.raft.ping();
-    }
-
-    fn answered(&mut self, from: ReplicaId) {
-        if let Some(asked) = self.successor.take_if(|asked| asked.replica == from)
-            && self.is_leader()
-            && (asked.must || !self.declining.contains(&from))
-        {
-            self.counts.transfers += u64::from(!self.is_handing_over());
-            self.raft.transfer_leader(from.0);
-        }
+        !self.is_leader() || self.is_alone() || self.succession.hand_over(&mut self.raft, ends)
     }
 
     /// Whether another one is about to lead. Ends by itself after [`ELECTION_TICKS`].
@@ -347,22 +259,9 @@ impl<S: ShardStore> Replica<S> {
         self.raft.raft.lead_transferee.is_some()
     }
 
-    /// Gives leadership to the voter that is named first, if that one is there, has all of the log, and does not
-    /// decline it. True if it does.
+    /// See [`Succession::give_back`].
     pub(crate) fn give_back(&mut self) -> bool {
-        let first = self.store().voters().first().map(|voter| voter.replica);
-        let can_lead =
-            |first: &u64| *first != self.id.0 && !self.declining.contains(&ReplicaId(*first));
-        let Some(first) = first.filter(|first| self.is_leader() && can_lead(first)) else {
-            return false;
-        };
-        let last = self.store().last_position();
-        let progress = self.raft.raft.prs().get(first);
-        let is_there = progress.is_some_and(|it| it.recent_active && it.matched == last);
-        if is_there {
-            self.ask_to_lead(ReplicaId(first), false);
-        }
-        is_there
+        self.is_leader() && self.succession.give_back(&mut self.raft)
     }
 
     /// Whether something went to the disk and is not known to be there.
@@ -421,21 +320,19 @@ impl<S: ShardStore> Replica<S> {
                 self.begins_at = self.begins_at.filter(|begins_at| known < *begins_at);
                 self.say_where_it_begins();
             }
-            MessageType::MsgHeartbeatResponse => self.answered(from),
+            MessageType::MsgHeartbeatResponse => {
+                let began = self.succession.answered(&mut self.raft, from);
+                self.counts.transfers += u64::from(began);
+            }
             _ => {}
         }
         Ok(())
     }
 
     fn hear(&mut self, from: ReplicaId, aside: Aside) {
-        self.gone.remove(&from);
+        self.succession.heard(from, aside.declines);
         self.heard.everywhere = self.heard.everywhere.max(aside.everywhere);
         self.heard.committed = self.heard.committed.max(aside.committed);
-        if aside.declines {
-            self.declining.insert(from);
-        } else {
-            self.declining.remove(&from);
-        }
     }
 
     /// Others are to lead, if they can, for the reasons in `host::handover`.
@@ -728,12 +625,6 @@ impl<S: ShardStore> Replica<S> {
     /// The shard's log and state.
     pub(crate) fn store_mut(&mut self) -> &mut S {
         &mut self.raft.mut_store().0
-    }
-
-    /// Raft draws one of its own whenever term or role change, and reads it only in a tick.
-    fn set_timeout(&mut self) {
-        let ticks = election::timeout_ticks(self.store().voters(), self.id, self.seed, self.term());
-        self.raft.raft.set_randomized_election_timeout(ticks);
     }
 }
 

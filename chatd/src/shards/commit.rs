@@ -18,9 +18,9 @@ use crossbeam_channel::{Receiver, Sender};
 use logstore::engine::LogError;
 
 use super::{
-    Shared,
+    shared::{Shared, ToThread},
     solo::Solo,
-    thread::{Thread, ToThread},
+    thread::Thread,
 };
 use crate::{
     clock,

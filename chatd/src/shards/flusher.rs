@@ -15,7 +15,7 @@ use chat_node::{
 use chat_wire::ids::ShardId;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
-use super::Shared;
+use super::shared::Shared;
 use crate::{clock, watch};
 
 /// See the module.

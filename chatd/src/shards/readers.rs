@@ -6,7 +6,7 @@ use std::{sync::Arc, thread::JoinHandle};
 use chat_node::reader::Read;
 use crossbeam_channel::Receiver;
 
-use super::{Shared, StartError};
+use super::shared::{Shared, StartError};
 use crate::watch::{self, Role};
 
 /// Reader threads: they wait for the disk, which does better with several at once.

@@ -8,18 +8,17 @@
 use std::sync::{Arc, Mutex, atomic::Ordering};
 
 use chat_core::{
-    host::{Counters, ShardStatus, ToHost},
+    host::{Counters, ToHost},
     message::{LIST_KEEPS, Now},
     peer::ToNode,
     placement::map::SYSTEM,
-    shard::walk::{WalkPage, WalkRequest},
+    shard::walk::WalkPage,
 };
 use chat_node::{
     message::{ToFlusher, ToLog, ToWorker},
     reader::Read,
     worker::{FromWorker, Worker},
 };
-use chat_wire::ids::ShardId;
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::{
@@ -27,7 +26,11 @@ use crate::{
     watch::{self, Role},
 };
 
-use super::{Shared, segments::InSegments, shard_thread, solo::STALL_MS};
+use super::{
+    segments::InSegments,
+    shared::{Shared, ToThread, shard_thread},
+    solo::STALL_MS,
+};
 
 /// At its end a thread waits for its commits for so long: a disk that takes nothing must not
 /// keep the node.
@@ -38,24 +41,6 @@ const HANDS_OVER_MS: u64 = 1_000;
 const EVENTS_A_PASS: usize = 1024;
 /// A thread without shards looks so often whether the node has failed.
 const LONGEST_WAIT_MS: u64 = 1_000;
-
-/// What a shard thread is told.
-pub(super) enum ToThread {
-    /// What its worker is told.
-    Work(ToWorker),
-    /// Somebody wants to know how long one waits here: see `QueueAge`.
-    Age,
-    /// How the shards are.
-    Status(Sender<Vec<ShardStatus>>),
-    /// The next page of the sampled walk.
-    Walk(WalkRequest, Sender<WalkPage>),
-    /// What a shard has in segments; `None` if it is not here.
-    Segments(ShardId, Sender<Option<InSegments>>),
-    /// Registry and plan of the system shard.
-    Registry(Sender<Result<serde_json::Value, String>>),
-    /// Finish what is under way, and end.
-    Stop,
-}
 
 /// See the module.
 pub(super) struct Thread {

@@ -8,7 +8,6 @@ use logstore::storage::{Storage as _, simulated::SimulatedDisk};
 use proptest::prelude::*;
 
 use super::*;
-use crate::shards::thread::ToThread;
 
 mod housekeeping;
 mod losses;

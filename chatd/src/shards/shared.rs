@@ -1,0 +1,249 @@
+//! What the threads of a node share: each other's queues, the ways to sessions and to other nodes, and whether the node
+//! has failed.
+
+use std::{
+    sync::{
+        Arc, Mutex, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::JoinHandle,
+    time::Duration,
+};
+
+use chat_core::{
+    host::{ShardStatus, ToHost, Trail},
+    message::{ShardMessage, ToSession},
+    peer::ToNode,
+    shard::walk::{WalkPage, WalkRequest},
+};
+use chat_node::{
+    message::{ToLog, ToWorker},
+    opening,
+    peers::Peers,
+    queues::Queues,
+};
+use chat_wire::ids::{NodeId, SessionId, ShardId};
+use crossbeam_channel::{Sender, TrySendError, bounded};
+use tokio::sync::Notify;
+
+use super::{load::Load, segments::InSegments, status::DownShard, wake::Sleepers};
+use crate::{
+    mailboxes::Sessions,
+    metrics::{self, Metrics},
+    watch::{self, Role, Watch},
+};
+
+/// How long an answer of a shard thread is waited for.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What a shard thread is told.
+pub(super) enum ToThread {
+    /// What its worker is told.
+    Work(ToWorker),
+    /// Somebody wants to know how long one waits here: see `QueueAge`.
+    Age,
+    /// How the shards are.
+    Status(Sender<Vec<ShardStatus>>),
+    /// The next page of the sampled walk.
+    Walk(WalkRequest, Sender<WalkPage>),
+    /// What a shard has in segments; `None` if it is not here.
+    Segments(ShardId, Sender<Option<InSegments>>),
+    /// Registry and plan of the system shard.
+    Registry(Sender<Result<serde_json::Value, String>>),
+    /// Finish what is under way, and end.
+    Stop,
+}
+
+/// Why the shards of a node cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data directory cannot be used.
+    #[error(transparent)]
+    Open(#[from] opening::OpenError),
+    /// A thread or a file could not be made.
+    #[error("{what}: {source}")]
+    Io {
+        /// What was tried.
+        what: &'static str,
+        /// What the system said.
+        source: std::io::Error,
+    },
+}
+
+/// What the threads share.
+pub(super) struct Shared {
+    pub(super) node: NodeId,
+    pub(super) sessions: Arc<Sessions>,
+    pub(super) peers: Arc<Peers>,
+    pub(super) metrics: Arc<Metrics>,
+    pub(super) queues: Vec<Sender<ToThread>>,
+    /// Their bounds.
+    pub(super) bounds: Queues,
+    pub(super) sleepers: Sleepers,
+    pub(super) disk_full: AtomicBool,
+    pub(super) stopping: AtomicBool,
+    pub(super) failed: AtomicBool,
+    pub(super) failure: OnceLock<String>,
+    pub(super) failure_told: Notify,
+    pub(super) down: Mutex<Vec<DownShard>>,
+    pub(super) watch: Arc<Watch>,
+    pub(super) load: Load,
+}
+
+impl Shared {
+    pub(super) fn threads(&self) -> usize {
+        self.queues.len()
+    }
+
+    pub(super) fn thread_of(&self, shard: ShardId) -> usize {
+        opening::worker_of(shard, self.queues.len())
+    }
+
+    /// Tells the worker of a shard. What it is owed finds a place; what comes again is dropped at a
+    /// full queue, and nobody ever waits for that.
+    pub(super) fn tell(&self, shard: ShardId, to: ToWorker) {
+        let thread = self.thread_of(shard);
+        let is_owed = self.bounds.take(&to, usize::MAX);
+        if is_owed {
+            self.send_to_thread(thread, ToThread::Work(to));
+        } else if self.offer(thread, to).is_err() {
+            self.count_full(thread);
+        }
+    }
+
+    /// A shard of this node says something to a session here, or of another node.
+    pub(super) fn tell_session(&self, session: SessionId, message: ToSession) {
+        if self.peers.is_own(session) {
+            self.tell_own(self.node, session, message);
+        } else {
+            // Its node hears that the link has broken.
+            self.peers
+                .say(session.node, &ToNode::Session(session, message));
+        }
+    }
+
+    /// A node says something to a session here. Who is gone needs nothing any more.
+    pub(super) fn tell_own(&self, from: NodeId, session: SessionId, mut message: ToSession) {
+        if let ToSession::NotLed(_) = message {
+            let Some(mailbox) = self.sessions.mailbox(session) else {
+                return;
+            };
+            message = self.peers.told(&mailbox.asked, from, message);
+        }
+        self.sessions.send(session, message);
+    }
+
+    /// To where a shard is led.
+    pub(super) fn tell_leader(&self, message: Box<ShardMessage>) {
+        match self.peers.leader_elsewhere(message.to) {
+            Some(node) => {
+                self.peers.say(node, &ToNode::Shard(message));
+            }
+            None => self.tell(message.to, ToWorker::Host(ToHost::Shard(message))),
+        }
+    }
+
+    pub(super) fn send_to_thread(&self, thread: usize, to: ToThread) {
+        if watch::send(&self.queues[thread], shard_thread(thread), to).is_err() {
+            tracing::debug!(thread, "a shard thread has ended: the node is stopping");
+        }
+        self.sleepers.wake_for(thread);
+    }
+
+    /// False if the log thread has ended.
+    pub(super) fn send_to_log(&self, log: &Sender<ToLog>, to: ToLog) -> bool {
+        let sent = watch::send(log, Role::Log, to);
+        self.sleepers.log.wake();
+        sent.is_ok()
+    }
+
+    /// Asks a shard thread, and waits. `None` if it is too busy or gone.
+    pub(super) fn ask<T>(
+        &self,
+        thread: usize,
+        question: impl FnOnce(Sender<T>) -> ToThread,
+    ) -> Option<T> {
+        let (answer, told) = bounded(1);
+        self.queues[thread].try_send(question(answer)).ok()?;
+        self.sleepers.wake_for(thread);
+        told.recv_timeout(ANSWER_TIMEOUT).ok()
+    }
+
+    /// For what comes again if the queue does not take it: then it is given back.
+    #[expect(
+        clippy::result_large_err,
+        reason = "it comes back by value: nothing is copied or boxed on the way in"
+    )]
+    pub(super) fn offer(&self, thread: usize, to: ToWorker) -> Result<(), ToWorker> {
+        let queue = &self.queues[thread];
+        if !self.bounds.take(&to, queue.len()) {
+            return Err(to);
+        }
+        queue.try_send(ToThread::Work(to)).map_err(|error| {
+            let (TrySendError::Full(to) | TrySendError::Disconnected(to)) = error;
+            match to {
+                ToThread::Work(to) => to,
+                _ => unreachable!("what comes back is what was sent"),
+            }
+        })?;
+        self.sleepers.wake_for(thread);
+        Ok(())
+    }
+
+    pub(super) fn spawn(
+        &self,
+        role: Role,
+        trail: Arc<Trail>,
+        run: impl FnOnce() + Send + 'static,
+    ) -> Result<JoinHandle<()>, StartError> {
+        let spawned = self.watch.spawn(role, trail, run);
+        spawned.map_err(|source| StartError::Io {
+            what: "a thread cannot be started",
+            source,
+        })
+    }
+
+    pub(super) fn count_full(&self, thread: usize) {
+        let thread = u32::try_from(thread).unwrap_or(u32::MAX);
+        self.metrics
+            .shard_queue_full
+            .get_or_create(&metrics::Thread { thread })
+            .inc();
+    }
+
+    pub(super) fn down(&self) -> Vec<DownShard> {
+        self.down
+            .lock()
+            .expect("nothing panics while it holds this")
+            .clone()
+    }
+
+    pub(super) fn shard_stopped(&self, shard: ShardId, reason: String) {
+        tracing::error!(shard = shard.0, reason, "a shard has stopped");
+        let mut down = self
+            .down
+            .lock()
+            .expect("nothing panics while it holds this");
+        down.push(DownShard {
+            shard: shard.0,
+            reason,
+        });
+    }
+
+    /// A write or sync failed: nothing is acknowledged any more, and the node ends.
+    pub(super) fn fail(&self, reason: String) {
+        tracing::error!(
+            reason,
+            "the node stops: a failed write is never tried again"
+        );
+        if self.failure.set(reason).is_ok() {
+            self.watch.ask_to_end();
+            self.failed.store(true, Ordering::Release);
+            self.failure_told.notify_waiters();
+        }
+    }
+}
+
+pub(super) fn shard_thread(index: usize) -> Role {
+    Role::Shards(u16::try_from(index).expect("settings allow 256"))
+}
