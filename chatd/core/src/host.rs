@@ -297,6 +297,7 @@ impl<S: ShardStore> Host<S> {
                 self.look_who_may_lead();
             }
             ToHost::Gone { node } => self.node_is_gone(node),
+            ToHost::Moved { shards } => self.watch_again(&shards),
             ToHost::Left { node } => self.sessions_are_gone(node),
         }
     }
@@ -392,6 +393,17 @@ impl<S: ShardStore> Host<S> {
         self.shared.confirmed.forget_node(node);
         for (id, shard) in &mut self.shards {
             if shard.forget_node(&mut self.shared, node) {
+                self.dirty.insert(*id);
+            }
+        }
+    }
+
+    fn watch_again(&mut self, moved: &BTreeSet<ShardId>) {
+        for (id, shard) in &mut self.shards {
+            if let Some(leader) = &mut shard.leader
+                && leader.people.has_subscriptions()
+            {
+                leader.people.moved(self.shared.now, moved);
                 self.dirty.insert(*id);
             }
         }

@@ -343,6 +343,14 @@ impl Subscriptions {
         self.sessions.is_empty()
     }
 
+    /// The session behind this one, or the first.
+    pub(crate) fn behind(&self, session: Option<SessionId>) -> Option<SessionId> {
+        let mut behind = self
+            .sessions
+            .range((session.map_or(Unbounded, Excluded), Unbounded));
+        behind.next().map(|(session, _)| *session)
+    }
+
     /// The next part of all sessions, whose subscriptions are to be said again: each has its turn
     /// within [`REFRESH_MS`] if this is asked every [`REFRESH_PART_MS`].
     pub(crate) fn refresh(&mut self) -> Vec<SessionId> {

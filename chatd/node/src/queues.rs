@@ -72,6 +72,7 @@ impl Queues {
                 | ToHost::MemoryShort
                 | ToHost::BetterNotLead(_)
                 | ToHost::Gone { .. }
+                | ToHost::Moved { .. }
                 | ToHost::Left { .. },
             )
             | ToWorker::Segments(..) => waiting < self.shards,

@@ -176,11 +176,16 @@ impl Links {
         &self.shards
     }
 
-    /// Sessions hear where their shards are led now.
+    /// Sessions and shards hear which shards have another leader.
     async fn tell_moved(self: Arc<Self>) {
         loop {
             let moved = poll_fn(|context| self.peers.poll_moved(context)).await;
             self.sessions.moved(&self.peers, &moved);
+            for thread in 0..self.shards.threads() {
+                // A full queue: then whom its sessions watch is said again within a minute.
+                let shards = moved.clone();
+                self.shards.tell_thread(thread, ToHost::Moved { shards });
+            }
             tokio::time::sleep(MOVED).await;
         }
     }

@@ -5,7 +5,7 @@ use chat_wire::{
     frame,
     ids::{SessionId, ShardId, UserId},
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     message::{Now, Says},
@@ -18,6 +18,20 @@ use crate::{
 /// What other shards are told.
 type Said = Vec<(ShardId, Says)>;
 
+/// A new leader is asked when its own users are attached again: before, it would say that they are gone.
+const WATCH_AGAIN_MS: u64 = 500;
+/// Looking at so many watched users counts as one signal.
+const LOOKS_A_SIGNAL: usize = 32;
+
+/// Shards that are told anew who watches whom, session by session.
+#[derive(Debug)]
+struct Moved {
+    shards: BTreeSet<ShardId>,
+    /// The last session that has told them.
+    told: Option<SessionId>,
+    due_ms: u64,
+}
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct People {
@@ -25,6 +39,8 @@ pub(super) struct People {
     subscriptions: Subscriptions,
     /// When subscriptions are said again, and old watchers forgotten.
     refresh_due_ms: Option<u64>,
+    /// The oldest first, and two at most: what moves while one is told waits behind it.
+    moved: Vec<Moved>,
 }
 
 impl People {
@@ -114,11 +130,53 @@ impl People {
         also.collect()
     }
 
+    /// These shards may have forgotten who watches people there.
+    pub(super) fn moved(&mut self, now: Now, shards: &BTreeSet<ShardId>) {
+        let due_ms = now.mono_ms + WATCH_AGAIN_MS;
+        if let [_, next] = &mut self.moved[..] {
+            next.shards.extend(shards);
+            next.due_ms = due_ms;
+        } else {
+            let (shards, told) = (shards.clone(), None);
+            self.moved.push(Moved {
+                shards,
+                told,
+                due_ms,
+            });
+        }
+    }
+
+    /// Tells shards that have moved, as far as the pace allows.
+    fn watch_again(&mut self, now_ms: u64, map: &ShardMap, pace: &mut Pace, said: &mut Said) {
+        while let Some(moved) = self.moved.first_mut().filter(|it| it.due_ms <= now_ms) {
+            if let Err(wait_ms) = pace.passes(now_ms) {
+                moved.due_ms = now_ms + u64::from(wait_ms);
+                return;
+            }
+            moved.told = self.subscriptions.behind(moved.told);
+            let Some(session) = moved.told else {
+                self.moved.remove(0);
+                continue;
+            };
+            let mut signals = 1 + self.subscriptions.watched(session).count() / LOOKS_A_SIGNAL;
+            for (shard, says) in self.watches(map, session, &[]) {
+                if let Says::Watch { users, .. } = &says
+                    && self.moved[0].shards.contains(&shard)
+                {
+                    signals += users.len();
+                    said.push((shard, says));
+                }
+            }
+            pace.take(now_ms, signals as u64);
+        }
+    }
+
     pub(super) fn due_ms(&self) -> Option<u64> {
         self.present
             .due_ms()
             .into_iter()
             .chain(self.refresh_due_ms)
+            .chain(self.moved.first().map(|moved| moved.due_ms))
             .min()
     }
 
@@ -129,6 +187,7 @@ impl People {
         let mut said: Said = changes
             .flat_map(|(watcher, presences)| told(watcher, presences))
             .collect();
+        self.watch_again(now.mono_ms, map, pace, &mut said);
         if self.refresh_due_ms.is_some_and(|due| due <= now.mono_ms) {
             self.present.sweep(now.mono_ms);
             for session in self.subscriptions.refresh() {
@@ -214,5 +273,33 @@ mod tests {
         };
         people.on_time(later, &ShardMap::even(1), &mut Pace::a_second(1));
         assert_eq!(people.watches_here(), 0);
+    }
+
+    #[test]
+    fn shards_that_have_moved_are_told_at_a_pace_and_no_others() {
+        let (map, mut people) = (ShardMap::even(2), People::default());
+        let users: Vec<_> = (1..=8).map(|user| (UserId(user), true)).collect();
+        for session in 0..100 {
+            people.subscribe(Now::default(), &map, nth(session), &users);
+        }
+        people.refresh_due_ms = None;
+        for _ in 0..10 {
+            people.moved(Now::default(), &[ShardId(2)].into());
+        }
+        assert_eq!(people.due_ms(), Some(WATCH_AGAIN_MS));
+        let (mut pace, mut told) = (Pace::a_second(100), Vec::new());
+        while let Some(mono_ms) = people.due_ms() {
+            let said = people.on_time(
+                Now {
+                    mono_ms,
+                    unix_ms: 0,
+                },
+                &map,
+                &mut pace,
+            );
+            assert!(said.len() <= 50);
+            told.extend(said.into_iter().map(|(shard, _)| shard));
+        }
+        assert_eq!(told, [ShardId(2); 200]);
     }
 }

@@ -1,6 +1,7 @@
 //! What a host is stepped with.
 
 use chat_wire::ids::{NodeId, ShardId};
+use std::collections::BTreeSet;
 
 use crate::{
     message::{ShardMessage, ToShard},
@@ -51,6 +52,11 @@ pub enum ToHost {
     Left {
         /// Whose they are.
         node: NodeId,
+    },
+    /// Shards have another leader, or the link to theirs is new: it may not know who watches people there.
+    Moved {
+        /// Wherever they are led.
+        shards: BTreeSet<ShardId>,
     },
     /// The log's budget or the node's memory wants this shard flushed.
     FlushWanted {

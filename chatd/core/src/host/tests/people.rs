@@ -11,6 +11,7 @@ use super::{
     groups::{group_of, say},
 };
 use crate::{
+    host::{ToHost, people::People},
     message::Request,
     simulated::{Faults, Node},
 };
@@ -278,4 +279,23 @@ fn a_session_in_the_background_does_not_show_its_user() {
     subscribe(&mut node, bobs, 1, &["ann"]);
     let ann = UserId::of("default", "ann").0;
     assert_eq!(shown(&node, bobs), [(ann, PresenceState::Offline)]);
+}
+
+/// Only the refresh told a new leader who watches its people.
+#[test]
+fn who_went_after_a_failover_was_shown_as_there_for_a_minute() {
+    let mut node = Node::new(8, 5);
+    let [ann, bobs] = ["ann", "bob"].map(|name| node.attach(name, 1, None));
+    let (bob, home) = (UserId::of("default", "bob"), node.shard_of("bob"));
+    assert_ne!(home, node.shard_of("ann"));
+    node.text(bobs, 1, "ann", "hi");
+    node.wait_sent(bobs, 1);
+    subscribe(&mut node, ann, 1, &["bob"]);
+    let leader = node.host.shards.get_mut(&home).unwrap().leader.as_mut();
+    leader.unwrap().people = People::default();
+    let shards = [home].into();
+    node.host.step(node.now, ToHost::Moved { shards });
+    // Before the first refresh, which with one session is that of all.
+    node.run(700);
+    assert_eq!(shown(&node, ann)[1..], [(bob.0, PresenceState::Offline)]);
 }

@@ -270,6 +270,10 @@ impl World {
                     self.tell(at, node(at), session, ToSession::Led(shard));
                 }
             }
+            for worker in 0..WORKERS {
+                let shards = moved.clone();
+                Here::tell_worker(&mut self.nodes[at], worker, ToHost::Moved { shards });
+            }
         }
         for _ in 0..self.chance.below(20) {
             let Some((from, session, message)) = self.nodes[at].to_sessions.pop_front() else {
