@@ -22,7 +22,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use chat_core::session::SessionSettings;
+use chat_core::session::{Apps, SessionSettings};
 use logstore::segment::MapLimits;
 use tokio_rustls::TlsAcceptor;
 
@@ -201,7 +201,6 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         let keys = keys::follow(Arc::clone(&authenticator), source);
         tokio::spawn(watch.task("keys", keys));
     }
-    spawn_overload(&watch, (&admission, &sessions, &shards), settings);
     let shared = shared(
         settings,
         &shards,
@@ -210,6 +209,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         authenticator,
         &metrics,
     );
+    spawn_overload(&watch, &admission, &shared, settings);
     let addresses = bound.iter().map(|bound| bound.address).collect();
     let doors = Doors {
         bound,
@@ -255,10 +255,12 @@ fn bind(settings: &Settings, workers: usize, quic: bool) -> Result<Vec<Bound>> {
 
 fn spawn_overload(
     watch: &Arc<Watch>,
-    (admission, sessions, shards): (&Arc<Admission>, &Arc<Sessions>, &Shards),
+    admission: &Arc<Admission>,
+    shared: &Shared,
     settings: &Settings,
 ) {
-    let watched = overload::watch::Watched::new(admission, sessions, shards);
+    let apps = &shared.websocket.apps;
+    let watched = overload::watch::Watched::new(admission, &shared.sessions, apps, &shared.shards);
     let overload = overload::watch::watch(watched, settings.edge.memory_bytes);
     tokio::spawn(watch.task("overload", overload));
 }
@@ -433,6 +435,7 @@ fn shared(
     // Drawn at every start: old resume tokens then cost their clients a round trip.
     let common = SessionSettings {
         mailbox_bytes: settings.edge.outbound_session_bytes,
+        apps: Arc::new(Apps::new(settings.limits.app_sends_per_second)),
         asks_again: shards.peers().has_others(),
         ..SessionSettings::new(cluster::limits(settings), rand::random())
     };

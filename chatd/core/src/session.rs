@@ -11,6 +11,7 @@
 
 mod again;
 mod answers;
+mod apps;
 mod check;
 mod interface;
 mod opening;
@@ -35,6 +36,7 @@ use crate::{
 };
 use state::State;
 
+pub use apps::Apps;
 pub use interface::{Input, Output, SessionSettings};
 pub use requests::{group_digest, send_digest};
 pub use state::Session;

@@ -2,7 +2,10 @@
 
 use std::{fs, hint, io, sync::Arc, thread, time::Duration};
 
-use chat_core::message::{ToSession, Wait};
+use chat_core::{
+    message::{ToSession, Wait},
+    session::Apps,
+};
 use chat_wire::error::{Code, Refusal};
 
 use super::{Action, LOOK_MS, Level, Measured, Overload, Pressure, SHED_MS};
@@ -43,6 +46,7 @@ impl Told {
 pub(crate) struct Watched {
     admission: Arc<Admission>,
     sessions: Arc<Sessions>,
+    apps: Arc<Apps>,
     shards: Shards,
 }
 
@@ -60,6 +64,8 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
     loop {
         looks.tick().await;
         descriptors::refill();
+        let nodes = watched.shards.peers().linked().len();
+        watched.apps.share_among(nodes);
         let (queue_ms, log_percent) = watched.shards.pressures();
         let measured = Measured {
             // What cannot be measured does not press.
@@ -102,11 +108,13 @@ impl Watched {
     pub(crate) fn new(
         admission: &Arc<Admission>,
         sessions: &Arc<Sessions>,
+        apps: &Arc<Apps>,
         shards: &Shards,
     ) -> Self {
         Self {
             admission: Arc::clone(admission),
             sessions: Arc::clone(sessions),
+            apps: Arc::clone(apps),
             shards: shards.clone(),
         }
     }

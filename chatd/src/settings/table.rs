@@ -236,6 +236,9 @@ settings! {{
         sends_burst: u32 = "200", "", range(1, 1_000_000);
         /// A user's devices together may do as much as this many of them.
         user_devices: u32 = "2", "", range(1, 100);
+        /// Plain SENDs a second of all users of one app, in the whole cluster; 0 is no limit.
+        /// Each node that lives allows an equal part, and twice that at once.
+        app_sends_per_second: u32 = "0", "1/s", range(0, 1_000_000_000);
         /// Inboxes that one user may make by naming people, an hour. Every member that
         /// GROUP_CREATE and GROUP_ADD name counts as one. What is under way is not counted yet:
         /// a group, or `in_flight` messages at once, may exceed it.

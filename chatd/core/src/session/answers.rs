@@ -190,8 +190,7 @@ impl Session {
 
     /// What a request that was charged for has cost.
     fn settle(&mut self, now: Now, pending: Pending, cost: u32) {
-        self.purse
-            .settle(&self.settings.limits, now, pending.charged, cost);
+        self.settle_units(now, pending.charged, cost);
     }
 
     /// What was answered has its price now. `bytes` were written.

@@ -5,6 +5,7 @@ use std::sync::{Arc, atomic::AtomicUsize};
 use bytes::Bytes;
 use chat_wire::{error::Refusal, frame::Frame, limits::Limits};
 
+use super::apps::Apps;
 use crate::message::{Identity, ToSession, ToShard};
 
 /// What happens to a session.
@@ -78,6 +79,8 @@ pub struct SessionSettings {
     pub asks_again: bool,
     /// Bytes of that, of all sessions that have a clone of this.
     pub kept_bytes: Arc<AtomicUsize>,
+    /// What apps may still spend, for the same sessions.
+    pub apps: Arc<Apps>,
 }
 
 impl SessionSettings {
@@ -95,6 +98,7 @@ impl SessionSettings {
             attach_timeout_ms: 10_000,
             asks_again: true,
             kept_bytes: Arc::default(),
+            apps: Arc::default(),
         }
     }
 }

@@ -52,7 +52,8 @@ impl Session {
         if let Err(refusal) = check_token(&token) {
             return self.refuse(req, refusal, out);
         }
-        if let Err(refusal) = self.passes(now) {
+        // Not the app's limit: what others spend must not end this session.
+        if let Err(refusal) = self.purse.passes(&self.settings.limits, now) {
             return self.refuse(req, refusal, out);
         }
         // Only now: what is refused has cost nothing, and must not count as served.

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     cost,
-    message::{Now, Origin, Request, ToShard},
+    message::{Identity, Now, Origin, Request, ToShard},
     router,
 };
 
@@ -554,7 +554,9 @@ impl Session {
 
     /// Whether there is something left to spend.
     pub(super) fn passes(&mut self, now: Now) -> Result<(), Refusal> {
-        self.purse.passes(&self.settings.limits, now)
+        self.purse.passes(&self.settings.limits, now)?;
+        let of_app = |identity: &Identity| self.settings.apps.passes(&identity.app, now.mono_ms);
+        self.identity.as_deref().map_or(Ok(()), of_app)
     }
 
     /// Whether somebody may be named who may be new here.
@@ -566,7 +568,16 @@ impl Session {
     }
 
     pub(super) fn spend(&mut self, now: Now, units: u32) {
-        self.purse.spend(&self.settings.limits, now, units);
+        self.settle_units(now, 0, units);
+    }
+
+    /// What was charged so much has cost so much: device, user and app pay the difference.
+    pub(super) fn settle_units(&mut self, now: Now, charged: u32, cost: u32) {
+        self.purse.settle(&self.settings.limits, now, charged, cost);
+        if let Some(identity) = &self.identity {
+            let apps = &self.settings.apps;
+            apps.settle(&identity.app, now.mono_ms, charged, cost);
+        }
     }
 
     pub(super) fn refuse(&self, req: u32, refusal: Refusal, out: &mut Vec<Output>) {

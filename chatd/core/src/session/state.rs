@@ -208,7 +208,10 @@ impl Session {
         self.again = None;
         let work = self.work.take();
         if let Some(work) = &work {
-            work.settle_unheard(&mut self.purse);
+            let more = work.settle_unheard(&mut self.purse);
+            if let Some(identity) = &self.identity {
+                self.settings.apps.owes(&identity.app, more);
+            }
         }
         let Some(user) = self.user().filter(|_| attached) else {
             return;

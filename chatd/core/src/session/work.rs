@@ -28,15 +28,18 @@ impl Work {
     }
 
     /// The session ends: its requests go on, and nobody will hear what they cost. Reads that
-    /// were not sent cost nothing.
-    pub(super) fn settle_unheard(&self, purse: &mut Purse) {
+    /// were not sent cost nothing. What that is more than was charged.
+    pub(super) fn settle_unheard(&self, purse: &mut Purse) -> u32 {
+        let mut more = 0_u32;
         for (req, pending) in &self.in_flight {
             if self.waiting_reads.iter().any(|(waits, _)| waits == req) {
                 purse.settle_unheard(pending.charged, 0, 0);
             } else {
                 purse.settle_unheard(pending.charged, pending.most, pending.inboxes);
+                more = more.saturating_add(pending.most.saturating_sub(pending.charged));
             }
         }
+        more
     }
 
     /// Whether it is a message behind another of its conversation that has no answer.

@@ -12,6 +12,7 @@ use crate::{
     bucket::MAX_DEBT_MS,
     cost,
     host::accounts::MAX_LEFT,
+    session::Apps,
     simulated::{Node, nth},
 };
 
@@ -650,4 +651,29 @@ fn accounts_of_who_came_back_and_left_again_are_forgotten() {
     visits(&mut node, "late", 20);
     let accounts = node.host.accounts();
     assert!(accounts < 10, "{accounts}");
+}
+
+#[test]
+fn all_users_of_an_app_together_pass_no_more_than_its_limit() {
+    let mut node = Node::with(4, 1, |_, session| session.apps = Apps::new(50).into());
+    let [_, ann, cid] = ["bob", "ann", "cid"].map(|name| node.attach(name, 1, None));
+    assert_eq!(sent_at_once(&mut node, ann, 1, 80), 80);
+    let rest = sent_at_once(&mut node, cid, 1, 80);
+    assert!((20..30).contains(&rest), "{rest}");
+    assert_eq!(refused(&mut node, cid, rest + 1).0, Code::RateLimited);
+}
+
+#[test]
+fn who_leaves_before_the_answer_spares_the_app_nothing_and_its_debt_ends_no_session() {
+    let mut node = Node::with(4, 1, |_, session| session.apps = Apps::new(10).into());
+    let [ann, bob] = ["ann", "bob"].map(|name| node.attach(name, 1, None));
+    // As far as its session knows, the group may be of the largest size.
+    let send = Node::send_of(node.id(), To::Group(1 << 63 | 7), "x");
+    node.frame(ann, 1, Body::Send(send));
+    node.lose(ann);
+    node.text(bob, 1, "bob", "x");
+    assert_eq!(refused(&mut node, bob, 1).0, Code::RateLimited);
+    let token = "dev:bob".into();
+    node.frame(bob, 2, Body::Reauth(frame::Reauth { token }));
+    assert_eq!(node.wait(bob, 2), Body::Done(frame::Done {}));
 }

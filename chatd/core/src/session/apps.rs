@@ -1,0 +1,154 @@
+//! What all users of an app may spend together. Each node that lives has an equal part of it, so nobody is asked on the
+//! way of a request.
+//!
+//! Known limit: an app whose clients are all at one node gets that node's part only.
+
+use chat_wire::error::{Code, Refusal};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+};
+
+use crate::{
+    bucket::{Bucket, Rate},
+    cost,
+};
+
+/// An app may spend at once what it gains in so many seconds.
+const BURST_S: u64 = 2;
+/// Beyond so many buckets, or twice as many as were left the last time, full ones are forgotten: they are as new ones.
+const FORGET_FROM: usize = 1024;
+
+/// The buckets of apps on one node.
+#[derive(Debug, Default)]
+pub struct Apps {
+    /// Of the whole cluster, a second; 0 is no limit.
+    units: u64,
+    buckets: Mutex<Buckets>,
+}
+
+#[derive(Debug, Default)]
+struct Buckets {
+    by_app: BTreeMap<String, Bucket>,
+    /// That live beside this one.
+    other_nodes: u64,
+    /// How many were not full when full ones were forgotten last.
+    left: usize,
+}
+
+impl Apps {
+    /// With a limit of so many plain SENDs a second for each app, in the whole cluster; with 0 there is none.
+    #[must_use]
+    pub fn new(sends_per_second: u32) -> Self {
+        Self {
+            units: u64::from(sends_per_second) * u64::from(cost::SEND),
+            buckets: Mutex::default(),
+        }
+    }
+
+    /// So many nodes live, this one among them.
+    pub fn share_among(&self, nodes: usize) {
+        self.lock().other_nodes = nodes.saturating_sub(1) as u64;
+    }
+
+    /// Whether a request of an app passes.
+    ///
+    /// # Errors
+    /// RATE_LIMITED, and when one will.
+    pub(super) fn passes(&self, app: &str, now_ms: u64) -> Result<(), Refusal> {
+        let passes = self.with(app, now_ms, |bucket, rate| bucket.passes(rate, now_ms));
+        passes.unwrap_or(Ok(())).map_err(|wait_ms| Refusal {
+            retry_after_ms: Some(wait_ms),
+            ..Refusal::new(Code::RateLimited, "too fast, all users of the app together")
+        })
+    }
+
+    /// What was charged so much has cost so much.
+    pub(super) fn settle(&self, app: &str, now_ms: u64, charged: u32, cost: u32) {
+        if charged != cost {
+            self.with(app, now_ms, |bucket, rate| {
+                match charged.checked_sub(cost) {
+                    Some(rest) => bucket.give_back(rate, rest.into()),
+                    None => bucket.take(rate, now_ms, (cost - charged).into()),
+                }
+            });
+        }
+    }
+
+    /// A session has ended before it heard that its requests cost so much more.
+    pub(super) fn owes(&self, app: &str, units: u32) {
+        // As of when the app was seen last: a bucket's time never goes back.
+        self.settle(app, 0, 0, units);
+    }
+
+    /// `None`, and no lock, without a limit.
+    fn with<T>(
+        &self,
+        app: &str,
+        now_ms: u64,
+        act: impl FnOnce(&mut Bucket, Rate) -> T,
+    ) -> Option<T> {
+        if self.units == 0 {
+            return None;
+        }
+        let buckets = &mut *self.lock();
+        let part = self.units.div_ceil(1 + buckets.other_nodes);
+        let rate = Rate::a_second(part, BURST_S * part);
+        if let Some(bucket) = buckets.by_app.get_mut(app) {
+            return Some(act(bucket, rate));
+        }
+        if buckets.by_app.len() >= FORGET_FROM.max(2 * buckets.left) {
+            buckets.by_app.retain(|_, it| !it.is_full(rate, now_ms));
+            buckets.left = buckets.by_app.len();
+        }
+        let new = buckets.by_app.entry(app.to_owned());
+        Some(act(new.or_insert(Bucket::full(rate, now_ms)), rate))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Buckets> {
+        // Each step leaves it whole.
+        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of a SEND each ms, for ten seconds.
+    fn passed(apps: &Apps, app: &str, from_ms: u64) -> usize {
+        let passed = (from_ms..from_ms + 10_000).filter(|now_ms| {
+            let passes = apps.passes(app, *now_ms).is_ok();
+            apps.settle(app, *now_ms, 0, u32::from(passes) * cost::SEND);
+            passes
+        });
+        passed.count()
+    }
+
+    #[test]
+    fn a_node_has_its_part_of_the_limit_and_more_when_another_one_is_gone() {
+        let apps = Apps::new(300);
+        apps.share_among(3);
+        assert_eq!(passed(&apps, "shop", 0), 200 + 1_000);
+        apps.share_among(2);
+        assert_eq!(passed(&apps, "shop", 10_000), 1_500);
+        assert_eq!(passed(&apps, "bank", 10_000), 300 + 1_500);
+        assert_eq!(passed(&Apps::new(0), "shop", 0), 10_000);
+    }
+
+    #[test]
+    fn apps_that_have_spent_nothing_lately_are_forgotten_and_debts_are_not() {
+        let apps = Apps::new(1);
+        apps.settle("shop", 0, 0, 10 * cost::SEND);
+        for number in 0..3 * FORGET_FROM {
+            apps.passes(&number.to_string(), 0).unwrap();
+            assert!(apps.lock().by_app.len() <= FORGET_FROM);
+        }
+        assert_eq!(
+            apps.passes("shop", 0).unwrap_err().retry_after_ms,
+            Some(8_001)
+        );
+        apps.settle("shop", 0, 10 * cost::SEND, cost::SEND);
+        apps.passes("shop", 0).unwrap();
+    }
+}
