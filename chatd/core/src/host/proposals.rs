@@ -34,12 +34,15 @@ const MAX_RIDERS_BYTES: usize = 32 * 1024;
 /// Entries proposed and not applied at most. While the disk is slow the next entries
 /// grow instead.
 pub(super) const MAX_ENTRIES_IN_FLIGHT: usize = 8;
+/// A shard with an older one than this takes no more requests: they would only wait, and hold memory.
+pub(super) const MAX_AGE_MS: u64 = 3_000;
 
 /// An entry in flight.
 #[derive(Debug)]
 struct Proposed {
     position: u64,
     term: u64,
+    since_ms: u64,
     waiters: Vec<Waiter>,
 }
 
@@ -108,6 +111,12 @@ impl Proposals {
     /// Whether another entry may be proposed now.
     fn can_propose(&self) -> bool {
         self.in_flight.len() < MAX_ENTRIES_IN_FLIGHT
+    }
+
+    /// Whether an entry has been on its way for too long: a disk hangs, the majority is slow, or flushes are behind.
+    pub(super) fn is_stalled(&self, now_ms: u64) -> bool {
+        let oldest = self.in_flight.front();
+        oldest.is_some_and(|oldest| now_ms >= oldest.since_ms + MAX_AGE_MS)
     }
 
     /// Whether all that waits may do so for longer.
@@ -206,6 +215,7 @@ impl Proposals {
         self.in_flight.push_back(Proposed {
             position,
             term,
+            since_ms: now.mono_ms,
             waiters: taken.into_iter().map(|queued| queued.waiter).collect(),
         });
         count
@@ -308,6 +318,7 @@ impl Proposals {
         self.in_flight.push_back(Proposed {
             position,
             term,
+            since_ms: now.mono_ms,
             waiters: Vec::new(),
         });
         true

@@ -58,6 +58,15 @@ pub(super) fn no_room() -> Refusal {
     }
 }
 
+/// What the shard took seconds ago is not applied yet.
+pub(super) fn stalled() -> Refusal {
+    let behind = "the shard has not written what it took seconds ago: try again later";
+    Refusal {
+        retry_after_ms: Some(RETRY_ROOM_MS),
+        ..Refusal::new(Code::Overloaded, behind)
+    }
+}
+
 /// So many reads wait for the disk that one more has no place.
 pub(super) fn too_many_reads() -> Refusal {
     let many = "too many wait for the disk: try again";

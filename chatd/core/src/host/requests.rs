@@ -10,7 +10,7 @@ use chat_wire::{
 use super::{
     leader::Leading,
     queue::Waiter,
-    refusals::{disk_full, no_room, too_many_reads},
+    refusals::{disk_full, no_room, stalled, too_many_reads},
     shared::Shared,
 };
 use crate::{
@@ -186,6 +186,9 @@ impl<S: ShardStore> Leading<'_, S> {
         if !shared.room.takes_requests(self.copy.log_bytes()) {
             self.count_no_room(shared);
             return shared.refuse_waiter(waiter, no_room());
+        }
+        if self.leader.proposals.is_stalled(shared.now.mono_ms) {
+            return shared.refuse_waiter(waiter, stalled());
         }
         if let Err(waiter) = self.leader.proposals.push(command, body, waiter) {
             let full = "the shard's queue is full: try again";

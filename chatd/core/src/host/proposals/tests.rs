@@ -27,6 +27,7 @@ fn proposed(position: u64, term: u64, req: u32) -> Proposed {
     Proposed {
         position,
         term,
+        since_ms: 0,
         waiters: vec![waiter(req)],
     }
 }

@@ -329,3 +329,21 @@ fn a_node_that_ends_carries_out_what_was_asked_and_begins_nothing_else() {
     node.run(5);
     assert_eq!(last(&node), before + 1, "but what an operator says");
 }
+
+#[test]
+fn a_shard_whose_oldest_entry_is_too_old_refuses_sends_until_it_is_applied() {
+    let mut node = Node::new(1, 1);
+    let [ann, cid, dan] = ["ann", "cid", "dan"].map(|name| node.attach(name, 1, None));
+    node.run(1_000);
+    node.disk_hangs = true;
+    node.text(ann, 1, "bob", "first");
+    node.run(super::super::proposals::MAX_AGE_MS - 100);
+    node.text(ann, 2, "bob", "still taken");
+    node.run(200);
+    node.text(cid, 1, "bob", "refused");
+    assert_eq!(node.wait_error(cid, 1), Code::Overloaded);
+    node.disk_hangs = false;
+    node.wait_sent(ann, 2);
+    node.text(dan, 1, "bob", "taken again");
+    node.wait_sent(dan, 1);
+}
