@@ -101,6 +101,12 @@ impl Session {
         own.into_iter().chain(resend).chain(again.flatten()).min()
     }
 
+    /// The part of [`Self::deadline_ms`] that a client waits for: leaders are asked again, and what found none is refused.
+    #[must_use]
+    pub fn asks_again_ms(&self) -> Option<u64> {
+        self.again.as_ref()?.due_ms
+    }
+
     /// The app of its user, once a token said so.
     #[must_use]
     pub fn app(&self) -> Option<&str> {

@@ -1,7 +1,7 @@
 //! One connection: the task that drives a session over a transport, the same for
 //! WebSocket and QUIC.
 //!
-//! It is one hand-written future, without a split, a channel or a timer of its own,
+//! It is one hand-written future, without a split, a channel or a standing timer of its own,
 //! because there may be millions: what an idle one holds is its socket, its session
 //! and its (empty) mailbox. Everything that happens wakes the task; it then takes
 //! what there is, in turns, and writes the answers together.
@@ -90,8 +90,10 @@ pub(crate) struct Connection<T: Transport> {
     frame_bytes: u32,
     registration: Registration,
     login: Option<Login>,
-    /// The client does not wait when it is told to: until this is over nothing is read.
-    pause: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// For what the wheels of `heartbeat` are too coarse for: a pause, or else a session that looks for a leader.
+    timer: Option<Pin<Box<tokio::time::Sleep>>>,
+    /// The client does not wait when it is told to: until the timer is over nothing is read.
+    is_paused: bool,
     heartbeat_ms: u32,
     heard_ms: u64,
     unfinished: Unfinished,
@@ -167,7 +169,8 @@ impl<T: Transport> Connection<T> {
             phase: Phase::Open,
             reason: "lost",
             deliveries: Deliveries::new(now.unix_ms),
-            pause: None,
+            timer: None,
+            is_paused: false,
             place,
             welcomed: false,
         }
@@ -191,6 +194,7 @@ impl<T: Transport> Connection<T> {
                 progress |= self.take_login(cx, now, &mut out);
                 progress |= self.take_messages(now, &mut out);
                 progress |= self.take_arrivals(cx, now, &mut out);
+                progress |= self.take_alarm(cx, now, &mut out);
             }
             if !matches!(self.phase, Phase::Gone { .. }) {
                 // What waited for room was not looked at above, so nothing but this
@@ -263,6 +267,23 @@ impl<T: Transport> Connection<T> {
                 self.step(now, Input::Tick, out);
             }
         }
+    }
+
+    fn take_alarm(&mut self, cx: &mut Context<'_>, now: Now, out: &mut Vec<Output>) -> bool {
+        if self.is_paused {
+            return false;
+        }
+        let Some(due_ms) = self.session.asks_again_ms() else {
+            self.timer = None;
+            return false;
+        };
+        if due_ms <= now.mono_ms {
+            self.step(now, Input::Tick, out);
+            return true;
+        }
+        let wait = Duration::from_millis(due_ms - now.mono_ms);
+        let alarm = self.timer.insert(Box::pin(tokio::time::sleep(wait)));
+        alarm.as_mut().poll(cx).is_ready()
     }
 
     /// A client that is silent too long is asked, and then given up; and so is one that does not go on with a frame.
@@ -365,11 +386,13 @@ impl<T: Transport> Connection<T> {
         if !self.has_room() {
             return false;
         }
-        if let Some(pause) = &mut self.pause {
+        if self.is_paused
+            && let Some(pause) = &mut self.timer
+        {
             if pause.as_mut().poll(cx).is_pending() {
                 return false;
             }
-            self.pause = None;
+            (self.timer, self.is_paused) = (None, false);
         }
         let Some(transport) = &mut self.transport else {
             return false;
@@ -413,10 +436,10 @@ impl<T: Transport> Connection<T> {
                 Arrival::Gone(reason) => self.gone(now, Some(reason), out),
             }
         }
-        self.pause = self
-            .session
-            .take_pause_ms()
-            .map(|ms| Box::pin(tokio::time::sleep(Duration::from_millis(ms))));
+        if let Some(ms) = self.session.take_pause_ms() {
+            self.timer = Some(Box::pin(tokio::time::sleep(Duration::from_millis(ms))));
+            self.is_paused = true;
+        }
         true
     }
 

@@ -260,7 +260,12 @@ impl Links {
                 arrived.reserve(READ_BYTES);
             }
             let within = if waits { OFFER_AGAIN } else { BEAT };
-            if !silence.read(stream, &mut arrived, within).await? {
+            let read = silence.read(stream, &mut arrived, within).await;
+            if silence.is_too_long() {
+                // A leader that has lost its majority would find out a second later, and who waits there with it.
+                self.shards.node_is_gone(node);
+            }
+            if !read? {
                 return Ok(());
             }
         }

@@ -12,7 +12,7 @@ use tokio::{
 
 /// Each node says so often that it lives.
 pub(super) const BEAT: Duration = Duration::from_millis(250);
-/// About when Raft gives up a leader, too. What sessions had asked there is refused half a second later.
+/// About when Raft gives up a leader, too. What sessions had asked there is refused 300 ms later.
 const GONE: Duration = Duration::from_millis(1_500);
 /// The first word waits for the connection the other way, and for `standing`.
 const FIRST_WORD: Duration = Duration::from_secs(6);
@@ -25,6 +25,11 @@ pub(super) struct Silence {
 impl Silence {
     pub(super) const fn new() -> Self {
         Self { left: FIRST_WORD }
+    }
+
+    /// Whether the node counts as gone.
+    pub(super) const fn is_too_long(&self) -> bool {
+        self.left.is_zero()
     }
 
     /// Reads what comes within a time, a [`BEAT`] at most. False at the end of the stream.
@@ -42,7 +47,7 @@ impl Silence {
             return Ok(read? > 0);
         }
         self.left = self.left.saturating_sub(within);
-        ensure!(!self.left.is_zero(), "it has fallen silent");
+        ensure!(!self.is_too_long(), "it has fallen silent");
         Ok(true)
     }
 }

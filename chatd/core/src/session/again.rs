@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// When a shard is asked again of which nobody has said where it is led.
-const AGAIN_MS: u64 = 500;
+const AGAIN_MS: u64 = 300;
 /// When something that the client has not asked, and that could not be done, is said again.
 const SAY_AGAIN_MS: u64 = 2_000;
 /// An attachment without an answer for so long was lost.

@@ -18,7 +18,7 @@ use chat_wire::{
 use crate::message::{Now, Request, Resume, ToShard};
 
 /// So long a request may have no answer and be asked again; then the client is told to try again. The
-/// session itself waits longer. Its deadlines come up to a second late: so the client hears within two.
+/// session itself waits longer. A silent leader is missed after 1.5 s: so the client hears within two.
 const PATIENCE_MS: u64 = 1_000;
 /// What is kept of requests to be asked again; a longer one alone is kept as well. What is beyond it
 /// is refused when its leader is gone.
