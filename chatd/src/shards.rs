@@ -421,9 +421,9 @@ impl Parts {
             ),
         });
 
-        // What is said again fills one half at most: while solo, the log thread would wait for itself.
+        // What may be dropped fills one half at most: while solo, the log thread would wait for itself, or for a flush.
         let (log_sender, log_queue) = bounded(2 * bounds.log);
-        let (flusher, flusher_queue) = bounded(bounds.flusher);
+        let (flusher, flusher_queue) = bounded(2 * bounds.flusher);
         let (pool, pool_queue) = bounded(bounds.preparer);
         let (readers, readers_queue) = bounded(bounds.readers);
         let threads = receivers.into_iter().zip(node.workers).enumerate();

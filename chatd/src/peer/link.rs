@@ -7,11 +7,12 @@ use std::{
     future::poll_fn,
     io,
     net::SocketAddr,
+    panic::AssertUnwindSafe,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use bytes::{Buf as _, BytesMut};
 use chat_core::{
     host::ToHost,
@@ -22,6 +23,7 @@ use chat_node::{
     peers::{Connection, Ear, Here, Incoming, Peers, Way},
 };
 use chat_wire::ids::{NodeId, SessionId, ShardId};
+use futures_util::FutureExt as _;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
@@ -222,8 +224,11 @@ impl Links {
         tracing::info!(node = format!("{:016x}", node.0), "a node is heard");
         let connection = self.peers.begins(node, Way::In);
         let mut ear = Ear::new(node);
+        // What follows must be done in any case, or its sessions would stay attached here.
+        let heard = self.hear_all((node, connection), stream, &mut ear);
+        let heard = AssertUnwindSafe(heard).catch_unwind();
         let ended = tokio::select! {
-            ended = self.hear_all((node, connection), stream, &mut ear) => ended,
+            ended = heard => ended.unwrap_or_else(|_| Err(anyhow!("what it said caused a panic"))),
             _ = newest.wait_for(|newest| *newest > this) => Ok(()),
         };
         self.ended(node, connection);

@@ -219,7 +219,9 @@ impl Thread {
                 // With a full queue, or at the end, a memtable is freed here and now, and a piece for
                 // another node is asked for again.
                 FromWorker::Flusher(to @ (ToFlusher::Free(_) | ToFlusher::Copy(_))) => {
-                    drop(self.flusher.try_send(to));
+                    if self.flusher.len() < self.shared.bounds.flusher {
+                        drop(self.flusher.try_send(to));
+                    }
                 }
                 FromWorker::Flusher(to) => {
                     if watch::send(&self.flusher, Role::Flush, to).is_err() {

@@ -1,6 +1,6 @@
 //! Who is woken for what is in a queue: under a light load, waking threads is most of what a message costs.
 //!
-//! Queues are never waited at, since they spin first. A thread parks, and whoever has put something into its queue
+//! Shard threads and the log thread never wait at their queues, which spin first. A thread parks, and whoever has put something into its queue
 //! wakes it. While a node runs *solo* (see `solo`) the log thread is woken in the place of every shard thread.
 
 use std::{
