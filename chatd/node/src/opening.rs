@@ -50,7 +50,7 @@ pub struct Config {
     /// How many ranges the map has: taken at the first start only.
     pub shards: u16,
     /// What each host is told; `map` and `entry_bytes` follow from what the directory holds, and
-    /// `memory_bytes` is divided among them.
+    /// `hosts` and `held_bytes` from `workers`.
     pub host: HostSettings,
     /// Shards that have panicked again and again, and where: they stay down.
     pub panicked: Vec<Panicked>,
@@ -197,11 +197,13 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
     // Who is down tells its loss when it is back: its note stays until then.
     lost.retain(|lost| shards.iter().any(|(_, shard)| shard.key().shard == *lost));
     let mut losses = Losses::new(Arc::clone(&config.storage), lost, config.host.seed);
+    let held_bytes = Arc::default();
     let worker = || {
         let host = Host::new(HostSettings {
             map: Arc::clone(&map),
             entry_bytes: most_bytes,
-            memory_bytes: config.host.memory_bytes / config.workers.max(1) as u64,
+            hosts: config.workers.max(1) as u64,
+            held_bytes: Arc::clone(&held_bytes),
             ..config.host.clone()
         });
         Worker::new(host, Arc::clone(&room), config.workers.max(1))

@@ -283,7 +283,10 @@ impl Worker {
         self.host.lend(self.room.lend());
         self.host.poll(now, &mut effects);
         self.room.give_back(self.host.give_back());
-        for effect in effects.drain(..) {
+        // A sent copy is with its worker before SENT leaves, so that a read behind SENT waits for it.
+        let to_shards = effects.extract_if(.., |effect| matches!(effect, Effect::ToShard(_)));
+        let to_shards: Vec<_> = to_shards.collect();
+        for effect in to_shards.into_iter().chain(effects.drain(..)) {
             match effect {
                 Effect::Persist(shard, persist) => {
                     self.commit.readies.push((shard, persist.ready));

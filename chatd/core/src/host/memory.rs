@@ -4,7 +4,7 @@
 //! budget begins flushes and refuses nothing. While the disk is slower than the writers, memtables grow to `flush_bytes`.
 
 use chat_wire::ids::ShardId;
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use super::{interface::HostSettings, shard::Shard};
 use crate::store::ShardStore;
@@ -47,9 +47,12 @@ pub(super) fn when_short(held: Vec<Held>, settings: &HostSettings) -> Vec<ShardI
     largest.map(|it| it.shard).collect()
 }
 
-/// Keeps a host within [`HostSettings::memory_bytes`].
+/// Keeps the hosts of a node within [`HostSettings::memory_bytes`]. Each has an equal part for certain, and what the
+/// others leave.
 #[derive(Debug, Default)]
 pub(super) struct Budget {
+    /// What the other hosts were told that this one holds.
+    told_bytes: u64,
     followers_ask_from_ms: u64,
 }
 
@@ -62,15 +65,23 @@ impl Budget {
         settings: &HostSettings,
     ) -> Vec<ShardId> {
         let mut total: u64 = held.iter().map(|it| it.bytes).sum();
+        let grown = total.wrapping_sub(self.told_bytes);
+        let of_others = settings.held_bytes.fetch_add(grown, Ordering::Relaxed) - self.told_bytes;
+        self.told_bytes = total;
+        let left = settings.memory_bytes.saturating_sub(of_others);
+        let budget = left.max(settings.memory_bytes / settings.hosts);
+        if total <= budget {
+            return Vec::new();
+        }
         let may_ask = now_ms >= self.followers_ask_from_ms;
         let mut flushed = Vec::new();
         for next in largest_first(held, settings) {
-            if total <= settings.memory_bytes {
+            if total <= budget {
                 break;
             }
             if next.leads {
                 flushed.push(next.shard);
-            } else if may_ask && total / FOLLOWERS_BUDGETS > settings.memory_bytes {
+            } else if may_ask && total / FOLLOWERS_BUDGETS > budget {
                 self.followers_ask_from_ms = now_ms + FOLLOWERS_ASK_MS;
                 flushed.push(next.shard);
             }
@@ -98,16 +109,31 @@ mod tests {
 
     /// With a budget of 1,000 KiB, of shards 0, 1 … that hold so many and lead or not.
     fn over(budget: &mut Budget, now_ms: u64, shards: &[(u64, bool)]) -> Vec<u16> {
-        let settings = HostSettings {
+        let settings = node_of(1);
+        budget.told_bytes = 0;
+        over_in(&settings, budget, now_ms, shards)
+    }
+
+    fn node_of(hosts: u64) -> HostSettings {
+        HostSettings {
             memory_bytes: 1_000 << 10,
+            hosts,
             ..HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)))
-        };
+        }
+    }
+
+    fn over_in(
+        settings: &HostSettings,
+        budget: &mut Budget,
+        now_ms: u64,
+        shards: &[(u64, bool)],
+    ) -> Vec<u16> {
         let held = (0..).zip(shards).map(|(number, &(kib, leads))| Held {
             bytes: kib << 10,
             shard: ShardId(number),
             leads,
         });
-        let flushed = budget.over(now_ms, held.collect(), &settings);
+        let flushed = budget.over(now_ms, held.collect(), settings);
         flushed.iter().map(|shard| shard.0).collect()
     }
 
@@ -133,5 +159,17 @@ mod tests {
         assert_eq!(over(budget, 10, &shards), [0, 1, 2]);
         assert_eq!(over(budget, 1_009, &shards), [2]);
         assert_eq!(over(budget, 1_010, &shards), [0, 1, 2]);
+    }
+
+    /// With 32 threads a busy shard wrote segments of 1.6 MiB while nearly all of the budget was free.
+    #[test]
+    fn the_budget_of_a_shard_shrank_with_the_number_of_cores() {
+        let (node, mut hosts) = (node_of(3), <[Budget; 2]>::default());
+        let mut flushes =
+            |host: usize, kib| !over_in(&node, &mut hosts[host], 0, &[(kib, true)]).is_empty();
+        assert!(!flushes(0, 900));
+        assert!(!flushes(1, 300), "it has its own part for certain");
+        assert!(flushes(0, 900) && flushes(1, 400));
+        assert!(!flushes(0, 0) && !flushes(1, 1_000));
     }
 }

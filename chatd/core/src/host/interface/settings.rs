@@ -1,7 +1,7 @@
 //! What a host is told once, and the defaults of that.
 
 use chat_wire::{ids::NodeId, limits::Limits};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicU64};
 
 use crate::{
     command::{Bootstrap, MAX_ENTRY_BYTES},
@@ -40,8 +40,12 @@ pub struct HostSettings {
     pub slow_consumer_ms: u64,
     /// Bytes applied after which a flush is proposed.
     pub flush_bytes: u64,
-    /// Bytes that its shards hold unflushed together, beyond which the largest are flushed.
+    /// Bytes that the shards of the node hold unflushed together, beyond which the largest are flushed.
     pub memory_bytes: u64,
+    /// How many hosts share them; at least 1.
+    pub hosts: u64,
+    /// What all of those hold.
+    pub held_bytes: Arc<AtomicU64>,
     /// Bytes of an entry at most, unless one command alone is longer.
     pub entry_bytes: usize,
     /// Shard 0 repeats the settings to all shards this often.
@@ -81,6 +85,8 @@ impl HostSettings {
             slow_consumer_ms: 30_000,
             flush_bytes: 16 * 1024 * 1024,
             memory_bytes: 48 * 1024 * 1024,
+            hosts: 1,
+            held_bytes: Arc::default(),
             entry_bytes: MAX_ENTRY_BYTES,
             settings_repeat_ms: 1_000,
             user_devices: 2,
