@@ -31,7 +31,7 @@ impl Room {
     /// What the log has for entries whose largest is counted as `largest`.
     pub fn of(log: &Log, largest: u64) -> Self {
         let stats = log.stats();
-        let files = (stats.live_files + stats.free_files) as u64;
+        let files = (stats.live_files + stats.free_files - log.spare_files()) as u64;
         let allowed = (stats.budget_bytes / stats.file_bytes).saturating_sub(files);
         let ready_bytes = signed(log.ready_room().bytes(largest));
         // At the end of a file the largest may be what does not fit.

@@ -161,7 +161,7 @@ impl Log {
     /// [`Log::commit_counted`].
     #[must_use]
     pub fn ready_room(&self) -> Room {
-        let files = self.pool.len().checked_sub(RESERVE);
+        let files = (self.pool.len() - self.spare_files()).checked_sub(RESERVE);
         let rest = self.writer.left().saturating_sub(BLOCK_BYTES);
         Room {
             rest: if files.is_some() { rest } else { 0 },
@@ -169,6 +169,13 @@ impl Log {
             file_bytes: self.options.file_bytes,
             disk_is_short: self.stopped,
         }
+    }
+
+    /// Empty files beyond those that stand ready. They may be removed at any time, so no room is promised in them.
+    #[must_use]
+    pub fn spare_files(&self) -> usize {
+        let ready = self.options.pool_files + RESERVE;
+        self.pool.len().saturating_sub(ready)
     }
 
     /// Files that the budget still allows to prepare.

@@ -127,6 +127,7 @@ impl Log {
     /// `Ok(0)`, and may be tried again.
     pub fn reclaim(&mut self) -> Result<usize, LogError> {
         self.check_poison()?;
+        self.shrink_pool()?;
         let in_use = self.live.len().saturating_sub(1);
         let unneeded =
             (0..in_use).take_while(|index| self.live.claims(*index, &self.replicas).is_empty());
@@ -210,9 +211,21 @@ impl Log {
         })
     }
 
-    /// Removes empty files beyond what is wanted.
+    /// Spare files stay within the budget while the disk has room for another whole log: files come free in bursts, and
+    /// each that is removed has to be zeroed again, which doubles what the log writes.
     fn shrink_pool(&mut self) -> Result<(), LogError> {
-        let wanted = self.options.pool_files + RESERVE;
+        let options = &self.options;
+        let plenty = options
+            .resume_free_bytes
+            .saturating_add(options.budget_bytes);
+        let files =
+            usize::try_from(options.budget_bytes / options.file_bytes).unwrap_or(usize::MAX);
+        let kept = if self.free_bytes >= plenty {
+            files.saturating_sub(self.live.len() + usize::from(self.pool.is_preparing()))
+        } else {
+            0
+        };
+        let wanted = kept.max(options.pool_files + RESERVE);
         if self.pool.len() <= wanted {
             return Ok(());
         }

@@ -451,7 +451,13 @@ fn files_that_a_burst_left_are_removed_when_nobody_needs_them() {
     disk.plan(disk.effects() + 1, Fault::NoSpace);
     assert_eq!(opened.log.reclaim().unwrap(), 0);
     assert_eq!(opened.log.reclaim().unwrap(), 6);
-    let wanted = small().pool_files + 2;
+    // They stay, so that none is zeroed again, until the disk is short. No room was promised in them.
+    let (wanted, promised) = (small().pool_files + 2, opened.log.ready_room());
+    assert!(opened.log.spare_files() >= 5 && opened.log.prepare_pool_file().is_none());
+    disk.set_capacity(Some(disk.used() + small().budget_bytes - 1));
+    opened.log.check_space().unwrap();
+    assert_eq!(opened.log.reclaim().unwrap(), 0);
+    assert_eq!(opened.log.ready_room(), promised);
     assert_eq!(opened.log.stats().free_files, wanted);
     let files = disk.files();
     let files = files.iter().filter(|path| path.starts_with("wal/"));
