@@ -180,3 +180,19 @@ fn a_shard_begins_empty_only_when_what_is_lost_is_repeated() {
     let (code, text) = accept(data.path(), &[]);
     assert!(code == Some(1) && text.contains("not damaged"), "{text}");
 }
+
+/// The other copies would take for acknowledged what this one gave up.
+#[test]
+fn a_node_of_a_cluster_accepts_no_loss() {
+    let data = tempfile::tempdir().expect("a test's own step");
+    let segment = directory(data.path());
+    flip(&segment, 100);
+    let damaged = fs::read(&segment).expect("a test's own step");
+    fs::write(data.path().join("CLUSTER"), "{}").expect("a test's own step");
+    let (code, text) = accept(data.path(), &[]);
+    assert!(
+        code == Some(2) && text.contains("one of a cluster"),
+        "{text}"
+    );
+    assert!(fs::read(&segment).expect("a test's own step") == damaged);
+}

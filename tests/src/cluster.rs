@@ -74,7 +74,15 @@ pub fn found_placed(
 /// # Errors
 /// If one does not become ready; the error ends with its log.
 pub fn start(folder: &Path, nodes: usize, like: &Options) -> anyhow::Result<Vec<Node>> {
-    let options = found(folder, nodes, like)?.into_iter();
+    start_each(found(folder, nodes, like)?)
+}
+
+/// The same of nodes that are founded already.
+///
+/// # Errors
+/// As of [`start`].
+pub fn start_each(founded: Vec<Options>) -> anyhow::Result<Vec<Node>> {
+    let options = founded.into_iter();
     let mut nodes = options.map(Node::prepare).collect::<Result<Vec<_>, _>>()?;
     nodes.iter_mut().try_for_each(Node::launch)?;
     for node in &mut nodes {

@@ -112,7 +112,7 @@ impl Nodes {
             .collect();
         let settings = format!(
             "admin: {{token_file: {}}}\n\
-             peer: {{listen: '127.0.0.1:{}', advertise: '{}', ca: [{}], certificate: {}, key: {}}}\n\
+             peer: {{listen: '127.0.0.1:{}', advertise: '{}', ca: [{}], certificate: {}, key: {}, zone: 'zone-{name}'}}\n\
              log: {{file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0}}\n\
              cluster: {{shards: {}, join: ['{}']}}\n",
             self.path("token").display(),
@@ -235,7 +235,7 @@ fn registry_and_plan_are_rows_of_the_system_shard() -> anyhow::Result<()> {
         let rows = get(node, "/v1/registry")?;
         ensure!(rows == get(&nodes[0], "/v1/registry")?);
         let own = serde_json::json!({
-            "node": node.number()?, "name": names[at], "zone": "", "version": env!("CARGO_PKG_VERSION"),
+            "node": node.number()?, "name": names[at], "zone": format!("zone-{}", names[at]), "version": env!("CARGO_PKG_VERSION"),
             "peer_address": format!("127.0.0.1:{}", all.ports[at]),
             "client_address": node.address(), "admin_address": node.admin(),
         });
