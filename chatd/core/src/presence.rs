@@ -122,6 +122,19 @@ impl Present {
         }
     }
 
+    /// Whether a user has a session here.
+    pub(crate) fn is_here(&self, user: UserId) -> bool {
+        self.online.contains_key(&user)
+    }
+
+    /// The watchers of a user hear at `tell_ms` how it is, whether that has changed or not.
+    pub(crate) fn tell_all(&mut self, user: UserId, tell_ms: u64) {
+        if let Some(watched) = self.watched.get_mut(&user) {
+            watched.told = None;
+        }
+        self.change(user, tell_ms);
+    }
+
     /// A user as watchers see it.
     #[must_use]
     pub(crate) fn of(&self, user: UserId, unix_ms: u64) -> frame::Presence {
@@ -179,7 +192,9 @@ impl Present {
         }
         let online = self.online.contains_key(&user);
         let watched = self.watched.entry(user).or_default();
-        watched.told.get_or_insert(state(online));
+        if watched.untold.is_none() {
+            watched.told.get_or_insert(state(online));
+        }
         let has_place = watched.watchers.len() < MAX_WATCHERS;
         let is_new = has_place && watched.watchers.insert(watcher.session, watcher).is_none();
         self.pairs += usize::from(is_new);

@@ -18,7 +18,9 @@ use crate::{
 /// What other shards are told.
 type Said = Vec<(ShardId, Says)>;
 
-/// A new leader is asked when its own users are attached again: before, it would say that they are gone.
+/// By then the sessions of a new leader's users are attached again.
+const SETTLES_MS: u64 = 1_000;
+/// Shards move in bursts: those of so long are told together.
 const WATCH_AGAIN_MS: u64 = 500;
 /// Looking at so many watched users counts as one signal.
 const LOOKS_A_SIGNAL: usize = 32;
@@ -37,6 +39,8 @@ struct Moved {
 pub(super) struct People {
     present: Present,
     subscriptions: Subscriptions,
+    /// Until then somebody who is not here may be on the way from the leader before.
+    settled_ms: u64,
     /// When subscriptions are said again, and old watchers forgotten.
     refresh_due_ms: Option<u64>,
     /// The oldest first, and two at most: what moves while one is told waits behind it.
@@ -44,6 +48,14 @@ pub(super) struct People {
 }
 
 impl People {
+    /// Of a leader that follows another one, whose sessions have not come yet.
+    pub(super) fn after_failover(now: Now) -> Self {
+        Self {
+            settled_ms: now.mono_ms + SETTLES_MS,
+            ..Self::default()
+        }
+    }
+
     /// A session of a user began here, and its user is seen to be there.
     pub(super) fn came(&mut self, user: UserId, tell_ms: u64) {
         self.present.came(user, tell_ms);
@@ -89,15 +101,27 @@ impl People {
     pub(super) fn watch(&mut self, now: Now, watcher: Watcher, users: Vec<UserId>) -> Said {
         self.present.watch(now.mono_ms, watcher, users.clone());
         self.refresh_soon(now);
-        let shown = |user| self.present.shown(user, now.unix_ms);
-        told(watcher, users.into_iter().map(shown).collect())
+        self.first_word(now, watcher, &users)
     }
 
     /// Such a session watches one user more.
     pub(super) fn watch_also(&mut self, now: Now, watcher: Watcher, user: UserId) -> Said {
         self.present.watch_also(now.mono_ms, watcher, user);
         self.refresh_soon(now);
-        told(watcher, vec![self.present.shown(user, now.unix_ms)])
+        self.first_word(now, watcher, &[user])
+    }
+
+    /// What a watcher hears at once. That somebody is gone a new leader says when it knows.
+    fn first_word(&mut self, now: Now, watcher: Watcher, users: &[UserId]) -> Said {
+        let mut shown = Vec::with_capacity(users.len());
+        for &user in users {
+            if now.mono_ms < self.settled_ms && !self.present.is_here(user) {
+                self.present.tell_all(user, self.settled_ms);
+            } else {
+                shown.push(self.present.shown(user, now.unix_ms));
+            }
+        }
+        told(watcher, shown)
     }
 
     fn refresh_soon(&mut self, now: Now) {
@@ -301,5 +325,36 @@ mod tests {
             told.extend(said.into_iter().map(|(shard, _)| shard));
         }
         assert_eq!(told, [ShardId(2); 200]);
+    }
+
+    #[test]
+    fn a_new_leader_said_that_people_were_gone_whose_sessions_were_on_their_way() {
+        let (mut people, map) = (People::after_failover(Now::default()), ShardMap::even(1));
+        let states = |said: Said| -> Vec<_> {
+            let all = said.into_iter().flat_map(|(_, says)| match says {
+                Says::Presences { presences, .. } => presences,
+                other => panic!("{other:?}"),
+            });
+            all.map(|it| (it.user, it.state())).collect()
+        };
+        let (session, shard) = (nth(1), ShardId(1));
+        let users = vec![UserId(2), UserId(3)];
+        assert_eq!(
+            states(people.watch(Now::default(), Watcher { session, shard }, users)),
+            []
+        );
+        people.came(UserId(2), SETTLES_MS);
+        let now = Now {
+            mono_ms: SETTLES_MS,
+            unix_ms: 0,
+        };
+        let said = people.on_time(now, &map, &mut Pace::a_second(100));
+        assert_eq!(
+            states(said),
+            [
+                (2, frame::PresenceState::Online),
+                (3, frame::PresenceState::Offline)
+            ]
+        );
     }
 }

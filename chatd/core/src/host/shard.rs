@@ -13,6 +13,7 @@ use super::{
     copy::ShardCopy,
     interface::{Effect, HostSettings, ShardStatus},
     leader::{Leader, Leading},
+    people::People,
     shared::Shared,
     trail::Footprint,
 };
@@ -375,8 +376,14 @@ impl<S: ShardStore> Shard<S> {
             self.copy.replica.applied(position);
             let replica = &self.copy.replica;
             if self.leader.is_none() && replica.is_leader() && term == replica.term() {
+                let people = if replica.is_alone() {
+                    People::default()
+                } else {
+                    People::after_failover(shared.now)
+                };
                 self.leader = Some(Box::new(Leader {
                     since_ms: shared.now.mono_ms,
+                    people,
                     ..Leader::default()
                 }));
                 self.begin_to_lead(shared)?;
