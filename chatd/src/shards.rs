@@ -301,9 +301,27 @@ impl Shards {
             down,
             self.shared.failure.get().cloned(),
             self.shared.disk_full.load(Ordering::Relaxed),
+            self.troubles(),
         );
         status.show(&self.shared.metrics);
         status
+    }
+
+    fn troubles(&self) -> Vec<String> {
+        let hangs = "its disk has written nothing for seconds: see to the device, and stop no other node meanwhile";
+        let untold = "it has gone back to a backup or accepted a loss, and devices are not told yet: if that lasts in a \
+                      cluster, `chatctl inspect --restored` was not said on every node";
+        let troubles = [
+            self.disk_hangs().then_some(hangs),
+            self.shared.renews.load(Ordering::Acquire).then_some(untold),
+        ];
+        troubles.into_iter().flatten().map(String::from).collect()
+    }
+
+    /// Whether a write of the log has been under way for seconds.
+    #[must_use]
+    pub fn disk_hangs(&self) -> bool {
+        self.shared.load.disk_hangs(clock::mono_ms())
     }
 
     /// What other nodes are told of a status.
@@ -409,6 +427,7 @@ impl Parts {
             bounds,
             sleepers: Sleepers::new(node.workers.len()),
             disk_full: AtomicBool::new(node.disk_full),
+            renews: AtomicBool::new(node.losses.are_untold()),
             stopping: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             failure: OnceLock::new(),

@@ -229,26 +229,42 @@ fn a_node_that_is_back_leads_again_what_it_is_to_lead() -> anyhow::Result<()> {
     nodes[1].wait_until(WITHIN, |node| Ok(leads(node, number.trim())? >= 3))
 }
 
+fn say_restored(node: &Node) -> anyhow::Result<()> {
+    let mut inspect = std::process::Command::new(binary("chatctl")?);
+    let inspect = inspect.arg("inspect").arg(node.data()).arg("--restored");
+    let status = inspect.status()?;
+    ensure!(status.success(), "{status}");
+    Ok(())
+}
+
+/// It was not said where the system shard is led: no generation was drawn, and all was called healthy.
+#[test]
+fn a_restore_that_one_node_was_not_told_of_went_unnoticed() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut nodes = started(folder.path(), &Options::default())?;
+    nodes[2].kill();
+    say_restored(&nodes[2])?;
+    nodes[2].launch()?;
+    let is_taken = |node: &Node| Ok(node.get("/readyz?clients").is_ok_and(|it| it.0 == 200));
+    nodes[2].wait_until(WITHIN, is_taken)?;
+    let (status, why) = nodes[2].get("/readyz")?;
+    ensure!(status == 503 && why.contains("--restored"), "{why}");
+    Ok(())
+}
+
 /// Each node kept its own mark until it led, so that devices were told GAP again at failovers weeks later.
 #[test]
 fn nodes_that_were_restored_together_draw_one_new_generation() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut nodes = started(folder.path(), &Options::default())?;
+    // The fourth has no copy of the system shard, and kept its mark for ever.
+    let mut nodes = cluster::start(folder.path(), 4, &Options::default())?;
     let generation = |node: &Node| {
         let status: serde_json::Value = serde_json::from_str(&node.get("/v1/cluster")?.1)?;
         anyhow::Ok(status["generation"].to_string())
     };
     let before = generation(&nodes[0])?;
     nodes.iter_mut().for_each(Node::kill);
-    for node in &nodes {
-        let mut inspect = std::process::Command::new(binary("chatctl")?);
-        let status = inspect
-            .arg("inspect")
-            .arg(node.data())
-            .arg("--restored")
-            .status()?;
-        ensure!(status.success(), "{status}");
-    }
+    nodes.iter().try_for_each(say_restored)?;
     nodes.iter_mut().try_for_each(Node::launch)?;
     let mut drawn = BTreeSet::new();
     for node in &mut nodes {

@@ -122,10 +122,13 @@ pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
     let mut findings = log::print(global, options)?;
     findings += segments(global, options, &storage)?;
     if findings > 0 {
-        return Err(Failure::new(FOUND, format!("{findings} findings")).hint(
+        let hint = if options.data.join("CLUSTER").exists() {
+            "start the node as it is: the others serve what is damaged here from their copies"
+        } else {
             "a copy of the directory keeps what can still be read; a shard that the node calls \
-             damaged goes on only after --accept-loss",
-        ));
+             damaged goes on only after --accept-loss"
+        };
+        return Err(Failure::new(FOUND, format!("{findings} findings")).hint(hint));
     }
     Ok(())
 }

@@ -76,6 +76,12 @@ impl Losses {
         })
     }
 
+    /// Whether a shard has not committed its part.
+    #[must_use]
+    pub fn are_untold(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     /// A shard has committed its part. With the last of them the notes go: which, and whether
     /// they could.
     pub fn renewed(&mut self, shard: ShardId) -> Vec<(u16, io::Result<()>)> {

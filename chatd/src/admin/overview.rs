@@ -65,7 +65,13 @@ impl Group {
         let summary = |node: &String| survey.get(node)?.as_ref().ok();
         let at = |node: &String| summary(node)?.replicas.get(&shard);
         let told = || placed.iter().filter_map(at);
-        let term = told().map(|replica| replica.term).max();
+        // A candidate whose disk hangs is in a term of which nobody else has heard.
+        let is_followed = |led: &&ReplicaSummary| {
+            let same = told().filter(|it| (it.term, &it.leader) == (led.term, &led.leader));
+            led.leader.is_some() && 2 * same.count() > placed.len()
+        };
+        let followed = told().find(is_followed).map(|replica| replica.term);
+        let term = followed.or_else(|| told().map(|replica| replica.term).max());
         let current = told().filter(|replica| Some(replica.term) == term);
         // Followers remember a leader for a while that has stepped down: its own word counts.
         let agrees = |node: &&String| {
@@ -170,5 +176,12 @@ mod tests {
         restarted.replicas.get_mut(&1).unwrap().caught_up = false;
         let expected = (Degraded, vec![Leader, Follower, Behind]);
         assert_eq!(seen([of_a(), of_a(), Ok(restarted)]), expected);
+    }
+
+    #[test]
+    fn a_candidate_whose_disk_hung_made_a_shard_that_served_unavailable() {
+        let of_a = || says(2, Some("a"), 0);
+        let expected = (Degraded, vec![Leader, Follower, Leaderless]);
+        assert_eq!(seen([of_a(), of_a(), says(3, None, 0)]), expected);
     }
 }

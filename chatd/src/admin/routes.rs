@@ -23,7 +23,7 @@ use std::{
 use axum::{
     Extension, Json, Router,
     extract::{Path, Request, State},
-    http::{StatusCode, header},
+    http::{StatusCode, Uri, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::get,
@@ -340,12 +340,16 @@ async fn healthz(State(admin): State<Arc<Admin>>) -> (StatusCode, String) {
     (StatusCode::SERVICE_UNAVAILABLE, lines.collect())
 }
 
-async fn readyz(State(admin): State<Arc<Admin>>) -> (StatusCode, String) {
+/// With `?clients` it is for load balancers: one shard without a majority must not take all nodes from them.
+async fn readyz(State(admin): State<Arc<Admin>>, uri: Uri) -> (StatusCode, String) {
     let Some(status) = admin.status().await else {
         return admin.not_open();
     };
     let draining = admin.draining.load(Ordering::Relaxed);
-    match unready(&status, draining, admin.authenticator.has_keys()) {
+    let has_keys = admin.authenticator.has_keys();
+    let takes_clients = has_keys && !draining && status.serves_most();
+    let is_enough = takes_clients && uri.query() == Some("clients");
+    match unready(&status, draining, has_keys).filter(|_| !is_enough) {
         None => (StatusCode::OK, "ready\n".into()),
         Some(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
     }
@@ -453,7 +457,7 @@ async fn cluster(State(admin): State<Arc<Admin>>) -> Response {
 async fn node(State(admin): State<Arc<Admin>>) -> Response {
     match admin.status().await {
         Some(status) => Json(admin.own(&status)).into_response(),
-        None => readyz(State(admin)).await.into_response(),
+        None => readyz(State(admin), Uri::default()).await.into_response(),
     }
 }
 
@@ -532,6 +536,7 @@ mod tests {
             shards: Vec::new(),
             down: Vec::new(),
             silent_threads: 0,
+            troubles: Vec::new(),
         }
     }
 

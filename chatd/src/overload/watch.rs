@@ -61,8 +61,13 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
     let mut told = [Told::default(); Pressure::ALL.len()];
     let mut looks = tokio::time::interval(Duration::from_millis(LOOK_MS));
     looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut hung = false;
     loop {
         looks.tick().await;
+        let hangs = watched.shards.disk_hangs();
+        if std::mem::replace(&mut hung, hangs) != hangs {
+            tracing::warn!(hangs, "whether the disk has written nothing for seconds");
+        }
         descriptors::refill();
         let nodes = watched.shards.peers().linked().len();
         watched.apps.share_among(nodes);

@@ -110,6 +110,10 @@ impl Ends {
     /// [`FolderError`].
     pub(super) fn open(folder: Folder, restored: bool) -> Result<Self, FolderError> {
         let text = folder.read(FILE, FILE_BYTES)?.filter(|_| !restored);
+        if restored {
+            // At once: the note of the restore may go before anything else is written.
+            folder.replace(FILE, b"{}")?;
+        }
         // A file that cannot be read is as none: it is written anew.
         let written: Option<BTreeMap<String, Written>> =
             text.and_then(|text| serde_json::from_slice(&text).ok());
@@ -132,7 +136,7 @@ impl Ends {
         let nodes = written.unwrap_or_default().into_iter().filter_map(node);
         let known = Known {
             nodes: nodes.collect(),
-            is_written: !restored,
+            is_written: true,
             write_at_ms: 0,
         };
         Ok(Self {
@@ -328,7 +332,7 @@ mod tests {
         }
         let older = || admit(&open(&folder, false), 1, 5, 0).err();
         assert_eq!(older(), Some(Answer::Lost));
-        open(&folder, true).write(0).unwrap();
+        open(&folder, true);
         assert_eq!(older(), None);
     }
 

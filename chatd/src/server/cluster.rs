@@ -4,7 +4,10 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use anyhow::{Context as _, Result, bail};
-use chat_core::{host::HostSettings, placement::map::ShardMap};
+use chat_core::{
+    host::HostSettings,
+    placement::map::{SYSTEM, ShardMap},
+};
 use chat_node::{
     opening::{self, Panicked},
     peers::Peers,
@@ -206,6 +209,11 @@ pub(super) async fn start(
             restored,
         )?;
         entered.door.leads_to(&links);
+        let system = &record.founding()[usize::from(SYSTEM.0)];
+        if restored && system.iter().all(|voter| voter.node != data.node.0) {
+            // Others draw the generation. With the note it would forget at every start how far their logs were.
+            loss::settle(&Disk::new(data.path())?, SYSTEM.0)?;
+        }
     }
     Ok((shards, join))
 }

@@ -95,6 +95,8 @@ impl FlushThread {
                 Err(error) => tracing::error!(shard, %error, "the note of a loss stays"),
             }
         }
+        let renews = self.losses.are_untold();
+        self.shared.renews.store(renews, Ordering::Release);
     }
 
     /// False if it is over.

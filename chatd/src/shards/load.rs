@@ -3,6 +3,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+/// A round of the log that takes so long has met a disk that hangs.
+const HANGS_MS: u64 = 5_000;
+
 /// What the threads know of the node's pressures.
 pub(super) struct Load {
     pub(super) queues: Vec<QueueAge>,
@@ -24,6 +27,10 @@ impl Load {
             round_began_ms: AtomicU64::new(u64::MAX),
             log_end: AtomicU64::new(0),
         }
+    }
+
+    pub(super) fn disk_hangs(&self, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.round_began_ms.load(Ordering::Relaxed)) >= HANGS_MS
     }
 }
 

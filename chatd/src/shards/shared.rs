@@ -81,6 +81,8 @@ pub(super) struct Shared {
     pub(super) bounds: Queues,
     pub(super) sleepers: Sleepers,
     pub(super) disk_full: AtomicBool,
+    /// A new generation is owed to devices.
+    pub(super) renews: AtomicBool,
     pub(super) stopping: AtomicBool,
     pub(super) failed: AtomicBool,
     pub(super) failure: OnceLock<String>,

@@ -36,6 +36,8 @@ pub struct NodeStatus {
     pub down: Vec<DownShard>,
     /// Shard threads that did not answer in time.
     pub silent_threads: usize,
+    /// What else keeps it from being ready, for people.
+    pub troubles: Vec<String>,
 }
 
 /// How a shard is. Positions are those of its log.
@@ -108,6 +110,7 @@ impl NodeStatus {
         down: Vec<DownShard>,
         failed: Option<String>,
         disk_full: bool,
+        troubles: Vec<String>,
     ) -> Self {
         let silent_threads = threads.iter().filter(|answer| answer.is_none()).count();
         // The system shard knows a new one first.
@@ -125,6 +128,7 @@ impl NodeStatus {
         let ready = silent_threads == 0
             && failed.is_none()
             && down.is_empty()
+            && troubles.is_empty()
             && shards.iter().all(|report| {
                 report.is_served(&own)
                     && report.caught_up
@@ -141,12 +145,19 @@ impl NodeStatus {
             shards,
             down,
             silent_threads,
+            troubles,
         }
+    }
+
+    /// Whether clients are better off here than nowhere: it finds leaders for most of the shards that it has.
+    pub(crate) fn serves_most(&self) -> bool {
+        let served = self.shards.iter().filter(|it| it.is_served(&self.node));
+        self.failed.is_none() && self.silent_threads == 0 && 2 * served.count() > self.shards.len()
     }
 
     /// What keeps its shards from being ready, for people.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let mut why = Vec::new();
+        let mut why = self.troubles.clone();
         if let Some(failed) = &self.failed {
             why.push(format!("failed: {failed}"));
         }
@@ -168,7 +179,7 @@ impl NodeStatus {
             .count();
         if starting > 0 {
             why.push(format!(
-                "{starting} of {} shards do not serve yet",
+                "{starting} of {} shards do not serve yet: they start, or find no majority",
                 self.shards.len()
             ));
         }

@@ -33,7 +33,15 @@ fn shards_go_on_when_the_disk_hangs_under_the_thread_that_steps_them() {
     }
     node.shards.shared.sleepers.set_solo(true);
     // A pass that had begun may answer the first.
-    assert!((0..3).all(|_| node.shards.status().ready));
+    assert!((0..3).all(|_| node.shards.status().silent_threads == 0));
+    // It was healthy all the same, and whoever restarted nodes in turns went on to the next.
+    let load = &node.shards.shared.load;
+    assert!(load.disk_hangs(clock::mono_ms() + 5_000));
+    while !node.shards.disk_hangs() {
+        std::thread::park_timeout(Duration::from_millis(100));
+    }
+    let status = node.shards.status();
+    assert!(!status.ready && status.serves_most() && status.problems()[0].contains("disk"));
     assert!(ann.mailbox().take().is_none(), "SENT before its sync");
     drop(hangs);
     assert!(matches!(next(&ann), ToSession::Sent { req: 1, .. }));
