@@ -90,7 +90,7 @@ pub struct Worker {
     kept: BTreeSet<ShardId>,
     /// What they may keep together.
     kept_bytes: u64,
-    /// Those of them that keep the oldest files of the log: they keep it no longer.
+    /// Those of them that keep the oldest files of the log, or memory that is short: they keep it no longer.
     pinning: BTreeSet<ShardId>,
     stalls: Stalls,
     shipping: Shipping,
@@ -219,6 +219,10 @@ impl Worker {
                     if self.is_stalled(now, shard) || self.host.has_no_leader(shard) {
                         out.push(FromWorker::Log(ToLog::NoLeader(self.key(shard))));
                     }
+                }
+                if let ToHost::MemoryShort = event {
+                    // What is kept for others is in memory too, and no flush frees it.
+                    self.pinning.extend(&self.kept);
                 }
                 if let ToHost::CannotFlush { shard, .. } = event {
                     self.give_up_installing(now, shard, out);

@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use chat_core::{
+    command::{BatchBuilder, Flush},
     host::{Promise, ToHost},
     message::{Now, ToSession, ToShard},
     peer::ToNode,
@@ -19,7 +20,7 @@ use logstore::{
 use super::*;
 use crate::{
     log_writer,
-    message::{ToFlusher, ToWorker},
+    message::{ToFlusher, ToLog, ToWorker},
     opening::{Hooks, Node, open, tests::founding},
     peers::tests::{of_replica, read},
     worker,
@@ -523,4 +524,41 @@ fn a_late_offer_of_older_segments_ended_a_node() {
     let old = sender.offers(&mut Shipping::default(), OFFER_MS).unwrap();
     let said = receiver.is_offered(&mut Shipping::default(), 0, A, &old);
     assert_eq!(said, Some(Segments::Has { position: 2 }));
+}
+
+/// Both nodes that were left stayed above their cap, and let nobody in until the third was back.
+#[test]
+fn what_was_kept_for_a_node_that_is_away_stayed_in_memory_however_short_that_was() {
+    let mut now = Now::default();
+    let mut node = open(&founding(&SimulatedDisk::new()), now, Hooks::NONE).unwrap();
+    let mut flush = BatchBuilder::new(0, 0);
+    flush.push(&Flush {}.into(), &[]);
+    let (flush, mut out) = (flush.finish(), Vec::new());
+    for (position, behind_term, payload) in [(1, 0, &[][..]), (2, 5, &flush[..])] {
+        let numbers = [308, 307, 5, behind_term, position - 1, position];
+        let append = of_replica(SHARD, (1, numbers), Some((5, payload)));
+        let ToNode::Replica(shard, message) = append else {
+            unreachable!()
+        };
+        let append = ToWorker::Host(ToHost::Peer { shard, message });
+        node.workers[0].take(now, append, &mut out);
+    }
+    for _ in 0..3 {
+        now.mono_ms += 50;
+        node.workers[0].step(now, &mut out);
+        durable(&mut node, now, &mut out);
+    }
+    let flushed = out.into_iter().find_map(|said| match said {
+        worker::FromWorker::Flusher(ToFlusher::Flush(job)) => job.run().ok(),
+        _ => None,
+    });
+    let mut is_cut_after = |to| {
+        let (worker, mut out) = (&mut node.workers[0], Vec::new());
+        worker.take(now, to, &mut out);
+        worker.step(now, &mut out);
+        let is_cut = |said: &_| matches!(said, worker::FromWorker::Log(ToLog::Compacted { .. }));
+        out.iter().any(is_cut)
+    };
+    assert!(!is_cut_after(ToWorker::Flushed(flushed.unwrap().into())));
+    assert!(is_cut_after(ToWorker::Host(ToHost::MemoryShort)));
 }
