@@ -83,6 +83,7 @@ pub use interface::{Counters, Effect, HostError, HostSettings, ShardStatus, ToHo
 pub use lookup::Lookup;
 pub use refusals::refused;
 pub use room::{ENTRY_COST, EntryCost, LogRoom, Returned, largest_entry_bytes};
+pub use shared::Backlog;
 pub use ticks::TICK_MS;
 pub use trail::{Footprint, Trail};
 
@@ -231,9 +232,9 @@ impl<S: ShardStore> Host<S> {
         self.down.insert(shard, Down { reason, has_copies });
     }
 
-    /// For these nodes much is waiting: their sessions get no events until they are not named any more. To be said
+    /// For these nodes much is waiting: their sessions get fewer events until they are not named any more. To be said
     /// before each [`Host::poll`], or never: a node for which a poll has much is busy for the rest of it.
-    pub fn set_busy(&mut self, nodes: impl Iterator<Item = NodeId>) {
+    pub fn set_busy(&mut self, nodes: impl Iterator<Item = (NodeId, Backlog)>) {
         self.shared.set_busy(nodes);
     }
 

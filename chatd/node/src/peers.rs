@@ -22,6 +22,7 @@ use std::{
 };
 
 use chat_core::{
+    host::Backlog,
     message::{Request, ToSession, ToShard},
     peer::ToNode,
 };
@@ -195,13 +196,10 @@ impl Peers {
         there.swap_remove(at)
     }
 
-    /// Nodes for which much is waiting: sessions there get no old events until it is less.
-    pub fn busy(&self) -> impl Iterator<Item = NodeId> {
-        let busy = self
-            .links
-            .iter()
-            .filter(|(_, link)| budget::is_busy(&lock(link).waiting));
-        busy.map(|(node, _)| *node)
+    /// Nodes for which much is waiting: sessions there get fewer events until it is less.
+    pub fn busy(&self) -> impl Iterator<Item = (NodeId, Backlog)> {
+        let links = self.links.iter();
+        links.filter_map(|(node, link)| Some((*node, budget::backlog(&lock(link).waiting)?)))
     }
 
     /// What the sessions of this node have spent since it began, and how many users there are: the others

@@ -71,7 +71,7 @@ impl<S: ShardStore> Leading<'_, S> {
             };
             for event in &effects.events {
                 let (user, seq) = (event.user, event.inbox_seq);
-                let (now_ms, busy) = (shared.now.mono_ms, &shared.busy);
+                let (now_ms, busy) = (shared.now.mono_ms, shared.too_busy_for(body.content.len()));
                 let delivery = &mut self.leader.delivery;
                 delivery.event(now_ms, busy, user, seq, &event.header, &body);
                 if event.header.kind == Kind::Message && event.header.group_seq == 0 {

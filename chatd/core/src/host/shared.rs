@@ -26,13 +26,29 @@ use crate::{
 const RECEIPTS_A_SECOND: u64 = 50_000;
 /// To those who watch people.
 const PRESENCE_A_SECOND: u64 = 20_000;
-/// Events for another node that make it busy before its link has seen any of them.
+/// TYPING for sessions, and members who are looked at for it.
+const TYPING_A_SECOND: u64 = 20_000;
+/// Events for another node that jam it before its link has seen any of them.
 const BUSY_BYTES: usize = 4 * 1024 * 1024;
+
+/// An event of so many bytes at most goes to a busy node all the same.
+const SHORT_BYTES: usize = 2 * 1024;
+
+/// How much waits for another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Backlog {
+    /// Its sessions get short events as they come, and nothing else: whoever reads much must not stop those who chat.
+    Busy,
+    /// They get none.
+    Jammed,
+}
 
 /// See the module.
 pub(super) struct Shared {
     /// Nodes for which much is waiting: sessions there get no pages for now.
     pub(super) busy: Vec<NodeId>,
+    /// Those of them whose sessions get no events at all.
+    jammed: Vec<NodeId>,
     /// Bytes of events for each other node since the links said who is busy. `None` while they never have.
     event_bytes: Option<BTreeMap<NodeId, usize>>,
     pub(super) settings: HostSettings,
@@ -54,6 +70,8 @@ pub(super) struct Shared {
     pub(super) receipts: Pace,
     /// PRESENCE of those who come and go.
     pub(super) presence: Pace,
+    /// TYPING: beyond it that is dropped.
+    pub(super) typing: Pace,
     pub(super) counters: Counters,
     pub(super) effects: Vec<Effect>,
 }
@@ -62,6 +80,7 @@ impl Shared {
     pub(super) fn new(settings: HostSettings) -> Self {
         Self {
             busy: Vec::new(),
+            jammed: Vec::new(),
             event_bytes: None,
             room: Room::new(ENTRY_COST),
             confirmed: Turns::new(settings.turn_units, settings.pass_units),
@@ -76,17 +95,32 @@ impl Shared {
             cold_reads: ColdReads::default(),
             receipts: Pace::a_second(RECEIPTS_A_SECOND),
             presence: Pace::a_second(PRESENCE_A_SECOND),
+            typing: Pace::a_second(TYPING_A_SECOND),
             counters: Counters::default(),
             effects: Vec::new(),
         }
     }
 
     /// What the links say.
-    pub(super) fn set_busy(&mut self, nodes: impl Iterator<Item = NodeId>) {
+    pub(super) fn set_busy(&mut self, nodes: impl Iterator<Item = (NodeId, Backlog)>) {
         self.busy.clear();
-        self.busy.extend(nodes);
+        self.jammed.clear();
+        for (node, backlog) in nodes {
+            self.busy.push(node);
+            self.jammed
+                .extend((backlog == Backlog::Jammed).then_some(node));
+        }
         for bytes in self.event_bytes.get_or_insert_default().values_mut() {
             *bytes = 0;
+        }
+    }
+
+    /// Nodes whose sessions are not given an event of so many bytes now.
+    pub(super) fn too_busy_for(&self, bytes: usize) -> &[NodeId] {
+        if bytes <= SHORT_BYTES {
+            &self.jammed
+        } else {
+            &self.busy
         }
     }
 
@@ -97,8 +131,9 @@ impl Shared {
         {
             let bytes = event_bytes.entry(node).or_default();
             *bytes += events.iter().map(Event::proto_len).sum::<usize>();
-            if *bytes > BUSY_BYTES && !self.busy.contains(&node) {
+            if *bytes > BUSY_BYTES && !self.jammed.contains(&node) {
                 self.busy.push(node);
+                self.jammed.push(node);
             }
         }
     }

@@ -1,5 +1,5 @@
 //! TYPING on its way: from the typing session's shard to that of the other user, or by the home of
-//! a group to where its members live. A lost one costs a signal.
+//! a group to where its members live. A lost one costs a signal, so what is beyond a thread's pace is dropped.
 
 use chat_wire::{
     frame::{self, Body},
@@ -81,9 +81,12 @@ impl<S: ShardStore> Leading<'_, S> {
                 user: sender.0,
             })
         };
+        if shared.typing.passes(shared.now.mono_ms).is_err() {
+            return Ok(());
+        }
         if let Some(to) = to {
             if self.converse(to, sender)? {
-                self.leader.delivery.lossy_signal(to, &body(sender.into()));
+                self.show_typing(shared, to, &body(sender.into()));
             }
             return Ok(());
         }
@@ -95,12 +98,18 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         for member in roster::roster(self.copy.replica.store(), of, None, MAX_TYPING)? {
             if member != sender {
-                self.leader
-                    .delivery
-                    .lossy_signal(member, &body(conversation));
+                self.show_typing(shared, member, &body(conversation));
             }
         }
         Ok(())
+    }
+
+    /// Its price is by members, and its cost by their devices: the pace bounds that.
+    fn show_typing(&mut self, shared: &mut Shared, to: UserId, typing: &Body) {
+        let delivery = &mut self.leader.delivery;
+        let signals = delivery.of_user(to).len().max(1);
+        shared.typing.take(shared.now.mono_ms, signals as u64);
+        delivery.lossy_signal(to, typing);
     }
 
     fn relay_typing(

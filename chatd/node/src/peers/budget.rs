@@ -2,7 +2,8 @@
 //! class has a share of it: a follower that catches up fills the share of appends, and no request is refused for it.
 
 use chat_core::{
-    message::{Request, ToSession, ToShard},
+    host::Backlog,
+    message::{Request, Says, ToSession, ToShard},
     peer::ToNode,
 };
 use chat_wire::{
@@ -22,13 +23,19 @@ pub(super) const APPEND_BYTES: usize = 16 * MIB;
 pub(super) const CONTROL_BYTES: usize = 4 * MIB;
 /// Segments wait in their files: whoever needs a piece asks for it again.
 pub(super) const BULK_BYTES: usize = 12 * MIB;
-/// With so much data, events stay in their inboxes and the sessions there are behind; …
-const EVENT_BYTES: usize = 4 * MIB;
+/// With so much data, TYPING is dropped; …
+const TYPING_BYTES: usize = MIB;
 /// … long pages are OVERLOADED; …
-const PAGE_BYTES: usize = 12 * MIB;
+const LONG_PAGE_BYTES: usize = 3 * MIB;
+/// … long events, and those for sessions that are behind, stay in their inboxes; …
+const BUSY_BYTES: usize = 4 * MIB;
+/// … all pages are OVERLOADED; …
+const PAGE_BYTES: usize = 8 * MIB;
+/// … all events stay in their inboxes; …
+const JAMMED_BYTES: usize = 12 * MIB;
 /// … what shards say to each other stays in their outboxes; …
 const SHARD_BYTES: usize = 16 * MIB;
-/// … and requests and all pages are OVERLOADED.
+/// … and requests are OVERLOADED.
 pub(super) const REQUEST_BYTES: usize = 24 * MIB;
 
 /// A page is long from here on.
@@ -47,7 +54,8 @@ pub(super) fn instead_of_page(waiting: &Outgoing, said: &ToNode) -> Option<ToNod
         Body::HistoryPage(_) | Body::ConversationsPage(_) | Body::MembersPage(_)
     );
     let bytes = waiting.bytes_of(Class::Data);
-    let is_full = bytes > REQUEST_BYTES || (bytes > PAGE_BYTES && body.encoded_len() >= LONG_BYTES);
+    let is_full =
+        bytes > PAGE_BYTES || (bytes > LONG_PAGE_BYTES && body.encoded_len() >= LONG_BYTES);
     (is_page && is_full).then(|| {
         let refusal = Refusal {
             retry_after_ms: Some(RETRY_MS),
@@ -65,11 +73,20 @@ pub(super) fn has_room(waiting: &Outgoing, said: &ToNode) -> bool {
         (Class::Appends, _) => APPEND_BYTES,
         (Class::Control, _) => CONTROL_BYTES,
         (Class::Bulk, _) => BULK_BYTES,
+        (Class::Data, _) if is_typing(said) => TYPING_BYTES,
         (Class::Data, ToNode::Shard(_)) => SHARD_BYTES,
         (Class::Data, ToNode::Request(to)) if is_refusable(to) => REQUEST_BYTES,
         (Class::Data, _) => BUDGET_BYTES,
     };
     waiting.bytes_of(class) <= share && !is_exceeded(waiting)
+}
+
+fn is_typing(said: &ToNode) -> bool {
+    match said {
+        ToNode::Session(_, to) => matches!(to, ToSession::Signal(Body::Typing(_))),
+        ToNode::Shard(message) => matches!(message.says, Says::Typing { .. }),
+        _ => false,
+    }
 }
 
 /// Whether the link has to end. Refusing an answer and ending the link depend on this one condition: else
@@ -78,7 +95,11 @@ pub(super) fn is_exceeded(waiting: &Outgoing) -> bool {
     waiting.bytes() > BUDGET_BYTES
 }
 
-/// Whether events have to stay in their inboxes.
-pub(super) const fn is_busy(waiting: &Outgoing) -> bool {
-    waiting.bytes_of(Class::Data) > EVENT_BYTES
+/// Whether events have to stay in their inboxes, and which.
+pub(super) const fn backlog(waiting: &Outgoing) -> Option<Backlog> {
+    match waiting.bytes_of(Class::Data) {
+        bytes if bytes > JAMMED_BYTES => Some(Backlog::Jammed),
+        bytes if bytes > BUSY_BYTES => Some(Backlog::Busy),
+        _ => None,
+    }
 }

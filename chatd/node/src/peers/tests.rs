@@ -280,7 +280,7 @@ fn what_shards_say_again_is_dropped_before_a_link_breaks() {
     }));
     let taken = (0..20).filter(|_| peers.say(B, &long)).count();
     assert!((4..8).contains(&taken), "{taken}");
-    assert!(peers.busy().eq([B]));
+    assert!(peers.busy().map(|(node, _)| node).eq([B]));
     assert!(peers.say(B, &ToNode::Request(detach(B))));
     assert!(written(&peers, to_b).is_some(), "the link has broken");
 }

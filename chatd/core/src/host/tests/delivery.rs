@@ -629,11 +629,26 @@ fn a_session_of_a_busy_node_gets_what_is_new_when_the_node_is_busy_no_more() {
     let ann = node.attach("ann", 1, None);
     let bob = node.attach("bob", 1, None);
     node.run(100);
-    node.host.set_busy(std::iter::once(bob.node));
+    node.host
+        .set_busy(std::iter::once((bob.node, crate::host::Backlog::Jammed)));
     node.text(ann, 1, "bob", "hello");
     node.wait_sent(ann, 1);
     node.run(200);
     assert!(node.texts(bob).is_empty());
     node.host.set_busy(std::iter::empty());
     node.run_until(200, |node| node.texts(bob) == ["hello"]);
+}
+
+#[test]
+fn readers_of_history_stopped_the_messages_of_all_others_at_their_node() {
+    let mut node = Node::new(4, 1);
+    let [ann, bob] = ["ann", "bob"].map(|name| node.attach(name, 1, None));
+    node.run(100);
+    node.host
+        .set_busy(std::iter::once((bob.node, crate::host::Backlog::Busy)));
+    node.text(ann, 1, "bob", "hello");
+    node.text(ann, 2, "bob", &"x".repeat(3_000));
+    node.wait_sent(ann, 2);
+    node.run(200);
+    assert_eq!(node.texts(bob), ["hello"]);
 }

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     host::{ToHost, people::People},
     message::Request,
+    pace::Pace,
     simulated::{Faults, Node},
 };
 
@@ -298,4 +299,20 @@ fn who_went_after_a_failover_was_shown_as_there_for_a_minute() {
     // Before the first refresh, which with one session is that of all.
     node.run(700);
     assert_eq!(shown(&node, ann)[1..], [(bob.0, PresenceState::Offline)]);
+}
+
+/// Thirty users with eighteen devices each kept the shard threads from Raft's heartbeats.
+#[test]
+fn typing_to_many_devices_caused_elections() {
+    let mut node = Node::new(2, 5);
+    let ann = node.attach("ann", 1, None);
+    let bobs: Vec<_> = (1..=10).map(|it| node.attach("bob", it, None)).collect();
+    node.text(ann, 1, "bob", "hi");
+    node.wait_sent(ann, 1);
+    node.run(100);
+    node.host.shared.typing = Pace::a_second(20);
+    let bob = UserId::of("default", "bob").0;
+    (0..10).for_each(|_| types(&mut node, ann, bob));
+    // Two at once, and two a second.
+    assert!((3..=4).contains(&typing(&node, bobs[0]).len()));
 }

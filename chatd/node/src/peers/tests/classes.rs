@@ -89,9 +89,10 @@ fn the_pages_of_one_user_ended_the_link_of_all() {
         ToNode::Session(session(B), ToSession::Answer { req: 7, body })
     };
     let (peers, [to_b, ..]) = connected();
-    let (long, short, count) = (page(LONG), page(100), 2 * BUDGET_BYTES / LONG);
+    let (long, short, count) = (page(LONG / 4), page(100), 8 * BUDGET_BYTES / LONG);
     assert!((0..count).all(|_| peers.say(B, &long)));
     assert!(peers.say(B, &short));
+    assert_eq!(peers.busy().count(), 0, "events go on");
     let heard = written(&peers, to_b).expect("the link stands");
     assert!(heard[0] == long && heard[count] == short);
     assert!(matches!(
@@ -110,6 +111,7 @@ fn short_pages_do_not_end_a_link_either() {
     let page = ToNode::Session(session(B), ToSession::Answer { req: 7, body });
     let (peers, _connections) = connected();
     assert!((0..2 * BUDGET_BYTES / SHORT).all(|_| peers.say(B, &page)));
+    assert!(peers.busy().eq([(B, Backlog::Busy)]), "short events go on");
 }
 
 /// The follower rejected it, and all entries in flight were sent again.
@@ -214,7 +216,10 @@ fn requests_for_a_node_that_does_not_read_come_back_before_the_link_breaks() {
     let asked = Asked::default();
     peers.led(SHARD, 1, B);
     assert!(peers.say(B, &data(REQUEST_BYTES)));
-    assert!(peers.busy().eq([B]), "events stay in their inboxes");
+    assert!(
+        peers.busy().eq([(B, Backlog::Jammed)]),
+        "events stay in their inboxes"
+    );
     let full = peers.forward(&asked, read(A, 1));
     assert!(matches!(full, Forwarded::Full(to) if to == read(A, 1)));
     assert!(peers.say(B, &ToNode::Request(detach(A))));
@@ -277,4 +282,14 @@ fn a_frame_that_lacks_its_last_byte_waits_for_it() {
         arrived.put_u8(frame.get_u8());
     }
     assert_eq!(incoming.decode(&mut arrived), Ok(Some(data(30))));
+}
+
+#[test]
+fn typing_ended_a_link() {
+    let typing = ToSession::Signal(Body::Typing(chat_wire::frame::Typing::default()));
+    let typing = ToNode::Session(session(B), typing);
+    let (peers, [to_b, ..]) = connected();
+    assert!(peers.say(B, &typing) && peers.say(B, &data(LONG)));
+    assert!(!peers.say(B, &typing) && peers.say(B, &data(1)));
+    assert!(written(&peers, to_b).is_some(), "the link has broken");
 }
