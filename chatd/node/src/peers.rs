@@ -108,7 +108,7 @@ pub enum Forwarded {
     There,
     /// Too much waits for that node: the request comes back, as from a full queue.
     Full(ToShard),
-    /// That node leads the shard, and is not there now: the session is to be
+    /// That node leads the shard and is not there now, or was asked last and leads no more: the session is to be
     /// [told](Peers::told) that the shard is not led.
     Not(NodeId, ShardId),
 }
@@ -362,7 +362,12 @@ impl Peers {
             }
             return Forwarded::Here(to);
         }
-        let Some(node) = self.leader_elsewhere(shard) else {
+        let leader = self.leader_elsewhere(shard);
+        // Else it would be forgotten that the session has something there, before it has heard of the move.
+        if let Some(before) = asked.at(shard).filter(|node| Some(*node) != leader) {
+            return Forwarded::Not(before, shard);
+        }
+        let Some(node) = leader else {
             asked.here(shard);
             return Forwarded::Here(to);
         };

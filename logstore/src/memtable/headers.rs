@@ -34,7 +34,9 @@ impl Headers {
     /// If it is longer than [`MAX_HEADER`](crate::key::MAX_HEADER), or the memtable holds
     /// 4 GiB of headers: it is flushed long before.
     pub(super) fn push(&mut self, header: &[u8]) -> HeaderAt {
-        let full = |chunk: &Vec<u8>| chunk.capacity().min(CHUNK) - chunk.len() < header.len();
+        // The end of a full chunk is no place, not even for nothing.
+        let needs = header.len().max(1);
+        let full = |chunk: &Vec<u8>| chunk.capacity().min(CHUNK) - chunk.len() < needs;
         if self.chunks.last().is_none_or(full) {
             let bytes = if self.chunks.is_empty() {
                 FIRST_CHUNK
@@ -121,6 +123,17 @@ mod tests {
             }
             prop_assert_eq!(headers.bytes(), bytes);
         }
+    }
+
+    /// Its offset ran over into the number of a chunk that was not there.
+    #[test]
+    fn an_empty_header_behind_a_full_chunk_could_not_be_read() {
+        let mut headers = Headers::default();
+        for _ in 0..(FIRST_CHUNK + 2 * CHUNK) / 64 {
+            headers.push(&[7; 64]);
+        }
+        let place = headers.push(&[]);
+        assert!(headers.get(place).is_empty());
     }
 
     #[test]

@@ -17,6 +17,11 @@ impl Asked {
         self.set(shard, Some(node));
     }
 
+    /// Where a shard was asked last, unless the session knows that this is over.
+    pub(super) fn at(&self, shard: ShardId) -> Option<NodeId> {
+        lock(&self.0).iter().find(|(other, _)| *other == shard)?.1
+    }
+
     /// The session waits until a shard is led.
     pub(super) fn wait(&self, shard: ShardId) {
         self.set(shard, None);
@@ -55,11 +60,13 @@ impl Asked {
     /// waits for them. It is to be told where they are [led](chat_core::message::ToSession::Led).
     #[must_use]
     pub fn moved(&self, peers: &Peers, moved: &BTreeSet<ShardId>) -> Vec<ShardId> {
-        let all = lock(&self.0);
-        let is_elsewhere = |(shard, at): &&(ShardId, Option<NodeId>)| {
-            moved.contains(shard) && peers.leader(*shard).is_some_and(|node| *at != Some(node))
-        };
-        let elsewhere = all.iter().filter(is_elsewhere);
-        elsewhere.map(|(shard, _)| *shard).collect()
+        let mut elsewhere = Vec::new();
+        for (shard, at) in lock(&self.0).iter_mut() {
+            if moved.contains(shard) && peers.leader(*shard).is_some_and(|node| *at != Some(node)) {
+                *at = None;
+                elsewhere.push(*shard);
+            }
+        }
+        elsewhere
     }
 }

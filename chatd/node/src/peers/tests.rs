@@ -172,6 +172,25 @@ fn sessions_hear_where_a_shard_is_led_now() {
     assert_eq!(peers.leader_elsewhere(SHARD), Some(C), "an older term");
 }
 
+/// Its leader had fallen silent. It asked the next one something before it was told of the move, and then was told
+/// nothing: it was attached nowhere, and what it had asked before had no answer.
+#[test]
+fn a_session_that_asked_right_after_a_move_never_heard_of_it() {
+    for next in [C, A] {
+        let (peers, [to_b, ..]) = connected();
+        let asked = Asked::default();
+        peers.led(SHARD, 1, B);
+        drop(peers.forward(&asked, read(A, 1)));
+        peers.led(SHARD, 2, next);
+        let at_once = matches!(peers.forward(&asked, read(A, 2)), Forwarded::Not(..));
+        let moved = asked.moved(&peers, &[SHARD].into());
+        assert!(peers.ended(to_b));
+        assert!(at_once || moved == [SHARD] || asked.lost(B) == [SHARD]);
+        let again = peers.forward(&asked, read(A, 1));
+        assert!(matches!(again, Forwarded::There | Forwarded::Here(_)));
+    }
+}
+
 /// A node that takes so many requests.
 #[derive(Default)]
 struct Node {
