@@ -139,3 +139,19 @@ fn a_posting_cannot_be_deleted() {
         log,
     );
 }
+
+/// A follower applies several entries as one, and a row that is written again keeps its place among the writes.
+#[test]
+fn bodies_of_several_entries_come_in_any_order() {
+    let mut table = Memtable::default();
+    let key = |inbox| Key::append(inbox, 32, 1);
+    let positions = [9, 7, 8, 7];
+    let writes = (1..)
+        .zip(positions)
+        .map(|(inbox, position)| put(key(inbox), b"", Some(at(position, 0, 15))));
+    table.apply(writes.collect(), log);
+    for (inbox, position) in (1..).zip(positions) {
+        assert_eq!(table.get(&key(inbox)).unwrap().body(), log(position));
+    }
+    assert_eq!(table.payloads.len(), 3);
+}

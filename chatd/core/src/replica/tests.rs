@@ -551,6 +551,57 @@ fn a_replica_that_had_restarted_claimed_less_than_all_knew_it_to_have() {
     );
 }
 
+/// What the third member promises to a heartbeat of a leader that knows nothing of its log.
+fn promised_to_a_heartbeat(group: &mut Group) -> Option<Promise> {
+    let mut heartbeat = Message::default();
+    heartbeat.set_msg_type(MessageType::MsgHeartbeat);
+    (heartbeat.from, heartbeat.to, heartbeat.term) = (1, 3, 1);
+    let third = &mut group.member(3).replica;
+    third
+        .step(PeerMessage::new(heartbeat, Aside::default()))
+        .unwrap();
+    third.take()?.messages.iter().find_map(PeerMessage::promise)
+}
+
+/// With less, its leader would offer them for ever.
+#[test]
+fn a_replica_that_has_what_is_offered_says_so_beyond_what_it_knows_to_be_committed() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    group.member(1).replica.propose(Bytes::from_static(b"x"));
+    group.settle(&[]);
+    assert_eq!(group.members[2].replica.positions(), (2, 1));
+    group.member(3).replica.has_up_to(2);
+    let (position, term) = (2, 1);
+    assert_eq!(
+        promised_to_a_heartbeat(&mut group),
+        Some(Promise::Has { position, term })
+    );
+}
+
+/// A list keeps its files.
+#[test]
+fn who_is_gone_is_offered_no_segments() {
+    let mut group = led_by_the_second();
+    let leader = &mut group.member(2).replica;
+    let first = leader.store().first_position();
+    leader.raft.raft.mut_prs().get_mut(3).unwrap().next_idx = first - 1;
+    leader.voter_is_gone(ReplicaId(3));
+    assert_eq!(leader.behind(), []);
+}
+
+#[test]
+fn a_leader_that_ends_is_succeeded_by_one_that_does_not_decline_if_there_is_one() {
+    let mut group = led_by_the_second();
+    group.member(3).replica.decline(true);
+    (0..HEARTBEAT_TICKS).for_each(|_| group.member(2).replica.tick());
+    group.settle(&[]);
+    assert!(group.member(2).replica.hand_over(true));
+    group.settle(&[]);
+    assert!(group.member(1).replica.is_leader());
+}
+
 /// Raft ends the process when it hears of a commit beyond the end of its log.
 #[test]
 fn a_replica_that_lost_what_it_had_acknowledged_ended_the_process() {

@@ -522,3 +522,37 @@ fn the_first_message_of_a_pass_woke_the_writer_and_left_alone() {
     peers.at_once(|| assert!(peers.ended(from_b)));
     assert!(was_woken());
 }
+
+/// The next one says so once: nobody here would find it again.
+#[test]
+fn who_hears_of_its_successor_before_it_leads_no_more_keeps_that() {
+    let (peers, _) = connected();
+    peers.led_here(SHARD, Some(1));
+    peers.led(SHARD, 2, B);
+    peers.led_here(SHARD, None);
+    assert_eq!(peers.leader_elsewhere(SHARD), Some(B));
+}
+
+/// Only what was spent names its device.
+#[test]
+fn what_was_spent_stays_that_of_its_device_while_it_waits_with_other_things() {
+    let (peers, _) = connected();
+    let (mut ear, mut here) = (Ear::new(B), Node::default());
+    let request = Request::Spent {
+        session: session(B),
+        user: UserId(1),
+        device: DeviceId(7),
+        units: 100,
+        inboxes: 0,
+    };
+    let spent = ToShard {
+        shard: SHARD,
+        request,
+    };
+    for to in [spent.clone(), detach(B)] {
+        ear.take(&peers, &mut here, ToNode::Request(to));
+    }
+    here.room = 9;
+    assert!(!ear.offer(&mut here));
+    assert!(matches!(&here.heard[0], ToHost::Session(to) if *to == spent));
+}

@@ -562,3 +562,56 @@ fn what_was_kept_for_a_node_that_is_away_stayed_in_memory_however_short_that_was
     assert!(!is_cut_after(ToWorker::Flushed(flushed.unwrap().into())));
     assert!(is_cut_after(ToWorker::Host(ToHost::MemoryShort)));
 }
+
+/// It would keep a list alive whose sender is gone.
+#[test]
+fn a_piece_of_another_list_is_not_taken() {
+    let (mut sender, mut receiver) = (Replica::new(), Replica::new());
+    let mut to = Shipping::default();
+    sender.flush(3);
+    let list = sender.offers(&mut Shipping::default(), OFFER_MS).unwrap();
+    let (position, at) = wanted(&receiver.is_offered(&mut to, 0, A, &list).unwrap());
+    let mut is_taken = |of| to.came(0, SHARD, of, at, Bytes::new()).is_some();
+    assert!(!is_taken(position - 1) && is_taken(position));
+}
+
+#[test]
+fn a_segment_with_the_same_name_and_other_rows_is_asked_for() {
+    let (mut sender, mut receiver) = (Replica::new(), Replica::new());
+    sender.flush(3);
+    receiver.flush_filled(3, 2);
+    sender.flush(0);
+    sender.flush(0);
+    let list = sender.offers(&mut Shipping::default(), OFFER_MS).unwrap();
+    let said = receiver.is_offered(&mut Shipping::default(), 0, A, &list);
+    assert!(matches!(said, Some(Segments::Want { .. })), "{said:?}");
+}
+
+/// Its leader would send them, or offer them, for ever.
+#[test]
+fn a_replica_whose_log_has_what_is_offered_asks_for_nothing_and_tells_its_leader() {
+    let now = Now::default();
+    let mut node = open(&founding(&SimulatedDisk::new()), now, Hooks::NONE).unwrap();
+    let (mut sender, mut out) = (Replica::new(), Vec::new());
+    sender.flush(3);
+    let position = sender.shard.flushed();
+    for before in 0..position {
+        let entry = peer(1, [before.min(1), before], Some((1, b"")));
+        node.workers[0].take(now, entry, &mut out);
+    }
+    node.workers[0].step(now, &mut out);
+    durable(&mut node, now, &mut out);
+    node.workers[0].step(now, &mut out);
+    // Its acknowledgements are lost.
+    out.clear();
+    let list = sender.offers(&mut Shipping::default(), OFFER_MS).unwrap();
+    let offer = ToWorker::Segments(NodeId(8), SHARD, Segments::Offer { list });
+    node.workers[0].take(now, offer, &mut out);
+    assert!(matches!(
+        out[..],
+        [worker::FromWorker::Segments(_, _, Segments::Has { .. })]
+    ));
+    node.workers[0].take(now, peer(5, [0, 0], None), &mut out);
+    node.workers[0].step(now, &mut out);
+    assert!(acknowledges(&out, position));
+}

@@ -291,3 +291,20 @@ fn riders_stay_behind_what_a_shard_begins_with() {
     assert_eq!(next_entry(&mut proposals, 1 << 20, 1 << 20), 2);
     assert_eq!(reqs(&proposals.in_flight[0].waiters[..1]), [1]);
 }
+
+#[test]
+fn riders_that_did_not_fit_into_an_entry_do_not_wait_once_more() {
+    let mut proposals = riders(3, 20 << 10);
+    let entries = [(); 2].map(|()| next_entry(&mut proposals, 45 << 10, 1 << 20));
+    assert_eq!(entries, [2, 1]);
+}
+
+/// Their thread would look at them without a pause, for as long as the disk takes.
+#[test]
+fn riders_are_not_due_while_no_entry_can_be_proposed() {
+    let mut proposals = riders(1, 0);
+    let positions = 1..=MAX_ENTRIES_IN_FLIGHT as u64;
+    proposals.in_flight = positions.map(|position| proposed(position, 1, 1)).collect();
+    assert_eq!(next_entry(&mut proposals, 1 << 20, 1 << 20), 0);
+    assert_eq!(proposals.due_ms(), None);
+}

@@ -738,3 +738,132 @@ fn a_follower_that_could_not_write_its_flushes_asked_for_one_more_each_second() 
     let shards = BTreeMap::from([(shard.copy.id, shard)]);
     assert!(crate::host::memory::held(&shards).is_empty());
 }
+
+/// The first entries of a log, of these kinds and payloads, in one message that says they are committed.
+fn first_entries(entries: Vec<(u8, Bytes)>) -> PeerMessage {
+    let entry = |((kind, payload), position)| LogEntry {
+        position,
+        term: 1,
+        kind,
+        payload,
+    };
+    let entries: Vec<_> = entries.into_iter().zip(1..).map(entry).collect();
+    says((1, 1), [0, 0, entries.len() as u64], &Bytes::new(), entries)
+}
+
+#[test]
+fn of_the_entries_of_one_message_only_those_are_taken_that_have_room() {
+    let (mut shard, mut shared) = one_of_three();
+    let entry = ENTRY_COST.of(1000);
+    shared.room.lend(LogRoom {
+        lent: entry + entry / 2,
+        free: u64::MAX,
+        capacity: u64::MAX,
+    });
+    shard.hear(first_entries(vec![(0, vec![1; 1000].into()); 2]));
+    shard.advance(&mut shared);
+    assert_eq!(shard.copy.replica.positions().0, 1);
+}
+
+/// A follower that had these entries to apply at once, in a poll for so many bytes.
+fn followed(entries: Vec<(u8, Bytes)>, apply_bytes: usize) -> Shard<MemoryStore> {
+    let (mut shard, mut shared) = one_of_three();
+    shared.apply_bytes = apply_bytes;
+    shard.hear(first_entries(entries));
+    shard.advance(&mut shared);
+    shard.copy.replica.persisted(u64::MAX);
+    shard.advance(&mut shared);
+    shared.now.mono_ms += 1_000;
+    shard.advance(&mut shared);
+    shard
+}
+
+fn settings_entry(version: u64, bytes: usize) -> (u8, Bytes) {
+    let mut batch = BatchBuilder::new(1, 1);
+    batch.push(&settings(version), &vec![0; bytes]);
+    (0, batch.finish())
+}
+
+/// Their rows are in memory twice, and heartbeats of all shards of the thread wait.
+#[test]
+fn a_follower_applies_only_so_much_as_one() {
+    let entries = (1..=8).map(|version| settings_entry(version, 100 << 10));
+    assert_eq!(followed(entries.collect(), 1).copy.applied, 6);
+}
+
+/// It would have other rows than its leader, and might lead next.
+#[test]
+fn a_follower_stops_at_an_entry_that_it_does_not_understand() {
+    let (members, no_batch) = ((1, Bytes::new()), (0, vec![0xff; 9].into()));
+    for unknown in [members, no_batch] {
+        let entries = vec![settings_entry(1, 0), unknown, settings_entry(2, 0)];
+        let copy = followed(entries, 1 << 20).copy;
+        assert_eq!((copy.applied, copy.stopped.is_some()), (1, true));
+    }
+}
+
+/// It applies nothing, and so answers nobody.
+#[test]
+fn a_leader_that_waits_for_its_flushes_gives_its_place_to_another_one() {
+    let mut leads = OneOfThree::leads();
+    leads
+        .host
+        .shards
+        .get_mut(&ShardId(0))
+        .unwrap()
+        .copy
+        .flushes
+        .block();
+    leads.run(2_000);
+    assert!(leads.told.contains(&7));
+}
+
+#[test]
+fn a_disk_that_has_nothing_to_write_does_not_hang() {
+    let mut leads = OneOfThree::leads();
+    leads.run(10_000);
+    assert!(!leads.told.contains(&7));
+}
+
+/// It comes again. Counted twice, the last sender's reads would wait for a copy that never comes.
+#[test]
+fn no_read_waits_for_a_copy_that_found_the_queue_full() {
+    use crate::{
+        command::{self, Deliver, Marks, OutboxEffect, SentCopy},
+        message::{OutboxItem, Says},
+    };
+    let mut leads = OneOfThree::leads();
+    let Host { shards, shared, .. } = &mut leads.host;
+    let shard = shards.get_mut(&ShardId(0)).unwrap();
+    let proposals = &mut shard.leader.as_mut().unwrap().proposals;
+    while proposals.push_own(Marks::default(), Bytes::new()) {}
+    let copy = SentCopy {
+        sender: 1,
+        ..SentCopy::default()
+    };
+    let effect = Some(command::Effect::SentCopy(copy));
+    let deliver = Deliver {
+        number: 1,
+        effect: Some(OutboxEffect { effect }),
+        ..Deliver::default()
+    };
+    let body = Bytes::new();
+    shard.message(
+        shared,
+        SHARD,
+        Says::Outbox(vec![OutboxItem { deliver, body }]),
+    );
+    let read = Request::Read {
+        origin: Origin {
+            session: nth(1),
+            req: 1,
+        },
+        user: UserId(1),
+        read: Read::Conversations {
+            cursor: Bytes::new(),
+            limit: 1,
+        },
+    };
+    let copies = &mut shard.leader.as_mut().unwrap().sent_copies;
+    assert!(copies.hold(0, read).is_some());
+}

@@ -569,3 +569,50 @@ fn a_hole_in_its_events_makes_a_session_attach_again() {
     assert_eq!(came.collect::<Vec<_>>(), [1, 2, 3]);
     assert_eq!(node.closed(ann), None);
 }
+
+#[test]
+fn receipts_that_came_while_a_session_had_no_leader_are_told_by_the_next() {
+    let mut node = Node::new(1, 1);
+    let [ann, bob] = ["ann", "bob"].map(|name| node.attach(name, 1, None));
+    node.text(ann, 1, "bob", "hello");
+    let sent = node.wait_sent(ann, 1);
+    node.run(100);
+    leaders_die(&mut node);
+    not_led(&mut node, bob);
+    node.run(1000);
+    node.ack(bob, 1);
+    node.run(1000);
+    assert!(node.receipts(ann).is_empty());
+    not_led(&mut node, ann);
+    node.run(1000);
+    let delivered = node.receipts(ann).iter().map(|it| it.delivered_up_to).max();
+    assert_eq!(delivered, Some(sent.msg_id));
+}
+
+/// Else its client would miss events, and not know.
+#[test]
+fn a_gap_that_the_next_leader_finds_is_told() {
+    use crate::message::{Allowance, Attached, Resumed};
+    let mut node = Node::new(1, 1);
+    let ann = node.attach("ann", 1, None);
+    node.disk_hangs = true;
+    node.input(ann, Input::Host(ToSession::Led(ShardId(1))));
+    let (oldest, head) = (5, 9);
+    let attached = Attached {
+        attachment: 2,
+        first: 1,
+        inbox_head: head,
+        marks_version: 0,
+        generation: node.welcome(ann).unwrap().generation,
+        resumed: Resumed::Gap { oldest, head },
+        limits: node.settings.limits,
+        allowance: Allowance {
+            device_units: 0,
+            wait_ms: 0,
+            strangers_wait_ms: 0,
+        },
+    };
+    node.input(ann, Input::Host(ToSession::Attached(attached)));
+    let gap = Some(Body::Gap(frame::Gap { oldest, head }));
+    assert!(node.frames(ann).any(|frame| frame.body == gap));
+}
