@@ -62,7 +62,7 @@ use std::{
 };
 
 use crate::{
-    command::{Command, Incarnation, Settings},
+    command::Command,
     message::{LIST_KEEPS, Now, ShardMessage, ToShard},
     placement::map::ShardMap,
     plant,
@@ -611,20 +611,7 @@ impl<S: ShardStore> Host<S> {
         let Some(settings) = to.copy.settings.clone() else {
             return false;
         };
-        let mut commands = Vec::new();
-        if settings.generation != generation {
-            commands.push(Command::Settings(Settings {
-                // A start that ended before all parts were done may have left this shard ahead of shard 0,
-                // or behind: each loss is newer than all before it.
-                version: (settings.version + 1).max(now.unix_ms),
-                generation,
-                ..settings
-            }));
-        }
-        if let Some(incarnation) = incarnation {
-            commands.push(Command::Incarnation(Incarnation { incarnation }));
-        }
-        commands
+        settings::renewal(settings, now, generation, incarnation)
             .into_iter()
             .all(|command| self.propose(now, shard, command))
     }

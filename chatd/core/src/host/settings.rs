@@ -5,11 +5,32 @@ use bytes::Bytes;
 
 use super::{leader::Leading, shared::Shared};
 use crate::{
-    command::{Bootstrap, PlacedReplica, Placement, Settings},
-    message::Says,
+    command::{Bootstrap, Command, Incarnation, PlacedReplica, Placement, Settings},
+    message::{Now, Says},
     shard::settings,
     store::{ShardStore, Unreadable},
 };
+
+/// What a shard with these settings has to say after a loss was accepted.
+pub(super) fn renewal(
+    settings: Settings,
+    now: Now,
+    generation: u32,
+    incarnation: Option<u64>,
+) -> Vec<Command> {
+    let mut commands = Vec::new();
+    if settings.generation != generation {
+        commands.push(Command::Settings(Settings {
+            // A start that ended before all parts were done may have left this shard ahead of shard 0,
+            // or behind: each loss is newer than all before it.
+            version: (settings.version + 1).max(now.unix_ms),
+            generation,
+            ..settings
+        }));
+    }
+    commands.extend(incarnation.map(|incarnation| Incarnation { incarnation }.into()));
+    commands
+}
 
 impl<S: ShardStore> Leading<'_, S> {
     /// The shard's log says who votes in it, if it does not yet: it is new, or this node has drawn

@@ -1,4 +1,4 @@
-//! A shard that is led by another node.
+//! A shard that has other voters, mostly while one of them leads.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,6 +26,8 @@ use crate::{
     simulated::nth,
     store::{LogEntry, memory::MemoryStore},
 };
+
+mod leading;
 
 const SHARD: ShardId = ShardId(1);
 
@@ -210,88 +212,6 @@ impl OneOfThree {
     }
 }
 
-/// A node whose disk was full, or that ended, led on, and refused what others had room for; one whose clock was
-/// wrong gave messages a time that was.
-#[test]
-fn a_leader_that_cannot_write_or_ends_gives_its_place_to_another_one() {
-    let ends: [fn(&mut OneOfThree); 3] = [
-        |leads| leads.host.step(leads.now, ToHost::BetterNotLead(true)),
-        |leads| leads.host.step(leads.now, ToHost::DiskFull(true)),
-        |leads| leads.host.finish(),
-    ];
-    for end in ends {
-        let mut leads = OneOfThree::leads();
-        // Nobody is told to call for votes at once before.
-        assert!(!leads.told.contains(&7));
-        end(&mut leads);
-        leads.run(500);
-        assert!(leads.told.contains(&7));
-    }
-}
-
-/// Others may have written more by then, under another leader.
-#[test]
-fn a_leader_that_is_cut_off_answers_no_read() {
-    let mut leads = OneOfThree::leads();
-    leads.is_cut_off = true;
-    let request = Request::Read {
-        origin: Origin {
-            session: nth(1),
-            req: 1,
-        },
-        user: UserId(1),
-        read: Read::Conversations {
-            cursor: Bytes::new(),
-            limit: 1,
-        },
-    };
-    let shard = ShardId(0);
-    let asks = ToHost::Session(ToShard { shard, request });
-    leads.host.step(leads.now, asks);
-    assert_eq!(leads.run(500), []);
-    leads.is_cut_off = false;
-    let said = leads.run(500);
-    assert!(
-        matches!(said[..], [ToSession::Answer { req: 1, .. }]),
-        "{said:?}"
-    );
-}
-
-/// Thousands of one user's pages were in memory at once, and whoever asked next waited for all of them.
-#[test]
-fn all_reads_that_a_round_had_confirmed_were_done_in_one_pass() {
-    const READS: u32 = 2_000;
-    let mut leads = OneOfThree::leads();
-    let ask = |leads: &mut OneOfThree, user, req| {
-        let request = Request::Read {
-            origin: Origin {
-                session: nth(user),
-                req,
-            },
-            user: UserId(user),
-            read: Read::Conversations {
-                cursor: Bytes::new(),
-                limit: 1,
-            },
-        };
-        let shard = ShardId(0);
-        leads
-            .host
-            .step(leads.now, ToHost::Session(ToShard { shard, request }));
-    };
-    (0..READS).for_each(|req| ask(&mut leads, 1, req));
-    // The first rounds are lost.
-    while leads.host.has_requests_waiting() {
-        leads.host.poll(leads.now, &mut Vec::new());
-    }
-    ask(&mut leads, 2, READS);
-    let passes: Vec<_> = (0..500).map(|_| leads.run(10)).collect();
-    assert!(passes.iter().all(|said| said.len() < 1_000));
-    assert_eq!(passes.iter().flatten().count(), READS as usize + 1);
-    let is_others = |said: &ToSession| matches!(said, ToSession::Answer { req: READS, .. });
-    assert!(passes.iter().flatten().take(1_000).any(is_others));
-}
-
 /// A leader at which some of so many reads of one session are confirmed, and wait for their turn.
 fn with_confirmed_reads(reads: u32) -> (OneOfThree, Vec<ToSession>) {
     let mut leads = OneOfThree::leads();
@@ -317,30 +237,6 @@ fn with_confirmed_reads(reads: u32) -> (OneOfThree, Vec<ToSession>) {
     let said = (0..500).map(|_| leads.run(10)).find(|it| !it.is_empty());
     assert!(leads.host.has_requests_waiting());
     (leads, said.unwrap())
-}
-
-#[test]
-fn confirmed_reads_end_with_their_session() {
-    let (shard, session, user) = (ShardId(0), nth(1), UserId(1));
-    let request = Request::Detach { session, user };
-    let detach = ToHost::Session(ToShard { shard, request });
-    for end in [detach, ToHost::Left { node: session.node }] {
-        let (mut leads, _) = with_confirmed_reads(2_000);
-        leads.host.step(leads.now, end);
-        assert!(!leads.host.has_requests_waiting());
-    }
-}
-
-#[test]
-fn confirmed_reads_that_wait_are_refused_when_another_one_leads() {
-    let (mut leads, mut said) = with_confirmed_reads(2_000);
-    // A heartbeat of a later term.
-    let message = Box::new(says((5, 9), [0; 3], &Bytes::new(), Vec::new()));
-    let shard = ShardId(0);
-    leads.host.step(leads.now, ToHost::Peer { shard, message });
-    leads.is_cut_off = true;
-    said.extend(leads.run(2_000));
-    assert_eq!(said.last(), Some(&ToSession::NotLed(shard)));
 }
 
 /// Followers are not looked at with each tick while they hear their leader.
@@ -369,40 +265,6 @@ fn a_follower_asks_for_votes_after_the_timeout_and_at_once_if_the_leader_is_gone
             }
             let waited_ms = one.now.mono_ms - heard_ms;
             assert!(within_ms.contains(&waited_ms), "{waited_ms}");
-        }
-    }
-}
-
-#[test]
-fn a_leader_sends_a_heartbeat_every_300_ms() {
-    const HEARTBEAT: u8 = 5;
-    let mut leads = OneOfThree::leads();
-    leads.told.clear();
-    leads.run(3_000);
-    leads.told.retain(|told| *told == HEARTBEAT);
-    assert_eq!(leads.told.len(), 10);
-}
-
-#[test]
-fn a_sixteenth_of_the_shards_goes_back_at_a_time_and_at_least_one() {
-    for (ranges, at_once) in [(1, 1), (32, 3)] {
-        let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(ranges)));
-        let (mut host, now) = (Host::new(settings), Now::default());
-        for shard in (0..=ranges).map(ShardId) {
-            let store = MemoryStore::with_voters(&[2, 1, 3].map(ReplicaId));
-            host.add_shard(shard, ReplicaId(1), store, now).unwrap();
-        }
-        let mut leads = OneOfThree {
-            host,
-            now,
-            is_cut_off: false,
-            told: Vec::new(),
-        };
-        // They are elected in the second second, and lead for ten before they give back.
-        for (ms, transfers) in [(11_000, 0), (1_500, at_once)] {
-            leads.run(ms);
-            let begun: u64 = leads.host.status().iter().map(|it| it.transfers).sum();
-            assert_eq!(begun, transfers);
         }
     }
 }
@@ -604,52 +466,6 @@ fn one_poll_had_more_events_for_a_node_than_its_link_takes() {
     }
 }
 
-/// It is asked again of the next leader: its client need not hear of it.
-#[test]
-fn a_request_is_not_refused_for_room_while_leadership_is_handed_over() {
-    let mut leads = OneOfThree::leads();
-    leads.host.step(leads.now, ToHost::BetterNotLead(true));
-    while !leads.told.contains(&7) {
-        leads.run(10);
-    }
-    let Host { shards, shared, .. } = &mut leads.host;
-    let shard = shards.get_mut(&ShardId(0)).unwrap();
-    let (session, req) = (nth(1), 1);
-    let waiter = Waiter::Request(Origin { session, req });
-    let proposals = &mut shard.leader.as_mut().unwrap().proposals;
-    proposals.push(Flush {}, Bytes::new(), waiter).unwrap();
-    shard.advance(shared);
-    shared.now.mono_ms += MAX_WAIT_MS;
-    shard.advance(shared);
-    let proposals = &mut shard.leader.as_mut().unwrap().proposals;
-    assert_eq!(proposals.take_queued_waiters().len(), 1);
-}
-
-#[test]
-fn a_node_that_ends_waits_only_if_somebody_is_there_to_take_over() {
-    let mut leads = OneOfThree::leads();
-    leads.host.finish();
-    leads.run(200);
-    assert!(leads.host.is_handing_over());
-
-    // It counts who is there, finds nobody, and leads on until it counts again.
-    let waits_after = |ms| {
-        let mut leads = OneOfThree::leads();
-        leads.is_cut_off = true;
-        leads.run(ms);
-        leads.host.finish();
-        leads
-            .host
-            .leads(ShardId(0))
-            .then(|| leads.host.is_handing_over())
-    };
-    assert!([500, 1_000, 1_500].map(waits_after).contains(&Some(false)));
-
-    let mut alone = crate::simulated::Node::new(1, 1);
-    alone.host.finish();
-    assert!(!alone.host.is_handing_over());
-}
-
 /// A vote would be given for a log without them, and they would be refused as those of an older term.
 #[test]
 fn what_another_replica_says_does_not_overtake_entries_that_wait() {
@@ -667,22 +483,6 @@ fn a_replica_that_a_heartbeat_stops_is_looked_at() {
     shard.advance(&mut shared);
     let beyond_its_log = says((5, 1), [0, 0, 9], &Bytes::new(), Vec::new());
     assert!(shard.hear(beyond_its_log) && shard.copy.stopped.is_some());
-}
-
-/// Under load something is on its way to the disk whenever one looks.
-#[test]
-fn a_disk_that_is_always_busy_does_not_hang_while_it_writes() {
-    let (mut shard, mut shared) = one_of_three();
-    shard.hear(append(0, 10));
-    shard.advance(&mut shared);
-    let (mut shards, mut dirty) = (BTreeMap::from([(SHARD, shard)]), BTreeSet::new());
-    let mut handover = Handover::default();
-    handover.wrote(9_000);
-    for (now_ms, may_lead) in [(10_000, true), (12_000, false)] {
-        shared.now.mono_ms = now_ms;
-        let may = handover.look_who_may_lead(&mut shards, &shared, &mut dirty);
-        assert_eq!(may, may_lead);
-    }
 }
 
 /// A leader that is cut off, and a read there that waits for a sent copy.
@@ -707,28 +507,6 @@ fn with_a_held_read() -> OneOfThree {
     leads.host.step(leads.now, asks);
     assert_eq!(leads.run(20), []);
     leads
-}
-
-#[test]
-fn a_read_that_has_waited_for_a_copy_still_needs_a_majority() {
-    let mut leads = with_a_held_read();
-    assert_eq!(leads.run(480), []);
-    leads.is_cut_off = false;
-    let said = leads.run(1_000);
-    assert!(
-        matches!(said[..], [ToSession::Answer { req: 1, .. }]),
-        "{said:?}"
-    );
-}
-
-#[test]
-fn a_read_that_waits_for_a_copy_hears_that_another_one_leads() {
-    let mut leads = with_a_held_read();
-    // A heartbeat of a later term.
-    let message = Box::new(says((5, 9), [0; 3], &Bytes::new(), Vec::new()));
-    let shard = ShardId(0);
-    leads.host.step(leads.now, ToHost::Peer { shard, message });
-    assert_eq!(leads.run(100), [ToSession::NotLed(shard)]);
 }
 
 #[test]
@@ -800,70 +578,4 @@ fn a_follower_stops_at_an_entry_that_it_does_not_understand() {
         let copy = followed(entries, 1 << 20).copy;
         assert_eq!((copy.applied, copy.stopped.is_some()), (1, true));
     }
-}
-
-/// It applies nothing, and so answers nobody.
-#[test]
-fn a_leader_that_waits_for_its_flushes_gives_its_place_to_another_one() {
-    let mut leads = OneOfThree::leads();
-    leads
-        .host
-        .shards
-        .get_mut(&ShardId(0))
-        .unwrap()
-        .copy
-        .flushes
-        .block();
-    leads.run(2_000);
-    assert!(leads.told.contains(&7));
-}
-
-#[test]
-fn a_disk_that_has_nothing_to_write_does_not_hang() {
-    let mut leads = OneOfThree::leads();
-    leads.run(10_000);
-    assert!(!leads.told.contains(&7));
-}
-
-/// It comes again. Counted twice, the last sender's reads would wait for a copy that never comes.
-#[test]
-fn no_read_waits_for_a_copy_that_found_the_queue_full() {
-    use crate::{
-        command::{self, Deliver, Marks, OutboxEffect, SentCopy},
-        message::{OutboxItem, Says},
-    };
-    let mut leads = OneOfThree::leads();
-    let Host { shards, shared, .. } = &mut leads.host;
-    let shard = shards.get_mut(&ShardId(0)).unwrap();
-    let proposals = &mut shard.leader.as_mut().unwrap().proposals;
-    while proposals.push_own(Marks::default(), Bytes::new()) {}
-    let copy = SentCopy {
-        sender: 1,
-        ..SentCopy::default()
-    };
-    let effect = Some(command::Effect::SentCopy(copy));
-    let deliver = Deliver {
-        number: 1,
-        effect: Some(OutboxEffect { effect }),
-        ..Deliver::default()
-    };
-    let body = Bytes::new();
-    shard.message(
-        shared,
-        SHARD,
-        Says::Outbox(vec![OutboxItem { deliver, body }]),
-    );
-    let read = Request::Read {
-        origin: Origin {
-            session: nth(1),
-            req: 1,
-        },
-        user: UserId(1),
-        read: Read::Conversations {
-            cursor: Bytes::new(),
-            limit: 1,
-        },
-    };
-    let copies = &mut shard.leader.as_mut().unwrap().sent_copies;
-    assert!(copies.hold(0, read).is_some());
 }

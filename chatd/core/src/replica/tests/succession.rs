@@ -1,0 +1,245 @@
+//! Who leads next.
+
+use super::*;
+
+/// A leader whose disk was full led on, and refused everything that the others had room for.
+#[test]
+fn a_leader_gives_its_place_to_one_that_has_all_of_the_log() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    assert!(
+        group
+            .member(1)
+            .replica
+            .propose(Bytes::from_static(b"x"))
+            .is_some()
+    );
+    group.settle(&[3]);
+    group.member(1).replica.hand_over(true);
+    group.settle(&[]);
+    let leads = |member: &Member| member.replica.is_leader();
+    assert_eq!(group.members.iter().position(leads), Some(1));
+}
+
+/// All had the same log, and the highest number was that of one that had been cut off.
+#[test]
+fn a_leader_does_not_give_its_place_to_one_that_is_gone() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    for _ in 0..3 * ELECTION_TICKS {
+        group.member(1).replica.tick();
+        group.take();
+        group.on_their_way.retain(|it| it.to() != ReplicaId(3));
+        group.settle(&[]);
+    }
+    group.member(1).replica.hand_over(true);
+    group.settle(&[]);
+    let leads = |member: &Member| member.replica.is_leader();
+    assert_eq!(group.members.iter().position(leads), Some(1));
+}
+
+/// It had answered half a second before. Nothing could be proposed for an election timeout.
+#[test]
+fn leadership_was_handed_to_one_that_had_just_died_or_declined() {
+    for dies in [true, false] {
+        let mut group = Group::new();
+        group.member(2).replica.campaign().unwrap();
+        group.settle(&[]);
+        group.member(1).replica.decline(!dies);
+        assert!(group.member(2).replica.give_back());
+        group.take();
+        group
+            .on_their_way
+            .retain(|it| !dies || it.to() != ReplicaId(1));
+        group.settle(&[]);
+        let leader = &mut group.member(2).replica;
+        assert!(leader.propose(Bytes::from_static(b"x")).is_some());
+        assert_eq!(leader.counts().transfers, 0);
+    }
+}
+
+/// After a restart it had all of the log at once, and served only when it had applied it.
+#[test]
+fn leadership_went_back_to_a_replica_with_a_long_log_to_apply() {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    for _ in 0..UNAPPLIED_ENTRIES {
+        group.member(2).replica.propose(Bytes::from_static(b"x"));
+        group.settle(&[]);
+    }
+    for (applied, leads) in [(0, false), (1, true)] {
+        group.member(1).replica.applied(applied);
+        (0..HEARTBEAT_TICKS).for_each(|_| group.member(2).replica.tick());
+        group.settle(&[]);
+        group.member(2).replica.give_back();
+        group.settle(&[]);
+        assert_eq!(group.members[0].replica.is_leader(), leads);
+    }
+    let counts = [0, 1, 2].map(|at| group.members[at].replica.counts());
+    assert_eq!(
+        counts.map(|it| (it.elections, it.transfers)),
+        [(1, 0), (1, 1), (0, 0)]
+    );
+}
+
+/// A node that was about to end was given its shards back, and its clients waited once more.
+#[test]
+fn leadership_went_back_to_a_node_that_ends() {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    let mut gives_back = |declines| {
+        group.member(1).replica.decline(declines);
+        for _ in 0..=HEARTBEAT_TICKS {
+            group.member(2).replica.tick();
+            group.settle(&[]);
+        }
+        group.member(2).replica.give_back()
+    };
+    assert!(!gives_back(true));
+    assert!(gives_back(false));
+}
+
+/// It could not lead before it had the rest, and everybody waited for that.
+#[test]
+fn leadership_is_not_given_back_to_a_replica_that_lacks_entries() {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    let said = group.member(2).replica.propose(Bytes::from_static(b"x"));
+    group.take();
+    assert!(said.is_some() && !group.member(2).replica.give_back());
+    group.settle(&[]);
+    assert!(group.member(2).replica.give_back());
+}
+
+/// Leaders whose disks were full gave their shards to each other for ever.
+#[test]
+fn only_a_replica_that_ends_gives_leadership_to_one_that_declines_it() {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    for id in 1..=MEMBERS {
+        group.member(id).replica.decline(true);
+    }
+    for _ in 0..=HEARTBEAT_TICKS {
+        group.member(2).replica.tick();
+        group.settle(&[]);
+    }
+    assert!(!group.member(2).replica.hand_over(false));
+    assert!(group.member(2).replica.hand_over(true));
+}
+
+/// They refused each other their votes for as long as it might only have been silent.
+#[test]
+fn when_a_leaders_process_is_gone_another_one_leads_at_once() {
+    let mut group = Group::new();
+    group.member(1).replica.campaign().unwrap();
+    group.settle(&[]);
+    for id in [2, 3] {
+        group.member(id).replica.voter_is_gone(ReplicaId(1));
+    }
+    for _ in 0..=election::TICKS_APART {
+        (2..=3).for_each(|id| group.member(id).replica.tick());
+        group.settle(&[]);
+    }
+    let mut others = group.members[1..].iter();
+    assert!(others.any(|member| member.replica.is_leader()));
+}
+
+/// The other one lacked an entry and could not win: the shard waited for an election timeout.
+#[test]
+fn a_successor_asked_once_before_the_other_knew_that_the_leader_is_gone() {
+    let mut group = Group::new();
+    group.member(2).replica.campaign().unwrap();
+    group.settle(&[]);
+    group.member(1).replica.voter_is_gone(ReplicaId(2));
+    for _ in 0..2 * election::TICKS_APART {
+        assert!(!group.members[0].replica.is_leader());
+        group.member(1).replica.tick();
+        group.settle(&[]);
+        group.member(3).replica.voter_is_gone(ReplicaId(2));
+    }
+    assert!(group.members[0].replica.is_leader());
+}
+
+#[test]
+fn a_leader_that_ends_is_succeeded_even_if_all_others_decline() {
+    let mut group = led_by_the_second();
+    (1..=MEMBERS).for_each(|id| group.member(id).replica.decline(true));
+    assert!(group.member(2).replica.hand_over(true));
+    group.settle(&[]);
+    assert!(group.member(3).replica.is_leader());
+}
+
+/// Who comes back later may lack much of the log, and nothing is proposed during a transfer.
+#[test]
+fn a_successor_that_answers_after_an_election_timeout_does_not_take_over() {
+    for (silent_ticks, takes_over) in [(HEARTBEAT_TICKS, true), (ELECTION_TICKS + 1, false)] {
+        let mut group = led_by_the_second();
+        assert!(group.member(2).replica.give_back());
+        for tick in 0..silent_ticks + HEARTBEAT_TICKS {
+            group.member(2).replica.tick();
+            group.take();
+            group
+                .on_their_way
+                .retain(|it| tick >= silent_ticks || it.to() != ReplicaId(1));
+            group.settle(&[]);
+        }
+        assert_eq!(group.member(1).replica.is_leader(), takes_over);
+    }
+}
+
+#[test]
+fn a_transfer_ends_with_the_process_of_the_successor_and_the_next_goes_to_another() {
+    let mut group = led_by_the_second();
+    assert!(group.member(2).replica.hand_over(true));
+    for _ in 0..10 {
+        group.take();
+        group.on_their_way.retain(|it| !it.hands_over());
+        group.deliver();
+    }
+    let leader = &mut group.member(2).replica;
+    assert!(leader.is_handing_over());
+    leader.voter_is_gone(ReplicaId(3));
+    assert!(!leader.is_handing_over() && leader.hand_over(true));
+    group.settle(&[]);
+    assert!(group.member(1).replica.is_leader());
+}
+
+/// Two that ask at once split the votes, and wait for an election timeout.
+#[test]
+fn the_second_in_the_succession_gives_the_first_its_time() {
+    let mut group = led_by_the_second();
+    group.member(3).replica.voter_is_gone(ReplicaId(2));
+    for tick in 0..=election::TICKS_APART {
+        group.member(3).replica.tick();
+        group.take();
+        assert_eq!(group.on_their_way.is_empty(), tick < election::TICKS_APART);
+    }
+}
+
+/// A list keeps its files.
+#[test]
+fn who_is_gone_is_offered_no_segments() {
+    let mut group = led_by_the_second();
+    let leader = &mut group.member(2).replica;
+    let first = leader.store().first_position();
+    leader.raft.raft.mut_prs().get_mut(3).unwrap().next_idx = first - 1;
+    leader.voter_is_gone(ReplicaId(3));
+    assert_eq!(leader.behind(), []);
+}
+
+#[test]
+fn a_leader_that_ends_is_succeeded_by_one_that_does_not_decline_if_there_is_one() {
+    let mut group = led_by_the_second();
+    group.member(3).replica.decline(true);
+    (0..HEARTBEAT_TICKS).for_each(|_| group.member(2).replica.tick());
+    group.settle(&[]);
+    assert!(group.member(2).replica.hand_over(true));
+    group.settle(&[]);
+    assert!(group.member(1).replica.is_leader());
+}
