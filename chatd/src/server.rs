@@ -149,7 +149,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let workers = tokio::runtime::Handle::current().metrics().num_workers();
     let connections = connections(settings, workers)?;
     let certificate = certificate(settings, data.folder())?;
-    let bound = bind(settings, workers, certificate.is_some())?;
+    let mut bound = bind(settings, workers, certificate.is_some())?;
     let admin_listener = tokio::net::TcpListener::bind(settings.admin.listen)
         .await
         .map_err(|error| {
@@ -184,10 +184,16 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     tokio::spawn(watch.task("admin port", port));
     tracing::info!(address = %admin_address, "the admin port answers; the log is read next");
     let entered = cluster::enter(settings, &data, &watch).await?;
-    if let Some(entered) = &entered
-        && !is_named(entered, &admin, stop).await
-    {
-        return Ok(None);
+    if let Some(entered) = &entered {
+        // It may wait for days: clients are refused meanwhile, and go on to another node at once.
+        let waits = entered.membership.record().is_none();
+        bound.retain(|_| !waits);
+        if !is_named(entered, &admin, stop).await {
+            return Ok(None);
+        }
+        if waits {
+            bound = bind(settings, workers, certificate.is_some())?;
+        }
     }
     let parts = (&sessions, &metrics, &watch);
     let (shards, join) = cluster::start(settings, &data, entered, parts, words.down()).await?;

@@ -21,6 +21,8 @@ async fn a_node_that_comes_back_with_an_empty_disk_waits_under_a_new_number() ->
     let (status, said) = all.bootstrap(&nodes[2], &names)?;
     ensure!(status == 1 && said.contains("is one of cluster"), "{said}");
     ensure!(get(&nodes[2], "/v1/cluster")?["joining"] == true);
+    // It took connections and said nothing, and clients lost ten seconds there.
+    ensure!(std::net::TcpStream::connect(nodes[2].address()).is_err());
     // The tools advised a founding, and then said that it was done.
     let (status, said) = all.bootstrap(&nodes[0], &names)?;
     ensure!(status == 1 && said.contains("stays out"), "{said}");
