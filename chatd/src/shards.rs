@@ -310,7 +310,7 @@ impl Shards {
     fn troubles(&self) -> Vec<String> {
         let hangs = "its disk has written nothing for seconds: see to the device, and stop no other node meanwhile";
         let untold = "it has gone back to a backup or accepted a loss, and devices are not told yet: if that lasts in a \
-                      cluster, `chatctl inspect --restored` was not said on every node";
+                      cluster, stop all nodes, say `chatctl inspect --restored` on each, and start them";
         let troubles = [
             self.disk_hangs().then_some(hangs),
             self.shared.renews.load(Ordering::Acquire).then_some(untold),

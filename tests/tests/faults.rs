@@ -214,6 +214,7 @@ fn without_a_majority_reads_and_sends_are_refused_as_retryable_and_the_session_s
             "{answer:?}"
         );
     }
+    nodes[0].wait_until(WITHIN, |node| Ok(node.get("/readyz?clients")?.0 == 503))?;
     run(&mut nodes[1..])?;
     let began = Instant::now();
     for request in &requests {

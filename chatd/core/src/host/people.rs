@@ -357,4 +357,41 @@ mod tests {
             ]
         );
     }
+
+    /// The second must not count as having been told what the first still waits for.
+    #[test]
+    fn all_who_ask_a_new_leader_for_somebody_hear_when_it_knows() {
+        let (mut people, map) = (People::after_failover(Now::default()), ShardMap::even(1));
+        let watcher = |number| Watcher {
+            session: nth(number),
+            shard: ShardId(1),
+        };
+        people.watch(Now::default(), watcher(1), vec![UserId(2)]);
+        let now = Now {
+            mono_ms: SETTLES_MS,
+            unix_ms: 0,
+        };
+        people.watch(now, watcher(2), vec![UserId(2)]);
+        let said = people.on_time(now, &map, &mut Pace::a_second(100));
+        let is_told = |(_, says): &(_, Says)| matches!(says, Says::Presences { watcher, .. } if *watcher == nth(1));
+        assert!(said.iter().any(is_told));
+    }
+
+    #[test]
+    fn no_shard_of_a_burst_of_moves_is_left_out() {
+        let (map, mut people) = (ShardMap::even(4), People::default());
+        let users: Vec<_> = (0..64)
+            .map(|user| (UserId::of("default", &user.to_string()), true))
+            .collect();
+        people.subscribe(Now::default(), &map, nth(1), &users);
+        for shard in 1..=4 {
+            people.moved(Now::default(), &[ShardId(shard)].into());
+        }
+        let now = Now {
+            mono_ms: WATCH_AGAIN_MS,
+            unix_ms: 0,
+        };
+        let said = people.on_time(now, &map, &mut Pace::a_second(1_000));
+        assert!(said.iter().map(|(shard, _)| shard.0).eq(1..=4));
+    }
 }

@@ -216,3 +216,21 @@ fn copies_are_proven_although_nobody_writes_behind_them() {
     assert!(log.writer.copies.take(16 * FILE_BYTES - FILE_BYTES / 4));
     assert!(!log.writer.log.prove().unwrap());
 }
+
+/// Else a log that is nearly empty would refuse requests for its budget.
+#[test]
+fn spare_files_take_nothing_of_the_budget() {
+    let mut log = TwoShards::new(&SimulatedDisk::new());
+    for _ in 0..10 {
+        log.turn();
+    }
+    let empty = log.writer.room().budget_bytes;
+    while log.writer.stats().live_files < 7 {
+        log.write(LED, &[2; 16_000]);
+        log.turn();
+    }
+    log.flush(LED);
+    log.turn();
+    assert!(log.writer.log.spare_files() >= 4);
+    assert!(log.writer.room().budget_bytes >= empty - FILE_BYTES.cast_signed());
+}

@@ -357,3 +357,99 @@ fn a_copy_that_began_empty_led_a_shard_of_its_own_in_a_cluster() {
     let alone = node.workers[0].host().leads(ShardId(2));
     assert!(!alone, "it leads alone; down: {down:?}");
 }
+
+/// A read behind SENT did not wait for it.
+#[test]
+fn a_sent_copy_leaves_before_sent() {
+    use crate::{log_writer::FromLog, message::ToWorker, worker::FromWorker};
+    use chat_core::{
+        command,
+        message::{Origin, Request, Says},
+        router,
+    };
+    use chat_wire::{
+        body,
+        ids::{SessionId, UserId},
+    };
+
+    let mut now = Now::default();
+    // Shards of one worker speak to each other without it.
+    let config = Config {
+        workers: 4,
+        ..config(&SimulatedDisk::new())
+    };
+    let mut node = open(&config, now, Hooks::NONE).unwrap();
+    let at = |shard| worker_of(shard, config.workers);
+    let [ann, bob] = ["ann", "bob"].map(|name| UserId::of("default", name));
+    let shard = router::of_user(&node.map, bob);
+    assert_ne!(shard, router::of_user(&node.map, ann));
+    let session = SessionId {
+        node: NODE,
+        start: 1,
+        number: 1,
+    };
+    let asks = |req: u8| {
+        let send = Box::new(command::Send {
+            app: "default".into(),
+            sender: ann.0,
+            sender_name: "ann".into(),
+            client_id: vec![0, 0, 0, 0, 0, 1, 0x70, 0, 0x80, 0, 0, 0, 0, 0, 0, req].into(),
+            to: bob.0,
+            to_name: Some("bob".into()),
+            ..Default::default()
+        });
+        let request = Request::Send {
+            origin: Origin {
+                session,
+                req: req.into(),
+            },
+            send,
+            body: body::seal(body::SCHEME_MESSAGE, [1; 16], b"hello"),
+        };
+        ToWorker::Host(ToHost::Session(ToShard { shard, request }))
+    };
+    let (workers, mut out, mut copies) = (&mut node.workers, Vec::new(), 0);
+    while now.mono_ms < 900 {
+        now.mono_ms += 1;
+        // With the first the two shards get to know each other.
+        match now.mono_ms {
+            400 => workers[at(shard)].take(now, asks(1), &mut out),
+            800 => workers[at(shard)].take(now, asks(2), &mut out),
+            _ => {}
+        }
+        for worker in workers.iter_mut() {
+            worker.step(now, &mut out);
+        }
+        let mut written = Vec::new();
+        for said in std::mem::take(&mut out) {
+            match said {
+                FromWorker::Log(to) => drop(node.log.take(now.mono_ms, to, &mut written)),
+                FromWorker::Shard(message) => {
+                    let is_copy = message.from == shard && matches!(message.says, Says::Outbox(_));
+                    copies += u32::from(is_copy && now.mono_ms >= 800);
+                    workers[at(message.to)].take(
+                        now,
+                        ToWorker::Host(ToHost::Shard(message)),
+                        &mut out,
+                    );
+                }
+                FromWorker::Session(_, ToSession::Sent { req: 2, .. }) => {
+                    return assert_eq!(copies, 1);
+                }
+                _ => {}
+            }
+        }
+        node.log.commit(&mut written).unwrap();
+        node.log.look_after(now.mono_ms, &mut written).unwrap();
+        for said in written {
+            match said {
+                FromLog::Worker(shard, to) => workers[at(shard)].take(now, to, &mut out),
+                FromLog::Prepare(job) => {
+                    out.push(FromWorker::Log(crate::message::ToLog::Prepared(job.run())))
+                }
+                _ => {}
+            }
+        }
+    }
+    panic!("no SENT");
+}

@@ -463,6 +463,7 @@ fn one_poll_had_more_events_for_a_node_than_its_link_takes() {
             }
         }
         assert_eq!(shared.busy, busy);
+        assert_eq!(shared.too_busy_for(1), busy, "short ones fill a link, too");
     }
 }
 

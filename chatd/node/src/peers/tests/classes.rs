@@ -293,3 +293,18 @@ fn typing_ended_a_link() {
     assert!(!peers.say(B, &typing) && peers.say(B, &data(1)));
     assert!(written(&peers, to_b).is_some(), "the link has broken");
 }
+
+#[test]
+fn typing_between_shards_is_dropped_as_early_as_that_for_sessions() {
+    let says = Says::Typing {
+        sender: UserId(1),
+        conversation: ConversationId(1),
+        to: None,
+        on: true,
+    };
+    let (from, to) = (SHARD, SHARD);
+    let typing = ToNode::Shard(Box::new(ShardMessage { from, to, says }));
+    let (peers, _connections) = connected();
+    assert!(peers.say(B, &typing) && peers.say(B, &data(LONG)));
+    assert!(!peers.say(B, &typing));
+}

@@ -569,3 +569,29 @@ fn the_log_thread_waited_for_room_in_its_own_queue() {
         assert!(!thread.log.is_full());
     }
 }
+
+/// Each holds less than the budget.
+#[test]
+fn shard_threads_flush_when_they_hold_too_much_together() {
+    let disk = SimulatedDisk::new();
+    let mut config = config_of(&disk, options(32), 16 << 20);
+    config.host.memory_bytes = 3 << 19;
+    let mut node = Stepped::of(parts_of(config), disk, 32, clock::now());
+    let (ann, _) = node.attach("ann");
+    let thread_of = |name: &str| {
+        let shards = &node.parts.shards;
+        shards
+            .shared
+            .thread_of(router::of_user(&shards.map(), UserId::of("default", name)))
+    };
+    let mut names = (0..).map(|number| format!("person {number}"));
+    let to = names
+        .find(|name| thread_of(name) != thread_of("ann"))
+        .unwrap();
+    for number in 1..=16 {
+        node.accepted(&ann, &to, 1_000 * number, 60_000);
+    }
+    node.until("a flush", |node| {
+        node.status().iter().any(|it| it.flushed > 0)
+    });
+}

@@ -291,3 +291,27 @@ fn no_read_waits_for_a_copy_that_found_the_queue_full() {
     let copies = &mut shard.leader.as_mut().unwrap().sent_copies;
     assert!(copies.hold(0, read).is_some());
 }
+
+#[test]
+fn who_has_just_been_elected_says_of_nobody_that_he_is_gone() {
+    use crate::{message::Says, presence::Watcher};
+    let mut leads = OneOfThree::leads();
+    let leader = leads
+        .host
+        .shards
+        .get_mut(&ShardId(0))
+        .unwrap()
+        .leader
+        .as_mut()
+        .unwrap();
+    let elected = Now {
+        mono_ms: leader.since_ms,
+        unix_ms: 0,
+    };
+    let watcher = Watcher {
+        session: nth(1),
+        shard: SHARD,
+    };
+    let said = leader.people.watch(elected, watcher, vec![UserId(2)]);
+    assert!(matches!(&said[..], [(_, Says::Presences { presences, .. })] if presences.is_empty()));
+}

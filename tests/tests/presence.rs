@@ -1,0 +1,75 @@
+//! Presence between real nodes, when the leader of somebody who is watched is gone.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use chat_tests::{
+    cluster,
+    node::{Node, Options, READY_WITHIN},
+    socket::{self, Socket},
+};
+use chat_wire::{
+    codec::Encoding,
+    frame::{Body, Hello, PresenceState, PresenceSubscribe},
+    ids::{MsgId, UserId},
+};
+
+fn device(node: &Node, name: &str, device: u64) -> Socket {
+    let hello = Hello {
+        device,
+        ..Hello::default()
+    };
+    Socket::attach(node, Encoding::Proto, name, hello).0
+}
+
+/// Who leads the shard of the one who is written to.
+fn writes(nodes: &[Node], from: &mut Socket, req: u32, to: &str) -> anyhow::Result<usize> {
+    match from.ask(req, socket::send(req, to, "hi").body.context("a SEND")?) {
+        Body::Sent(sent) => cluster::leads(nodes, MsgId(sent.msg_id).shard().0),
+        other => bail!("{other:?}"),
+    }
+}
+
+fn sees(socket: &mut Socket, state: PresenceState) {
+    while !matches!(socket.next().body, Some(Body::Presence(it)) if it.state() == state) {}
+}
+
+/// Without word of the move it is the refresh that tells them, one session a second: twenty seconds in all.
+#[test]
+fn all_who_watch_somebody_hear_soon_that_he_went_with_his_leader() -> anyhow::Result<()> {
+    let folder = tempfile::tempdir()?;
+    let mut nodes = cluster::start(folder.path(), 3, &Options::default())?;
+    nodes[0].wait_until(READY_WITHIN, |node| Ok(cluster::led(node)? == 3))?;
+    let mut scout = device(&nodes[0], "scout", 1);
+    let stays = writes(&nodes, &mut scout, 2, "ann")?;
+    let (mut req, mut name, mut ends) = (2, String::new(), stays);
+    while ends == stays {
+        req += 1;
+        name = format!("person-{req}");
+        ends = writes(&nodes, &mut scout, req, &name)?;
+    }
+    let mut watched = device(&nodes[ends], &name, 1);
+    writes(&nodes, &mut watched, 2, "ann")?;
+    let mut anns: Vec<_> = (1..=20)
+        .map(|it| device(&nodes[stays], "ann", it))
+        .collect();
+    for ann in &mut anns {
+        let users = vec![UserId::of("default", &name).0];
+        ann.queue(&chat_wire::frame::Frame::new(
+            2,
+            Body::PresenceSubscribe(PresenceSubscribe { users }),
+        ));
+        ann.flush();
+        sees(ann, PresenceState::Online);
+    }
+    nodes[ends].kill();
+    let began = Instant::now();
+    for ann in &mut anns {
+        sees(ann, PresenceState::Offline);
+        ensure!(
+            began.elapsed() < Duration::from_secs(12),
+            "only the refresh tells them"
+        );
+    }
+    Ok(())
+}
