@@ -20,7 +20,7 @@ type Said = Vec<(ShardId, Says)>;
 
 /// By then the sessions of a new leader's users are attached again.
 const SETTLES_MS: u64 = 1_000;
-/// Shards move in bursts: those of so long are told together.
+/// Shards move in bursts: they are told after so long, and those behind the first together.
 const WATCH_AGAIN_MS: u64 = 500;
 /// Looking at so many watched users counts as one signal.
 const LOOKS_A_SIGNAL: usize = 32;

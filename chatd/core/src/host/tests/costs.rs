@@ -673,7 +673,7 @@ fn who_leaves_before_the_answer_spares_the_app_nothing_and_its_debt_ends_no_sess
     node.lose(ann);
     node.text(bob, 1, "bob", "x");
     assert_eq!(refused(&mut node, bob, 1).0, Code::RateLimited);
-    let token = "dev:bob".into();
+    let token = "default/bob".into();
     node.frame(bob, 2, Body::Reauth(frame::Reauth { token }));
     assert_eq!(node.wait(bob, 2), Body::Done(frame::Done {}));
 }
