@@ -301,21 +301,13 @@ impl Shards {
             down,
             self.shared.failure.get().cloned(),
             self.shared.disk_full.load(Ordering::Relaxed),
-            self.troubles(),
+            (
+                self.disk_hangs(),
+                self.shared.renews.load(Ordering::Acquire),
+            ),
         );
         status.show(&self.shared.metrics);
         status
-    }
-
-    fn troubles(&self) -> Vec<String> {
-        let hangs = "its disk has written nothing for seconds: see to the device, and stop no other node meanwhile";
-        let untold = "it has gone back to a backup or accepted a loss, and devices are not told yet: if that lasts in a \
-                      cluster, stop all nodes, say `chatctl inspect --restored` on each, and start them";
-        let troubles = [
-            self.disk_hangs().then_some(hangs),
-            self.shared.renews.load(Ordering::Acquire).then_some(untold),
-        ];
-        troubles.into_iter().flatten().map(String::from).collect()
     }
 
     /// Whether a write of the log has been under way for seconds.

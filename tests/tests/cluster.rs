@@ -245,10 +245,11 @@ fn a_restore_that_one_node_was_not_told_of_went_unnoticed() -> anyhow::Result<()
     nodes[2].kill();
     say_restored(&nodes[2])?;
     nodes[2].launch()?;
-    let is_taken = |node: &Node| Ok(node.get("/readyz?clients").is_ok_and(|it| it.0 == 200));
-    nodes[2].wait_until(WITHIN, is_taken)?;
-    let (status, why) = nodes[2].get("/readyz")?;
-    ensure!(status == 503 && why.contains("--restored"), "{why}");
+    let is_all = |why: &str| why.contains("--restored") && why.lines().count() == 1;
+    nodes[2].wait_until(WITHIN, |node| {
+        Ok(node.get("/readyz").is_ok_and(|it| is_all(&it.1)))
+    })?;
+    ensure!(nodes[2].get("/readyz?clients")?.0 == 503);
     Ok(())
 }
 

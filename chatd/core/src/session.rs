@@ -102,9 +102,14 @@ impl Session {
     }
 
     /// The part of [`Self::deadline_ms`] that a client waits for: leaders are asked again, and what found none is refused.
+    /// `None` for one that has asked nothing: without a majority all sessions look for leaders.
     #[must_use]
     pub fn asks_again_ms(&self) -> Option<u64> {
-        self.again.as_ref()?.due_ms
+        let waits = self
+            .work
+            .as_ref()
+            .is_some_and(|it| !it.in_flight.is_empty());
+        self.again.as_ref().filter(|_| waits)?.due_ms
     }
 
     /// The app of its user, once a token said so.

@@ -536,7 +536,8 @@ mod tests {
             shards: Vec::new(),
             down: Vec::new(),
             silent_threads: 0,
-            troubles: Vec::new(),
+            disk_hangs: false,
+            owes_generation: false,
         }
     }
 

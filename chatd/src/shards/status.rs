@@ -36,8 +36,10 @@ pub struct NodeStatus {
     pub down: Vec<DownShard>,
     /// Shard threads that did not answer in time.
     pub silent_threads: usize,
-    /// What else keeps it from being ready, for people.
-    pub troubles: Vec<String>,
+    /// A write of the log has been under way for seconds.
+    pub disk_hangs: bool,
+    /// It has gone back to a backup or accepted a loss, and no new generation says so yet.
+    pub owes_generation: bool,
 }
 
 /// How a shard is. Positions are those of its log.
@@ -110,7 +112,7 @@ impl NodeStatus {
         down: Vec<DownShard>,
         failed: Option<String>,
         disk_full: bool,
-        troubles: Vec<String>,
+        (disk_hangs, owes_generation): (bool, bool),
     ) -> Self {
         let silent_threads = threads.iter().filter(|answer| answer.is_none()).count();
         // The system shard knows a new one first.
@@ -128,7 +130,8 @@ impl NodeStatus {
         let ready = silent_threads == 0
             && failed.is_none()
             && down.is_empty()
-            && troubles.is_empty()
+            && !disk_hangs
+            && !owes_generation
             && shards.iter().all(|report| {
                 report.is_served(&own)
                     && report.caught_up
@@ -145,19 +148,31 @@ impl NodeStatus {
             shards,
             down,
             silent_threads,
-            troubles,
+            disk_hangs,
+            owes_generation,
         }
     }
 
     /// Whether clients are better off here than nowhere: it finds leaders for most of the shards that it has.
     pub(crate) fn serves_most(&self) -> bool {
         let served = self.shards.iter().filter(|it| it.is_served(&self.node));
-        self.failed.is_none() && self.silent_threads == 0 && 2 * served.count() > self.shards.len()
+        self.failed.is_none()
+            && self.silent_threads == 0
+            && !self.owes_generation
+            && 2 * served.count() > self.shards.len()
     }
 
     /// What keeps its shards from being ready, for people.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let mut why = self.troubles.clone();
+        let mut why = Vec::new();
+        if self.disk_hangs {
+            why.push("its disk has written nothing for seconds: see to the device, and stop no other node meanwhile".to_owned());
+        }
+        if self.owes_generation {
+            let untold = "it has gone back to a backup or accepted a loss, and devices are not told yet: if that lasts in a \
+                          cluster, stop all nodes, say `chatctl inspect --restored` on each, and start them";
+            why.push(untold.to_owned());
+        }
         if let Some(failed) = &self.failed {
             why.push(format!("failed: {failed}"));
         }

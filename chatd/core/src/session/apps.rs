@@ -75,10 +75,14 @@ impl Apps {
         }
     }
 
-    /// A session has ended before it heard that its requests cost so much more.
-    pub(super) fn owes(&self, app: &str, units: u32) {
+    /// A session has ended before it heard whether its requests cost so much more. That is a guess, and its user pays all
+    /// of it: the app pays what it has, or one user could keep all others waiting for a minute.
+    pub(super) fn may_owe(&self, app: &str, units: u32) {
         // As of when the app was seen last: a bucket's time never goes back.
-        self.settle(app, 0, 0, units);
+        self.with(app, 0, |bucket, rate| {
+            let left = u64::try_from(bucket.units(rate, 0) + 1).unwrap_or(0);
+            bucket.take(rate, 0, left.min(units.into()));
+        });
     }
 
     /// `None`, and no lock, without a limit.
@@ -150,5 +154,12 @@ mod tests {
         );
         apps.settle("shop", 0, 10 * cost::SEND, cost::SEND);
         apps.passes("shop", 0).unwrap();
+    }
+
+    #[test]
+    fn one_user_who_left_before_the_answers_locked_out_the_app() {
+        let apps = Apps::new(10);
+        (0..20).for_each(|_| apps.may_owe("shop", 250_000));
+        assert_eq!(apps.passes("shop", 0).unwrap_err().retry_after_ms, Some(2));
     }
 }

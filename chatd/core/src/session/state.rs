@@ -210,7 +210,7 @@ impl Session {
         if let Some(work) = &work {
             let more = work.settle_unheard(&mut self.purse);
             if let Some(identity) = &self.identity {
-                self.settings.apps.owes(&identity.app, more);
+                self.settings.apps.may_owe(&identity.app, more);
             }
         }
         let Some(user) = self.user().filter(|_| attached) else {
