@@ -149,7 +149,8 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let workers = tokio::runtime::Handle::current().metrics().num_workers();
     let connections = connections(settings, workers)?;
     let certificate = certificate(settings, data.folder())?;
-    let mut bound = bind(settings, workers, certificate.is_some())?;
+    let bind = || bind(settings, workers, certificate.is_some());
+    let bound = bind()?;
     let admin_listener = tokio::net::TcpListener::bind(settings.admin.listen)
         .await
         .map_err(|error| {
@@ -184,17 +185,9 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     tokio::spawn(watch.task("admin port", port));
     tracing::info!(address = %admin_address, "the admin port answers; the log is read next");
     let entered = cluster::enter(settings, &data, &watch).await?;
-    if let Some(entered) = &entered {
-        // It may wait for days: clients are refused meanwhile, and go on to another node at once.
-        let waits = entered.membership.record().is_none();
-        bound.retain(|_| !waits);
-        if !is_named(entered, &admin, stop).await {
-            return Ok(None);
-        }
-        if waits {
-            bound = bind(settings, workers, certificate.is_some())?;
-        }
-    }
+    let Some(bound) = when_named(entered.as_ref(), &admin, stop, (bound, bind)).await? else {
+        return Ok(None);
+    };
     let parts = (&sessions, &metrics, &watch);
     let (shards, join) = cluster::start(settings, &data, entered, parts, words.down()).await?;
     admin.opened(shards.clone());
@@ -240,14 +233,24 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     }))
 }
 
-/// Waits until this node is one of a cluster. False if it is told to end before.
-async fn is_named(entered: &cluster::Entered, admin: &Admin, stop: &mut Stop) -> bool {
+/// The sockets of clients, once the node is alone or one of a cluster; `None` if it is stopped before. It may wait for
+/// days: they are closed meanwhile, so that clients go on to another node at once.
+async fn when_named(
+    entered: Option<&cluster::Entered>,
+    admin: &Admin,
+    stop: &mut Stop,
+    (bound, bind): (Vec<Bound>, impl FnOnce() -> Result<Vec<Bound>>),
+) -> Result<Option<Vec<Bound>>> {
+    let Some(entered) = entered else {
+        return Ok(Some(bound));
+    };
     admin.joins(&entered.membership);
+    let bound = entered.membership.record().is_some().then_some(bound);
     tokio::select! {
-        _ = entered.membership.joined() => true,
+        _ = entered.membership.joined() => bound.map_or_else(bind, Ok).map(Some),
         name = stop.next() => {
             tracing::info!(signal = name, "stopping before this node was named");
-            false
+            Ok(None)
         }
     }
 }
