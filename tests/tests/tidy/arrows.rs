@@ -7,6 +7,7 @@ use crate::tree::{CRATES, SOURCES, Source, has_word, read};
 /// What a crate may use of this workspace, and what of the outside it must not.
 const ARROWS: &[(&str, &[&str], &[&str])] = &[
     ("chat-wire", &[], &["tokio", "quinn", "rand", "rustix"]),
+    ("chat-admin", &[], &["tokio", "kube"]),
     ("logstore-types", &[], &["rustix", "libc"]),
     (
         "logstore",
@@ -32,14 +33,30 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "chatd",
-        &["chat-core", "chat-node", "chat-wire", "logstore"],
-        &["chat-client", "raft"],
+        &[
+            "chat-admin",
+            "chat-core",
+            "chat-node",
+            "chat-wire",
+            "logstore",
+        ],
+        &["chat-client", "raft", "kube", "k8s-openapi"],
     ),
-    ("chat-client", &["chat-wire"], &["raft", "logstore"]),
+    (
+        "chat-client",
+        &["chat-admin", "chat-wire"],
+        &["raft", "logstore"],
+    ),
     (
         "chatctl",
-        &["chat-client", "chat-wire", "logstore"],
-        &["raft"],
+        &["chat-admin", "chat-client", "chat-wire", "logstore"],
+        &["raft", "kube", "k8s-openapi"],
+    ),
+    ("chat-operator", &["chat-admin", "chat-client"], &["raft"]),
+    (
+        "chat-e2e",
+        &["chat-admin", "chat-client", "chat-tests", "chat-wire"],
+        &[],
     ),
     ("bench", &["chat-client", "chat-wire"], &["raft"]),
     ("xtask", &[], &["tokio"]),

@@ -9,6 +9,7 @@ use std::{
 /// Folders of crates, and their packages.
 pub(crate) const CRATES: &[(&str, &str)] = &[
     ("wire", "chat-wire"),
+    ("admin", "chat-admin"),
     ("logstore/types", "logstore-types"),
     ("logstore", "logstore"),
     ("chatd/core", "chat-core"),
@@ -16,6 +17,8 @@ pub(crate) const CRATES: &[(&str, &str)] = &[
     ("chatd", "chatd"),
     ("client", "chat-client"),
     ("chatctl", "chatctl"),
+    ("operator", "chat-operator"),
+    ("e2e", "chat-e2e"),
     ("bench", "bench"),
     ("xtask", "xtask"),
     ("tests", "chat-tests"),
