@@ -1,31 +1,79 @@
-//! Documents that are true: links lead somewhere, and the map of the code is the code.
+//! Checks that the documents match the repository: their links and anchors resolve, the
+//! paths that they name exist, and the code map covers every major folder.
 
-use std::{collections::BTreeSet, fmt::Write as _};
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::tree::{CRATES, FILES, SOURCES, read, root};
+use crate::{
+    markdown::{anchors, code_words, links},
+    tree::{CRATES, FILES, File, SOURCES, read, root},
+};
+
+/// A folder with at least this many source files needs an entry in the code map.
+const MAPPED_FOLDER_MIN_FILES: usize = 5;
+
+fn pages() -> impl Iterator<Item = &'static File> {
+    FILES.iter().filter(|file| file.path.ends_with(".md"))
+}
+
+/// The folders at the root of the repository, without hidden ones.
+fn top_level_folders() -> BTreeSet<&'static str> {
+    FILES
+        .iter()
+        .filter_map(|file| file.path.split_once('/'))
+        .map(|(folder, _)| folder)
+        .filter(|folder| !folder.starts_with('.') && !folder.starts_with("chatd-"))
+        .collect()
+}
 
 #[test]
-fn every_link_in_a_document_leads_to_a_file() {
+fn every_link_leads_to_a_file_and_its_anchor_to_a_heading() {
     let mut broken = Vec::new();
-    for file in FILES.iter().filter(|file| file.path.ends_with(".md")) {
-        let folder = root().join(&file.path);
-        let folder = folder.parent().expect("a file has a folder");
-        for target in file
-            .text
-            .split("](")
-            .skip(1)
-            .filter_map(|rest| rest.split_once(')'))
-        {
-            let target = target.0.split('#').next().unwrap_or_default();
-            if target.is_empty() || target.contains("://") || target.contains(char::is_whitespace) {
+    for page in pages() {
+        let own = root().join(&page.path);
+        for link in links(&page.text) {
+            if link.contains("://") {
                 continue;
             }
-            if !folder.join(target).exists() {
-                broken.push(format!("{} → {target}", file.path));
+            let (path, anchor) = link.split_once('#').unwrap_or((&link, ""));
+            let target = match path {
+                "" => own.clone(),
+                _ => own.parent().expect("a file has a folder").join(path),
+            };
+            if !target.exists() {
+                broken.push(format!("{}: {link}: no such file", page.path));
+            } else if !anchor.is_empty() {
+                let text = std::fs::read_to_string(&target).unwrap_or_default();
+                if !anchors(&text).contains(anchor) {
+                    broken.push(format!("{}: {link}: no such heading", page.path));
+                }
             }
         }
     }
     assert!(broken.is_empty(), "{broken:#?}");
+}
+
+/// A word in a code span or code block is taken for a path if it begins with a top-level folder.
+#[test]
+fn every_path_that_a_page_names_exists() {
+    let folders = top_level_folders();
+    let is_path = |word: &&String| {
+        word.split_once('/')
+            .is_some_and(|(first, _)| folders.contains(first))
+    };
+    let mut missing = Vec::new();
+    for page in pages() {
+        for path in code_words(&page.text).iter().filter(is_path) {
+            // Of a pattern such as `crds/examples/*.yaml`, the folder must exist.
+            let fixed = match path.split_once(['*', '{', '<']) {
+                Some((before, _)) => before.rsplit_once('/').map_or("", |(folder, _)| folder),
+                None => path,
+            };
+            if !root().join(fixed).exists() {
+                missing.push(format!("{} names {path}", page.path));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
 }
 
 #[test]
@@ -47,73 +95,24 @@ fn every_document_that_a_source_names_is_there() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// The first sentence of a source's description.
-fn job(path: &str) -> String {
-    let text = read(path);
-    let lines = text.lines().map_while(|line| line.strip_prefix("//!"));
-    let first: Vec<&str> = lines.take_while(|line| !line.trim().is_empty()).collect();
-    let paragraph = first.join("");
-    let paragraph = paragraph.trim();
-    // Links to items mean nothing outside rustdoc.
-    let paragraph = paragraph.replace("[`", "`").replace("`]", "`");
-    let end = paragraph.find(". ").unwrap_or(paragraph.len());
-    paragraph[..end].trim_end_matches(['.', ':']).to_owned()
-}
-
-/// The map, as a table for each crate.
-fn written_map() -> String {
-    let mut map = String::new();
-    for (folder, package) in CRATES {
-        write!(
-            map,
-            "\n### {folder}: {package}\n\n| file | its job |\n| --- | --- |\n"
-        )
-        .expect("a String grows");
-        for source in SOURCES
-            .iter()
-            .filter(|source| source.home == *folder && !source.is_test)
-        {
-            let job = job(&source.path);
-            writeln!(map, "| `{}` | {job} |", source.path).expect("a String grows");
-        }
-    }
-    map + "\n"
-}
-
-/// With `CHAT_TESTS_WRITE_DOCS=1` the map is written anew from the sources.
 #[test]
-fn the_map_of_the_code_names_every_file_and_no_other() {
-    let (begin, end) = ("<!-- generated: map -->\n", "<!-- end: map -->");
-    let mut map = read("ARCHITECTURE.md");
-    if std::env::var_os("CHAT_TESTS_WRITE_DOCS").is_some() {
-        let from = map.find(begin).expect("a begin marker") + begin.len();
-        let to = map.find(end).expect("an end marker");
-        map.replace_range(from..to, &written_map());
-        std::fs::write(root().join("ARCHITECTURE.md"), &map).expect("it can be written");
+fn the_code_map_names_every_crate_and_major_folder() {
+    let mut sizes: BTreeMap<&str, usize> = BTreeMap::new();
+    for source in SOURCES.iter().filter(|source| !source.is_test) {
+        let (folder, _) = source.path.rsplit_once('/').expect("it is in a crate");
+        *sizes.entry(folder).or_default() += 1;
     }
-    let named: BTreeSet<&str> = map
-        .split('`')
-        .skip(1)
-        .step_by(2)
-        .filter(|name| name.ends_with(".rs") && name.contains('/'))
-        .collect();
-    let files: BTreeSet<&str> = SOURCES
-        .iter()
-        .filter(|source| !source.is_test)
-        .map(|source| source.path.as_str())
-        .collect();
-    let missing: Vec<_> = files.difference(&named).collect();
+    // The entry of a crate covers its `src` folder.
+    sizes.retain(|folder, files| *files >= MAPPED_FOLDER_MIN_FILES && !folder.ends_with("/src"));
+    let mut wanted = top_level_folders();
+    wanted.extend(CRATES.iter().map(|(folder, _)| *folder));
+    wanted.extend(sizes.keys());
+
+    let named = code_words(&read("ARCHITECTURE.md"));
+    wanted.retain(|folder| !named.contains(&format!("{folder}/")));
     assert!(
-        missing.is_empty(),
-        "ARCHITECTURE.md, code map: add {missing:#?}"
-    );
-    let gone: Vec<_> = named
-        .iter()
-        .filter(|name| !root().join(name).exists())
-        .collect();
-    assert!(
-        gone.is_empty(),
-        "ARCHITECTURE.md names files that are gone: {gone:#?}"
+        wanted.is_empty(),
+        "add these to the code map of ARCHITECTURE.md, each with a trailing slash: {wanted:#?}"
     );
 }
 
