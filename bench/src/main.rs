@@ -1,5 +1,5 @@
 //! The benchmarks: loads against a real `chatd` in a process of its own, with real
-//! syncs. `cargo run --release -p bench -- one-node`.
+//! syncs. `cargo run --profile dist -p bench -- one-node`.
 //!
 //! Every bar is one JSON line; the exit code is 0 whether bars are met or not. Known
 //! limit: server and load share the machine, so rates are what it allows for both;

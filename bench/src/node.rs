@@ -405,7 +405,7 @@ fn launch(
 ) -> Result<Child> {
     if !binary.exists() {
         bail!(
-            "{} is missing: cargo build --release --bin chatd",
+            "{} is missing: cargo build --profile dist --bin chatd",
             binary.display()
         );
     }

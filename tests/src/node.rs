@@ -483,12 +483,14 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
         folder = folder.parent().context("the target folder")?;
     }
     let path = folder.join(name);
-    let release = folder.ends_with("release");
+    let profile = ["release", "dist"]
+        .into_iter()
+        .find(|profile| folder.ends_with(profile));
     let built = BUILT.get_or_init(|| {
         if std::env::var_os("CHAT_TESTS_BUILT").is_some() {
             return Ok(());
         }
-        build(release)
+        build(profile)
     });
     if let Err(error) = built {
         bail!("{name} cannot be built: {error}");
@@ -502,7 +504,7 @@ pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     Ok(path)
 }
 
-fn build(release: bool) -> Result<(), String> {
+fn build(profile: Option<&str>) -> Result<(), String> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command
@@ -516,8 +518,8 @@ fn build(release: bool) -> Result<(), String> {
             "--examples",
         ])
         .current_dir(workspace());
-    if release {
-        command.arg("--release");
+    if let Some(profile) = profile {
+        command.args(["--profile", profile]);
     }
     let output = command.output().map_err(|error| error.to_string())?;
     if output.status.success() {

@@ -2,7 +2,7 @@
 //! every byte that came for it, however long the inbox is and however long its messages.
 //!
 //! The client is a bare socket, so that nothing hides what was received. Known limit: the
-//! inbox has a tenth of the events that `cargo run --release -p bench -- one-node --only
+//! inbox has a tenth of the events that `cargo run --profile dist -p bench -- one-node --only
 //! pages` measures, since it is filled by real sends in every run of the tests.
 
 use std::time::{Duration, Instant};
