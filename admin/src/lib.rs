@@ -1,1 +1,27 @@
 //! Request and response types of the chatd admin API.
+//!
+//! The server, `chatctl` and the operator share these types, and the OpenAPI document is generated
+//! from them. Deserialization works across versions: an unknown field is ignored, a field that an
+//! older node does not send takes its default, and an unknown enum value becomes `Unknown`.
+//!
+//! Node, replica and cluster IDs are 16 hexadecimal digits. Shard 0 is the system shard.
+
+mod bootstrap;
+mod cluster;
+mod drain;
+mod error;
+mod node;
+mod registry;
+mod segments;
+mod status;
+
+pub use bootstrap::{
+    BootstrapMember, BootstrapParameters, BootstrapRequest, BootstrapResponse, DiscoveredNode,
+};
+pub use cluster::{ClusterNode, Health, Overview, RaftGroup, Replica, ReplicaState};
+pub use drain::{CanStop, DrainRequest, DrainStatus};
+pub use error::{ERROR_CODE_HEADER, ErrorCode};
+pub use node::{DownShard, LastPanic, NodeDetails, ShardReport};
+pub use registry::{PlannedReplica, RegisteredNode, Registry};
+pub use segments::{ReplicaSegments, SegmentDigest, SegmentList, ShardSegments};
+pub use status::{Phase, Status};

@@ -3,9 +3,13 @@
 //! HTTP/1.0 on purpose: the answer ends with the connection and has no chunks, so a
 //! whole HTTP client is not needed. At most 16 MiB of answer, 10 s.
 
+mod typed;
+
 use std::{error::Error, fmt::Display, time::Duration};
 
+use chat_admin::{ERROR_CODE_HEADER, ErrorCode};
 use rustls_pki_types::ServerName;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -13,6 +17,7 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
+pub use self::typed::Readiness;
 use crate::{Endpoint, Trust, transport::tls::Tls};
 
 /// The port of the admin API when an address names none.
@@ -69,6 +74,7 @@ pub struct Admin {
     credential: Option<String>,
     uses_tls: bool,
     trust: Trust,
+    server_name: Option<String>,
 }
 
 /// An answer with its status.
@@ -105,6 +111,7 @@ impl Admin {
         Self {
             uses_tls: tls.unwrap_or(credential.is_some() && !is_local),
             trust: Trust::System,
+            server_name: None,
             address,
             credential,
         }
@@ -114,6 +121,16 @@ impl Admin {
     #[must_use]
     pub fn trusting(self, trust: Trust) -> Self {
         Self { trust, ..self }
+    }
+
+    /// Verifies the node's certificate against this DNS name instead of the host of the address,
+    /// and sends it as `Host`. The node must list the name in `admin.hosts`.
+    #[must_use]
+    pub fn with_server_name(self, name: impl Into<String>) -> Self {
+        Self {
+            server_name: Some(name.into()),
+            ..self
+        }
     }
 
     /// Where it asks.
@@ -164,11 +181,11 @@ impl Admin {
     pub async fn found(&self, nodes: &[String]) -> Result<Value, AdminError> {
         let body = serde_json::json!({ "nodes": nodes }).to_string();
         let asked = self.exchange("POST", CLUSTER, &body);
-        let answer = self.within(FOUNDING_TIMEOUT, asked).await?;
+        let (answer, _) = self.within(FOUNDING_TIMEOUT, asked).await?;
         self.value(CLUSTER, answer)
     }
 
-    fn value(&self, path: &str, answer: Answer) -> Result<Value, AdminError> {
+    fn value<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, AdminError> {
         if answer.status != 200 {
             return Err(AdminError::Refused {
                 path: path.to_owned(),
@@ -195,14 +212,15 @@ impl Admin {
     /// # Errors
     /// [`AdminError`] if there was no answer.
     pub async fn answer(&self, path: &str) -> Result<Answer, AdminError> {
-        self.within(TIMEOUT, self.exchange("GET", path, "")).await
+        let (answer, _) = self.within(TIMEOUT, self.exchange("GET", path, "")).await?;
+        Ok(answer)
     }
 
     async fn within(
         &self,
         at_most: Duration,
         asked: impl Future<Output = Result<Vec<u8>, AdminError>>,
-    ) -> Result<Answer, AdminError> {
+    ) -> Result<(Answer, Option<ErrorCode>), AdminError> {
         let late = |_| self.unreachable(format!("no answer within {} s", at_most.as_secs()));
         let bytes = tokio::time::timeout(at_most, asked).await.map_err(late)??;
         parse(&bytes).ok_or_else(|| AdminError::NotAdmin {
@@ -212,7 +230,11 @@ impl Admin {
     }
 
     async fn exchange(&self, method: &str, path: &str, body: &str) -> Result<Vec<u8>, AdminError> {
-        let mut request = format!("{method} {path} HTTP/1.0\r\nHost: {}\r\n", self.address);
+        let host = match (&self.server_name, self.address.rsplit_once(':')) {
+            (Some(name), Some((_, port))) => format!("{name}:{port}"),
+            _ => self.address.clone(),
+        };
+        let mut request = format!("{method} {path} HTTP/1.0\r\nHost: {host}\r\n");
         if !body.is_empty() {
             let length = body.len();
             request.push_str("Content-Type: application/json\r\n");
@@ -245,7 +267,11 @@ impl Admin {
         &self,
         stream: TcpStream,
     ) -> Result<Box<TlsStream<TcpStream>>, Box<dyn Error + Send + Sync>> {
-        let name = ServerName::try_from(self.address.parse::<Endpoint>()?.host().to_owned())?;
+        let name = match &self.server_name {
+            Some(name) => name.clone(),
+            None => self.address.parse::<Endpoint>()?.host().to_owned(),
+        };
+        let name = ServerName::try_from(name)?;
         let tls = TlsConnector::from(Tls::new(&self.trust)?.tcp()?);
         Ok(Box::new(tls.connect(name, stream).await?))
     }
@@ -272,17 +298,22 @@ async fn round_trip(
     Ok(answer)
 }
 
-fn parse(bytes: &[u8]) -> Option<Answer> {
+fn parse(bytes: &[u8]) -> Option<(Answer, Option<ErrorCode>)> {
     let head = bytes.windows(4).position(|four| four == b"\r\n\r\n")?;
-    let status_line = std::str::from_utf8(&bytes[..head]).ok()?.lines().next()?;
-    let mut words = status_line.split(' ');
+    let mut lines = std::str::from_utf8(&bytes[..head]).ok()?.lines();
+    let mut words = lines.next()?.split(' ');
     if !words.next()?.starts_with("HTTP/1.") {
         return None;
     }
-    Some(Answer {
+    let answer = Answer {
         status: words.next()?.parse().ok()?,
         text: String::from_utf8_lossy(&bytes[head + 4..]).into_owned(),
-    })
+    };
+    let code = lines
+        .filter_map(|line| line.split_once(':'))
+        .find(|(name, _)| name.eq_ignore_ascii_case(ERROR_CODE_HEADER))
+        .map(|(_, value)| ErrorCode::from_header(value.trim()));
+    Some((answer, code))
 }
 
 #[cfg(test)]
@@ -291,7 +322,8 @@ mod tests {
 
     #[test]
     fn answers_are_read_and_what_is_no_http_is_not() {
-        let answer = parse(b"HTTP/1.0 503 Service Unavailable\r\na: b\r\n\r\nnot ready").unwrap();
+        let (answer, _) =
+            parse(b"HTTP/1.0 503 Service Unavailable\r\na: b\r\n\r\nnot ready").unwrap();
         assert_eq!((answer.status, answer.text.as_str()), (503, "not ready"));
         for wrong in ["", "SSH-2.0-OpenSSH\r\n\r\n", "HTTP/1.1 x\r\n\r\n"] {
             assert_eq!(parse(wrong.as_bytes()), None, "{wrong}");
