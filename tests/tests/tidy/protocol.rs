@@ -89,7 +89,7 @@ fn every_rule_of_the_protocol_names_its_tests() {
             "R{number} is missing: numbers stay"
         );
     }
-    check(&page, "## Which test holds which rule", &rules);
+    check(&page, "## Test coverage of rules", &rules);
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn every_frame_of_the_schema_names_its_tests() {
     assert!(frames.len() > 35, "frames were found: {}", frames.len());
     check(
         &read("docs/protocol.md"),
-        "## Which test drives which frame",
+        "## Test coverage of frames",
         &frames,
     );
 }
