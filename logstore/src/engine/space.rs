@@ -160,11 +160,26 @@ impl Log {
             }
             self.generation += 1;
         }
-        for file in self.live.take(count) {
-            self.pool.put(file.number);
+        let files: Vec<_> = self.live.take(count).collect();
+        for file in files {
+            self.recycle(file.number)?;
         }
         self.shrink_pool()?;
         Ok(count)
+    }
+
+    /// Returns a file to the pool, or removes it if an earlier run made it with another
+    /// `file_bytes`: the pool holds files of one size only. A start repeats a lost removal.
+    fn recycle(&mut self, number: u32) -> Result<(), LogError> {
+        let path = wal::file_path(number);
+        let bytes = self.storage.open(&path).and_then(|file| file.len());
+        // A file that cannot be measured now is measured again before it is written.
+        if bytes.is_ok_and(|bytes| bytes != self.options.file_bytes) {
+            let removed = self.storage.remove(&path);
+            return removed.map_err(|error| self.poison(error));
+        }
+        self.pool.put(number);
+        Ok(())
     }
 
     /// A job that prepares one more empty file, if one is wanted and within the

@@ -149,3 +149,33 @@ fn no_log_file_is_prepared_on_a_disk_that_is_full() {
     log.check_space().unwrap();
     assert!(log.prepare_pool_file().is_some());
 }
+
+#[test]
+fn files_of_an_earlier_size_are_removed_instead_of_reused() {
+    for file_bytes in [32 << 10, 96 << 10] {
+        let disk = SimulatedDisk::new();
+        let mut log = open(Arc::new(disk.clone()), small()).unwrap().log;
+        let old = one_file_each(&mut log, 2);
+        drop(log);
+        let resized = Options {
+            file_bytes,
+            budget_bytes: 10 * file_bytes,
+            ..small()
+        };
+        let mut log = open(Arc::new(disk.clone()), resized.clone()).unwrap().log;
+        for key in old {
+            log.commit(&flushed(key, 1_000, 1)).unwrap();
+        }
+        // Each entry takes a block, so this goes round the whole budget several times.
+        let key = create(&mut log, 3);
+        for position in 1..=600 {
+            log.commit(&[entries(key, position..=position, 1)]).unwrap();
+            log.commit(&flushed(key, position, 1)).unwrap();
+            log.reclaim().unwrap();
+        }
+        drop(log);
+        let opened = open(Arc::new(disk), resized).unwrap();
+        assert!(opened.damaged.is_empty());
+        assert_eq!(opened.replicas[&3].flushed, (600, 1));
+    }
+}
