@@ -13,6 +13,7 @@ pub(crate) mod listen;
 pub(crate) mod presence;
 pub(crate) mod send;
 pub(crate) mod status;
+pub(crate) mod token;
 
 use clap::{Parser, Subcommand};
 
@@ -55,6 +56,8 @@ pub(crate) enum Command {
     Cluster(cluster::Options),
     /// Make the certificates by which the nodes of a cluster know each other.
     Certs(certs::Options),
+    /// Issue a token (a JWT) for a user, signed with an Ed25519 key.
+    Token(token::Options),
     /// Say what is wrong with the node or the connection, and what to do.
     Doctor(doctor::Options),
     /// Look into the data directory of a stopped node.
@@ -79,6 +82,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Status(options) => status::run(global, options).await,
         Command::Cluster(options) => cluster::run(global, options).await,
         Command::Certs(options) => certs::run(&options),
+        Command::Token(options) => token::run(global, &options),
         Command::Doctor(options) => doctor::run(global, options).await,
         Command::Inspect(options) => inspect::run(global, &options),
         Command::Audit(options) => audit::run(global, options).await,
