@@ -22,6 +22,7 @@ use chat_wire::ids::{NodeId, SessionId, UserId};
 
 use crate::mailboxes::{Spending, Spent};
 
+mod memory_limit;
 pub(crate) mod watch;
 
 /// How long the heaviest wait, in ms: until after the next look.

@@ -8,7 +8,7 @@ use chat_core::{
 };
 use chat_wire::error::{Code, Refusal};
 
-use super::{Action, LOOK_MS, Level, Measured, Overload, Pressure, SHED_MS};
+use super::{Action, LOOK_MS, Level, Measured, Overload, Pressure, SHED_MS, memory_limit};
 use crate::{descriptors, edge::admission::Admission, mailboxes::Sessions, shards::Shards};
 
 /// A level that is lower than what was said last is said when it has been for so many looks: a pressure at a bound crosses
@@ -51,12 +51,13 @@ pub(crate) struct Watched {
 }
 
 /// Looks at the pressures for ever. `cap_bytes` is `edge.memory_bytes`, 0 for three quarters
-/// of the machine.
+/// of the memory limit.
 pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
     let cap = match cap_bytes {
-        0 => machine_bytes().map_or(u64::MAX, |bytes| bytes / 4 * 3),
+        0 => memory_limit::bytes().map_or(u64::MAX, |bytes| bytes / 4 * 3),
         bytes => bytes,
     };
+    tracing::info!(memory_bytes = cap, "the memory budget is set");
     let mut overload = Overload::default();
     let mut told = [Told::default(); Pressure::ALL.len()];
     let mut looks = tokio::time::interval(Duration::from_millis(LOOK_MS));
@@ -176,23 +177,6 @@ pub fn anonymous_bytes() -> io::Result<u64> {
     Ok(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
 }
 
-/// Memory of this machine, or of the container it seems to be, in bytes.
-fn machine_bytes() -> Option<u64> {
-    let number = |path: &str| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
-    let total = fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
-        let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
-        line.split_whitespace()
-            .nth(1)?
-            .parse::<u64>()
-            .ok()
-            .map(|kib| kib * 1024)
-    });
-    number("/sys/fs/cgroup/memory.max")
-        .into_iter()
-        .chain(total)
-        .min()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -212,7 +196,7 @@ mod tests {
     fn memory_is_told_by_the_system() {
         let bytes = anonymous_bytes().unwrap();
         assert!(
-            bytes > 100_000 && bytes < machine_bytes().unwrap(),
+            bytes > 100_000 && bytes < memory_limit::bytes().unwrap(),
             "{bytes}"
         );
     }
