@@ -26,7 +26,7 @@ Exit codes:
   5  doctor, audit or inspect found something; the cluster is degraded (cluster status)
   6  no answer in time: whether it was done is not known
 
-Try it: `cargo run --release --bin chatd -- --dev` in one terminal, then
+Try it: `chatd --dev` in one terminal, then
   chatctl --as alice chat bob        and in another        chatctl --as bob chat alice";
 
 /// A failed command.

@@ -9,6 +9,7 @@ mod clock;
 mod descriptors;
 pub mod edge;
 mod folder;
+pub mod logging;
 mod mailboxes;
 mod metrics;
 mod overload;

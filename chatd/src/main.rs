@@ -3,18 +3,14 @@
 //! Exit codes: 0 after a stop that was asked for, 1 if the node could not start or
 //! had to end, 2 if the settings are wrong, 70 if a panic ended it.
 
-use std::{
-    io::{IsTerminal as _, Write as _},
-    process::ExitCode,
-};
+use std::{io::Write as _, process::ExitCode};
 
 use chatd::{
-    server,
-    settings::{self, LogFormat, Settings, flags::Flags},
+    logging, server,
+    settings::{self, LogFormat, Sources, flags::Flags},
 };
 use clap::Parser as _;
 use rustix::fs::Mode;
-use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -34,12 +30,19 @@ fn main() -> ExitCode {
     let environment = std::env::vars_os()
         .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
     let sources = flags.sources(environment);
+    if flags.check_config {
+        return check_config(&sources);
+    }
     let settings = match settings::load(&sources) {
         Ok(settings) => settings,
-        Err(error) => return refuse(&error.to_string(), WRONG_SETTINGS),
+        Err(error) => {
+            let format = settings::log_format(&sources);
+            return refuse(format, &error.to_string(), WRONG_SETTINGS);
+        }
     };
-    if let Err(error) = start_logs(&settings) {
-        return refuse(&error, WRONG_SETTINGS);
+    let format = settings.logging.format;
+    if let Err(error) = logging::start(&settings) {
+        return refuse(format, &error.to_string(), WRONG_SETTINGS);
     }
     for name in settings::unknown_variables(&sources) {
         tracing::warn!(name, "no setting has this variable: it is without effect");
@@ -50,7 +53,13 @@ fn main() -> ExitCode {
     }
     let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return refuse(&format!("threads cannot be started: {error}"), FAILED),
+        Err(error) => {
+            return refuse(
+                format,
+                &format!("threads cannot be started: {error}"),
+                FAILED,
+            );
+        }
     };
     let result = runtime.block_on(async {
         match flags.nodes {
@@ -62,32 +71,24 @@ fn main() -> ExitCode {
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => refuse(&format!("{error:#}"), FAILED),
+        Err(error) => refuse(format, &format!("{error:#}"), FAILED),
     }
 }
 
-fn refuse(message: &str, code: u8) -> ExitCode {
-    // Where nobody reads it there is the exit code.
-    drop(writeln!(std::io::stderr(), "chatd: {message}"));
+fn refuse(format: LogFormat, message: &str, code: u8) -> ExitCode {
+    logging::fatal(format, message, code);
     ExitCode::from(code)
 }
 
-fn start_logs(settings: &Settings) -> Result<(), String> {
-    let filter = EnvFilter::try_new(&settings.logging.filter).map_err(|error| {
-        format!(
-            "`logging.filter` is {:?}, which is no filter: {error}",
-            settings.logging.filter
-        )
-    })?;
-    let logs = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_ansi(std::io::stderr().is_terminal())
-        // Nobody reads it any more: that is no reason to end, and could not be told either.
-        .log_internal_errors(false)
-        .with_writer(std::io::stderr);
-    match settings.logging.format {
-        LogFormat::Text => logs.init(),
-        LogFormat::Json => logs.json().init(),
+/// The reasons are plain lines in every log format, because callers show them to people.
+fn check_config(sources: &Sources) -> ExitCode {
+    let problems = match settings::load(sources) {
+        Ok(settings) => server::check::problems(&settings),
+        Err(error) => error.0.iter().map(ToString::to_string).collect(),
+    };
+    if problems.is_empty() {
+        return ExitCode::SUCCESS;
     }
-    Ok(())
+    drop(writeln!(std::io::stderr(), "{}", problems.join("\n")));
+    ExitCode::from(WRONG_SETTINGS)
 }

@@ -7,11 +7,13 @@
 //! it where it stands (`last_words`).
 
 mod announcement;
+pub mod check;
 mod cluster;
 pub(crate) mod data;
 pub mod dev_cluster;
 pub(crate) mod last_words;
 mod process;
+mod volume;
 
 use std::{
     fs,
@@ -303,7 +305,7 @@ fn count_task_panics(metrics: &Arc<Metrics>) {
 /// Connections that the limit of open files allows, after all that the node itself opens.
 fn connections(settings: &Settings, workers: usize) -> Result<usize> {
     let (limit, wanted) = (descriptors::raise_limit(), settings.edge.max_connections);
-    let log = &settings.log;
+    let log = volume::log_options(settings, settings.cluster.shards)?;
     let needs = Needs {
         // The pool's, those for control records, one that is made, the manifest.
         log_files: log.budget_bytes / log.file_bytes + log.pool_files as u64 + 4,

@@ -155,6 +155,25 @@ pub struct Sources {
 /// # Errors
 /// [`SettingsError`] with everything that is wrong.
 pub fn load(sources: &Sources) -> Result<Settings, SettingsError> {
+    let (settings, mut problems) = read(sources);
+    if problems.is_empty() {
+        check::together(&settings, &mut problems);
+    }
+    if problems.is_empty() {
+        Ok(settings)
+    } else {
+        Err(SettingsError(problems))
+    }
+}
+
+/// The log format that the sources ask for, even if other settings are wrong.
+#[must_use]
+pub fn log_format(sources: &Sources) -> LogFormat {
+    read(sources).0.logging.format
+}
+
+/// Reads every setting. One that is wrong is reported and keeps its default.
+fn read(sources: &Sources) -> (Settings, Vec<Problem>) {
     let mut problems = Vec::new();
     let mut given = Given::default();
     if let Some(path) = &sources.file {
@@ -174,14 +193,7 @@ pub fn load(sources: &Sources) -> Result<Settings, SettingsError> {
         );
     }
     let settings = Settings::build(&given, &mut problems);
-    if problems.is_empty() {
-        check::together(&settings, &mut problems);
-    }
-    if problems.is_empty() {
-        Ok(settings)
-    } else {
-        Err(SettingsError(problems))
-    }
+    (settings, problems)
 }
 
 impl Given {

@@ -15,7 +15,7 @@ pub mod preparer;
 pub mod queues;
 pub mod reader;
 pub mod renewal;
-mod room;
+pub mod room;
 mod round;
 mod rows;
 pub mod segments;

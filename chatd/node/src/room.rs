@@ -125,7 +125,10 @@ pub struct LogTooSmall {
 
 /// Whether two of the largest entries fit the log, and what all shards need to free a file
 /// its reserve.
-pub(crate) fn check(
+///
+/// # Errors
+/// [`LogTooSmall`], which names the settings to change.
+pub fn check(
     options: &Options,
     largest_entry_bytes: usize,
     shards: usize,

@@ -2,13 +2,15 @@
 
 use std::{io::Write as _, net::SocketAddr, path::PathBuf};
 
-use crate::settings::Settings;
+use crate::{
+    logging,
+    settings::{LogFormat, Settings},
+};
 
 /// Where chatctl looks for a server if it is not told …
 const CHATCTL_PORT: u16 = 7443;
 /// … and for its admin port.
 const CHATCTL_ADMIN_PORT: u16 = 7444;
-const CHATCTL: &str = "  cargo run --release --bin chatctl --";
 
 /// A node that has opened its ports.
 pub(super) struct Listening {
@@ -19,6 +21,32 @@ pub(super) struct Listening {
 
 /// Says it once for all of them.
 pub(super) fn announce(settings: &Settings, nodes: &[Listening]) {
+    if settings.dev {
+        tracing::warn!("--dev: tokens are not checked; never use it where others can connect");
+    }
+    match settings.logging.format {
+        LogFormat::Text => as_text(settings, nodes),
+        LogFormat::Json => nodes.iter().for_each(|node| as_json(settings, node)),
+    }
+}
+
+fn as_json(settings: &Settings, node: &Listening) {
+    let clients: Vec<_> = node.clients.iter().map(ToString::to_string).collect();
+    let mode = settings.mode();
+    logging::unfiltered_json(std::io::stdout, || {
+        tracing::info!(
+            version = env!("CARGO_PKG_VERSION"),
+            listen = clients.join(","),
+            plain = mode.plain,
+            tls = mode.tls,
+            admin = %node.admin,
+            data = %node.data.display(),
+            "chatd is listening"
+        );
+    });
+}
+
+fn as_text(settings: &Settings, nodes: &[Listening]) {
     let mut lines = vec![format!("chatd {} listens:", env!("CARGO_PKG_VERSION"))];
     for (number, node) in (1..).zip(nodes) {
         if nodes.len() > 1 {
@@ -27,7 +55,6 @@ pub(super) fn announce(settings: &Settings, nodes: &[Listening]) {
         ports(settings, node, &mut lines);
     }
     if settings.dev {
-        tracing::warn!("--dev: tokens are not checked; never use it where others can connect");
         next_steps(nodes, &mut lines);
     }
     // Nobody may be listening, which is no reason to stop.
@@ -57,7 +84,18 @@ fn ports(settings: &Settings, node: &Listening, lines: &mut Vec<String>) {
     lines.push(format!("  data        {}", node.data.display()));
 }
 
+/// How the user runs chatctl: through cargo only if `cargo run` started this process.
+fn chatctl_command() -> &'static str {
+    let package = std::env::var_os("CARGO_PKG_NAME");
+    if package.is_some_and(|name| name == env!("CARGO_PKG_NAME")) {
+        "cargo run --release --bin chatctl --"
+    } else {
+        "chatctl"
+    }
+}
+
 fn next_steps(nodes: &[Listening], lines: &mut Vec<String>) {
+    let chatctl = chatctl_command();
     lines.push(String::new());
     lines.push("WARNING: --dev lets anybody on this machine be anybody (token dev:<name>).".into());
     lines.push("Next, in another terminal:".into());
@@ -66,13 +104,13 @@ fn next_steps(nodes: &[Listening], lines: &mut Vec<String>) {
             Some(address) if address.port() != CHATCTL_PORT => format!("--server {address} "),
             _ => String::new(),
         };
-        lines.push(format!("{CHATCTL} chat {server}--as {who}"));
+        lines.push(format!("  {chatctl} chat {server}--as {who}"));
     }
     if let [first, _, ..] = nodes {
         let admin = match first.admin.port() {
             CHATCTL_ADMIN_PORT => String::new(),
             _ => format!(" --admin {}", first.admin),
         };
-        lines.push(format!("{CHATCTL} cluster status{admin}"));
+        lines.push(format!("  {chatctl} cluster status{admin}"));
     }
 }

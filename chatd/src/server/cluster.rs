@@ -14,13 +14,13 @@ use chat_node::{
 };
 use chat_wire::limits::Limits;
 use logstore::{
-    engine, loss,
+    loss,
     segment::{Compression, SegmentOptions},
     storage::disk::Disk,
 };
 use tokio::net::TcpListener;
 
-use super::data::Data;
+use super::{data::Data, volume};
 use crate::{
     descriptors,
     edge::{listeners, tls},
@@ -33,8 +33,6 @@ use crate::{
     watch::{Role, Watch},
 };
 
-/// Bytes of a file of ballast: what one flush needs, more or less.
-const BALLAST_FILE_BYTES: u64 = 16 << 20;
 /// The engine has been here.
 const LOG: &str = "manifest-0";
 
@@ -154,7 +152,7 @@ fn admin_address(settings: &Settings, peer_address: &str) -> String {
     }
 }
 
-fn files(settings: &Settings) -> Result<Files> {
+pub(super) fn files(settings: &Settings) -> Result<Files> {
     let peer = &settings.peer;
     let (Some(certificate), Some(key)) = (&peer.certificate, &peer.key) else {
         bail!(
@@ -232,21 +230,19 @@ async fn start_shards(
     } else {
         Compression::None
     };
+    let shards = record.map_or(settings.cluster.shards, |record| record.shards);
+    let engine = volume::log_options(settings, shards)?;
+    tracing::info!(
+        file_bytes = engine.file_bytes,
+        budget_bytes = engine.budget_bytes,
+        stop_free_bytes = engine.stop_free_bytes,
+        resume_free_bytes = engine.resume_free_bytes,
+        "opening the write-ahead log"
+    );
     let config = shards::Config {
         node: opening::Config {
             storage: Arc::new(Disk::new(data.path())?.reporting_shortages(descriptors::report)),
-            engine: engine::Options {
-                file_bytes: log.file_bytes,
-                pool_files: log.pool_files,
-                budget_bytes: log.budget_bytes,
-                stop_free_bytes: log.stop_free_bytes,
-                resume_free_bytes: log.resume_free_bytes,
-                ballast_files: u32::try_from(log.ballast_bytes.div_ceil(BALLAST_FILE_BYTES))
-                    .unwrap_or(u32::MAX),
-                ballast_bytes: BALLAST_FILE_BYTES,
-                log_id: rand::random(),
-                ..engine::Options::default()
-            },
+            engine,
             segments: SegmentOptions {
                 compression,
                 ..SegmentOptions::default()
@@ -259,7 +255,7 @@ async fn start_shards(
                 }
                 threads => threads,
             },
-            shards: record.map_or(settings.cluster.shards, |record| record.shards),
+            shards,
             host: HostSettings {
                 bootstrap: record.map(|record| Arc::new(record.bootstrap())),
                 limits: limits(settings),

@@ -123,10 +123,13 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
              before it can show its token",
         );
     }
-    if settings.log.resume_free_bytes < settings.log.stop_free_bytes {
+    let log = &settings.log;
+    let thresholds = log.stop_free_bytes.zip(log.resume_free_bytes);
+    if thresholds.is_some_and(|(stop, resume)| resume < stop) {
         wrong("`log.resume_free_bytes` must be at least `log.stop_free_bytes`");
     }
-    if settings.log.budget_bytes / 6 < settings.log.file_bytes {
+    let sizes = log.budget_bytes.zip(log.file_bytes);
+    if sizes.is_some_and(|(budget, file)| budget / 6 < file) {
         wrong("`log.budget_bytes` must hold at least six files of `log.file_bytes`");
     }
     if settings.limits.frame_bytes < settings.cluster.content_bytes.saturating_add(464) {

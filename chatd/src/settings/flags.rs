@@ -44,6 +44,10 @@ pub struct Flags {
     /// Any other setting.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
+    /// Checks the settings and the files that they name, and exits with 0, or with 2 and the
+    /// reasons. It opens no port and does not touch the data directory.
+    #[arg(long, conflicts_with = "print_configuration")]
+    pub check_config: bool,
     /// Prints the documentation of all settings and exits.
     #[arg(long)]
     pub print_configuration: bool,

@@ -200,7 +200,7 @@ settings! {{
         connects_burst: u32 = "500", "", range(1, 1_000_000);
         /// Memory of the process, without mapped files: near it memtables are flushed early
         /// and the heaviest users wait, above it nobody new comes in. 0 is three quarters of
-        /// the machine's.
+        /// the machine's memory or of the lowest cgroup limit (v1 or v2), whichever is less.
         memory_bytes: u64 = "0", "bytes", range(0, 1_000_000_000_000_000);
         /// Buffers of the UDP socket, each way. The kernel may cap them, which is warned of.
         udp_buffer_bytes: usize = "4194304", "bytes", range(65_536, 1_073_741_824);
@@ -295,22 +295,34 @@ settings! {{
         memory_bytes: u64 = "50331648", "bytes", range(1_048_576, 1_099_511_627_776);
     }
 
-    /// The write-ahead log and the segments.
+    /// The write-ahead log and the segments. The defaults of the log's sizes follow the size of the
+    /// data volume, rounded to a power of two from 256 MiB to 8 GiB, and are computed at every start.
+    /// A value that is set always wins.
     log LogSettings {
-        /// Bytes of one log file. The largest entry must fit into half of one.
-        file_bytes: u64 = "67108864", "bytes", range(4_194_304, 1_073_741_824);
-        /// Empty log files that are kept ready.
-        pool_files: usize = "2", "", range(1, 64);
+        /// Size of the data volume, for a volume that shares a larger file system. The smaller of this
+        /// and the file system's size counts; 0 is the file system's size. It selects defaults and is
+        /// not a quota. A volume below 256 MiB (a file system below 210 MiB) is refused unless
+        /// `log.file_bytes` and `log.stop_free_bytes` are set.
+        volume_bytes: u64 = "0", "bytes", range(0, 9_223_372_036_854_775_807);
+        /// Bytes of one log file. The largest entry must fit into half of one. Unset: 1/128 of the
+        /// volume, from 4 MiB to 64 MiB; more if `cluster.shards` or `limits.frame_bytes` need it, and
+        /// at most a sixth of `log.budget_bytes`.
+        file_bytes: Option<u64> = "", "bytes", range(4_194_304, 1_073_741_824);
+        /// Empty log files that are kept ready. Unset: 2, and 1 on a volume of 256 MiB.
+        pool_files: Option<usize> = "", "", range(1, 64);
         /// Bytes of all log files; at the bound SENDs are OVERLOADED until shards are
-        /// flushed.
-        budget_bytes: u64 = "1073741824", "bytes", range(25_165_824, 1_099_511_627_776);
-        /// Free bytes on the disk below which SENDs are answered DISK_FULL.
-        stop_free_bytes: u64 = "268435456", "bytes", range(0, 1_099_511_627_776);
-        /// Free bytes from which on they are taken again.
-        resume_free_bytes: u64 = "536870912", "bytes", range(0, 1_099_511_627_776);
+        /// flushed. Unset: 1/8 of the volume, from 32 MiB to 1 GiB, and at least six files.
+        budget_bytes: Option<u64> = "", "bytes", range(25_165_824, 1_099_511_627_776);
+        /// Free bytes on the disk below which SENDs are answered DISK_FULL. Unset: 1/32 of the
+        /// volume, from 16 MiB to 256 MiB, and at most `log.resume_free_bytes`.
+        stop_free_bytes: Option<u64> = "", "bytes", range(0, 1_099_511_627_776);
+        /// Free bytes from which on they are taken again. Unset: 1/16 of the volume, from 32 MiB to
+        /// 512 MiB, and at least `log.stop_free_bytes`.
+        resume_free_bytes: Option<u64> = "", "bytes", range(0, 1_099_511_627_776);
         /// Bytes that are kept allocated and given up when the disk is full, so that flushes can
-        /// write, which frees the log's files; in files of 16 MiB. 0 is none.
-        ballast_bytes: u64 = "134217728", "bytes", range(0, 1_099_511_627_776);
+        /// write, which frees the log's files; in files of 16 MiB. 0 is none. Unset: 1/64 of the
+        /// volume, from 16 MiB to 128 MiB.
+        ballast_bytes: Option<u64> = "", "bytes", range(0, 1_099_511_627_776);
         /// Whether segments are compressed.
         compression: bool = "true", "", words("true or false");
         /// Bytes of decompressed blocks that are kept in memory.
@@ -327,7 +339,8 @@ settings! {{
 
     /// What the daemon says about itself, on standard error. Never a token or a payload.
     logging Logging {
-        /// Lines for people, or JSON for a collector.
+        /// Lines for people, or JSON for a collector. With `json` the start announcement on standard
+        /// output, fatal errors and panics are JSON lines too.
         format: LogFormat = "text", "", words("text or json");
         /// What, as in `info` or `chatd=debug,info`.
         filter: String = "info", "", words("a filter like info or chatd=debug,info");

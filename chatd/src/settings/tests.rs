@@ -294,7 +294,11 @@ fn unsafe_combinations_are_refused() {
         (vec![jwks, ("auth.audience", "")], "auth.audience"),
         (vec![("dev", "true"), ("listen", "")], "names no address"),
         (
-            vec![("dev", "true"), ("log.budget_bytes", "67108864")],
+            vec![
+                ("dev", "true"),
+                ("log.budget_bytes", "67108864"),
+                ("log.file_bytes", "16777216"),
+            ],
             "six files",
         ),
     ] {

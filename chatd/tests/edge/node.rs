@@ -134,6 +134,11 @@ impl Node {
             let line = line.unwrap();
             said.push_str(&line);
             said.push('\n');
+            if let Ok(json) = serde_json::from_str::<serde_json::Value>(&line) {
+                let address = |field: &str| json["fields"][field].as_str()?.parse().ok();
+                (clients, admin) = (address("listen"), address("admin"));
+                break;
+            }
             let address = |prefix: &str| {
                 let rest = line.split_once(prefix)?.1;
                 rest.split(['/', ' ']).next()?.parse::<SocketAddr>().ok()

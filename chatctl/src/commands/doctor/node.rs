@@ -81,7 +81,8 @@ fn own_checks(cluster: &Value, report: &mut Report) {
         report.bad(
             "node takes messages",
             "the disk is full: every send is refused",
-            "free space on the data directory's file system: it goes on by itself",
+            "grow the volume or free space on it: the node accepts messages again once \
+             `log.resume_free_bytes` are free (by default 1/16 of the volume, 32 MiB to 512 MiB)",
         );
     } else {
         report.good("node takes messages", "the disk has room");

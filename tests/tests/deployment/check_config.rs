@@ -1,0 +1,98 @@
+//! `chatd --check-config`.
+
+use std::{fs, net::TcpListener, path::Path, process::Command};
+
+use anyhow::{Result, ensure};
+use chat_tests::node::binary;
+use rcgen::{KeyPair, PKCS_ED25519};
+use tempfile::TempDir;
+
+/// A folder with the settings of a cluster node and every file that they name.
+fn complete(port: u16) -> Result<TempDir> {
+    let folder = tempfile::tempdir()?;
+    let write = |name, text: &[u8]| fs::write(folder.path().join(name), text);
+    let chatctl = |arguments: &[&str]| {
+        let mut command = Command::new(binary("chatctl")?);
+        let output = command.current_dir(&folder).args(arguments).output()?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(output.stdout)
+    };
+    chatctl(&["certs", "--out", ".", "a", "b"])?;
+    let key = KeyPair::generate_for(&PKCS_ED25519)?.serialize_pem();
+    write("sign.pem", key.as_bytes())?;
+    write(
+        "jwks.json",
+        &chatctl(&["token", "--key-file", "sign.pem", "--jwks"])?,
+    )?;
+    write("token", b"0123456789abcdef\n")?;
+    write("short", b"x\n")?;
+    let settings = format!(
+        "data: data
+listen: 127.0.0.1:{port}
+logging: {{format: json}}
+auth: {{jwks_file: jwks.json}}
+tls: {{certificate: a.pem, key: a-key.pem}}
+admin: {{listen: '127.0.0.1:{port}', token_file: token, certificate: a.pem, key: a-key.pem}}
+peer: {{listen: '127.0.0.1:{port}', certificate: a.pem, key: a-key.pem, ca: peer-ca.pem}}
+cluster: {{join: '127.0.0.1:{port}'}}
+"
+    );
+    write("chatd.yaml", settings.as_bytes())?;
+    Ok(folder)
+}
+
+/// The exit code and standard error.
+fn check(folder: &Path, settings: &[&str]) -> Result<(Option<i32>, String)> {
+    let output = Command::new(binary("chatd")?)
+        .current_dir(folder)
+        .args(["--check-config", "--config", "chatd.yaml"])
+        .args(settings.iter().flat_map(|setting| ["--set", setting]))
+        .output()?;
+    ensure!(!folder.join("data").exists(), "the data directory was made");
+    Ok((output.status.code(), String::from_utf8(output.stderr)?))
+}
+
+#[test]
+fn good_settings_pass_silently_while_their_ports_are_taken() -> Result<()> {
+    let taken = TcpListener::bind("127.0.0.1:0")?;
+    let folder = complete(taken.local_addr()?.port())?;
+    assert_eq!(check(folder.path(), &[])?, (Some(0), String::new()));
+    let dev = check(folder.path(), &["dev=true", "tls.certificate=", "tls.key="])?;
+    assert_eq!(dev, (Some(0), String::new()));
+    Ok(())
+}
+
+#[test]
+fn each_mistake_is_one_plain_line_that_names_the_setting() -> Result<()> {
+    let taken = TcpListener::bind("127.0.0.1:0")?;
+    let folder = complete(taken.local_addr()?.port())?;
+    for (setting, expected) in [
+        (
+            "edge.max_conections=1",
+            "did you mean `edge.max_connections`",
+        ),
+        ("logging.filter=chatd=loud", "`logging.filter`"),
+        ("tls.key=b-key.pem", "tls.certificate and tls.key"),
+        ("admin.certificate=missing", "admin.certificate"),
+        ("admin.token_file=short", "admin.token_file"),
+        ("auth.jwks_file=token", "auth.jwks_file"),
+        ("peer.ca=token", "peer.ca"),
+        ("log.volume_bytes=1000000", "at least 256 MiB"),
+        ("log.file_bytes=5000000", "multiple of 4096"),
+        ("cluster.shards=4095", "set `log.file_bytes` to"),
+    ] {
+        let (code, reasons) = check(folder.path(), &[setting])?;
+        println!("{setting}: {reasons}");
+        assert_eq!(code, Some(2), "{setting}");
+        assert!(reasons.contains(expected), "{setting}");
+        assert!(reasons.lines().count() == 1 && !reasons.starts_with('{'));
+    }
+    let several = [
+        "auth.jwks_file=",
+        "auth.jwks_url=ftp://localhost",
+        "tls.key=missing",
+    ];
+    let (_, reasons) = check(folder.path(), &several)?;
+    assert_eq!(reasons.lines().count(), 2, "{reasons}");
+    Ok(())
+}

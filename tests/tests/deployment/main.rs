@@ -1,0 +1,19 @@
+//! What a deployment relies on, tested with the real binaries: the configuration check, tokens,
+//! JSON logs, small volumes, memory limits and reconnects behind one address.
+
+mod check_config;
+mod json_logs;
+mod memory_limit;
+mod token;
+mod volume;
+
+use chat_tests::node::Options;
+
+/// The options of a `--dev` node with these settings.
+fn with_settings(settings: &[&str]) -> Options {
+    let arguments = settings.iter().flat_map(|setting| ["--set", setting]);
+    Options {
+        arguments: arguments.map(Into::into).collect(),
+        ..Options::default()
+    }
+}
