@@ -12,11 +12,10 @@ const HEAD: &str = "\
 
 This page is generated from the table in `chatd/src/settings/table.rs` (`cargo xtask generate`).
 
-Settings come from one YAML file (`--config FILE` or `CHATD_CONFIG`), then from the environment,
-then from flags; the later ones win. They are checked once, at the start: a wrong file is refused
-with every mistake in it, its line and the nearest known key. Every setting can be given as
-`--set section.name=value`; some have a flag of their own (`chatd --help`). Lists are written with
-commas in variables and flags.
+Settings come from one YAML file (`--config FILE` or `CHATD_CONFIG`), then the environment, then
+flags; later sources take precedence. They are read once, at start-up, and `chatd --check-config`
+validates them without starting a node. Every setting can be given as `--set section.name=value`,
+and some have their own flag (`chatd --help`). Variables and flags separate list items with commas.
 
 ```yaml
 data: /var/lib/chatd
@@ -31,8 +30,8 @@ edge:
   max_connections: 200000
 ```
 
-The node raises its limit of open files to what the system allows; a connection over WebSocket needs
-one file.
+The node raises its file descriptor limit as far as the system allows. Each WebSocket connection
+needs one descriptor.
 ";
 
 /// The page, in Markdown.
@@ -53,7 +52,7 @@ pub fn reference() -> String {
 
 fn rows<'a>(page: &mut String, rows: impl Iterator<Item = &'a Row>) {
     page.push_str(
-        "\n| setting | default | unit | what it may be | |\n| --- | --- | --- | --- | --- |\n",
+        "\n| Setting | Default | Unit | Values | Description |\n| --- | --- | --- | --- | --- |\n",
     );
     for row in rows {
         let default = if row.default.is_empty() {

@@ -111,13 +111,13 @@ macro_rules! settings {
 }
 
 settings! {{
-    /// Where the node keeps its log, segments, certificate and identity. One process
-    /// at a time; created if it is missing.
+    /// The data directory, which holds the WAL, the segments and the node's identity. It is created
+    /// if it is missing, and only one process can use it.
     data: PathBuf = "./chatd-data", "", words("a path");
     /// Addresses for clients: WebSocket over TCP and QUIC over UDP on the same port.
     listen: Vec<SocketAddr> = "127.0.0.1:7443", "", words("addresses like 127.0.0.1:7443, separated by commas");
-    /// For trying out on one machine: `dev:<name>` is a token, a certificate is made
-    /// under `<data>/tls`. Refused unless every address is on loopback.
+    /// Development mode: `dev:<name>` is a valid token, and a certificate is generated in
+    /// `<data>/tls`. Every address must be on loopback.
     dev: bool = "false", "", words("true or false");
     }
 
@@ -139,165 +139,159 @@ settings! {{
         hosts: Vec<String> = "", "", words("names, separated by commas");
     }
 
-    /// Who may chat: how tokens are checked. One of `jwks_file` and `jwks_url` is
-    /// needed, unless `dev` is on.
+    /// Client authentication. Set `jwks_file` or `jwks_url`, unless `dev` is on.
     auth Auth {
-        /// File with the public keys (JWKS) that sign tokens; read again when it changes.
+        /// File with the public keys (JWKS) that verify tokens. It is reloaded when it changes.
         jwks_file: Option<PathBuf> = "", "", words("a path");
-        /// Address of the public keys; redirects are not followed.
+        /// URL of the JWKS. Redirects are not followed.
         jwks_url: Option<String> = "", "", words("an https:// address");
-        /// Certificates (PEM) that are trusted for `jwks_url` instead of the system's.
+        /// CA certificates (PEM) to trust for `jwks_url` instead of the system's.
         jwks_ca_file: Option<PathBuf> = "", "", words("a path");
-        /// How often `jwks_url` is asked. An unknown key asks earlier.
+        /// Refresh interval of `jwks_url`. An unknown key triggers an earlier refresh.
         jwks_every_s: u64 = "300", "s", range(10, 86_400);
-        /// Audiences of which a token's `aud` must name one.
+        /// Accepted audiences. A token's `aud` must name one.
         audience: Vec<String> = "chat", "", words("names, separated by commas");
-        /// Issuers of which a token's `iss` must name one; none: it is not looked at.
+        /// Accepted issuers. If none is set, `iss` is not checked.
         issuer: Vec<String> = "", "", words("names, separated by commas");
-        /// Which key, or which issuer, may sign for which app: `shop=kid:key-1` or
-        /// `shop=iss:https://id.example`; `*` stands for every app. With any of these a
-        /// token that none of them covers is BAD_TOKEN; with none, every key of the set
-        /// signs for every app.
+        /// Which key or issuer may sign for which app: `shop=kid:key-1` or
+        /// `shop=iss:https://id.example`, with `*` for every app. A token that no rule covers is
+        /// BAD_TOKEN. Without rules, every key signs for every app.
         apps: Vec<Signer> = "", "", words("rules like shop=kid:key-1, separated by commas");
-        /// Tokens that are checked at once; 0 is one less than there are workers.
+        /// Concurrent token verifications. 0 is one less than the number of workers.
         logins_at_once: usize = "0", "", range(0, 1_024);
     }
 
-    /// Encryption for clients. Without a certificate there is no QUIC.
+    /// TLS for clients. QUIC needs a certificate.
     tls Tls {
-        /// Certificate chain, PEM; read again when it changes.
+        /// Certificate chain (PEM). It is reloaded when it changes.
         certificate: Option<PathBuf> = "", "", words("a path");
         /// Its private key, PEM.
         key: Option<PathBuf> = "", "", words("a path");
-        /// Whether WebSockets without TLS are accepted, as behind a proxy that ends TLS.
-        /// Unset: only if every address is on loopback.
+        /// Whether to accept WebSocket without TLS, as behind a proxy that terminates TLS. Unset:
+        /// only if every address is on loopback.
         allow_plain: Option<bool> = "", "", words("true or false");
     }
 
-    /// Connections of clients.
+    /// Client connections.
     edge Edge {
         /// Threads for sockets; 0 is one per core.
         workers: usize = "0", "", range(0, 1_024);
-        /// Connections at once. Over it a WebSocket gets HTTP 503, QUIC is refused. No more
-        /// than the limit of open files leaves.
+        /// Maximum client connections, capped by the file descriptor limit. Beyond it, WebSocket
+        /// gets HTTP 503 and QUIC is refused.
         max_connections: usize = "10000", "", range(1, 10_000_000);
-        /// Connections at once that have not shown a valid token yet. Over it the one that
-        /// has owed its HELLO longest gives way; over half of it QUIC clients must show
-        /// that their address is their own.
+        /// Maximum unauthenticated connections. At the limit, the oldest one without a HELLO is
+        /// evicted. Above half of it, QUIC clients must validate their address.
         handshakes_at_once: usize = "4096", "", range(1, 1_000_000);
-        /// The same from one address (IPv6: one /64).
+        /// Maximum unauthenticated connections from one address (IPv6: one /64).
         handshakes_per_address: usize = "256", "", range(1, 1_000_000);
-        /// Places of `max_connections` that only a valid token gets. Unset: a tenth.
+        /// Slots of `max_connections` reserved for authenticated clients. Unset: a tenth.
         reserved: Option<usize> = "", "", range(0, 10_000_000);
         /// Time for everything up to HELLO: TLS, HTTP, the session stream and HELLO itself.
         handshake_timeout_ms: u64 = "5000", "ms", range(100, 60_000);
-        /// Networks of proxies, through which many clients come: without the limits for one
-        /// address. Loopback is where a proxy on this machine is.
+        /// Networks of proxies, which are exempt from the per-address limits.
         trusted_proxies: Vec<IpNet> = "127.0.0.0/8,::1/128", "", words("networks like 10.1.0.0/16 or addresses, separated by commas");
-        /// New connections a second from one address (IPv6: one /64).
+        /// Rate limit on new connections from one address (IPv6: one /64).
         connects_per_second: u32 = "50", "1/s", range(1, 1_000_000);
-        /// New connections at once from one address.
+        /// Burst of new connections from one address.
         connects_burst: u32 = "500", "", range(1, 1_000_000);
-        /// Memory of the process, without mapped files: near it memtables are flushed early
-        /// and the heaviest users wait, above it nobody new comes in. 0 is three quarters of
-        /// the machine's memory or of the lowest cgroup limit (v1 or v2), whichever is less.
+        /// Memory limit of the process, without mapped files. Near it the node flushes early and
+        /// sheds load, and above it refuses connections. 0 is three quarters of the machine's
+        /// memory or of the lowest cgroup limit (v1 or v2), whichever is less.
         memory_bytes: u64 = "0", "bytes", range(0, 1_000_000_000_000_000);
-        /// Buffers of the UDP socket, each way. The kernel may cap them, which is warned of.
+        /// Send and receive buffers of the UDP socket. The node warns if the kernel caps them.
         udp_buffer_bytes: usize = "4194304", "bytes", range(65_536, 1_073_741_824);
-        /// What may wait for one client; beyond, it is closed as SLOW_CONSUMER.
+        /// Maximum unsent data for one client. Beyond it the client is closed as SLOW_CONSUMER.
         outbound_session_bytes: usize = "8388608", "bytes", range(262_144, 1_000_000_000);
-        /// What may wait for all clients; beyond, those for whom most waits are closed.
+        /// Maximum unsent data for all clients. Beyond it those with the most are closed.
         outbound_total_bytes: usize = "268435456", "bytes", range(1_048_576, 1_000_000_000_000);
-        /// Clients over WebSocket are asked to say something at least this often.
+        /// Heartbeat interval of WebSocket clients.
         websocket_heartbeat_ms: u32 = "270000", "ms", range(1_000, 600_000);
-        /// Clients over QUIC are asked to say something at least this often.
+        /// Heartbeat interval of QUIC clients.
         quic_heartbeat_ms: u32 = "25000", "ms", range(1_000, 30_000);
-        /// Where clients reach this node alone: when another node stops it sends its clients there.
-        /// Unset: the first address of `listen`, unless that is every address, or a loopback one and `peer.listen` is none.
+        /// Address at which clients reach this node directly. A node that shuts down redirects its
+        /// clients there. Unset: the first address of `listen`, unless that is a wildcard, or is on
+        /// loopback while `peer.listen` is not.
         advertise: Option<String> = "", "", words("host:port");
-        /// A session over QUIC goes on when its client's address changes. The new address may be
-        /// forged: docs/security.md says how much is sent there.
+        /// Whether to allow QUIC connection migration. docs/security.md gives the amplification
+        /// limit.
         quic_moves: bool = "true", "", words("true or false");
-        /// When the node is told to stop: time for clients to leave. Unset: 10,000, and
-        /// 1,000 with `dev`.
+        /// How long a graceful shutdown waits for clients to leave. Unset: 10,000, or 1,000 with
+        /// `dev`.
         drain_timeout_ms: Option<u64> = "", "ms", range(0, 600_000);
-        /// Clients of a node that stops are told to connect again within this time.
+        /// The window in which clients reconnect after GOAWAY.
         reconnect_within_ms: u32 = "5000", "ms", range(0, 600_000);
     }
 
-    /// What one client may do. WELCOME tells clients.
+    /// Rate limits and other limits per client. docs/rate-limits.md explains them.
     limits LimitSettings {
         /// Longest frame from a client.
         frame_bytes: u32 = "262144", "bytes", range(66_000, 1_048_576);
-        /// Plain SENDs a second of one device, sustained. Everything else costs as many
-        /// SENDs as docs/security.md says.
+        /// Rate limit of one device, in plain SENDs. Other requests count by their cost.
         sends_per_second: u32 = "100", "1/s", range(1, 1_000_000);
-        /// Plain SENDs of one device at once.
+        /// Burst of one device, in plain SENDs.
         sends_burst: u32 = "200", "", range(1, 1_000_000);
-        /// A user's devices together may do as much as this many of them.
+        /// Rate limit of a user's devices together, as a multiple of the device limit.
         user_devices: u32 = "2", "", range(1, 100);
-        /// Plain SENDs a second of all users of one app, in the whole cluster; 0 is no limit.
-        /// Each node that lives allows an equal part, and twice that at once.
+        /// Rate limit of one app in the whole cluster, in plain SENDs; 0 is unlimited. Each live
+        /// node allows an equal share, with a burst of twice that.
         app_sends_per_second: u32 = "0", "1/s", range(0, 1_000_000_000);
-        /// Inboxes that one user may make by naming people, an hour. Every member that
-        /// GROUP_CREATE and GROUP_ADD name counts as one. What is under way is not counted yet:
-        /// a group, or `in_flight` messages at once, may exceed it.
+        /// Rate limit on the inboxes that one user creates by naming others. Every user named in
+        /// GROUP_CREATE or GROUP_ADD counts. Requests in flight are not counted yet and can exceed
+        /// it.
         new_inboxes_per_hour: u32 = "5000", "1/h", range(1, 1_000_000_000);
         /// Users whose presence one session follows.
         presence_subscriptions: u32 = "1000", "", range(0, 10_000);
         /// Entries in one page.
         history_page: u32 = "200", "", range(1, 200);
-        /// Requests of one session that wait for an answer.
+        /// Maximum pending requests of one session.
         in_flight: u32 = "256", "", range(1, 4_096);
-        /// Events a session takes before it grants more.
+        /// Initial event credits of a session.
         event_credits: u32 = "512", "", range(1, 4_096);
-        /// Pages a session takes before it grants more.
+        /// Initial page credits of a session.
         bulk_credits: u32 = "16", "", range(1, 256);
     }
 
-    /// Between the nodes of a cluster. Whoever has a certificate of `peer.ca` is trusted with
-    /// every user: it must not be the authority of clients.
+    /// Mutual TLS (mTLS) between nodes. A certificate from `peer.ca` gives access to all data, so
+    /// that CA must sign nothing else.
     peer PeerSettings {
         /// Address for other nodes.
         listen: SocketAddr = "127.0.0.1:7445", "", words("an address like 0.0.0.0:7445");
-        /// Where others reach this node. Unset: as `peer.listen` says. A name is resolved for each
-        /// connection.
+        /// Address at which other nodes reach this one. A name is resolved for each connection.
+        /// Unset: `peer.listen`.
         advertise: Option<String> = "", "", words("host:port");
-        /// This node's certificate, with the chain, PEM. The others know the node by the first DNS name
-        /// in it, which stays. It is read again when it changes, as the two below.
+        /// This node's certificate chain (PEM). Its first DNS name identifies the node and must not
+        /// change. The certificate, key and CA files are reloaded when they change.
         certificate: Option<PathBuf> = "", "", words("a path");
         /// Its private key, PEM.
         key: Option<PathBuf> = "", "", words("a path");
-        /// The authorities whose certificates are those of nodes, PEM: two while one takes the place of
-        /// the other.
+        /// CA certificates (PEM) for peers. List two during a CA rotation.
         ca: Vec<PathBuf> = "", "", words("paths, separated by commas");
-        /// Where this node stands: copies of a shard are put in zones apart. Counts when the
-        /// cluster is founded.
+        /// This node's failure domain. Bootstrap spreads each shard's replicas across zones.
         zone: Option<String> = "", "", words("a name");
     }
 
-    /// Threads and paces of shards.
+    /// Shard threads, timers and memtables.
     shards ShardSettings {
         /// Shard threads; 0 is one for two cores.
         threads: usize = "0", "", range(0, 256);
         /// ACKs and MARKs go into a shard's log at most this often.
         ack_flush_ms: u64 = "200", "ms", range(1, 10_000);
-        /// Outbox entries without progress for so long are sent again.
+        /// Time after which unconfirmed outbox entries are resent.
         outbox_resend_ms: u64 = "1000", "ms", range(50, 60_000);
-        /// Changes of presence are told at most this often.
+        /// Minimum interval between presence updates.
         presence_coalesce_ms: u64 = "1000", "ms", range(10, 60_000);
-        /// A session behind without credit or ACK for so long is closed.
+        /// Time after which a lagging session that sends no CREDIT or ACK is closed.
         slow_consumer_ms: u64 = "30000", "ms", range(1_000, 600_000);
         /// Bytes applied to a shard after which it is flushed to segments.
         flush_bytes: u64 = "16777216", "bytes", range(65_536, 1_073_741_824);
-        /// Bytes of memtables and log entries that all shards together keep unflushed; beyond it the
-        /// largest are flushed. More gives fewer and larger segments, and a longer start.
+        /// Budget for the unflushed data of all shards. Beyond it the largest are flushed. A larger
+        /// budget gives fewer segments and a longer recovery.
         memory_bytes: u64 = "50331648", "bytes", range(1_048_576, 1_099_511_627_776);
     }
 
-    /// The write-ahead log and the segments. The defaults of the log's sizes follow the size of the
-    /// data volume, rounded to a power of two from 256 MiB to 8 GiB, and are computed at every start.
-    /// A value that is set always wins.
+    /// The write-ahead log (WAL) and the segments. Default sizes are derived at every start from
+    /// the size of the data volume, rounded to a power of two from 256 MiB to 8 GiB. An explicit
+    /// value takes precedence.
     log LogSettings {
         /// Size of the data volume, for a volume that shares a larger file system. The smaller of this
         /// and the file system's size counts; 0 is the file system's size. It selects defaults and is
@@ -308,71 +302,68 @@ settings! {{
         /// volume, from 4 MiB to 64 MiB; more if `cluster.shards` or `limits.frame_bytes` need it, and
         /// at most a sixth of `log.budget_bytes`.
         file_bytes: Option<u64> = "", "bytes", range(4_194_304, 1_073_741_824);
-        /// Empty log files that are kept ready. Unset: 2, and 1 on a volume of 256 MiB.
+        /// Preallocated WAL files. Unset: 2, and 1 on a volume of 256 MiB.
         pool_files: Option<usize> = "", "", range(1, 64);
-        /// Bytes of all log files; at the bound SENDs are OVERLOADED until shards are
-        /// flushed. Unset: 1/8 of the volume, from 32 MiB to 1 GiB, and at least six files.
+        /// Maximum size of the WAL. At the limit, SENDs get OVERLOADED until shards are flushed.
+        /// Unset: 1/8 of the volume, from 32 MiB to 1 GiB, and at least six files.
         budget_bytes: Option<u64> = "", "bytes", range(25_165_824, 1_099_511_627_776);
         /// Free bytes on the disk below which SENDs are answered DISK_FULL. Unset: 1/32 of the
         /// volume, from 16 MiB to 256 MiB, and at most `log.resume_free_bytes`.
         stop_free_bytes: Option<u64> = "", "bytes", range(0, 1_099_511_627_776);
-        /// Free bytes from which on they are taken again. Unset: 1/16 of the volume, from 32 MiB to
-        /// 512 MiB, and at least `log.stop_free_bytes`.
+        /// Free disk space at which SENDs are accepted again. Unset: 1/16 of the volume, from 32
+        /// MiB to 512 MiB, and at least `log.stop_free_bytes`.
         resume_free_bytes: Option<u64> = "", "bytes", range(0, 1_099_511_627_776);
-        /// Bytes that are kept allocated and given up when the disk is full, so that flushes can
-        /// write, which frees the log's files; in files of 16 MiB. 0 is none. Unset: 1/64 of the
-        /// volume, from 16 MiB to 128 MiB.
+        /// Disk space reserved, in files of 16 MiB, so that flushes can finish on a full disk. 0 is
+        /// none. Unset: 1/64 of the volume, from 16 MiB to 128 MiB.
         ballast_bytes: Option<u64> = "", "bytes", range(0, 1_099_511_627_776);
         /// Whether segments are compressed.
         compression: bool = "true", "", words("true or false");
-        /// Bytes of decompressed blocks that are kept in memory.
+        /// Size of the cache of decompressed blocks.
         cache_bytes: usize = "67108864", "bytes", range(0, 1_099_511_627_776);
         /// For measurements: a file that gets the size of every write of the log.
         trace_writes: Option<PathBuf> = "", "", words("a path");
     }
 
-    /// The continuous walk over inboxes that counts what is missing.
+    /// The background scrub, which reads all inboxes and counts missing events.
     audit AuditSettings {
-        /// Events that are read a second.
+        /// Read rate of the scrub.
         events_per_second: u64 = "500", "1/s", range(1, 10_000_000);
     }
 
-    /// What the daemon says about itself, on standard error. Never a token or a payload.
+    /// Logs on standard error. They never contain tokens or message content.
     logging Logging {
         /// Lines for people, or JSON for a collector. With `json` the start announcement on standard
         /// output, fatal errors and panics are JSON lines too.
         format: LogFormat = "text", "", words("text or json");
-        /// What, as in `info` or `chatd=debug,info`.
+        /// Log level, overall or per module.
         filter: String = "info", "", words("a filter like info or chatd=debug,info");
     }
 
-    /// Settings of the whole cluster. They count when it is founded, or when a node that is alone
-    /// starts for the first time; afterwards what the data directory holds counts, and what
-    /// stands here is without effect. Only `cluster.join` is looked at each time: with it the
-    /// directory of a node that is alone is refused.
+    /// Cluster-wide settings. They take effect at bootstrap, or at a standalone node's first start,
+    /// and later changes are ignored. Only `cluster.join` is read at every start, and with it a
+    /// standalone node's data directory is refused.
     cluster Cluster {
-        /// Where the other nodes are looked for: a name may lead to all of them, this one
-        /// among them. With it an empty data directory waits until `chatctl cluster bootstrap` names the
-        /// nodes; without it, it is a node alone.
+        /// Addresses for peer discovery. One name may resolve to all nodes. If it is set, an empty
+        /// data directory awaits `chatctl cluster bootstrap`. Otherwise the node is standalone.
         join: Vec<String> = "", "", words("names like chatd:7445, separated by commas");
-        /// For people.
+        /// Display name of the cluster.
         name: String = "chatd", "", words("a name");
-        /// Copies of each shard, on nodes apart. A majority of them must be there.
+        /// Replication factor. Each shard needs a quorum of its replicas.
         replicas: u16 = "3", "", range(1, 7);
-        /// Ranges that inboxes are cut into.
+        /// Number of shards.
         shards: u16 = "64", "", range(1, 4_095);
         /// Members of a group.
         group_members: u32 = "1024", "", range(2, 100_000);
-        /// Devices of a user; one more replaces the longest unseen.
+        /// Maximum devices of a user. One more evicts the least recently seen.
         devices: u32 = "20", "", range(1, 100);
         /// Longest content of a message.
         content_bytes: u32 = "65536", "bytes", range(1, 65_536);
         /// Users mentioned in a message.
         mentions: u32 = "100", "", range(0, 1_000);
-        /// Whether only users who have connected once can be written to. Otherwise naming
-        /// somebody makes an inbox.
+        /// Whether only users who have connected can receive messages. Otherwise naming a user
+        /// creates an inbox.
         known_users_only: bool = "false", "", words("true or false");
-        /// What may wait in a shard's outbox for one other shard.
+        /// Maximum backlog of one shard's outbox for another shard.
         outbox_bytes: u64 = "67108864", "bytes", range(1_048_576, 1_073_741_824);
     }
 }

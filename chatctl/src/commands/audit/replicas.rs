@@ -147,7 +147,7 @@ pub(super) async fn run(global: &Global) -> Result<(), Failure> {
         let what = format!("copies differ: {}", differing.join(", "));
         return Err(Failure::new(FAILED, what).hint(
             "whoever leads the shard serves its own copy: stop the node that is named, if it is one, and keep its \
-             data directory as it is: docs/operations.md says more",
+             data directory as it is: see docs/troubleshooting.md",
         ));
     }
     if !missing.is_empty() {
