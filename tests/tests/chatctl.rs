@@ -58,6 +58,20 @@ fn an_audit_finds_the_members_of_groups_as_their_events_say() -> anyhow::Result<
 }
 
 #[test]
+fn listen_within_fails_unless_a_new_message_arrives() -> anyhow::Result<()> {
+    let node = Node::start()?;
+    chatctl(&node, "alice", &["send", "bob", "earlier"])?;
+    chatctl(&node, "bob", &["listen", "--until-now"])?;
+    let missed = chatctl(&node, "bob", &["listen", "--count=1", "--within=1"]);
+    let error = missed.err().context("nothing was sent")?.to_string();
+    ensure!(error.contains("did not arrive within 1 s"), "{error}");
+    chatctl(&node, "alice", &["send", "bob", "later"])?;
+    let heard = chatctl(&node, "bob", &["listen", "--count=1", "--within=60"])?;
+    ensure!(heard.contains("alice: later"), "{heard}");
+    Ok(())
+}
+
+#[test]
 fn changes_of_a_group_are_read_by_names() -> anyhow::Result<()> {
     let node = Node::start()?;
     for arguments in [

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::{
     connect,
     device::Device,
-    failure::Failure,
+    failure::{Failure, UNKNOWN},
     names::Known,
     options::{Format, Global},
     output,
@@ -33,6 +33,14 @@ pub(crate) struct Options {
     /// End after so many events.
     #[arg(long, value_name = "N")]
     count: Option<u64>,
+    /// Fail with exit code 6 unless --count events arrive within this time after connecting.
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        requires = "count",
+        value_parser = clap::value_parser!(u64).range(1..=86_400)
+    )]
+    within: Option<u64>,
     /// End when everything up to now is printed.
     #[arg(long)]
     until_now: bool,
@@ -54,7 +62,16 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
     let is_new = config.start == Start::Fresh;
     config.heartbeat = Some(connect::HEARTBEAT);
     let (client, mut events) = connect::connect(global, config).await?;
-    let done = follow(global, &options, is_new, &client, &mut events, &mut device).await;
+    let following = follow(global, &options, is_new, &client, &mut events, &mut device);
+    let done = match options.within {
+        None => following.await,
+        Some(seconds) => tokio::time::timeout(Duration::from_secs(seconds), following)
+            .await
+            .unwrap_or_else(|_| {
+                let message = format!("the expected events did not arrive within {seconds} s");
+                Err(Failure::new(UNKNOWN, message))
+            }),
+    };
     client.close().await;
     device.save(client.state())?;
     done

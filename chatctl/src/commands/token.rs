@@ -1,7 +1,7 @@
 //! `chatctl token`: issues JWTs from an Ed25519 key, for a cluster without an identity provider.
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io::{self, Read as _},
     path::{Path, PathBuf},
 };
@@ -50,6 +50,9 @@ pub(crate) struct Options {
     /// Print the public key as a JWKS, for the server's auth.jwks_file, instead of a token.
     #[arg(long, conflicts_with = "user")]
     jwks: bool,
+    /// Write the token to this file, for --token-file, instead of printing it. A new file gets mode 0600.
+    #[arg(long, value_name = "FILE", conflicts_with = "jwks")]
+    out: Option<PathBuf>,
 }
 
 pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
@@ -71,6 +74,11 @@ pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
     header.kid = public.common.key_id;
     let token = jsonwebtoken::encode(&header, &claims, &key)
         .map_err(|error| Failure::new(FAILED, format!("cannot sign the token: {error}")))?;
+    if let Some(path) = &options.out {
+        return fs::write(path, token + "\n").map_err(|error| {
+            Failure::new(FAILED, format!("cannot write {}: {error}", path.display()))
+        });
+    }
     match global.output {
         Format::Table => output::say(&token),
         Format::Json => {

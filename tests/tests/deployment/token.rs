@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, File},
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     process::{Command, Output},
 };
@@ -114,5 +115,22 @@ fn an_unusable_key_is_refused_with_the_command_that_makes_one() -> Result<()> {
             "{error}"
         );
     }
+    Ok(())
+}
+
+#[test]
+fn out_writes_the_token_to_a_private_file_and_prints_nothing() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let key = folder.path().join("key.pem");
+    fs::write(&key, KeyPair::generate_for(&PKCS_ED25519)?.serialize_pem())?;
+    let file = folder.path().join("token");
+    let output = token(&key, &["alice", &format!("--out={}", file.display())])?;
+    assert_eq!((output.status.code(), output.stdout.len()), (Some(0), 0));
+    assert_eq!(fs::read_to_string(&file)?.split('.').count(), 3);
+    assert_eq!(fs::metadata(&file)?.permissions().mode() & 0o777, 0o600);
+
+    let output = token(&key, &["alice", &format!("--out={}/x", file.display())])?;
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8(output.stderr)?.contains("cannot write"));
     Ok(())
 }
