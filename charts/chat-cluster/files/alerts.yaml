@@ -1,0 +1,90 @@
+# chatd's alerts. The chart replaces SELECTOR with the label matchers of the cluster and links each
+# alert to the section of its name in docs/kubernetes/monitoring.md.
+rules:
+  - alert: ChatdMetricsAbsent
+    expr: absent(chatd_build_info{SELECTOR})
+    for: 5m
+    labels:
+      severity: critical
+    annotations:
+      summary: Prometheus gets no metrics from any node.
+      description: No node of {{ $labels.namespace }}/{{ $labels.chat_cluster }} has been scraped for 5 minutes, so no other chatd alert can fire.
+  - alert: ChatdNodeDown
+    expr: up{SELECTOR} == 0
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: A node does not answer scrapes.
+      description: Prometheus has not reached {{ $labels.namespace }}/{{ $labels.pod }} for 5 minutes.
+  - alert: ChatdNodeNotReady
+    expr: chatd_ready{SELECTOR} == 0
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: A node is not ready.
+      description: The node {{ $labels.namespace }}/{{ $labels.pod }} has failed its strict readiness check for 10 minutes.
+  - alert: ChatdShardsWithoutLeader
+    expr: count by (namespace, chat_cluster) (max by (namespace, chat_cluster, shard) (chatd_shard_has_leader{SELECTOR}) == 0)
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: Some shards accept no messages.
+      description: In {{ $labels.namespace }}/{{ $labels.chat_cluster }}, {{ $value }} shards have no leader.
+  - alert: ChatdMessagesLost
+    expr: increase(chatd_messages_lost_total{SELECTOR}[1h]) > 0 or increase(chatd_sequence_gap_total{SELECTOR}[1h]) > 0
+    labels:
+      severity: critical
+    annotations:
+      summary: A node found that messages are missing.
+      description: The node {{ $labels.namespace }}/{{ $labels.pod }} found a missing message or sequence number in the last hour.
+  - alert: ChatdDiskSpaceLow
+    expr: chatd_disk_free_bytes{SELECTOR} / chatd_disk_total_bytes{SELECTOR} < 0.25
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: A data volume is more than 75% full.
+      description: The volume of {{ $labels.namespace }}/{{ $labels.pod }} has {{ $value | humanizePercentage }} free.
+  - alert: ChatdDiskAlmostFull
+    expr: chatd_disk_free_bytes{SELECTOR} / chatd_disk_total_bytes{SELECTOR} < 0.1
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      summary: A data volume is more than 90% full.
+      description: The volume of {{ $labels.namespace }}/{{ $labels.pod }} has {{ $value | humanizePercentage }} free. A full node refuses messages with DISK_FULL.
+  - alert: ChatdMemoryHigh
+    expr: chatd_memory_used_bytes{SELECTOR} / (chatd_memory_limit_bytes{SELECTOR} > 0) > 0.9
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: A node is near its memory limit.
+      description: The node {{ $labels.namespace }}/{{ $labels.pod }} uses {{ $value | humanizePercentage }} of the memory at which it refuses new clients.
+  - alert: ChatdCertificateExpiring
+    expr: min by (namespace, chat_cluster, certificate) (chatd_certificate_expiry_timestamp_seconds{SELECTOR}) - time() < 7 * 86400
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: A certificate expires within 7 days.
+      description: The {{ $labels.certificate }} certificate of {{ $labels.namespace }}/{{ $labels.chat_cluster }} expires in {{ $value | humanizeDuration }}.
+  - alert: ChatdDeliverySlow
+    expr: histogram_quantile(0.99, sum by (namespace, chat_cluster, le) (rate(chatd_delivery_seconds_bucket{SELECTOR}[5m]))) > 1
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: Messages are delivered slowly.
+      description: The 99th percentile of delivery latency in {{ $labels.namespace }}/{{ $labels.chat_cluster }} is {{ $value | humanizeDuration }}.
+  - alert: ChatdClockSkew
+    expr: abs(chatd_clock_ahead_ms{SELECTOR}) > 500
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: The clock of a node is wrong.
+      description: The clock of {{ $labels.namespace }}/{{ $labels.pod }} differs from the others by {{ $value }} ms.

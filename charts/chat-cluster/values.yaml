@@ -1,0 +1,95 @@
+# The chart renders one ChatCluster that is named after the release. Each value in this first part
+# is the field of the same name in its spec; docs/crd.md describes them all. A value that is left
+# empty gets the CRD's default.
+
+# The number of chatd nodes: 1, 3, 5 and so on. It cannot be changed after the first install.
+replicas: 3
+
+# The remaining values belong to the chart and are not part of the spec.
+
+# The name of the ChatCluster, if it should differ from the release's name.
+fullnameOverride: ""
+# Labels for the objects of this chart. They do not reach the chatd pods.
+commonLabels: {}
+# Annotations for the ChatCluster. With helm.sh/resource-policy: keep, it survives helm uninstall.
+annotations: {}
+
+# The pod of helm test, which sends one message and waits until it arrives.
+test:
+  enabled: true
+  # How long the test waits for a cluster that is still starting. Keep it below the --timeout of
+  # helm test, which is 5 minutes by default.
+  timeoutSeconds: 180
+  # An image with chatctl. The default is the cluster's image if these values name one, and
+  # otherwise localhost/chatd with the chart's appVersion.
+  image: ""
+  # The host:port to connect to. The default is the cluster's Service. Set it if your own
+  # certificate is not valid for the Service's name.
+  server: ""
+  # A Secret whose key ca.crt verifies the server. The default is the Secret of the cluster's certificate.
+  caSecret: ""
+  # Verify the server with the public CAs instead of a Secret.
+  useSystemCA: false
+  # With an identity provider: a Secret with two users' tokens, in the keys sender and receiver.
+  tokenSecret: ""
+  # The test's users. With tokenSecret, receiver must be the sub claim of the receiver's token.
+  sender: helm-test-sender
+  receiver: helm-test-receiver
+  podLabels: {}
+  podAnnotations: {}
+  nodeSelector: {}
+  tolerations: []
+  resources:
+    requests:
+      cpu: 10m
+      memory: 32Mi
+    limits:
+      memory: 128Mi
+  # These two satisfy the restricted Pod Security Standard.
+  podSecurityContext:
+    runAsNonRoot: true
+    runAsUser: 65532
+    runAsGroup: 65532
+    seccompProfile:
+      type: RuntimeDefault
+  securityContext:
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities:
+      drop:
+        - ALL
+
+# docs/kubernetes/monitoring.md explains these and has a runbook for each alert.
+monitoring:
+  # Needs the CRDs of the Prometheus Operator.
+  podMonitor:
+    enabled: false
+    # The labels by which your Prometheus selects PodMonitors.
+    labels: {}
+    interval: 30s
+    # The NetworkPolicy peers that may reach the admin port. The default matches the pods of the
+    # Prometheus Operator's Prometheus in any namespace. They still need the read-only token.
+    from:
+      - namespaceSelector: {}
+        podSelector:
+          matchExpressions:
+            - key: app.kubernetes.io/name
+              operator: In
+              values: [prometheus, prometheus-agent]
+  # Needs the CRDs of the Prometheus Operator.
+  rules:
+    enabled: false
+    # The labels by which your Prometheus selects PrometheusRules.
+    labels: {}
+    # Labels to add to every alert, for routing.
+    alertLabels: {}
+    # The names of alerts to leave out.
+    disabled: []
+    # The address of your copy of the runbook page. Each alert appends its own anchor.
+    runbookUrl: docs/kubernetes/monitoring.md
+  # A ConfigMap for the dashboard sidecar of Grafana.
+  dashboard:
+    enabled: false
+    labels:
+      grafana_dashboard: "1"
+    annotations: {}

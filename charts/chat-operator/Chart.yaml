@@ -1,0 +1,30 @@
+apiVersion: v2
+name: chat-operator
+description: The Kubernetes operator that runs chatd clusters from ChatCluster resources.
+type: application
+version: 0.1.0
+appVersion: "0.1.0"
+kubeVersion: ">=1.33.0-0"
+keywords:
+  - chat
+  - messaging
+  - operator
+  - raft
+annotations:
+  artifacthub.io/category: streaming-messaging
+  artifacthub.io/license: Apache-2.0
+  artifacthub.io/operator: "true"
+  artifacthub.io/operatorCapabilities: Seamless Upgrades
+  artifacthub.io/crds: |
+    - kind: ChatCluster
+      version: v1alpha1
+      name: chatclusters.chat.dev
+      displayName: Chat cluster
+      description: A replicated chatd cluster with its Services, certificates and volumes.
+  artifacthub.io/crdsExamples: |
+    - apiVersion: chat.dev/v1alpha1
+      kind: ChatCluster
+      metadata:
+        name: chat
+      spec:
+        replicas: 3

@@ -1,0 +1,59 @@
+# The operator's alerts. The chart replaces SELECTOR with the label matcher of the release and links
+# each alert to the section of its name in docs/kubernetes/monitoring.md.
+rules:
+  - alert: ChatOperatorNoLeader
+    expr: absent(chat_operator_leader{SELECTOR} == 1)
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: No chat-operator pod is the leader.
+      description: No operator pod reconciles ChatClusters. Running clusters keep serving, but changes and certificate renewals wait.
+  - alert: ChatOperatorReconcileErrors
+    expr: sum by (namespace) (rate(chat_operator_reconciliations_total{SELECTOR,result="error"}[10m])) > 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: The operator keeps failing to reconcile.
+      description: The operator in {{ $labels.namespace }} has had reconcile errors for 15 minutes.
+  - alert: ChatClusterNotReady
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="Ready"}) == 0
+    for: 5m
+    labels:
+      severity: critical
+    annotations:
+      summary: A ChatCluster does not serve all of its users.
+      description: The Ready condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 5 minutes.
+  - alert: ChatClusterDegraded
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="Degraded"}) == 1
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: A ChatCluster is degraded.
+      description: The Degraded condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has been True for 15 minutes.
+  - alert: ChatClusterUpgradeBlocked
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="UpgradeBlocked"}) == 1
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: A rolling restart cannot continue.
+      description: The UpgradeBlocked condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has been True for 15 minutes.
+  - alert: ChatClusterSpecInvalid
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="SpecValid"}) == 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: The operator cannot apply the spec of a ChatCluster.
+      description: The SpecValid condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 15 minutes.
+  - alert: ChatClusterTLSNotReady
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="TLSReady"}) == 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: A ChatCluster has no usable certificate.
+      description: The TLSReady condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 15 minutes.

@@ -1,0 +1,82 @@
+{{- /* What the operator may do in the namespaces that it watches. */ -}}
+{{- if .Values.rbac.create }}
+{{- $kind := ternary "ClusterRole" "Role" (empty .Values.watchNamespace) }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}
+metadata:
+  name: {{ include "chat-operator.globalName" . }}
+  {{- with .Values.watchNamespace }}
+  namespace: {{ quote . }}
+  {{- end }}
+  labels:
+    {{- include "chat-operator.labels" (list . nil) | nindent 4 }}
+rules:
+  # The operator reads each ChatCluster and never changes its spec.
+  - apiGroups: [chat.dev]
+    resources: [chatclusters]
+    verbs: [get, list, watch]
+  # It reports conditions and members in the status.
+  - apiGroups: [chat.dev]
+    resources: [chatclusters/status]
+    verbs: [patch]
+  # Some clusters, such as OpenShift, require this to set blockOwnerDeletion in an owner reference.
+  - apiGroups: [chat.dev]
+    resources: [chatclusters/finalizers]
+    verbs: [update]
+  # It runs the nodes as a StatefulSet, and never deletes one.
+  - apiGroups: [apps]
+    resources: [statefulsets]
+    verbs: [get, list, watch, create, patch]
+  # It creates a pod to check a new configuration, and deletes pods in a rolling restart.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [get, list, watch, create, patch, delete]
+  # It expands and adopts volumes, and applies the reclaim policy.
+  - apiGroups: [""]
+    resources: [persistentvolumeclaims]
+    verbs: [list, watch, patch, delete]
+  # It creates the client and headless Services, and removes one that the spec no longer asks for.
+  - apiGroups: [""]
+    resources: [services]
+    verbs: [get, list, watch, create, patch, delete]
+  # It writes chatd's configuration and public keys, and removes unused revisions.
+  - apiGroups: [""]
+    resources: [configmaps]
+    verbs: [get, list, create, patch, delete]
+  # It issues certificates, tokens and the signing key, and reads the Secrets that a spec names.
+  # It cannot list or watch Secrets.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, create, update, patch, delete]
+  # It allows an eviction only while the cluster is healthy.
+  - apiGroups: [policy]
+    resources: [poddisruptionbudgets]
+    verbs: [get, create, patch]
+  # It creates or removes the NetworkPolicy and the Ingress as the spec says.
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies, ingresses]
+    verbs: [get, create, patch, delete]
+  # It requests a certificate when the spec selects cert-manager.
+  - apiGroups: [cert-manager.io]
+    resources: [certificates]
+    verbs: [get, create, patch, delete]
+  # It records what it does as events on the ChatCluster.
+  - apiGroups: [events.k8s.io]
+    resources: [events]
+    verbs: [create, patch]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: {{ $kind }}Binding
+metadata:
+  name: {{ include "chat-operator.globalName" . }}
+  {{- with .Values.watchNamespace }}
+  namespace: {{ quote . }}
+  {{- end }}
+  labels:
+    {{- include "chat-operator.labels" (list . nil) | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: {{ $kind }}
+  name: {{ include "chat-operator.globalName" . }}
+{{ include "chat-operator.subjects" . }}
+{{- end }}
