@@ -1,13 +1,14 @@
 //! The replay of real conversations through a real node, small enough for every change: 200
 //! conversations, and both sides killed on the way. `cargo xtask replay` plays all of them.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
 
 use chat_tests::{
-    node,
+    dataset, node,
     replay::{
-        plan,
+        faults, plan,
         run::{self, Settings},
+        stage::Stage,
     },
 };
 
@@ -92,4 +93,21 @@ fn two_hundred_conversations_and_groups_survive_kills_of_the_server_and_of_a_cli
         processes: 1,
         ..settings(options)
     });
+}
+
+/// The other nodes of a cluster can settle the last messages while the killed one is away.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kill_waits_for_no_progress_once_every_message_is_settled() -> anyhow::Result<()> {
+    let plan = plan::Plan::new(&dataset::sample(1, 5), &plan::Options::default());
+    let stage = Stage::new(&plan);
+    stage.settled.store(plan.sends(), Ordering::Relaxed);
+    let mut node = node::Node::start()?;
+    let kill = faults::Kill {
+        at_permille: 1_000,
+        away: Duration::ZERO,
+    };
+    let program = PathBuf::from(env!("CARGO_BIN_EXE_replay"));
+    faults::kill_server(&mut node, kill, &stage, &mut [], &program).await?;
+    assert_eq!(node.get("/readyz")?.0, 200);
+    Ok(())
 }

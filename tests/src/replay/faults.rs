@@ -2,7 +2,10 @@
 //! once left away for a while; clients in processes of their own are killed while
 //! messages wait in their queues on disk.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, Instant},
+};
 
 use anyhow::Context as _;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
@@ -15,6 +18,8 @@ use crate::node::Node;
 
 /// How long a killed server waits for a client to have something queued.
 const QUEUED_WITHIN: Duration = Duration::from_secs(3);
+/// How often the progress of client processes is read.
+const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// One kill of the server.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +37,7 @@ pub struct Killed {
     pub at: Duration,
     /// From the start of the process until it was ready.
     pub ready: Duration,
-    /// From the start of the process until a line was settled again.
+    /// From the start of the process until a line was settled again, or none was left.
     pub recovered: Duration,
 }
 
@@ -131,10 +136,13 @@ pub async fn kill_server(
     wait_ready(node).await?;
     let ready = back.elapsed();
     let before = progress(stage);
-    // Whoever has nothing left to say settles nothing more: that is no failure of the server.
+    // The other nodes of a cluster may have settled the last lines while this one was away.
     let again = tokio::time::timeout(Duration::from_secs(60), async {
-        while progress(stage) == before {
-            stage.changed.notified().await;
+        while progress(stage) == before && settled(stage, actors) < stage.lines() {
+            // Client processes do not notify the stage.
+            let _timed_out = tokio::time::timeout(POLL_EVERY, stage.changed.notified())
+                .await
+                .is_err();
         }
     });
     again
@@ -171,8 +179,13 @@ async fn wait_ready(node: &mut Node) -> anyhow::Result<()> {
     tokio::task::block_in_place(|| node.wait_ready(crate::node::READY_WITHIN))
 }
 
+/// Lines with a final answer, in this process and in the client processes.
+fn settled(stage: &Stage, actors: &[Actor]) -> u64 {
+    let elsewhere: u64 = actors.iter().map(|actor| actor.status().settled).sum();
+    stage.settled.load(Relaxed) + elsewhere
+}
+
 fn progress(stage: &Stage) -> u64 {
-    use std::sync::atomic::Ordering::Relaxed;
     stage.settled.load(Relaxed) + stage.operations.load(Relaxed) + stage.all_seen.load(Relaxed)
 }
 

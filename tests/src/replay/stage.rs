@@ -81,6 +81,12 @@ impl Stage {
         self.start
     }
 
+    /// The number of lines in the plan.
+    #[must_use]
+    pub fn lines(&self) -> u64 {
+        self.queued_us.len() as u64
+    }
+
     /// A line is handed to the client.
     pub fn queued(&self, line: u32) {
         let now = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX - 1);
