@@ -49,7 +49,7 @@ pub struct Config {
     /// the server says on a WebSocket, 25 s ± 20 % on QUIC. While a message or request waits for
     /// its answer it is 2 s.
     pub heartbeat: Option<Duration>,
-    /// The UDP socket of QUIC: clients of one process may share one.
+    /// The UDP sockets of QUIC, which the clients of one process may share.
     pub network: Network,
 }
 

@@ -12,13 +12,14 @@ use std::{
 use chat_wire::frame::{self, Body};
 
 use crate::{
-    ConnectError, Refused, Token, TransportKind,
+    ConnectError, Endpoint, Refused, Token, TransportKind,
     error::TransportError,
     shared::{Command, MAX_REQUESTS},
     transport::{Connector, Transport},
 };
 
 mod deliver;
+mod goaway;
 mod state;
 
 pub(crate) use state::Driver;
@@ -26,6 +27,7 @@ use state::End;
 
 /// Commands and batches of frames taken in one pass, before writing.
 const PASS: usize = 256;
+const GOING_AWAY: &str = "the server is going away";
 
 /// Runs until the application closes the client or the server refuses it.
 pub(crate) async fn run(mut driver: Driver) {
@@ -45,9 +47,10 @@ async fn connect_again_and_again(driver: &mut Driver) -> Result<Never, ConnectEr
         driver.config.network.clone(),
     )?;
     let mut failures = 0_u32;
+    let mut successor = None;
     loop {
         let before = driver.shared.counts.connects.load(Ordering::Relaxed);
-        let end = one_connection(driver, &connector).await;
+        let end = one_connection(driver, &connector, &mut successor).await;
         driver.session.disconnected();
         driver.collect_at_ms = None;
         driver.leave_at_ms = None;
@@ -60,10 +63,15 @@ async fn connect_again_and_again(driver: &mut Driver) -> Result<Never, ConnectEr
         }
         let (reason, pause) = match end {
             End::Final(error) => return Err(error),
-            End::Goaway { pause_ms } => (
-                "the server is going away".to_owned(),
-                Duration::from_millis(pause_ms),
-            ),
+            End::Leave => (GOING_AWAY.to_owned(), Duration::ZERO),
+            // Nothing serves the client meanwhile, so it waits no longer than after any other loss.
+            End::Goaway { pause_ms } => {
+                let longest = driver.config.backoff.pause(1, rand::random());
+                (
+                    GOING_AWAY.to_owned(),
+                    Duration::from_millis(pause_ms).min(longest),
+                )
+            }
             End::Lost { reason, pause_ms } => {
                 failures = failures.saturating_add(1);
                 let pause = driver.config.backoff.pause(failures, rand::random());
@@ -88,7 +96,13 @@ async fn connect_again_and_again(driver: &mut Driver) -> Result<Never, ConnectEr
     }
 }
 
-async fn one_connection(driver: &mut Driver, connector: &Connector) -> End {
+/// Runs one session: on `successor` if the last session left one, and may leave one in turn.
+async fn one_connection(
+    driver: &mut Driver,
+    connector: &Connector,
+    successor: &mut Option<Transport>,
+) -> End {
+    let dialled = successor.take();
     driver.attempts += 1;
     let token = match driver.config.token.read() {
         Ok(token) => token,
@@ -101,20 +115,15 @@ async fn one_connection(driver: &mut Driver, connector: &Connector) -> End {
         }
         Err(error) => return End::Final(ConnectError::Token(error.to_string())),
     };
-    // A node that another one names shows a certificate for the name that was configured.
-    let (endpoint, name) = match driver.next_endpoint.take() {
-        Some(named) => (named, driver.config.endpoint.host().to_owned()),
-        None => {
-            let own = driver.config.endpoint_at(driver.turn);
-            // However this connection ends, another node is asked next.
-            driver.turn = driver.turn.wrapping_add(1);
-            (own.clone(), own.host().to_owned())
+    let connected = if let Some(transport) = dialled {
+        Ok(transport)
+    } else {
+        let (endpoint, name) = driver.next_target();
+        let shared = Arc::clone(&driver.shared);
+        tokio::select! {
+            connected = Box::pin(connector.connect(&endpoint, &name)) => connected,
+            () = shared.close.notified() => return End::Final(ConnectError::Closed),
         }
-    };
-    let shared = Arc::clone(&driver.shared);
-    let connected = tokio::select! {
-        connected = Box::pin(connector.connect(&endpoint, &name)) => connected,
-        () = shared.close.notified() => return End::Final(ConnectError::Closed),
     };
     let mut transport = match connected {
         Ok(transport) => transport,
@@ -132,9 +141,17 @@ async fn one_connection(driver: &mut Driver, connector: &Connector) -> End {
     driver.session.limit_heartbeat(longest_ms);
     let now_ms = driver.now_ms();
     driver.session.hello(now_ms, token, unread);
-    let end = poll_fn(|cx| driver.pass(cx, &mut transport)).await;
-    if let End::Final(_) | End::Goaway { .. } = &end {
-        transport.close().await;
+    let mut end = poll_fn(|cx| driver.pass(cx, &mut transport)).await;
+    if let End::Leave = end {
+        match goaway::dial_successor(driver, connector, &mut transport).await {
+            Ok(dialled) => *successor = dialled,
+            Err(ended) => end = ended,
+        }
+    }
+    match end {
+        End::Final(_) => transport.close().await,
+        End::Leave | End::Goaway { .. } => goaway::close(transport).await,
+        End::Lost { .. } => {}
     }
     end
 }
@@ -159,6 +176,18 @@ fn ended(error: TransportError) -> End {
 }
 
 impl Driver {
+    /// Where the next attempt goes, and the name that its certificate must have.
+    fn next_target(&mut self) -> (Endpoint, String) {
+        // A node that another one names shows a certificate for the name that was configured.
+        if let Some(named) = self.next_endpoint.take() {
+            return (named, self.config.endpoint.host().to_owned());
+        }
+        let own = self.config.endpoint_at(self.turn);
+        // However this connection ends, another node is asked next.
+        self.turn = self.turn.wrapping_add(1);
+        (own.clone(), own.host().to_owned())
+    }
+
     /// Does what can be done now; ready when the connection is over.
     fn pass(&mut self, cx: &mut Context<'_>, transport: &mut Transport) -> Poll<End> {
         self.shared.arrivals.driver.register(cx.waker());
@@ -320,7 +349,7 @@ impl Driver {
             self.session.tick(now_ms, &mut self.outputs);
         }
         if self.leave_at_ms.is_some_and(|at| at <= now_ms) {
-            return Some(End::Goaway { pause_ms: 0 });
+            return Some(End::Leave);
         }
         None
     }

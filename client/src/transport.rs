@@ -13,11 +13,12 @@ use chat_wire::{codec::Encoding, frame::Frame};
 use crate::{ConnectError, Endpoint, TransportKind, Trust, error::TransportError};
 
 mod addresses;
+mod network;
 mod quic;
 pub(crate) mod tls;
 mod websocket;
 
-pub use quic::Network;
+pub use network::Network;
 
 /// For how long one connection is tried, over all its addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -93,7 +94,7 @@ impl Transport {
 /// What a connection needs to know.
 pub(crate) struct Connector {
     pub(crate) encoding: Encoding,
-    pub(crate) network: Network,
+    sockets: network::Sockets,
     tls: tls::Tls,
     addresses: addresses::Addresses,
 }
@@ -106,7 +107,7 @@ impl Connector {
     ) -> Result<Self, ConnectError> {
         Ok(Self {
             encoding,
-            network,
+            sockets: network::Sockets::new(network),
             tls: tls::Tls::new(trust)?,
             addresses: addresses::Addresses::default(),
         })
@@ -187,7 +188,7 @@ impl Connector {
 
     async fn quic(&self, endpoint: &Endpoint, name: &str) -> Result<Transport, TransportError> {
         let config = self.tls.quic()?;
-        let dial = |address| quic::connect(&self.network, config.clone(), address, name);
+        let dial = |address| quic::connect(&self.sockets, config.clone(), address, name);
         let quic = self.addresses.connect(endpoint, dial).await?;
         Ok(Transport::Quic(Box::new(quic)))
     }

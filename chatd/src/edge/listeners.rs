@@ -239,7 +239,7 @@ impl Edge {
                 runtime,
             )?;
             let accept = accept_quic(Arc::clone(self), endpoint.clone(), unproven);
-            tasks.push(tokio::spawn(self.watch.task("QUIC port", accept)));
+            tokio::spawn(self.watch.task("QUIC port", accept));
             endpoints.push(endpoint);
         }
         Ok(Listeners { tasks, endpoints })
@@ -247,13 +247,11 @@ impl Edge {
 }
 
 impl Listeners {
-    /// Accepts nobody any more; connections that are open stay.
+    /// Closes the TCP ports; connections that are open stay. The QUIC port keeps running, so that
+    /// admission refuses a new client at once instead of leaving it to a timeout.
     pub(crate) fn stop_accepting(&self) {
         for task in &self.tasks {
             task.abort();
-        }
-        for endpoint in &self.endpoints {
-            endpoint.set_server_config(None);
         }
     }
 

@@ -36,7 +36,9 @@ pub(super) enum End {
         reason: String,
         pause_ms: u64,
     },
-    /// Connect again after this, without counting it as a failure.
+    /// The time has come to act on a GOAWAY; the connection still works.
+    Leave,
+    /// The connection ended after a GOAWAY. Connect again after this, without counting a failure.
     Goaway {
         pause_ms: u64,
     },

@@ -4,9 +4,8 @@
 //! Bounds: frames of at most 1 MiB from the server; [`PAGES`] pages read ahead.
 
 use std::{
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    net::SocketAddr,
     pin::Pin,
-    sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -14,13 +13,13 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use chat_wire::{codec, codec::Encoding, frame::Frame, limits};
 use prost::Message;
-use quinn::{Connection, ConnectionError, EndpointConfig, RecvStream, SendStream, VarInt};
+use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::mpsc,
 };
 
-use super::BACKLOG_BYTES;
+use super::{BACKLOG_BYTES, network::Sockets};
 use crate::error::TransportError;
 
 /// Pages that wait to be taken; then the server's next stream waits.
@@ -30,55 +29,6 @@ const READ_BYTES: usize = 16 * 1024;
 
 /// For so long a closed connection may take to say so.
 const LEAVE: Duration = Duration::from_millis(25);
-
-/// The UDP socket of QUIC. Clients that share one share its port; it belongs to the tokio
-/// runtime in which it is first used.
-#[derive(Clone, Default)]
-pub struct Network {
-    endpoints: Arc<Mutex<Endpoints>>,
-}
-
-#[derive(Default)]
-struct Endpoints {
-    v4: Option<quinn::Endpoint>,
-    v6: Option<quinn::Endpoint>,
-}
-
-impl Network {
-    /// A socket of its own, opened when it is first used.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    fn endpoint(&self, server: SocketAddr) -> Result<quinn::Endpoint, TransportError> {
-        let mut endpoints = self
-            .endpoints
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner);
-        let (slot, local): (_, SocketAddr) = match server {
-            SocketAddr::V4(_) => (&mut endpoints.v4, (Ipv4Addr::UNSPECIFIED, 0).into()),
-            SocketAddr::V6(_) => (&mut endpoints.v6, (Ipv6Addr::UNSPECIFIED, 0).into()),
-        };
-        if let Some(endpoint) = slot {
-            return Ok(endpoint.clone());
-        }
-        let endpoint = quinn::Endpoint::new(
-            EndpointConfig::default(),
-            None,
-            UdpSocket::bind(local)?,
-            Arc::new(quinn::TokioRuntime),
-        )?;
-        *slot = Some(endpoint.clone());
-        Ok(endpoint)
-    }
-}
-
-impl std::fmt::Debug for Network {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Network").finish_non_exhaustive()
-    }
-}
 
 pub(super) fn transport_config() -> quinn::TransportConfig {
     let mut config = quinn::TransportConfig::default();
@@ -106,12 +56,12 @@ pub(crate) struct Quic {
 }
 
 pub(super) async fn connect(
-    network: &Network,
+    sockets: &Sockets,
     config: quinn::ClientConfig,
     address: SocketAddr,
     host: &str,
 ) -> Result<Quic, TransportError> {
-    let endpoint = network.endpoint(address)?;
+    let endpoint = sockets.for_attempt(address)?;
     let connection = endpoint
         .connect_with(config, address, host)
         .map_err(|error| TransportError::Protocol(error.to_string()))?

@@ -4,6 +4,8 @@
 mod check_config;
 mod json_logs;
 mod memory_limit;
+mod roll;
+mod service;
 mod token;
 mod volume;
 
