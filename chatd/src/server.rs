@@ -448,7 +448,7 @@ fn shared(
         mailbox_bytes: settings.edge.outbound_session_bytes,
         apps: Arc::new(Apps::new(settings.limits.app_sends_per_second)),
         asks_again: shards.peers().has_others(),
-        ..SessionSettings::new(cluster::limits(settings), rand::random())
+        ..SessionSettings::new(settings.protocol_limits(), rand::random())
     };
     let with_heartbeat = |heartbeat_ms| {
         Arc::new(SessionSettings {

@@ -12,7 +12,6 @@ use chat_node::{
     opening::{self, Panicked},
     peers::Peers,
 };
-use chat_wire::limits::Limits;
 use logstore::{
     loss,
     segment::{Compression, SegmentOptions},
@@ -258,7 +257,7 @@ async fn start_shards(
             shards,
             host: HostSettings {
                 bootstrap: record.map(|record| Arc::new(record.bootstrap())),
-                limits: limits(settings),
+                limits: settings.protocol_limits(),
                 outbox_bytes: settings.cluster.outbox_bytes,
                 known_users_only: settings.cluster.known_users_only,
                 ack_flush_ms: own.ack_flush_ms,
@@ -286,23 +285,4 @@ async fn start_shards(
     tokio::task::spawn_blocking(start)
         .await?
         .with_context(|| format!("the data directory {} cannot be used", path.display()))
-}
-
-/// What clients may do, as settings say.
-pub(super) fn limits(settings: &Settings) -> Limits {
-    let (own, cluster) = (&settings.limits, &settings.cluster);
-    Limits {
-        frame_bytes: own.frame_bytes,
-        content_bytes: cluster.content_bytes,
-        sends_per_second: own.sends_per_second,
-        sends_burst: own.sends_burst,
-        presence_subscriptions: own.presence_subscriptions,
-        group_members: cluster.group_members,
-        devices: cluster.devices,
-        mentions: cluster.mentions,
-        history_page: own.history_page,
-        in_flight: own.in_flight,
-        event_credits: own.event_credits,
-        bulk_credits: own.bulk_credits,
-    }
 }

@@ -8,7 +8,6 @@ use chat_core::host::largest_entry_bytes;
 use chat_node::room;
 use logstore::engine::Options;
 
-use super::cluster::limits;
 use crate::settings::Settings;
 
 const MIB: u64 = 1 << 20;
@@ -129,7 +128,11 @@ const fn power_of_two_below(bytes: u64) -> u64 {
 fn fits(settings: &Settings, options: &Options, shards: u16) -> Result<(), room::LogTooSmall> {
     // The system shard comes on top of `cluster.shards`.
     let shards = usize::from(shards) + 1;
-    room::check(options, largest_entry_bytes(&limits(settings)), shards)
+    room::check(
+        options,
+        largest_entry_bytes(&settings.protocol_limits()),
+        shards,
+    )
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Settings that must go together.
 
+use chat_wire::limits::Limits;
+
 use super::{Problem, Settings, all_loopback};
 
 /// How the node is to be run, as far as safety depends on it.
@@ -12,6 +14,25 @@ pub struct Mode {
 }
 
 impl Settings {
+    /// The limits that WELCOME announces to clients.
+    pub(crate) fn protocol_limits(&self) -> Limits {
+        let (own, cluster) = (&self.limits, &self.cluster);
+        Limits {
+            frame_bytes: own.frame_bytes,
+            content_bytes: cluster.content_bytes,
+            sends_per_second: own.sends_per_second,
+            sends_burst: own.sends_burst,
+            presence_subscriptions: own.presence_subscriptions,
+            group_members: cluster.group_members,
+            devices: cluster.devices,
+            mentions: cluster.mentions,
+            history_page: own.history_page,
+            in_flight: own.in_flight,
+            event_credits: own.event_credits,
+            bulk_credits: own.bulk_credits,
+        }
+    }
+
     /// What follows from several settings together.
     #[must_use]
     pub fn mode(&self) -> Mode {
