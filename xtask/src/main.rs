@@ -7,6 +7,7 @@ mod cluster;
 mod generate;
 mod histories;
 mod native;
+mod package;
 mod replay;
 mod sim;
 mod steps;
@@ -35,6 +36,8 @@ enum Command {
     Sim(sim::Arguments),
     /// Has Porcupine judge what clients are told of an inbox while nodes are killed. Needs Go.
     Histories(histories::Arguments),
+    /// Packages the workspace, installs chatd and chatctl from the packages and from git, and runs the tour.
+    Package(package::Arguments),
     /// Writes the files that are generated from code.
     Generate {
         /// Writes nothing: fails if a file is not what would be written.
@@ -50,6 +53,7 @@ fn main() -> ExitCode {
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Sim(arguments) => sim::run(&arguments),
         Command::Histories(arguments) => histories::run(&arguments),
+        Command::Package(arguments) => package::run(&arguments),
         Command::Generate { check } => generate::run(check),
     };
     match result {

@@ -28,11 +28,15 @@ pub(crate) fn campaign(program: &str, name: &str) -> Command {
     test
 }
 
+/// Cargo's target directory.
+pub(crate) fn target() -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR")
+        .map_or_else(|| root().join("target"), |folder| root().join(folder))
+}
+
 /// A program of the workspace that was built for release.
 pub(crate) fn built(name: &str) -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR")
-        .map_or_else(|| root().join("target"), |folder| root().join(folder));
-    target.join("release").join(name)
+    target().join("release").join(name)
 }
 
 /// Runs a step, says how long it took, and whether it succeeded.

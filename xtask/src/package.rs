@@ -1,0 +1,121 @@
+//! `cargo xtask package`: checks that the workspace can be packaged, and that chatd and chatctl work
+//! outside the checkout when they are installed from those packages or from git.
+//!
+//! All builds share `target/packaging`, so later steps and later runs reuse the dependencies.
+
+mod tour;
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::{Command, ExitCode},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::Args;
+use flate2::read::GzDecoder;
+
+use crate::{
+    root,
+    steps::{cargo, step, target},
+};
+
+const PROGRAMS: [&str; 2] = ["chatd", "chatctl"];
+/// The workspace crates that the programs depend on.
+const LIBRARIES: [&str; 7] = [
+    "chat-admin",
+    "chat-client",
+    "chat-core",
+    "chat-node",
+    "chat-wire",
+    "logstore",
+    "logstore-types",
+];
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Installs unoptimised binaries, which build several times faster.
+    #[arg(long)]
+    debug: bool,
+    /// Skips cargo's trial build of every package. The installs still build chatd, chatctl and their libraries.
+    #[arg(long)]
+    no_verify: bool,
+}
+
+pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
+    let outside = tempfile::tempdir().context("cannot create a temporary directory")?;
+    let mut package = shared(&["package", "--workspace", "--allow-dirty"]);
+    package.args(arguments.no_verify.then_some("--no-verify"));
+    must_pass("package", &mut package)?;
+
+    let (sources, home) = (
+        outside.path().join("sources"),
+        outside.path().join("packages"),
+    );
+    let mut patches = Vec::new();
+    for name in LIBRARIES {
+        // The libraries are in no registry, so their packages stand in for it.
+        let path = serde_json::to_string(&unpack(name, &sources)?)?;
+        patches.push(format!("--config=patch.crates-io.{name}.path={path}"));
+    }
+    for name in PROGRAMS {
+        let mut install = install(arguments, &home);
+        install.arg("--path").arg(unpack(name, &sources)?);
+        // A package does not carry the workspace's profiles.
+        install.arg("--config=profile.release.overflow-checks=true");
+        must_pass(
+            &format!("install {name} from its package"),
+            install.args(&patches),
+        )?;
+    }
+    tour::run(&home).context("the tour fails with the binaries from the packages")?;
+
+    let home = outside.path().join("git");
+    let mut install = install(arguments, &home);
+    install.arg(format!("--git=file://{}", root().display()));
+    must_pass("install the last commit from git", install.args(PROGRAMS))?;
+    tour::run(&home).context("the tour fails with the binaries from git")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn shared_target() -> PathBuf {
+    target().join("packaging")
+}
+
+/// A cargo command that builds in the shared target directory.
+fn shared(arguments: &[&str]) -> Command {
+    let mut command = cargo(arguments);
+    command
+        .arg("--locked")
+        .arg("--target-dir")
+        .arg(shared_target());
+    // Equal settings with and without the workspace's profile let the builds share dependencies.
+    command.env("CARGO_PROFILE_DEV_DEBUG", "false");
+    command.env("CARGO_PROFILE_DEV_SPLIT_DEBUGINFO", "off");
+    command.env("CARGO_INCREMENTAL", "0");
+    command
+}
+
+fn install(arguments: &Arguments, home: &Path) -> Command {
+    let mut command = shared(&["install"]);
+    command.arg("--root").arg(home);
+    command.args(arguments.debug.then_some("--debug"));
+    command
+}
+
+fn must_pass(name: &str, command: &mut Command) -> Result<()> {
+    ensure!(step(name, command)?, "the step \"{name}\" failed");
+    Ok(())
+}
+
+/// Unpacks the package of a crate below `sources`, and returns its directory.
+fn unpack(name: &str, sources: &Path) -> Result<PathBuf> {
+    let package = format!("{name}-{}", env!("CARGO_PKG_VERSION"));
+    let path = shared_target().join(format!("package/{package}.crate"));
+    let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
+    fs::create_dir_all(sources)?;
+    tar::Archive::new(GzDecoder::new(file))
+        .unpack(sources)
+        .with_context(|| format!("cannot unpack {}", path.display()))?;
+    Ok(sources.join(package))
+}
