@@ -32,6 +32,44 @@ const UNANSWERED: usize = 8;
 /// Whoever waits longer, waits for ever.
 const WITHIN: Duration = Duration::from_secs(120);
 
+/// Who takes part, and how they connect.
+pub struct Participants {
+    /// An even number of people.
+    pub people: u32,
+    /// The time between two messages of one person.
+    pub pace: Duration,
+    /// The start of every user name. These users must have empty inboxes.
+    pub prefix: String,
+    /// Configures a device.
+    pub config: Box<Configure>,
+}
+
+/// Makes a client configuration from the number of a person, the user name and the device.
+pub type Configure = dyn Fn(u32, &str, u64) -> Config + Send + Sync;
+
+impl Participants {
+    fn name(&self, person: u32) -> String {
+        format!("{} {person}", self.prefix)
+    }
+
+    fn device(&self, person: u32, device: u64) -> Config {
+        Config {
+            start: Start::From(0),
+            connect_timeout: WITHIN,
+            ..(self.config)(person, &self.name(person), device)
+        }
+    }
+}
+
+/// The disruption that one person has seen.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Disruption {
+    /// The longest time from a SEND to its answer.
+    pub longest_wait: Duration,
+    /// How often a connection was lost.
+    pub disconnects: u32,
+}
+
 /// What everybody has said, by number.
 #[derive(Default)]
 struct Said {
@@ -42,12 +80,14 @@ struct Said {
     refusals: Vec<String>,
     /// See [`Chatter::clocks_differ`].
     clocks_differ: bool,
+    /// By person, since the last call of [`Chatter::take_disruptions`].
+    disruptions: Vec<Disruption>,
 }
 
 /// See the module.
 pub struct Chatter {
     said: Arc<Mutex<Said>>,
-    endpoints: Vec<Endpoint>,
+    participants: Participants,
     lives: Vec<JoinHandle<Result<View>>>,
     /// By person: the number of the newest message that the other one has said.
     heard: Vec<watch::Receiver<u32>>,
@@ -61,19 +101,45 @@ impl Chatter {
     /// If somebody is not let in.
     pub async fn begin(nodes: &[Node]) -> Result<Self> {
         let endpoints = nodes.iter().map(|node| node.websocket().parse());
+        let endpoints: Vec<Endpoint> = endpoints.collect::<Result<_, _>>()?;
+        Self::begin_with(Participants {
+            people: PEOPLE,
+            pace: PACE,
+            prefix: "person".to_owned(),
+            config: Box::new(move |person, name, device| config(&endpoints, person, name, device)),
+        })
+        .await
+    }
+
+    /// Like [`Self::begin`], for any server and any number of people.
+    ///
+    /// # Errors
+    /// If somebody cannot connect.
+    pub async fn begin_with(participants: Participants) -> Result<Self> {
+        let people = participants.people;
+        ensure!(
+            people.is_multiple_of(2),
+            "{people} people cannot form pairs"
+        );
+        let said = Said {
+            disruptions: vec![Disruption::default(); people as usize],
+            ..Said::default()
+        };
         let mut chatter = Self {
-            said: Arc::default(),
-            endpoints: endpoints.collect::<Result<_, _>>()?,
+            said: Arc::new(Mutex::new(said)),
+            participants,
             lives: Vec::new(),
             heard: Vec::new(),
             stop: watch::Sender::new(false),
         };
-        for person in 0..PEOPLE {
-            let config = config(&chatter.endpoints, person, 1);
+        for person in 0..people {
+            let config = chatter.participants.device(person, 1);
             let (client, events) = Client::connect(config).await?;
             let (heard, hears) = watch::channel(0);
             let life = Life {
                 person,
+                partner: chatter.participants.name(person ^ 1),
+                pace: chatter.participants.pace,
                 client,
                 said: Arc::clone(&chatter.said),
                 heard,
@@ -95,6 +161,13 @@ impl Chatter {
     /// An answer may stand before its question from now on: that is promised for clocks that are seconds apart.
     pub fn clocks_differ(&self) {
         lock(&self.said).clocks_differ = true;
+    }
+
+    /// What each person has seen since the last call.
+    #[must_use]
+    pub fn take_disruptions(&self) -> Vec<Disruption> {
+        let mut said = lock(&self.said);
+        said.disruptions.iter_mut().map(std::mem::take).collect()
     }
 
     /// Waits until everybody has heard what was said after this call.
@@ -121,15 +194,15 @@ impl Chatter {
         let mut views = Vec::new();
         for (person, life) in (0..).zip(self.lives) {
             let mut own = life.await??;
-            let other = newcomer(config(&self.endpoints, person, 2), person).await?;
+            let other = newcomer(self.participants.device(person, 2), person).await?;
             own.head = other.head;
             views.extend([own, other]);
         }
         let said = std::mem::take(&mut *lock(&self.said));
         ensure!(said.refusals.is_empty(), "refused: {:#?}", said.refusals);
         let world = World {
-            users: PEOPLE as usize,
-            places: (0..PEOPLE / 2)
+            users: self.participants.people as usize,
+            places: (0..self.participants.people / 2)
                 .map(|pair| Place::Pair([pair * 2, pair * 2 + 1]))
                 .collect(),
             attempts: said.attempts,
@@ -151,6 +224,8 @@ impl Chatter {
 /// One person's device that is there all the time.
 struct Life {
     person: u32,
+    partner: String,
+    pace: Duration,
     client: Client,
     said: Arc<Mutex<Said>>,
     heard: watch::Sender<u32>,
@@ -166,7 +241,7 @@ impl Life {
         mut events: chat_client::Events,
         stop: watch::Receiver<bool>,
     ) -> Result<View> {
-        let mut pace = interval(PACE);
+        let mut pace = interval(self.pace);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut unanswered = FuturesUnordered::new();
         let mut until = None;
@@ -176,9 +251,12 @@ impl Life {
                     Incoming::Event(event) => self.hear(&event),
                     Incoming::Gap { oldest, head } => bail!("a gap: {oldest} of {head}"),
                     Incoming::Closed(error) => return Err(error.into()),
+                    Incoming::Disconnected { .. } => {
+                        lock(&self.said).disruptions[self.person as usize].disconnects += 1;
+                    }
                     _ => {}
                 },
-                Some((number, answer)) = unanswered.next() => self.answered(number, answer),
+                Some((number, since, answer)) = unanswered.next() => self.answered(number, since, answer),
                 _ = pace.tick() => {
                     if *stop.borrow() {
                         let until = *until.get_or_insert_with(|| Instant::now() + WITHIN);
@@ -189,9 +267,10 @@ impl Life {
                         }
                     } else if unanswered.len() < UNANSWERED {
                         let (number, text) = self.next();
-                        let to = Target::name(name(self.person ^ 1));
+                        let to = Target::name(&self.partner);
+                        let since = Instant::now();
                         let pending = self.client.send(to, Content::text(text)).await?;
-                        unanswered.push(async move { (number, pending.await) });
+                        unanswered.push(async move { (number, since, pending.await) });
                     }
                 }
             }
@@ -201,7 +280,7 @@ impl Life {
     fn next(&mut self) -> (u32, String) {
         let mut said = lock(&self.said);
         let number = u32::try_from(said.attempts.len()).expect("a test is short");
-        let text = format!("{number} is said by {}", name(self.person));
+        let text = format!("{number} is said by person {}", self.person);
         said.attempts.push(Attempt {
             sender: self.person,
             place: self.person / 2,
@@ -216,8 +295,10 @@ impl Life {
         (number, text)
     }
 
-    fn answered(&self, number: u32, answer: Result<frame::Sent, SendError>) {
+    fn answered(&self, number: u32, since: Instant, answer: Result<frame::Sent, SendError>) {
         let mut said = lock(&self.said);
+        let longest = &mut said.disruptions[self.person as usize].longest_wait;
+        *longest = since.elapsed().max(*longest);
         said.attempts[number as usize].outcome = match answer {
             Ok(sent) => Outcome::Acked {
                 msg_id: sent.msg_id,
@@ -286,24 +367,19 @@ async fn newcomer(config: Config, person: u32) -> Result<View> {
 }
 
 /// They begin at different nodes, and go on to the next one.
-fn config(endpoints: &[Endpoint], person: u32, device: u32) -> Config {
-    let first = (person + device) as usize % endpoints.len();
+fn config(endpoints: &[Endpoint], person: u32, name: &str, device: u64) -> Config {
+    let turn = usize::try_from(u64::from(person) + device).expect("the numbers are small");
+    let first = turn % endpoints.len();
     let mut all = endpoints.iter().cycle().skip(first).cloned();
     let own = all.next().expect("there are nodes");
     Config {
         others: all.take(endpoints.len() - 1).collect(),
-        start: Start::From(0),
-        connect_timeout: WITHIN,
         backoff: Backoff {
             longest_ms: 1_000,
             ..Backoff::default()
         },
-        ..Config::new(own, Token::dev(&name(person)), device.into())
+        ..Config::new(own, Token::dev(name), device)
     }
-}
-
-fn name(person: u32) -> String {
-    format!("person {person}")
 }
 
 /// An event as the checker wants it; `user` is whose device it is.

@@ -16,6 +16,8 @@ use serde::Deserialize;
 
 /// Name and version for pip.
 pub const PACKAGE: &str = "chitchat-dataset==0.9.0";
+/// The folder of the extracted package in the cache.
+const FOLDER: &str = "chitchat-dataset-0.9.0";
 /// Conversations in the package.
 pub const CONVERSATIONS: usize = 7_168;
 /// Messages in the package, empty ones included.
@@ -125,10 +127,18 @@ pub fn obtain(cache: &Path) -> Result<(Dataset, Origin), DatasetError> {
     }
 }
 
+/// Where `dataset.json` is once the package has been extracted into `cache`.
+#[must_use]
+pub fn path(cache: &Path) -> PathBuf {
+    cache.join(FOLDER).join("chitchat_dataset/dataset.json")
+}
+
 /// The path of the extracted `dataset.json`, downloading it at most once.
-fn download(cache: &Path) -> Result<PathBuf, String> {
-    let folder = cache.join("chitchat-dataset-0.9.0");
-    let json = folder.join("chitchat_dataset").join("dataset.json");
+///
+/// # Errors
+/// If pip cannot download the package.
+pub fn download(cache: &Path) -> Result<PathBuf, String> {
+    let (folder, json) = (cache.join(FOLDER), path(cache));
     if json.is_file() {
         return Ok(json);
     }

@@ -16,3 +16,4 @@ pub mod python;
 pub mod replay;
 pub mod skip;
 pub mod socket;
+pub mod token;

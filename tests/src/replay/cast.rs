@@ -1,10 +1,12 @@
 //! How each person's devices reach the server: half on QUIC, half on WebSockets, of which a
 //! part is in JSON and a part in TLS.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{path::PathBuf, time::Duration};
 
 use chat_client::{Config, Encoding, Endpoint, Network, Queue, Start, State, Token, Trust};
 use serde::{Deserialize, Serialize};
+
+use crate::token::SigningKey;
 
 /// The device that is there all the time.
 pub const LIVE: u64 = 1;
@@ -14,10 +16,12 @@ pub const OFFLINE: u64 = 2;
 /// What a client needs to know of the server, or of the nodes that are one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Server {
-    /// TCP and UDP. Devices begin at different ones, and go on to the next.
-    pub addresses: Vec<SocketAddr>,
+    /// Hosts, with a port for TCP and UDP. Devices begin at different ones, and go on to the next.
+    pub addresses: Vec<(String, u16)>,
     /// Whom QUIC and TLS trust: all of them.
     pub certificate: PathBuf,
+    /// Signs the tokens for a server that does not run with `--dev`, and so requires TLS.
+    pub signing_key: Option<SigningKey>,
     /// Everybody on a plain WebSocket in JSON: the simplest way, for the first stop of the
     /// order of work and for finding out what is wrong.
     pub simple: bool,
@@ -33,8 +37,8 @@ impl Server {
         } else {
             (u64::from(person) + device - LIVE) % 6
         };
-        let endpoint = |address: &SocketAddr| {
-            let (host, port) = (address.ip().to_string(), address.port());
+        let endpoint = |address: &(String, u16)| {
+            let (host, port) = address.clone();
             match way {
                 0 | 2 | 4 => Endpoint::Quic { host, port },
                 3 => Endpoint::WebSocket {
@@ -45,7 +49,7 @@ impl Server {
                 _ => Endpoint::WebSocket {
                     host,
                     port,
-                    tls: false,
+                    tls: self.signing_key.is_some(),
                 },
             }
         };
@@ -53,7 +57,9 @@ impl Server {
         let all = self.addresses.iter().cycle().skip(first);
         let mut endpoints = all.take(self.addresses.len()).map(endpoint);
         let own = endpoints.next().expect("a server has an address");
-        let mut config = Config::new(own, Token::dev(name), device);
+        let key = self.signing_key.as_ref();
+        let token = key.map_or_else(|| Token::dev(name), |key| key.token(name));
+        let mut config = Config::new(own, token, device);
         config.others = endpoints.collect();
         config.encoding = if way == 1 {
             Encoding::Json
@@ -89,7 +95,8 @@ mod tests {
     #[test]
     fn half_are_on_quic_half_on_websockets_and_a_part_speaks_json() {
         let server = Server {
-            addresses: vec![([127, 0, 0, 1], 7443).into()],
+            addresses: vec![("127.0.0.1".into(), 7443)],
+            signing_key: None,
             certificate: "cert.pem".into(),
             simple: false,
         };

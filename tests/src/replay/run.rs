@@ -123,6 +123,17 @@ impl Outcome {
 /// # Errors
 /// If it cannot be played at all. What is wrong with what was played stands in the [`Outcome`].
 pub async fn run(settings: &Settings) -> anyhow::Result<Outcome> {
+    run_on(settings, None).await
+}
+
+/// Like [`run`], but through `remote` if it is given. No node is started then.
+///
+/// # Errors
+/// The same, and if the settings ask for a remote server to be killed.
+pub async fn run_on(settings: &Settings, remote: Option<Server>) -> anyhow::Result<Outcome> {
+    if remote.is_some() && (settings.kills > 0 || settings.kill_every.is_some()) {
+        bail!("the replay can kill only the nodes that it has started");
+    }
     let (dataset, origin) = dataset::obtain(&settings.cache)?;
     if let Origin::Sample { why } = &origin {
         println!("the dataset cannot be had ({why}): a sample of the same shape is played");
@@ -135,7 +146,22 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Outcome> {
         .clone()
         .unwrap_or_else(|| folder.path().to_owned());
     std::fs::create_dir_all(&home).context("the folder of the replay")?;
-    let mut nodes = tokio::task::block_in_place(|| start(settings, &home))?;
+    let (mut nodes, server) = match remote {
+        Some(server) => (Vec::new(), server),
+        None => {
+            let nodes = tokio::task::block_in_place(|| start(settings, &home))?;
+            let addresses = nodes.iter().map(Node::address);
+            let server = Server {
+                addresses: addresses
+                    .map(|it| (it.ip().to_string(), it.port()))
+                    .collect(),
+                certificate: certificates(&nodes, &home)?,
+                signing_key: None,
+                simple: settings.simple,
+            };
+            (nodes, server)
+        }
+    };
     let stage = Arc::new(Stage::new(&plan));
     let script = Script::new(
         Arc::clone(&plan),
@@ -143,11 +169,6 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Outcome> {
         Arc::clone(&stage),
         settings.speed,
     );
-    let server = Server {
-        addresses: nodes.iter().map(Node::address).collect(),
-        certificate: certificates(&nodes, &home)?,
-        simple: settings.simple,
-    };
     let mut show = Show::begin(settings, script, server, &home).await?;
     let kills = show.play(&mut nodes, settings).await?;
     let played = stage.start().elapsed();

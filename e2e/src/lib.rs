@@ -1,1 +1,0 @@
-//! End-to-end scenarios on a real Kubernetes cluster.
