@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
 # Works with the running cluster. NODE is one of n1 to n4.
-#   ctl.sh exec COMMAND...       runs a command that can reach the cluster, with kubectl and helm in its PATH
-#   ctl.sh running               succeeds if the cluster runs
-#   ctl.sh load ARCHIVE...       imports OCI archives on every node
-#   ctl.sh power-off NODE        kills every process of a node and keeps its disk
-#   ctl.sh power-on NODE         starts the node again
-#   ctl.sh partition NODE        takes the network link of a node down
-#   ctl.sh heal NODE             brings the link up again
-#   ctl.sh stop-apiserver        kills the API server
-#   ctl.sh start-apiserver       starts it again
-#   ctl.sh audit-log             prints the write requests of the operator, one JSON object per line
-#   ctl.sh node NODE COMMAND...  runs a command in all namespaces of a node
+#   ctl.sh exec COMMAND...         runs a command that can reach the cluster, with kubectl and helm in its PATH
+#   ctl.sh running                 succeeds if the cluster runs
+#   ctl.sh load ARCHIVE...         imports OCI archives on every node
+#   ctl.sh kill-container NODE ID  sends SIGKILL to a container
+#   ctl.sh power-off NODE          kills every process of a node and keeps its disk
+#   ctl.sh power-on NODE           starts the node again
+#   ctl.sh partition NODE          takes the network link of a node down
+#   ctl.sh heal NODE               brings the link up again
+#   ctl.sh stop-apiserver          kills the API server
+#   ctl.sh start-apiserver         starts it again
+#   ctl.sh audit-log               prints the write requests of the operator, one JSON object per line
+#   ctl.sh node NODE COMMAND...    runs a command in all namespaces of a node
 set -euo pipefail
 # shellcheck source-path=SCRIPTDIR
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -22,7 +23,7 @@ command=$1
 shift
 alive net || die "no cluster runs in $RUN: start one with 'cargo xtask e2e --keep quick-start'"
 case $command in
-power-off | power-on | partition | heal | node)
+kill-container | power-off | power-on | partition | heal | node)
 	[[ ${1:-} == n[1-4] ]] || usage
 	node=$1 i=${1#n}
 	shift
@@ -32,6 +33,7 @@ case $command in
 exec) KUBECONFIG=$RUN/admin.conf KUBECACHEDIR=$RUN/cache exec nsenter "$(control_net)" "$@" ;;
 running) ;;
 load) load_images "$@" ;;
+kill-container) ctr --address "$RUN/nodes/$node/containerd.sock" --namespace k8s.io tasks kill --signal KILL "$1" ;;
 power-off) kill_node "$i" ;;
 power-on) alive "$node" || start_node "$i" ;;
 partition) in_control ip link set "v-$node" down ;;

@@ -93,6 +93,7 @@ start_apiserver() {
 		--authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction,OwnerReferencesPermissionEnforcement \
 		--kubelet-certificate-authority="$pki/ca.crt" --kubelet-preferred-address-types=InternalIP \
 		--kubelet-client-certificate="$pki/admin.crt" --kubelet-client-key="$pki/admin.key" \
+		--admission-control-config-file="$HERE/conf/admission.yaml" \
 		--audit-policy-file="$HERE/conf/audit-policy.yaml" --audit-log-path="$RUN/log/audit" \
 		--default-not-ready-toleration-seconds=30 --default-unreachable-toleration-seconds=30
 	wait_for 180 "the API server" k get --raw /readyz

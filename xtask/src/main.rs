@@ -1,11 +1,13 @@
-//! The commands of this repository: `cargo xtask test`, `cluster`, `replay`, `sim`, `histories`, `generate`.
+//! The commands of this repository: `cargo xtask test`, `cluster`, `replay`, `sim`, `histories`, `image`, `e2e`, `generate`.
 //!
 //! It uses no crate of the workspace, so that it is built in seconds also when nothing
 //! else compiles; what needs more is a program that it builds and runs.
 
 mod cluster;
+mod e2e;
 mod generate;
 mod histories;
+mod image;
 mod native;
 mod package;
 mod replay;
@@ -38,6 +40,10 @@ enum Command {
     Histories(histories::Arguments),
     /// Packages the workspace, installs chatd and chatctl from the packages and from git, and runs the tour.
     Package(package::Arguments),
+    /// Builds OCI image archives of chatd and the operator, without a container engine.
+    Image(image::Arguments),
+    /// Runs the end-to-end scenarios on a real Kubernetes cluster.
+    E2e(e2e::Arguments),
     /// Writes the files that are generated from code.
     Generate {
         /// Writes nothing: fails if a file is not what would be written.
@@ -54,6 +60,8 @@ fn main() -> ExitCode {
         Command::Sim(arguments) => sim::run(&arguments),
         Command::Histories(arguments) => histories::run(&arguments),
         Command::Package(arguments) => package::run(&arguments),
+        Command::Image(arguments) => image::run(&arguments),
+        Command::E2e(arguments) => e2e::run(&arguments),
         Command::Generate { check } => generate::run(check),
     };
     match result {

@@ -61,6 +61,16 @@ const NEEDS: &[Need] = &[
         arguments: &["--version"],
     },
     Need {
+        package: "openssl",
+        program: "openssl",
+        arguments: &["version"],
+    },
+    Need {
+        package: "shellcheck",
+        program: "shellcheck",
+        arguments: &["--version"],
+    },
+    Need {
         package: "golang-go",
         program: "go",
         arguments: &["version"],

@@ -4,6 +4,7 @@
 //! two kinds run side by side, each one job after the other, and the second gets what the first leaves
 //! of the processors. All jobs run, whatever has failed: one run shows everything.
 
+mod kubernetes;
 mod tally;
 
 use std::{
@@ -18,7 +19,10 @@ use std::{
 use anyhow::Context as _;
 use serde_json::Value;
 
-use crate::{native, root, steps::cargo};
+use crate::{
+    native, root,
+    steps::{answers, cargo},
+};
 use tally::Tally;
 
 /// Folders of the crates whose tests run on virtual time.
@@ -53,7 +57,21 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         None => tally
             .skip("licences and bans: cargo-deny cannot be installed (cargo install cargo-deny)"),
     }
-    jobs.extend(build_tests(&mut tally)?);
+    if answers("shellcheck", &["--version"]) {
+        jobs.push(shellcheck()?);
+    } else {
+        tally.skip("shell scripts: shellcheck is not installed");
+    }
+    let tests = build_tests(&mut tally)?;
+    let is_built = !tests.is_empty();
+    let chart_tools = kubernetes::chart_tools();
+    for mut job in tests {
+        job.command.envs(chart_tools.iter().cloned());
+        jobs.push(job);
+    }
+    if is_built {
+        jobs.extend(kubernetes::scenarios(&mut tally)?);
+    }
     println!("--- built after {:.0} s", start.elapsed().as_secs_f32());
     let (waiting, computing) = jobs.into_iter().partition(|job| job.has_timeouts);
     let tally = Mutex::new(tally);
@@ -92,6 +110,31 @@ fn deny(program: &Path) -> Job {
         command,
         has_timeouts: false,
     }
+}
+
+/// Lints `.ci/run` and every `*.sh` file outside build output and hidden folders.
+fn shellcheck() -> io::Result<Job> {
+    let mut command = giving_way("shellcheck".as_ref());
+    command.args(["--external-sources", ".ci/run"]);
+    let mut folders = vec![root().to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in folder.read_dir()? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if entry.file_type()?.is_dir() {
+                if name != "target" && !name.starts_with('.') {
+                    folders.push(entry.path());
+                }
+            } else if name.ends_with(".sh") {
+                command.arg(entry.path());
+            }
+        }
+    }
+    Ok(Job {
+        name: "shellcheck".to_owned(),
+        command,
+        has_timeouts: false,
+    })
 }
 
 fn giving_way(program: &Path) -> Command {

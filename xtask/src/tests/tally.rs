@@ -99,6 +99,16 @@ impl Reader {
             }
             self.skipped_here = 0;
         }
+        // The last line of `cargo xtask e2e`. Its SKIPPED lines have been counted above.
+        if let [passed, "passed,", failed, "failed,", _, "skipped"] =
+            line.split(' ').collect::<Vec<_>>()[..]
+            && let (Ok(passed), Ok(failed)) = (passed.parse::<u64>(), failed.parse::<u64>())
+        {
+            tally.passed += passed;
+            tally.failed += failed;
+            // Only the total of the whole run may have this form.
+            return false;
+        }
         if let Some(name) = line
             .strip_prefix("test ")
             .and_then(|l| l.strip_suffix(" ... FAILED"))
@@ -128,6 +138,17 @@ mod unit {
         assert_eq!(tally.failures, ["b"]);
         assert_eq!(tally.skips, ["c: no ptrace here"]);
         assert!(shown.contains(&"boom") && !shown.contains(&"---- c stdout ----"));
+    }
+
+    #[test]
+    fn scenarios_are_counted_like_tests() {
+        let output = "test a ... ok\ntest b ... FAILED\nSKIPPED: c: no nodes\n\
+            1 passed, 1 failed, 1 skipped\n";
+        let mut tally = Tally::default();
+        let shown = tally.count("scenarios", false, output);
+        assert_eq!(tally.line(), "1 passed, 1 failed, 1 skipped");
+        assert_eq!(tally.failures, ["b"]);
+        assert_eq!(shown.len(), 3);
     }
 
     #[test]

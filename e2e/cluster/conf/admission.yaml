@@ -1,0 +1,9 @@
+# Every namespace enforces the restricted Pod Security profile, including those that Helm creates.
+apiVersion: apiserver.config.k8s.io/v1
+kind: AdmissionConfiguration
+plugins:
+  - name: PodSecurity
+    configuration:
+      apiVersion: pod-security.admission.config.k8s.io/v1
+      kind: PodSecurityConfiguration
+      defaults: {enforce: restricted, warn: restricted}

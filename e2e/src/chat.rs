@@ -1,0 +1,183 @@
+//! A ChatCluster as its user sees it: the resource, its conditions and its pods.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+
+use crate::kube::{Kube, Pod, condition, eventually, text};
+
+#[derive(Clone)]
+pub(crate) struct Chat {
+    pub(crate) kube: Kube,
+    pub(crate) name: String,
+}
+
+impl Chat {
+    pub(crate) fn new(kube: &Kube, name: &str) -> Self {
+        Self {
+            kube: kube.clone(),
+            name: name.to_owned(),
+        }
+    }
+
+    fn resource(&self) -> String {
+        format!("chatcluster/{}", self.name)
+    }
+
+    /// Creates the resource or replaces its spec.
+    pub(crate) fn apply(&self, spec: &Value) -> Result<()> {
+        self.kube.apply(&json!({
+            "apiVersion": "chat.dev/v1alpha1",
+            "kind": "ChatCluster",
+            "metadata": {"name": self.name},
+            "spec": spec,
+        }))
+    }
+
+    /// Merges fields into the spec. Null removes a field.
+    pub(crate) fn patch(&self, spec: &Value) -> Result<()> {
+        self.kube.patch(&self.resource(), &json!({"spec": spec}))
+    }
+
+    /// Deletes the resource and waits until its pods are gone.
+    pub(crate) fn delete(&self) -> Result<()> {
+        self.kube.kubectl(&format!("delete {}", self.resource()))?;
+        eventually("the pods to be deleted", || {
+            ensure!(self.pods()?.is_empty(), "pods are left");
+            Ok(())
+        })
+    }
+
+    pub(crate) fn get(&self) -> Result<Value> {
+        self.kube.get(&self.resource())
+    }
+
+    /// The resource, if its status describes the current spec.
+    fn observed(&self) -> Result<Value> {
+        let resource = self.get()?;
+        ensure!(
+            resource["status"]["observedGeneration"] == resource["metadata"]["generation"],
+            "the operator has not observed the current spec"
+        );
+        Ok(resource)
+    }
+
+    pub(crate) fn pod_selector(&self) -> String {
+        let instance = format!("app.kubernetes.io/instance={}", self.name);
+        format!("{instance},app.kubernetes.io/component=node")
+    }
+
+    pub(crate) fn pods(&self) -> Result<Vec<Pod>> {
+        self.kube.pods(&self.pod_selector())
+    }
+
+    pub(crate) fn claims(&self) -> Result<Vec<Value>> {
+        let mut claims = self.kube.list("persistentvolumeclaims")?;
+        let prefix = format!("data-{}-", self.name);
+        claims.retain(|claim| text(&claim["metadata"]["name"]).starts_with(&prefix));
+        Ok(claims)
+    }
+
+    /// Fails unless the condition has this status now.
+    pub(crate) fn expect(&self, kind: &str, status: bool) -> Result<()> {
+        message(&self.observed()?, kind, status).map(drop)
+    }
+
+    /// Waits until a condition has this status and its message contains `words`, and prints it.
+    pub(crate) fn wait_for(&self, kind: &str, status: bool, words: &str) -> Result<()> {
+        let message = eventually(&format!("{kind} to be {status}"), || {
+            let message = message(&self.observed()?, kind, status)?;
+            ensure!(message.contains(words), "`{words}` is not in: {message}");
+            Ok(message)
+        })?;
+        println!("  {kind} is {status}: {message}");
+        Ok(())
+    }
+
+    /// The pods, if all of them are ready and the operator has nothing left to do.
+    fn healthy(&self) -> Result<Vec<Pod>> {
+        let resource = self.observed()?;
+        for kind in ["SpecValid", "Ready", "QuorumHealthy", "TLSReady"] {
+            message(&resource, kind, true)?;
+        }
+        for kind in ["Progressing", "Degraded", "UpgradeBlocked"] {
+            message(&resource, kind, false)?;
+        }
+        let progressing = condition(&resource, "Progressing");
+        ensure!(progressing["reason"] == "Complete", "{progressing}");
+        let pods = self.pods()?;
+        ensure!(
+            resource["spec"]["replicas"] == pods.len() && pods.iter().all(|pod| pod.ready),
+            "not all pods are ready: {pods:#?}"
+        );
+        Ok(pods)
+    }
+
+    pub(crate) fn wait_healthy(&self) -> Result<Vec<Pod>> {
+        eventually(&format!("{} to be healthy", self.name), || self.healthy())
+    }
+
+    /// Kills a pod and waits until it runs again.
+    pub(crate) fn kill_and_recover(&self, victim: &Pod) -> Result<()> {
+        self.kube.kill(victim)?;
+        eventually("the killed pod to recover", || {
+            let pods = self.healthy()?;
+            let is_old = |pod: &Pod| pod.container_id == victim.container_id;
+            ensure!(!pods.iter().any(is_old), "it has not restarted");
+            Ok(())
+        })
+    }
+
+    pub(crate) fn rollout_restart(&self) -> Result<()> {
+        let line = format!("rollout restart statefulset/{}", self.name);
+        self.kube.kubectl(&line).map(drop)
+    }
+
+    /// Fails if one of these pods has been deleted or its container has restarted.
+    pub(crate) fn expect_untouched(&self, before: &[Pod]) -> Result<()> {
+        let pods = self.pods()?;
+        for old in before {
+            let is_same = |pod: &Pod| pod.container_id == old.container_id && !pod.terminating;
+            ensure!(pods.iter().any(is_same), "{} was restarted", old.name);
+        }
+        Ok(())
+    }
+
+    /// Waits until all these pods have been replaced, one at a time and once each.
+    pub(crate) fn wait_rolled(&self, before: &[Pod]) -> Result<()> {
+        let is_old = |pod: &Pod| before.iter().any(|old| old.uid == pod.uid);
+        let mut replacements = BTreeSet::new();
+        // The inner error ends the wait at once.
+        eventually("the rolling restart", || {
+            let pods = self.pods()?;
+            let new = pods.iter().filter(|pod| !is_old(pod));
+            replacements.extend(new.map(|pod| pod.uid.clone()));
+            let is_up = |pod: &&Pod| pod.ready || (is_old(pod) && !pod.terminating);
+            if pods.iter().filter(is_up).count() + 1 < before.len() {
+                return Ok(Err(anyhow::anyhow!("two pods are down at once: {pods:#?}")));
+            }
+            ensure!(!pods.iter().any(is_old), "old pods are left");
+            self.healthy()?;
+            Ok(Ok(()))
+        })??;
+        ensure!(
+            replacements.len() == before.len(),
+            "{} pods were created to replace {}",
+            replacements.len(),
+            before.len()
+        );
+        Ok(())
+    }
+}
+
+/// The message of a condition, if the condition has this status.
+fn message(resource: &Value, kind: &str, status: bool) -> Result<String> {
+    let condition = condition(resource, kind);
+    let wanted = if status { "True" } else { "False" };
+    ensure!(
+        condition["status"] == wanted,
+        "{kind} is not {wanted}: {condition}"
+    );
+    Ok(text(&condition["message"]).to_owned())
+}

@@ -1,0 +1,77 @@
+//! The list of scenarios, in the order in which they run.
+
+mod bad_input;
+mod faults;
+mod figures;
+mod lifecycle;
+mod quick_start;
+mod replay;
+mod rolls;
+
+use std::fmt;
+
+use anyhow::{Result, ensure};
+
+use crate::harness::Harness;
+
+pub(crate) struct Scenario {
+    pub(crate) name: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) run: fn(&mut Harness) -> Result<()>,
+}
+
+const fn scenario(
+    name: &'static str,
+    run: fn(&mut Harness) -> Result<()>,
+    summary: &'static str,
+) -> Scenario {
+    Scenario { name, summary, run }
+}
+
+/// The quick start comes first, because it installs the operator on an empty cluster.
+#[rustfmt::skip]
+pub(crate) const ALL: &[Scenario] = &[
+    scenario("quick-start", quick_start::run, "The commands of the README work as written."),
+    scenario("quiet", figures::quiet, "Counts the operator's API writes in a minute without changes."),
+    scenario("validation", bad_input::validation, "Every CEL rule rejects its case, and every example is accepted."),
+    scenario("missing-references", bad_input::missing_references, "A condition names a missing Secret or storage class."),
+    scenario("small-volume", bad_input::small_volume, "A volume below the minimum is refused."),
+    scenario("bad-setting", rolls::bad_setting, "A bad setting is a condition and restarts no pod."),
+    scenario("bad-image", rolls::bad_image, "A bad image stops at the first pod and reverts with the spec."),
+    scenario("rollout-restart", rolls::rollout_restart, "kubectl rollout restart replaces one pod at a time."),
+    scenario("pending-pod", rolls::pending_pod, "A roll waits while one pod is Pending."),
+    scenario("operator-killed", rolls::operator_killed, "A second operator finishes the roll of a killed one."),
+    scenario("operator-upgrade", rolls::operator_upgrade, "An operator with another default image restarts no pod."),
+    scenario("killed-pod", faults::killed_pod, "A pod is killed with SIGKILL."),
+    scenario("drain", faults::drain, "kubectl drain evicts one pod, and the budget protects the others."),
+    scenario("power-cut", faults::power_cut, "A node loses power and comes back."),
+    scenario("partition", faults::partition, "A node is partitioned from the network."),
+    scenario("apiserver-outage", faults::apiserver_outage, "The API server is down for a minute."),
+    scenario("volume-growth", lifecycle::volume_growth, "A larger storage size expands every claim."),
+    scenario("two-clusters", lifecycle::two_clusters, "A single-pod cluster runs beside another in one namespace."),
+    scenario("deleted-objects", bad_input::deleted_objects, "A deleted Service, Secret or StatefulSet is restored."),
+    scenario("delete-and-adopt", lifecycle::delete_and_adopt, "A new resource adopts the volumes, keys and CA of a deleted one."),
+    scenario("certificate-rotation", lifecycle::certificate_rotation, "Certificates are renewed without dropping a connection."),
+    scenario("roll-under-load", figures::roll_under_load, "Measures the longest wait of 1,000 clients in a roll."),
+    scenario("replay", replay::run, "Real conversations are replayed while pods are rolled and killed."),
+    scenario("operator-memory", figures::operator_memory, "Measures the operator's memory with 200 ChatClusters."),
+];
+
+/// The error of a scenario that cannot run here.
+#[derive(Debug)]
+pub(crate) struct Skip(String);
+
+impl fmt::Display for Skip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Skips the scenario on any cluster but the local one.
+fn needs_local(harness: &Harness, because: &str) -> Result<()> {
+    ensure!(
+        harness.kube.is_local(),
+        Skip(format!("it needs the local cluster, because it {because}"))
+    );
+    Ok(())
+}

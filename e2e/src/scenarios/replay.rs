@@ -1,0 +1,97 @@
+//! Replays the real conversations through the Service while pods are killed and rolled.
+
+use std::{
+    fs::File,
+    io::{BufRead as _, BufReader},
+    process::{ChildStdout, Stdio},
+    sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel},
+    thread,
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use chat_tests::{dataset, node::workspace};
+use serde_json::json;
+
+use super::Skip;
+use crate::{chat::Chat, harness::Harness};
+
+pub(super) fn run(harness: &mut Harness) -> Result<()> {
+    let dataset = dataset::download(&workspace().join(".cache"));
+    let dataset = dataset.map_err(|why| anyhow!(Skip(format!("there is no dataset: {why}"))))?;
+    let dataset = File::open(dataset)?;
+    // The replay compresses months into minutes, and all its clients share one address.
+    let chat = harness.cluster(&json!({
+        "replicas": 3,
+        "storage": {"size": "10Gi"},
+        "settings": {
+            "limits.sends_per_second": 1_000_000,
+            "limits.sends_burst": 1_000_000,
+            "limits.new_inboxes_per_hour": 1_000_000_000,
+            "edge.connects_per_second": 10_000,
+            "edge.connects_burst": 10_000,
+            "edge.handshakes_per_address": 4_096,
+        },
+    }))?;
+    let clients = harness.clients(&chat)?;
+    let mut arguments = format!("replay --dataset-bytes={}", dataset.metadata()?.len());
+    if let Some(count) = harness.conversations {
+        arguments = format!("{arguments} --conversations={count}");
+    }
+    let mut replay = clients.exec("--stdin", &arguments);
+    let mut replay = replay.stdin(dataset).stdout(Stdio::piped()).spawn()?;
+    let stdout = replay.stdout.take().context("kubectl has no output")?;
+    let (playing, is_playing) = sync_channel(1);
+    let printer = thread::spawn(move || follow(stdout, playing));
+    let disrupted = disrupt(&chat, &is_playing);
+    if disrupted.is_err() {
+        replay.kill()?;
+    }
+    let status = replay.wait()?;
+    drop(printer.join());
+    let (kills, rolls) = disrupted?;
+    ensure!(status.success(), "the replay has failed");
+    println!("  {kills} kills and {rolls} rolling restarts began during the replay");
+    ensure!(
+        rolls > 0,
+        "the replay ended before the first rolling restart"
+    );
+    clients.finish().map(drop)
+}
+
+/// Prints the output of the replay. Sends on `playing` when the replay first reports progress,
+/// and drops it when the replay begins to compare.
+fn follow(stdout: ChildStdout, playing: SyncSender<()>) {
+    let (mut playing, mut reports) = (Some(playing), 0_u32);
+    for line in BufReader::new(stdout).lines().map_while(Result::ok) {
+        if line.contains("messages settled") {
+            if let (0, Some(playing)) = (reports, &playing) {
+                playing.send(()).unwrap_or_default();
+            }
+            reports += 1;
+            if !reports.is_multiple_of(6) {
+                continue;
+            }
+        } else if line.starts_with("comparing") {
+            playing = None;
+        }
+        println!("  {line}");
+    }
+}
+
+/// Alternates between killing a pod and rolling all of them for as long as the replay plays.
+fn disrupt(chat: &Chat, is_playing: &Receiver<()>) -> Result<(usize, usize)> {
+    let (mut kills, mut rolls) = (0, 0);
+    let started = is_playing.recv().is_ok();
+    while started && is_playing.try_recv() == Err(TryRecvError::Empty) {
+        let pods = chat.pods()?;
+        if kills == rolls {
+            chat.kill_and_recover(&pods[kills % pods.len()])?;
+            kills += 1;
+        } else {
+            chat.rollout_restart()?;
+            chat.wait_rolled(&pods)?;
+            rolls += 1;
+        }
+    }
+    Ok((kills, rolls))
+}

@@ -1,0 +1,193 @@
+//! `cargo xtask image`: builds OCI image archives without a container engine.
+
+mod oci;
+mod rootfs;
+
+use std::{
+    fs::{self, File},
+    io::BufWriter,
+    path::PathBuf,
+    process::{Command, ExitCode},
+};
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{
+    root,
+    steps::{cargo, step, target},
+};
+
+/// Each image has a name and programs, of which the first is the entrypoint.
+const PRODUCT: &[(&str, &[&str])] = &[
+    ("chatd", &["chatd", "chatctl"]),
+    ("chat-operator", &["chat-operator"]),
+];
+
+/// How images are built and named.
+#[derive(clap::Args)]
+pub(crate) struct Options {
+    /// The Cargo profile. `dev` reuses the binaries of the test build.
+    #[arg(long, default_value = "dist")]
+    profile: String,
+    /// The prefix of the image names, which are PREFIX/chatd and PREFIX/chat-operator.
+    #[arg(long, value_name = "PREFIX", default_value = "localhost", value_parser = repository)]
+    pub(crate) repository: String,
+    /// The tag of the images.
+    #[arg(long, default_value = env!("CARGO_PKG_VERSION"), value_parser = tag)]
+    pub(crate) tag: String,
+    /// Uses the binaries as they are in the target directory.
+    #[arg(long)]
+    no_build: bool,
+}
+
+/// The arguments of `cargo xtask image`.
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    options: Options,
+    /// Also writes the images chat-e2e and chatd-crash, which `cargo xtask e2e --kubeconfig` needs.
+    #[arg(long)]
+    e2e: bool,
+}
+
+pub(crate) fn run(Arguments { options, e2e }: &Arguments) -> Result<ExitCode> {
+    options.build(if *e2e { &["--bin=chat-e2e"] } else { &[] })?;
+    options.write_product()?;
+    if *e2e {
+        options.write_test_images()?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Options {
+    /// Where Cargo puts a program of this profile.
+    pub(crate) fn program(&self, name: &str) -> PathBuf {
+        let folder = if self.is_dev() {
+            "debug"
+        } else {
+            &self.profile
+        };
+        target().join(folder).join(name)
+    }
+
+    fn is_dev(&self) -> bool {
+        self.profile == "dev"
+    }
+
+    /// Builds the programs of the product and further Cargo targets.
+    pub(crate) fn build(&self, targets: &[&str]) -> Result<()> {
+        if self.no_build {
+            return Ok(());
+        }
+        let mut build = cargo(&["build", "--locked", "--workspace", "--profile"]);
+        let programs = PRODUCT.iter().flat_map(|(_, programs)| *programs);
+        build
+            .arg(&self.profile)
+            .args(programs.map(|program| format!("--bin={program}")))
+            .args(targets);
+        ensure!(step("build", &mut build)?, "the build failed");
+        Ok(())
+    }
+
+    /// Writes the images of chatd and the operator, and returns the paths of the archives.
+    pub(crate) fn write_product(&self) -> Result<Vec<PathBuf>> {
+        let write = |(name, programs): &(&str, &[&str])| {
+            let programs: Vec<_> = programs.iter().map(|name| self.program(name)).collect();
+            self.write(&self.repository, name, &self.tag, &programs)
+        };
+        PRODUCT.iter().map(write).collect()
+    }
+
+    /// Writes the image of the test clients and a chatd image that crashes.
+    pub(crate) fn write_test_images(&self) -> Result<Vec<PathBuf>> {
+        let (clients, crash) = (self.program("chat-e2e"), compile("crash.c", "chatd")?);
+        Ok(vec![
+            self.write(&self.repository, "chat-e2e", &self.tag, &[clients])?,
+            self.write(&self.repository, "chatd-crash", &self.tag, &[crash])?,
+        ])
+    }
+
+    /// Writes the sandbox image under the name that e2e/cluster/conf/containerd.toml expects.
+    pub(crate) fn write_pause(&self) -> Result<PathBuf> {
+        self.write("localhost", "pause", "1", &[compile("pause.c", "pause")?])
+    }
+
+    fn write(&self, prefix: &str, name: &str, tag: &str, programs: &[PathBuf]) -> Result<PathBuf> {
+        ensure!(
+            cfg!(target_os = "linux"),
+            "images hold the programs of this machine, so they need Linux: use the Dockerfile instead"
+        );
+        let entrypoint = programs[0].file_name().unwrap_or_default().display();
+        let image = oci::Image {
+            repository: format!("{prefix}/{name}"),
+            tag: tag.to_owned(),
+            entrypoint: format!("/usr/bin/{entrypoint}"),
+            files: rootfs::collect(programs)?,
+        };
+        let path = output_dir()?.join(format!("{name}.tar"));
+        // Development images are large and stay on this machine, so compression only costs time.
+        let digest = File::create(&path)
+            .and_then(|file| image.write(!self.is_dev(), BufWriter::new(file)))
+            .with_context(|| format!("cannot write {}", path.display()))?;
+        println!(
+            "{}: {}:{tag}, {:.1} MiB, {digest}",
+            path.strip_prefix(root()).unwrap_or(&path).display(),
+            image.repository,
+            fs::metadata(&path)?.len() as f64 / f64::from(1 << 20),
+        );
+        Ok(path)
+    }
+}
+
+fn output_dir() -> Result<PathBuf> {
+    let folder = target().join("images");
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    Ok(folder)
+}
+
+/// Compiles a C file of e2e/images.
+fn compile(source: &str, name: &str) -> Result<PathBuf> {
+    let program = target().join("e2e-programs").join(name);
+    fs::create_dir_all(program.with_file_name(""))?;
+    let status = Command::new("cc")
+        .args(["-Os", "-Wall", "-o"])
+        .args([&program, &root().join("e2e/images").join(source)])
+        .status()
+        .context("cannot run cc: install gcc")?;
+    ensure!(status.success(), "cannot compile {source}");
+    Ok(program)
+}
+
+fn repository(text: &str) -> Result<String, &'static str> {
+    let text = text.trim_end_matches('/');
+    let allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "._-:".contains(c);
+    let valid = |part: &str| part.starts_with(char::is_alphanumeric) && part.chars().all(allowed);
+    let has_tag = text.split_once('/').is_some_and(|it| it.1.contains(':'));
+    (text.split('/').all(valid) && !has_tag)
+        .then(|| text.to_owned())
+        .ok_or("write HOST[:PORT][/PATH] in lower case, without a scheme or a tag")
+}
+
+fn tag(text: &str) -> Result<String, &'static str> {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
+    ((1..=128).contains(&text.len()) && text.chars().all(allowed) && !text.starts_with(['.', '-']))
+        .then(|| text.to_owned())
+        .ok_or("a tag has 1 to 128 letters, digits, '_', '.' or '-', and starts with neither '.' nor '-'")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_no_container_runtime_accepts_are_refused() {
+        assert_eq!(repository("host:5000/team/").unwrap(), "host:5000/team");
+        for bad in ["", "https://host", "host/Team", "host/team:1", "a b"] {
+            assert!(repository(bad).is_err(), "{bad}");
+        }
+        assert!(tag("0.1.0-rc_1").is_ok());
+        for bad in ["", ".1", "1+2", "a:b"] {
+            assert!(tag(bad).is_err(), "{bad}");
+        }
+    }
+}
