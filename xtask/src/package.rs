@@ -14,12 +14,14 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use flate2::read::GzDecoder;
+use sha2::{Digest as _, Sha256};
 
 use crate::{
     root,
     steps::{cargo, step, target},
 };
 
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAMS: [&str; 2] = ["chatd", "chatctl"];
 /// The workspace crates that the programs depend on.
 const LIBRARIES: [&str; 7] = [
@@ -60,7 +62,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     }
     for name in PROGRAMS {
         let mut install = install(arguments, &home);
-        install.arg("--path").arg(unpack(name, &sources)?);
+        let source = unpack(name, &sources)?;
+        locks_own_libraries(&source)?;
+        install.arg("--path").arg(source);
         // A package does not carry the workspace's profiles.
         install.arg("--config=profile.release.overflow-checks=true");
         must_pass(
@@ -108,14 +112,32 @@ fn must_pass(name: &str, command: &mut Command) -> Result<()> {
     Ok(())
 }
 
+fn package_path(name: &str) -> PathBuf {
+    shared_target().join(format!("package/{name}-{VERSION}.crate"))
+}
+
 /// Unpacks the package of a crate below `sources`, and returns its directory.
 fn unpack(name: &str, sources: &Path) -> Result<PathBuf> {
-    let package = format!("{name}-{}", env!("CARGO_PKG_VERSION"));
-    let path = shared_target().join(format!("package/{package}.crate"));
+    let path = package_path(name);
     let file = File::open(&path).with_context(|| format!("cannot open {}", path.display()))?;
     fs::create_dir_all(sources)?;
     tar::Archive::new(GzDecoder::new(file))
         .unpack(sources)
         .with_context(|| format!("cannot unpack {}", path.display()))?;
-    Ok(sources.join(package))
+    Ok(sources.join(format!("{name}-{VERSION}")))
+}
+
+/// Fails if a package's lock file selects a published crate that only shares a library's name.
+fn locks_own_libraries(source: &Path) -> Result<()> {
+    let lock = fs::read_to_string(source.join("Cargo.lock"))?;
+    for name in LIBRARIES {
+        let checksum = format!("{:x}", Sha256::digest(fs::read(package_path(name))?));
+        let is_used = lock.contains(&format!("name = \"{name}\""));
+        ensure!(
+            !is_used || lock.contains(&checksum),
+            "{} depends on another {name} than this workspace's: require its exact version in Cargo.toml",
+            source.display()
+        );
+    }
+    Ok(())
 }
