@@ -89,6 +89,11 @@ impl Clients {
     }
 }
 
+/// The `edge` settings for a crowd of clients that all have the address of one pod.
+pub(crate) fn edge_settings_for_one_address() -> Value {
+    json!({"connects_per_second": 10_000, "connects_burst": 10_000, "handshakes_per_address": 4_096})
+}
+
 fn pod(name: &str, image: &str, arguments: &str, service: &str) -> Value {
     json!({
         "apiVersion": "v1",

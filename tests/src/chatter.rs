@@ -11,11 +11,14 @@ use chat_client::{
     Backoff, Client, Config, Content, Endpoint, Incoming, SendError, Start, Target, Token,
     frame::{self, content::Kind, event::What},
 };
-use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use futures_util::{
+    StreamExt as _, TryStreamExt as _,
+    stream::{self, FuturesUnordered},
+};
 use tokio::{
     sync::watch,
     task::JoinHandle,
-    time::{Instant, MissedTickBehavior, interval, timeout},
+    time::{Instant, MissedTickBehavior, interval_at, timeout},
 };
 
 use crate::{
@@ -29,6 +32,8 @@ const PEOPLE: u32 = 12;
 const PACE: Duration = Duration::from_millis(50);
 /// … unless so much of it has no answer yet.
 const UNANSWERED: usize = 8;
+/// Devices that connect at once.
+const CONNECT_AT_ONCE: usize = 32;
 /// Whoever waits longer, waits for ever.
 const WITHIN: Duration = Duration::from_secs(120);
 
@@ -132,14 +137,17 @@ impl Chatter {
             heard: Vec::new(),
             stop: watch::Sender::new(false),
         };
-        for person in 0..people {
-            let config = chatter.participants.device(person, 1);
-            let (client, events) = Client::connect(config).await?;
+        let clients = stream::iter(0..people)
+            .map(|person| Client::connect(chatter.participants.device(person, 1)))
+            .buffered(CONNECT_AT_ONCE);
+        let clients: Vec<_> = clients.try_collect().await?;
+        for (person, (client, events)) in (0..).zip(clients) {
             let (heard, hears) = watch::channel(0);
             let life = Life {
                 person,
                 partner: chatter.participants.name(person ^ 1),
                 pace: chatter.participants.pace,
+                first_send: Instant::now() + chatter.participants.pace * person / people,
                 client,
                 said: Arc::clone(&chatter.said),
                 heard,
@@ -192,11 +200,17 @@ impl Chatter {
     pub async fn finish(self) -> Result<()> {
         self.stop.send_replace(true);
         let mut views = Vec::new();
-        for (person, life) in (0..).zip(self.lives) {
-            let mut own = life.await??;
-            let other = newcomer(self.participants.device(person, 2), person).await?;
-            own.head = other.head;
-            views.extend([own, other]);
+        let participants = &self.participants;
+        let mut devices = stream::iter((0..).zip(self.lives))
+            .map(|(person, life)| async move {
+                let mut own = life.await??;
+                let other = newcomer(participants.device(person, 2), person).await?;
+                own.head = other.head;
+                anyhow::Ok([own, other])
+            })
+            .buffered(CONNECT_AT_ONCE);
+        while let Some(both) = devices.try_next().await? {
+            views.extend(both);
         }
         let said = std::mem::take(&mut *lock(&self.said));
         ensure!(said.refusals.is_empty(), "refused: {:#?}", said.refusals);
@@ -226,6 +240,8 @@ struct Life {
     person: u32,
     partner: String,
     pace: Duration,
+    /// People take turns, so that the load is even.
+    first_send: Instant,
     client: Client,
     said: Arc<Mutex<Said>>,
     heard: watch::Sender<u32>,
@@ -241,7 +257,7 @@ impl Life {
         mut events: chat_client::Events,
         stop: watch::Receiver<bool>,
     ) -> Result<View> {
-        let mut pace = interval(self.pace);
+        let mut pace = interval_at(self.first_send, self.pace);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut unanswered = FuturesUnordered::new();
         let mut until = None;

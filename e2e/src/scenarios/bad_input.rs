@@ -102,12 +102,12 @@ pub(super) fn small_volume(harness: &mut Harness) -> Result<()> {
         let rejection = chat.apply(&spec).err().context("100Mi was accepted")?;
         println!("  {rejection}");
         ensure!(
-            rejection.to_string().contains("256Mi"),
+            rejection.to_string().contains("512Mi"),
             "it names no minimum"
         );
 
         // The minimum that the rejection names must work.
-        spec["storage"]["size"] = "256Mi".into();
+        spec["storage"]["size"] = "512Mi".into();
         chat.apply(&spec)?;
         chat.wait_healthy()?;
         harness.clients(&chat)?.finish().map(drop)

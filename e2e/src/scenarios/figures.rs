@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::needs_local;
 use crate::{
-    clients::Clients,
+    clients::{Clients, edge_settings_for_one_address},
     harness::{Harness, three_pods},
     kube::{output, text},
 };
@@ -37,12 +37,7 @@ pub(super) fn quiet(harness: &mut Harness) -> Result<()> {
 
 pub(super) fn roll_under_load(harness: &mut Harness) -> Result<()> {
     let mut spec = three_pods();
-    // All clients share the address of one pod, which the limits per address do not expect.
-    spec["settings"] = json!({
-        "edge.connects_per_second": 10_000,
-        "edge.connects_burst": 10_000,
-        "edge.handshakes_per_address": 4_096,
-    });
+    spec["settings"] = json!({"edge": edge_settings_for_one_address()});
     let chat = harness.cluster(&spec)?;
     let image = harness.images.reference("chat-e2e");
     let clients = Clients::start(&chat, &image, 1_000, Duration::from_secs(3))?;

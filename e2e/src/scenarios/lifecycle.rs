@@ -12,7 +12,8 @@ use crate::{
     kube::{consistently, eventually, text},
 };
 
-const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(120);
+/// The shortest lifetime that the CRD accepts.
+const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(180);
 
 pub(super) fn volume_growth(harness: &mut Harness) -> Result<()> {
     let chat = harness.shared()?;
@@ -68,7 +69,6 @@ pub(super) fn delete_and_adopt(harness: &mut Harness) -> Result<()> {
 
         let mut smaller = spec.clone();
         smaller["replicas"] = 1.into();
-        smaller["shards"] = json!({});
         chat.apply(&smaller)?;
         chat.wait_for("SpecValid", false, "replicas")?;
         ensure!(chat.pods()?.is_empty(), "a pod started on the old volumes");

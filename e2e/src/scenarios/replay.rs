@@ -13,23 +13,23 @@ use chat_tests::{dataset, node::workspace};
 use serde_json::json;
 
 use super::Skip;
-use crate::{chat::Chat, harness::Harness};
+use crate::{chat::Chat, clients::edge_settings_for_one_address, harness::Harness};
 
 pub(super) fn run(harness: &mut Harness) -> Result<()> {
     let dataset = dataset::download(&workspace().join(".cache"));
     let dataset = dataset.map_err(|why| anyhow!(Skip(format!("there is no dataset: {why}"))))?;
     let dataset = File::open(dataset)?;
-    // The replay compresses months into minutes, and all its clients share one address.
+    // The replay compresses months into minutes, so people exceed the usual rate limits.
     let chat = harness.cluster(&json!({
         "replicas": 3,
         "storage": {"size": "10Gi"},
         "settings": {
-            "limits.sends_per_second": 1_000_000,
-            "limits.sends_burst": 1_000_000,
-            "limits.new_inboxes_per_hour": 1_000_000_000,
-            "edge.connects_per_second": 10_000,
-            "edge.connects_burst": 10_000,
-            "edge.handshakes_per_address": 4_096,
+            "limits": {
+                "sends_per_second": 1_000_000,
+                "sends_burst": 1_000_000,
+                "new_inboxes_per_hour": 1_000_000_000,
+            },
+            "edge": edge_settings_for_one_address(),
         },
     }))?;
     let clients = harness.clients(&chat)?;

@@ -30,7 +30,7 @@ pub(super) fn pending_pod(harness: &mut Harness) -> Result<()> {
         kube.kubectl(&format!("cordon {}", pending.node))?;
         kube.kubectl(&format!("delete pod {}", pending.name))?;
         chat.wait_for("Degraded", true, &pending.name)?;
-        chat.patch(&json!({"settings": {"limits.history_page": 150}}))?;
+        chat.patch(&json!({"settings": {"limits": {"history_page": 150}}}))?;
         chat.wait_for("UpgradeBlocked", true, &pending.name)?;
         consistently(OBSERVATION, || chat.expect_untouched(others))?;
         chat.expect("Ready", true)?;
@@ -49,12 +49,12 @@ pub(super) fn pending_pod(harness: &mut Harness) -> Result<()> {
 pub(super) fn bad_setting(harness: &mut Harness) -> Result<()> {
     harness.with_clients(|_, chat, clients| {
         let pods = chat.pods()?;
-        for (key, value) in [("limits.in_flight", 0), ("limits.no_such_setting", 1)] {
-            chat.patch(&json!({"settings": {key: value}}))?;
+        for (key, value) in [("in_flight", 0), ("no_such_setting", 1)] {
+            chat.patch(&json!({"settings": {"limits": {key: value}}}))?;
             chat.wait_for("SpecValid", false, key)?;
             chat.expect("Ready", true)?;
             clients.progress()?;
-            chat.patch(&json!({"settings": {key: null}}))?;
+            chat.patch(&json!({"settings": {"limits": {key: null}}}))?;
             chat.wait_healthy()?;
         }
         chat.expect_untouched(&pods)
