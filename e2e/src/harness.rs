@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     chat::Chat,
     clients::Clients,
+    images::Images,
     kube::{Kube, TIMEOUT, condition, eventually, text},
     operator::{self, Operator},
 };
@@ -15,32 +16,6 @@ use crate::{
 /// Marks the namespaces that this program has created and may delete.
 const OWNED: &str = "e2e.chat.dev/owned";
 const CRD: &str = "customresourcedefinition/chatclusters.chat.dev";
-
-/// The names of the images under test.
-#[derive(Clone, clap::Args)]
-pub(crate) struct Images {
-    /// The prefix of the image names.
-    #[arg(long = "repository", default_value = "localhost")]
-    prefix: String,
-    /// The tag of the images.
-    #[arg(long, default_value = env!("CARGO_PKG_VERSION"))]
-    pub(crate) tag: String,
-}
-
-impl Images {
-    pub(crate) fn repository(&self, name: &str) -> String {
-        format!("{}/{name}", self.prefix)
-    }
-
-    pub(crate) fn reference(&self, name: &str) -> String {
-        format!("{}:{}", self.repository(name), self.tag)
-    }
-
-    /// Whether the charts name these images by default.
-    pub(crate) fn are_default(&self) -> bool {
-        self.prefix == "localhost" && self.tag == env!("CARGO_PKG_VERSION")
-    }
-}
 
 pub(crate) struct Harness {
     pub(crate) kube: Kube,

@@ -6,6 +6,7 @@
 mod chat;
 mod clients;
 mod harness;
+mod images;
 mod kube;
 mod load;
 mod operator;

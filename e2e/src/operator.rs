@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    harness::Images,
+    images::Images,
     kube::{Kube, Pod, eventually, text},
 };
 

@@ -5,7 +5,8 @@ use std::{path::PathBuf, process::ExitCode, time::Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use crate::{
-    harness::{Harness, Images},
+    harness::Harness,
+    images::Images,
     kube::Kube,
     scenarios::{ALL, Skip},
 };
