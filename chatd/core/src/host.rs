@@ -27,6 +27,7 @@ mod handover;
 mod incoming;
 mod interface;
 mod leader;
+mod leaderless;
 mod lookup;
 mod memory;
 mod neighbours;

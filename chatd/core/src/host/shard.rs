@@ -13,6 +13,7 @@ use super::{
     copy::ShardCopy,
     interface::{Effect, HostSettings, ShardStatus},
     leader::{Leader, Leading},
+    leaderless::Leaderless,
     people::People,
     shared::Shared,
     trail::Footprint,
@@ -55,6 +56,7 @@ pub(super) struct Shard<S: ShardStore> {
     settings_heard: Option<Settings>,
     /// What other replicas have said, at most [`MAX_HEARD`]: Raft says again what is dropped.
     heard: VecDeque<PeerMessage>,
+    leaderless: Leaderless,
 }
 
 impl<S: ShardStore> Shard<S> {
@@ -67,6 +69,7 @@ impl<S: ShardStore> Shard<S> {
             early: VecDeque::new(),
             settings_heard: None,
             heard: VecDeque::new(),
+            leaderless: Leaderless::default(),
         }
     }
 
@@ -116,7 +119,15 @@ impl<S: ShardStore> Shard<S> {
                 .delivery
                 .drain(|session, message| shared.tell(session, message));
         }
+        self.leaderless = self.leaderless_at(shared.now);
         more
+    }
+
+    fn leaderless_at(&self, now: Now) -> Leaderless {
+        let replica = &self.copy.replica;
+        let follows = !replica.is_leader() && replica.leader().is_some();
+        let is_served = replica.has_caught_up() && (follows || self.serves());
+        self.leaderless.observe(is_served, now.mono_ms)
     }
 
     fn try_advance(&mut self, shared: &mut Shared) -> Result<bool, Unreadable> {
@@ -588,6 +599,7 @@ impl<S: ShardStore> Shard<S> {
             replica: replica.id(),
             serves: self.serves(),
             led_by: self.led_by(),
+            leaderless_ms: self.leaderless_at(now).for_ms(now.mono_ms),
             lag_bytes: lags.iter().map(in_bytes).collect(),
             lags,
             elections: counts.elections,

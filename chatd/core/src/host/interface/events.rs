@@ -74,7 +74,7 @@ pub enum ToHost {
     DiskFull(bool),
     /// Memory is short: the largest memtables are flushed.
     MemoryShort,
-    /// Whether others are to lead, if they can: this node has another clock than they, or does not reach one that they
-    /// reach.
+    /// Whether other nodes should lead if they can: this node is drained, has a wrong clock, or is
+    /// partially partitioned.
     BetterNotLead(bool),
 }

@@ -46,6 +46,9 @@ pub struct ShardStatus {
     pub serves: bool,
     /// Who leads it, as far as is known here.
     pub led_by: Option<NodeId>,
+    /// For how long the shard has had no serving leader, in ms; 0 while it has one. `None` until
+    /// this replica has first been caught up under a serving leader.
+    pub leaderless_ms: Option<u64>,
     /// Entries that each other copy is not known to have, if it is led here.
     pub lags: Vec<(NodeId, u64)>,
     /// Bytes of those entries, as far as the log still has them.

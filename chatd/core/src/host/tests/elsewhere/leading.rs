@@ -21,6 +21,45 @@ fn a_leader_that_cannot_write_or_ends_gives_its_place_to_another_one() {
     }
 }
 
+#[test]
+fn a_drained_node_declines_leadership_until_it_is_undrained() {
+    const TIMEOUT_NOW: u8 = 7;
+    let mut leads = OneOfThree::leads();
+    leads.host.step(leads.now, ToHost::BetterNotLead(true));
+    // The other replica never takes over, so the transfer is repeated for as long as the drain lasts.
+    for _ in 0..2 {
+        leads.told.clear();
+        leads.run(3_000);
+        assert!(leads.told.contains(&TIMEOUT_NOW));
+    }
+    leads.host.step(leads.now, ToHost::BetterNotLead(false));
+    leads.run(2_000);
+    leads.told.clear();
+    leads.run(5_000);
+    assert!(!leads.told.contains(&TIMEOUT_NOW));
+    assert!(leads.host.status()[0].serves);
+}
+
+#[test]
+fn the_time_without_a_leader_counts_from_its_loss_and_is_unknown_after_a_start() {
+    let mut leads = OneOfThree::leads();
+    assert_eq!(leads.host.status()[0].leaderless_ms, Some(0));
+    leads.is_cut_off = true;
+    while leads.host.status()[0].serves {
+        leads.run(10);
+    }
+    leads.run(700);
+    assert_eq!(leads.host.status()[0].leaderless_ms, Some(700));
+
+    let store = MemoryStore::with_voters(&[1, 2, 3].map(ReplicaId));
+    let added = leads
+        .host
+        .add_shard(ShardId(1), ReplicaId(1), store, leads.now);
+    added.unwrap();
+    leads.run(100);
+    assert_eq!(leads.host.status()[1].leaderless_ms, None);
+}
+
 /// Others may have written more by then, under another leader.
 #[test]
 fn a_leader_that_is_cut_off_answers_no_read() {
