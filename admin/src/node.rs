@@ -66,7 +66,7 @@ pub struct ShardReport {
     /// The ID of the node that leads the shard, if it is known.
     pub led_by: Option<String>,
     /// For how long the shard has had no serving leader, in milliseconds. It is 0 while it has
-    /// one, and null if it has had none since the node started.
+    /// one, and null until the replica has first been caught up under a serving leader.
     pub leaderless_ms: Option<u64>,
     /// On the leader, the number of log entries that each follower lacks, by node ID.
     pub lags: BTreeMap<String, u64>,

@@ -5,6 +5,13 @@
 //! loopback it demands a bearer token. With a certificate it speaks TLS.
 
 pub(crate) mod audit;
+mod can_stop;
+pub(crate) mod drain;
+mod error;
+pub(crate) mod gauges;
 mod overview;
 pub(crate) mod port;
+mod readiness;
 pub(crate) mod routes;
+pub(crate) mod state;
+pub(crate) mod tokens;

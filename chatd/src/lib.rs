@@ -20,4 +20,5 @@ pub mod settings;
 mod shards;
 mod watch;
 
+pub use metrics::reference as metrics_reference;
 pub use overload::watch::{anonymous_bytes, return_freed_memory};

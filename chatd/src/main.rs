@@ -27,6 +27,10 @@ fn main() -> ExitCode {
         drop(std::io::stdout().write_all(settings::reference().as_bytes()));
         return ExitCode::SUCCESS;
     }
+    if flags.print_metrics {
+        drop(std::io::stdout().write_all(chatd::metrics_reference().as_bytes()));
+        return ExitCode::SUCCESS;
+    }
     let environment = std::env::vars_os()
         .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
     let sources = flags.sources(environment);

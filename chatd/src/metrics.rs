@@ -4,6 +4,7 @@
 //! Known limit: labels come from fixed sets (transports, close reasons, shard
 //! threads, shards, nodes), never from clients: the number of series is bounded.
 
+mod catalog;
 pub(crate) mod replication;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -11,12 +12,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use prometheus_client::{
     encoding::{EncodeLabelSet, EncodeMetric, MetricEncoder, NoLabelSet},
     metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge},
-    registry::{Registry, Unit},
 };
+
+use self::catalog::{Catalog, LabelNames};
 
 /// Everything that is counted.
 pub struct Metrics {
-    registry: Registry,
+    catalog: Catalog,
     /// SEND received by a shard's proposer → its event written to a receiver's socket.
     pub delivery_seconds: Histogram,
     /// SENDs that were answered SENT, duplicates not counted.
@@ -87,6 +89,24 @@ pub struct Metrics {
     pub clock_ahead_ms: Gauge<i64, AtomicI64>,
     /// Bytes that wait for clients.
     pub outbound_bytes: Gauge<i64, AtomicI64>,
+    /// The version of chatd.
+    pub build_info: Family<Version, Gauge>,
+    /// Whether `/readyz` passes. This and the following gauges are set at each scrape.
+    pub ready: Gauge,
+    /// Whether `/readyz?clients` passes.
+    pub serving: Gauge,
+    /// Whether the node drains or shuts down.
+    pub draining: Gauge,
+    /// The free space of the data volume.
+    pub disk_free_bytes: Gauge,
+    /// The size of the data volume.
+    pub disk_total_bytes: Gauge,
+    /// The memory that overload protection counts.
+    pub memory_used_bytes: Gauge,
+    /// The memory budget of overload protection.
+    pub memory_limit_bytes: Gauge,
+    /// When each certificate in use expires.
+    pub certificate_expiry: Family<CertificateRole, Gauge>,
 }
 
 /// A shard thread.
@@ -126,6 +146,50 @@ pub struct Reason {
     pub reason: &'static str,
 }
 
+/// The version of chatd.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct Version {
+    /// As `chatd --version` prints it.
+    pub version: &'static str,
+}
+
+/// The port that a certificate is for.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct CertificateRole {
+    /// `client`, `peer` or `admin`.
+    pub certificate: &'static str,
+}
+
+impl LabelNames for Thread {
+    const LABELS: &'static [&'static str] = &["thread"];
+}
+
+impl LabelNames for Peer {
+    const LABELS: &'static [&'static str] = &["node"];
+}
+
+impl LabelNames for Transport {
+    const LABELS: &'static [&'static str] = &["transport"];
+}
+
+impl LabelNames for Closed {
+    const LABELS: &'static [&'static str] = &["transport", "reason"];
+}
+
+impl LabelNames for Reason {
+    const LABELS: &'static [&'static str] = &["reason"];
+}
+
+impl LabelNames for Version {
+    const LABELS: &'static [&'static str] = &["version"];
+}
+
+impl LabelNames for CertificateRole {
+    const LABELS: &'static [&'static str] = &["certificate"];
+}
+
+impl LabelNames for Histogram {}
+
 /// Upper bounds in seconds, from 100 µs to 10 s in steps of 1, 2, 5.
 const SECONDS: &[f64] = &[
     0.0001, 0.0002, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0,
@@ -157,7 +221,7 @@ impl Metrics {
     #[must_use]
     pub fn new() -> Self {
         let mut metrics = Self {
-            registry: Registry::with_prefix("chatd"),
+            catalog: Catalog::new(),
             delivery_seconds: Histogram::new(SECONDS),
             messages_acknowledged: Counter::default(),
             messages_delivered: Counter::default(),
@@ -193,10 +257,25 @@ impl Metrics {
             newcomers: Gauge::default(),
             clock_ahead_ms: Gauge::default(),
             outbound_bytes: Gauge::default(),
+            build_info: Family::default(),
+            ready: Gauge::default(),
+            serving: Gauge::default(),
+            draining: Gauge::default(),
+            disk_free_bytes: Gauge::default(),
+            disk_total_bytes: Gauge::default(),
+            memory_used_bytes: Gauge::default(),
+            memory_limit_bytes: Gauge::default(),
+            certificate_expiry: Family::default(),
         };
         metrics.register_messages();
         metrics.register_node();
         metrics.register_edge();
+        metrics.register_process();
+        let version = env!("CARGO_PKG_VERSION");
+        metrics
+            .build_info
+            .get_or_create(&Version { version })
+            .set(1);
         metrics
     }
 
@@ -204,183 +283,216 @@ impl Metrics {
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &self.registry)
+        prometheus_client::encoding::text::encode(&mut text, &self.catalog.registry)
             .expect("a String takes what is written");
         text
     }
 
     fn register_messages(&mut self) {
-        let registry = &mut self.registry;
-        registry.register_with_unit(
-            "delivery",
-            "From the time in a message's number to its event written to a receiver's socket",
-            Unit::Seconds,
-            self.delivery_seconds.clone(),
-        );
-        registry.register(
+        let catalog = &mut self.catalog;
+        catalog.add("delivery_seconds", "Time from the timestamp in a message's ID until its event is written to a recipient's socket", &self.delivery_seconds);
+        catalog.add(
             "messages_acknowledged",
-            "SENDs answered SENT, without duplicates",
-            self.messages_acknowledged.clone(),
+            "SEND requests answered with SENT, excluding duplicates",
+            &self.messages_acknowledged,
         );
-        registry.register(
+        catalog.add(
             "messages_delivered",
             "Events acknowledged by devices",
-            self.messages_delivered.clone(),
+            &self.messages_delivered,
         );
-        registry.register(
+        catalog.add(
             "duplicates_suppressed",
-            "Requests that came again and got their first answer",
-            self.duplicates_suppressed.clone(),
+            "Retried requests that received their original response",
+            &self.duplicates_suppressed,
         );
-        registry.register(
-            "messages_lost",
-            "Messages that the audit or another shard found missing, or that an inbox had no number for",
-            self.messages_lost.clone(),
-        );
-        registry.register(
+        catalog.add("messages_lost", "Messages that the background scrub or another shard found missing, or that an inbox had no sequence number left for", &self.messages_lost);
+        catalog.add(
             "sequence_gap",
-            "Inbox sequence numbers that the audit found missing",
-            self.sequence_gaps.clone(),
+            "Inbox sequence numbers that the background scrub found missing",
+            &self.sequence_gaps,
         );
-        registry.register(
+        catalog.add(
             "audit_blocks",
-            "Events the audit read",
-            self.audit_blocks.clone(),
+            "Events read by the background scrub",
+            &self.audit_blocks,
         );
-        registry.register(
+        catalog.add(
             "audit_inboxes",
-            "Inboxes the audit read",
-            self.audit_inboxes.clone(),
+            "Inboxes read by the background scrub",
+            &self.audit_inboxes,
         );
-        registry.register(
+        catalog.add(
             "audit_rounds",
-            "Times that the audit went through all shards that are led here",
-            self.audit_rounds.clone(),
+            "Completed passes of the background scrub over the shards that this node leads",
+            &self.audit_rounds,
         );
     }
 
     fn register_node(&mut self) {
-        let registry = &mut self.registry;
-        registry.register(
+        let catalog = &mut self.catalog;
+        catalog.add(
             "inbox_lag_ms",
-            "Age of the oldest event that a connected device has not got, in ms",
-            self.inbox_lag_ms.clone(),
+            "Age of the oldest event that a connected device has not received, in milliseconds",
+            &self.inbox_lag_ms,
         );
-        registry.register(
+        catalog.add(
             "outbox_entries",
-            "Entries in outboxes that their destination has not confirmed",
-            self.outbox_entries.clone(),
+            "Outbox entries that their destination shard has not confirmed",
+            &self.outbox_entries,
         );
-        registry.register(
+        catalog.add(
             "outbox_oldest_ms",
-            "Age of the oldest entry in outboxes, in ms",
-            self.outbox_oldest_ms.clone(),
+            "Age of the oldest unconfirmed outbox entry, in milliseconds",
+            &self.outbox_oldest_ms,
         );
-        registry.register_collector(Box::new(self.replication.clone()));
-        registry.register(
+        catalog.add(
             "snapshots_installed",
-            "Times that a replica here took over its leader's segments",
-            self.snapshots_installed.clone(),
+            "Snapshots that local replicas installed from their leader",
+            &self.snapshots_installed,
         );
-        registry.register(
+        catalog.add(
             "snapshot_sent_bytes",
-            "Bytes of segments sent to followers too far behind for the log",
-            self.snapshot_sent_bytes.clone(),
+            "Snapshot bytes sent to followers that were too far behind for the WAL",
+            &self.snapshot_sent_bytes,
         );
-        registry.register(
+        catalog.add(
             "shard_queue_full",
-            "Requests that found the queue of a shard thread full",
-            self.shard_queue_full.clone(),
+            "Requests that found a shard thread's queue full",
+            &self.shard_queue_full,
         );
-        registry.register(
+        catalog.add(
             "cold_reads",
-            "Reads for which a reader thread read from the disk first",
-            self.cold_reads.clone(),
+            "Reads that waited for a reader thread to load data from disk",
+            &self.cold_reads,
         );
-        registry.register(
+        catalog.add(
             "cold_reads_again",
-            "Reads that a shard thread had to wait for although a reader thread had read them",
-            self.cold_reads_again.clone(),
+            "Reads that blocked a shard thread because the loaded data had been evicted again",
+            &self.cold_reads_again,
         );
-        registry.register_with_unit(
-            "log_sync",
-            "One fdatasync of the log",
-            Unit::Seconds,
-            self.log_sync_seconds.clone(),
+        catalog.add(
+            "log_sync_seconds",
+            "Duration of one fdatasync of the WAL",
+            &self.log_sync_seconds,
         );
-        registry.register(
+        catalog.add(
             "log_batch_bytes",
-            "Bytes of one write of the log",
-            self.log_batch_bytes.clone(),
+            "Bytes in one write to the WAL",
+            &self.log_batch_bytes,
         );
-        registry.register(
+        catalog.add(
             "log_batch_entries",
-            "Log entries in one write of the log",
-            self.log_batch_entries.clone(),
+            "Log entries in one write to the WAL",
+            &self.log_batch_entries,
         );
+        self.replication.register(catalog);
     }
 
     fn register_edge(&mut self) {
-        let registry = &mut self.registry;
-        registry.register("connections", "Connections now", self.connections.clone());
-        registry.register(
+        let catalog = &mut self.catalog;
+        catalog.add("connections", "Open client connections", &self.connections);
+        catalog.add(
             "connections_opened",
-            "Connections accepted",
-            self.connections_opened.clone(),
+            "Accepted client connections",
+            &self.connections_opened,
         );
-        registry.register(
+        catalog.add(
             "connections_closed",
-            "Connections ended, by reason",
-            self.connections_closed.clone(),
+            "Closed client connections, by reason",
+            &self.connections_closed,
         );
-        registry.register(
+        catalog.add(
             "connections_refused",
-            "Connections not admitted, by the bound that was reached",
-            self.connections_refused.clone(),
+            "Refused connections, by the limit that was reached",
+            &self.connections_refused,
         );
-        registry.register("logins", "Tokens checked, by result", self.logins.clone());
-        registry.register(
+        catalog.add("logins", "Client token checks, by result", &self.logins);
+        catalog.add(
             "frames_received",
-            "Frames from clients",
-            self.frames_received.clone(),
+            "Frames received from clients",
+            &self.frames_received,
         );
-        registry.register(
+        catalog.add(
             "peer_frames_sent",
-            "Frames to another node",
-            self.peer_frames_sent.clone(),
+            "Frames sent to a peer",
+            &self.peer_frames_sent,
         );
-        registry.register(
+        catalog.add(
             "peer_bytes_sent",
-            "Bytes to another node, before TLS",
-            self.peer_bytes_sent.clone(),
+            "Bytes sent to a peer, before TLS",
+            &self.peer_bytes_sent,
         );
-        registry.register("frames_sent", "Frames to clients", self.frames_sent.clone());
-        registry.register(
-            "clock_ahead_ms",
-            "How far the clock of this node is ahead of those of the others",
-            self.clock_ahead_ms.clone(),
-        );
-        registry.register(
+        catalog.add("frames_sent", "Frames sent to clients", &self.frames_sent);
+        catalog.add("clock_ahead_ms", "Offset of this node's clock from its peers' clocks, in milliseconds; positive if it is ahead", &self.clock_ahead_ms);
+        catalog.add(
             "newcomers",
-            "Connections that have not shown a valid token yet",
-            self.newcomers.clone(),
+            "Connections that have not authenticated yet",
+            &self.newcomers,
         );
-        registry.register(
+        catalog.add(
             "outbound_bytes",
-            "Bytes that wait for clients to take them",
-            self.outbound_bytes.clone(),
+            "Bytes queued for clients",
+            &self.outbound_bytes,
         );
-        registry.register(
+        catalog.add(
             "descriptors_exhausted",
-            "Opens of the daemon's own files that found no descriptor left, since the start",
-            self.descriptors_exhausted.clone(),
+            "File opens that failed for lack of file descriptors since the process started",
+            &self.descriptors_exhausted,
         );
-        registry.register(
+        catalog.add(
             "task_panics",
-            "Panics that ended one task, as that of a connection",
-            self.task_panics.clone(),
+            "Panics that terminated a single task, such as a connection",
+            &self.task_panics,
         );
     }
+
+    fn register_process(&mut self) {
+        let catalog = &mut self.catalog;
+        catalog.add(
+            "build_info",
+            "Always 1, with the version of chatd as a label",
+            &self.build_info,
+        );
+        catalog.add("ready", "1 if /readyz passes, otherwise 0", &self.ready);
+        catalog.add(
+            "serving",
+            "1 if /readyz?clients passes, otherwise 0",
+            &self.serving,
+        );
+        catalog.add(
+            "draining",
+            "1 during a drain or a graceful shutdown, otherwise 0",
+            &self.draining,
+        );
+        catalog.add(
+            "disk_free_bytes",
+            "Space available to chatd on the file system of the data directory",
+            &self.disk_free_bytes,
+        );
+        catalog.add(
+            "disk_total_bytes",
+            "Size of the file system of the data directory",
+            &self.disk_total_bytes,
+        );
+        catalog.add(
+            "memory_used_bytes",
+            "Resident anonymous memory of the process, which excludes mapped segments",
+            &self.memory_used_bytes,
+        );
+        catalog.add("memory_limit_bytes", "Memory budget of overload protection: edge.memory_bytes, or three quarters of the cgroup limit or machine memory", &self.memory_limit_bytes);
+        catalog.add(
+            "certificate_expiry_timestamp_seconds",
+            "Unix time at which the client, peer or admin certificate in use expires",
+            &self.certificate_expiry,
+        );
+    }
+}
+
+/// The page `docs/metrics.md`.
+#[must_use]
+pub fn reference() -> String {
+    Metrics::new().catalog.page()
 }
 
 /// A histogram without a lock: deliveries are observed on every worker at once.
@@ -459,6 +571,24 @@ impl EncodeMetric for Histogram {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reference_page_is_current_and_lists_families_without_samples() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/metrics.md");
+        let committed = std::fs::read_to_string(path).unwrap_or_default();
+        assert!(committed == reference(), "run: cargo xtask generate");
+        let text = Metrics::new().encode();
+        assert!(!text.contains("chatd_logins"));
+        assert!(committed.contains("| `chatd_logins_total` | counter | `reason` |"));
+        for line in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")) {
+            let (name, kind) = line.split_once(' ').unwrap();
+            let suffix = if kind == "counter" { "_total" } else { "" };
+            assert!(
+                committed.contains(&format!("| `{name}{suffix}` | {kind} |")),
+                "{name}"
+            );
+        }
+    }
 
     #[test]
     fn every_metric_is_written_with_its_name_and_a_histogram_counts_upwards() {

@@ -21,7 +21,7 @@ mod standing;
 mod survey;
 
 pub(crate) use certificate::{Certificates, Files};
-pub(crate) use copies::{ShardCopy, copies};
+pub(crate) use copies::copies;
 pub(crate) use door::Door;
 pub(crate) use founding::{found, set_certificates};
 pub(crate) use link::Links;

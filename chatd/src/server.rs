@@ -6,6 +6,7 @@
 //! A write that failed ends it at once, with 1; a panic that is not of one connection ends
 //! it where it stands (`last_words`).
 
+mod admin_port;
 mod announcement;
 pub mod check;
 mod cluster;
@@ -16,14 +17,13 @@ mod process;
 mod volume;
 
 use std::{
-    fs,
     net::SocketAddr,
-    path::Path,
     sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, bail};
+use chat_admin::{LastPanic, ShardReport};
 use chat_core::session::{Apps, SessionSettings};
 use logstore::segment::MapLimits;
 use tokio_rustls::TlsAcceptor;
@@ -36,8 +36,10 @@ use self::{
 };
 use crate::{
     admin::{
-        audit, port,
-        routes::{self, Access, Admin, LastPanic},
+        audit,
+        drain::Drain,
+        port,
+        state::{Admin, Parts},
     },
     descriptors::{self, Needs},
     edge::{
@@ -58,7 +60,7 @@ use crate::{
     metrics::Metrics,
     overload,
     settings::Settings,
-    shards::{Join, ShardReport, Shards},
+    shards::{Join, Shards},
     watch::{self, Watch},
 };
 
@@ -70,13 +72,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const READY_STEP: Duration = Duration::from_millis(200);
 /// Segment files that a flush and a sweep have open at once.
 const FLUSH_FILES: u64 = 32;
-/// Bytes of an admin token at least.
-const TOKEN_BYTES: usize = 16;
 
 /// A node that runs.
 struct Node {
     admin: Arc<Admin>,
-    admission: Arc<Admission>,
     sessions: Arc<Sessions>,
     shards: Shards,
     listeners: Vec<Listeners>,
@@ -159,7 +158,6 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
             listeners::bind_error(settings.admin.listen, "TCP", "admin.listen", error)
         })?;
     let admin_address = admin_listener.local_addr()?;
-    let access = admin_access(settings)?;
 
     let metrics = Arc::new(Metrics::new());
     let sessions = Arc::new(Sessions::new(data.node, bounds(settings)));
@@ -169,22 +167,19 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         caps(settings, connections),
         Arc::clone(&metrics),
     ));
-    let admin = Arc::new(Admin::new(
-        Arc::clone(&watch),
-        words.last().map(last_panic),
-        Arc::clone(&sessions),
-        Arc::clone(&admission),
-        Arc::clone(&authenticator),
-        Arc::clone(&metrics),
-        access,
-    ));
-    let port = port::serve(
-        admin_listener,
-        admin_tls(settings, &watch)?,
-        routes::router(Arc::clone(&admin)),
-        Arc::clone(&metrics),
-    );
-    tokio::spawn(watch.task("admin port", port));
+    let drain_timeout = Duration::from_millis(settings.drain_timeout_ms());
+    let admin = Arc::new(Admin::new(Parts {
+        node: format!("{:016x}", data.node.0),
+        watch: Arc::clone(&watch),
+        last_panic: words.last().map(last_panic),
+        sessions: Arc::clone(&sessions),
+        admission: Arc::clone(&admission),
+        authenticator: Arc::clone(&authenticator),
+        metrics: Arc::clone(&metrics),
+        drain: Drain::new(Arc::clone(&sessions), Arc::clone(&admission), drain_timeout),
+        gauges: admin_port::gauge_sources(settings, certificate.clone())?,
+    }));
+    admin_port::serve(settings, admin_listener, &admin)?;
     tracing::info!(address = %admin_address, "the admin port answers; the log is read next");
     let entered = cluster::enter(settings, &data, &watch).await?;
     let Some(bound) = when_named(entered.as_ref(), &admin, stop, (bound, bind)).await? else {
@@ -223,7 +218,6 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     tokio::spawn(audit::walk(shards.clone(), metrics, pace));
     Ok(Some(Node {
         admin,
-        admission,
         sessions,
         shards,
         listeners,
@@ -357,47 +351,6 @@ fn certificate(settings: &Settings, data: &Folder) -> Result<Option<Arc<Certific
     };
     let certificate = Certificate::load(files).context("tls.certificate and tls.key")?;
     Ok(Some(Arc::new(certificate)))
-}
-
-fn admin_access(settings: &Settings) -> Result<Access> {
-    Ok(Access {
-        token: admin_token(settings.admin.token_file.as_deref())?,
-        hosts: settings.admin.hosts.clone(),
-        has_tls: settings.admin.certificate.is_some(),
-    })
-}
-
-/// TLS of the admin port, with a certificate that follows its files.
-fn admin_tls(settings: &Settings, watch: &Arc<Watch>) -> Result<Option<TlsAcceptor>> {
-    let admin = &settings.admin;
-    let Some((certificate, key)) = admin.certificate.clone().zip(admin.key.clone()) else {
-        if !admin.listen.ip().is_loopback() {
-            tracing::warn!(
-                "the admin token can be read on its way from other machines: set admin.certificate and admin.key"
-            );
-        }
-        return Ok(None);
-    };
-    let certificate = Certificate::load(Files { certificate, key });
-    let certificate = Arc::new(certificate.context("admin.certificate and admin.key")?);
-    let tls = TlsAcceptor::from(certificate.tcp()?);
-    tokio::spawn(watch.task("admin certificate", certificate.follow()));
-    Ok(Some(tls))
-}
-
-/// The bearer token of the admin port.
-fn admin_token(file: Option<&Path>) -> Result<Option<String>> {
-    let Some(path) = file else { return Ok(None) };
-    let text = descriptors::retry(|| fs::read_to_string(path))
-        .with_context(|| format!("admin.token_file {} cannot be read", path.display()))?;
-    let token = text.lines().next().unwrap_or_default().trim().to_owned();
-    if token.len() < TOKEN_BYTES {
-        bail!(
-            "the first line of admin.token_file {} must hold a token of at least {TOKEN_BYTES} bytes",
-            path.display()
-        );
-    }
-    Ok(Some(token))
 }
 
 fn authenticator(
@@ -536,8 +489,7 @@ async fn follow_recovery(admin: Arc<Admin>, words: Arc<LastWords>) {
 
 /// Ends what clients see of the node.
 async fn close(settings: &Settings, node: &Node, failed: bool) {
-    node.admin.drain();
-    node.admission.drain();
+    node.admin.parts.drain.begin_shutdown();
     for listeners in &node.listeners {
         listeners.stop_accepting();
     }

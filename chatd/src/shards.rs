@@ -11,12 +11,13 @@ use std::{
     io::BufWriter,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     thread::JoinHandle,
 };
 
+use chat_admin::{DownShard, Registry, SegmentList};
 use chat_core::{
     host::{Counters, ToHost},
     message::{ToSession, ToShard},
@@ -51,20 +52,21 @@ mod registry;
 mod segments;
 mod shared;
 mod solo;
+mod standby;
 mod status;
 mod summary;
 mod thread;
 mod wake;
 
-pub(crate) use segments::InSegments;
 pub(crate) use shared::StartError;
-pub(crate) use status::{DownShard, NodeStatus, ShardReport};
+pub(crate) use status::NodeStatus;
 pub(crate) use summary::{ReplicaSummary, Summary};
 
 use commit::LogThread;
 use flusher::FlushThread;
 use load::Load;
 use shared::{Shared, ToThread, shard_thread};
+use standby::Standby;
 use thread::Thread;
 use wake::Sleepers;
 
@@ -235,12 +237,34 @@ impl Shards {
         self.shared.metrics.clock_ahead_ms.set(ahead_ms);
     }
 
-    /// Whether others are to lead, if they can.
+    /// Whether others are to lead, if they can, because of this node's clock or network.
     pub fn better_not_lead(&self, better_not: bool) {
+        self.change_standby(|standby| standby.unfit = better_not);
+    }
+
+    /// Starts or ends a drain of leaderships. After it ends, they return to the preferred leader.
+    pub(crate) fn set_drained(&self, drained: bool) {
+        self.change_standby(|standby| standby.drained = drained);
+    }
+
+    /// From now on, other nodes that ask learn that this one shuts down.
+    pub(crate) fn announce_shutdown(&self) {
+        self.standby().stopping = true;
+    }
+
+    fn change_standby(&self, change: impl FnOnce(&mut Standby)) {
+        // The lock is held while the threads are told, so that an older state never arrives last.
+        let mut standby = self.standby();
+        change(&mut standby);
         for thread in 0..self.threads() {
-            // Where there is no place it is said again in a second.
-            self.tell_thread(thread, ToHost::BetterNotLead(better_not));
+            // If the queue is full, the peer heartbeat repeats this within a second.
+            self.tell_thread(thread, ToHost::BetterNotLead(standby.declines_leadership()));
         }
+    }
+
+    fn standby(&self) -> MutexGuard<'_, Standby> {
+        let standby = self.shared.standby.lock();
+        standby.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The process of another node is gone: what it led needs another leader at once.
@@ -318,7 +342,7 @@ impl Shards {
 
     /// What other nodes are told of a status.
     pub(crate) fn summary(&self, status: &NodeStatus) -> Summary {
-        Summary::new(status, &self.shared.metrics)
+        Summary::new(status, &self.shared.metrics, self.standby().is_leaving())
     }
 
     /// What the copy of a shard here has in segments. Waits for the shard's thread: call it off the
@@ -326,7 +350,7 @@ impl Shards {
     ///
     /// # Errors
     /// Why that is not known, for people.
-    pub fn in_segments(&self, shard: ShardId) -> Result<InSegments, String> {
+    pub fn in_segments(&self, shard: ShardId) -> Result<SegmentList, String> {
         let down = self.shared.down();
         if let Some(down) = down.iter().find(|down| down.shard == shard.0) {
             return Err(format!("it is down there: {}", down.reason));
@@ -344,7 +368,7 @@ impl Shards {
     ///
     /// # Errors
     /// Why they are not known, for people.
-    pub fn registry(&self) -> Result<serde_json::Value, String> {
+    pub fn registry(&self) -> Result<Registry, String> {
         let thread = self.shared.thread_of(SYSTEM);
         let told = self.shared.ask(thread, ToThread::Registry);
         told.ok_or("the thread of shard 0 does not answer in time: try again")?
@@ -426,6 +450,7 @@ impl Parts {
             failure_told: Notify::new(),
             down: Mutex::new(down.collect()),
             watch,
+            standby: Mutex::default(),
             load: Load::new(
                 node.workers.len(),
                 node.log.stats().next_lsn.saturating_sub(2),

@@ -7,20 +7,36 @@ use anyhow::{Context as _, bail};
 use crate::{root, steps::cargo};
 
 /// A file and the command whose output it is.
-const GENERATED: &[(&str, &[&str])] = &[(
-    "docs/configuration.md",
-    &[
-        "run",
-        "--quiet",
-        "--locked",
-        "--package",
-        "chatd",
-        "--bin",
-        "chatd",
-        "--",
-        "--print-configuration",
-    ],
-)];
+const GENERATED: &[(&str, &[&str])] = &[
+    (
+        "docs/configuration.md",
+        &[
+            "run",
+            "--quiet",
+            "--locked",
+            "--package",
+            "chatd",
+            "--bin",
+            "chatd",
+            "--",
+            "--print-configuration",
+        ],
+    ),
+    (
+        "docs/metrics.md",
+        &[
+            "run",
+            "--quiet",
+            "--locked",
+            "--package",
+            "chatd",
+            "--bin",
+            "chatd",
+            "--",
+            "--print-metrics",
+        ],
+    ),
+];
 
 pub(crate) fn run(check: bool) -> anyhow::Result<ExitCode> {
     let mut drifted = false;

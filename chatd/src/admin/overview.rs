@@ -3,122 +3,101 @@
 //! Known limit: the nodes do not answer at one moment, so a follower may seem ahead of its leader. Lags are
 //! all the leader's.
 
-use serde::Serialize;
+use chat_admin::{Health, RaftGroup, Replica, ReplicaState as State};
+use chat_core::{command::PlacedReplica, placement::map::ShardMap};
 
-use crate::{peer::Survey, shards::ReplicaSummary};
+use crate::{
+    peer::{Record, Survey},
+    shards::ReplicaSummary,
+};
 
 /// A follower that lacks so many entries does not keep up: under load some dozens are on their way.
 const BEHIND_ENTRIES: u64 = 1_000;
 
-/// Of a shard; of a cluster, that of its worst shard, and degraded at best while a link is cut.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Health {
-    /// A leader, and all others follow it.
-    Healthy,
-    /// It has a leader, and survives fewer failures than it should.
-    Degraded,
-    /// No node that has answered knows a leader.
-    Unavailable,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum State {
-    Leader,
-    Follower,
-    /// It catches up, or does not keep up.
-    Behind,
-    /// It knows no leader, or an earlier one.
-    Leaderless,
-    /// Its node runs without it.
-    Down,
-    /// Its node has not answered.
-    Unreachable,
-}
-
-/// The Raft group of a shard.
-#[derive(Debug, Serialize)]
-pub(super) struct Group {
-    shard: u16,
-    pub(super) health: Health,
-    pub(super) leader: Option<String>,
-    term: Option<u64>,
-    committed: Option<u64>,
-    /// The first is where the plan wants the leader.
-    replicas: Vec<Replica>,
-}
-
-#[derive(Debug, Serialize)]
-struct Replica {
-    node: String,
-    state: State,
-    applied: Option<u64>,
-    /// Of the leader's log; known only if the leader has answered.
-    lag_entries: Option<u64>,
-    lag_bytes: Option<u64>,
-}
-
-impl Group {
-    /// A shard that was placed on these nodes.
-    pub(super) fn new(shard: u16, placed: &[String], survey: &Survey) -> Self {
-        let summary = |node: &String| survey.get(node)?.as_ref().ok();
-        let at = |node: &String| summary(node)?.replicas.get(&shard);
-        let told = || placed.iter().filter_map(at);
-        // A candidate whose disk hangs is in a term of which nobody else has heard.
-        let is_followed = |led: &&ReplicaSummary| {
-            let same = told().filter(|it| (it.term, &it.leader) == (led.term, &led.leader));
-            led.leader.is_some() && 2 * same.count() > placed.len()
-        };
-        let followed = told().find(is_followed).map(|replica| replica.term);
-        let term = followed.or_else(|| told().map(|replica| replica.term).max());
-        let current = told().filter(|replica| Some(replica.term) == term);
-        // Followers remember a leader for a while that has stepped down: its own word counts.
-        let agrees = |node: &&String| {
-            summary(node).is_none() || at(node).is_some_and(|it| it.leader.as_ref() == Some(*node))
-        };
-        let leader = current.filter_map(|it| it.leader.as_ref()).find(agrees);
-        let replica = |node: &String| {
-            let lag = leader.and_then(at).and_then(|it| it.lags.get(node));
-            let is_behind = |it: &ReplicaSummary| {
-                !it.caught_up || lag.is_some_and(|lag| lag.0 >= BEHIND_ENTRIES)
-            };
-            let state = match at(node) {
-                None if summary(node).is_none() => State::Unreachable,
-                None => State::Down,
-                Some(_) if leader == Some(node) => State::Leader,
-                Some(it) if leader.is_none() || it.leader.as_ref() != leader => State::Leaderless,
-                Some(it) if is_behind(it) => State::Behind,
-                Some(_) => State::Follower,
-            };
-            Replica {
-                node: node.clone(),
-                state,
-                applied: at(node).map(|it| it.applied),
-                lag_entries: lag.map(|lag| lag.0),
-                lag_bytes: lag.map(|lag| lag.1),
-            }
-        };
-        let replicas: Vec<_> = placed.iter().map(replica).collect();
-        let is_well = |it: &Replica| matches!(it.state, State::Leader | State::Follower);
-        Self {
-            shard,
-            health: match leader {
-                None => Health::Unavailable,
-                Some(_) if replicas.iter().all(is_well) => Health::Healthy,
-                Some(_) => Health::Degraded,
-            },
-            leader: leader.cloned(),
-            term,
-            committed: told().map(|replica| replica.committed).max(),
-            replicas,
+/// The Raft group of every shard. Without a record, the node `own` is standalone.
+pub(super) fn groups(
+    record: Option<&Record>,
+    own: &str,
+    map: &ShardMap,
+    survey: &Survey,
+) -> Vec<RaftGroup> {
+    let placement: Vec<Vec<String>> = match record {
+        Some(record) => {
+            let id = |replica: &PlacedReplica| format!("{:016x}", replica.node);
+            let placed = record.founding().into_iter();
+            placed
+                .map(|voters| voters.iter().map(id).collect())
+                .collect()
         }
+        None => vec![vec![own.to_owned()]; map.len_with_system()],
+    };
+    let shards = (0..).zip(&placement);
+    shards
+        .map(|(shard, nodes)| group(shard, nodes, survey))
+        .collect()
+}
+
+/// The Raft group of a shard that is placed on these nodes.
+pub(super) fn group(shard: u16, placed: &[String], survey: &Survey) -> RaftGroup {
+    let summary = |node: &String| survey.get(node)?.as_ref().ok();
+    let at = |node: &String| summary(node)?.replicas.get(&shard);
+    let told = || placed.iter().filter_map(at);
+    // A candidate whose disk hangs is in a term of which nobody else has heard.
+    let is_followed = |led: &&ReplicaSummary| {
+        let same = told().filter(|it| (it.term, &it.leader) == (led.term, &led.leader));
+        led.leader.is_some() && 2 * same.count() > placed.len()
+    };
+    let followed = told().find(is_followed).map(|replica| replica.term);
+    let term = followed.or_else(|| told().map(|replica| replica.term).max());
+    let current = told().filter(|replica| Some(replica.term) == term);
+    // Followers remember a leader for a while that has stepped down: its own word counts.
+    let agrees = |node: &&String| {
+        summary(node).is_none() || at(node).is_some_and(|it| it.leader.as_ref() == Some(*node))
+    };
+    let leader = current.filter_map(|it| it.leader.as_ref()).find(agrees);
+    let replica = |node: &String| {
+        let lag = leader.and_then(at).and_then(|it| it.lags.get(node));
+        let is_behind =
+            |it: &ReplicaSummary| !it.caught_up || lag.is_some_and(|lag| lag.0 >= BEHIND_ENTRIES);
+        let state = match at(node) {
+            None if summary(node).is_none() => State::Unreachable,
+            None => State::Down,
+            Some(_) if leader == Some(node) => State::Leader,
+            Some(it) if leader.is_none() || it.leader.as_ref() != leader => State::Leaderless,
+            Some(it) if is_behind(it) => State::Behind,
+            Some(_) => State::Follower,
+        };
+        Replica {
+            node: node.clone(),
+            state,
+            applied: at(node).map(|it| it.applied),
+            lag_entries: lag.map(|lag| lag.0),
+            lag_bytes: lag.map(|lag| lag.1),
+        }
+    };
+    let replicas: Vec<_> = placed.iter().map(replica).collect();
+    let is_well = |it: &Replica| matches!(it.state, State::Leader | State::Follower);
+    RaftGroup {
+        shard,
+        health: match leader {
+            None => Health::Unavailable,
+            Some(_) if replicas.iter().all(is_well) => Health::Healthy,
+            Some(_) => Health::Degraded,
+        },
+        leader: leader.cloned(),
+        term,
+        committed: told().map(|replica| replica.committed).max(),
+        replicas,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Health::*, State::*, *};
+    use super::{
+        Health::{Degraded, Healthy, Unavailable},
+        State::{Behind, Down, Follower, Leader, Leaderless, Unreachable},
+        *,
+    };
     use crate::shards::Summary;
 
     /// A node in a term, and how many entries it knows c to lack.
@@ -138,7 +117,7 @@ mod tests {
 
     fn seen(said: [Result<Summary, String>; 3]) -> (Health, Vec<State>) {
         let nodes = ["a", "b", "c"].map(String::from);
-        let group = Group::new(1, &nodes, &nodes.iter().cloned().zip(said).collect());
+        let group = group(1, &nodes, &nodes.iter().cloned().zip(said).collect());
         let states = group.replicas.iter().map(|replica| replica.state);
         (group.health, states.collect())
     }

@@ -42,6 +42,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
+use super::error::with_code;
 use crate::metrics::{Metrics, Reason};
 
 /// Connections at once.
@@ -212,19 +213,20 @@ async fn answer(
             let (head, body) = request.into_parts();
             // A chunk's head may be padded without end, and hyper reads it byte by byte.
             if head.headers.contains_key(header::TRANSFER_ENCODING) {
-                return Ok(no_length());
+                return Ok(with_code(no_length()));
             }
             let body = read_whole(Body::new(body));
             let body = match tokio::time::timeout(HEAD_TIMEOUT, body).await {
                 Ok(Some(body)) => Body::from(body),
-                Ok(None) => return Ok(too_long()),
-                Err(_) => return Ok(late()),
+                Ok(None) => return Ok(with_code(too_long())),
+                Err(_) => return Ok(with_code(late())),
             };
             let _busy = Busy::new(&busy);
             let answer = hyper::service::Service::call(&routes, Request::from_parts(head, body));
             tokio::time::timeout(within, answer)
                 .await
                 .unwrap_or_else(|_| Ok(late()))
+                .map(with_code)
         }
     });
     let served = http1::Builder::new()

@@ -224,9 +224,9 @@ impl Admission {
         self.door().newcomers.count()
     }
 
-    /// From now on nobody comes in.
-    pub(crate) fn drain(&self) {
-        self.draining.store(true, Ordering::Relaxed);
+    /// While the node drains, nobody comes in.
+    pub(crate) fn set_draining(&self, draining: bool) {
+        self.draining.store(draining, Ordering::Relaxed);
     }
 
     /// Says whether the node has too much to do for anybody new.

@@ -114,6 +114,11 @@ impl Certificate {
         Ok(true)
     }
 
+    /// When the certificate in use expires, in seconds since the Unix epoch.
+    pub(crate) fn expires_at(&self) -> Option<i64> {
+        expires_at(self.current.load().cert.first()?)
+    }
+
     /// Looks at the files for ever.
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(EVERY);
@@ -179,6 +184,12 @@ impl ResolvesServerCert for Certificate {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.current.load_full())
     }
+}
+
+/// The `notAfter` time of a certificate, in seconds since the Unix epoch.
+pub(crate) fn expires_at(certificate: &CertificateDer<'_>) -> Option<i64> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
+    Some(parsed.validity().not_after.timestamp())
 }
 
 /// The one provider of cryptography in this process.

@@ -10,6 +10,8 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 
+use super::catalog::Catalog;
+
 /// A replica on this node.
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -45,10 +47,10 @@ const GAUGES: [Series<Replica>; 4] = [
         "1 if this node knows a leader of the shard.",
         |it| it.has_leader.into(),
     ),
-    ("shard_term", "Raft's term.", |it| it.term),
+    ("shard_term", "The current Raft term.", |it| it.term),
     (
         "shard_committed",
-        "The last position known to be committed.",
+        "The commit index of the local replica.",
         |it| it.committed,
     ),
 ];
@@ -56,17 +58,17 @@ const GAUGES: [Series<Replica>; 4] = [
 const COUNTERS: [Series<Replica>; 3] = [
     (
         "elections",
-        "Terms in which this replica was a candidate, also for a transfer.",
+        "Terms in which the local replica was a candidate, including leadership transfers.",
         |it| it.elections,
     ),
     (
         "leader_transfers",
-        "Transfers of leadership that this replica began.",
+        "Leadership transfers that the local replica started.",
         |it| it.transfers,
     ),
     (
         "read_index_rounds",
-        "Rounds in which this leader had a majority confirm it, for reads.",
+        "ReadIndex rounds in which a quorum was asked to confirm this leader.",
         |it| it.read_rounds,
     ),
 ];
@@ -74,12 +76,12 @@ const COUNTERS: [Series<Replica>; 3] = [
 const LAGS: [Series<Follower>; 2] = [
     (
         "follower_lag_entries",
-        "Entries that a follower lacks of a shard that is led here.",
+        "Log entries that a follower lacks, for a shard that this node leads.",
         |it| it.entries,
     ),
     (
         "follower_lag_bytes",
-        "Bytes of those entries, as far as the log still has them.",
+        "Bytes of the log entries that a follower lacks, as far as the WAL still holds them.",
         |it| it.bytes,
     ),
 ];
@@ -89,6 +91,19 @@ const LAGS: [Series<Follower>; 2] = [
 pub(crate) struct Replication(Arc<ArcSwap<Vec<Replica>>>);
 
 impl Replication {
+    pub(super) fn register(&self, catalog: &mut Catalog) {
+        catalog.registry.register_collector(Box::new(self.clone()));
+        for (name, help, _) in GAUGES {
+            catalog.describe(name, help, MetricType::Gauge, &["shard"]);
+        }
+        for (name, help, _) in COUNTERS {
+            catalog.describe(name, help, MetricType::Counter, &["shard"]);
+        }
+        for (name, help, _) in LAGS {
+            catalog.describe(name, help, MetricType::Gauge, &["shard", "node"]);
+        }
+    }
+
     pub(crate) fn set(&self, replicas: Vec<Replica>) {
         self.0.store(Arc::new(replicas));
     }

@@ -50,13 +50,17 @@ pub(crate) struct Watched {
     shards: Shards,
 }
 
-/// Looks at the pressures for ever. `cap_bytes` is `edge.memory_bytes`, 0 for three quarters
-/// of the memory limit.
-pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
-    let cap = match cap_bytes {
+/// The memory budget for a value of `edge.memory_bytes`: 0 means three quarters of the memory limit.
+pub(crate) fn memory_budget_bytes(setting: u64) -> u64 {
+    match setting {
         0 => memory_limit::bytes().map_or(u64::MAX, |bytes| bytes / 4 * 3),
         bytes => bytes,
-    };
+    }
+}
+
+/// Looks at the pressures for ever. `cap_bytes` is `edge.memory_bytes`.
+pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
+    let cap = memory_budget_bytes(cap_bytes);
     tracing::info!(memory_bytes = cap, "the memory budget is set");
     let mut overload = Overload::default();
     let mut told = [Told::default(); Pressure::ALL.len()];

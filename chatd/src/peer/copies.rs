@@ -2,40 +2,26 @@
 
 use std::time::Duration;
 
+use chat_admin::{ReplicaSegments, SegmentList};
 use chat_wire::ids::{NodeId, ShardId};
 use futures_util::future::join_all;
-use serde::Serialize;
 use tokio::time::timeout;
 
 use super::{
     membership::Membership,
     survey::{get, why_unlinked},
 };
-use crate::shards::{InSegments, Shards};
+use crate::shards::Shards;
 
 /// For a node with all addresses that its name has.
 const WITHIN: Duration = Duration::from_secs(5);
-
-/// A copy of a shard.
-#[derive(Debug, Serialize)]
-pub(crate) struct ShardCopy {
-    /// The node that has it, in hexadecimal.
-    pub node: String,
-    /// Where that one listens for the others.
-    pub address: String,
-    /// Why it is not known what the copy has.
-    pub trouble: Option<String>,
-    /// What it has.
-    #[serde(flatten)]
-    pub held: Option<InSegments>,
-}
 
 /// Asks all nodes on which the shard was placed, at once. Empty if this node is alone.
 pub(crate) async fn copies(
     membership: &Membership,
     shards: &Shards,
     shard: ShardId,
-) -> Vec<ShardCopy> {
+) -> Vec<ReplicaSegments> {
     let Some(record) = membership.record() else {
         return Vec::new();
     };
@@ -55,7 +41,7 @@ pub(crate) async fn copies(
         } else {
             Err(why_unlinked(membership, member).await)
         };
-        ShardCopy {
+        ReplicaSegments {
             node: member.node.clone(),
             address: member.address.clone(),
             trouble: held.as_ref().err().cloned(),
@@ -69,7 +55,7 @@ pub(crate) async fn copies(
 ///
 /// # Errors
 /// Why it is not known what it has.
-pub(super) async fn here(shards: &Shards, shard: ShardId) -> Result<InSegments, String> {
+pub(super) async fn here(shards: &Shards, shard: ShardId) -> Result<SegmentList, String> {
     let shards = shards.clone();
     let asked = tokio::task::spawn_blocking(move || shards.in_segments(shard)).await;
     asked.unwrap_or_else(|error| Err(error.to_string()))

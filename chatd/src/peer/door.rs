@@ -35,7 +35,7 @@ use super::{
     greeting::{self, Answer, Greeting},
     link::Links,
     lookout::Card,
-    membership::{Membership, Refused},
+    membership::{Forwarded, Membership, Refused},
     promise::Promise,
     record::Record,
     survey,
@@ -223,9 +223,9 @@ async fn card(State(membership): State<Arc<Membership>>) -> Json<Card> {
 
 async fn found(
     State(membership): State<Arc<Membership>>,
-    Json(named): Json<Vec<String>>,
+    Json(forwarded): Json<Forwarded>,
 ) -> Response {
-    match membership.found(named).await {
+    match membership.found(forwarded.into()).await {
         Ok(record) => Json(&*record).into_response(),
         Err(refused) => refused.into_response(),
     }

@@ -13,10 +13,12 @@ use std::{
 };
 
 use axum::response::{IntoResponse, Response};
+use chat_admin::BootstrapRequest;
 use chat_core::placement::plan::plan;
 use chat_wire::ids::NodeId;
 use futures_util::future::try_join_all;
 use hyper::{Method, StatusCode};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{
@@ -28,6 +30,8 @@ use super::{
 };
 use crate::folder::Folder;
 
+const MAX_ZONE_BYTES: usize = 253;
+
 /// Why a cluster is not founded, as HTTP says it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
@@ -35,6 +39,38 @@ pub struct Refused {
     pub status: StatusCode,
     /// What to do.
     pub text: String,
+}
+
+/// A bootstrap request on its way to the coordinator, with nodes named by ID.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(untagged)]
+pub(super) enum Forwarded {
+    /// The only form that a node without zone overrides understands.
+    Nodes(Vec<String>),
+    /// Such a node refuses this form, so the zones are never silently dropped.
+    WithZones(BootstrapRequest),
+}
+
+impl Forwarded {
+    fn new(chosen: &[Card], zones: BTreeMap<String, String>) -> Self {
+        let nodes = chosen.iter().map(|card| card.node.clone()).collect();
+        if zones.is_empty() {
+            return Self::Nodes(nodes);
+        }
+        Self::WithZones(BootstrapRequest { nodes, zones })
+    }
+}
+
+impl From<Forwarded> for BootstrapRequest {
+    fn from(forwarded: Forwarded) -> Self {
+        match forwarded {
+            Forwarded::Nodes(nodes) => Self {
+                nodes,
+                zones: BTreeMap::new(),
+            },
+            Forwarded::WithZones(request) => request,
+        }
+    }
 }
 
 /// See the module.
@@ -143,9 +179,12 @@ impl Membership {
     ///
     /// # Errors
     /// [`Refused`].
-    pub async fn found(self: &Arc<Self>, named: Vec<String>) -> Result<Arc<Record>, Refused> {
+    pub async fn found(
+        self: &Arc<Self>,
+        request: BootstrapRequest,
+    ) -> Result<Arc<Record>, Refused> {
         let membership = Arc::clone(self);
-        let founding = tokio::spawn(async move { membership.found_now(&named).await });
+        let founding = tokio::spawn(async move { membership.found_now(&request).await });
         founding.await.unwrap_or_else(|error| {
             Err(refused(
                 StatusCode::INTERNAL_SERVER_ERROR,
@@ -154,7 +193,8 @@ impl Membership {
         })
     }
 
-    async fn found_now(&self, named: &[String]) -> Result<Arc<Record>, Refused> {
+    async fn found_now(&self, request: &BootstrapRequest) -> Result<Arc<Record>, Refused> {
+        let named = &request.nodes;
         if let Some(record) = self.record() {
             let record = same(&self.own.name, record, named)?;
             try_join_all(
@@ -172,7 +212,11 @@ impl Membership {
             .map(|(_, card)| card)
             .filter(|card| card.node != self.own.node);
         let seen: Vec<_> = others.cloned().chain([self.card()]).collect();
-        let chosen = choose(&seen, named)?;
+        let mut chosen = choose(&seen, named)?;
+        let zones = zones_by_node(&seen, request)?;
+        for card in &mut chosen {
+            card.zone = zones.get(&card.node).cloned().or(card.zone.take());
+        }
         let own = &self.own.wishes;
         if let Some(other) = chosen.iter().find(|card| card.wishes != *own) {
             let unlike = format!(
@@ -205,10 +249,20 @@ impl Membership {
             .get(&first.node)
             .filter(|_| first.node != self.own.node)
         {
-            let numbers: Vec<_> = chosen.iter().map(|card| &card.node).collect();
-            let numbers = serde_json::to_vec(&numbers).expect("texts");
+            let has_zones = !zones.is_empty();
+            let body = serde_json::to_vec(&Forwarded::new(&chosen, zones)).expect("texts");
             let founding = (Method::POST, "/founding");
-            let answered = self.tell(*place, founding, numbers, FOUND).await?;
+            let answered = match self.tell(*place, founding, body, FOUND).await {
+                Err(error) if has_zones && error.status == StatusCode::UNPROCESSABLE_ENTITY => {
+                    let text = format!(
+                        "the node at {} coordinates this bootstrap and is too old for `zones`: \
+                         upgrade it, or set peer.zone on each node instead",
+                        first.address
+                    );
+                    return Err(refused(StatusCode::BAD_REQUEST, text));
+                }
+                answered => answered?,
+            };
             let record = Record::parse(&answered).map_err(|error| {
                 let text = format!("{} has answered what is no record: {error}", first.name);
                 refused(StatusCode::BAD_GATEWAY, text)
@@ -439,6 +493,32 @@ fn choose(seen: &[Card], named: &[String]) -> Result<Vec<Card>, Refused> {
     Ok(chosen.into_values().collect())
 }
 
+/// The zone overrides of a request, keyed by node ID.
+fn zones_by_node(
+    seen: &[Card],
+    request: &BootstrapRequest,
+) -> Result<BTreeMap<String, String>, Refused> {
+    let mut zones = BTreeMap::new();
+    for (entry, zone) in &request.zones {
+        let wrong = |text| Err(refused(StatusCode::BAD_REQUEST, text));
+        if !request.nodes.contains(entry) {
+            return wrong(format!(
+                "`zones` has the key {entry}, which is not an entry of `nodes`: spell both the same"
+            ));
+        }
+        if zone.is_empty() || zone.len() > MAX_ZONE_BYTES {
+            return wrong(format!(
+                "the zone of {entry} must have 1 to {MAX_ZONE_BYTES} bytes: omit the entry to use \
+                 the node's peer.zone"
+            ));
+        }
+        for card in choose(seen, std::slice::from_ref(entry))? {
+            zones.insert(card.node, zone.clone());
+        }
+    }
+    Ok(zones)
+}
+
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
@@ -517,6 +597,12 @@ pub(super) mod tests {
             ),
             "{nobody}"
         );
+    }
+
+    #[test]
+    fn a_forwarded_bootstrap_without_zones_is_a_plain_list() {
+        let forwarded = Forwarded::new(&[card("01", "a"), card("02", "b")], BTreeMap::new());
+        assert_eq!(serde_json::to_string(&forwarded).unwrap(), r#"["01","02"]"#);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 
-use super::{admin_access, cluster, volume};
+use super::{admin_port, cluster, volume};
 use crate::{
     edge::{
         auth::keys,
@@ -26,7 +26,7 @@ pub fn problems(settings: &Settings) -> Vec<String> {
         key_pair(tls.certificate.as_ref(), tls.key.as_ref()).context("tls.certificate and tls.key"),
         key_pair(admin.certificate.as_ref(), admin.key.as_ref())
             .context("admin.certificate and admin.key"),
-        admin_access(settings).map(drop),
+        admin_port::tokens(settings).map(drop),
         token_keys(settings),
         peer_certificates(settings).context("peer.certificate, peer.key and peer.ca"),
     ];

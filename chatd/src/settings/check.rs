@@ -103,6 +103,9 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
              or set it to 127.0.0.1",
         );
     }
+    if settings.admin.read_token_file.is_some() && settings.admin.token_file.is_none() {
+        wrong("`admin.read_token_file` needs `admin.token_file`: without it no token is required");
+    }
     let has_port = |address: &String| {
         let port = address
             .rsplit_once(':')

@@ -51,6 +51,9 @@ pub struct Flags {
     /// Prints the documentation of all settings and exits.
     #[arg(long)]
     pub print_configuration: bool,
+    /// Prints the documentation of all metrics and exits.
+    #[arg(long, conflicts_with_all = ["check_config", "print_configuration"])]
+    pub print_metrics: bool,
 }
 
 fn pair(text: &str) -> Result<(String, String), String> {

@@ -125,9 +125,12 @@ settings! {{
     admin Admin {
         /// Address of the admin port. Off loopback it needs `admin.token_file`.
         listen: SocketAddr = "127.0.0.1:7444", "", words("an address like 127.0.0.1:7444");
-        /// File with the bearer token that `/v1` and `/metrics` then demand; its first
-        /// line counts, at least 16 bytes.
+        /// File with the bearer token that `/v1` and `/metrics` then require. The token is the first
+        /// line, of at least 16 bytes. The file is reloaded every 2 s.
         token_file: Option<PathBuf> = "", "", words("a path");
+        /// File with a read-only bearer token, which is accepted for `GET` requests and
+        /// `/metrics`. It has the same format, is reloaded too, and needs `admin.token_file`.
+        read_token_file: Option<PathBuf> = "", "", words("a path");
         /// Certificate chain (PEM) of the admin port; read again when it changes. With it,
         /// other machines get nothing but `/healthz` and `/readyz` without TLS.
         certificate: Option<PathBuf> = "", "", words("a path");
@@ -215,8 +218,8 @@ settings! {{
         /// Whether to allow QUIC connection migration. docs/security.md gives the amplification
         /// limit.
         quic_moves: bool = "true", "", words("true or false");
-        /// How long a graceful shutdown waits for clients to leave. Unset: 10,000, or 1,000 with
-        /// `dev`.
+        /// How long a graceful shutdown or a drain waits for clients to leave before it closes their
+        /// connections. Unset: 10,000, or 1,000 with `dev`.
         drain_timeout_ms: Option<u64> = "", "ms", range(0, 600_000);
         /// The window in which clients reconnect after GOAWAY.
         reconnect_within_ms: u32 = "5000", "ms", range(0, 600_000);

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use chat_admin::{DownShard, Registry, SegmentList};
 use chat_core::{
     host::{ShardStatus, ToHost, Trail},
     message::{ShardMessage, ToSession},
@@ -26,7 +27,7 @@ use chat_wire::ids::{NodeId, SessionId, ShardId};
 use crossbeam_channel::{Sender, TrySendError, bounded};
 use tokio::sync::Notify;
 
-use super::{load::Load, segments::InSegments, status::DownShard, wake::Sleepers};
+use super::{load::Load, standby::Standby, wake::Sleepers};
 use crate::{
     mailboxes::Sessions,
     metrics::{self, Metrics},
@@ -47,9 +48,9 @@ pub(super) enum ToThread {
     /// The next page of the sampled walk.
     Walk(WalkRequest, Sender<WalkPage>),
     /// What a shard has in segments; `None` if it is not here.
-    Segments(ShardId, Sender<Option<InSegments>>),
+    Segments(ShardId, Sender<Option<SegmentList>>),
     /// Registry and plan of the system shard.
-    Registry(Sender<Result<serde_json::Value, String>>),
+    Registry(Sender<Result<Registry, String>>),
     /// Finish what is under way, and end.
     Stop,
 }
@@ -90,6 +91,7 @@ pub(super) struct Shared {
     pub(super) down: Mutex<Vec<DownShard>>,
     pub(super) watch: Arc<Watch>,
     pub(super) load: Load,
+    pub(super) standby: Mutex<Standby>,
 }
 
 impl Shared {

@@ -1,10 +1,8 @@
 //! How the shards of a node are, as `/v1/node` and `/readyz` say it.
 
-use std::collections::BTreeMap;
-
+use chat_admin::{DownShard, ShardReport};
 use chat_core::{host::ShardStatus, placement::map::ShardMap};
 use chat_wire::ids::NodeId;
-use serde::Serialize;
 
 use crate::metrics::{
     Metrics, Thread,
@@ -14,9 +12,12 @@ use crate::metrics::{
 /// When the log has had no room for so long, the node is not ready. A full disk is: it
 /// serves reads.
 const NO_ROOM_MS: u64 = 5_000;
+/// A shard that has had no leader for less than this does not fail readiness. It is one election
+/// timeout, after which Raft abandons a leadership transfer.
+const LEADER_CHANGE_MS: u64 = 1_000;
 
 /// How a node is.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub struct NodeStatus {
     /// Which node, in hexadecimal.
     pub node: String,
@@ -42,67 +43,6 @@ pub struct NodeStatus {
     pub owes_generation: bool,
 }
 
-/// How a shard is. Positions are those of its log.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct ShardReport {
-    /// Its number; 0 is the system shard.
-    pub shard: u16,
-    /// Its copy here, in hexadecimal.
-    pub replica: String,
-    /// The shard thread that owns it.
-    pub thread: u32,
-    /// Requests are served.
-    pub serves: bool,
-    /// The node that leads it, in hexadecimal; `None` while that is not known.
-    pub led_by: Option<String>,
-    /// If it is led here: by node, in hexadecimal, how many entries of its log another copy is not known to
-    /// have.
-    pub lags: BTreeMap<String, u64>,
-    /// The same in bytes.
-    pub lag_bytes: BTreeMap<String, u64>,
-    /// Terms in which this copy was a candidate. It counts, like the next two, since the start or the last snapshot.
-    pub elections: u64,
-    /// Transfers of leadership that it began.
-    pub transfers: u64,
-    /// ReadIndex rounds that it asked for.
-    pub read_rounds: u64,
-    /// Since the node started, this copy had all that was committed.
-    pub caught_up: bool,
-    /// Raft's term.
-    pub term: u64,
-    /// The last position.
-    pub last: u64,
-    /// The last committed position.
-    pub committed: u64,
-    /// The last applied position.
-    pub applied: u64,
-    /// The last position that segments hold.
-    pub flushed: u64,
-    /// Commands that wait to be proposed.
-    pub queued: usize,
-    /// Attached sessions.
-    pub sessions: usize,
-    /// Entries of outboxes that are not confirmed.
-    pub outbox_entries: u64,
-    /// Age of the oldest of them, in ms.
-    pub outbox_age_ms: u64,
-    /// For how long the slowest connected device has not taken its next event, in ms.
-    pub inbox_lag_ms: u64,
-    /// For how long requests have found no room in the log, in ms.
-    pub no_room_ms: u64,
-    /// Why it stopped, if it did.
-    pub stopped: Option<String>,
-}
-
-/// A shard that does not serve.
-#[derive(Clone, Debug, Serialize)]
-pub struct DownShard {
-    /// Its number; 0 is the system shard.
-    pub shard: u16,
-    /// Why, and what to do.
-    pub reason: String,
-}
-
 impl NodeStatus {
     /// `threads` has what each shard thread answered; none if it did not.
     pub(super) fn new(
@@ -123,7 +63,7 @@ impl NodeStatus {
         let mut shards = Vec::new();
         for (thread, statuses) in (0..).zip(threads) {
             let statuses = statuses.unwrap_or_default().into_iter();
-            shards.extend(statuses.map(|status| ShardReport::new(thread, status)));
+            shards.extend(statuses.map(|status| report(thread, status)));
         }
         shards.sort_by_key(|report| report.shard);
         let own = hexadecimal(node);
@@ -133,10 +73,10 @@ impl NodeStatus {
             && !disk_hangs
             && !owes_generation
             && shards.iter().all(|report| {
-                report.is_served(&own)
+                is_available(report, &own)
                     && report.caught_up
                     && report.stopped.is_none()
-                    && report.finds_room()
+                    && finds_room(report)
             });
         Self {
             node: own,
@@ -155,11 +95,17 @@ impl NodeStatus {
 
     /// Whether clients are better off here than nowhere: it finds leaders for most of the shards that it has.
     pub(crate) fn serves_most(&self) -> bool {
-        let served = self.shards.iter().filter(|it| it.is_served(&self.node));
+        let served = self.shards.iter().filter(|it| is_available(it, &self.node));
         self.failed.is_none()
             && self.silent_threads == 0
             && !self.owes_generation
             && 2 * served.count() > self.shards.len()
+    }
+
+    /// The shards that this node leads.
+    pub(crate) fn led(&self) -> impl Iterator<Item = &ShardReport> {
+        let leads = |it: &&ShardReport| it.led_by.as_ref() == Some(&self.node);
+        self.shards.iter().filter(leads)
     }
 
     /// What keeps its shards from being ready, for people.
@@ -190,7 +136,7 @@ impl NodeStatus {
         let starting = self
             .shards
             .iter()
-            .filter(|report| !report.is_served(&self.node) && report.stopped.is_none())
+            .filter(|report| !is_available(report, &self.node) && report.stopped.is_none())
             .count();
         if starting > 0 {
             why.push(format!(
@@ -208,7 +154,7 @@ impl NodeStatus {
                 "{behind} copies have not caught up with their leaders yet"
             ));
         }
-        if self.shards.iter().any(|report| !report.finds_room()) {
+        if self.shards.iter().any(|report| !finds_room(report)) {
             why.push("requests find no room in the log: see log.budget_bytes".to_owned());
         }
         if self.silent_threads > 0 {
@@ -223,7 +169,10 @@ impl NodeStatus {
     /// Sets the gauges that follow from it.
     pub(super) fn show(&self, metrics: &Metrics) {
         let gauge = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
-        let replicas = self.shards.iter().map(|report| report.measured(&self.node));
+        let replicas = self
+            .shards
+            .iter()
+            .map(|report| measured(report, &self.node));
         metrics.replication.set(replicas.collect());
         let mut threads: Vec<_> = self.shards.iter().map(|report| report.thread).collect();
         threads.sort_unstable();
@@ -253,67 +202,122 @@ impl NodeStatus {
     }
 }
 
-impl ShardReport {
-    /// False once the budget of the log has refused its requests for too long.
-    pub(crate) const fn finds_room(&self) -> bool {
-        self.no_room_ms < NO_ROOM_MS
-    }
+/// False once the budget of the log has refused the shard's requests for too long.
+const fn finds_room(report: &ShardReport) -> bool {
+    report.no_room_ms < NO_ROOM_MS
+}
 
-    /// Whether it is, here or by another node than this one.
-    #[must_use]
-    pub fn is_served(&self, node: &str) -> bool {
-        self.serves || self.led_by.as_ref().is_some_and(|by| by != node)
-    }
+/// Whether the shard has a leader, or lost it so recently that requests just wait for the next.
+fn is_available(report: &ShardReport, node: &str) -> bool {
+    let changes_leader = report.leaderless_ms.is_some_and(|ms| ms < LEADER_CHANGE_MS);
+    report.is_served(node) || (changes_leader && report.stopped.is_none())
+}
 
-    fn measured(&self, own: &str) -> Replica {
-        let follower = |(node, entries): (&String, &u64)| Follower {
-            node: node.clone(),
-            entries: *entries,
-            bytes: self.lag_bytes.get(node).copied().unwrap_or_default(),
-        };
-        Replica {
-            shard: self.shard,
-            leads: self.led_by.as_deref() == Some(own),
-            has_leader: self.led_by.is_some(),
-            term: self.term,
-            committed: self.committed,
-            elections: self.elections,
-            transfers: self.transfers,
-            read_rounds: self.read_rounds,
-            followers: self.lags.iter().map(follower).collect(),
-        }
+fn measured(report: &ShardReport, own: &str) -> Replica {
+    let follower = |(node, entries): (&String, &u64)| Follower {
+        node: node.clone(),
+        entries: *entries,
+        bytes: report.lag_bytes.get(node).copied().unwrap_or_default(),
+    };
+    Replica {
+        shard: report.shard,
+        leads: report.led_by.as_deref() == Some(own),
+        has_leader: report.led_by.is_some(),
+        term: report.term,
+        committed: report.committed,
+        elections: report.elections,
+        transfers: report.transfers,
+        read_rounds: report.read_rounds,
+        followers: report.lags.iter().map(follower).collect(),
     }
+}
 
-    fn new(thread: u32, status: ShardStatus) -> Self {
-        let named = |(node, lag): (NodeId, u64)| (hexadecimal(node), lag);
-        Self {
-            shard: status.shard.0,
-            replica: format!("{:016x}", status.replica.0),
-            thread,
-            serves: status.serves,
-            led_by: status.led_by.map(hexadecimal),
-            lags: status.lags.into_iter().map(named).collect(),
-            lag_bytes: status.lag_bytes.into_iter().map(named).collect(),
-            elections: status.elections,
-            transfers: status.transfers,
-            read_rounds: status.read_rounds,
-            caught_up: status.caught_up,
-            term: status.term,
-            last: status.last,
-            committed: status.committed,
-            applied: status.applied,
-            flushed: status.flushed,
-            queued: status.queued,
-            sessions: status.sessions,
-            outbox_entries: status.outbox_entries,
-            outbox_age_ms: status.outbox_age_ms,
-            inbox_lag_ms: status.inbox_lag_ms,
-            no_room_ms: status.no_room_ms,
-            stopped: status.stopped,
-        }
+fn report(thread: u32, status: ShardStatus) -> ShardReport {
+    let named = |(node, lag): (NodeId, u64)| (hexadecimal(node), lag);
+    ShardReport {
+        shard: status.shard.0,
+        replica: format!("{:016x}", status.replica.0),
+        thread,
+        serves: status.serves,
+        led_by: status.led_by.map(hexadecimal),
+        leaderless_ms: status.leaderless_ms,
+        lags: status.lags.into_iter().map(named).collect(),
+        lag_bytes: status.lag_bytes.into_iter().map(named).collect(),
+        elections: status.elections,
+        transfers: status.transfers,
+        read_rounds: status.read_rounds,
+        caught_up: status.caught_up,
+        term: status.term,
+        last: status.last,
+        committed: status.committed,
+        applied: status.applied,
+        flushed: status.flushed,
+        queued: status.queued,
+        sessions: status.sessions,
+        outbox_entries: status.outbox_entries,
+        outbox_age_ms: status.outbox_age_ms,
+        inbox_lag_ms: status.inbox_lag_ms,
+        no_room_ms: status.no_room_ms,
+        stopped: status.stopped,
     }
 }
 
 fn hexadecimal(node: NodeId) -> String {
     format!("{:016x}", node.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use chat_wire::ids::{ReplicaId, ShardId};
+
+    use super::*;
+
+    fn without_leader(leaderless_ms: Option<u64>) -> NodeStatus {
+        let shard = ShardStatus {
+            shard: ShardId(0),
+            replica: ReplicaId(1),
+            serves: false,
+            led_by: None,
+            leaderless_ms,
+            lags: Vec::new(),
+            lag_bytes: Vec::new(),
+            elections: 0,
+            transfers: 0,
+            read_rounds: 0,
+            caught_up: true,
+            term: 1,
+            last: 1,
+            committed: 1,
+            applied: 1,
+            flushed: 0,
+            queued: 0,
+            sessions: 0,
+            outbox_entries: 0,
+            outbox_age_ms: 0,
+            inbox_lag_ms: 0,
+            no_room_ms: 0,
+            generation: 1,
+            stopped: None,
+        };
+        let (map, threads) = (ShardMap::even(1), vec![Some(vec![shard])]);
+        NodeStatus::new(
+            NodeId(1),
+            &map,
+            threads,
+            Vec::new(),
+            None,
+            false,
+            (false, false),
+        )
+    }
+
+    #[test]
+    fn a_leader_change_keeps_a_node_ready_but_an_outage_or_a_start_does_not() {
+        for (leaderless_ms, ready) in [(Some(999), true), (Some(1_000), false), (None, false)] {
+            let status = without_leader(leaderless_ms);
+            assert_eq!(status.ready, ready, "{leaderless_ms:?}");
+            assert_eq!(status.serves_most(), ready);
+            assert_eq!(status.problems().is_empty(), ready);
+        }
+    }
 }

@@ -27,9 +27,15 @@ pub(crate) struct Summary {
     pub unlinked: BTreeMap<String, Option<String>>,
     /// Those that run, by shard.
     pub replicas: BTreeMap<u16, ReplicaSummary>,
+    /// The node is drained or shuts down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub draining: bool,
+    /// The node's disk is full or stalled, so its replicas acknowledge nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cannot_write: bool,
 }
 
-/// The fields of [`super::status::ShardReport`] that are of replication.
+/// The fields of [`chat_admin::ShardReport`] that are of replication.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct ReplicaSummary {
@@ -43,7 +49,7 @@ pub(crate) struct ReplicaSummary {
 }
 
 impl Summary {
-    pub(super) fn new(status: &NodeStatus, metrics: &Metrics) -> Self {
+    pub(super) fn new(status: &NodeStatus, metrics: &Metrics, draining: bool) -> Self {
         let full = status.disk_full.then(|| "its disk is full".to_owned());
         let problems = full.into_iter().chain(status.problems());
         let running = status.shards.iter().filter(|it| it.stopped.is_none());
@@ -69,6 +75,8 @@ impl Summary {
             messages_lost: metrics.messages_lost.get(),
             unlinked: BTreeMap::new(),
             replicas: replicas.collect(),
+            draining,
+            cannot_write: status.disk_full || status.disk_hangs || status.failed.is_some(),
         }
     }
 }

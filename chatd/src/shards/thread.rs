@@ -27,7 +27,7 @@ use crate::{
 };
 
 use super::{
-    segments::InSegments,
+    segments,
     shared::{Shared, ToThread, shard_thread},
     solo::STALL_MS,
 };
@@ -168,7 +168,7 @@ impl Thread {
             }
             ToThread::Segments(shard, answer) => {
                 let store = self.worker.host().store(shard);
-                drop(answer.try_send(store.map(|store| InSegments::of(store.shard()))));
+                drop(answer.try_send(store.map(|store| segments::list(store.shard()))));
             }
             ToThread::Registry(answer) => {
                 let system = self.worker.host().store(SYSTEM);

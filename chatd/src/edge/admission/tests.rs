@@ -112,7 +112,7 @@ fn nobody_comes_in_while_the_node_drains_or_memory_is_full() {
     assert_eq!(admission.admit(LOCAL, 0).err(), Some(NoPlace::Overloaded));
     admission.set_overloaded(false);
     assert!(admission.admit(LOCAL, 0).is_ok());
-    admission.drain();
+    admission.set_draining(true);
     assert_eq!(admission.admit(LOCAL, 0).err(), Some(NoPlace::Draining));
 }
 

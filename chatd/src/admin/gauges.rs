@@ -1,0 +1,51 @@
+//! Measures the disk, memory and certificate gauges when metrics are scraped.
+
+use std::{path::PathBuf, sync::Arc};
+
+use crate::{
+    edge::tls::{self, Certificate},
+    metrics::{CertificateRole, Metrics},
+    overload::watch::anonymous_bytes,
+    peer::Certificates,
+};
+
+/// Where the measured values come from.
+pub(crate) struct Sources {
+    pub data: PathBuf,
+    pub memory_budget_bytes: u64,
+    pub client_certificate: Option<Arc<Certificate>>,
+    pub admin_certificate: Option<Arc<Certificate>>,
+}
+
+impl Sources {
+    /// A value that the system does not report leaves its gauge unchanged.
+    pub(super) fn measure(&self, metrics: &Metrics, peer: Option<&Certificates>) {
+        if let Ok(volume) = rustix::fs::statvfs(&self.data) {
+            let bytes = |blocks: u64| gauge(blocks.saturating_mul(volume.f_frsize));
+            metrics.disk_free_bytes.set(bytes(volume.f_bavail));
+            metrics.disk_total_bytes.set(bytes(volume.f_blocks));
+        }
+        if let Ok(bytes) = anonymous_bytes() {
+            metrics.memory_used_bytes.set(gauge(bytes));
+        }
+        metrics
+            .memory_limit_bytes
+            .set(gauge(self.memory_budget_bytes));
+        let served = |certificate: &Option<Arc<Certificate>>| certificate.as_ref()?.expires_at();
+        let peer = peer.and_then(|it| tls::expires_at(&it.current().shown.certificate));
+        for (certificate, expiry) in [
+            ("client", served(&self.client_certificate)),
+            ("admin", served(&self.admin_certificate)),
+            ("peer", peer),
+        ] {
+            if let Some(expiry) = expiry {
+                let label = CertificateRole { certificate };
+                metrics.certificate_expiry.get_or_create(&label).set(expiry);
+            }
+        }
+    }
+}
+
+pub(super) fn gauge(value: impl TryInto<i64>) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
+}

@@ -1,0 +1,155 @@
+//! The routes that describe the whole cluster: its overview, member list and segment digests.
+
+use std::sync::Arc;
+
+use axum::{
+    Json,
+    extract::{Path, State},
+    http::StatusCode,
+};
+use chat_admin::{
+    BootstrapParameters, ClusterNode, DiscoveredNode, ErrorCode, Health, Overview, RaftGroup,
+    Registry, ShardSegments,
+};
+use chat_wire::ids::{NodeId, ShardId};
+
+use crate::{
+    admin::{error::ApiError, overview::groups, state::Admin},
+    peer::{self, Card, record::Member},
+};
+
+/// Returns the whole cluster as this node sees it.
+#[utoipa::path(get, path = "/v1/cluster", responses(
+    (status = OK, description = "The cluster, or the discovered nodes before bootstrap.", body = Overview),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting.", body = String),
+))]
+pub(super) async fn overview(State(admin): State<Arc<Admin>>) -> Result<Json<Overview>, ApiError> {
+    if let Some(membership) = admin.joining() {
+        let seen = membership.seen().await;
+        return Ok(Json(Overview {
+            joining: true,
+            seen: seen.into_iter().map(discovered).collect(),
+            troubles: membership.lookout().troubles(),
+            local: admin.details(None),
+            ..Overview::default()
+        }));
+    }
+    let shards = admin.shards()?;
+    let (status, mut survey) = tokio::join!(admin.status(), admin.survey());
+    let status = status.ok_or_else(|| admin.not_running())?;
+    survey.insert(status.node.clone(), Ok(shards.summary(&status)));
+    let record = admin.membership().and_then(|it| it.record());
+    let is_cut = record
+        .as_ref()
+        .is_some_and(|it| peer::note_cuts(&mut survey, &it.nodes));
+    let at_best = is_cut.then_some(Health::Degraded);
+    let groups = groups(record.as_deref(), &status.node, &shards.map(), &survey);
+    let linked = shards.peers().linked();
+    let member = |(node, member): (NodeId, &Member)| {
+        let said = survey.get(&member.node);
+        let summary = said.and_then(|said| said.as_ref().ok());
+        let holds = |group: &&RaftGroup| group.replicas.iter().any(|it| it.node == member.node);
+        let leads = |group: &&RaftGroup| group.leader.as_ref() == Some(&member.node);
+        ClusterNode {
+            node: member.node.clone(),
+            name: member.name.clone(),
+            address: member.address.clone(),
+            zone: member.zone.clone(),
+            linked: linked.contains(&node),
+            answers: summary.is_some(),
+            trouble: said.and_then(|said| said.as_ref().err().cloned()),
+            replicas: groups.iter().filter(holds).count(),
+            leads: groups.iter().filter(leads).count(),
+            version: summary.map(|it| it.version.clone()),
+            problems: summary.map(|it| it.problems.clone()),
+            clock_ahead_ms: summary.map(|it| it.clock_ahead_ms),
+            messages_lost: summary.map(|it| it.messages_lost),
+            draining: summary.map(|it| it.draining),
+        }
+    };
+    let nodes = record
+        .iter()
+        .flat_map(|it| it.members())
+        .map(member)
+        .collect();
+    Ok(Json(Overview {
+        cluster: record.as_ref().map(|record| record.number()),
+        name: record.as_ref().map(|record| record.name.clone()),
+        health: groups.iter().map(|group| group.health).chain(at_best).max(),
+        nodes,
+        groups,
+        local: admin.details(Some(&status)),
+        ..Overview::default()
+    }))
+}
+
+fn discovered(card: Card) -> DiscoveredNode {
+    DiscoveredNode {
+        node: card.node,
+        name: card.name,
+        address: card.address,
+        client_address: card.client_address,
+        admin_address: card.admin_address,
+        zone: card.zone,
+        version: card.version,
+        cluster: card.cluster,
+        founds: card.founds,
+        wishes: BootstrapParameters {
+            name: card.wishes.name,
+            shards: card.wishes.shards,
+            copies: card.wishes.copies,
+        },
+    }
+}
+
+/// Returns the member list and the desired placement from the local replica of the system shard.
+#[utoipa::path(get, path = "/v1/registry", responses(
+    (status = OK, description = "The member list and the placement.", body = Registry),
+    (status = SERVICE_UNAVAILABLE, description = "This node does not have them.", body = String),
+))]
+pub(super) async fn registry(State(admin): State<Arc<Admin>>) -> Result<Json<Registry>, ApiError> {
+    let shards = admin.shards()?.clone();
+    let read = tokio::task::spawn_blocking(move || shards.registry()).await;
+    let read = read.unwrap_or_else(|error| Err(error.to_string()));
+    read.map(Json)
+        .map_err(|why| ApiError::unavailable(ErrorCode::Unavailable, why))
+}
+
+/// Returns the segment digests of every replica of a shard.
+#[utoipa::path(get, path = "/v1/shards/{shard}/segments",
+    params(("shard" = u16, Path, description = "The number of the shard; 0 is the system shard.")),
+    responses(
+        (status = OK, description = "The digests.", body = ShardSegments),
+        (status = NOT_FOUND, description = "The shard does not exist.", body = String),
+        (status = CONFLICT, description = "The node is standalone.", body = String),
+        (status = SERVICE_UNAVAILABLE, description = "The node is starting or awaits bootstrap.", body = String),
+    ),
+)]
+pub(super) async fn segments(
+    State(admin): State<Arc<Admin>>,
+    Path(shard): Path<u16>,
+) -> Result<Json<ShardSegments>, ApiError> {
+    let shards = admin.shards()?;
+    let Some(membership) = admin.membership() else {
+        let text = "this node is alone: its shards have no other copies";
+        return Err(ApiError::new(
+            StatusCode::CONFLICT,
+            ErrorCode::Standalone,
+            text,
+        ));
+    };
+    let count = shards.map().len_with_system();
+    if usize::from(shard) >= count {
+        let text = format!("there are shards 0 to {}", count - 1);
+        return Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            ErrorCode::NotFound,
+            text,
+        ));
+    }
+    Ok(Json(ShardSegments {
+        shard,
+        shards: count,
+        copies: peer::copies(membership, shards, ShardId(shard)).await,
+    }))
+}

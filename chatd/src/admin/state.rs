@@ -1,0 +1,185 @@
+//! The parts of a node that the admin routes read, and the cached answers of the slow ones.
+//!
+//! The port answers before the data directory is open, so the shards and the membership are set later.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+use chat_admin::{ErrorCode, LastPanic, NodeDetails, Phase};
+use tokio::sync::Mutex;
+
+use super::{
+    drain::Drain,
+    error::ApiError,
+    gauges::Sources,
+    readiness::{self, Probe},
+};
+use crate::{
+    edge::{admission::Admission, auth::Authenticator},
+    mailboxes::Sessions,
+    metrics::Metrics,
+    peer::{self, Membership, Survey},
+    shards::{NodeStatus, Shards},
+    watch::Watch,
+};
+
+/// How long a status or a survey is reused.
+const FRESH_FOR: Duration = Duration::from_millis(100);
+
+/// The parts that exist from the start of the process.
+pub(crate) struct Parts {
+    /// The ID of this node, in hexadecimal.
+    pub node: String,
+    pub watch: Arc<Watch>,
+    pub last_panic: Option<LastPanic>,
+    pub sessions: Arc<Sessions>,
+    pub admission: Arc<Admission>,
+    pub authenticator: Arc<Authenticator>,
+    pub metrics: Arc<Metrics>,
+    pub drain: Drain,
+    pub gauges: Sources,
+}
+
+/// The state of the admin routes.
+pub(crate) struct Admin {
+    pub(crate) parts: Parts,
+    /// Set when the data directory is open.
+    shards: OnceLock<Shards>,
+    /// Set unless this node is standalone.
+    membership: OnceLock<Arc<Membership>>,
+    status: Mutex<Option<(Instant, Arc<NodeStatus>)>>,
+    survey: Mutex<Option<(Instant, Survey)>>,
+}
+
+impl Admin {
+    pub(crate) fn new(parts: Parts) -> Self {
+        Self {
+            parts,
+            shards: OnceLock::new(),
+            membership: OnceLock::new(),
+            status: Mutex::new(None),
+            survey: Mutex::new(None),
+        }
+    }
+
+    /// This node is a member of a cluster, or awaits bootstrap. Only the first call counts.
+    pub(crate) fn joins(&self, membership: &Arc<Membership>) {
+        drop(self.membership.set(Arc::clone(membership)));
+    }
+
+    /// The data directory is open. Only the first call counts.
+    pub(crate) fn opened(&self, shards: Shards) {
+        self.parts.drain.attach(shards.clone());
+        drop(self.shards.set(shards));
+    }
+
+    pub(super) fn membership(&self) -> Option<&Arc<Membership>> {
+        self.membership.get()
+    }
+
+    /// The membership, while the node awaits bootstrap.
+    pub(super) fn joining(&self) -> Option<&Arc<Membership>> {
+        self.membership().filter(|it| it.record().is_none())
+    }
+
+    pub(super) fn shards(&self) -> Result<&Shards, ApiError> {
+        self.shards.get().ok_or_else(|| self.not_running())
+    }
+
+    /// The phase of a node whose shards do not run yet, and a sentence about it.
+    pub(super) fn early_phase(&self) -> (Phase, &'static str) {
+        match self.joining() {
+            // Released versions of chatctl match the words "waits to be named".
+            Some(_) => (
+                Phase::AwaitingBootstrap,
+                "this node waits to be named as one of a cluster: chatctl cluster bootstrap",
+            ),
+            None => (
+                Phase::Starting,
+                "the data directory is being opened and its log read",
+            ),
+        }
+    }
+
+    pub(super) fn not_running(&self) -> ApiError {
+        match self.early_phase() {
+            (Phase::Starting, text) => ApiError::unavailable(ErrorCode::Starting, text),
+            (_, text) => ApiError::unavailable(ErrorCode::AwaitingBootstrap, text),
+        }
+    }
+
+    /// The status from the shard threads, or `None` before the data directory is open.
+    pub(crate) async fn status(&self) -> Option<Arc<NodeStatus>> {
+        let shards = self.shards.get()?.clone();
+        // The lock is held while the threads are asked, so that concurrent requests share one answer.
+        let mut status = self.status.lock().await;
+        if let Some((at, status)) = &*status
+            && at.elapsed() < FRESH_FOR
+        {
+            return Some(Arc::clone(status));
+        }
+        let fresh = tokio::task::spawn_blocking(move || shards.status())
+            .await
+            .expect("asking for the status does not panic");
+        let fresh = Arc::new(fresh);
+        *status = Some((Instant::now(), Arc::clone(&fresh)));
+        Some(fresh)
+    }
+
+    /// What the other nodes report, at most [`FRESH_FOR`] old.
+    pub(super) async fn survey(&self) -> Survey {
+        let mut last = self.survey.lock().await;
+        if let Some((at, survey)) = &*last
+            && at.elapsed() < FRESH_FOR
+        {
+            return survey.clone();
+        }
+        let fresh = self.fresh_survey().await;
+        *last = Some((Instant::now(), fresh.clone()));
+        fresh
+    }
+
+    /// Asks the other nodes now.
+    pub(super) async fn fresh_survey(&self) -> Survey {
+        match (self.membership.get(), self.shards.get()) {
+            (Some(membership), Some(shards)) => peer::survey(membership, shards).await,
+            _ => Survey::new(),
+        }
+    }
+
+    /// Why a readiness probe fails. The list is empty if it passes.
+    pub(super) fn problems(&self, probe: Probe, status: &NodeStatus) -> Vec<String> {
+        let has_keys = self.parts.authenticator.has_keys();
+        readiness::problems(probe, status, self.parts.drain.state(), has_keys)
+    }
+
+    /// The details of this node. Without a status, the fields about shards have their defaults.
+    pub(super) fn details(&self, status: Option<&NodeStatus>) -> NodeDetails {
+        let process = NodeDetails {
+            version: env!("CARGO_PKG_VERSION").into(),
+            draining: self.parts.drain.state().is_draining(),
+            connections: self.parts.admission.connections(),
+            last_panic: self.parts.last_panic.clone(),
+            node: self.parts.node.clone(),
+            ..NodeDetails::default()
+        };
+        let Some(status) = status else {
+            return process;
+        };
+        NodeDetails {
+            epoch: status.epoch,
+            generation: status.generation,
+            ready: status.ready,
+            disk_full: status.disk_full,
+            failed: status.failed.clone(),
+            shards: status.shards.clone(),
+            down: status.down.clone(),
+            silent_threads: status.silent_threads,
+            disk_hangs: status.disk_hangs,
+            owes_generation: status.owes_generation,
+            ..process
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Registers metrics and keeps their descriptions, from which `docs/metrics.md` is generated.
+//!
+//! The encoded text cannot serve for that, because it omits a labelled family without samples.
+
+use std::fmt::{Debug, Write as _};
+
+use prometheus_client::{
+    encoding::EncodeMetric,
+    metrics::{MetricType, counter::Counter, family::Family, gauge::Gauge},
+    registry::{Registry, Unit},
+};
+
+const PREFIX: &str = "chatd";
+
+const HEAD: &str = "\
+# Metrics
+
+```sh
+curl -H \"Authorization: Bearer $(cat read-token)\" http://127.0.0.1:7444/metrics
+```
+
+The admin port serves these metrics in the OpenMetrics text format. A metric with labels has no
+samples until its first value is recorded. A histogram has the series `_bucket`, `_sum` and
+`_count`. WAL stands for write-ahead log.
+
+`cargo xtask generate` writes this page from the registry in `chatd/src/metrics.rs`.
+
+| Metric | Type | Labels | Description |
+| --- | --- | --- | --- |
+";
+
+/// The label names of a metric or a label set.
+pub(super) trait LabelNames {
+    const LABELS: &'static [&'static str] = &[];
+}
+
+impl LabelNames for Counter {}
+impl LabelNames for Gauge {}
+impl<Labels: LabelNames, Metric> LabelNames for Family<Labels, Metric> {
+    const LABELS: &'static [&'static str] = Labels::LABELS;
+}
+
+/// A registry and a table row for each of its metrics.
+pub(super) struct Catalog {
+    pub(super) registry: Registry,
+    rows: Vec<String>,
+}
+
+impl Catalog {
+    pub(super) fn new() -> Self {
+        Self {
+            registry: Registry::with_prefix(PREFIX),
+            rows: Vec::new(),
+        }
+    }
+
+    /// Registers a metric. The help text has no final period, because the registry adds one.
+    pub(super) fn add<M>(&mut self, name: &str, help: &str, metric: &M)
+    where
+        M: EncodeMetric + LabelNames + Clone + Debug + Send + Sync + 'static,
+    {
+        self.describe(name, &format!("{help}."), metric.metric_type(), M::LABELS);
+        let (registry, metric) = (&mut self.registry, metric.clone());
+        match name.strip_suffix("_seconds") {
+            Some(name) => registry.register_with_unit(name, help, Unit::Seconds, metric),
+            None => registry.register(name, help, metric),
+        }
+    }
+
+    /// Documents a metric that a collector encodes.
+    pub(super) fn describe(&mut self, name: &str, help: &str, kind: MetricType, labels: &[&str]) {
+        let suffix = if matches!(kind, MetricType::Counter) {
+            "_total"
+        } else {
+            ""
+        };
+        let labels: Vec<_> = labels.iter().map(|label| format!("`{label}`")).collect();
+        let (kind, labels) = (kind.as_str(), labels.join(", "));
+        self.rows.push(format!(
+            "| `{PREFIX}_{name}{suffix}` | {kind} | {labels} | {help} |"
+        ));
+    }
+
+    /// The reference page in Markdown, ordered by name.
+    pub(super) fn page(&self) -> String {
+        let mut rows: Vec<_> = self.rows.iter().collect();
+        rows.sort();
+        let mut page = HEAD.to_owned();
+        for row in rows {
+            writeln!(page, "{row}").expect("writing to a String cannot fail");
+        }
+        page
+    }
+}

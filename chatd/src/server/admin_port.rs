@@ -1,0 +1,68 @@
+//! Starts the admin port, with the tokens and the certificate that the settings name.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+
+use crate::{
+    admin::{
+        gauges::Sources,
+        port,
+        routes::{self, Access},
+        state::Admin,
+        tokens::Tokens,
+    },
+    edge::tls::{Certificate, Files},
+    overload::watch::memory_budget_bytes,
+    settings::Settings,
+};
+
+pub(super) fn tokens(settings: &Settings) -> Result<Tokens> {
+    let admin = &settings.admin;
+    Tokens::load(
+        admin.token_file.as_deref(),
+        admin.read_token_file.as_deref(),
+    )
+}
+
+/// Loads the certificate of the admin port, and collects what else a scrape measures.
+pub(super) fn gauge_sources(
+    settings: &Settings,
+    client_certificate: Option<Arc<Certificate>>,
+) -> Result<Sources> {
+    let admin = &settings.admin;
+    let files = admin.certificate.clone().zip(admin.key.clone());
+    let loaded = files.map(|(certificate, key)| Certificate::load(Files { certificate, key }));
+    let loaded = loaded
+        .transpose()
+        .context("admin.certificate and admin.key")?;
+    Ok(Sources {
+        data: settings.data.clone(),
+        memory_budget_bytes: memory_budget_bytes(settings.edge.memory_bytes),
+        client_certificate,
+        admin_certificate: loaded.map(Arc::new),
+    })
+}
+
+/// Spawns the port, and the tasks that reload its tokens and its certificate.
+pub(super) fn serve(settings: &Settings, listener: TcpListener, admin: &Arc<Admin>) -> Result<()> {
+    let watch = &admin.parts.watch;
+    let tokens = Arc::new(tokens(settings)?);
+    let mut tls = None;
+    if let Some(certificate) = admin.parts.gauges.admin_certificate.clone() {
+        tls = Some(TlsAcceptor::from(certificate.tcp()?));
+        tokio::spawn(watch.task("admin certificate", certificate.follow()));
+    } else if !settings.admin.listen.ip().is_loopback() {
+        tracing::warn!(
+            "the admin token can be read on its way from other machines: set admin.certificate and admin.key"
+        );
+    }
+    tokio::spawn(watch.task("admin tokens", Arc::clone(&tokens).follow()));
+    let access = Access::new(tokens, settings.admin.hosts.clone(), tls.is_some());
+    let router = routes::router(Arc::clone(admin), access);
+    let port = port::serve(listener, tls, router, Arc::clone(&admin.parts.metrics));
+    tokio::spawn(watch.task("admin port", port));
+    Ok(())
+}
