@@ -51,7 +51,7 @@ pub(crate) enum Command {
     Presence(presence::Options),
     /// Show a node and its shards, through its admin port.
     Status(status::Options),
-    /// Found a cluster of several nodes, and see how it is.
+    /// Bootstrap a cluster, show its health, or drain a node.
     #[command(subcommand)]
     Cluster(cluster::Options),
     /// Make the certificates by which the nodes of a cluster know each other.

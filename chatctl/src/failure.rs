@@ -23,8 +23,9 @@ Exit codes:
   2  the command line is wrong
   3  no server or node there
   4  the token is refused
-  5  doctor, audit or inspect found something; the cluster is degraded (cluster status)
-  6  no answer in time: whether it was done is not known
+  5  doctor, audit or inspect found something; the cluster is degraded (cluster status);
+     the node cannot stop safely (cluster can-stop)
+  6  no answer in time: whether it was done is not known; a drain is not complete
 
 Try it: `chatd --dev` in one terminal, then
   chatctl --as alice chat bob        and in another        chatctl --as bob chat alice";

@@ -61,10 +61,17 @@ fn what_a_server_says_reached_the_terminal_raw_and_is_escaped_in_every_output() 
         "down": [{"shard": 1, "reason": HOSTILE}],
         "shards": [{"shard": HOSTILE, "serves": HOSTILE, "term": HOSTILE}],
     });
+    // chatctl rejects the wrong types in `shards`, and prints the other fields only without them.
+    let mut well_typed = status.clone();
+    well_typed["shards"] = serde_json::json!([{"shard": 1, "stopped": HOSTILE}]);
     // Side by side: some of them try again until their timeout.
     std::thread::scope(|scope| {
         for code in ["200 OK", "500 Oops", "401 No"] {
-            for body in [status.to_string(), HOSTILE.to_owned()] {
+            for body in [
+                status.to_string(),
+                well_typed.to_string(),
+                HOSTILE.to_owned(),
+            ] {
                 scope.spawn(move || says_nothing_raw(code, body));
             }
         }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use chat_admin::{ErrorCode, Overview};
 use chat_client::{Endpoint, Trust, admin::Admin};
 use clap::Args;
+use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
 use crate::{
@@ -22,9 +24,8 @@ pub(crate) struct Options {
     shards: bool,
 }
 
-/// The first admin port that answers, or else the last one. A node that waits to join knows of no cluster: it is
-/// taken only if no other answers.
-pub(crate) async fn admin(global: &Global) -> Result<Admin, Failure> {
+/// A client for each address of `--admin`.
+pub(crate) fn admins(global: &Global) -> Result<Vec<Admin>, Failure> {
     let credential = match &global.admin_token_file {
         None => None,
         Some(path) => Some(
@@ -43,20 +44,32 @@ pub(crate) async fn admin(global: &Global) -> Result<Admin, Failure> {
         let scheme = if wants_tls { "https://" } else { "" };
         Admin::new(&format!("{scheme}{address}"), credential.clone()).trusting(trust.clone())
     };
-    let (last, others) = global.admin.split_last().expect("the option has a default");
-    if others.is_empty() {
-        return Ok(at(last));
+    Ok(global.admin.iter().map(at).collect())
+}
+
+/// The first admin port that answers, or else the last one. A node that awaits bootstrap knows no
+/// cluster, so it is taken only if no other node answers.
+pub(crate) async fn admin(global: &Global) -> Result<Admin, Failure> {
+    let admins = admins(global)?;
+    let last = admins.last().expect("the option has a default").clone();
+    if admins.len() == 1 {
+        return Ok(last);
     }
     let mut joining = None;
-    for admin in global.admin.iter().map(at) {
-        if let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, admin.ready()).await {
-            if !answer.text.contains("waits to be named") {
+    for admin in admins {
+        if let Ok(Ok(readiness)) = tokio::time::timeout(PATIENCE, admin.readiness()).await {
+            let awaits_bootstrap = match readiness.code {
+                Some(code) => code == ErrorCode::AwaitingBootstrap,
+                // An older node sends no code.
+                None => !readiness.ready && admin.overview().await.is_ok_and(|it| it.joining),
+            };
+            if !awaits_bootstrap {
                 return Ok(admin);
             }
             joining.get_or_insert(admin);
         }
     }
-    Ok(joining.unwrap_or_else(|| at(last)))
+    Ok(joining.unwrap_or(last))
 }
 
 fn is_local(address: &str) -> bool {
@@ -65,12 +78,20 @@ fn is_local(address: &str) -> bool {
 }
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
-    let cluster = admin(global).await?.cluster().await?;
+    // The untyped answer is kept, so that fields which a newer node adds are shown too.
+    let answer = admin(global).await?.cluster().await?;
+    let cluster = Overview::deserialize(&answer).map_err(|error| {
+        let reason = output::clean(&error.to_string());
+        Failure::new(FAILED, format!("the node's answer is not valid: {reason}"))
+    })?;
     match global.output {
-        Format::Json => output::json(&cluster),
-        Format::Table => print(&cluster, options.shards),
+        Format::Json => output::json(&answer),
+        Format::Table => {
+            print_scalars(&answer);
+            print_shards(&cluster, options.shards)?;
+        }
     }
-    if cluster.get("ready").and_then(Value::as_bool) == Some(false) {
+    if !cluster.local.ready {
         return Err(
             Failure::new(FAILED, "the node is not ready").hint("`chatctl doctor` says what to do")
         );
@@ -78,79 +99,74 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
     Ok(())
 }
 
-/// A value as a person reads it.
-pub(crate) fn plain(value: &Value) -> String {
-    match value {
-        Value::String(text) => output::clean(text),
+/// A value as a table shows it: without quotes and control characters, and `-` for null.
+pub(crate) fn cell(value: &(impl Serialize + ?Sized)) -> String {
+    match serde_json::to_value(value).unwrap_or_default() {
+        Value::String(text) => output::clean(&text),
         Value::Null => "-".to_owned(),
         other => other.to_string(),
     }
 }
 
-fn print(cluster: &Value, each_shard: bool) {
-    let Some(fields) = cluster.as_object() else {
-        return output::say(&plain(cluster));
+/// A table row for each item, made of the JSON fields that `titles` names.
+pub(crate) fn rows(
+    titles: &[&str],
+    items: impl IntoIterator<Item = impl Serialize>,
+) -> Result<Vec<Vec<String>>, Failure> {
+    let row = |item| {
+        let fields = output::value(&item)?;
+        Ok(titles.iter().map(|title| cell(&fields[title])).collect())
     };
-    // Whatever a newer node adds shows as well.
-    for (name, value) in fields {
+    items.into_iter().map(row).collect()
+}
+
+fn print_scalars(answer: &Value) {
+    for (name, value) in answer.as_object().into_iter().flatten() {
         if !value.is_array() && !value.is_object() {
-            output::say(&format!("{:<16}{}", name.replace('_', " "), plain(value)));
+            output::say(&format!("{:<16}{}", name.replace('_', " "), cell(value)));
         }
     }
-    let list = |name: &str| fields.get(name).and_then(Value::as_array);
-    if let Some(shards) = list("shards") {
-        let count = |field: &str| {
-            shards
-                .iter()
-                .filter_map(|shard| shard.get(field).and_then(Value::as_u64))
-                .sum::<u64>()
-        };
-        let serving = shards
-            .iter()
-            .filter(|shard| shard.get("serves").and_then(Value::as_bool) == Some(true))
-            .count();
-        let is_alone = list("nodes").is_none_or(Vec::is_empty);
-        let serve = if is_alone { "serve" } else { "are led here" };
-        output::say(&format!(
-            "{:<16}{serving} of {} {serve}",
-            "shards",
-            shards.len()
-        ));
-        output::say(&format!("{:<16}{}", "sessions", count("sessions")));
-        output::say(&format!(
-            "{:<16}{}",
-            "outbox entries",
-            count("outbox_entries")
-        ));
-        if each_shard {
-            let titles = [
-                "shard",
-                "serves",
-                "term",
-                "last",
-                "committed",
-                "applied",
-                "flushed",
-                "sessions",
-            ];
-            let rows = shards
-                .iter()
-                .map(|shard| {
-                    titles
-                        .iter()
-                        .map(|title| plain(shard.get(*title).unwrap_or(&Value::Null)))
-                        .collect()
-                })
-                .collect();
-            output::table(&titles, rows);
-        }
+}
+
+fn print_shards(cluster: &Overview, each_shard: bool) -> Result<(), Failure> {
+    if cluster.joining {
+        return Ok(());
     }
-    for down in list("down").into_iter().flatten() {
-        let field = |name: &str| plain(down.get(name).unwrap_or(&Value::Null));
+    let shards = &cluster.local.shards;
+    let line = |name: &str, text: String| output::say(&format!("{name:<16}{text}"));
+    let serving = shards.iter().filter(|shard| shard.serves).count();
+    let serve = if cluster.nodes.is_empty() {
+        "serve"
+    } else {
+        "are led here"
+    };
+    line("shards", format!("{serving} of {} {serve}", shards.len()));
+    let sessions = shards.iter().map(|shard| shard.sessions);
+    line("sessions", cell(&sessions.fold(0, usize::saturating_add)));
+    let entries = shards.iter().map(|shard| shard.outbox_entries);
+    line(
+        "outbox entries",
+        cell(&entries.fold(0, u64::saturating_add)),
+    );
+    if each_shard {
+        let titles = [
+            "shard",
+            "serves",
+            "term",
+            "last",
+            "committed",
+            "applied",
+            "flushed",
+            "sessions",
+        ];
+        output::table(&titles, rows(&titles, shards)?);
+    }
+    for down in &cluster.local.down {
         output::say(&format!(
             "shard {} is down: {}",
-            field("shard"),
-            field("reason")
+            down.shard,
+            cell(&down.reason)
         ));
     }
+    Ok(())
 }

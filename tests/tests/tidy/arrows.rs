@@ -62,7 +62,14 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
     ("xtask", &[], &["tokio"]),
     (
         "chat-tests",
-        &["chat-client", "chat-core", "chat-wire", "chatd", "logstore"],
+        &[
+            "chat-admin",
+            "chat-client",
+            "chat-core",
+            "chat-wire",
+            "chatd",
+            "logstore",
+        ],
         &[],
     ),
 ];

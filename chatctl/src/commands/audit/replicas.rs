@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use chat_admin::{ReplicaSegments, SegmentDigest, ShardSegments};
 use serde_json::{Value, json};
 
 use crate::{
@@ -16,39 +16,6 @@ use crate::{
     options::{Format, Global},
     output,
 };
-
-/// What the node says of a shard.
-#[derive(Deserialize)]
-struct ToldShard {
-    shard: u16,
-    /// So many there are.
-    shards: u16,
-    copies: Vec<ToldCopy>,
-}
-
-/// What one node tells of its copy.
-#[derive(Clone, Deserialize)]
-struct ToldCopy {
-    node: String,
-    address: String,
-    /// Why nothing is known of it.
-    trouble: Option<String>,
-    #[serde(default)]
-    flushed: u64,
-    /// What was flushed up to here is not told.
-    #[serde(default)]
-    left_out: u64,
-    #[serde(default)]
-    segments: Vec<Segment>,
-}
-
-#[derive(Clone, Deserialize)]
-struct Segment {
-    position: u64,
-    part: u16,
-    level: u8,
-    digest: String,
-}
 
 /// What copies have under one name: by the digest, or nothing, the addresses of their nodes.
 type Contents = BTreeMap<Option<String>, Vec<String>>;
@@ -66,13 +33,24 @@ struct Compared {
     differs: Option<(u64, u16, Contents)>,
 }
 
-fn compare(copies: &[&ToldCopy]) -> Compared {
-    let up_to = copies.iter().map(|copy| copy.flushed).min().unwrap_or(0);
-    let from = copies.iter().map(|copy| copy.left_out).max().unwrap_or(0);
+fn flushed(copy: &ReplicaSegments) -> u64 {
+    copy.held.as_ref().map_or(0, |held| held.flushed)
+}
+
+fn compare(copies: &[&ReplicaSegments]) -> Compared {
+    let up_to = copies.iter().map(|copy| flushed(copy)).min().unwrap_or(0);
+    let lists = copies.iter().filter_map(|copy| copy.held.as_ref());
+    let from = lists.map(|held| held.left_out).max().unwrap_or(0);
     let mut named = BTreeMap::<_, Contents>::new();
     for copy in copies {
-        let is_common = |segment: &&Segment| from < segment.position && segment.position <= up_to;
-        for segment in copy.segments.iter().filter(is_common) {
+        let is_common =
+            |segment: &&SegmentDigest| from < segment.position && segment.position <= up_to;
+        for segment in copy
+            .held
+            .iter()
+            .flat_map(|held| &held.segments)
+            .filter(is_common)
+        {
             let name = (segment.position, segment.part, segment.level);
             let contents = named.entry(name).or_default();
             let having = contents.entry(Some(segment.digest.clone())).or_default();
@@ -112,9 +90,8 @@ pub(super) async fn run(global: &Global) -> Result<(), Failure> {
     let bar = output::bar(global.output, 1, "shards");
     let (mut next, mut count) = (0, 1);
     while next < count {
-        let told: ToldShard = serde_json::from_value(admin.segments(next).await?)
-            .map_err(|error| Failure::new(FAILED, format!("the node's answer: {error}")))?;
-        count = told.shards;
+        let told = admin.shard_segments(next).await?;
+        count = u16::try_from(told.shards).unwrap_or(u16::MAX);
         next += 1;
         bar.set_length(count.into());
         bar.inc(1);
@@ -175,7 +152,7 @@ const fn verdict(compared: &Compared, known: usize, copies: usize) -> &'static s
     }
 }
 
-fn row(told: &ToldShard, compared: &Compared, verdict: &str, known: usize) -> Vec<String> {
+fn row(told: &ShardSegments, compared: &Compared, verdict: &str, known: usize) -> Vec<String> {
     vec![
         told.shard.to_string(),
         format!("{known} of {}", told.copies.len()),
@@ -185,10 +162,10 @@ fn row(told: &ToldShard, compared: &Compared, verdict: &str, known: usize) -> Ve
     ]
 }
 
-fn line(told: &ToldShard, compared: &Compared, verdict: &str) -> Value {
-    let copy = |copy: &ToldCopy| {
+fn line(told: &ShardSegments, compared: &Compared, verdict: &str) -> Value {
+    let copy = |copy: &ReplicaSegments| {
         json!({
-            "node": copy.node, "address": copy.address, "flushed": copy.flushed, "trouble": copy.trouble,
+            "node": copy.node, "address": copy.address, "flushed": flushed(copy), "trouble": copy.trouble,
         })
     };
     let differs = compared.differs.as_ref().map(|(position, part, contents)| {
@@ -212,23 +189,27 @@ fn line(told: &ToldShard, compared: &Compared, verdict: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use chat_admin::SegmentList;
+
     use super::*;
 
     /// A copy with a segment at each of these positions.
-    fn held(address: &str, flushed: u64, segments: &[(u64, &str)]) -> ToldCopy {
-        let segment = |(position, digest): &(u64, &str)| Segment {
+    fn held(address: &str, flushed: u64, segments: &[(u64, &str)]) -> ReplicaSegments {
+        let segment = |(position, digest): &(u64, &str)| SegmentDigest {
             position: *position,
             part: 0,
             level: 0,
             digest: (*digest).to_owned(),
         };
-        ToldCopy {
+        ReplicaSegments {
             node: String::new(),
             address: address.to_owned(),
             trouble: None,
-            flushed,
-            left_out: 0,
-            segments: segments.iter().map(segment).collect(),
+            held: Some(SegmentList {
+                flushed,
+                left_out: 0,
+                segments: segments.iter().map(segment).collect(),
+            }),
         }
     }
 
@@ -262,10 +243,8 @@ mod tests {
     #[test]
     fn what_one_copy_does_not_tell_of_is_not_missing() {
         let a = held("a", 9, &[(3, "x"), (5, "y"), (9, "z")]);
-        let b = ToldCopy {
-            left_out: 5,
-            ..held("b", 9, &[(9, "z")])
-        };
+        let mut b = held("b", 9, &[(9, "z")]);
+        b.held.as_mut().unwrap().left_out = 5;
         let compared = compare(&[&a, &b]);
         assert_eq!((compared.segments, compared.differs), (1, None));
     }

@@ -2,51 +2,44 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use chat_admin::{ClusterNode, Health, Overview};
 
 use super::{Report, Verdict};
-use crate::commands::{
-    cluster::{list, shards_that_are},
-    status::plain,
-};
+use crate::commands::status::cell;
 
 /// From here on a node leaves leading to the others.
 const CLOCK_ODD_MS: u64 = 500;
 
-pub(super) fn look(cluster: &Value, report: &mut Report) {
-    let nodes = list(cluster, "nodes");
+pub(super) fn look(cluster: &Overview, report: &mut Report) {
+    let nodes = &cluster.nodes;
     if nodes.is_empty() {
         return;
     }
     presence(nodes, report);
     shards(cluster, report);
     for node in nodes {
-        one_node(node, node["node"] == cluster["node"], report);
+        one_node(node, node.node == cluster.local.node, report);
     }
     let versions: BTreeSet<_> = nodes
         .iter()
-        .filter_map(|it| it["version"].as_str())
+        .filter_map(|it| it.version.as_deref())
         .collect();
     if versions.len() > 1 {
         let found = Vec::from_iter(versions).join(", ");
-        let advice = "nodes of two versions cannot be mixed yet: stop all, then start all";
+        let advice = "finish the upgrade, so that all nodes run the same version";
         report.bad("versions of the nodes", found, advice);
     }
 }
 
-fn presence(nodes: &[Value], report: &mut Report) {
-    let missing = nodes.iter().filter(|node| node["answers"] != true);
-    let missing = missing.map(|it| format!("{}: {}", plain(&it["address"]), plain(&it["trouble"])));
+fn presence(nodes: &[ClusterNode], report: &mut Report) {
+    let missing = nodes.iter().filter(|node| !node.answers);
+    let missing = missing.map(|it| format!("{}: {}", cell(&it.address), cell(&it.trouble)));
     let (all, missing) = (nodes.len(), missing.collect::<Vec<_>>());
     if missing.is_empty() {
         return report.good("nodes of the cluster", format!("all {all} are there"));
     }
-    let is_kept_out = |why: &String| why.contains("is refused") || why.contains("waits to join");
-    let advice = if missing.iter().any(is_kept_out) {
-        "one is not let in, though it is reached: do what is said of it, and start any that is missing"
-    } else {
-        "start what is missing, or see to the network between them"
-    };
+    let advice = "start the nodes that are down and check the network between them; if one is not let in, \
+                  follow the reason that is shown for it";
     // Not each node has each shard: how bad it is, the shards say.
     report.add(
         "nodes of the cluster",
@@ -60,10 +53,10 @@ fn presence(nodes: &[Value], report: &mut Report) {
     );
 }
 
-fn shards(cluster: &Value, report: &mut Report) {
+fn shards(cluster: &Overview, report: &mut Report) {
     const NAME: &str = "shards of the cluster";
-    let all = list(cluster, "groups").len();
-    match ["unavailable", "degraded"].map(|health| shards_that_are(cluster, health)) {
+    let all = cluster.groups.len();
+    match [Health::Unavailable, Health::Degraded].map(|health| cluster.count_shards(health)) {
         [0, 0] => report.good(NAME, format!("all {all} have a leader and all their replicas")),
         [0, degraded] => report.add(
             NAME,
@@ -81,9 +74,9 @@ fn shards(cluster: &Value, report: &mut Report) {
 }
 
 /// The problems of the node that was asked have checks of their own.
-fn one_node(node: &Value, was_asked: bool, report: &mut Report) {
-    let address = plain(&node["address"]);
-    let problems: Vec<_> = list(node, "problems").iter().map(plain).collect();
+fn one_node(node: &ClusterNode, was_asked: bool, report: &mut Report) {
+    let address = cell(&node.address);
+    let problems: Vec<_> = node.problems.iter().flatten().map(cell).collect();
     if !was_asked && !problems.is_empty() {
         report.bad(
             "another node",
@@ -91,13 +84,23 @@ fn one_node(node: &Value, was_asked: bool, report: &mut Report) {
             "`chatctl doctor` at that node's admin port says what to do",
         );
     }
-    let off_ms = node["clock_ahead_ms"].as_i64().unwrap_or(0).unsigned_abs();
+    if node.draining == Some(true) {
+        let advice =
+            "stop no other node now: restart this one, or run `chatctl cluster undrain` against it";
+        report.add(
+            "drain",
+            Verdict::Odd,
+            format!("{address} is draining"),
+            advice,
+        );
+    }
+    let off_ms = node.clock_ahead_ms.unwrap_or(0).unsigned_abs();
     if off_ms > CLOCK_ODD_MS {
         let found = format!("{address}: {off_ms} ms from those of the others");
         let advice = "let all machines follow a time server";
         report.add("clock of a node", Verdict::Odd, found, advice);
     }
-    if let Some(lost @ 1..) = node["messages_lost"].as_u64() {
+    if let Some(lost @ 1..) = node.messages_lost {
         report.bad(
             "lost messages",
             format!("{address} has found {lost} missing"),
@@ -108,7 +111,7 @@ fn one_node(node: &Value, was_asked: bool, report: &mut Report) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -117,7 +120,7 @@ mod tests {
         let own = json!({"node": "1", "answers": true, "version": "1"});
         let cluster = json!({"node": "1", "nodes": [own, other], "groups": [{"health": health}]});
         let mut report = Report::default();
-        look(&cluster, &mut report);
+        look(&serde_json::from_value(cluster).unwrap(), &mut report);
         let unwell = report
             .checks
             .iter()

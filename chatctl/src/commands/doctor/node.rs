@@ -1,6 +1,6 @@
 //! What a node's admin port says, of itself and of its cluster.
 
-use serde_json::Value;
+use chat_admin::{ErrorCode, NodeDetails, Overview};
 
 use super::{Report, Verdict, cluster, panicked};
 use crate::{commands::status, failure::Failure, options::Global};
@@ -25,28 +25,20 @@ pub(super) async fn look(global: &Global, report: &mut Report) -> Result<(), Fai
             return Ok(());
         }
     }
-    match admin.ready().await {
-        Ok(answer) if answer.status == 200 => report.good("node is ready", "its shards are served"),
-        Ok(answer) if answer.text.contains("waits to be named") => report.bad(
-            "node is ready",
-            answer.text.trim().to_owned(),
-            "`chatctl cluster nodes` lists who waits with it; docs/operations.md says the rest",
-        ),
+    let overview = admin.overview().await;
+    match admin.readiness().await {
+        Ok(answer) if answer.ready => report.good("node is ready", "its shards are served"),
         Ok(answer) => report.bad(
             "node is ready",
             answer.text.trim().to_owned(),
-            if answer.text.contains(" is down: ") || answer.text.contains(" stopped at ") {
-                "a shard that is damaged has to be repaired: stop the node and see `chatctl inspect`"
-            } else {
-                "a node that starts needs a moment; see below whether the others are there"
-            },
+            unready_advice(answer.code, overview.as_ref().ok()),
         ),
         Err(error) => report.bad("node is ready", error.to_string(), "read the node's log"),
     }
-    match admin.cluster().await {
+    match overview {
         Ok(cluster) => {
             cluster::look(&cluster, report);
-            own_checks(&cluster, report);
+            own_checks(&cluster.local, report);
         }
         Err(error) => report.bad(
             "node status",
@@ -58,6 +50,23 @@ pub(super) async fn look(global: &Global, report: &mut Report) -> Result<(), Fai
         ahead_check(&answer.text, report);
     }
     Ok(())
+}
+
+/// The overview is missing without a token, and the code is missing from an older node.
+fn unready_advice(code: Option<ErrorCode>, overview: Option<&Overview>) -> &'static str {
+    let is_damaged = |cluster: &Overview| {
+        let node = &cluster.local;
+        !node.down.is_empty() || node.shards.iter().any(|shard| shard.stopped.is_some())
+    };
+    if code == Some(ErrorCode::AwaitingBootstrap) || overview.is_some_and(|it| it.joining) {
+        "`chatctl cluster nodes` lists who waits with it; docs/operations.md says the rest"
+    } else if overview.is_some_and(is_damaged) {
+        "a shard that is damaged has to be repaired: stop the node and see `chatctl inspect`"
+    } else if code == Some(ErrorCode::Draining) {
+        "restart the node, or cancel the drain with `chatctl cluster undrain`"
+    } else {
+        "a node that starts needs a moment; see below whether the others are there"
+    }
 }
 
 /// Devices that were refused since they had more than this server has.
@@ -76,8 +85,8 @@ fn ahead_check(metrics: &str, report: &mut Report) {
     }
 }
 
-fn own_checks(cluster: &Value, report: &mut Report) {
-    if cluster.get("disk_full").and_then(Value::as_bool) == Some(true) {
+fn own_checks(node: &NodeDetails, report: &mut Report) {
+    if node.disk_full {
         report.bad(
             "node takes messages",
             "the disk is full: every send is refused",
@@ -87,14 +96,14 @@ fn own_checks(cluster: &Value, report: &mut Report) {
     } else {
         report.good("node takes messages", "the disk has room");
     }
-    if let Some(failed) = cluster.get("failed").and_then(Value::as_str) {
+    if let Some(failed) = &node.failed {
         report.bad(
             "node's log",
-            failed.to_owned(),
+            failed.clone(),
             "a write or sync failed: replace the disk; a restart recovers what was acknowledged",
         );
     }
-    if let Some(version) = cluster.get("version").and_then(Value::as_str) {
+    if let Some(version) = Some(&node.version).filter(|version| !version.is_empty()) {
         let own = env!("CARGO_PKG_VERSION");
         if version == own {
             report.good("version", format!("{version}, like this chatctl"));
@@ -107,24 +116,13 @@ fn own_checks(cluster: &Value, report: &mut Report) {
             );
         }
     }
-    if let Some(last) = cluster.get("last_panic").filter(|last| last.is_object()) {
-        let reason = last.get("reason").and_then(Value::as_str).unwrap_or("");
-        let unix_ms = last.get("unix_ms").and_then(Value::as_u64).unwrap_or(0);
-        panicked(report, reason, unix_ms);
+    if let Some(last) = &node.last_panic {
+        panicked(report, &last.reason, last.unix_ms);
     }
-    for down in cluster
-        .get("down")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten()
-    {
+    for down in &node.down {
         report.bad(
             "shard",
-            format!(
-                "{} is down: {}",
-                down.get("shard").unwrap_or(&Value::Null),
-                down.get("reason").and_then(Value::as_str).unwrap_or("")
-            ),
+            format!("{} is down: {}", down.shard, down.reason),
             "stop the node and look with `chatctl inspect --verify`",
         );
     }

@@ -1,0 +1,214 @@
+//! `chatctl cluster status`, `nodes` and `shards`: the whole cluster as one node sees it.
+
+use chat_admin::{ClusterNode, DiscoveredNode, Health, Overview, RaftGroup, Replica, ReplicaState};
+use serde_json::json;
+
+use crate::{
+    commands::status::{cell, rows},
+    failure::{FAILED, FOUND, Failure},
+    options::{Format, Global},
+    output,
+};
+
+const LEFT_OUT: &str = "Others are a cluster without this node: ask one of them with --admin. If this node was a member, \
+                        put back the data directory that it had; none can be added or replaced yet";
+
+pub(super) fn nodes(global: &Global, cluster: &Overview) -> Result<(), Failure> {
+    if cluster.joining {
+        return discovered(global, cluster);
+    }
+    if cluster.nodes.is_empty() {
+        return Err(Failure::new(FAILED, "this node is alone")
+            .hint("docs/operations.md says how several nodes become one cluster"));
+    }
+    if global.output == Format::Json {
+        output::json(&output::value(&cluster.nodes)?);
+        return Ok(());
+    }
+    let told_apart = |node: &ClusterNode| {
+        let namesakes = cluster.nodes.iter().filter(|it| it.name == node.name);
+        let name = node.name.as_ref();
+        ClusterNode {
+            name: name.map(|name| shown_name(name, namesakes.count(), &node.address)),
+            ..node.clone()
+        }
+    };
+    let titles = [
+        "node", "name", "address", "zone", "version", "linked", "draining", "replicas", "leads",
+        "trouble",
+    ];
+    output::table(
+        &titles,
+        rows(&titles, cluster.nodes.iter().map(told_apart))?,
+    );
+    Ok(())
+}
+
+fn discovered(global: &Global, cluster: &Overview) -> Result<(), Failure> {
+    if global.output == Format::Json {
+        output::json(&output::value(&cluster.seen)?);
+        return Ok(());
+    }
+    let told_apart = |node: &DiscoveredNode| {
+        let namesakes = cluster.seen.iter().filter(|it| it.name == node.name);
+        DiscoveredNode {
+            name: shown_name(&node.name, namesakes.count(), &node.address),
+            ..node.clone()
+        }
+    };
+    let titles = ["node", "name", "address", "zone", "version", "cluster"];
+    output::table(&titles, rows(&titles, cluster.seen.iter().map(told_apart))?);
+    for (address, why) in &cluster.troubles {
+        output::remark(&format!(
+            "Nobody is reached at {}: {}",
+            cell(address),
+            cell(why)
+        ));
+    }
+    output::remark(if is_left_out(cluster) {
+        LEFT_OUT
+    } else {
+        "They wait to be one cluster: chatctl cluster bootstrap NODE..."
+    });
+    Ok(())
+}
+
+/// Nodes that share a certificate share its name, so they are shown by the host of their address.
+fn shown_name(name: &str, namesakes: usize, address: &str) -> String {
+    match address.rsplit_once(':') {
+        Some((host, _)) if namesakes > 1 => host.to_owned(),
+        _ => name.to_owned(),
+    }
+}
+
+/// Whether a node that awaits bootstrap sees others that are a cluster already.
+fn is_left_out(cluster: &Overview) -> bool {
+    cluster.seen.iter().any(|node| node.cluster.is_some())
+}
+
+fn groups(cluster: &Overview) -> Result<&[RaftGroup], Failure> {
+    match &cluster.groups[..] {
+        [] if is_left_out(cluster) => {
+            Err(Failure::new(FAILED, "this node is in no cluster").hint(LEFT_OUT))
+        }
+        [] if cluster.joining => Err(Failure::new(FAILED, "there is no cluster yet")
+            .hint("`chatctl cluster nodes` lists who waits for `chatctl cluster bootstrap`")),
+        [] => Err(
+            Failure::new(FAILED, "this node is too old to tell of its cluster")
+                .hint("`chatctl status --shards` shows its own shards"),
+        ),
+        groups => Ok(groups),
+    }
+}
+
+/// A node by its address, because several may have one name.
+fn called(cluster: &Overview, node: &str) -> String {
+    cell(cluster.member(node).map_or(node, |member| &member.address))
+}
+
+pub(super) fn status(global: &Global, cluster: &Overview) -> Result<(), Failure> {
+    let (groups, nodes) = (groups(cluster)?, &cluster.nodes);
+    let [healthy, degraded, unavailable] = [Health::Healthy, Health::Degraded, Health::Unavailable]
+        .map(|health| cluster.count_shards(health));
+    let replicas = || groups.iter().flat_map(|group| &group.replicas);
+    let entries = replicas().filter_map(|replica| replica.lag_entries).max();
+    let bytes = replicas().filter_map(|replica| replica.lag_bytes).max();
+    // A standalone node lists no members.
+    let all = nodes.len().max(1);
+    let answer = all - nodes.iter().filter(|node| !node.answers).count();
+    let mut problems = Vec::new();
+    for node in nodes {
+        let told = node.problems.iter().flatten().chain(&node.trouble);
+        problems.extend(told.map(|it| format!("{}: {}", cell(&node.address), cell(it))));
+    }
+    let draining = nodes.iter().filter(|node| node.draining == Some(true));
+    let draining: Vec<_> = draining.map(|node| cell(&node.address)).collect();
+    if global.output == Format::Json {
+        output::json(&json!({
+            "cluster": cluster.cluster,
+            "name": cluster.name,
+            "health": cluster.health,
+            "nodes": {"all": all, "answer": answer},
+            "shards": {"healthy": healthy, "degraded": degraded, "unavailable": unavailable},
+            "largest_lag": {"entries": entries, "bytes": bytes},
+            "problems": problems,
+            "draining": draining,
+        }));
+    } else {
+        let line = |name: &str, text: String| output::say(&format!("{name:<13}{text}"));
+        line(
+            "cluster",
+            format!("{} {}", cell(&cluster.name), cell(&cluster.cluster)),
+        );
+        line("health", cell(&cluster.health));
+        line("seen from", called(cluster, &cluster.local.node));
+        line("nodes", format!("{answer} of {all} answer"));
+        line(
+            "shards",
+            format!("{healthy} healthy, {degraded} degraded, {unavailable} unavailable"),
+        );
+        if let Some((entries, bytes)) = entries.zip(bytes) {
+            line(
+                "largest lag",
+                format!("{entries} entries, {}", output::bytes(bytes)),
+            );
+        }
+        for address in draining {
+            line("draining", address);
+        }
+        for problem in &problems {
+            line("problem", problem.clone());
+        }
+    }
+    let failure = if unavailable > 0 {
+        Failure::new(FAILED, format!("{unavailable} shards have no leader"))
+    } else if degraded > 0 || !problems.is_empty() {
+        Failure::new(FOUND, "the cluster serves, and not all of it is well")
+    } else {
+        return Ok(());
+    };
+    Err(failure.hint("`chatctl doctor` says what to do"))
+}
+
+pub(super) fn shards(global: &Global, cluster: &Overview) -> Result<(), Failure> {
+    let groups = groups(cluster)?;
+    if global.output == Format::Json {
+        output::json(&output::value(&groups)?);
+        return Ok(());
+    }
+    let follower = |replica: &Replica| {
+        let mut words = vec![called(cluster, &replica.node)];
+        if replica.state != ReplicaState::Follower {
+            words.push(cell(&replica.state));
+        }
+        if let Some(entries @ 1..) = replica.lag_entries {
+            let bytes = output::bytes(replica.lag_bytes.unwrap_or_default());
+            words.push(format!("(lacks {entries} entries, {bytes})"));
+        }
+        words.join(" ")
+    };
+    let row = |group: &RaftGroup| {
+        let others = group
+            .replicas
+            .iter()
+            .filter(|it| it.state != ReplicaState::Leader);
+        vec![
+            cell(&group.shard),
+            cell(&group.health),
+            cell(&group.term),
+            cell(&group.committed),
+            cell(&group.leader.as_ref().map(|node| called(cluster, node))),
+            others.map(follower).collect::<Vec<_>>().join(", "),
+        ]
+    };
+    let titles = [
+        "shard",
+        "health",
+        "term",
+        "committed",
+        "leader",
+        "followers",
+    ];
+    output::table(&titles, groups.iter().map(row).collect());
+    Ok(())
+}
