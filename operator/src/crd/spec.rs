@@ -1,0 +1,262 @@
+//! The top level of `ChatCluster.spec`, with the fields for shards, storage and updates.
+
+use std::time::Duration;
+
+use kube::{CustomResource, core::Rule};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use super::{
+    access::{Auth, Listeners, NetworkPolicy, Tls},
+    pods::{Image, PodTemplate, Resources, Topology},
+    status::ChatClusterStatus,
+};
+
+/// The desired state of the cluster. Every field is optional.
+#[derive(Clone, CustomResource, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[kube(
+    group = "chat.dev",
+    version = "v1alpha1",
+    kind = "ChatCluster",
+    namespaced,
+    shortname = "chat",
+    category = "chatd",
+    status = "ChatClusterStatus",
+    doc = "A chat service: a cluster of chatd nodes with their volumes, Services and certificates.",
+    printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
+    printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas"),
+    printcolumn(name = "Version", type_ = "string", json_path = ".status.currentVersion"),
+    printcolumn(name = "Shards", type_ = "integer", json_path = ".spec.shards.count"),
+    printcolumn(name = "Under-replicated", type_ = "integer", json_path = ".status.shards.underReplicated"),
+    printcolumn(name = "Operation", type_ = "string", json_path = ".status.conditions[?(@.type==\"Progressing\")].reason"),
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Message", type_ = "string", json_path = ".status.conditions[?(@.type==\"Progressing\")].message", priority = "1"),
+    validation = Rule::new("size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
+        .message("Use a name of at most 40 lower-case letters, digits and hyphens that starts with a letter: it becomes part of DNS names."),
+    validation = Rule::new(SIZE_NEVER_SHRINKS)
+        .message("spec.storage.size cannot decrease, because volumes cannot shrink. Keep or raise the size.")
+)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    {
+        "rule": "!has(self.shards.replicationFactor) || self.shards.replicationFactor <= self.replicas",
+        "message": "shards.replicationFactor cannot exceed replicas. Lower it, or use more replicas."
+    },
+    {
+        "rule": "self.shards.count >= self.replicas",
+        "message": "shards.count must be at least replicas, so that every node holds a shard. Raise shards.count."
+    }
+]))]
+pub struct ChatClusterSpec {
+    /// The tag of the chatd image. A change starts a rolling restart. When it is unset, the cluster keeps the operator's default from the time of its creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}(@sha256:[a-f0-9]{64})?$"))]
+    pub version: Option<String>,
+    /// Where the chatd image comes from.
+    pub image: Image,
+    /// The number of chatd nodes: 1, 3, 5, 7 or 9. It cannot change after creation.
+    #[schemars(extend("x-kubernetes-validations" = [
+        {
+            "rule": "self in [1, 3, 5, 7, 9]",
+            "message": "replicas must be 1, 3, 5, 7 or 9. Use 3 to survive the loss of one node."
+        },
+        {
+            "rule": "self == oldSelf",
+            "message": "replicas cannot change, because the membership of a cluster is fixed at creation. Create a new ChatCluster for another size."
+        }
+    ]))]
+    pub replicas: i32,
+    /// How inboxes are partitioned and replicated. These fields cannot change after creation.
+    pub shards: Shards,
+    /// `Paused` stops every change by the operator, including certificate renewal. The status stays current.
+    pub reconcile: ReconcileMode,
+    /// The persistent volume of each node.
+    pub storage: Storage,
+    /// How nodes and shard replicas are spread over zones.
+    pub topology: Topology,
+    /// How pods are restarted.
+    pub update: Update,
+    /// How clients reach the cluster.
+    pub listeners: Listeners,
+    /// The certificate that clients see. The operator always issues the certificates of the peer and admin ports.
+    pub tls: Tls,
+    /// How client tokens are verified.
+    pub auth: Auth,
+    /// Settings of chatd, by section as in its configuration file. The operator checks them before it restarts a pod, and refuses those that it manages itself.
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    #[schemars(schema_with = "any_object")]
+    pub settings: Map<String, Value>,
+    /// CPU and memory of each node. When both maps are empty, a node requests 100m of CPU and 512Mi of memory and has no limit.
+    pub resources: Resources,
+    /// The priority class of the pods.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority_class_name: Option<String>,
+    /// Who may connect to the peer and admin ports.
+    pub network_policy: NetworkPolicy,
+    /// Labels, annotations and scheduling constraints for the pods. A change starts a rolling restart.
+    pub pod_template: PodTemplate,
+}
+
+/// A size that no claim has received yet can be taken back, so that a refused expansion is not permanent.
+const SIZE_NEVER_SHRINKS: &str = "!quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) || \
+    (has(oldSelf.status) && has(oldSelf.status.storageSize) && \
+    !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.status.storageSize)))";
+
+fn any_object(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+    schemars::json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
+}
+
+impl Default for ChatClusterSpec {
+    fn default() -> Self {
+        Self {
+            version: None,
+            image: Image::default(),
+            replicas: 3,
+            shards: Shards::default(),
+            reconcile: ReconcileMode::Active,
+            storage: Storage::default(),
+            topology: Topology::default(),
+            update: Update::default(),
+            listeners: Listeners::default(),
+            tls: Tls::default(),
+            auth: Auth::default(),
+            settings: Map::new(),
+            resources: Resources::default(),
+            priority_class_name: None,
+            network_policy: NetworkPolicy::default(),
+            pod_template: PodTemplate::default(),
+        }
+    }
+}
+
+impl ChatClusterSpec {
+    /// The number of replicas of each shard, with its default applied.
+    #[must_use]
+    pub fn replication_factor(&self) -> i32 {
+        let default = self.replicas.min(3);
+        self.shards.replication_factor.unwrap_or(default)
+    }
+}
+
+/// Whether the operator changes the cluster.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub enum ReconcileMode {
+    /// The operator keeps the cluster as the spec describes it.
+    Active,
+    /// The operator only updates the status.
+    Paused,
+}
+
+/// The partitioning and replication of inboxes.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [{
+    "rule": "has(self.replicationFactor) == has(oldSelf.replicationFactor) && (!has(self.replicationFactor) || self.replicationFactor == oldSelf.replicationFactor)",
+    "message": "shards.replicationFactor cannot change after creation. Restore the previous value."
+}]))]
+pub struct Shards {
+    /// The number of shards. Each shard is one Raft group.
+    #[schemars(range(min = 1, max = 4095), extend("x-kubernetes-validations" = [{
+        "rule": "self == oldSelf",
+        "message": "shards.count cannot change after creation. Restore the previous value."
+    }]))]
+    pub count: i32,
+    /// The number of replicas of each shard: 1, 3, 5 or 7. The default is 3, or 1 for a single node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kubernetes-validations" = [{
+        "rule": "self in [1, 3, 5, 7]",
+        "message": "shards.replicationFactor must be 1, 3, 5 or 7, because an even number tolerates no additional failure."
+    }]))]
+    pub replication_factor: Option<i32>,
+}
+
+impl Default for Shards {
+    fn default() -> Self {
+        Self {
+            count: 64,
+            replication_factor: None,
+        }
+    }
+}
+
+/// The persistent volume of each node.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [{
+    "rule": "has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
+    "message": "storage.storageClassName cannot change after creation. Restore the previous value, or create a new ChatCluster."
+}]))]
+pub struct Storage {
+    /// The size of each volume, at least `512Mi`. It can grow if the storage class allows volume expansion.
+    #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
+        "rule": "isQuantity(self) && !quantity(self).isLessThan(quantity('512Mi'))",
+        "message": "storage.size must be a quantity of at least 512Mi, such as 10Gi."
+    }]))]
+    pub size: String,
+    /// The storage class of the volumes. When it is unset, the default class is used. It cannot change after creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253))]
+    pub storage_class_name: Option<String>,
+    /// What happens to the volumes when they are no longer used.
+    pub reclaim: Reclaim,
+}
+
+impl Default for Storage {
+    fn default() -> Self {
+        Self {
+            size: "10Gi".into(),
+            storage_class_name: None,
+            reclaim: Reclaim::default(),
+        }
+    }
+}
+
+/// What happens to volumes that are no longer used.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Reclaim {
+    /// `Retain` keeps the claims, the certificate authorities and the signing key when the ChatCluster is deleted, and a new ChatCluster of the same name adopts them. `Delete` deletes them with all messages.
+    pub on_delete: ReclaimPolicy,
+}
+
+/// Whether data outlives the resource.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub enum ReclaimPolicy {
+    /// The data stays.
+    #[default]
+    Retain,
+    /// The data is deleted with the resource.
+    Delete,
+}
+
+/// How pods are restarted.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Update {
+    /// The longest time that a node gets to transfer its shard leaderships, and then again for its clients to leave. The range is `1s` to `10m`.
+    #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
+        "rule": "self.matches('^([0-9]+([.][0-9]+)?(ms|s|m|h))+$') && duration(self) >= duration('1s') && duration(self) <= duration('10m')",
+        "message": "update.drainTimeout must be a duration from 1s to 10m, such as 30s."
+    }]))]
+    pub drain_timeout: String,
+    /// Any change of this text starts a rolling restart. The current time is the usual value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarted_at: Option<String>,
+}
+
+impl Default for Update {
+    fn default() -> Self {
+        Self {
+            drain_timeout: "30s".into(),
+            restarted_at: None,
+        }
+    }
+}
+
+/// Parses a duration as Kubernetes writes it, such as `1h30m`.
+#[must_use]
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let duration: kube::core::Duration = text.parse().ok()?;
+    (!duration.is_negative()).then(|| duration.into())
+}
