@@ -1,1 +1,27 @@
-//! The Kubernetes operator that runs chatd from a ChatCluster resource.
+//! The Kubernetes operator that runs chatd from a `ChatCluster` resource.
+//!
+//! One reconciliation has five stages. `observe` reads Kubernetes and asks the nodes. `plan`
+//! chooses the next safe actions, with the objects that `build` describes; neither does I/O.
+//! `apply` carries the actions out, and `status` reports. Nothing that safety depends on is kept in
+//! memory between reconciliations, so the operator may stop between any two calls.
+
+mod apply;
+mod build;
+mod cluster;
+pub mod controller;
+pub mod crd;
+mod credentials;
+mod events;
+pub mod leader;
+mod member;
+pub mod metrics;
+pub mod nodes;
+mod object;
+mod observe;
+mod observed;
+mod plan;
+mod quantity;
+pub mod reconcile;
+mod status;
+mod validate;
+mod yaml;

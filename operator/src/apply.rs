@@ -1,0 +1,135 @@
+//! Carries out planned actions on the API server and on the nodes.
+
+use std::collections::BTreeMap;
+
+use kube::{
+    Client,
+    api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions},
+};
+
+use crate::{
+    cluster::Cluster,
+    nodes::{Nodes, Target},
+    object::{Kind, OPERATOR, Object, hash},
+    observe::target,
+    observed::Observed,
+    plan::Action,
+};
+
+/// Why an action failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApplyError {
+    /// The object changed after it was observed. The next reconciliation sees the change.
+    #[error("the object changed after it was read")]
+    Stale,
+    #[error("The operator cannot write the {kind:?} {name}: {cause}")]
+    Kubernetes { kind: Kind, name: String, cause: String },
+    #[error("A request to pod {pod} failed: {cause}")]
+    Node { pod: String, cause: String },
+}
+
+/// For each applied object, a hash of the manifest together with the version that resulted. While
+/// both are unchanged an apply would change nothing, so a quiet cluster causes no writes.
+pub(crate) type Applied = BTreeMap<(Kind, String), String>;
+
+pub(crate) struct Applier<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) nodes: &'a dyn Nodes,
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) observed: &'a Observed,
+}
+
+impl Applier<'_> {
+    pub(crate) async fn run(&self, action: &Action, applied: &mut Applied) -> Result<(), ApplyError> {
+        let api = |kind: Kind| kind.api(self.client, &self.cluster.namespace);
+        match action {
+            Action::Apply(object) => self.apply(object, applied).await,
+            Action::Create(Object { kind, name, manifest }) => {
+                let params = PostParams { field_manager: Some(OPERATOR.into()), ..PostParams::default() };
+                let object = serde_json::from_value(manifest.clone()).expect("a manifest has metadata");
+                let created = api(*kind).create(&params, &object).await;
+                created.map(drop).map_err(|error| failure(*kind, name, error))
+            }
+            Action::Patch { kind, name, patch } => {
+                let params = PatchParams { field_manager: Some(OPERATOR.into()), ..PatchParams::default() };
+                let patched = api(*kind).patch(name, &params, &Patch::Merge(patch)).await;
+                patched.map(drop).map_err(|error| failure(*kind, name, error))
+            }
+            Action::Delete { kind, name, uid } => {
+                applied.remove(&(*kind, name.clone()));
+                self.delete(*kind, name, Preconditions { uid: uid.clone(), resource_version: None }).await
+            }
+            Action::Restart(ordinal) => {
+                // The resource version also protects a pod that started after it was seen as down.
+                let member = &self.observed.members[*ordinal];
+                let metadata = &member.pod.as_ref().ok_or(ApplyError::Stale)?.metadata;
+                let preconditions = Preconditions {
+                    uid: metadata.uid.clone(),
+                    resource_version: metadata.resource_version.clone(),
+                };
+                self.delete(Kind::Pod, &member.name, preconditions).await
+            }
+            Action::SetDraining(ordinal, draining) => {
+                let answer = self.nodes.set_draining(&self.target(*ordinal)?, *draining).await;
+                answer.map_err(|cause| self.node_failure(*ordinal, cause))
+            }
+            Action::Bootstrap(request) => {
+                let answer = self.nodes.bootstrap(&self.target(0)?, request).await;
+                answer.map_err(|cause| self.node_failure(0, cause))
+            }
+        }
+    }
+
+    async fn apply(&self, object: &Object, applied: &mut Applied) -> Result<(), ApplyError> {
+        let Object { kind, name, manifest } = object;
+        let key = (*kind, name.clone());
+        // A status update changes the resource version but not the generation.
+        let fingerprint = |live: &DynamicObject| {
+            let metadata = &live.metadata;
+            let version = metadata.generation.map(|it| it.to_string());
+            let version = version.or_else(|| metadata.resource_version.clone());
+            hash(&serde_json::json!([manifest.to_string(), metadata.uid, version]))
+        };
+        if let Some(live) = self.observed.get(*kind, name)
+            && (live.metadata.deletion_timestamp.is_some() || applied.get(&key) == Some(&fingerprint(live)))
+        {
+            return Ok(());
+        }
+        let api = kind.api(self.client, &self.cluster.namespace);
+        let params = PatchParams::apply(OPERATOR).force();
+        let result = api.patch(name, &params, &Patch::Apply(manifest)).await;
+        let live = result.map_err(|error| match error {
+            kube::Error::Api(status) if status.code == 404 && *kind == Kind::Certificate => ApplyError::Kubernetes {
+                kind: *kind,
+                name: name.clone(),
+                cause: "cert-manager is not installed. Install it, or choose another spec.tls.mode.".into(),
+            },
+            error => failure(*kind, name, error),
+        })?;
+        applied.insert(key, fingerprint(&live));
+        Ok(())
+    }
+
+    async fn delete(&self, kind: Kind, name: &str, preconditions: Preconditions) -> Result<(), ApplyError> {
+        let api = kind.api(self.client, &self.cluster.namespace);
+        let deleted = api.delete(name, &DeleteParams::default().preconditions(preconditions)).await;
+        deleted.map(drop).map_err(|error| failure(kind, name, error))
+    }
+
+    fn target(&self, ordinal: usize) -> Result<Target, ApplyError> {
+        target(self.cluster, self.observed, &self.observed.members[ordinal]).ok_or(ApplyError::Stale)
+    }
+
+    fn node_failure(&self, ordinal: usize, cause: String) -> ApplyError {
+        ApplyError::Node { pod: self.observed.members[ordinal].name.clone(), cause }
+    }
+}
+
+fn failure(kind: Kind, name: &str, error: kube::Error) -> ApplyError {
+    let cause = match error {
+        kube::Error::Api(status) if matches!(status.code, 404 | 409) => return ApplyError::Stale,
+        kube::Error::Api(status) => status.message,
+        other => other.to_string(),
+    };
+    ApplyError::Kubernetes { kind, name: name.to_owned(), cause }
+}

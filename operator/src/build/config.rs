@@ -1,0 +1,126 @@
+//! The configuration file of chatd, and the ConfigMap that holds it.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{ADMIN_PORT, CLIENT_PORT, Cluster, PEER_PORT},
+    object::{Kind, Object, hash},
+    yaml,
+};
+
+/// The settings that the operator manages, each with the spec field to use in its place. An entry
+/// that ends with a dot covers a whole section.
+const MANAGED: &[(&str, Option<&str>)] = &[
+    ("data", None),
+    ("dev", None),
+    ("listen", Some("listeners.port")),
+    ("admin.", None),
+    ("peer.", None),
+    ("tls.certificate", Some("tls")),
+    ("tls.key", Some("tls")),
+    ("auth.jwks_file", Some("auth.jwks")),
+    ("auth.jwks_url", Some("auth.jwks")),
+    ("auth.jwks_ca_file", Some("auth.jwks")),
+    ("auth.audience", Some("auth.audience")),
+    ("auth.issuer", Some("auth.issuer")),
+    ("cluster.join", None),
+    ("cluster.name", None),
+    ("cluster.shards", Some("shards.count")),
+    ("cluster.replicas", Some("shards.replicationFactor")),
+    ("log.volume_bytes", Some("storage.size")),
+    ("edge.drain_timeout_ms", Some("update.drainTimeout")),
+];
+
+/// The largest value that chatd accepts for `log.volume_bytes` is far above this one.
+const MAX_VOLUME_BYTES: u64 = 1 << 40;
+
+/// `spec.settings` by dotted key. Users may write sections or dotted keys.
+pub(crate) fn user_settings(cluster: &Cluster) -> BTreeMap<String, Value> {
+    let mut settings = BTreeMap::new();
+    for (key, value) in &cluster.spec.settings {
+        match value.as_object() {
+            Some(section) => {
+                let entries = section.iter();
+                settings.extend(entries.map(|(name, it)| (format!("{key}.{name}"), it.clone())));
+            }
+            None => drop(settings.insert(key.clone(), value.clone())),
+        }
+    }
+    settings.retain(|_, value| !value.is_null());
+    settings
+}
+
+/// Why a key of `spec.settings` is refused, if it is.
+pub(crate) fn refusal(key: &str) -> Option<String> {
+    let covers = |managed: &str| key == managed || (managed.ends_with('.') && key.starts_with(managed));
+    let (_, field) = MANAGED.iter().find(|(managed, _)| covers(managed))?;
+    let instead = field.map(|it| format!(" and use spec.{it}")).unwrap_or_default();
+    Some(format!("The operator manages the setting {key}. Remove it from spec.settings{instead}."))
+}
+
+fn settings(cluster: &Cluster) -> BTreeMap<String, Value> {
+    let spec = &cluster.spec;
+    let nodes = cluster.nodes_service();
+    let jwks = spec.auth.jwks.clone().unwrap_or_default();
+    let behind_ingress = spec.listeners.ingress.is_some();
+    let drain_ms = u64::try_from(cluster.drain_timeout().as_millis()).unwrap_or(u64::MAX);
+    let defaults = json!({
+        // The root of a volume belongs to root, so the data is in a directory below it.
+        "data": "/var/lib/chatd/data",
+        "listen": format!("0.0.0.0:{CLIENT_PORT}"),
+        "tls.certificate": "/etc/chatd/tls/tls.crt",
+        "tls.key": "/etc/chatd/tls/tls.key",
+        "tls.allow_plain": behind_ingress,
+        // Ingress controllers close a connection that is idle for 50 to 60 s.
+        "edge.websocket_heartbeat_ms": behind_ingress.then_some(25_000),
+        "edge.drain_timeout_ms": drain_ms,
+        "edge.reconnect_within_ms": (drain_ms / 2).min(5_000),
+        "auth.jwks_file": jwks.url.is_none().then_some("/etc/chatd/jwks/jwks.json"),
+        "auth.jwks_url": jwks.url,
+        "auth.jwks_ca_file": jwks.ca_secret_ref.map(|_| "/etc/chatd/jwks/ca.crt"),
+        "auth.audience": [spec.auth.audience],
+        "auth.issuer": spec.auth.issuer.as_ref().map(|issuer| [issuer]),
+        "admin.listen": format!("0.0.0.0:{ADMIN_PORT}"),
+        "admin.token_file": "/etc/chatd/admin/token",
+        "admin.read_token_file": "/etc/chatd/admin/read-token",
+        "admin.certificate": "/etc/chatd/node-tls/tls.crt",
+        "admin.key": "/etc/chatd/node-tls/tls.key",
+        "peer.listen": format!("0.0.0.0:{PEER_PORT}"),
+        "peer.certificate": "/etc/chatd/node-tls/tls.crt",
+        "peer.key": "/etc/chatd/node-tls/tls.key",
+        "peer.ca": ["/etc/chatd/node-tls/ca.crt"],
+        "cluster.join": [format!("{nodes}:{PEER_PORT}")],
+        "cluster.name": cluster.name,
+        "cluster.shards": spec.shards.count,
+        "cluster.replicas": spec.replication_factor(),
+        "log.volume_bytes": cluster.volume_bytes().min(MAX_VOLUME_BYTES),
+        "logging.format": "json",
+    });
+    let defaults = defaults.as_object().into_iter().flatten();
+    let defaults = defaults.filter(|(_, value)| !value.is_null());
+    let defaults = defaults.map(|(key, value)| (key.clone(), value.clone()));
+    defaults.chain(user_settings(cluster)).collect()
+}
+
+/// The name contains a hash of the content, so a pod that restarts reads the settings that it was
+/// created with, and a bad change cannot reach it.
+pub(crate) fn config_map(cluster: &Cluster) -> Object {
+    let mut file = json!({});
+    for (key, value) in settings(cluster) {
+        match key.split_once('.') {
+            Some((section, name)) if file[section].is_null() || file[section].is_object() => {
+                file[section][name] = value;
+            }
+            _ => file[key] = value,
+        }
+    }
+    let name = format!("{}{}", name_prefix(cluster), hash(&file));
+    let manifest = json!({"data": {"chatd.yaml": yaml::to_string(&file)}});
+    cluster.object(Kind::ConfigMap, &name, manifest)
+}
+
+pub(crate) fn name_prefix(cluster: &Cluster) -> String {
+    format!("{}-config-", cluster.name)
+}

@@ -1,0 +1,128 @@
+//! The Services, the Ingress, the NetworkPolicy and the cert-manager Certificate.
+
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{ADMIN_PORT, CLIENT_PORT, Cluster, NODE, PEER_PORT},
+    crd::{ServiceMode, ServiceType, TrafficPolicy},
+    object::{Kind, NAME_LABEL, OPERATOR, Object},
+};
+
+/// The objects of this module that the spec asks for.
+pub(crate) fn objects(cluster: &Cluster) -> Vec<Object> {
+    let mut objects = vec![nodes_service(cluster)];
+    objects.extend(client_services(cluster));
+    objects.extend(ingress(cluster));
+    objects.extend(network_policy(cluster));
+    objects.extend(certificate(cluster));
+    objects
+}
+
+/// The names of the client Services, as clients inside Kubernetes use them.
+pub(crate) fn internal_names(cluster: &Cluster) -> Vec<String> {
+    let mut names = cluster.service_names(&cluster.name);
+    if cluster.spec.listeners.service.mode == ServiceMode::Split {
+        names.extend(cluster.service_names(&cluster.quic_service()));
+    }
+    names
+}
+
+fn nodes_service(cluster: &Cluster) -> Object {
+    let manifest = json!({"spec": {
+        "clusterIP": "None",
+        // Nodes must find each other before they can become ready.
+        "publishNotReadyAddresses": true,
+        "selector": cluster.pod_labels(NODE),
+        "ports": [
+            {"name": "admin", "port": ADMIN_PORT, "protocol": "TCP"},
+            {"name": "peer", "port": PEER_PORT, "protocol": "TCP"},
+        ],
+    }});
+    cluster.object(Kind::Service, &cluster.nodes_service(), manifest)
+}
+
+fn client_services(cluster: &Cluster) -> Vec<Object> {
+    let listeners = &cluster.spec.listeners;
+    let wanted = &listeners.service;
+    let port = |name: &str, protocol: &str| {
+        json!({"name": name, "port": listeners.port, "targetPort": CLIENT_PORT, "protocol": protocol})
+    };
+    let (websocket, quic) = (port("websocket", "TCP"), port("quic", "UDP"));
+    let service = |name: &str, kind: ServiceType, ports: Value| {
+        let policy = wanted.external_traffic_policy.unwrap_or(TrafficPolicy::Local);
+        let manifest = json!({
+            "metadata": {"annotations": wanted.annotations},
+            "spec": {
+                "type": kind,
+                "externalTrafficPolicy": (kind != ServiceType::ClusterIP).then_some(policy),
+                "selector": cluster.pod_labels(NODE),
+                "ports": ports,
+            },
+        });
+        cluster.object(Kind::Service, name, manifest)
+    };
+    if wanted.mode == ServiceMode::Mixed {
+        return vec![service(&cluster.name, wanted.kind, json!([websocket, quic]))];
+    }
+    // Behind an Ingress the TCP port accepts connections without TLS, so it stays internal.
+    let tcp_kind = if listeners.ingress.is_some() { ServiceType::ClusterIP } else { wanted.kind };
+    vec![
+        service(&cluster.name, tcp_kind, json!([websocket])),
+        service(&cluster.quic_service(), wanted.kind, json!([quic])),
+    ]
+}
+
+fn ingress(cluster: &Cluster) -> Option<Object> {
+    let ingress = cluster.spec.listeners.ingress.as_ref()?;
+    let backend = json!({"service": {"name": cluster.name, "port": {"name": "websocket"}}});
+    let manifest = json!({
+        "metadata": {"annotations": ingress.annotations},
+        "spec": {
+            "ingressClassName": ingress.class_name,
+            "tls": [{"hosts": [ingress.host], "secretName": ingress.tls_secret_name}],
+            "rules": [{
+                "host": ingress.host,
+                "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]},
+            }],
+        },
+    });
+    Some(cluster.object(Kind::Ingress, &cluster.name, manifest))
+}
+
+fn network_policy(cluster: &Cluster) -> Option<Object> {
+    let policy = &cluster.spec.network_policy;
+    let nodes = json!({"podSelector": {"matchLabels": cluster.pod_labels(NODE)}});
+    let operator = json!({
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": cluster.operator_namespace}},
+        "podSelector": {"matchLabels": {NAME_LABEL: OPERATOR}},
+    });
+    let mut admin_from = vec![nodes.clone(), operator];
+    admin_from.extend(policy.admin_from.iter().map(|peer| json!(peer)));
+    let port = |port: u16, protocol: &str| json!({"port": port, "protocol": protocol});
+    let manifest = json!({"spec": {
+        "podSelector": nodes["podSelector"],
+        "policyTypes": ["Ingress"],
+        "ingress": [
+            {"ports": [port(CLIENT_PORT, "TCP"), port(CLIENT_PORT, "UDP")]},
+            {"ports": [port(PEER_PORT, "TCP")], "from": [nodes]},
+            {"ports": [port(ADMIN_PORT, "TCP")], "from": admin_from},
+        ],
+    }});
+    policy.enabled.then(|| cluster.object(Kind::NetworkPolicy, &cluster.name, manifest))
+}
+
+fn certificate(cluster: &Cluster) -> Option<Object> {
+    let tls = &cluster.spec.tls;
+    let issuer = tls.issuer_ref.as_ref()?;
+    // Public issuers refuse a request that contains internal names.
+    let names = if tls.dns_names.is_empty() { internal_names(cluster) } else { tls.dns_names.clone() };
+    let name = cluster.issued_tls_secret();
+    let manifest = json!({"spec": {
+        "secretName": name,
+        "secretTemplate": {"labels": cluster.labels()},
+        "issuerRef": issuer,
+        "dnsNames": names,
+        "duration": tls.duration,
+    }});
+    Some(cluster.object(Kind::Certificate, &name, manifest))
+}

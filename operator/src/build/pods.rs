@@ -1,0 +1,250 @@
+//! The StatefulSet, its disruption budget, and the pod that checks a configuration.
+
+use kube::api::DynamicObject;
+use serde_json::{Value, json};
+
+use super::config;
+use crate::{
+    cluster::{ADMIN_PORT, CLIENT_PORT, CONFIG_CHECK, Cluster, NODE, PEER_PORT},
+    crd::{Resources, SecretKey},
+    object::{CHECKED, CONFIG, Kind, Object, REVISION, hash},
+};
+
+/// A deleted pod keeps serving this long before SIGTERM, while kube-proxy stops routing new
+/// connections to it. Without the pause its clients could reconnect to the same pod.
+const PRE_STOP_SECONDS: u64 = 3;
+/// The time after the drain for the last leadership transfers and the sync of the log.
+const SHUTDOWN_SECONDS: u64 = 15;
+const USER_ID: u32 = 65532;
+
+/// A hash of the spec fields that decide whether `chatd --check-config` passes.
+pub(crate) fn check_key(cluster: &Cluster) -> String {
+    let spec = &cluster.spec;
+    hash(&json!({
+        "image": cluster.image(),
+        "settings": config::user_settings(cluster),
+        "auth": spec.auth,
+        "tls": cluster.client_tls_secret(),
+        "ingress": spec.listeners.ingress.is_some(),
+        "drainTimeout": cluster.drain_timeout().as_secs_f64(),
+    }))
+}
+
+/// A hash of the spec fields whose change restarts the pods. It covers what the user wrote and not
+/// what the operator builds from it, so an operator upgrade restarts no pod.
+pub(crate) fn revision(cluster: &Cluster) -> String {
+    let spec = &cluster.spec;
+    hash(&json!({
+        "checked": check_key(cluster),
+        "pull": spec.image,
+        "resources": spec.resources,
+        "priorityClassName": spec.priority_class_name,
+        "topology": spec.topology,
+        "podTemplate": spec.pod_template,
+        "restartedAt": spec.update.restarted_at,
+    }))
+}
+
+/// The claim templates of a StatefulSet are immutable, so those of `live` are kept. Volumes grow
+/// through their claims.
+pub(crate) fn stateful_set(cluster: &Cluster, config_map: &str, live: Option<&DynamicObject>) -> Object {
+    let storage = &cluster.spec.storage;
+    let live_claim = live.map(|set| set.data["spec"]["volumeClaimTemplates"][0]["spec"].clone());
+    let claim = live_claim.unwrap_or_else(|| {
+        json!({
+            "accessModes": ["ReadWriteOnce"],
+            "storageClassName": storage.storage_class_name,
+            "volumeMode": "Filesystem",
+            "resources": {"requests": {"storage": storage.size}},
+        })
+    });
+    let mut metadata = pod_metadata(cluster, NODE, config_map);
+    metadata["annotations"][REVISION] = revision(cluster).into();
+    metadata["annotations"][CHECKED] = check_key(cluster).into();
+    let manifest = json!({"spec": {
+        "serviceName": cluster.nodes_service(),
+        "replicas": cluster.spec.replicas,
+        // No node is ready before all of them run, and only the operator knows when one may stop.
+        "podManagementPolicy": "Parallel",
+        "updateStrategy": {"type": "OnDelete"},
+        "selector": {"matchLabels": cluster.pod_labels(NODE)},
+        "template": {"metadata": metadata, "spec": node_pod_spec(cluster, config_map)},
+        "volumeClaimTemplates": [{
+            "apiVersion": "v1",
+            "kind": "PersistentVolumeClaim",
+            "metadata": {"name": "data"},
+            "spec": claim,
+        }],
+    }});
+    cluster.object(Kind::StatefulSet, &cluster.name, manifest)
+}
+
+/// A pod that runs `chatd --check-config` once, with the image, settings and Secrets of a node.
+pub(crate) fn check_pod(cluster: &Cluster, name: &str, config_map: &str) -> Object {
+    let mut spec = shared_pod_spec(cluster, config_map, &["--check-config"]);
+    spec["restartPolicy"] = "Never".into();
+    spec["terminationGracePeriodSeconds"] = 0.into();
+    let node_affinity = cluster.spec.pod_template.spec.affinity.as_ref().map(|it| &it.node_affinity);
+    spec["affinity"] = json!({"nodeAffinity": node_affinity});
+    spec["containers"][0]["resources"] = json!({
+        "requests": {"cpu": "10m", "memory": "32Mi"},
+        "limits": {"cpu": "500m", "memory": "128Mi"},
+    });
+    let metadata = pod_metadata(cluster, CONFIG_CHECK, config_map);
+    cluster.object(Kind::Pod, name, json!({"metadata": metadata, "spec": spec}))
+}
+
+/// A pod is Ready before its replicas have caught up, so readiness alone would allow a second
+/// eviction too early. The operator therefore opens the budget only while the cluster is healthy.
+pub(crate) fn disruption_budget(cluster: &Cluster, allows_eviction: bool) -> Object {
+    let manifest = json!({"spec": {
+        "maxUnavailable": u8::from(allows_eviction),
+        "unhealthyPodEvictionPolicy": "AlwaysAllow",
+        "selector": {"matchLabels": cluster.pod_labels(NODE)},
+    }});
+    cluster.object(Kind::PodDisruptionBudget, &cluster.name, manifest)
+}
+
+fn pod_metadata(cluster: &Cluster, component: &str, config_map: &str) -> Value {
+    let extra = &cluster.spec.pod_template.metadata;
+    let mut labels = cluster.pod_labels(component);
+    for (key, value) in &extra.labels {
+        if labels[key].is_null() {
+            labels[key] = value.as_str().into();
+        }
+    }
+    let mut annotations = json!(extra.annotations);
+    annotations[CONFIG] = config_map.into();
+    json!({"labels": labels, "annotations": annotations})
+}
+
+fn node_pod_spec(cluster: &Cluster, config_map: &str) -> Value {
+    let scheduling = &cluster.spec.pod_template.spec;
+    let topology = &cluster.spec.topology;
+    let mut spec = shared_pod_spec(cluster, config_map, &[]);
+    let grace = PRE_STOP_SECONDS + cluster.drain_timeout().as_secs() + SHUTDOWN_SECONDS;
+    spec["terminationGracePeriodSeconds"] = grace.into();
+    spec["affinity"] = json!(scheduling.affinity);
+    let spread = |key: &str, when: Value| {
+        let selector = json!({"matchLabels": cluster.pod_labels(NODE)});
+        json!({"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": when, "labelSelector": selector})
+    };
+    let mut spreads = vec![spread(&topology.zone_key, json!(topology.when_unsatisfiable))];
+    if topology.zone_key != "kubernetes.io/hostname" {
+        spreads.push(spread("kubernetes.io/hostname", "ScheduleAnyway".into()));
+    }
+    let custom = non_empty(&scheduling.topology_spread_constraints);
+    spec["topologySpreadConstraints"] = custom.map_or_else(|| json!(spreads), |it| json!(it));
+
+    let container = &mut spec["containers"][0];
+    container["resources"] = if cluster.spec.resources == Resources::default() {
+        json!({"requests": {"cpu": "100m", "memory": "512Mi"}})
+    } else {
+        json!(cluster.spec.resources)
+    };
+    container["ports"] = json!([
+        {"name": "websocket", "containerPort": CLIENT_PORT, "protocol": "TCP"},
+        {"name": "quic", "containerPort": CLIENT_PORT, "protocol": "UDP"},
+        {"name": "admin", "containerPort": ADMIN_PORT, "protocol": "TCP"},
+        {"name": "peer", "containerPort": PEER_PORT, "protocol": "TCP"},
+    ]);
+    container["livenessProbe"] = json!({
+        "httpGet": {"path": "/healthz", "port": "admin"},
+        "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6,
+    });
+    // This probe passes during a graceful shutdown. If it failed, kube-proxy would flush the pod's
+    // UDP flows and cut QUIC sessions before their clients have moved.
+    container["readinessProbe"] = json!({
+        "httpGet": {"path": "/readyz?serving", "port": "admin"},
+        "periodSeconds": 2, "timeoutSeconds": 2, "failureThreshold": 3,
+    });
+    container["lifecycle"] = json!({"preStop": {"sleep": {"seconds": PRE_STOP_SECONDS}}});
+    if let Some(mounts) = container["volumeMounts"].as_array_mut() {
+        mounts.push(json!({"name": "data", "mountPath": "/var/lib/chatd"}));
+    }
+    spec
+}
+
+/// What nodes and check pods have in common. It satisfies the `restricted` Pod Security Standard.
+fn shared_pod_spec(cluster: &Cluster, config_map: &str, extra_args: &[&str]) -> Value {
+    let spec = &cluster.spec;
+    let nodes = cluster.nodes_service();
+    let volumes = volumes(cluster, config_map);
+    let mount = |volume: &Value| {
+        let name = volume["name"].as_str().unwrap_or_default();
+        json!({"name": name, "mountPath": format!("/etc/chatd/{name}"), "readOnly": true})
+    };
+    let mounts: Vec<_> = volumes.iter().map(mount).collect();
+    let mut hosts = cluster.service_names(&nodes);
+    hosts.extend(cluster.service_names(&format!("$(POD_NAME).{nodes}")));
+    let args = [&["--config", "/etc/chatd/config/chatd.yaml"], extra_args].concat();
+    let container = json!({
+        "name": "chatd",
+        "image": cluster.image(),
+        "imagePullPolicy": spec.image.pull_policy,
+        "args": args,
+        "env": [
+            {"name": "POD_NAME", "valueFrom": {"fieldRef": {"apiVersion": "v1", "fieldPath": "metadata.name"}}},
+            // This address is permanent after bootstrap.
+            {"name": "CHATD_PEER_ADVERTISE", "value": format!("$(POD_NAME).{nodes}:{PEER_PORT}")},
+            {"name": "CHATD_ADMIN_HOSTS", "value": hosts.join(",")},
+            {"name": "CHATCTL_ADMIN_TOKEN_FILE", "value": "/etc/chatd/admin/token"},
+        ],
+        "volumeMounts": mounts,
+        "terminationMessagePolicy": "FallbackToLogsOnError",
+        "securityContext": {
+            "allowPrivilegeEscalation": false,
+            "readOnlyRootFilesystem": true,
+            "capabilities": {"drop": ["ALL"]},
+        },
+    });
+    let scheduling = &spec.pod_template.spec;
+    json!({
+        "automountServiceAccountToken": false,
+        "enableServiceLinks": false,
+        "imagePullSecrets": non_empty(&spec.image.pull_secrets),
+        "priorityClassName": spec.priority_class_name,
+        "nodeSelector": (!scheduling.node_selector.is_empty()).then_some(&scheduling.node_selector),
+        "tolerations": non_empty(&scheduling.tolerations),
+        "securityContext": {
+            "runAsNonRoot": true,
+            "runAsUser": USER_ID,
+            "runAsGroup": USER_ID,
+            "fsGroup": USER_ID,
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": {"type": "RuntimeDefault"},
+        },
+        "containers": [container],
+        "volumes": volumes,
+    })
+}
+
+/// Each volume is mounted at `/etc/chatd/<name>`.
+fn volumes(cluster: &Cluster, config_map: &str) -> Vec<Value> {
+    let secret = |name: &str, secret: String| {
+        json!({"name": name, "secret": {"secretName": secret, "defaultMode": 0o440}})
+    };
+    let jwks_entry = |entry: &SecretKey, path: &str| {
+        let mut volume = secret("jwks", entry.name.clone());
+        volume["secret"]["items"] = json!([{"key": entry.key, "path": path}]);
+        volume
+    };
+    let mut volumes = vec![
+        json!({"name": "config", "configMap": {"name": config_map}}),
+        secret("tls", cluster.client_tls_secret()),
+        secret("node-tls", cluster.node_tls_secret()),
+        secret("admin", cluster.admin_secret()),
+    ];
+    match &cluster.spec.auth.jwks {
+        None => volumes.push(json!({"name": "jwks", "configMap": {"name": cluster.jwks_config_map()}})),
+        Some(jwks) => {
+            volumes.extend(jwks.secret_ref.iter().map(|it| jwks_entry(it, "jwks.json")));
+            volumes.extend(jwks.ca_secret_ref.iter().map(|it| jwks_entry(it, "ca.crt")));
+        }
+    }
+    volumes
+}
+
+fn non_empty<T>(items: &[T]) -> Option<&[T]> {
+    (!items.is_empty()).then_some(items)
+}

@@ -1,0 +1,206 @@
+//! One `ChatCluster` with its defaults resolved, and the names of its objects.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::{
+    crd::{ChatClusterSpec, ChatClusterStatus, ReclaimPolicy, parse_duration},
+    object::{self, Kind, OPERATOR, Object},
+    quantity,
+};
+
+/// The ports of a chatd container.
+pub(crate) const CLIENT_PORT: u16 = 7443;
+pub(crate) const ADMIN_PORT: u16 = 7444;
+pub(crate) const PEER_PORT: u16 = 7445;
+
+/// The `component` label of the pods that serve, and of those that check a configuration.
+pub(crate) const NODE: &str = "node";
+pub(crate) const CONFIG_CHECK: &str = "config-check";
+
+#[derive(Clone, Debug)]
+pub(crate) struct Cluster {
+    pub(crate) name: String,
+    pub(crate) namespace: String,
+    pub(crate) uid: String,
+    pub(crate) generation: Option<i64>,
+    pub(crate) spec: ChatClusterSpec,
+    /// The status that the previous reconciliation wrote.
+    pub(crate) status: ChatClusterStatus,
+    /// The image for whatever the spec leaves open, as `repository:tag`.
+    pub(crate) default_image: String,
+    pub(crate) operator_namespace: String,
+}
+
+/// Splits `repository:tag`. A registry port and a digest also contain colons.
+pub(crate) fn split_image(image: &str) -> Option<(&str, &str)> {
+    let name = image.split('@').next()?;
+    let (repository, tag) = name.rsplit_once(':')?;
+    let is_valid = !repository.is_empty() && !tag.is_empty() && !tag.contains('/');
+    is_valid.then(|| (repository, &image[repository.len() + 1..]))
+}
+
+impl Cluster {
+    pub(crate) fn version(&self) -> &str {
+        let default = split_image(&self.default_image).unwrap_or_default().1;
+        self.spec.version.as_deref().unwrap_or(default)
+    }
+
+    pub(crate) fn image(&self) -> String {
+        let default = split_image(&self.default_image).unwrap_or_default().0;
+        let repository = self.spec.image.repository.as_deref().unwrap_or(default);
+        format!("{repository}:{}", self.version())
+    }
+
+    // The CRD's rules admit only values that the next three methods can parse.
+    pub(crate) fn volume_bytes(&self) -> u64 {
+        quantity::bytes(&self.spec.storage.size).unwrap_or(u64::MAX)
+    }
+
+    pub(crate) fn drain_timeout(&self) -> Duration {
+        parse_duration(&self.spec.update.drain_timeout).unwrap_or(Duration::from_secs(30))
+    }
+
+    pub(crate) fn certificate_lifetime(&self) -> Duration {
+        parse_duration(&self.spec.tls.duration).unwrap_or(Duration::from_hours(2160))
+    }
+
+    /// The spec fields that the data on the volumes depends on.
+    pub(crate) fn layout(&self) -> String {
+        let spec = &self.spec;
+        let (replicas, count, factor) = (spec.replicas, spec.shards.count, spec.replication_factor());
+        format!("replicas={replicas} shards.count={count} shards.replicationFactor={factor}")
+    }
+
+    pub(crate) fn pod_names(&self) -> impl Iterator<Item = String> {
+        (0..self.spec.replicas).map(|ordinal| format!("{}-{ordinal}", self.name))
+    }
+
+    fn suffixed(&self, suffix: &str) -> String {
+        format!("{}-{suffix}", self.name)
+    }
+
+    pub(crate) fn nodes_service(&self) -> String {
+        self.suffixed("nodes")
+    }
+
+    pub(crate) fn quic_service(&self) -> String {
+        self.suffixed("quic")
+    }
+
+    pub(crate) fn ca_secret(&self) -> String {
+        self.suffixed("ca")
+    }
+
+    pub(crate) fn node_tls_secret(&self) -> String {
+        self.suffixed("node-tls")
+    }
+
+    /// The Secret that the operator or cert-manager writes the client certificate to.
+    pub(crate) fn issued_tls_secret(&self) -> String {
+        self.suffixed("tls")
+    }
+
+    /// The Secret with the certificate that clients see.
+    pub(crate) fn client_tls_secret(&self) -> String {
+        let given = self.spec.tls.secret_name.clone();
+        given.unwrap_or_else(|| self.issued_tls_secret())
+    }
+
+    pub(crate) fn admin_secret(&self) -> String {
+        self.suffixed("admin")
+    }
+
+    pub(crate) fn signing_key_secret(&self) -> String {
+        self.suffixed("signing-key")
+    }
+
+    pub(crate) fn jwks_config_map(&self) -> String {
+        self.suffixed("jwks")
+    }
+
+    /// The DNS names of a Service, shortest first.
+    pub(crate) fn service_names(&self, service: &str) -> Vec<String> {
+        let namespace = &self.namespace;
+        vec![
+            service.to_owned(),
+            format!("{service}.{namespace}"),
+            format!("{service}.{namespace}.svc"),
+            format!("{service}.{namespace}.svc.cluster.local"),
+        ]
+    }
+
+    /// The labels of every object of this cluster. They never change, because selectors use them.
+    pub(crate) fn labels(&self) -> Value {
+        json!({
+            object::NAME_LABEL: "chatd",
+            object::INSTANCE_LABEL: self.name,
+            object::MANAGED_BY_LABEL: OPERATOR,
+        })
+    }
+
+    pub(crate) fn pod_labels(&self, component: &str) -> Value {
+        let mut labels = self.labels();
+        labels[object::COMPONENT_LABEL] = component.into();
+        labels
+    }
+
+    pub(crate) fn owner_reference(&self) -> Value {
+        let resource = Kind::ChatCluster.resource();
+        json!({
+            "apiVersion": resource.api_version,
+            "kind": resource.kind,
+            "name": self.name,
+            "uid": self.uid,
+            "controller": true,
+        })
+    }
+
+    /// Whether volumes and keys are deleted with the resource.
+    pub(crate) fn owns_data(&self) -> bool {
+        self.spec.storage.reclaim.on_delete == ReclaimPolicy::Delete
+    }
+
+    /// Completes a manifest of an object that is deleted with the resource. Null fields are left out.
+    pub(crate) fn object(&self, kind: Kind, name: &str, mut manifest: Value) -> Object {
+        let resource = kind.resource();
+        manifest["apiVersion"] = resource.api_version.into();
+        manifest["kind"] = resource.kind.into();
+        let metadata = &mut manifest["metadata"];
+        metadata["name"] = name.into();
+        metadata["namespace"] = self.namespace.as_str().into();
+        metadata["ownerReferences"] = json!([self.owner_reference()]);
+        if metadata["labels"].is_null() {
+            metadata["labels"] = self.labels();
+        }
+        object::prune(&mut manifest, &Value::is_null);
+        Object { kind, name: name.to_owned(), manifest }
+    }
+
+    /// Completes a manifest of an object that shares the fate of the volumes.
+    pub(crate) fn data_object(&self, kind: Kind, name: &str, manifest: Value) -> Object {
+        let mut object = self.object(kind, name, manifest);
+        if !self.owns_data() {
+            object.manifest["metadata"]["ownerReferences"] = json!([]);
+        }
+        object
+    }
+}
+
+/// The claim that the StatefulSet creates for a pod.
+pub(crate) fn claim_name(pod: &str) -> String {
+    format!("data-{pod}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::split_image;
+
+    #[test]
+    fn an_image_is_split_at_its_tag_and_not_at_a_port_or_digest() {
+        assert_eq!(split_image("r:5000/chatd:1"), Some(("r:5000/chatd", "1")));
+        assert_eq!(split_image("chatd:1@sha256:a"), Some(("chatd", "1@sha256:a")));
+        assert_eq!(split_image("r:5000/chatd"), None);
+    }
+}

@@ -1,0 +1,79 @@
+//! Decides the content of the Secrets that the operator owns: certificates, admin tokens and the
+//! signing key. It keeps what is valid and generates what is missing, unreadable or due.
+//!
+//! It does no I/O, but it draws random keys, so it runs before the pure planning stage.
+
+mod certificates;
+mod signing_key;
+
+use base64::{
+    Engine as _,
+    prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
+};
+use k8s_openapi::jiff::SignedDuration;
+use serde_json::{Value, json};
+
+use self::certificates::{Authority, Request};
+pub(crate) use self::certificates::expiry;
+use crate::{
+    build::network::internal_names,
+    cluster::Cluster,
+    crd::TlsMode,
+    object::{Kind, Object},
+    observed::{Observed, SecretData},
+};
+
+/// The Secrets of a cluster and the ConfigMap with its public keys, in the order of writing.
+pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Object>, rcgen::Error> {
+    let now = observed.now;
+    let live = |name: &str| observed.secret(name).unwrap_or_default();
+    let mut authorities = live(&cluster.ca_secret());
+    let node_ca = Authority::load_or_create(&mut authorities, "node-ca", now)?;
+    let client_ca = Authority::load_or_create(&mut authorities, "client-ca", now)?;
+    let mut objects = vec![cluster.data_object(Kind::Secret, &cluster.ca_secret(), secret(&authorities))];
+
+    let lifetime = SignedDuration::try_from(cluster.certificate_lifetime()).unwrap_or_default();
+    let mut issue = |name: String, authority: &Authority, names: Vec<String>| {
+        let data = authority.maintain(&live(&name), &Request { names, lifetime }, now)?;
+        let mut manifest = secret(&data);
+        manifest["type"] = "kubernetes.io/tls".into();
+        objects.push(cluster.object(Kind::Secret, &name, manifest));
+        Ok::<_, rcgen::Error>(())
+    };
+    // All nodes share this certificate. Its first name is their permanent identity.
+    let mut node_names = cluster.service_names(&cluster.nodes_service());
+    let wildcards: Vec<_> = node_names[2..].iter().map(|name| format!("*.{name}")).collect();
+    node_names.extend(wildcards);
+    node_names.push("localhost".into());
+    issue(cluster.node_tls_secret(), &node_ca, node_names)?;
+    if cluster.spec.tls.mode == TlsMode::SelfSigned {
+        let mut names = internal_names(cluster);
+        names.push("localhost".into());
+        names.extend(cluster.spec.tls.dns_names.iter().cloned());
+        issue(cluster.issued_tls_secret(), &client_ca, names)?;
+    }
+
+    let mut tokens = live(&cluster.admin_secret());
+    for key in ["token", "read-token"] {
+        let generate = || BASE64_URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>());
+        tokens.entry(key.into()).or_insert_with(generate);
+    }
+    objects.push(cluster.object(Kind::Secret, &cluster.admin_secret(), secret(&tokens)));
+
+    if cluster.spec.auth.jwks.is_none() {
+        let (key_name, set_name) = (cluster.signing_key_secret(), cluster.jwks_config_map());
+        let mut data = live(&key_name);
+        let public_key = signing_key::load_or_create(&mut data)?;
+        objects.push(cluster.data_object(Kind::Secret, &key_name, secret(&data)));
+        let published = observed.get(Kind::ConfigMap, &set_name);
+        let published = published.and_then(|map| map.data["data"]["jwks.json"].as_str());
+        let manifest = json!({"data": {"jwks.json": signing_key::key_set(public_key, published)}});
+        objects.push(cluster.data_object(Kind::ConfigMap, &set_name, manifest));
+    }
+    Ok(objects)
+}
+
+fn secret(data: &SecretData) -> Value {
+    let encode = |(key, text): (&String, &String)| (key.clone(), BASE64_STANDARD.encode(text).into());
+    json!({"data": Value::Object(data.iter().map(encode).collect())})
+}

@@ -1,0 +1,39 @@
+//! The Ed25519 key that signs client tokens when no identity provider is configured.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
+use rcgen::{KeyPair, PKCS_ED25519};
+use serde_json::{Value, json};
+
+use crate::observed::SecretData;
+
+const ENTRY: &str = "key.pem";
+/// The current key and this many earlier ones verify tokens.
+const MAX_EARLIER_KEYS: usize = 3;
+
+/// Returns the public key as a JWK. A missing or unusable key in `data` is replaced.
+pub(super) fn load_or_create(data: &mut SecretData) -> Result<Value, rcgen::Error> {
+    let stored = data.get(ENTRY).and_then(|pem| KeyPair::from_pem(pem).ok());
+    let key = if let Some(key) = stored.filter(|key| key.is_compatible(&PKCS_ED25519)) {
+        key
+    } else {
+        let key = KeyPair::generate_for(&PKCS_ED25519)?;
+        data.insert(ENTRY.into(), key.serialize_pem());
+        key
+    };
+    let x = BASE64_URL_SAFE_NO_PAD.encode(key.public_key_raw());
+    // `chatctl token` derives the same key ID, the thumbprint of RFC 7638.
+    let canonical = format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{x}"}}"#);
+    let kid = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, canonical.as_bytes()));
+    Ok(json!({"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "use": "sig", "kid": kid, "x": x}))
+}
+
+/// The key set to publish. Earlier keys stay in it, so a lost Secret logs nobody out.
+pub(super) fn key_set(current: Value, published: Option<&str>) -> String {
+    let published: Value = published.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+    let earlier = published["keys"].as_array().into_iter().flatten();
+    let earlier = earlier.filter(|key| key["kid"] != current["kid"]).take(MAX_EARLIER_KEYS);
+    let mut keys: Vec<Value> = earlier.cloned().collect();
+    keys.insert(0, current);
+    json!({"keys": keys}).to_string()
+}

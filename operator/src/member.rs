@@ -1,0 +1,137 @@
+//! One node of a cluster: its pod, and what the node says about itself.
+
+use chat_admin::{CanStop, Phase, Status};
+use k8s_openapi::{
+    api::core::v1::{ContainerStatus, Pod},
+    jiff::Timestamp,
+};
+
+use crate::object::{DRAIN_STARTED, annotation};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Member {
+    /// The name of the pod.
+    pub(crate) name: String,
+    pub(crate) pod: Option<Pod>,
+    /// The answer of the admin API, if there was one.
+    pub(crate) status: Option<Status>,
+    /// Why a running container did not answer.
+    pub(crate) admin_error: Option<String>,
+    /// The zone of the pod's Kubernetes node. It is read only before bootstrap.
+    pub(crate) zone: Option<String>,
+    /// Whether the node may stop. It is asked only while a pod is outdated.
+    pub(crate) can_stop: Option<CanStop>,
+}
+
+impl Member {
+    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
+        annotation(&self.pod.as_ref()?.metadata, key)
+    }
+
+    /// The pod's IP address, while its container runs.
+    pub(crate) fn address(&self) -> Option<&str> {
+        let pod = self.pod.as_ref()?;
+        container(pod)?.state.as_ref()?.running.as_ref()?;
+        pod.status.as_ref()?.pod_ip.as_deref()
+    }
+
+    /// When the grace period of a deleted pod ends.
+    pub(crate) fn deletion_deadline(&self) -> Option<Timestamp> {
+        Some(self.pod.as_ref()?.metadata.deletion_timestamp.as_ref()?.0)
+    }
+
+    pub(crate) fn is_terminating(&self) -> bool {
+        self.deletion_deadline().is_some()
+    }
+
+    pub(crate) fn created_at(&self) -> Option<Timestamp> {
+        Some(self.pod.as_ref()?.metadata.creation_timestamp.as_ref()?.0)
+    }
+
+    /// Whether the Service sends new clients to the pod.
+    pub(crate) fn accepts_clients(&self) -> bool {
+        let status = self.pod.as_ref().and_then(|pod| pod.status.as_ref());
+        let mut conditions = status.iter().flat_map(|it| it.conditions.iter().flatten());
+        !self.is_terminating() && conditions.any(|it| it.type_ == "Ready" && it.status == "True")
+    }
+
+    pub(crate) fn is_in(&self, phase: Phase) -> bool {
+        !self.is_terminating() && self.status.as_ref().is_some_and(|it| it.phase == phase)
+    }
+
+    /// Whether the node accepts clients and all of its replicas have caught up.
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.accepts_clients() && self.status.as_ref().is_some_and(|it| it.ready)
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.status.as_ref().is_some_and(|it| it.draining)
+    }
+
+    /// When the operator began to drain the node. An unreadable time counts as long ago.
+    pub(crate) fn drain_started(&self) -> Option<Timestamp> {
+        let started = self.annotation(DRAIN_STARTED)?;
+        Some(started.parse().unwrap_or(Timestamp::UNIX_EPOCH))
+    }
+
+    /// A failure of the pod that waiting will probably not repair.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.pod.as_ref().and_then(pod_failure)
+    }
+
+    /// Why the node is not healthy, as a sentence that names the pod.
+    pub(crate) fn describe(&self) -> String {
+        let why = match (&self.status, &self.admin_error) {
+            _ if self.pod.is_none() => {
+                "does not exist. If that lasts, the events of the StatefulSet say why".to_owned()
+            }
+            _ if self.is_terminating() => "is terminating".to_owned(),
+            (Some(status), _) if !status.ready => {
+                let problems: Vec<_> = status.problems.iter().take(2).cloned().collect();
+                format!("is not ready: {}", problems.join("; "))
+            }
+            (Some(_), _) => "does not pass its readiness probe yet".to_owned(),
+            (None, Some(error)) => format!("does not answer on its admin port: {error}"),
+            (None, None) => self.failure().unwrap_or_else(|| "is starting".to_owned()),
+        };
+        format!("Pod {} {}.", self.name, why.trim_end_matches('.'))
+    }
+}
+
+/// The status of the chatd container. Admission webhooks may add other containers.
+pub(crate) fn container(pod: &Pod) -> Option<&ContainerStatus> {
+    let containers = pod.status.as_ref()?.container_statuses.as_ref()?;
+    containers.iter().find(|it| it.name == "chatd")
+}
+
+/// Why a pod does not run, as the end of a sentence about it. `None` while it starts normally.
+pub(crate) fn pod_failure(pod: &Pod) -> Option<String> {
+    let conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    for condition in conditions {
+        if condition.type_ == "PodScheduled" && condition.status == "False" {
+            let why = condition.message.as_deref().unwrap_or_default();
+            return Some(format!("cannot be scheduled: {why}"));
+        }
+    }
+    let container = container(pod)?;
+    let state = container.state.as_ref()?;
+    let waiting = state.waiting.as_ref();
+    let reason = waiting.and_then(|it| it.reason.as_deref()).unwrap_or_default();
+    if reason.contains("Image") {
+        return Some(format!(
+            "cannot pull the image {}. Check spec.version, spec.image and the events of the pod",
+            container.image
+        ));
+    }
+    let last = || container.last_state.as_ref()?.terminated.as_ref();
+    if let Some(exit) = state.terminated.as_ref().or_else(|| waiting.and(last())) {
+        let reason = exit.reason.as_deref().unwrap_or("Error");
+        let output = exit.message.as_deref().unwrap_or_default().trim();
+        let lines: Vec<_> = output.lines().map(str::trim).collect();
+        let tail = lines[lines.len().saturating_sub(8)..].join(" ");
+        let exited = format!("exited with code {} ({reason}). {tail}", exit.exit_code);
+        return Some(exited.trim_end().to_owned());
+    }
+    let message = waiting?.message.as_deref().unwrap_or_default();
+    reason.contains("Error").then(|| format!("cannot start ({reason}): {message}"))
+}

@@ -1,0 +1,112 @@
+//! The operator's client for the admin API of chatd nodes.
+
+use std::time::Duration;
+
+use chat_admin::{BootstrapRequest, CanStop, DrainRequest, Health, Overview, Status};
+use chat_client::admin::{Admin, AdminError};
+use futures_util::{FutureExt as _, future::BoxFuture};
+
+use crate::cluster::ADMIN_PORT;
+
+/// A node that hangs must not delay the work on the others for long.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for a leadership transfer to finish before a leaderless shard is believed.
+const TRANSFER_PAUSE: Duration = Duration::from_millis(700);
+
+/// How one node is reached. The operator connects by IP address, since DNS lags behind a restart.
+#[derive(Clone)]
+pub struct Target {
+    /// The IP address of the pod.
+    pub ip: String,
+    /// The name that the node's certificate must have.
+    pub server_name: String,
+    /// The certificates (PEM) of the authorities that may have issued it.
+    pub authorities: String,
+    /// The admin token.
+    pub token: String,
+}
+
+/// The answer of a node, or why there is none.
+pub type Reply<'a, T> = BoxFuture<'a, Result<T, String>>;
+
+/// The calls that the operator makes to nodes.
+pub trait Nodes: Send + Sync {
+    /// Asks for the node's own state.
+    fn status<'a>(&'a self, node: &'a Target) -> Reply<'a, Status>;
+    /// Asks for the node's view of the whole cluster.
+    fn overview<'a>(&'a self, node: &'a Target) -> Reply<'a, Overview>;
+    /// Asks whether every shard keeps its quorum without the node.
+    fn can_stop<'a>(&'a self, node: &'a Target) -> Reply<'a, CanStop>;
+    /// Starts or cancels the transfer of the node's leaderships. Its clients stay connected.
+    fn set_draining<'a>(&'a self, node: &'a Target, draining: bool) -> Reply<'a, ()>;
+    /// Bootstraps a cluster of the named nodes.
+    fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()>;
+}
+
+/// Reaches nodes over HTTPS.
+#[derive(Clone, Copy, Debug)]
+pub struct HttpNodes;
+
+fn admin(node: &Target) -> Admin {
+    let host = if node.ip.contains(':') { format!("[{}]", node.ip) } else { node.ip.clone() };
+    Admin::new(&format!("https://{host}:{ADMIN_PORT}"), Some(node.token.clone()))
+        .with_server_name(&node.server_name)
+        .trusting_pem(&node.authorities)
+}
+
+async fn within<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<T, AdminError>>,
+) -> Result<T, String> {
+    match tokio::time::timeout(limit, call).await {
+        Ok(answer) => answer.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("there was no answer within {} s", limit.as_secs())),
+    }
+}
+
+impl Nodes for HttpNodes {
+    fn status<'a>(&'a self, node: &'a Target) -> Reply<'a, Status> {
+        async { within(REQUEST_TIMEOUT, admin(node).status()).await }.boxed()
+    }
+
+    fn overview<'a>(&'a self, node: &'a Target) -> Reply<'a, Overview> {
+        async {
+            let admin = admin(node);
+            let first = within(REQUEST_TIMEOUT, admin.overview()).await?;
+            if first.count_shards(Health::Unavailable) == 0 {
+                return Ok(first);
+            }
+            tokio::time::sleep(TRANSFER_PAUSE).await;
+            let mut second = within(REQUEST_TIMEOUT, admin.overview()).await?;
+            for (group, earlier) in second.groups.iter_mut().zip(&first.groups) {
+                if group.health == Health::Unavailable {
+                    group.health = earlier.health;
+                }
+            }
+            Ok(second)
+        }
+        .boxed()
+    }
+
+    fn can_stop<'a>(&'a self, node: &'a Target) -> Reply<'a, CanStop> {
+        async { within(REQUEST_TIMEOUT, admin(node).can_stop()).await }.boxed()
+    }
+
+    fn set_draining<'a>(&'a self, node: &'a Target, draining: bool) -> Reply<'a, ()> {
+        async move {
+            let admin = admin(node);
+            let answer = if draining {
+                within(REQUEST_TIMEOUT, admin.drain(DrainRequest { clients: false })).await
+            } else {
+                within(REQUEST_TIMEOUT, admin.undrain()).await
+            };
+            answer.map(drop)
+        }
+        .boxed()
+    }
+
+    fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()> {
+        async { within(BOOTSTRAP_TIMEOUT, admin(node).bootstrap(request)).await.map(drop) }.boxed()
+    }
+}

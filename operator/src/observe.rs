@@ -1,0 +1,160 @@
+//! Reads the state of one cluster from the API server and from its nodes.
+//!
+//! Every read is uncached, so a pod is never deleted on the word of a stale cache, and the
+//! operator holds no Secret longer than one reconciliation.
+
+use chat_admin::Phase;
+use futures_util::future::{join_all, try_join_all};
+use k8s_openapi::{
+    api::core::v1::{Node, Pod},
+    jiff::Timestamp,
+};
+use kube::{Api, Client, ResourceExt as _, api::ListParams};
+
+use crate::{
+    cluster::{CONFIG_CHECK, Cluster, claim_name},
+    member::Member,
+    nodes::{Nodes, Target},
+    object::{self, Kind},
+    observed::{Observed, is_bound, is_too_small},
+};
+
+pub(crate) async fn observe(
+    client: &Client,
+    nodes: &dyn Nodes,
+    cluster: &Cluster,
+    now: Timestamp,
+) -> kube::Result<Observed> {
+    let mut observed = Observed { now, ..Observed::default() };
+    read_objects(client, cluster, &mut observed).await?;
+    let needs_class = |pod: String| {
+        let claim = observed.claim(&claim_name(&pod));
+        claim.is_none_or(|claim| !is_bound(claim) || is_too_small(claim, cluster))
+    };
+    if cluster.pod_names().any(needs_class) {
+        let classes = Api::all(client.clone()).list(&ListParams::default()).await?;
+        observed.storage_classes = classes.items;
+    }
+    ask_nodes(nodes, cluster, &mut observed).await;
+    if observed.members.iter().all(|it| it.is_in(Phase::AwaitingBootstrap)) {
+        read_zones(client, cluster, &mut observed.members).await?;
+    }
+    Ok(observed)
+}
+
+/// The objects that are read by name: the cluster's own, and the Secrets that the spec refers to.
+fn named_objects(cluster: &Cluster) -> Vec<(Kind, String)> {
+    let mut names = vec![
+        (Kind::StatefulSet, cluster.name.clone()),
+        (Kind::Service, cluster.name.clone()),
+        (Kind::Service, cluster.nodes_service()),
+        (Kind::Service, cluster.quic_service()),
+        (Kind::PodDisruptionBudget, cluster.name.clone()),
+        (Kind::NetworkPolicy, cluster.name.clone()),
+        (Kind::Ingress, cluster.name.clone()),
+        (Kind::Certificate, cluster.issued_tls_secret()),
+        (Kind::ConfigMap, cluster.jwks_config_map()),
+        (Kind::Secret, cluster.ca_secret()),
+        (Kind::Secret, cluster.node_tls_secret()),
+        (Kind::Secret, cluster.client_tls_secret()),
+        (Kind::Secret, cluster.admin_secret()),
+        (Kind::Secret, cluster.signing_key_secret()),
+    ];
+    let jwks = cluster.spec.auth.jwks.iter();
+    let references = jwks.flat_map(|it| it.secret_ref.iter().chain(&it.ca_secret_ref));
+    names.extend(references.map(|it| (Kind::Secret, it.name.clone())));
+    names
+}
+
+async fn read_objects(client: &Client, cluster: &Cluster, observed: &mut Observed) -> kube::Result<()> {
+    let namespace = &cluster.namespace;
+    let reads = named_objects(cluster).into_iter().map(|(kind, name)| async move {
+        match kind.api(client, namespace).get(&name).await {
+            Ok(object) => Ok(Some(((kind, name), object))),
+            // Without cert-manager its whole API group answers 404, with a body that is no Status.
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+            Err(error) => Err(error),
+        }
+    });
+    observed.objects = try_join_all(reads).await?.into_iter().flatten().collect();
+
+    let own = ListParams::default().labels(&format!(
+        "{}={},{}={}",
+        object::MANAGED_BY_LABEL,
+        object::OPERATOR,
+        object::INSTANCE_LABEL,
+        cluster.name
+    ));
+    for map in Kind::ConfigMap.api(client, namespace).list(&own).await? {
+        observed.objects.insert((Kind::ConfigMap, map.name_any()), map);
+    }
+    observed.claims = Api::namespaced(client.clone(), namespace).list(&own).await?.items;
+    let pods: Vec<Pod> = Api::namespaced(client.clone(), namespace).list(&own).await?.items;
+    let is_check = |pod: &Pod| object::label(&pod.metadata, object::COMPONENT_LABEL) == Some(CONFIG_CHECK);
+    let (checks, pods): (Vec<_>, Vec<_>) = pods.into_iter().partition(is_check);
+    observed.check_pods = checks;
+    let member = |name: String| Member {
+        pod: pods.iter().find(|pod| pod.name_any() == name).cloned(),
+        name,
+        ..Member::default()
+    };
+    observed.members = cluster.pod_names().map(member).collect();
+    Ok(())
+}
+
+/// How a node is reached, if its container runs and the credentials exist.
+pub(crate) fn target(cluster: &Cluster, observed: &Observed, member: &Member) -> Option<Target> {
+    let token = observed.secret(&cluster.admin_secret())?.remove("token")?;
+    Some(Target {
+        ip: member.address()?.to_owned(),
+        server_name: cluster.nodes_service(),
+        authorities: observed.secret(&cluster.node_tls_secret())?.remove("ca.crt")?,
+        token: token.trim().to_owned(),
+    })
+}
+
+async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed) {
+    let reach = |member| target(cluster, observed, member);
+    let targets: Vec<_> = observed.members.iter().map(reach).collect();
+    let is_rolling = observed.members.iter().any(|it| observed.is_outdated(cluster, it));
+    let mut reachable: Vec<(&mut Member, Target)> = observed
+        .members
+        .iter_mut()
+        .zip(targets)
+        .filter_map(|(member, target)| Some((member, target?)))
+        .collect();
+
+    let answers = join_all(reachable.iter().map(|(_, target)| nodes.status(target))).await;
+    for ((member, _), answer) in reachable.iter_mut().zip(answers) {
+        member.admin_error = answer.as_ref().err().cloned();
+        member.status = answer.ok();
+    }
+
+    reachable.retain(|(member, _)| member.is_in(Phase::Running));
+    // A node on the small side of a partition would report every shard as unavailable.
+    reachable.sort_by_key(|(member, _)| (!member.is_healthy(), !member.accepts_clients()));
+    if let Some((_, target)) = reachable.first() {
+        observed.overview = nodes.overview(target).await.ok();
+    }
+
+    // This question comes last, so that its answer is the freshest when a pod is deleted.
+    if is_rolling {
+        let answers = join_all(reachable.iter().map(|(_, target)| nodes.can_stop(target))).await;
+        for ((member, _), answer) in reachable.iter_mut().zip(answers) {
+            member.can_stop = answer.ok();
+        }
+    }
+}
+
+async fn read_zones(client: &Client, cluster: &Cluster, members: &mut [Member]) -> kube::Result<()> {
+    let nodes: Api<Node> = Api::all(client.clone());
+    for member in members {
+        let spec = member.pod.as_ref().and_then(|pod| pod.spec.as_ref());
+        if let Some(name) = spec.and_then(|spec| spec.node_name.as_deref()) {
+            let node = nodes.get_metadata(name).await?;
+            let zone = object::label(&node.metadata, &cluster.spec.topology.zone_key);
+            member.zone = zone.filter(|zone| !zone.is_empty()).map(str::to_owned);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! Everything that one reconciliation knows about a cluster.
+
+use std::collections::BTreeMap;
+
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use chat_admin::Overview;
+use k8s_openapi::{
+    api::{
+        core::v1::{PersistentVolumeClaim, Pod},
+        storage::v1::StorageClass,
+    },
+    jiff::Timestamp,
+};
+use kube::api::DynamicObject;
+
+use crate::{
+    cluster::Cluster,
+    member::Member,
+    object::{self, CLUSTER_ID, Kind, RESTARTED_AT, REVISION},
+};
+
+/// The entries of a Secret that are text.
+pub(crate) type SecretData = BTreeMap<String, String>;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observed {
+    pub(crate) now: Timestamp,
+    /// The objects under the names that the cluster uses, whoever created them.
+    pub(crate) objects: BTreeMap<(Kind, String), DynamicObject>,
+    /// One entry for each replica, by ordinal.
+    pub(crate) members: Vec<Member>,
+    pub(crate) check_pods: Vec<Pod>,
+    /// The claims with the cluster's labels, including those of an earlier resource of this name.
+    pub(crate) claims: Vec<PersistentVolumeClaim>,
+    /// They are read only while a claim is missing, unbound or too small.
+    pub(crate) storage_classes: Vec<StorageClass>,
+    /// The cluster as its healthiest node sees it.
+    pub(crate) overview: Option<Overview>,
+}
+
+impl Observed {
+    pub(crate) fn get(&self, kind: Kind, name: &str) -> Option<&DynamicObject> {
+        self.objects.get(&(kind, name.to_owned()))
+    }
+
+    pub(crate) fn secret(&self, name: &str) -> Option<SecretData> {
+        let data = self.get(Kind::Secret, name)?.data["data"].as_object();
+        let entries = data.into_iter().flatten().filter_map(|(key, value)| {
+            let bytes = BASE64_STANDARD.decode(value.as_str()?).ok()?;
+            Some((key.clone(), String::from_utf8(bytes).ok()?))
+        });
+        Some(entries.collect())
+    }
+
+    pub(crate) fn claim(&self, name: &str) -> Option<&PersistentVolumeClaim> {
+        self.claims.iter().find(|it| it.metadata.name.as_deref() == Some(name))
+    }
+
+    /// An annotation of the pod template of the live StatefulSet.
+    pub(crate) fn template_annotation(&self, cluster: &Cluster, key: &str) -> Option<&str> {
+        let set = self.get(Kind::StatefulSet, &cluster.name)?;
+        set.data["spec"]["template"]["metadata"]["annotations"][key].as_str()
+    }
+
+    /// Whether a pod differs from the pod template of the live StatefulSet.
+    pub(crate) fn is_outdated(&self, cluster: &Cluster, member: &Member) -> bool {
+        let differs = |key| {
+            let wanted = self.template_annotation(cluster, key);
+            wanted.is_some() && wanted != member.annotation(key)
+        };
+        member.pod.is_some() && (differs(REVISION) || differs(RESTARTED_AT))
+    }
+
+    /// The identifier of the cluster that was bootstrapped under this name, from any evidence.
+    pub(crate) fn cluster_id(&self, cluster: &Cluster) -> Option<String> {
+        let reported = self.members.iter().find_map(|it| it.status.as_ref()?.cluster.as_deref());
+        let mut claims = self.claims.iter();
+        let marked = claims.find_map(|it| object::annotation(&it.metadata, CLUSTER_ID));
+        let recorded = cluster.status.cluster_id.as_deref();
+        reported.or(recorded).or(marked).map(str::to_owned)
+    }
+}
+
+/// Whether the operator created the object for a cluster of this name.
+pub(crate) fn belongs_to(object: &DynamicObject, cluster: &Cluster) -> bool {
+    let label = |key| object::label(&object.metadata, key);
+    let mut owners = object.metadata.owner_references.iter().flatten();
+    owners.any(|owner| owner.uid == cluster.uid)
+        || (label(object::MANAGED_BY_LABEL) == Some(object::OPERATOR)
+            && label(object::INSTANCE_LABEL) == Some(&cluster.name))
+}
+
+/// The size that a claim requests.
+pub(crate) fn requested_size(claim: &PersistentVolumeClaim) -> Option<&str> {
+    let requests = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?;
+    Some(&requests.get("storage")?.0)
+}
+
+pub(crate) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
+    claim.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Bound")
+}
+
+/// Whether a claim requests less than the spec does.
+pub(crate) fn is_too_small(claim: &PersistentVolumeClaim, cluster: &Cluster) -> bool {
+    let bytes = requested_size(claim).and_then(crate::quantity::bytes);
+    bytes.is_some_and(|bytes| bytes < cluster.volume_bytes())
+}

@@ -1,0 +1,172 @@
+//! Chooses the next safe actions for a cluster from what was observed. It does no I/O.
+
+mod action;
+mod bootstrap;
+mod check;
+mod roll;
+mod volumes;
+
+use kube::ResourceExt as _;
+use serde_json::json;
+
+pub(crate) use self::action::{Action, Progress, Step};
+use crate::{
+    build::{config, network, pods},
+    cluster::Cluster,
+    crd::ReconcileMode,
+    member::Member,
+    object::{CONFIG, CREDENTIALS, Kind, Object, REVISION, annotation, hash},
+    observed::{Observed, belongs_to},
+    validate::{self, Finding},
+};
+
+/// The kinds of objects that exist only while the spec asks for them.
+const OPTIONAL_KINDS: [Kind; 4] = [Kind::Service, Kind::Ingress, Kind::NetworkPolicy, Kind::Certificate];
+
+/// `credentials` are the Secrets and the key set as they should be. Actions are carried out in
+/// order, and the first failure ends the reconciliation.
+pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object]) -> Step {
+    if cluster.spec.reconcile == ReconcileMode::Paused {
+        return Step::idle(Progress::Paused);
+    }
+    let network = network::objects(cluster);
+    let budget = |is_open| pods::disruption_budget(cluster, is_open);
+    let named = [budget(false)];
+    let named = credentials.iter().chain(&network).chain(&named);
+    if let Some(conflict) = validate::name_conflict(cluster, observed, named) {
+        return Step::idle(Progress::Invalid(conflict));
+    }
+
+    let mut actions = write_credentials(observed, credentials);
+    let credentials_changed = !actions.is_empty();
+    actions.extend(volumes::plan(cluster, observed));
+    let digest = credentials_digest(observed, cluster);
+    let step = if credentials_changed {
+        Step::working("IssuingCredentials", "The operator is writing certificates and keys.")
+    } else {
+        actions.extend(refresh_credentials(observed, &digest));
+        workload(cluster, observed, &digest)
+    };
+    // A drain ends when its node is no longer the next to restart. A change of credentials takes
+    // one reconciliation, which is too short to decide that.
+    if !credentials_changed {
+        actions.extend(roll::cancel_drains(observed, step.draining));
+    }
+    // The budget closes before a drain begins, so that an eviction cannot stop a second node.
+    let is_open = cluster.spec.replication_factor() == 1
+        || (step.draining.is_none() && is_stable(cluster, observed));
+    actions.push(Action::Apply(budget(is_open)));
+    actions.extend(network.iter().cloned().map(Action::Apply));
+    actions.extend(step.actions);
+    actions.extend(remove_unused(cluster, observed, &network));
+    Step { actions, ..step }
+}
+
+/// The StatefulSet, and the bootstrap or rolling restart of its pods.
+fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) -> Step {
+    if let Some(blocker) = validate::blocker(cluster, observed) {
+        return Step::idle(Progress::Invalid(blocker));
+    }
+    if observed.get(Kind::Secret, &cluster.client_tls_secret()).is_none()
+        && let Err(missing) = validate::client_certificate(cluster, observed)
+    {
+        return Step::idle(Progress::Working(missing));
+    }
+    let live = observed.get(Kind::StatefulSet, &cluster.name);
+    if live.is_none() && let Some(claim) = volumes::being_deleted(cluster, observed) {
+        let message = format!("The claim {claim} of an earlier cluster is still being deleted.");
+        return Step::working("WaitingForVolumes", message);
+    }
+
+    let config_map = config::config_map(cluster);
+    let config_name = config_map.name.clone();
+    let mut actions = vec![Action::Apply(config_map)];
+    let step = check::plan(cluster, observed, &config_name, credentials_digest).unwrap_or_else(|| {
+        actions.push(Action::Apply(pods::stateful_set(cluster, &config_name, live)));
+        let revision = pods::revision(cluster);
+        let is_current = observed.template_annotation(cluster, REVISION) == Some(&revision);
+        // A pod that is deleted before the StatefulSet controller has seen the template would
+        // come back with the previous one.
+        let is_seen = live.is_some_and(|set| {
+            set.data["status"]["observedGeneration"].as_i64() >= set.metadata.generation
+        });
+        if !is_current || !is_seen {
+            return Step::working("Applying", "The operator is updating the StatefulSet.");
+        }
+        actions.extend(check::remove_pods(observed, None));
+        roll::plan(cluster, observed).unwrap_or_else(|| bootstrap::plan(cluster, observed))
+    });
+    actions.extend(step.actions);
+    Step { actions, ..step }
+}
+
+/// Whether the cluster can lose a node now, and no restart is due.
+fn is_stable(cluster: &Cluster, observed: &Observed) -> bool {
+    let is_settled = |it: &Member| it.is_healthy() && !it.is_draining() && !observed.is_outdated(cluster, it);
+    let health = observed.overview.as_ref().and_then(|it| it.health);
+    observed.members.iter().all(is_settled) && health == Some(chat_admin::Health::Healthy)
+}
+
+fn write_credentials(observed: &Observed, credentials: &[Object]) -> Vec<Action> {
+    let write = |wanted: &Object| {
+        let Some(live) = observed.get(wanted.kind, &wanted.name) else {
+            return Some(Action::Create(wanted.clone()));
+        };
+        let owners = &wanted.manifest["metadata"]["ownerReferences"];
+        let data = &wanted.manifest["data"];
+        let is_same = live.data["data"] == *data && json!(live.owner_references()) == *owners;
+        // The resource version keeps two operators from overwriting each other's keys.
+        let metadata = json!({"resourceVersion": live.resource_version(), "ownerReferences": owners});
+        let patch = json!({"metadata": metadata, "data": data});
+        (!is_same).then(|| Action::Patch { kind: wanted.kind, name: wanted.name.clone(), patch })
+    };
+    credentials.iter().filter_map(write).collect()
+}
+
+/// A hash of the Secrets and key sets that pods mount.
+fn credentials_digest(observed: &Observed, cluster: &Cluster) -> String {
+    let mounted = observed.objects.iter().filter(|((kind, name), _)| {
+        *kind == Kind::Secret || (*kind == Kind::ConfigMap && *name == cluster.jwks_config_map())
+    });
+    hash(&mounted.map(|(_, object)| object.data["data"].clone()).collect())
+}
+
+/// The kubelet refreshes mounted Secrets about once a minute, but at once when the pod changes.
+fn refresh_credentials<'a>(observed: &'a Observed, digest: &'a str) -> impl Iterator<Item = Action> {
+    let is_stale = move |it: &&Member| {
+        it.address().is_some() && !it.is_terminating() && it.annotation(CREDENTIALS) != Some(digest)
+    };
+    let stale = observed.members.iter().filter(is_stale);
+    stale.map(|member| Action::annotate(member, CREDENTIALS, Some(digest)))
+}
+
+/// Deletes optional objects that the spec no longer asks for, and configurations that no pod uses.
+fn remove_unused(cluster: &Cluster, observed: &Observed, network: &[Object]) -> Vec<Action> {
+    let pods = observed.members.iter().filter_map(|it| it.pod.as_ref()).chain(&observed.check_pods);
+    let mut configs: Vec<_> = pods.filter_map(|pod| annotation(&pod.metadata, CONFIG)).collect();
+    configs.extend(observed.template_annotation(cluster, CONFIG));
+    let current = config::config_map(cluster).name;
+    configs.push(&current);
+    // While a pod is missing, the StatefulSet controller may be creating it from an older template.
+    let has_all_pods = observed.members.iter().all(|it| it.pod.is_some());
+    let is_unused = |kind: Kind, name: &str| match kind {
+        Kind::ConfigMap => {
+            has_all_pods && name.starts_with(&config::name_prefix(cluster)) && !configs.contains(&name)
+        }
+        _ => OPTIONAL_KINDS.contains(&kind) && !network.iter().any(|it| it.kind == kind && it.name == name),
+    };
+    observed
+        .objects
+        .iter()
+        .filter(|((kind, name), live)| is_unused(*kind, name) && belongs_to(live, cluster))
+        .filter_map(|((kind, _), live)| Action::delete(*kind, &live.metadata))
+        .collect()
+}
+
+/// What is wrong with the spec, if anything.
+pub(crate) fn spec_problem(cluster: &Cluster, observed: &Observed, progress: &Progress) -> Option<Finding> {
+    match progress {
+        Progress::Invalid(finding) => Some(finding.clone()),
+        _ => validate::blocker(cluster, observed).or_else(|| validate::refused_expansion(cluster, observed)),
+    }
+}

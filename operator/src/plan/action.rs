@@ -1,0 +1,83 @@
+//! The result of planning: actions to carry out, and the progress to report.
+
+use chat_admin::BootstrapRequest;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde_json::{Value, json};
+
+use crate::{
+    member::Member,
+    object::{Kind, Object},
+    validate::Finding,
+};
+
+/// One change. Members are named by their ordinal.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Action {
+    /// A server-side apply, which is skipped while the object is unchanged.
+    Apply(Object),
+    /// Fails if the object exists.
+    Create(Object),
+    /// A JSON merge patch.
+    Patch { kind: Kind, name: String, patch: Value },
+    /// Fails if the name now belongs to another object than the observed one.
+    Delete { kind: Kind, name: String, uid: Option<String> },
+    /// Deletes the pod of a member, so that the StatefulSet creates it from the current template.
+    Restart(usize),
+    SetDraining(usize, bool),
+    Bootstrap(BootstrapRequest),
+}
+
+impl Action {
+    /// `None` if the object is already being deleted.
+    pub(super) fn delete(kind: Kind, metadata: &ObjectMeta) -> Option<Self> {
+        let name = metadata.name.clone().filter(|_| metadata.deletion_timestamp.is_none())?;
+        Some(Self::Delete { kind, name, uid: metadata.uid.clone() })
+    }
+
+    /// Sets or removes an annotation of the observed pod. The UID protects its replacement.
+    pub(super) fn annotate(member: &Member, key: &str, value: Option<&str>) -> Self {
+        let uid = member.pod.as_ref().and_then(|pod| pod.metadata.uid.as_ref());
+        let patch = json!({"metadata": {"uid": uid, "annotations": {key: value}}});
+        Self::Patch { kind: Kind::Pod, name: member.name.clone(), patch }
+    }
+}
+
+/// How far the cluster is from its spec.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum Progress {
+    Complete,
+    Paused,
+    /// The operator expects to get there by itself.
+    Working(Finding),
+    /// The state of the cluster stops the operator.
+    Blocked(Finding),
+    /// The spec, or an object that it refers to, stops the operator.
+    Invalid(Finding),
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Step {
+    pub(crate) actions: Vec<Action>,
+    pub(crate) progress: Progress,
+    /// The member that is drained or restarted. Every other drain by the operator is cancelled.
+    pub(super) draining: Option<usize>,
+}
+
+impl Step {
+    pub(super) fn idle(progress: Progress) -> Self {
+        Self { actions: Vec::new(), progress, draining: None }
+    }
+
+    pub(super) fn working(reason: &'static str, message: impl Into<String>) -> Self {
+        Self::idle(Progress::Working(Finding::new(reason, message)))
+    }
+
+    pub(super) fn blocked(reason: &'static str, message: impl Into<String>) -> Self {
+        Self::idle(Progress::Blocked(Finding::new(reason, message)))
+    }
+
+    pub(super) fn with(mut self, actions: impl IntoIterator<Item = Action>) -> Self {
+        self.actions.extend(actions);
+        self
+    }
+}

@@ -1,0 +1,52 @@
+//! Bootstraps a new cluster, and decides when a cluster whose pods are current is complete.
+//!
+//! The operator bootstraps only if every node is empty and neither the status nor a claim records
+//! an earlier cluster. Empty nodes in a cluster that had data mean lost volumes, and an empty
+//! cluster in their place would hide the loss.
+
+use chat_admin::{BootstrapRequest, Phase};
+
+use super::{action::{Action, Progress, Step}, roll::wait_for};
+use crate::{cluster::Cluster, member::Member, observed::Observed};
+
+pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
+    let members = &observed.members;
+    let is_empty = |member: &Member| member.is_in(Phase::AwaitingBootstrap);
+    match (observed.cluster_id(cluster), members.iter().find(|it| !is_empty(it))) {
+        (None, None) => {
+            let message = "The operator is bootstrapping the cluster.";
+            Step::working("Bootstrapping", message).with([Action::Bootstrap(request(members))])
+        }
+        (None, Some(starting)) => match members.iter().find(|it| it.failure().is_some()) {
+            Some(failed) => Step::blocked("PodFailed", failed.describe()),
+            None => Step::working("Starting", starting.describe()),
+        },
+        (Some(id), None) => Step::blocked(
+            "VolumesLost",
+            format!(
+                "All volumes are empty, but cluster {id} ran under this name, so the operator does not bootstrap. Restore the volumes. To start again without the data, delete the ChatCluster and its claims and create it again."
+            ),
+        ),
+        (Some(_), Some(_)) => {
+            // After a rollout has completed, a pod that fails degrades the cluster but is no rollout.
+            let was_complete = cluster.status.conditions.iter().any(|it| {
+                it.type_ == "Progressing" && it.reason == "Complete" && it.observed_generation == cluster.generation
+            });
+            match members.iter().find(|it| !it.is_healthy()) {
+                Some(member) if !was_complete => wait_for(member, observed, "Starting"),
+                _ => Step::idle(Progress::Complete),
+            }
+        }
+    }
+}
+
+/// Nodes are named by their IDs, so a volume that was swapped meanwhile makes the request fail.
+fn request(members: &[Member]) -> BootstrapRequest {
+    let mut request = BootstrapRequest::default();
+    for member in members {
+        let node = member.status.as_ref().map(|it| it.node.clone()).unwrap_or_default();
+        request.zones.extend(member.zone.clone().map(|zone| (node.clone(), zone)));
+        request.nodes.push(node);
+    }
+    request
+}

@@ -1,0 +1,65 @@
+//! Tries a new image or configuration in a short-lived pod before the StatefulSet receives it.
+//!
+//! The StatefulSet therefore never has a template that is known to be bad, and a node that is
+//! evicted meanwhile comes back.
+
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::action::{Action, Progress, Step};
+use crate::{
+    build::pods,
+    cluster::Cluster,
+    member::{container, pod_failure},
+    object::{CHECKED, Kind, hash},
+    observed::Observed,
+    validate::Finding,
+};
+
+/// The exit code of `chatd --check-config` for a configuration that it refuses.
+const INVALID_CONFIG: i32 = 2;
+
+/// The next step of the check, or `None` when the spec has passed it.
+pub(super) fn plan(cluster: &Cluster, observed: &Observed, config_map: &str, credentials: &str) -> Option<Step> {
+    let key = pods::check_key(cluster);
+    let mut passed = observed.members.iter().map(|it| it.annotation(CHECKED));
+    if observed.template_annotation(cluster, CHECKED) == Some(&key) || passed.any(|it| it == Some(&key)) {
+        return None;
+    }
+    // A corrected Secret or scheduling constraint gives a new name, and so a new attempt.
+    let attempt = hash(&json!([pods::revision(cluster), credentials]));
+    let name = format!("{}-check-{attempt}", cluster.name);
+    let checking = Step::working(
+        "CheckingConfiguration",
+        format!("Pod {name} is checking the image and the settings."),
+    );
+    let Some(pod) = observed.check_pods.iter().find(|pod| pod.name_any() == name) else {
+        let create = Action::Create(pods::check_pod(cluster, &name, config_map));
+        return Some(checking.with(remove_pods(observed, Some(&name))).with([create]));
+    };
+    // The kubelet gives a reason when it evicts or rejects a pod, which says nothing about the spec.
+    if pod.status.as_ref().is_some_and(|status| status.reason.is_some()) {
+        return Some(checking.with(remove_pods(observed, None)));
+    }
+    let exit = container(pod).and_then(|it| it.state.as_ref()?.terminated.as_ref());
+    let finding = match (exit, pod_failure(pod)) {
+        (Some(exit), _) if exit.exit_code == 0 => return None,
+        (Some(exit), _) if exit.exit_code == INVALID_CONFIG => {
+            let output = exit.message.as_deref().unwrap_or_default();
+            let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
+            Finding::new("InvalidSettings", format!("chatd refuses the configuration: {output}"))
+        }
+        (_, Some(failure)) => Finding::new(
+            "CheckFailed",
+            format!("Pod {name}, which checks the image and the settings, {}.", failure.trim_end_matches('.')),
+        ),
+        (_, None) => return Some(checking),
+    };
+    Some(Step::idle(Progress::Invalid(finding)))
+}
+
+/// Deletes the check pods, except the one named `keep`.
+pub(super) fn remove_pods(observed: &Observed, keep: Option<&str>) -> Vec<Action> {
+    let unused = observed.check_pods.iter().filter(|pod| pod.metadata.name.as_deref() != keep);
+    unused.filter_map(|pod| Action::delete(Kind::Pod, &pod.metadata)).collect()
+}

@@ -1,0 +1,159 @@
+//! Finds what the API server's rules cannot: problems that depend on other objects.
+
+use k8s_openapi::api::{core::v1::PersistentVolumeClaim, storage::v1::StorageClass};
+use kube::ResourceExt as _;
+
+use crate::{
+    build::config,
+    cluster::{Cluster, claim_name},
+    crd::TlsMode,
+    object::{Kind, LAYOUT, Object, annotation},
+    observed::{Observed, belongs_to, is_bound, is_too_small},
+};
+
+/// The reason and message of a condition.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Finding {
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
+}
+
+impl Finding {
+    pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into() }
+    }
+}
+
+/// An object that the operator would overwrite although somebody else created it.
+pub(crate) fn name_conflict<'a>(
+    cluster: &Cluster,
+    observed: &Observed,
+    desired: impl Iterator<Item = &'a Object>,
+) -> Option<Finding> {
+    let mut names = desired.map(|it| (it.kind, &it.name)).chain([(Kind::StatefulSet, &cluster.name)]);
+    let (kind, name) = names.find(|(kind, name)| {
+        observed.get(*kind, name).is_some_and(|live| !belongs_to(live, cluster))
+    })?;
+    let message = format!(
+        "The {kind:?} {name} exists and does not belong to this ChatCluster. Delete it, or give the ChatCluster another name."
+    );
+    Some(Finding::new("NameConflict", message))
+}
+
+/// The first problem that keeps the operator from creating or restarting pods.
+pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let mut keys = config::user_settings(cluster).into_keys();
+    let managed = keys.find_map(|key| config::refusal(&key));
+    managed
+        .map(|message| Finding::new("InvalidSettings", message))
+        .or_else(|| missing_secret(cluster, observed))
+        .or_else(|| foreign_layout(cluster, observed))
+        .or_else(|| missing_storage_class(cluster, observed))
+}
+
+fn missing_secret(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let mut needed = Vec::new();
+    if let Some(name) = &cluster.spec.tls.secret_name {
+        needed.extend(["tls.crt", "tls.key"].map(|key| ("spec.tls.secretName", name, key)));
+    }
+    let jwks = cluster.spec.auth.jwks.iter();
+    let entries = jwks.flat_map(|it| it.secret_ref.iter().chain(&it.ca_secret_ref));
+    needed.extend(entries.map(|it| ("spec.auth.jwks", &it.name, it.key.as_str())));
+    needed.into_iter().find_map(|(field, name, key)| {
+        let namespace = &cluster.namespace;
+        let message = match observed.secret(name) {
+            None => format!(
+                "The Secret {name}, which {field} names, does not exist. Create it in the namespace {namespace}."
+            ),
+            Some(data) if !data.contains_key(key) => {
+                format!("The Secret {name}, which {field} names, has no text entry {key}. Add it.")
+            }
+            Some(_) => return None,
+        };
+        Some(Finding::new("SecretNotFound", message))
+    })
+}
+
+/// Retained volumes can be adopted only by a cluster of the same shape.
+fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let wanted = cluster.layout();
+    observed.claims.iter().find_map(|claim| {
+        let layout = annotation(&claim.metadata, LAYOUT).filter(|it| *it != wanted)?;
+        let message = format!(
+            "The claim {} holds data of a cluster with {layout}, but this resource has {wanted}. Create the resource again with the original values, or use another name.",
+            claim.name_any()
+        );
+        Some(Finding::new("VolumesMismatch", message))
+    })
+}
+
+fn missing_storage_class(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    if cluster.pod_names().all(|pod| observed.claim(&claim_name(&pod)).is_some()) {
+        return None;
+    }
+    let classes = &observed.storage_classes;
+    let is_default = |class: &StorageClass| {
+        annotation(&class.metadata, "storageclass.kubernetes.io/is-default-class") == Some("true")
+    };
+    let problem = match cluster.spec.storage.storage_class_name.as_deref() {
+        // An empty name binds volumes that have no class.
+        Some(name) if name.is_empty() || classes.iter().any(|it| it.name_any() == name) => return None,
+        Some(name) => format!("The storage class {name} does not exist. Create it"),
+        None if classes.iter().any(is_default) => return None,
+        None => "Kubernetes has no default storage class. Mark one as the default".to_owned(),
+    };
+    let names: Vec<_> = classes.iter().map(kube::ResourceExt::name_any).collect();
+    let message = format!(
+        "{problem}, or create the ChatCluster again with an existing class in spec.storage.storageClassName. Existing classes: [{}].",
+        names.join(", ")
+    );
+    Some(Finding::new("StorageClassNotFound", message))
+}
+
+/// Whether the API server accepts a larger size for the claim.
+pub(crate) fn can_expand(claim: &PersistentVolumeClaim, observed: &Observed) -> bool {
+    let name = claim.spec.as_ref().and_then(|it| it.storage_class_name.as_ref());
+    let mut classes = observed.storage_classes.iter();
+    is_bound(claim)
+        && classes.any(|it| it.metadata.name.as_ref() == name && it.allow_volume_expansion == Some(true))
+}
+
+/// A volume that should grow and cannot. This problem blocks nothing else.
+pub(crate) fn refused_expansion(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let mut claims = observed.claims.iter();
+    let claim = claims.find(|it| is_bound(it) && is_too_small(it, cluster) && !can_expand(it, observed))?;
+    let message = format!(
+        "The claim {} cannot grow to {}, because its storage class does not allow volume expansion. Set allowVolumeExpansion in the class, or restore spec.storage.size.",
+        claim.name_any(),
+        cluster.spec.storage.size
+    );
+    Some(Finding::new("VolumeNotExpandable", message))
+}
+
+/// The state of the certificate that clients see.
+pub(crate) fn client_certificate(cluster: &Cluster, observed: &Observed) -> Result<Finding, Finding> {
+    let name = cluster.client_tls_secret();
+    let Some(pem) = observed.secret(&name).and_then(|mut data| data.remove("tls.crt")) else {
+        let advice = match cluster.spec.tls.mode {
+            TlsMode::SelfSigned => "The operator issues it.".to_owned(),
+            TlsMode::CertManager => format!("cert-manager issues it: see kubectl describe certificate {name}."),
+            TlsMode::Secret => "Create it with kubectl create secret tls.".to_owned(),
+        };
+        let message = format!("The Secret {name} has no certificate. {advice}");
+        return Err(Finding::new("CertificateMissing", message));
+    };
+    match crate::credentials::expiry(&pem) {
+        None => Err(Finding::new(
+            "CertificateInvalid",
+            format!("The entry tls.crt of the Secret {name} does not begin with a PEM certificate. Replace it."),
+        )),
+        Some(expiry) if expiry <= observed.now => Err(Finding::new(
+            "CertificateExpired",
+            format!("The certificate in the Secret {name} expired at {expiry}. Replace it."),
+        )),
+        Some(expiry) => Ok(Finding::new(
+            "CertificateValid",
+            format!("The certificate in the Secret {name} is valid until {expiry}."),
+        )),
+    }
+}
