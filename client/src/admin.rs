@@ -74,6 +74,8 @@ pub struct Admin {
     credential: Option<String>,
     uses_tls: bool,
     trust: Trust,
+    /// CA certificates as PEM. They take the place of `trust`.
+    authorities: Option<String>,
     server_name: Option<String>,
 }
 
@@ -111,6 +113,7 @@ impl Admin {
         Self {
             uses_tls: tls.unwrap_or(credential.is_some() && !is_local),
             trust: Trust::System,
+            authorities: None,
             server_name: None,
             address,
             credential,
@@ -120,7 +123,20 @@ impl Admin {
     /// With other authorities than those of the system.
     #[must_use]
     pub fn trusting(self, trust: Trust) -> Self {
-        Self { trust, ..self }
+        Self {
+            trust,
+            authorities: None,
+            ..self
+        }
+    }
+
+    /// Trusts only the CA certificates in this PEM text.
+    #[must_use]
+    pub fn trusting_pem(self, authorities: impl Into<String>) -> Self {
+        Self {
+            authorities: Some(authorities.into()),
+            ..self
+        }
     }
 
     /// Verifies the node's certificate against this DNS name instead of the host of the address,
@@ -272,7 +288,11 @@ impl Admin {
             None => self.address.parse::<Endpoint>()?.host().to_owned(),
         };
         let name = ServerName::try_from(name)?;
-        let tls = TlsConnector::from(Tls::new(&self.trust)?.tcp()?);
+        let tls = match &self.authorities {
+            Some(pem) => Tls::from_pem(pem)?,
+            None => Tls::new(&self.trust)?,
+        };
+        let tls = TlsConnector::from(tls.tcp()?);
         Ok(Box::new(tls.connect(name, stream).await?))
     }
 

@@ -23,7 +23,11 @@ pub(crate) enum ApplyError {
     #[error("the object changed after it was read")]
     Stale,
     #[error("The operator cannot write the {kind:?} {name}: {cause}")]
-    Kubernetes { kind: Kind, name: String, cause: String },
+    Kubernetes {
+        kind: Kind,
+        name: String,
+        cause: String,
+    },
     #[error("A request to pod {pod} failed: {cause}")]
     Node { pod: String, cause: String },
 }
@@ -40,24 +44,51 @@ pub(crate) struct Applier<'a> {
 }
 
 impl Applier<'_> {
-    pub(crate) async fn run(&self, action: &Action, applied: &mut Applied) -> Result<(), ApplyError> {
+    pub(crate) async fn run(
+        &self,
+        action: &Action,
+        applied: &mut Applied,
+    ) -> Result<(), ApplyError> {
         let api = |kind: Kind| kind.api(self.client, &self.cluster.namespace);
         match action {
             Action::Apply(object) => self.apply(object, applied).await,
-            Action::Create(Object { kind, name, manifest }) => {
-                let params = PostParams { field_manager: Some(OPERATOR.into()), ..PostParams::default() };
-                let object = serde_json::from_value(manifest.clone()).expect("a manifest has metadata");
+            Action::Create(Object {
+                kind,
+                name,
+                manifest,
+            }) => {
+                let params = PostParams {
+                    field_manager: Some(OPERATOR.into()),
+                    ..PostParams::default()
+                };
+                let object =
+                    serde_json::from_value(manifest.clone()).expect("a manifest has metadata");
                 let created = api(*kind).create(&params, &object).await;
-                created.map(drop).map_err(|error| failure(*kind, name, error))
+                created
+                    .map(drop)
+                    .map_err(|error| failure(*kind, name, error))
             }
             Action::Patch { kind, name, patch } => {
-                let params = PatchParams { field_manager: Some(OPERATOR.into()), ..PatchParams::default() };
+                let params = PatchParams {
+                    field_manager: Some(OPERATOR.into()),
+                    ..PatchParams::default()
+                };
                 let patched = api(*kind).patch(name, &params, &Patch::Merge(patch)).await;
-                patched.map(drop).map_err(|error| failure(*kind, name, error))
+                patched
+                    .map(drop)
+                    .map_err(|error| failure(*kind, name, error))
             }
             Action::Delete { kind, name, uid } => {
                 applied.remove(&(*kind, name.clone()));
-                self.delete(*kind, name, Preconditions { uid: uid.clone(), resource_version: None }).await
+                self.delete(
+                    *kind,
+                    name,
+                    Preconditions {
+                        uid: uid.clone(),
+                        resource_version: None,
+                    },
+                )
+                .await
             }
             Action::Restart(ordinal) => {
                 // The resource version also protects a pod that started after it was seen as down.
@@ -70,7 +101,10 @@ impl Applier<'_> {
                 self.delete(Kind::Pod, &member.name, preconditions).await
             }
             Action::SetDraining(ordinal, draining) => {
-                let answer = self.nodes.set_draining(&self.target(*ordinal)?, *draining).await;
+                let answer = self
+                    .nodes
+                    .set_draining(&self.target(*ordinal)?, *draining)
+                    .await;
                 answer.map_err(|cause| self.node_failure(*ordinal, cause))
             }
             Action::Bootstrap(request) => {
@@ -81,17 +115,26 @@ impl Applier<'_> {
     }
 
     async fn apply(&self, object: &Object, applied: &mut Applied) -> Result<(), ApplyError> {
-        let Object { kind, name, manifest } = object;
+        let Object {
+            kind,
+            name,
+            manifest,
+        } = object;
         let key = (*kind, name.clone());
         // A status update changes the resource version but not the generation.
         let fingerprint = |live: &DynamicObject| {
             let metadata = &live.metadata;
             let version = metadata.generation.map(|it| it.to_string());
             let version = version.or_else(|| metadata.resource_version.clone());
-            hash(&serde_json::json!([manifest.to_string(), metadata.uid, version]))
+            hash(&serde_json::json!([
+                manifest.to_string(),
+                metadata.uid,
+                version
+            ]))
         };
         if let Some(live) = self.observed.get(*kind, name)
-            && (live.metadata.deletion_timestamp.is_some() || applied.get(&key) == Some(&fingerprint(live)))
+            && (live.metadata.deletion_timestamp.is_some()
+                || applied.get(&key) == Some(&fingerprint(live)))
         {
             return Ok(());
         }
@@ -110,18 +153,31 @@ impl Applier<'_> {
         Ok(())
     }
 
-    async fn delete(&self, kind: Kind, name: &str, preconditions: Preconditions) -> Result<(), ApplyError> {
+    async fn delete(
+        &self,
+        kind: Kind,
+        name: &str,
+        preconditions: Preconditions,
+    ) -> Result<(), ApplyError> {
         let api = kind.api(self.client, &self.cluster.namespace);
-        let deleted = api.delete(name, &DeleteParams::default().preconditions(preconditions)).await;
-        deleted.map(drop).map_err(|error| failure(kind, name, error))
+        let deleted = api
+            .delete(name, &DeleteParams::default().preconditions(preconditions))
+            .await;
+        deleted
+            .map(drop)
+            .map_err(|error| failure(kind, name, error))
     }
 
     fn target(&self, ordinal: usize) -> Result<Target, ApplyError> {
-        target(self.cluster, self.observed, &self.observed.members[ordinal]).ok_or(ApplyError::Stale)
+        target(self.cluster, self.observed, &self.observed.members[ordinal])
+            .ok_or(ApplyError::Stale)
     }
 
     fn node_failure(&self, ordinal: usize, cause: String) -> ApplyError {
-        ApplyError::Node { pod: self.observed.members[ordinal].name.clone(), cause }
+        ApplyError::Node {
+            pod: self.observed.members[ordinal].name.clone(),
+            cause,
+        }
     }
 }
 
@@ -131,5 +187,9 @@ fn failure(kind: Kind, name: &str, error: kube::Error) -> ApplyError {
         kube::Error::Api(status) => status.message,
         other => other.to_string(),
     };
-    ApplyError::Kubernetes { kind, name: name.to_owned(), cause }
+    ApplyError::Kubernetes {
+        kind,
+        name: name.to_owned(),
+        cause,
+    }
 }

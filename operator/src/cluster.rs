@@ -69,7 +69,8 @@ impl Cluster {
     /// The spec fields that the data on the volumes depends on.
     pub(crate) fn layout(&self) -> String {
         let spec = &self.spec;
-        let (replicas, count, factor) = (spec.replicas, spec.shards.count, spec.replication_factor());
+        let (replicas, count, factor) =
+            (spec.replicas, spec.shards.count, spec.replication_factor());
         format!("replicas={replicas} shards.count={count} shards.replicationFactor={factor}")
     }
 
@@ -175,7 +176,11 @@ impl Cluster {
             metadata["labels"] = self.labels();
         }
         object::prune(&mut manifest, &Value::is_null);
-        Object { kind, name: name.to_owned(), manifest }
+        Object {
+            kind,
+            name: name.to_owned(),
+            manifest,
+        }
     }
 
     /// Completes a manifest of an object that shares the fate of the volumes.
@@ -200,7 +205,10 @@ mod tests {
     #[test]
     fn an_image_is_split_at_its_tag_and_not_at_a_port_or_digest() {
         assert_eq!(split_image("r:5000/chatd:1"), Some(("r:5000/chatd", "1")));
-        assert_eq!(split_image("chatd:1@sha256:a"), Some(("chatd", "1@sha256:a")));
+        assert_eq!(
+            split_image("chatd:1@sha256:a"),
+            Some(("chatd", "1@sha256:a"))
+        );
         assert_eq!(split_image("r:5000/chatd"), None);
     }
 }

@@ -46,12 +46,27 @@ type Watched = PartialObjectMeta<ChatCluster>;
 /// Reconciles the clusters of one namespace, or of all. It runs until it is dropped.
 pub async fn run(client: &Client, namespace: Option<&str>, reconciler: Arc<Reconciler>) {
     let own = watcher::Config::default().labels(&format!("{MANAGED_BY_LABEL}={OPERATOR}"));
-    let controller = Controller::new(api::<ChatCluster>(client, namespace), watcher::Config::default())
-        .watches(api::<StatefulSet>(client, namespace), own.clone(), |it| cluster_of(&it))
-        .watches(api::<Pod>(client, namespace), own.clone(), |it| cluster_of(&it))
-        .watches(api::<Service>(client, namespace), own.clone(), |it| cluster_of(&it))
-        .watches(api::<PersistentVolumeClaim>(client, namespace), own, |it| cluster_of(&it))
-        .with_config(controller::Config::default().concurrency(CONCURRENCY).debounce(DEBOUNCE));
+    let controller = Controller::new(
+        api::<ChatCluster>(client, namespace),
+        watcher::Config::default(),
+    )
+    .watches(api::<StatefulSet>(client, namespace), own.clone(), |it| {
+        cluster_of(&it)
+    })
+    .watches(api::<Pod>(client, namespace), own.clone(), |it| {
+        cluster_of(&it)
+    })
+    .watches(api::<Service>(client, namespace), own.clone(), |it| {
+        cluster_of(&it)
+    })
+    .watches(api::<PersistentVolumeClaim>(client, namespace), own, |it| {
+        cluster_of(&it)
+    })
+    .with_config(
+        controller::Config::default()
+            .concurrency(CONCURRENCY)
+            .debounce(DEBOUNCE),
+    );
     let store = controller.store();
     let retry = |_, _: &Error, _| Action::requeue(RETRY_AFTER);
     let results = controller.run(reconcile, retry, Arc::clone(&reconciler));
@@ -63,7 +78,9 @@ pub async fn run(client: &Client, namespace: Option<&str>, reconciler: Arc<Recon
     let sweep = async {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
-            reconciler.retain(|namespace, name| store.get(&ObjectRef::new(name).within(namespace)).is_some());
+            reconciler.retain(|namespace, name| {
+                store.get(&ObjectRef::new(name).within(namespace)).is_some()
+            });
         }
     };
     tokio::select! {
@@ -91,8 +108,12 @@ async fn reconcile(cluster: Arc<Watched>, reconciler: Arc<Reconciler>) -> Result
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let started = Instant::now();
     let work = Box::pin(reconciler.reconcile(&namespace, &name, Timestamp::now()));
-    let result = tokio::time::timeout(RECONCILE_TIMEOUT, work).await.unwrap_or(Err(Error::Timeout));
-    reconciler.metrics().record(result.is_ok(), started.elapsed());
+    let result = tokio::time::timeout(RECONCILE_TIMEOUT, work)
+        .await
+        .unwrap_or(Err(Error::Timeout));
+    reconciler
+        .metrics()
+        .record(result.is_ok(), started.elapsed());
     if let Err(error) = &result {
         tracing::warn!(%error, "the reconciliation failed and will be retried");
     }

@@ -13,8 +13,8 @@ use base64::{
 use k8s_openapi::jiff::SignedDuration;
 use serde_json::{Value, json};
 
-use self::certificates::{Authority, Request};
 pub(crate) use self::certificates::expiry;
+use self::certificates::{Authority, Request};
 use crate::{
     build::network::internal_names,
     cluster::Cluster,
@@ -30,7 +30,8 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
     let mut authorities = live(&cluster.ca_secret());
     let node_ca = Authority::load_or_create(&mut authorities, "node-ca", now)?;
     let client_ca = Authority::load_or_create(&mut authorities, "client-ca", now)?;
-    let mut objects = vec![cluster.data_object(Kind::Secret, &cluster.ca_secret(), secret(&authorities))];
+    let mut objects =
+        vec![cluster.data_object(Kind::Secret, &cluster.ca_secret(), secret(&authorities))];
 
     let lifetime = SignedDuration::try_from(cluster.certificate_lifetime()).unwrap_or_default();
     let mut issue = |name: String, authority: &Authority, names: Vec<String>| {
@@ -42,7 +43,10 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
     };
     // All nodes share this certificate. Its first name is their permanent identity.
     let mut node_names = cluster.service_names(&cluster.nodes_service());
-    let wildcards: Vec<_> = node_names[2..].iter().map(|name| format!("*.{name}")).collect();
+    let wildcards: Vec<_> = node_names[2..]
+        .iter()
+        .map(|name| format!("*.{name}"))
+        .collect();
     node_names.extend(wildcards);
     node_names.push("localhost".into());
     issue(cluster.node_tls_secret(), &node_ca, node_names)?;
@@ -74,6 +78,7 @@ pub(crate) fn desired(cluster: &Cluster, observed: &Observed) -> Result<Vec<Obje
 }
 
 fn secret(data: &SecretData) -> Value {
-    let encode = |(key, text): (&String, &String)| (key.clone(), BASE64_STANDARD.encode(text).into());
+    let encode =
+        |(key, text): (&String, &String)| (key.clone(), BASE64_STANDARD.encode(text).into());
     json!({"data": Value::Object(data.iter().map(encode).collect())})
 }

@@ -2,26 +2,69 @@
 
 use kube::runtime::events::{Event, EventType};
 
-use crate::{cluster::Cluster, crd::ChatClusterStatus, object::Kind, observed::Observed, plan::Action};
+use crate::{
+    cluster::Cluster, crd::ChatClusterStatus, object::Kind, observed::Observed, plan::Action,
+};
 
 fn event(type_: EventType, reason: &str, note: String) -> Event {
-    Event { type_, reason: reason.into(), note: Some(note), action: "Reconcile".into(), secondary: None }
+    Event {
+        type_,
+        reason: reason.into(),
+        note: Some(note),
+        action: "Reconcile".into(),
+        secondary: None,
+    }
 }
 
 /// The event for an action that succeeded.
 pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action) -> Option<Event> {
     let pod = |ordinal: &usize| &observed.members[*ordinal].name;
     let (reason, note) = match action {
-        Action::Bootstrap(request) => ("Bootstrapped", format!("The operator bootstrapped a cluster of {} nodes.", request.nodes.len())),
-        Action::SetDraining(ordinal, true) => ("Draining", format!("The operator is draining pod {}.", pod(ordinal))),
-        Action::SetDraining(ordinal, false) => ("DrainCancelled", format!("The operator cancelled the drain of pod {}.", pod(ordinal))),
-        Action::Restart(ordinal) => ("Restarting", format!("The operator deleted pod {} to update it.", pod(ordinal))),
-        Action::Patch { kind: Kind::Secret, name, .. } => ("SecretUpdated", format!("The operator updated the Secret {name}.")),
-        Action::Patch { kind: Kind::PersistentVolumeClaim, name, patch } if patch.get("spec").is_some() => {
-            ("ExpandingVolume", format!("The claim {name} now requests {}.", cluster.spec.storage.size))
-        }
-        Action::Create(object) if object.kind == Kind::Secret && cluster.status.cluster_id.is_some() => {
-            let note = format!("The Secret {} was missing, so the operator created it with new content.", object.name);
+        Action::Bootstrap(request) => (
+            "Bootstrapped",
+            format!(
+                "The operator bootstrapped a cluster of {} nodes.",
+                request.nodes.len()
+            ),
+        ),
+        Action::SetDraining(ordinal, true) => (
+            "Draining",
+            format!("The operator is draining pod {}.", pod(ordinal)),
+        ),
+        Action::SetDraining(ordinal, false) => (
+            "DrainCancelled",
+            format!("The operator cancelled the drain of pod {}.", pod(ordinal)),
+        ),
+        Action::Restart(ordinal) => (
+            "Restarting",
+            format!("The operator deleted pod {} to update it.", pod(ordinal)),
+        ),
+        Action::Patch {
+            kind: Kind::Secret,
+            name,
+            ..
+        } => (
+            "SecretUpdated",
+            format!("The operator updated the Secret {name}."),
+        ),
+        Action::Patch {
+            kind: Kind::PersistentVolumeClaim,
+            name,
+            patch,
+        } if patch.get("spec").is_some() => (
+            "ExpandingVolume",
+            format!(
+                "The claim {name} now requests {}.",
+                cluster.spec.storage.size
+            ),
+        ),
+        Action::Create(object)
+            if object.kind == Kind::Secret && cluster.status.cluster_id.is_some() =>
+        {
+            let note = format!(
+                "The Secret {} was missing, so the operator created it with new content.",
+                object.name
+            );
             return Some(event(EventType::Warning, "SecretRecreated", note));
         }
         _ => return None,
@@ -31,7 +74,10 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
 
 /// One event for each condition that has newly come to need attention, or to show success.
 pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) -> Vec<Event> {
-    let was_ready = before.conditions.iter().any(|it| it.type_ == "Ready" && it.status == "True");
+    let was_ready = before
+        .conditions
+        .iter()
+        .any(|it| it.type_ == "Ready" && it.status == "True");
     let mut events: Vec<Event> = Vec::new();
     for condition in &after.conditions {
         let mut earlier = before.conditions.iter();
@@ -41,7 +87,8 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
         let type_ = match (&*condition.type_, &*condition.status, &*condition.reason) {
             ("Ready", "True", _) | ("Progressing", _, "Complete" | "Paused") => EventType::Normal,
             ("Ready", ..) if was_ready => EventType::Warning,
-            ("Progressing" | "SpecValid", "False", _) | (_, _, "CertificateExpired" | "VolumeLost") => EventType::Warning,
+            ("Progressing" | "SpecValid", "False", _)
+            | (_, _, "CertificateExpired" | "VolumeLost") => EventType::Warning,
             _ => continue,
         };
         if !events.iter().any(|it| it.reason == condition.reason) {

@@ -36,7 +36,10 @@ pub async fn run<F: Future<Output = ()>>(
     }
     // A released Lease lets another instance take over at once.
     if let Some(lease) = lease
-        && !matches!(tokio::time::timeout(RELEASE_TIMEOUT, lease.release()).await, Ok(Ok(())))
+        && !matches!(
+            tokio::time::timeout(RELEASE_TIMEOUT, lease.release()).await,
+            Ok(Ok(()))
+        )
     {
         tracing::warn!("the Lease could not be released and will expire");
     }

@@ -85,15 +85,21 @@ async fn run(flags: Flags) -> anyhow::Result<()> {
         LogFormat::Json => logs.json().init(),
     }
     let client = kube::Client::try_default().await;
-    let client = client.context("there is no Kubernetes configuration; set KUBECONFIG or run in a pod")?;
+    let client =
+        client.context("there is no Kubernetes configuration; set KUBECONFIG or run in a pod")?;
     let options = Options {
-        namespace: flags.namespace.unwrap_or_else(|| client.default_namespace().into()),
-        identity: flags.identity.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>())),
+        namespace: flags
+            .namespace
+            .unwrap_or_else(|| client.default_namespace().into()),
+        identity: flags
+            .identity
+            .unwrap_or_else(|| format!("{:016x}", rand::random::<u64>())),
         default_image: flags.default_image,
     };
     let metrics = Arc::new(Metrics::default());
     let listener = tokio::net::TcpListener::bind(flags.listen).await;
-    let listener = listener.with_context(|| format!("--listen {} cannot be bound", flags.listen))?;
+    let listener =
+        listener.with_context(|| format!("--listen {} cannot be bound", flags.listen))?;
     let mut terminate = signal(SignalKind::terminate())?;
     let shutdown = async {
         tokio::select! {
@@ -104,10 +110,19 @@ async fn run(flags: Flags) -> anyhow::Result<()> {
     let watched = Some(flags.watch_namespace.as_str()).filter(|it| !it.is_empty());
     let work = || async {
         let _leading = metrics.lead();
-        let reconciler = Reconciler::new(client.clone(), Arc::new(HttpNodes), options.clone(), Arc::clone(&metrics));
+        let reconciler = Reconciler::new(
+            client.clone(),
+            Arc::new(HttpNodes),
+            options.clone(),
+            Arc::clone(&metrics),
+        );
         controller::run(&client, watched, Arc::new(reconciler)).await;
     };
-    tracing::info!(version = env!("CARGO_PKG_VERSION"), identity = options.identity, "the operator is waiting for its Lease");
+    tracing::info!(
+        version = env!("CARGO_PKG_VERSION"),
+        identity = options.identity,
+        "the operator is waiting for its Lease"
+    );
     tokio::select! {
         served = axum::serve(listener, routes(Arc::clone(&metrics))) => served.context("the metrics port failed"),
         () = Box::pin(leader::run(&client, &options, work, shutdown)) => Ok(()),
@@ -116,9 +131,15 @@ async fn run(flags: Flags) -> anyhow::Result<()> {
 
 /// A standby instance is ready too, so that a Deployment with several replicas can roll.
 fn routes(metrics: Arc<Metrics>) -> Router {
-    let format = [(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")];
+    let format = [(
+        CONTENT_TYPE,
+        "application/openmetrics-text; version=1.0.0; charset=utf-8",
+    )];
     Router::new()
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(|| async { "ok\n" }))
-        .route("/metrics", get(move || async move { (format, metrics.encode()) }))
+        .route(
+            "/metrics",
+            get(move || async move { (format, metrics.encode()) }),
+        )
 }

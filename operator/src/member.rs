@@ -116,7 +116,9 @@ pub(crate) fn pod_failure(pod: &Pod) -> Option<String> {
     let container = container(pod)?;
     let state = container.state.as_ref()?;
     let waiting = state.waiting.as_ref();
-    let reason = waiting.and_then(|it| it.reason.as_deref()).unwrap_or_default();
+    let reason = waiting
+        .and_then(|it| it.reason.as_deref())
+        .unwrap_or_default();
     if reason.contains("Image") {
         return Some(format!(
             "cannot pull the image {}. Check spec.version, spec.image and the events of the pod",
@@ -133,5 +135,7 @@ pub(crate) fn pod_failure(pod: &Pod) -> Option<String> {
         return Some(exited.trim_end().to_owned());
     }
     let message = waiting?.message.as_deref().unwrap_or_default();
-    reason.contains("Error").then(|| format!("cannot start ({reason}): {message}"))
+    reason
+        .contains("Error")
+        .then(|| format!("cannot start ({reason}): {message}"))
 }

@@ -56,17 +56,46 @@ impl Default for Metrics {
             pod_restarts: Counter::default(),
         };
         let build = Family::<Labels, Gauge>::default();
-        build.get_or_create(&vec![("version", env!("CARGO_PKG_VERSION").into())]).set(1);
+        build
+            .get_or_create(&vec![("version", env!("CARGO_PKG_VERSION").into())])
+            .set(1);
         for result in ["success", "error"] {
-            metrics.reconciliations.get_or_create(&vec![("result", result.into())]).inc_by(0);
+            metrics
+                .reconciliations
+                .get_or_create(&vec![("result", result.into())])
+                .inc_by(0);
         }
         let registry = &mut metrics.registry;
-        registry.register("chat_operator_build_info", "The version of the operator", build);
-        registry.register("chat_operator_reconciliations", "Reconciliations by result", metrics.reconciliations.clone());
-        registry.register("chat_operator_reconcile_duration_seconds", "The duration of a reconciliation", metrics.duration.clone());
-        registry.register("chat_operator_leader", "1 while this instance holds the Lease", metrics.leader.clone());
-        registry.register("chat_operator_cluster_condition", "1 while a condition of a ChatCluster is True", metrics.conditions.clone());
-        registry.register("chat_operator_pod_restarts", "Pods that the operator deleted to update them", metrics.pod_restarts.clone());
+        registry.register(
+            "chat_operator_build_info",
+            "The version of the operator",
+            build,
+        );
+        registry.register(
+            "chat_operator_reconciliations",
+            "Reconciliations by result",
+            metrics.reconciliations.clone(),
+        );
+        registry.register(
+            "chat_operator_reconcile_duration_seconds",
+            "The duration of a reconciliation",
+            metrics.duration.clone(),
+        );
+        registry.register(
+            "chat_operator_leader",
+            "1 while this instance holds the Lease",
+            metrics.leader.clone(),
+        );
+        registry.register(
+            "chat_operator_cluster_condition",
+            "1 while a condition of a ChatCluster is True",
+            metrics.conditions.clone(),
+        );
+        registry.register(
+            "chat_operator_pod_restarts",
+            "Pods that the operator deleted to update them",
+            metrics.pod_restarts.clone(),
+        );
         metrics
     }
 }
@@ -89,17 +118,22 @@ impl Metrics {
 
     pub(crate) fn record(&self, succeeded: bool, duration: Duration) {
         let result = if succeeded { "success" } else { "error" };
-        self.reconciliations.get_or_create(&vec![("result", result.into())]).inc();
+        self.reconciliations
+            .get_or_create(&vec![("result", result.into())])
+            .inc();
         self.duration.observe(duration.as_secs_f64());
     }
 
     pub(crate) fn set_conditions(&self, namespace: &str, name: &str, conditions: &[Condition]) {
         for condition in conditions {
             let labels = condition_labels(namespace, name, &condition.type_);
-            self.conditions.get_or_create(&labels).set(i64::from(condition.status == "True"));
+            self.conditions
+                .get_or_create(&labels)
+                .set(i64::from(condition.status == "True"));
         }
         let types = conditions.iter().map(|it| it.type_.clone()).collect();
-        self.reported().insert((namespace.to_owned(), name.to_owned()), types);
+        self.reported()
+            .insert((namespace.to_owned(), name.to_owned()), types);
     }
 
     pub(crate) fn retain_clusters(&self, exists: impl Fn(&str, &str) -> bool) {
@@ -107,7 +141,8 @@ impl Metrics {
         let deleted = reported.extract_if(.., |(namespace, name), _| !exists(namespace, name));
         for ((namespace, name), types) in deleted {
             for type_ in types {
-                self.conditions.remove(&condition_labels(&namespace, &name, &type_));
+                self.conditions
+                    .remove(&condition_labels(&namespace, &name, &type_));
             }
         }
     }
@@ -118,5 +153,9 @@ impl Metrics {
 }
 
 fn condition_labels(namespace: &str, name: &str, type_: &str) -> Labels {
-    vec![("cluster_namespace", namespace.into()), ("cluster", name.into()), ("type", type_.into())]
+    vec![
+        ("cluster_namespace", namespace.into()),
+        ("cluster", name.into()),
+        ("type", type_.into()),
+    ]
 }

@@ -49,10 +49,17 @@ pub trait Nodes: Send + Sync {
 pub struct HttpNodes;
 
 fn admin(node: &Target) -> Admin {
-    let host = if node.ip.contains(':') { format!("[{}]", node.ip) } else { node.ip.clone() };
-    Admin::new(&format!("https://{host}:{ADMIN_PORT}"), Some(node.token.clone()))
-        .with_server_name(&node.server_name)
-        .trusting_pem(&node.authorities)
+    let host = if node.ip.contains(':') {
+        format!("[{}]", node.ip)
+    } else {
+        node.ip.clone()
+    };
+    Admin::new(
+        &format!("https://{host}:{ADMIN_PORT}"),
+        Some(node.token.clone()),
+    )
+    .with_server_name(&node.server_name)
+    .trusting_pem(&node.authorities)
 }
 
 async fn within<T>(
@@ -97,7 +104,11 @@ impl Nodes for HttpNodes {
         async move {
             let admin = admin(node);
             let answer = if draining {
-                within(REQUEST_TIMEOUT, admin.drain(DrainRequest { clients: false })).await
+                within(
+                    REQUEST_TIMEOUT,
+                    admin.drain(DrainRequest { clients: false }),
+                )
+                .await
             } else {
                 within(REQUEST_TIMEOUT, admin.undrain()).await
             };
@@ -107,6 +118,11 @@ impl Nodes for HttpNodes {
     }
 
     fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()> {
-        async { within(BOOTSTRAP_TIMEOUT, admin(node).bootstrap(request)).await.map(drop) }.boxed()
+        async {
+            within(BOOTSTRAP_TIMEOUT, admin(node).bootstrap(request))
+                .await
+                .map(drop)
+        }
+        .boxed()
     }
 }

@@ -25,18 +25,27 @@ pub(crate) async fn observe(
     cluster: &Cluster,
     now: Timestamp,
 ) -> kube::Result<Observed> {
-    let mut observed = Observed { now, ..Observed::default() };
+    let mut observed = Observed {
+        now,
+        ..Observed::default()
+    };
     read_objects(client, cluster, &mut observed).await?;
     let needs_class = |pod: String| {
         let claim = observed.claim(&claim_name(&pod));
         claim.is_none_or(|claim| !is_bound(claim) || is_too_small(claim, cluster))
     };
     if cluster.pod_names().any(needs_class) {
-        let classes = Api::all(client.clone()).list(&ListParams::default()).await?;
+        let classes = Api::all(client.clone())
+            .list(&ListParams::default())
+            .await?;
         observed.storage_classes = classes.items;
     }
     ask_nodes(nodes, cluster, &mut observed).await;
-    if observed.members.iter().all(|it| it.is_in(Phase::AwaitingBootstrap)) {
+    if observed
+        .members
+        .iter()
+        .all(|it| it.is_in(Phase::AwaitingBootstrap))
+    {
         read_zones(client, cluster, &mut observed.members).await?;
     }
     Ok(observed)
@@ -66,16 +75,22 @@ fn named_objects(cluster: &Cluster) -> Vec<(Kind, String)> {
     names
 }
 
-async fn read_objects(client: &Client, cluster: &Cluster, observed: &mut Observed) -> kube::Result<()> {
+async fn read_objects(
+    client: &Client,
+    cluster: &Cluster,
+    observed: &mut Observed,
+) -> kube::Result<()> {
     let namespace = &cluster.namespace;
-    let reads = named_objects(cluster).into_iter().map(|(kind, name)| async move {
-        match kind.api(client, namespace).get(&name).await {
-            Ok(object) => Ok(Some(((kind, name), object))),
-            // Without cert-manager its whole API group answers 404, with a body that is no Status.
-            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            Err(error) => Err(error),
-        }
-    });
+    let reads = named_objects(cluster)
+        .into_iter()
+        .map(|(kind, name)| async move {
+            match kind.api(client, namespace).get(&name).await {
+                Ok(object) => Ok(Some(((kind, name), object))),
+                // Without cert-manager its whole API group answers 404, with a body that is no Status.
+                Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+                Err(error) => Err(error),
+            }
+        });
     observed.objects = try_join_all(reads).await?.into_iter().flatten().collect();
 
     let own = ListParams::default().labels(&format!(
@@ -86,11 +101,20 @@ async fn read_objects(client: &Client, cluster: &Cluster, observed: &mut Observe
         cluster.name
     ));
     for map in Kind::ConfigMap.api(client, namespace).list(&own).await? {
-        observed.objects.insert((Kind::ConfigMap, map.name_any()), map);
+        observed
+            .objects
+            .insert((Kind::ConfigMap, map.name_any()), map);
     }
-    observed.claims = Api::namespaced(client.clone(), namespace).list(&own).await?.items;
-    let pods: Vec<Pod> = Api::namespaced(client.clone(), namespace).list(&own).await?.items;
-    let is_check = |pod: &Pod| object::label(&pod.metadata, object::COMPONENT_LABEL) == Some(CONFIG_CHECK);
+    observed.claims = Api::namespaced(client.clone(), namespace)
+        .list(&own)
+        .await?
+        .items;
+    let pods: Vec<Pod> = Api::namespaced(client.clone(), namespace)
+        .list(&own)
+        .await?
+        .items;
+    let is_check =
+        |pod: &Pod| object::label(&pod.metadata, object::COMPONENT_LABEL) == Some(CONFIG_CHECK);
     let (checks, pods): (Vec<_>, Vec<_>) = pods.into_iter().partition(is_check);
     observed.check_pods = checks;
     let member = |name: String| Member {
@@ -108,7 +132,9 @@ pub(crate) fn target(cluster: &Cluster, observed: &Observed, member: &Member) ->
     Some(Target {
         ip: member.address()?.to_owned(),
         server_name: cluster.nodes_service(),
-        authorities: observed.secret(&cluster.node_tls_secret())?.remove("ca.crt")?,
+        authorities: observed
+            .secret(&cluster.node_tls_secret())?
+            .remove("ca.crt")?,
         token: token.trim().to_owned(),
     })
 }
@@ -116,7 +142,10 @@ pub(crate) fn target(cluster: &Cluster, observed: &Observed, member: &Member) ->
 async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed) {
     let reach = |member| target(cluster, observed, member);
     let targets: Vec<_> = observed.members.iter().map(reach).collect();
-    let is_rolling = observed.members.iter().any(|it| observed.is_outdated(cluster, it));
+    let is_rolling = observed
+        .members
+        .iter()
+        .any(|it| observed.is_outdated(cluster, it));
     let mut reachable: Vec<(&mut Member, Target)> = observed
         .members
         .iter_mut()
@@ -146,7 +175,11 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
     }
 }
 
-async fn read_zones(client: &Client, cluster: &Cluster, members: &mut [Member]) -> kube::Result<()> {
+async fn read_zones(
+    client: &Client,
+    cluster: &Cluster,
+    members: &mut [Member],
+) -> kube::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     for member in members {
         let spec = member.pod.as_ref().and_then(|pod| pod.spec.as_ref());

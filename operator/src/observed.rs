@@ -53,7 +53,9 @@ impl Observed {
     }
 
     pub(crate) fn claim(&self, name: &str) -> Option<&PersistentVolumeClaim> {
-        self.claims.iter().find(|it| it.metadata.name.as_deref() == Some(name))
+        self.claims
+            .iter()
+            .find(|it| it.metadata.name.as_deref() == Some(name))
     }
 
     /// An annotation of the pod template of the live StatefulSet.
@@ -73,7 +75,10 @@ impl Observed {
 
     /// The identifier of the cluster that was bootstrapped under this name, from any evidence.
     pub(crate) fn cluster_id(&self, cluster: &Cluster) -> Option<String> {
-        let reported = self.members.iter().find_map(|it| it.status.as_ref()?.cluster.as_deref());
+        let reported = self
+            .members
+            .iter()
+            .find_map(|it| it.status.as_ref()?.cluster.as_deref());
         let mut claims = self.claims.iter();
         let marked = claims.find_map(|it| object::annotation(&it.metadata, CLUSTER_ID));
         let recorded = cluster.status.cluster_id.as_deref();

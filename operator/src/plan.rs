@@ -21,7 +21,12 @@ use crate::{
 };
 
 /// The kinds of objects that exist only while the spec asks for them.
-const OPTIONAL_KINDS: [Kind; 4] = [Kind::Service, Kind::Ingress, Kind::NetworkPolicy, Kind::Certificate];
+const OPTIONAL_KINDS: [Kind; 4] = [
+    Kind::Service,
+    Kind::Ingress,
+    Kind::NetworkPolicy,
+    Kind::Certificate,
+];
 
 /// `credentials` are the Secrets and the key set as they should be. Actions are carried out in
 /// order, and the first failure ends the reconciliation.
@@ -42,7 +47,10 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     actions.extend(volumes::plan(cluster, observed));
     let digest = credentials_digest(observed, cluster);
     let step = if credentials_changed {
-        Step::working("IssuingCredentials", "The operator is writing certificates and keys.")
+        Step::working(
+            "IssuingCredentials",
+            "The operator is writing certificates and keys.",
+        )
     } else {
         actions.extend(refresh_credentials(observed, &digest));
         workload(cluster, observed, &digest)
@@ -67,13 +75,17 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
     if let Some(blocker) = validate::blocker(cluster, observed) {
         return Step::idle(Progress::Invalid(blocker));
     }
-    if observed.get(Kind::Secret, &cluster.client_tls_secret()).is_none()
+    if observed
+        .get(Kind::Secret, &cluster.client_tls_secret())
+        .is_none()
         && let Err(missing) = validate::client_certificate(cluster, observed)
     {
         return Step::idle(Progress::Working(missing));
     }
     let live = observed.get(Kind::StatefulSet, &cluster.name);
-    if live.is_none() && let Some(claim) = volumes::being_deleted(cluster, observed) {
+    if live.is_none()
+        && let Some(claim) = volumes::being_deleted(cluster, observed)
+    {
         let message = format!("The claim {claim} of an earlier cluster is still being deleted.");
         return Step::working("WaitingForVolumes", message);
     }
@@ -81,28 +93,34 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
     let config_map = config::config_map(cluster);
     let config_name = config_map.name.clone();
     let mut actions = vec![Action::Apply(config_map)];
-    let step = check::plan(cluster, observed, &config_name, credentials_digest).unwrap_or_else(|| {
-        actions.push(Action::Apply(pods::stateful_set(cluster, &config_name, live)));
-        let revision = pods::revision(cluster);
-        let is_current = observed.template_annotation(cluster, REVISION) == Some(&revision);
-        // A pod that is deleted before the StatefulSet controller has seen the template would
-        // come back with the previous one.
-        let is_seen = live.is_some_and(|set| {
-            set.data["status"]["observedGeneration"].as_i64() >= set.metadata.generation
+    let step =
+        check::plan(cluster, observed, &config_name, credentials_digest).unwrap_or_else(|| {
+            actions.push(Action::Apply(pods::stateful_set(
+                cluster,
+                &config_name,
+                live,
+            )));
+            let revision = pods::revision(cluster);
+            let is_current = observed.template_annotation(cluster, REVISION) == Some(&revision);
+            // A pod that is deleted before the StatefulSet controller has seen the template would
+            // come back with the previous one.
+            let is_seen = live.is_some_and(|set| {
+                set.data["status"]["observedGeneration"].as_i64() >= set.metadata.generation
+            });
+            if !is_current || !is_seen {
+                return Step::working("Applying", "The operator is updating the StatefulSet.");
+            }
+            actions.extend(check::remove_pods(observed, None));
+            roll::plan(cluster, observed).unwrap_or_else(|| bootstrap::plan(cluster, observed))
         });
-        if !is_current || !is_seen {
-            return Step::working("Applying", "The operator is updating the StatefulSet.");
-        }
-        actions.extend(check::remove_pods(observed, None));
-        roll::plan(cluster, observed).unwrap_or_else(|| bootstrap::plan(cluster, observed))
-    });
     actions.extend(step.actions);
     Step { actions, ..step }
 }
 
 /// Whether the cluster can lose a node now, and no restart is due.
 fn is_stable(cluster: &Cluster, observed: &Observed) -> bool {
-    let is_settled = |it: &Member| it.is_healthy() && !it.is_draining() && !observed.is_outdated(cluster, it);
+    let is_settled =
+        |it: &Member| it.is_healthy() && !it.is_draining() && !observed.is_outdated(cluster, it);
     let health = observed.overview.as_ref().and_then(|it| it.health);
     observed.members.iter().all(is_settled) && health == Some(chat_admin::Health::Healthy)
 }
@@ -116,9 +134,14 @@ fn write_credentials(observed: &Observed, credentials: &[Object]) -> Vec<Action>
         let data = &wanted.manifest["data"];
         let is_same = live.data["data"] == *data && json!(live.owner_references()) == *owners;
         // The resource version keeps two operators from overwriting each other's keys.
-        let metadata = json!({"resourceVersion": live.resource_version(), "ownerReferences": owners});
+        let metadata =
+            json!({"resourceVersion": live.resource_version(), "ownerReferences": owners});
         let patch = json!({"metadata": metadata, "data": data});
-        (!is_same).then(|| Action::Patch { kind: wanted.kind, name: wanted.name.clone(), patch })
+        (!is_same).then(|| Action::Patch {
+            kind: wanted.kind,
+            name: wanted.name.clone(),
+            patch,
+        })
     };
     credentials.iter().filter_map(write).collect()
 }
@@ -128,11 +151,18 @@ fn credentials_digest(observed: &Observed, cluster: &Cluster) -> String {
     let mounted = observed.objects.iter().filter(|((kind, name), _)| {
         *kind == Kind::Secret || (*kind == Kind::ConfigMap && *name == cluster.jwks_config_map())
     });
-    hash(&mounted.map(|(_, object)| object.data["data"].clone()).collect())
+    hash(
+        &mounted
+            .map(|(_, object)| object.data["data"].clone())
+            .collect(),
+    )
 }
 
 /// The kubelet refreshes mounted Secrets about once a minute, but at once when the pod changes.
-fn refresh_credentials<'a>(observed: &'a Observed, digest: &'a str) -> impl Iterator<Item = Action> {
+fn refresh_credentials<'a>(
+    observed: &'a Observed,
+    digest: &'a str,
+) -> impl Iterator<Item = Action> {
     let is_stale = move |it: &&Member| {
         it.address().is_some() && !it.is_terminating() && it.annotation(CREDENTIALS) != Some(digest)
     };
@@ -142,8 +172,14 @@ fn refresh_credentials<'a>(observed: &'a Observed, digest: &'a str) -> impl Iter
 
 /// Deletes optional objects that the spec no longer asks for, and configurations that no pod uses.
 fn remove_unused(cluster: &Cluster, observed: &Observed, network: &[Object]) -> Vec<Action> {
-    let pods = observed.members.iter().filter_map(|it| it.pod.as_ref()).chain(&observed.check_pods);
-    let mut configs: Vec<_> = pods.filter_map(|pod| annotation(&pod.metadata, CONFIG)).collect();
+    let pods = observed
+        .members
+        .iter()
+        .filter_map(|it| it.pod.as_ref())
+        .chain(&observed.check_pods);
+    let mut configs: Vec<_> = pods
+        .filter_map(|pod| annotation(&pod.metadata, CONFIG))
+        .collect();
     configs.extend(observed.template_annotation(cluster, CONFIG));
     let current = config::config_map(cluster).name;
     configs.push(&current);
@@ -151,9 +187,14 @@ fn remove_unused(cluster: &Cluster, observed: &Observed, network: &[Object]) -> 
     let has_all_pods = observed.members.iter().all(|it| it.pod.is_some());
     let is_unused = |kind: Kind, name: &str| match kind {
         Kind::ConfigMap => {
-            has_all_pods && name.starts_with(&config::name_prefix(cluster)) && !configs.contains(&name)
+            has_all_pods
+                && name.starts_with(&config::name_prefix(cluster))
+                && !configs.contains(&name)
         }
-        _ => OPTIONAL_KINDS.contains(&kind) && !network.iter().any(|it| it.kind == kind && it.name == name),
+        _ => {
+            OPTIONAL_KINDS.contains(&kind)
+                && !network.iter().any(|it| it.kind == kind && it.name == name)
+        }
     };
     observed
         .objects
@@ -164,9 +205,14 @@ fn remove_unused(cluster: &Cluster, observed: &Observed, network: &[Object]) -> 
 }
 
 /// What is wrong with the spec, if anything.
-pub(crate) fn spec_problem(cluster: &Cluster, observed: &Observed, progress: &Progress) -> Option<Finding> {
+pub(crate) fn spec_problem(
+    cluster: &Cluster,
+    observed: &Observed,
+    progress: &Progress,
+) -> Option<Finding> {
     match progress {
         Progress::Invalid(finding) => Some(finding.clone()),
-        _ => validate::blocker(cluster, observed).or_else(|| validate::refused_expansion(cluster, observed)),
+        _ => validate::blocker(cluster, observed)
+            .or_else(|| validate::refused_expansion(cluster, observed)),
     }
 }

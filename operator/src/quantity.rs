@@ -8,7 +8,7 @@ pub(crate) fn bytes(quantity: &str) -> Option<u64> {
     let (number, suffix) = quantity.split_at(end);
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let position = |units: [&str; 6]| (1..).zip(units).find(|(_, unit)| *unit == suffix);
+    let position = |units: [&'static str; 6]| (1..).zip(units).find(|(_, unit)| *unit == suffix);
     let binary = position(["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"]);
     let decimal = position(["k", "M", "G", "T", "P", "E"]);
     let (shift, exponent): (i32, i32) = match (suffix, binary, decimal) {
@@ -21,7 +21,11 @@ pub(crate) fn bytes(quantity: &str) -> Option<u64> {
     let exponent = exponent.checked_sub(i32::try_from(fraction.len()).ok()?)?;
     let value = digits.checked_mul(1 << shift)?;
     let scale = 10_u128.checked_pow(exponent.unsigned_abs())?;
-    let value = if exponent < 0 { value.div_ceil(scale) } else { value.checked_mul(scale)? };
+    let value = if exponent < 0 {
+        value.div_ceil(scale)
+    } else {
+        value.checked_mul(scale)?
+    };
     value.try_into().ok()
 }
 

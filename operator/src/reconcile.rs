@@ -49,7 +49,9 @@ pub struct Options {
 /// # Errors
 /// If the image has no tag.
 pub fn parse_image(image: &str) -> Result<String, &'static str> {
-    split_image(image).map(|_| image.to_owned()).ok_or("write the image as repository:tag")
+    split_image(image)
+        .map(|_| image.to_owned())
+        .ok_or("write the image as repository:tag")
 }
 
 /// Why a reconciliation ended early. The controller retries it.
@@ -86,10 +88,25 @@ pub struct Reconciler {
 impl Reconciler {
     /// Creates a reconciler that remembers nothing.
     #[must_use]
-    pub fn new(client: Client, nodes: Arc<dyn Nodes>, options: Options, metrics: Arc<Metrics>) -> Self {
-        let reporter = Reporter { controller: OPERATOR.into(), instance: Some(options.identity.clone()) };
+    pub fn new(
+        client: Client,
+        nodes: Arc<dyn Nodes>,
+        options: Options,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        let reporter = Reporter {
+            controller: OPERATOR.into(),
+            instance: Some(options.identity.clone()),
+        };
         let recorder = Recorder::new(client.clone(), reporter);
-        Self { client, nodes, options, metrics, recorder, applied: Mutex::default() }
+        Self {
+            client,
+            nodes,
+            options,
+            metrics,
+            recorder,
+            applied: Mutex::default(),
+        }
     }
 
     /// Takes the next safe steps for one cluster. Returns when to look again, or `None` if the
@@ -97,8 +114,16 @@ impl Reconciler {
     ///
     /// # Errors
     /// [`Error`].
-    pub async fn reconcile(&self, namespace: &str, name: &str, now: Timestamp) -> Result<Option<Duration>, Error> {
-        let resource = Kind::ChatCluster.api(&self.client, namespace).get_opt(name).await?;
+    pub async fn reconcile(
+        &self,
+        namespace: &str,
+        name: &str,
+        now: Timestamp,
+    ) -> Result<Option<Duration>, Error> {
+        let resource = Kind::ChatCluster
+            .api(&self.client, namespace)
+            .get_opt(name)
+            .await?;
         // The garbage collector removes the objects of a deleted resource, and nothing is drained.
         let Some(resource) = resource.filter(|it| it.metadata.deletion_timestamp.is_none()) else {
             return Ok(None);
@@ -106,34 +131,55 @@ impl Reconciler {
         let cluster = self.cluster(namespace, &resource)?;
         let reference = resource.object_ref(&Kind::ChatCluster.resource());
         let observed = observe(&self.client, &*self.nodes, &cluster, now).await?;
-        let step = plan(&cluster, &observed, &credentials::desired(&cluster, &observed)?);
+        let step = plan(
+            &cluster,
+            &observed,
+            &credentials::desired(&cluster, &observed)?,
+        );
 
-        let applier = Applier { client: &self.client, nodes: &*self.nodes, cluster: &cluster, observed: &observed };
+        let applier = Applier {
+            client: &self.client,
+            nodes: &*self.nodes,
+            cluster: &cluster,
+            observed: &observed,
+        };
         let (progress, error) = match self.apply(&applier, &step.actions, &reference).await {
             Ok(()) => (step.progress, None),
             Err(ApplyError::Stale) => return Ok(Some(POLL_WHILE_WORKING)),
             // Nodes refuse a bootstrap until DNS shows them to each other, so this is no failure.
-            Err(error @ ApplyError::Node { .. }) => {
-                (Progress::Working(Finding::new("RetryingNodeRequest", error.to_string())), None)
-            }
+            Err(error @ ApplyError::Node { .. }) => (
+                Progress::Working(Finding::new("RetryingNodeRequest", error.to_string())),
+                None,
+            ),
             Err(error) => {
                 let message = error.to_string();
-                (Progress::Blocked(Finding::new("ApplyFailed", &message)), Some(Error::Action(message)))
+                (
+                    Progress::Blocked(Finding::new("ApplyFailed", &message)),
+                    Some(Error::Action(message)),
+                )
             }
         };
 
         let status = status(&cluster, &observed, &progress);
-        self.metrics.set_conditions(namespace, name, &status.conditions);
+        self.metrics
+            .set_conditions(namespace, name, &status.conditions);
         if status != cluster.status {
             self.write_status(&cluster, &status).await?;
             for event in events::for_status(&cluster.status, &status) {
                 self.publish(&event, &reference).await;
             }
         }
-        let holds = |name: &str| status.conditions.iter().any(|it| it.type_ == name && it.status == "True");
+        let holds = |name: &str| {
+            status
+                .conditions
+                .iter()
+                .any(|it| it.type_ == name && it.status == "True")
+        };
         let interval = match progress {
             Progress::Working(_) => POLL_WHILE_WORKING,
-            Progress::Complete | Progress::Paused if holds("Ready") && !holds("Degraded") => POLL_WHILE_HEALTHY,
+            Progress::Complete | Progress::Paused if holds("Ready") && !holds("Degraded") => {
+                POLL_WHILE_HEALTHY
+            }
             _ => POLL_WHILE_UNHEALTHY,
         };
         error.map_or(Ok(Some(interval)), Err)
@@ -141,7 +187,8 @@ impl Reconciler {
 
     /// Forgets the clusters for which `exists` is false.
     pub(crate) fn retain(&self, exists: impl Fn(&str, &str) -> bool) {
-        self.applied().retain(|(namespace, name), _| exists(namespace, name));
+        self.applied()
+            .retain(|(namespace, name), _| exists(namespace, name));
         self.metrics.retain_clusters(exists);
     }
 
@@ -153,8 +200,18 @@ impl Reconciler {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn cluster(&self, namespace: &str, resource: &DynamicObject) -> Result<Cluster, serde_json::Error> {
-        let part = |name: &str| resource.data.get(name).cloned().unwrap_or_else(|| json!({}));
+    fn cluster(
+        &self,
+        namespace: &str,
+        resource: &DynamicObject,
+    ) -> Result<Cluster, serde_json::Error> {
+        let part = |name: &str| {
+            resource
+                .data
+                .get(name)
+                .cloned()
+                .unwrap_or_else(|| json!({}))
+        };
         let status: ChatClusterStatus = serde_json::from_value(part("status"))?;
         Ok(Cluster {
             name: resource.name_any(),
@@ -162,14 +219,25 @@ impl Reconciler {
             uid: resource.uid().unwrap_or_default(),
             generation: resource.metadata.generation,
             spec: serde_json::from_value(part("spec"))?,
-            default_image: status.default_image.clone().unwrap_or_else(|| self.options.default_image.clone()),
+            default_image: status
+                .default_image
+                .clone()
+                .unwrap_or_else(|| self.options.default_image.clone()),
             status,
             operator_namespace: self.options.namespace.clone(),
         })
     }
 
-    async fn apply(&self, applier: &Applier<'_>, actions: &[Action], reference: &ObjectReference) -> Result<(), ApplyError> {
-        let key = (applier.cluster.namespace.clone(), applier.cluster.name.clone());
+    async fn apply(
+        &self,
+        applier: &Applier<'_>,
+        actions: &[Action],
+        reference: &ObjectReference,
+    ) -> Result<(), ApplyError> {
+        let key = (
+            applier.cluster.namespace.clone(),
+            applier.cluster.name.clone(),
+        );
         let mut applied = self.applied().remove(&key).unwrap_or_default();
         let mut result = Ok(());
         for action in actions {
@@ -188,7 +256,11 @@ impl Reconciler {
         result
     }
 
-    async fn write_status(&self, cluster: &Cluster, status: &ChatClusterStatus) -> kube::Result<()> {
+    async fn write_status(
+        &self,
+        cluster: &Cluster,
+        status: &ChatClusterStatus,
+    ) -> kube::Result<()> {
         let resource = Kind::ChatCluster.resource();
         let manifest = json!({
             "apiVersion": resource.api_version,
@@ -199,7 +271,9 @@ impl Reconciler {
         });
         let api = Kind::ChatCluster.api(&self.client, &cluster.namespace);
         let params = PatchParams::apply(OPERATOR).force();
-        api.patch_status(&cluster.name, &params, &Patch::Apply(&manifest)).await.map(drop)
+        api.patch_status(&cluster.name, &params, &Patch::Apply(&manifest))
+            .await
+            .map(drop)
     }
 
     /// Logs and publishes an event. A lost event is no reason to stop.

@@ -20,11 +20,25 @@ const MAX_MESSAGE_BYTES: usize = 1000;
 /// The status of a condition, where `None` is `Unknown`, with its reason and message.
 type Verdict = (Option<bool>, Finding);
 
-pub(crate) fn status(cluster: &Cluster, observed: &Observed, progress: &Progress) -> ChatClusterStatus {
+pub(crate) fn status(
+    cluster: &Cluster,
+    observed: &Observed,
+    progress: &Progress,
+) -> ChatClusterStatus {
     let shards = observed.overview.as_ref().map(|overview| ShardCounts {
         total: count(overview.groups.iter()),
-        under_replicated: count(overview.groups.iter().filter(|it| it.health != Health::Healthy)),
-        leaderless: count(overview.groups.iter().filter(|it| it.health == Health::Unavailable)),
+        under_replicated: count(
+            overview
+                .groups
+                .iter()
+                .filter(|it| it.health != Health::Healthy),
+        ),
+        leaderless: count(
+            overview
+                .groups
+                .iter()
+                .filter(|it| it.health == Health::Unavailable),
+        ),
     });
     let cluster_id = observed.cluster_id(cluster);
     let problem = spec_problem(cluster, observed, progress);
@@ -36,23 +50,51 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed, progress: &Progress
         ("Progressing", progressing(progress)),
         ("Degraded", degraded(observed, shards, cluster_id.is_some())),
         ("QuorumHealthy", quorum),
-        ("UpgradeBlocked", match progress {
-            Progress::Blocked(why) | Progress::Invalid(why) if cluster_id.is_some() => (Some(true), why.clone()),
-            _ => (Some(false), Finding::new("NotBlocked", "Nothing blocks a rolling restart.")),
-        }),
-        ("SpecValid", match problem {
-            Some(problem) => (Some(false), problem),
-            None => (Some(true), Finding::new("Valid", "The operator has found no problem in the spec.")),
-        }),
-        ("TLSReady", (Some(tls.is_ok()), tls.unwrap_or_else(|finding| finding))),
-        ("Paused", if is_paused {
-            progressing(progress).1.holds()
-        } else {
-            (Some(false), Finding::new("Active", "The operator keeps the cluster as the spec describes it."))
-        }),
+        (
+            "UpgradeBlocked",
+            match progress {
+                Progress::Blocked(why) | Progress::Invalid(why) if cluster_id.is_some() => {
+                    (Some(true), why.clone())
+                }
+                _ => (
+                    Some(false),
+                    Finding::new("NotBlocked", "Nothing blocks a rolling restart."),
+                ),
+            },
+        ),
+        (
+            "SpecValid",
+            match problem {
+                Some(problem) => (Some(false), problem),
+                None => (
+                    Some(true),
+                    Finding::new("Valid", "The operator has found no problem in the spec."),
+                ),
+            },
+        ),
+        (
+            "TLSReady",
+            (Some(tls.is_ok()), tls.unwrap_or_else(|finding| finding)),
+        ),
+        (
+            "Paused",
+            if is_paused {
+                progressing(progress).1.holds()
+            } else {
+                (
+                    Some(false),
+                    Finding::new(
+                        "Active",
+                        "The operator keeps the cluster as the spec describes it.",
+                    ),
+                )
+            },
+        ),
     ];
     let revision = crate::build::pods::revision(cluster);
-    let is_updated = |it: &&Member| it.annotation(REVISION) == Some(&revision) && !observed.is_outdated(cluster, it);
+    let is_updated = |it: &&Member| {
+        it.annotation(REVISION) == Some(&revision) && !observed.is_outdated(cluster, it)
+    };
     let sizes = observed.claims.iter().filter_map(requested_size);
     let is_complete = *progress == Progress::Complete;
     let version = Some(cluster.version().to_owned());
@@ -64,15 +106,25 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed, progress: &Progress
             .iter()
             .find_map(|it| it.status.as_ref()?.cluster.clone())
             .or_else(|| cluster.status.cluster_id.clone()),
-        ready_replicas: Some(count(observed.members.iter().filter(|it| it.accepts_clients()))),
+        ready_replicas: Some(count(
+            observed.members.iter().filter(|it| it.accepts_clients()),
+        )),
         updated_replicas: Some(count(observed.members.iter().filter(is_updated))),
-        current_version: if is_complete { version.clone() } else { cluster.status.current_version.clone() },
+        current_version: if is_complete {
+            version.clone()
+        } else {
+            cluster.status.current_version.clone()
+        },
         target_version: version,
         default_image: Some(cluster.default_image.clone()),
-        storage_size: sizes.max_by_key(|size| quantity::bytes(size)).map(str::to_owned),
+        storage_size: sizes
+            .max_by_key(|size| quantity::bytes(size))
+            .map(str::to_owned),
         shards,
         members: observed.members.iter().map(member_status).collect(),
-        conditions: verdicts.map(|(name, verdict)| condition(cluster, observed, name, verdict)).into(),
+        conditions: verdicts
+            .map(|(name, verdict)| condition(cluster, observed, name, verdict))
+            .into(),
     }
 }
 
@@ -90,7 +142,10 @@ fn progressing(progress: &Progress) -> Verdict {
     match progress {
         Progress::Working(finding) => finding.clone().holds(),
         Progress::Blocked(finding) | Progress::Invalid(finding) => (Some(false), finding.clone()),
-        Progress::Complete => (Some(false), Finding::new("Complete", "All pods run the current spec.")),
+        Progress::Complete => (
+            Some(false),
+            Finding::new("Complete", "All pods run the current spec."),
+        ),
         Progress::Paused => {
             let message = "The operator changes nothing until spec.reconcile is Active.";
             (Some(false), Finding::new("Paused", message))
@@ -100,24 +155,39 @@ fn progressing(progress: &Progress) -> Verdict {
 
 fn unhealthy_members(observed: &Observed) -> String {
     let unhealthy = observed.members.iter().filter(|it| !it.is_healthy());
-    unhealthy.map(Member::describe).collect::<Vec<_>>().join(" ")
+    unhealthy
+        .map(Member::describe)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn quorum(observed: &Observed, shards: Option<ShardCounts>, progress: &Progress) -> Verdict {
     let members = unhealthy_members(observed);
     match (shards, progress) {
-        (Some(ShardCounts { leaderless: 0, .. }), _) => {
-            Finding::new("AllShardsHaveLeaders", "Every shard has a quorum and a leader.").holds()
-        }
-        (Some(ShardCounts { leaderless, total, .. }), _) => {
-            let message = format!("{leaderless} of {total} shards have no leader and accept no messages. {members}");
+        (Some(ShardCounts { leaderless: 0, .. }), _) => Finding::new(
+            "AllShardsHaveLeaders",
+            "Every shard has a quorum and a leader.",
+        )
+        .holds(),
+        (
+            Some(ShardCounts {
+                leaderless, total, ..
+            }),
+            _,
+        ) => {
+            let message = format!(
+                "{leaderless} of {total} shards have no leader and accept no messages. {members}"
+            );
             (Some(false), Finding::new("QuorumLost", message))
         }
         (None, _) if observed.members.iter().any(Member::accepts_clients) => {
-            let message = format!("The operator cannot reach a node, although pods are ready. {members}");
+            let message =
+                format!("The operator cannot reach a node, although pods are ready. {members}");
             (None, Finding::new("AdminUnreachable", message))
         }
-        (None, Progress::Working(why) | Progress::Blocked(why) | Progress::Invalid(why)) => (Some(false), why.clone()),
+        (None, Progress::Working(why) | Progress::Blocked(why) | Progress::Invalid(why)) => {
+            (Some(false), why.clone())
+        }
         (None, _) => (Some(false), Finding::new("NodesDown", members)),
     }
 }
@@ -126,20 +196,31 @@ fn ready(observed: &Observed, quorum: &Verdict) -> Verdict {
     if quorum.0 != Some(true) {
         quorum.clone()
     } else if observed.members.iter().any(Member::accepts_clients) {
-        Finding::new("Serving", "The cluster accepts clients, and every shard accepts messages.").holds()
+        Finding::new(
+            "Serving",
+            "The cluster accepts clients, and every shard accepts messages.",
+        )
+        .holds()
     } else {
-        (Some(false), Finding::new("NoReadyPods", unhealthy_members(observed)))
+        (
+            Some(false),
+            Finding::new("NoReadyPods", unhealthy_members(observed)),
+        )
     }
 }
 
 fn degraded(observed: &Observed, shards: Option<ShardCounts>, is_bootstrapped: bool) -> Verdict {
     if !is_bootstrapped {
-        return (Some(false), Finding::new("NotBootstrapped", "The cluster holds no data yet."));
+        return (
+            Some(false),
+            Finding::new("NotBootstrapped", "The cluster holds no data yet."),
+        );
     }
     // A node that has just been named in a bootstrap is empty for a moment, but the others know it.
     let is_stranger = |member: &&Member| {
         let known = observed.overview.as_ref().zip(member.status.as_ref());
-        member.is_in(Phase::AwaitingBootstrap) && known.is_some_and(|(view, own)| view.member(&own.node).is_none())
+        member.is_in(Phase::AwaitingBootstrap)
+            && known.is_some_and(|(view, own)| view.member(&own.node).is_none())
     };
     if let Some(member) = observed.members.iter().find(is_stranger) {
         let message = format!(
@@ -151,15 +232,30 @@ fn degraded(observed: &Observed, shards: Option<ShardCounts>, is_bootstrapped: b
     let members = unhealthy_members(observed);
     match shards {
         _ if !members.is_empty() => Finding::new("NodesUnhealthy", members).holds(),
-        Some(ShardCounts { under_replicated: behind @ 1.., .. }) => {
-            let message = format!("{behind} shards have a replica that is down or behind. Run chatctl doctor in a pod.");
+        Some(ShardCounts {
+            under_replicated: behind @ 1..,
+            ..
+        }) => {
+            let message = format!(
+                "{behind} shards have a replica that is down or behind. Run chatctl doctor in a pod."
+            );
             Finding::new("ShardsUnderReplicated", message).holds()
         }
-        _ if observed.overview.as_ref().is_some_and(|it| it.health == Some(Health::Degraded)) => {
+        _ if observed
+            .overview
+            .as_ref()
+            .is_some_and(|it| it.health == Some(Health::Degraded)) =>
+        {
             let message = "Two nodes cannot reach each other. Run chatctl cluster status in a pod.";
             Finding::new("PartialPartition", message).holds()
         }
-        _ => (Some(false), Finding::new("Healthy", "All nodes are ready, and all replicas have caught up.")),
+        _ => (
+            Some(false),
+            Finding::new(
+                "Healthy",
+                "All nodes are ready, and all replicas have caught up.",
+            ),
+        ),
     }
 }
 
@@ -180,7 +276,12 @@ fn member_status(member: &Member) -> MemberStatus {
     }
 }
 
-fn condition(cluster: &Cluster, observed: &Observed, name: &str, (holds, finding): Verdict) -> Condition {
+fn condition(
+    cluster: &Cluster,
+    observed: &Observed,
+    name: &str,
+    (holds, finding): Verdict,
+) -> Condition {
     let status = holds.map_or("Unknown", |holds| if holds { "True" } else { "False" });
     let mut previous = cluster.status.conditions.iter();
     let unchanged = previous.find(|it| it.type_ == name && it.status == status);
@@ -190,10 +291,13 @@ fn condition(cluster: &Cluster, observed: &Observed, name: &str, (holds, finding
         reason: finding.reason.into(),
         message: shorten(&finding.message),
         observed_generation: cluster.generation,
-        last_transition_time: unchanged.map_or(Time(observed.now), |it| it.last_transition_time.clone()),
+        last_transition_time: unchanged
+            .map_or(Time(observed.now), |it| it.last_transition_time.clone()),
     }
 }
 
 fn shorten(message: &str) -> String {
-    message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)].trim_end().to_owned()
+    message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]
+        .trim_end()
+        .to_owned()
 }

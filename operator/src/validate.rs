@@ -20,7 +20,10 @@ pub(crate) struct Finding {
 
 impl Finding {
     pub(crate) fn new(reason: &'static str, message: impl Into<String>) -> Self {
-        Self { reason, message: message.into() }
+        Self {
+            reason,
+            message: message.into(),
+        }
     }
 }
 
@@ -30,9 +33,13 @@ pub(crate) fn name_conflict<'a>(
     observed: &Observed,
     desired: impl Iterator<Item = &'a Object>,
 ) -> Option<Finding> {
-    let mut names = desired.map(|it| (it.kind, &it.name)).chain([(Kind::StatefulSet, &cluster.name)]);
+    let mut names = desired
+        .map(|it| (it.kind, &it.name))
+        .chain([(Kind::StatefulSet, &cluster.name)]);
     let (kind, name) = names.find(|(kind, name)| {
-        observed.get(*kind, name).is_some_and(|live| !belongs_to(live, cluster))
+        observed
+            .get(*kind, name)
+            .is_some_and(|live| !belongs_to(live, cluster))
     })?;
     let message = format!(
         "The {kind:?} {name} exists and does not belong to this ChatCluster. Delete it, or give the ChatCluster another name."
@@ -88,16 +95,24 @@ fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
 }
 
 fn missing_storage_class(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    if cluster.pod_names().all(|pod| observed.claim(&claim_name(&pod)).is_some()) {
+    if cluster
+        .pod_names()
+        .all(|pod| observed.claim(&claim_name(&pod)).is_some())
+    {
         return None;
     }
     let classes = &observed.storage_classes;
     let is_default = |class: &StorageClass| {
-        annotation(&class.metadata, "storageclass.kubernetes.io/is-default-class") == Some("true")
+        annotation(
+            &class.metadata,
+            "storageclass.kubernetes.io/is-default-class",
+        ) == Some("true")
     };
     let problem = match cluster.spec.storage.storage_class_name.as_deref() {
         // An empty name binds volumes that have no class.
-        Some(name) if name.is_empty() || classes.iter().any(|it| it.name_any() == name) => return None,
+        Some(name) if name.is_empty() || classes.iter().any(|it| it.name_any() == name) => {
+            return None;
+        }
         Some(name) => format!("The storage class {name} does not exist. Create it"),
         None if classes.iter().any(is_default) => return None,
         None => "Kubernetes has no default storage class. Mark one as the default".to_owned(),
@@ -112,16 +127,21 @@ fn missing_storage_class(cluster: &Cluster, observed: &Observed) -> Option<Findi
 
 /// Whether the API server accepts a larger size for the claim.
 pub(crate) fn can_expand(claim: &PersistentVolumeClaim, observed: &Observed) -> bool {
-    let name = claim.spec.as_ref().and_then(|it| it.storage_class_name.as_ref());
+    let name = claim
+        .spec
+        .as_ref()
+        .and_then(|it| it.storage_class_name.as_ref());
     let mut classes = observed.storage_classes.iter();
     is_bound(claim)
-        && classes.any(|it| it.metadata.name.as_ref() == name && it.allow_volume_expansion == Some(true))
+        && classes
+            .any(|it| it.metadata.name.as_ref() == name && it.allow_volume_expansion == Some(true))
 }
 
 /// A volume that should grow and cannot. This problem blocks nothing else.
 pub(crate) fn refused_expansion(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let mut claims = observed.claims.iter();
-    let claim = claims.find(|it| is_bound(it) && is_too_small(it, cluster) && !can_expand(it, observed))?;
+    let claim =
+        claims.find(|it| is_bound(it) && is_too_small(it, cluster) && !can_expand(it, observed))?;
     let message = format!(
         "The claim {} cannot grow to {}, because its storage class does not allow volume expansion. Set allowVolumeExpansion in the class, or restore spec.storage.size.",
         claim.name_any(),
@@ -131,12 +151,20 @@ pub(crate) fn refused_expansion(cluster: &Cluster, observed: &Observed) -> Optio
 }
 
 /// The state of the certificate that clients see.
-pub(crate) fn client_certificate(cluster: &Cluster, observed: &Observed) -> Result<Finding, Finding> {
+pub(crate) fn client_certificate(
+    cluster: &Cluster,
+    observed: &Observed,
+) -> Result<Finding, Finding> {
     let name = cluster.client_tls_secret();
-    let Some(pem) = observed.secret(&name).and_then(|mut data| data.remove("tls.crt")) else {
+    let Some(pem) = observed
+        .secret(&name)
+        .and_then(|mut data| data.remove("tls.crt"))
+    else {
         let advice = match cluster.spec.tls.mode {
             TlsMode::SelfSigned => "The operator issues it.".to_owned(),
-            TlsMode::CertManager => format!("cert-manager issues it: see kubectl describe certificate {name}."),
+            TlsMode::CertManager => {
+                format!("cert-manager issues it: see kubectl describe certificate {name}.")
+            }
             TlsMode::Secret => "Create it with kubectl create secret tls.".to_owned(),
         };
         let message = format!("The Secret {name} has no certificate. {advice}");
@@ -145,7 +173,9 @@ pub(crate) fn client_certificate(cluster: &Cluster, observed: &Observed) -> Resu
     match crate::credentials::expiry(&pem) {
         None => Err(Finding::new(
             "CertificateInvalid",
-            format!("The entry tls.crt of the Secret {name} does not begin with a PEM certificate. Replace it."),
+            format!(
+                "The entry tls.crt of the Secret {name} does not begin with a PEM certificate. Replace it."
+            ),
         )),
         Some(expiry) if expiry <= observed.now => Err(Finding::new(
             "CertificateExpired",

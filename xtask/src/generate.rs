@@ -6,42 +6,24 @@ use anyhow::{Context as _, bail};
 
 use crate::{root, steps::cargo};
 
-/// A file and the command whose output it is.
-const GENERATED: &[(&str, &[&str])] = &[
+/// A file, the program whose output it is, and that program's argument.
+const GENERATED: &[(&str, &str, &str)] = &[
+    ("docs/configuration.md", "chatd", "--print-configuration"),
+    ("docs/metrics.md", "chatd", "--print-metrics"),
+    ("docs/crd.md", "chat-operator", "crd-reference"),
+    ("crds/chatclusters.chat.dev.yaml", "chat-operator", "crd"),
     (
-        "docs/configuration.md",
-        &[
-            "run",
-            "--quiet",
-            "--locked",
-            "--package",
-            "chatd",
-            "--bin",
-            "chatd",
-            "--",
-            "--print-configuration",
-        ],
-    ),
-    (
-        "docs/metrics.md",
-        &[
-            "run",
-            "--quiet",
-            "--locked",
-            "--package",
-            "chatd",
-            "--bin",
-            "chatd",
-            "--",
-            "--print-metrics",
-        ],
+        "charts/chat-operator/files/chatclusters.chat.dev.yaml",
+        "chat-operator",
+        "crd",
     ),
 ];
 
 pub(crate) fn run(check: bool) -> anyhow::Result<ExitCode> {
     let mut drifted = false;
-    for (path, arguments) in GENERATED {
-        let output = cargo(arguments)
+    for (path, program, argument) in GENERATED {
+        let output = cargo(&["run", "--quiet", "--locked", "--package", program])
+            .args(["--bin", program, "--", argument])
             .stderr(Stdio::inherit())
             .output()
             .with_context(|| format!("what writes {path} does not start"))?;

@@ -21,6 +21,16 @@ impl Tls {
             Trust::System => system_roots(),
             Trust::CaFile(path) => Ok(file_roots(path).map_err(ConnectError::Trust)?),
         };
+        Ok(Self::with_roots(roots))
+    }
+
+    /// Trusts only the certificates in a PEM text.
+    pub(crate) fn from_pem(pem: &str) -> Result<Self, ConnectError> {
+        let roots = parse_roots(CertificateDer::pem_slice_iter(pem.as_bytes()));
+        Ok(Self::with_roots(Ok(roots.map_err(ConnectError::Trust)?)))
+    }
+
+    fn with_roots(roots: Result<RootCertStore, String>) -> Self {
         let tcp = roots.and_then(|roots| {
             ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
                 .with_safe_default_protocol_versions()
@@ -34,10 +44,10 @@ impl Tls {
             config.transport_config(Arc::new(super::quic::transport_config()));
             Ok(config)
         });
-        Ok(Self {
+        Self {
             tcp: tcp.map(Arc::new),
             quic,
-        })
+        }
     }
 
     pub(crate) fn tcp(&self) -> Result<Arc<ClientConfig>, TransportError> {
@@ -63,18 +73,22 @@ fn system_roots() -> Result<RootCertStore, String> {
 }
 
 fn file_roots(path: &std::path::Path) -> Result<RootCertStore, String> {
-    let wrong = |reason: String| format!("{}: {reason}", path.display());
+    let certificates = CertificateDer::pem_file_iter(path).map_err(|error| error.to_string());
+    certificates
+        .and_then(parse_roots)
+        .map_err(|reason| format!("{}: {reason}", path.display()))
+}
+
+fn parse_roots(
+    certificates: impl Iterator<Item = Result<CertificateDer<'static>, rustls_pki_types::pem::Error>>,
+) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    for certificate in
-        CertificateDer::pem_file_iter(path).map_err(|error| wrong(error.to_string()))?
-    {
-        let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
-        roots
-            .add(certificate)
-            .map_err(|error| wrong(error.to_string()))?;
+    for certificate in certificates {
+        let certificate = certificate.map_err(|error| error.to_string())?;
+        roots.add(certificate).map_err(|error| error.to_string())?;
     }
     if roots.is_empty() {
-        return Err(wrong("no certificate in it".to_owned()));
+        return Err("no certificate in it".to_owned());
     }
     Ok(roots)
 }

@@ -33,9 +33,6 @@ const MANAGED: &[(&str, Option<&str>)] = &[
     ("edge.drain_timeout_ms", Some("update.drainTimeout")),
 ];
 
-/// The largest value that chatd accepts for `log.volume_bytes` is far above this one.
-const MAX_VOLUME_BYTES: u64 = 1 << 40;
-
 /// `spec.settings` by dotted key. Users may write sections or dotted keys.
 pub(crate) fn user_settings(cluster: &Cluster) -> BTreeMap<String, Value> {
     let mut settings = BTreeMap::new();
@@ -54,10 +51,15 @@ pub(crate) fn user_settings(cluster: &Cluster) -> BTreeMap<String, Value> {
 
 /// Why a key of `spec.settings` is refused, if it is.
 pub(crate) fn refusal(key: &str) -> Option<String> {
-    let covers = |managed: &str| key == managed || (managed.ends_with('.') && key.starts_with(managed));
+    let covers =
+        |managed: &str| key == managed || (managed.ends_with('.') && key.starts_with(managed));
     let (_, field) = MANAGED.iter().find(|(managed, _)| covers(managed))?;
-    let instead = field.map(|it| format!(" and use spec.{it}")).unwrap_or_default();
-    Some(format!("The operator manages the setting {key}. Remove it from spec.settings{instead}."))
+    let instead = field
+        .map(|it| format!(" and use spec.{it}"))
+        .unwrap_or_default();
+    Some(format!(
+        "The operator manages the setting {key}. Remove it from spec.settings{instead}."
+    ))
 }
 
 fn settings(cluster: &Cluster) -> BTreeMap<String, Value> {
@@ -95,7 +97,7 @@ fn settings(cluster: &Cluster) -> BTreeMap<String, Value> {
         "cluster.name": cluster.name,
         "cluster.shards": spec.shards.count,
         "cluster.replicas": spec.replication_factor(),
-        "log.volume_bytes": cluster.volume_bytes().min(MAX_VOLUME_BYTES),
+        "log.volume_bytes": cluster.volume_bytes(),
         "logging.format": "json",
     });
     let defaults = defaults.as_object().into_iter().flatten();

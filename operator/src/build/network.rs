@@ -44,12 +44,12 @@ fn nodes_service(cluster: &Cluster) -> Object {
 fn client_services(cluster: &Cluster) -> Vec<Object> {
     let listeners = &cluster.spec.listeners;
     let wanted = &listeners.service;
-    let port = |name: &str, protocol: &str| {
-        json!({"name": name, "port": listeners.port, "targetPort": CLIENT_PORT, "protocol": protocol})
-    };
+    let port = |name: &str, protocol: &str| json!({"name": name, "port": listeners.port, "targetPort": CLIENT_PORT, "protocol": protocol});
     let (websocket, quic) = (port("websocket", "TCP"), port("quic", "UDP"));
     let service = |name: &str, kind: ServiceType, ports: Value| {
-        let policy = wanted.external_traffic_policy.unwrap_or(TrafficPolicy::Local);
+        let policy = wanted
+            .external_traffic_policy
+            .unwrap_or(TrafficPolicy::Local);
         let manifest = json!({
             "metadata": {"annotations": wanted.annotations},
             "spec": {
@@ -62,10 +62,18 @@ fn client_services(cluster: &Cluster) -> Vec<Object> {
         cluster.object(Kind::Service, name, manifest)
     };
     if wanted.mode == ServiceMode::Mixed {
-        return vec![service(&cluster.name, wanted.kind, json!([websocket, quic]))];
+        return vec![service(
+            &cluster.name,
+            wanted.kind,
+            json!([websocket, quic]),
+        )];
     }
     // Behind an Ingress the TCP port accepts connections without TLS, so it stays internal.
-    let tcp_kind = if listeners.ingress.is_some() { ServiceType::ClusterIP } else { wanted.kind };
+    let tcp_kind = if listeners.ingress.is_some() {
+        ServiceType::ClusterIP
+    } else {
+        wanted.kind
+    };
     vec![
         service(&cluster.name, tcp_kind, json!([websocket])),
         service(&cluster.quic_service(), wanted.kind, json!([quic])),
@@ -108,14 +116,20 @@ fn network_policy(cluster: &Cluster) -> Option<Object> {
             {"ports": [port(ADMIN_PORT, "TCP")], "from": admin_from},
         ],
     }});
-    policy.enabled.then(|| cluster.object(Kind::NetworkPolicy, &cluster.name, manifest))
+    policy
+        .enabled
+        .then(|| cluster.object(Kind::NetworkPolicy, &cluster.name, manifest))
 }
 
 fn certificate(cluster: &Cluster) -> Option<Object> {
     let tls = &cluster.spec.tls;
     let issuer = tls.issuer_ref.as_ref()?;
     // Public issuers refuse a request that contains internal names.
-    let names = if tls.dns_names.is_empty() { internal_names(cluster) } else { tls.dns_names.clone() };
+    let names = if tls.dns_names.is_empty() {
+        internal_names(cluster)
+    } else {
+        tls.dns_names.clone()
+    };
     let name = cluster.issued_tls_secret();
     let manifest = json!({"spec": {
         "secretName": name,

@@ -47,7 +47,11 @@ pub(crate) fn revision(cluster: &Cluster) -> String {
 
 /// The claim templates of a StatefulSet are immutable, so those of `live` are kept. Volumes grow
 /// through their claims.
-pub(crate) fn stateful_set(cluster: &Cluster, config_map: &str, live: Option<&DynamicObject>) -> Object {
+pub(crate) fn stateful_set(
+    cluster: &Cluster,
+    config_map: &str,
+    live: Option<&DynamicObject>,
+) -> Object {
     let storage = &cluster.spec.storage;
     let live_claim = live.map(|set| set.data["spec"]["volumeClaimTemplates"][0]["spec"].clone());
     let claim = live_claim.unwrap_or_else(|| {
@@ -84,7 +88,13 @@ pub(crate) fn check_pod(cluster: &Cluster, name: &str, config_map: &str) -> Obje
     let mut spec = shared_pod_spec(cluster, config_map, &["--check-config"]);
     spec["restartPolicy"] = "Never".into();
     spec["terminationGracePeriodSeconds"] = 0.into();
-    let node_affinity = cluster.spec.pod_template.spec.affinity.as_ref().map(|it| &it.node_affinity);
+    let node_affinity = cluster
+        .spec
+        .pod_template
+        .spec
+        .affinity
+        .as_ref()
+        .map(|it| &it.node_affinity);
     spec["affinity"] = json!({"nodeAffinity": node_affinity});
     spec["containers"][0]["resources"] = json!({
         "requests": {"cpu": "10m", "memory": "32Mi"},
@@ -129,7 +139,10 @@ fn node_pod_spec(cluster: &Cluster, config_map: &str) -> Value {
         let selector = json!({"matchLabels": cluster.pod_labels(NODE)});
         json!({"maxSkew": 1, "topologyKey": key, "whenUnsatisfiable": when, "labelSelector": selector})
     };
-    let mut spreads = vec![spread(&topology.zone_key, json!(topology.when_unsatisfiable))];
+    let mut spreads = vec![spread(
+        &topology.zone_key,
+        json!(topology.when_unsatisfiable),
+    )];
     if topology.zone_key != "kubernetes.io/hostname" {
         spreads.push(spread("kubernetes.io/hostname", "ScheduleAnyway".into()));
     }
@@ -221,9 +234,7 @@ fn shared_pod_spec(cluster: &Cluster, config_map: &str, extra_args: &[&str]) -> 
 
 /// Each volume is mounted at `/etc/chatd/<name>`.
 fn volumes(cluster: &Cluster, config_map: &str) -> Vec<Value> {
-    let secret = |name: &str, secret: String| {
-        json!({"name": name, "secret": {"secretName": secret, "defaultMode": 0o440}})
-    };
+    let secret = |name: &str, secret: String| json!({"name": name, "secret": {"secretName": secret, "defaultMode": 0o440}});
     let jwks_entry = |entry: &SecretKey, path: &str| {
         let mut volume = secret("jwks", entry.name.clone());
         volume["secret"]["items"] = json!([{"key": entry.key, "path": path}]);
@@ -236,7 +247,9 @@ fn volumes(cluster: &Cluster, config_map: &str) -> Vec<Value> {
         secret("admin", cluster.admin_secret()),
     ];
     match &cluster.spec.auth.jwks {
-        None => volumes.push(json!({"name": "jwks", "configMap": {"name": cluster.jwks_config_map()}})),
+        None => {
+            volumes.push(json!({"name": "jwks", "configMap": {"name": cluster.jwks_config_map()}}))
+        }
         Some(jwks) => {
             volumes.extend(jwks.secret_ref.iter().map(|it| jwks_entry(it, "jwks.json")));
             volumes.extend(jwks.ca_secret_ref.iter().map(|it| jwks_entry(it, "ca.crt")));

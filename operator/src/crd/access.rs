@@ -129,7 +129,13 @@ pub struct Tls {
     pub issuer_ref: Option<IssuerRef>,
     /// The names under which clients reach the cluster. A self-signed certificate also covers the names of the Service. A certificate from cert-manager covers those only when this list is empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 100), inner(regex(pattern = r"^(\*\.)?[A-Za-z0-9]([-.A-Za-z0-9]*[A-Za-z0-9])?$"), length(max = 253)))]
+    #[schemars(
+        length(max = 100),
+        inner(
+            regex(pattern = r"^(\*\.)?[A-Za-z0-9]([-.A-Za-z0-9]*[A-Za-z0-9])?$"),
+            length(max = 253)
+        )
+    )]
     pub dns_names: Vec<String>,
     /// The lifetime of the certificates that the operator issues or requests, from `3m` to `8760h`. The operator renews its certificates after two thirds of it. cert-manager requires at least `1h`.
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{

@@ -55,8 +55,11 @@ fn list_fields(prefix: &str, object: &Value, rows: &mut String, rules: &mut Stri
         };
         let (kind, description) = (type_name(field), field["description"].as_str());
         let description = description.unwrap_or_default().replace('\n', " ");
-        writeln!(rows, "| `{prefix}{name}` | {kind} | {default} | {description} |")
-            .expect("a String grows");
+        writeln!(
+            rows,
+            "| `{prefix}{name}` | {kind} | {default} | {description} |"
+        )
+        .expect("a String grows");
         if STANDARD_TYPES.contains(&name.as_str()) {
             continue;
         }
@@ -68,7 +71,11 @@ fn list_fields(prefix: &str, object: &Value, rows: &mut String, rules: &mut Stri
 }
 
 fn list_rules(schema: &Value, rules: &mut String) {
-    for rule in schema["x-kubernetes-validations"].as_array().into_iter().flatten() {
+    for rule in schema["x-kubernetes-validations"]
+        .as_array()
+        .into_iter()
+        .flatten()
+    {
         let message = rule["message"].as_str().unwrap_or_default();
         writeln!(rules, "- {message}").expect("a String grows");
     }

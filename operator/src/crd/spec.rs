@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kube::{CustomResource, core::Rule};
+use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -51,7 +51,10 @@ fn parse(pem: &str) -> Option<Parsed> {
     let certificate = pem.parse_x509().ok()?;
     let common_name = |name: &X509Name<'_>| {
         let first = name.iter_common_name().next();
-        first.and_then(|it| it.as_str().ok()).unwrap_or_default().to_owned()
+        first
+            .and_then(|it| it.as_str().ok())
+            .unwrap_or_default()
+            .to_owned()
     };
     let alternatives = certificate.subject_alternative_name().ok()?;
     let names = alternatives.iter().flat_map(|it| &it.value.general_names);
@@ -81,8 +84,15 @@ fn load(data: &SecretData, certificate: &str, key: &str) -> Option<(Parsed, KeyP
     (parsed.public_key == key.public_key_raw()).then_some((parsed, key))
 }
 
-fn params(name: &str, names: &[String], now: Timestamp, lifetime: SignedDuration) -> Result<CertificateParams, rcgen::Error> {
-    let time = |at: Timestamp| OffsetDateTime::from_unix_timestamp(at.as_second()).map_err(|_| rcgen::Error::Time);
+fn params(
+    name: &str,
+    names: &[String],
+    now: Timestamp,
+    lifetime: SignedDuration,
+) -> Result<CertificateParams, rcgen::Error> {
+    let time = |at: Timestamp| {
+        OffsetDateTime::from_unix_timestamp(at.as_second()).map_err(|_| rcgen::Error::Time)
+    };
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -100,7 +110,11 @@ fn authority_params(name: &str, now: Timestamp) -> Result<CertificateParams, rcg
 
 impl Authority {
     /// Loads `<role>.crt` and `<role>.key`, and replaces them if they are unusable or near expiry.
-    pub(super) fn load_or_create(data: &mut SecretData, role: &str, now: Timestamp) -> Result<Self, rcgen::Error> {
+    pub(super) fn load_or_create(
+        data: &mut SecretData,
+        role: &str,
+        now: Timestamp,
+    ) -> Result<Self, rcgen::Error> {
         let (certificate_entry, key_entry) = (format!("{role}.crt"), format!("{role}.key"));
         let stored = load(data, &certificate_entry, &key_entry);
         let (name, created, key) = match stored {
@@ -126,7 +140,12 @@ impl Authority {
     }
 
     /// The next content of a TLS Secret. It equals `live` while nothing is due.
-    pub(super) fn maintain(&self, live: &SecretData, request: &Request, now: Timestamp) -> Result<SecretData, rcgen::Error> {
+    pub(super) fn maintain(
+        &self,
+        live: &SecretData,
+        request: &Request,
+        now: Timestamp,
+    ) -> Result<SecretData, rcgen::Error> {
         let bundle = live.get("ca.crt").map_or("", String::as_str);
         let mut trusted: Vec<(String, String)> = bundle
             .split_inclusive(PEM_END)
@@ -136,8 +155,8 @@ impl Authority {
         let current = load(live, "tls.crt", "tls.key").map(|(parsed, _)| parsed);
         let is_due = current.as_ref().is_none_or(|current| {
             let remaining = current.not_after.duration_since(now);
-            let is_settled = current.issuer == self.name
-                || (was_trusted && now >= self.created + PROPAGATION);
+            let is_settled =
+                current.issuer == self.name || (was_trusted && now >= self.created + PROPAGATION);
             let is_stale = remaining < request.lifetime / 3
                 || remaining > request.lifetime + BACKDATING
                 || !has_names(current, &request.names);
@@ -152,9 +171,14 @@ impl Authority {
             let mut params = params("chatd", &request.names, now, request.lifetime)?;
             params.use_authority_key_identifier_extension = true;
             params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-            params.extended_key_usages =
-                vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-            data.insert("tls.crt".into(), params.signed_by(&key, &self.issuer)?.pem());
+            params.extended_key_usages = vec![
+                ExtendedKeyUsagePurpose::ServerAuth,
+                ExtendedKeyUsagePurpose::ClientAuth,
+            ];
+            data.insert(
+                "tls.crt".into(),
+                params.signed_by(&key, &self.issuer)?.pem(),
+            );
             data.insert("tls.key".into(), key.serialize_pem());
             if let Some(current) = &current {
                 trusted.retain(|(name, _)| *name == current.issuer);
@@ -169,7 +193,9 @@ impl Authority {
 
 /// IP addresses among the names are not compared, because they are no DNS names in a certificate.
 fn has_names(certificate: &Parsed, names: &[String]) -> bool {
-    let dns_names = names.iter().filter(|it| it.parse::<std::net::IpAddr>().is_err());
+    let dns_names = names
+        .iter()
+        .filter(|it| it.parse::<std::net::IpAddr>().is_err());
     certificate.names.iter().eq(dns_names)
 }
 
@@ -182,7 +208,10 @@ mod tests {
     }
 
     fn request(name: &str) -> Request {
-        Request { names: vec![name.into()], lifetime: SignedDuration::from_mins(90) }
+        Request {
+            names: vec![name.into()],
+            lifetime: SignedDuration::from_mins(90),
+        }
     }
 
     fn authority(minutes: i64) -> Authority {
@@ -192,7 +221,9 @@ mod tests {
     #[test]
     fn a_certificate_is_renewed_after_two_thirds_of_its_life_or_for_other_names() {
         let ca = authority(0);
-        let first = ca.maintain(&SecretData::new(), &request("a"), at(0)).unwrap();
+        let first = ca
+            .maintain(&SecretData::new(), &request("a"), at(0))
+            .unwrap();
         assert_eq!(ca.maintain(&first, &request("a"), at(60)).unwrap(), first);
         for (name, minutes) in [("a", 61), ("b", 1)] {
             let next = ca.maintain(&first, &request(name), at(minutes)).unwrap();
@@ -204,12 +235,18 @@ mod tests {
     #[test]
     fn a_new_authority_is_trusted_before_it_signs_and_the_old_one_leaves_later() {
         let (old, new) = (authority(0), authority(61));
-        let step = |live: &SecretData, minutes| new.maintain(live, &request("a"), at(minutes)).unwrap();
-        let first = old.maintain(&SecretData::new(), &request("a"), at(0)).unwrap();
+        let step =
+            |live: &SecretData, minutes| new.maintain(live, &request("a"), at(minutes)).unwrap();
+        let first = old
+            .maintain(&SecretData::new(), &request("a"), at(0))
+            .unwrap();
         let both = format!("{}{}", old.pem, new.pem);
 
         let announced = step(&first, 61);
-        assert_eq!((&announced["tls.crt"], &announced["ca.crt"]), (&first["tls.crt"], &both));
+        assert_eq!(
+            (&announced["tls.crt"], &announced["ca.crt"]),
+            (&first["tls.crt"], &both)
+        );
         assert_eq!(step(&announced, 63), announced);
 
         let switched = step(&announced, 64);
@@ -222,7 +259,9 @@ mod tests {
     fn a_stored_authority_is_kept_until_it_nears_expiry() {
         let mut data = SecretData::new();
         let mut name = |years: i64| {
-            Authority::load_or_create(&mut data, "node-ca", at(years * 8760 * 60)).unwrap().name
+            Authority::load_or_create(&mut data, "node-ca", at(years * 8760 * 60))
+                .unwrap()
+                .name
         };
         let first = name(0);
         assert_eq!(name(7), first);

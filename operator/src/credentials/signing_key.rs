@@ -30,9 +30,13 @@ pub(super) fn load_or_create(data: &mut SecretData) -> Result<Value, rcgen::Erro
 
 /// The key set to publish. Earlier keys stay in it, so a lost Secret logs nobody out.
 pub(super) fn key_set(current: Value, published: Option<&str>) -> String {
-    let published: Value = published.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
+    let published: Value = published
+        .and_then(|it| serde_json::from_str(it).ok())
+        .unwrap_or_default();
     let earlier = published["keys"].as_array().into_iter().flatten();
-    let earlier = earlier.filter(|key| key["kid"] != current["kid"]).take(MAX_EARLIER_KEYS);
+    let earlier = earlier
+        .filter(|key| key["kid"] != current["kid"])
+        .take(MAX_EARLIER_KEYS);
     let mut keys: Vec<Value> = earlier.cloned().collect();
     keys.insert(0, current);
     json!({"keys": keys}).to_string()

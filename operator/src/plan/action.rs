@@ -18,9 +18,17 @@ pub(crate) enum Action {
     /// Fails if the object exists.
     Create(Object),
     /// A JSON merge patch.
-    Patch { kind: Kind, name: String, patch: Value },
+    Patch {
+        kind: Kind,
+        name: String,
+        patch: Value,
+    },
     /// Fails if the name now belongs to another object than the observed one.
-    Delete { kind: Kind, name: String, uid: Option<String> },
+    Delete {
+        kind: Kind,
+        name: String,
+        uid: Option<String>,
+    },
     /// Deletes the pod of a member, so that the StatefulSet creates it from the current template.
     Restart(usize),
     SetDraining(usize, bool),
@@ -30,15 +38,29 @@ pub(crate) enum Action {
 impl Action {
     /// `None` if the object is already being deleted.
     pub(super) fn delete(kind: Kind, metadata: &ObjectMeta) -> Option<Self> {
-        let name = metadata.name.clone().filter(|_| metadata.deletion_timestamp.is_none())?;
-        Some(Self::Delete { kind, name, uid: metadata.uid.clone() })
+        let name = metadata
+            .name
+            .clone()
+            .filter(|_| metadata.deletion_timestamp.is_none())?;
+        Some(Self::Delete {
+            kind,
+            name,
+            uid: metadata.uid.clone(),
+        })
     }
 
     /// Sets or removes an annotation of the observed pod. The UID protects its replacement.
     pub(super) fn annotate(member: &Member, key: &str, value: Option<&str>) -> Self {
-        let uid = member.pod.as_ref().and_then(|pod| pod.metadata.uid.as_ref());
+        let uid = member
+            .pod
+            .as_ref()
+            .and_then(|pod| pod.metadata.uid.as_ref());
         let patch = json!({"metadata": {"uid": uid, "annotations": {key: value}}});
-        Self::Patch { kind: Kind::Pod, name: member.name.clone(), patch }
+        Self::Patch {
+            kind: Kind::Pod,
+            name: member.name.clone(),
+            patch,
+        }
     }
 }
 
@@ -65,7 +87,11 @@ pub(crate) struct Step {
 
 impl Step {
     pub(super) fn idle(progress: Progress) -> Self {
-        Self { actions: Vec::new(), progress, draining: None }
+        Self {
+            actions: Vec::new(),
+            progress,
+            draining: None,
+        }
     }
 
     pub(super) fn working(reason: &'static str, message: impl Into<String>) -> Self {

@@ -6,13 +6,19 @@
 
 use chat_admin::{BootstrapRequest, Phase};
 
-use super::{action::{Action, Progress, Step}, roll::wait_for};
+use super::{
+    action::{Action, Progress, Step},
+    roll::wait_for,
+};
 use crate::{cluster::Cluster, member::Member, observed::Observed};
 
 pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
     let members = &observed.members;
     let is_empty = |member: &Member| member.is_in(Phase::AwaitingBootstrap);
-    match (observed.cluster_id(cluster), members.iter().find(|it| !is_empty(it))) {
+    match (
+        observed.cluster_id(cluster),
+        members.iter().find(|it| !is_empty(it)),
+    ) {
         (None, None) => {
             let message = "The operator is bootstrapping the cluster.";
             Step::working("Bootstrapping", message).with([Action::Bootstrap(request(members))])
@@ -30,7 +36,9 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
         (Some(_), Some(_)) => {
             // After a rollout has completed, a pod that fails degrades the cluster but is no rollout.
             let was_complete = cluster.status.conditions.iter().any(|it| {
-                it.type_ == "Progressing" && it.reason == "Complete" && it.observed_generation == cluster.generation
+                it.type_ == "Progressing"
+                    && it.reason == "Complete"
+                    && it.observed_generation == cluster.generation
             });
             match members.iter().find(|it| !it.is_healthy()) {
                 Some(member) if !was_complete => wait_for(member, observed, "Starting"),
@@ -44,8 +52,14 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
 fn request(members: &[Member]) -> BootstrapRequest {
     let mut request = BootstrapRequest::default();
     for member in members {
-        let node = member.status.as_ref().map(|it| it.node.clone()).unwrap_or_default();
-        request.zones.extend(member.zone.clone().map(|zone| (node.clone(), zone)));
+        let node = member
+            .status
+            .as_ref()
+            .map(|it| it.node.clone())
+            .unwrap_or_default();
+        request
+            .zones
+            .extend(member.zone.clone().map(|zone| (node.clone(), zone)));
         request.nodes.push(node);
     }
     request

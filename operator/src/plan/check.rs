@@ -20,10 +20,17 @@ use crate::{
 const INVALID_CONFIG: i32 = 2;
 
 /// The next step of the check, or `None` when the spec has passed it.
-pub(super) fn plan(cluster: &Cluster, observed: &Observed, config_map: &str, credentials: &str) -> Option<Step> {
+pub(super) fn plan(
+    cluster: &Cluster,
+    observed: &Observed,
+    config_map: &str,
+    credentials: &str,
+) -> Option<Step> {
     let key = pods::check_key(cluster);
     let mut passed = observed.members.iter().map(|it| it.annotation(CHECKED));
-    if observed.template_annotation(cluster, CHECKED) == Some(&key) || passed.any(|it| it == Some(&key)) {
+    if observed.template_annotation(cluster, CHECKED) == Some(&key)
+        || passed.any(|it| it == Some(&key))
+    {
         return None;
     }
     // A corrected Secret or scheduling constraint gives a new name, and so a new attempt.
@@ -33,12 +40,24 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed, config_map: &str, cre
         "CheckingConfiguration",
         format!("Pod {name} is checking the image and the settings."),
     );
-    let Some(pod) = observed.check_pods.iter().find(|pod| pod.name_any() == name) else {
+    let Some(pod) = observed
+        .check_pods
+        .iter()
+        .find(|pod| pod.name_any() == name)
+    else {
         let create = Action::Create(pods::check_pod(cluster, &name, config_map));
-        return Some(checking.with(remove_pods(observed, Some(&name))).with([create]));
+        return Some(
+            checking
+                .with(remove_pods(observed, Some(&name)))
+                .with([create]),
+        );
     };
     // The kubelet gives a reason when it evicts or rejects a pod, which says nothing about the spec.
-    if pod.status.as_ref().is_some_and(|status| status.reason.is_some()) {
+    if pod
+        .status
+        .as_ref()
+        .is_some_and(|status| status.reason.is_some())
+    {
         return Some(checking.with(remove_pods(observed, None)));
     }
     let exit = container(pod).and_then(|it| it.state.as_ref()?.terminated.as_ref());
@@ -47,11 +66,17 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed, config_map: &str, cre
         (Some(exit), _) if exit.exit_code == INVALID_CONFIG => {
             let output = exit.message.as_deref().unwrap_or_default();
             let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
-            Finding::new("InvalidSettings", format!("chatd refuses the configuration: {output}"))
+            Finding::new(
+                "InvalidSettings",
+                format!("chatd refuses the configuration: {output}"),
+            )
         }
         (_, Some(failure)) => Finding::new(
             "CheckFailed",
-            format!("Pod {name}, which checks the image and the settings, {}.", failure.trim_end_matches('.')),
+            format!(
+                "Pod {name}, which checks the image and the settings, {}.",
+                failure.trim_end_matches('.')
+            ),
         ),
         (_, None) => return Some(checking),
     };
@@ -60,6 +85,11 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed, config_map: &str, cre
 
 /// Deletes the check pods, except the one named `keep`.
 pub(super) fn remove_pods(observed: &Observed, keep: Option<&str>) -> Vec<Action> {
-    let unused = observed.check_pods.iter().filter(|pod| pod.metadata.name.as_deref() != keep);
-    unused.filter_map(|pod| Action::delete(Kind::Pod, &pod.metadata)).collect()
+    let unused = observed
+        .check_pods
+        .iter()
+        .filter(|pod| pod.metadata.name.as_deref() != keep);
+    unused
+        .filter_map(|pod| Action::delete(Kind::Pod, &pod.metadata))
+        .collect()
 }

@@ -21,16 +21,27 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Option<Step> {
     let members = observed.members.iter().enumerate();
     let (outdated, mut others): (Vec<_>, Vec<_>) =
         members.partition(|(_, it)| observed.is_outdated(cluster, it) && !it.is_terminating());
-    if !observed.members.iter().any(|it| observed.is_outdated(cluster, it)) {
+    if !observed
+        .members
+        .iter()
+        .any(|it| observed.is_outdated(cluster, it))
+    {
         return None;
     }
 
     // Replacing a pod that is down costs no availability, and is how a bad change is reverted. It
     // waits for a new pod that has not started, unless another one shows that the template works.
     let has_started = |it: &Member| it.status.is_some() && !it.is_terminating();
-    let is_proven = others.iter().any(|(_, it)| has_started(it) && it.is_healthy());
-    let may_replace = is_proven || others.iter().all(|(_, it)| has_started(it) || is_stuck(it, observed));
-    if may_replace && let Some((ordinal, member)) = outdated.iter().find(|(_, it)| is_down(it, observed)) {
+    let is_proven = others
+        .iter()
+        .any(|(_, it)| has_started(it) && it.is_healthy());
+    let may_replace = is_proven
+        || others
+            .iter()
+            .all(|(_, it)| has_started(it) || is_stuck(it, observed));
+    if may_replace
+        && let Some((ordinal, member)) = outdated.iter().find(|(_, it)| is_down(it, observed))
+    {
         return Some(restart(*ordinal, member));
     }
 
@@ -42,8 +53,15 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Option<Step> {
     // A drain that has begun continues. Otherwise unhealthy nodes go first, then those that lead
     // the fewest shards, and the leader of the system shard goes last.
     let (ordinal, member) = outdated.into_iter().min_by_key(|(_, it)| {
-        let load = it.status.as_ref().map(|status| (status.leads_system_shard, status.leaders));
-        (it.drain_started().is_none(), it.is_healthy() && !it.is_draining(), load)
+        let load = it
+            .status
+            .as_ref()
+            .map(|status| (status.leads_system_shard, status.leaders));
+        (
+            it.drain_started().is_none(),
+            it.is_healthy() && !it.is_draining(),
+            load,
+        )
     })?;
     Some(replace(cluster, observed, ordinal, member))
 }
@@ -58,7 +76,10 @@ fn is_down(member: &Member, observed: &Observed) -> bool {
         None => match &observed.overview {
             Some(overview) => {
                 let host = format!("{}.", member.name);
-                !overview.nodes.iter().any(|it| it.address.starts_with(&host) && (it.answers || it.linked))
+                !overview
+                    .nodes
+                    .iter()
+                    .any(|it| it.address.starts_with(&host) && (it.answers || it.linked))
             }
             None => !observed.members.iter().any(Member::accepts_clients),
         },
@@ -66,15 +87,22 @@ fn is_down(member: &Member, observed: &Observed) -> bool {
 }
 
 fn is_stuck(member: &Member, observed: &Observed) -> bool {
-    member.deletion_deadline().is_some_and(|deadline| observed.now > deadline + TERMINATION_PATIENCE)
+    member
+        .deletion_deadline()
+        .is_some_and(|deadline| observed.now > deadline + TERMINATION_PATIENCE)
 }
 
 /// Waits for a pod to become healthy, and reports it as blocking when that looks unlikely.
 pub(super) fn wait_for(member: &Member, observed: &Observed, reason: &'static str) -> Step {
-    let is_late = member.created_at().is_some_and(|at| observed.now > at + STARTUP_PATIENCE);
+    let is_late = member
+        .created_at()
+        .is_some_and(|at| observed.now > at + STARTUP_PATIENCE);
     let is_failing = !member.is_terminating() && (member.failure().is_some() || is_late);
     if is_failing || is_stuck(member, observed) {
-        let message = format!("{} No other pod restarts until it is healthy.", member.describe());
+        let message = format!(
+            "{} No other pod restarts until it is healthy.",
+            member.describe()
+        );
         return Step::blocked("PodFailed", message);
     }
     Step::working(reason, member.describe())
@@ -93,7 +121,10 @@ fn replace(cluster: &Cluster, observed: &Observed, ordinal: usize, member: &Memb
     let timeout = SignedDuration::try_from(cluster.drain_timeout()).unwrap_or_default();
     let started = member.drain_started();
     let is_overdue = started.is_some_and(|at| observed.now > at + timeout);
-    let draining = |message: String| Step { draining: Some(ordinal), ..Step::working(ROLLING, message) };
+    let draining = |message: String| Step {
+        draining: Some(ordinal),
+        ..Step::working(ROLLING, message)
+    };
 
     if !member.can_stop.as_ref().is_some_and(|it| it.safe) {
         let reason = member.can_stop.as_ref().and_then(|it| it.reasons.first());
@@ -115,13 +146,21 @@ fn replace(cluster: &Cluster, observed: &Observed, ordinal: usize, member: &Memb
     // The annotation comes first, so that every drain by the operator can be found and cancelled.
     let now = observed.now.to_string();
     draining(format!("Pod {name} is transferring its shard leaderships."))
-        .with(started.is_none().then(|| Action::annotate(member, DRAIN_STARTED, Some(&now))))
+        .with(
+            started
+                .is_none()
+                .then(|| Action::annotate(member, DRAIN_STARTED, Some(&now))),
+        )
         .with((!status.draining).then_some(Action::SetDraining(ordinal, true)))
 }
 
 fn restart(ordinal: usize, member: &Member) -> Step {
     let step = Step::working(ROLLING, format!("Pod {} is restarting.", member.name));
-    Step { draining: Some(ordinal), ..step }.with([Action::Restart(ordinal)])
+    Step {
+        draining: Some(ordinal),
+        ..step
+    }
+    .with([Action::Restart(ordinal)])
 }
 
 /// Cancels the operator's drains, except that of the member `keep`.
@@ -131,7 +170,11 @@ pub(super) fn cancel_drains(observed: &Observed, keep: Option<usize>) -> Vec<Act
         // The annotation stays until the node confirms that it is not draining.
         let is_reachable = member.status.is_some() && !member.is_terminating();
         if member.drain_started().is_some() && keep != Some(ordinal) && is_reachable {
-            actions.extend(member.is_draining().then_some(Action::SetDraining(ordinal, false)));
+            actions.extend(
+                member
+                    .is_draining()
+                    .then_some(Action::SetDraining(ordinal, false)),
+            );
             actions.push(Action::annotate(member, DRAIN_STARTED, None));
         }
     }

@@ -17,12 +17,21 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Vec<Action> {
     let action = |member: &Member| {
         let name = claim_name(&member.name);
         let patch = patch(cluster, observed, member, observed.claim(&name)?)?;
-        Some(Action::Patch { kind: Kind::PersistentVolumeClaim, name, patch })
+        Some(Action::Patch {
+            kind: Kind::PersistentVolumeClaim,
+            name,
+            patch,
+        })
     };
     observed.members.iter().filter_map(action).collect()
 }
 
-fn patch(cluster: &Cluster, observed: &Observed, member: &Member, claim: &PersistentVolumeClaim) -> Option<Value> {
+fn patch(
+    cluster: &Cluster,
+    observed: &Observed,
+    member: &Member,
+    claim: &PersistentVolumeClaim,
+) -> Option<Value> {
     // A resource that cannot adopt a claim must not change it, and above all not own it.
     let layout = annotation(&claim.metadata, LAYOUT);
     if layout.is_some_and(|it| it != cluster.layout()) || is_doomed(cluster, claim) {
@@ -37,12 +46,16 @@ fn patch(cluster: &Cluster, observed: &Observed, member: &Member, claim: &Persis
     // not delete data.
     let owners = claim.owner_references();
     if owners.iter().any(|it| it.uid == cluster.uid) != cluster.owns_data() {
-        let others = owners.iter().filter(|it| it.uid != cluster.uid).map(|it| json!(it));
+        let others = owners
+            .iter()
+            .filter(|it| it.uid != cluster.uid)
+            .map(|it| json!(it));
         let own = cluster.owns_data().then(|| cluster.owner_reference());
         patch["metadata"]["ownerReferences"] = others.chain(own).collect();
     }
     if is_too_small(claim, cluster) && can_expand(claim, observed) {
-        patch["spec"]["resources"]["requests"]["storage"] = cluster.spec.storage.size.as_str().into();
+        patch["spec"]["resources"]["requests"]["storage"] =
+            cluster.spec.storage.size.as_str().into();
     }
     if patch.is_null() {
         return None;
@@ -60,6 +73,9 @@ fn is_doomed(cluster: &Cluster, claim: &PersistentVolumeClaim) -> bool {
 
 /// The name of a claim that new pods must not start on, because it is about to disappear.
 pub(super) fn being_deleted(cluster: &Cluster, observed: &Observed) -> Option<String> {
-    let claim = observed.claims.iter().find(|claim| is_doomed(cluster, claim))?;
+    let claim = observed
+        .claims
+        .iter()
+        .find(|claim| is_doomed(cluster, claim))?;
     Some(claim.name_any())
 }

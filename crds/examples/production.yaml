@@ -1,0 +1,46 @@
+# Five nodes in separate zones behind a load balancer, with cert-manager and an identity provider.
+apiVersion: chat.dev/v1alpha1
+kind: ChatCluster
+metadata:
+  name: chat-production
+spec:
+  version: 0.1.0
+  image:
+    repository: registry.example.com/chatd
+    pullSecrets:
+      - name: registry-credentials
+  replicas: 5
+  storage:
+    size: 200Gi
+    storageClassName: fast
+  topology:
+    whenUnsatisfiable: DoNotSchedule
+  listeners:
+    port: 443
+    service:
+      type: LoadBalancer
+  tls:
+    mode: CertManager
+    issuerRef:
+      name: letsencrypt
+      kind: ClusterIssuer
+    dnsNames: [chat.example.com]
+  auth:
+    jwks:
+      url: https://accounts.example.com/jwks.json
+    issuer: https://accounts.example.com
+  resources:
+    requests: {cpu: 4, memory: 8Gi}
+    limits: {memory: 8Gi}
+  settings:
+    edge:
+      max_connections: 200000
+  networkPolicy:
+    adminFrom:
+      - namespaceSelector:
+          matchLabels:
+            kubernetes.io/metadata.name: monitoring
+  podTemplate:
+    spec:
+      tolerations:
+        - {key: dedicated, operator: Equal, value: chat, effect: NoSchedule}

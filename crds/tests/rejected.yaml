@@ -1,0 +1,41 @@
+# Resources that the API server must reject, with at least one case for each CEL rule.
+# `before` is created first and then replaced by `spec`. `message` is part of the rejection.
+- {name: a long name, metadataName: a-name-that-is-longer-than-forty-characters, spec: {}, message: at most 40}
+- {name: a name with a dot, metadataName: chat.example, spec: {}, message: at most 40}
+- {name: an even number of nodes, spec: {replicas: 2}, message: "replicas must be 1, 3, 5, 7 or 9"}
+- {name: scaling, before: {replicas: 3}, spec: {replicas: 5}, message: replicas cannot change}
+- {name: more shard replicas than nodes, spec: {shards: {replicationFactor: 5}}, message: cannot exceed replicas}
+- {name: an even replication factor, spec: {shards: {replicationFactor: 2}}, message: "must be 1, 3, 5 or 7"}
+- name: a changed replication factor
+  before: {replicas: 5}
+  spec: {replicas: 5, shards: {replicationFactor: 5}}
+  message: shards.replicationFactor cannot change
+- {name: fewer shards than nodes, spec: {shards: {count: 2}}, message: must be at least replicas}
+- {name: a changed shard count, before: {}, spec: {shards: {count: 32}}, message: shards.count cannot change}
+- {name: a volume that is too small, spec: {storage: {size: 100Mi}}, message: at least 512Mi}
+- {name: a size with a wrong unit, spec: {storage: {size: 10GB}}, message: at least 512Mi}
+- name: a smaller volume
+  before: {storage: {size: 2Gi}}
+  spec: {storage: {size: 1Gi}}
+  message: cannot decrease
+- name: a changed storage class
+  before: {}
+  spec: {storage: {storageClassName: fast}}
+  message: storageClassName cannot change
+- {name: a tag in the repository, spec: {image: {repository: "example.com/chatd:1"}}, message: takes no tag}
+- {name: a drain timeout without a unit, spec: {update: {drainTimeout: "30"}}, message: from 1s to 10m}
+- {name: a long drain timeout, spec: {update: {drainTimeout: 1h}}, message: from 1s to 10m}
+- name: an Ingress with an exposed TCP port
+  spec: {listeners: {ingress: {host: chat.example.com}, service: {type: LoadBalancer}}}
+  message: must not be exposed
+- name: a traffic policy on an internal Service
+  spec: {listeners: {service: {externalTrafficPolicy: Local}}}
+  message: needs the type LoadBalancer or NodePort
+- {name: the mode Secret without a name, spec: {tls: {mode: Secret}}, message: tls.secretName and tls.mode}
+- {name: an issuer without its mode, spec: {tls: {issuerRef: {name: ca}}}, message: tls.issuerRef and tls.mode}
+- {name: a lifetime in days, spec: {tls: {duration: 90d}}, message: Write days as hours}
+- {name: a key set without a source, spec: {auth: {jwks: {}}}, message: Set exactly one of}
+- {name: a key set without TLS, spec: {auth: {jwks: {url: "http://example.com/jwks"}}}, message: must start with https}
+- name: a CA without a URL
+  spec: {auth: {jwks: {secretRef: {name: keys, key: jwks.json}, caSecretRef: {name: ca, key: ca.crt}}}}
+  message: remove caSecretRef
