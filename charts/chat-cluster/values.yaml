@@ -2,8 +2,77 @@
 # is the field of the same name in its spec; docs/crd.md describes them all. A value that is left
 # empty gets the CRD's default.
 
-# The number of chatd nodes: 1, 3, 5 and so on. It cannot be changed after the first install.
+# The number of chatd nodes: 1, 3, 5, 7 or 9. It cannot change after the first install.
 replicas: 3
+
+# The tag of the chatd image. If it is empty, the cluster keeps the default that the operator had
+# when the cluster was created. Upgrading this chart therefore restarts no pod.
+# version: "0.1.0"
+image: {}
+#  repository: registry.example.com/chat/chatd
+#  pullPolicy: IfNotPresent
+#  pullSecrets:
+#    - name: registry
+
+# These cannot change after the first install.
+shards: {}
+#  count: 64
+#  replicationFactor: 3
+
+storage: {}
+#  size: 10Gi
+#  storageClassName: fast
+#  reclaim:
+#    onDelete: Retain
+
+resources: {}
+#  requests:
+#    cpu: "1"
+#    memory: 1Gi
+#  limits:
+#    memory: 1Gi
+
+listeners: {}
+#  port: 7443
+#  service:
+#    type: LoadBalancer
+#    mode: Mixed
+
+tls: {}
+#  mode: SelfSigned
+#  dnsNames:
+#    - chat.example.com
+
+auth: {}
+#  jwks:
+#    url: https://accounts.example.com/jwks.json
+#  audience: chat
+
+# Settings of chatd, as in docs/configuration.md.
+settings: {}
+#  edge:
+#    max_connections: 100000
+
+topology: {}
+#  zoneKey: topology.kubernetes.io/zone
+#  whenUnsatisfiable: DoNotSchedule
+
+update: {}
+#  drainTimeout: 30s
+
+networkPolicy: {}
+#  enabled: true
+
+# Labels, annotations and scheduling constraints for the chatd pods.
+podTemplate: {}
+#  spec:
+#    nodeSelector:
+#      pool: chat
+
+priorityClassName: ""
+
+# Paused stops every change by the operator.
+# reconcile: Active
 
 # The remaining values belong to the chart and are not part of the spec.
 
@@ -23,8 +92,8 @@ test:
   # An image with chatctl. The default is the cluster's image if these values name one, and
   # otherwise localhost/chatd with the chart's appVersion.
   image: ""
-  # The host:port to connect to. The default is the cluster's Service. Set it if your own
-  # certificate is not valid for the Service's name.
+  # The host:port to connect to. The default is the cluster's Service. With your own certificate
+  # or one from cert-manager, it is the first of tls.dnsNames that is not a wildcard, if any.
   server: ""
   # A Secret whose key ca.crt verifies the server. The default is the Secret of the cluster's certificate.
   caSecret: ""
@@ -67,7 +136,7 @@ monitoring:
     # The labels by which your Prometheus selects PodMonitors.
     labels: {}
     interval: 30s
-    # The NetworkPolicy peers that may reach the admin port. The default matches the pods of the
+    # The chart appends these peers to networkPolicy.adminFrom. The default matches the pods of the
     # Prometheus Operator's Prometheus in any namespace. They still need the read-only token.
     from:
       - namespaceSelector: {}

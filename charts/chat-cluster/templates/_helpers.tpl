@@ -14,14 +14,21 @@
 
 {{/*
 The spec is every top-level value that the chart does not use itself. Empty values are left out, so
-that the CRD's defaults apply. toYaml writes large numbers in full.
+that the CRD's defaults apply. toYaml writes large numbers in full. A PodMonitor also opens the admin
+port to Prometheus.
 */}}
 {{- define "chat-cluster.spec" -}}
 {{- $spec := dict -}}
 {{- range $key, $value := omit .Values "fullnameOverride" "commonLabels" "annotations" "monitoring" "test" "global" "enabled" -}}
-{{- if or $value (kindIs "bool" $value) -}}
+{{- if not (has (toJson $value) (list "null" "{}" "\"\"")) -}}
 {{- $_ := set $spec $key $value -}}
 {{- end -}}
+{{- end -}}
+{{- $monitor := .Values.monitoring.podMonitor -}}
+{{- if and $monitor.enabled $monitor.from -}}
+{{- $policy := deepCopy ($spec.networkPolicy | default dict) -}}
+{{- $_ := set $policy "adminFrom" (concat ($policy.adminFrom | default list) $monitor.from) -}}
+{{- $_ := set $spec "networkPolicy" $policy -}}
 {{- end -}}
 {{- toYaml $spec -}}
 {{- end -}}

@@ -19,10 +19,6 @@ rules:
   - apiGroups: [chat.dev]
     resources: [chatclusters/status]
     verbs: [patch]
-  # Some clusters, such as OpenShift, require this to set blockOwnerDeletion in an owner reference.
-  - apiGroups: [chat.dev]
-    resources: [chatclusters/finalizers]
-    verbs: [update]
   # It runs the nodes as a StatefulSet, and never deletes one.
   - apiGroups: [apps]
     resources: [statefulsets]
@@ -31,7 +27,8 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, create, patch, delete]
-  # It expands and adopts volumes, and applies the reclaim policy.
+  # It expands and adopts claims. The reclaim policy changes their owner references, for which the
+  # admission plugin OwnerReferencesPermissionEnforcement requires delete.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list, watch, patch, delete]
@@ -44,10 +41,10 @@ rules:
     resources: [configmaps]
     verbs: [get, list, create, patch, delete]
   # It issues certificates, tokens and the signing key, and reads the Secrets that a spec names.
-  # It cannot list or watch Secrets.
+  # It needs delete for owner references, as with claims. It cannot list or watch Secrets.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, create, update, patch, delete]
+    verbs: [get, create, patch, delete]
   # It allows an eviction only while the cluster is healthy.
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]

@@ -7,7 +7,14 @@ issue two tokens, wait for the cluster and note the end of the receiver's inbox,
 {{- $name := include "chat-cluster.name" . }}
 {{- $spec := include "chat-cluster.spec" . | fromYaml }}
 {{- $provider := dig "auth" "jwks" "" $spec }}
-{{- $server := $test.server | default (printf "%s:%d" $name (dig "listeners" "port" 7443 $spec | int)) }}
+{{- $host := $name }}
+{{- /* Only a self-signed certificate always covers the Service's name. */}}
+{{- if ne (dig "tls" "mode" "SelfSigned" $spec) "SelfSigned" }}
+{{- range dig "tls" "dnsNames" list $spec | reverse }}
+{{- $host = ternary $host . (hasPrefix "*" .) }}
+{{- end }}
+{{- end }}
+{{- $server := $test.server | default (printf "%s:%d" $host (dig "listeners" "port" 7443 $spec | int)) }}
 {{- $image := printf "%s:%s" (dig "image" "repository" "" $spec | default "localhost/chatd") ($spec.version | default .Chart.AppVersion) }}
 {{- $tokens := ternary "/scratch" "/credentials" (empty $test.tokenSecret) }}
 {{- $sender := printf "--token-file=%s/sender" $tokens }}
@@ -22,6 +29,9 @@ issue two tokens, wait for the cluster and note the end of the receiver's inbox,
 {{- else }}
 {{- if not $test.tokenSecret }}
 {{- $issue := list "token" "--key-file=/credentials/key.pem" (printf "--audience=%s" (dig "auth" "audience" "chat" $spec)) (printf "--expires-in=%d" (add 600 (mul 2 $test.timeoutSeconds))) }}
+{{- with dig "auth" "issuer" "" $spec }}
+{{- $issue = append $issue (printf "--issuer=%s" .) }}
+{{- end }}
 {{- range $user := list "sender" "receiver" }}
 {{- $steps = append $steps (concat (list (printf "%s-token" $user)) $issue (list (printf "--out=/scratch/%s" $user) "--" (get $test $user))) }}
 {{- end }}

@@ -1,0 +1,65 @@
+# Cases for `promtool test rules`. The chart is rendered as the release blue in the namespace team.
+rule_files: [chat-cluster.rules.yaml]
+tests:
+  - name: A healthy cluster raises no alert, whatever happens to the cluster beside it.
+    interval: 1m
+    input_series:
+      - {series: 'up{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1 1 0 0 1+0x30}
+      - {series: 'chatd_build_info{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
+      - {series: 'chatd_ready{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1 1 0 0 0 1+0x30}
+      - {series: 'chatd_shard_has_leader{namespace="team",chat_cluster="blue",pod="blue-0",shard="1"}', values: 0+0x30}
+      - {series: 'chatd_shard_has_leader{namespace="team",chat_cluster="blue",pod="blue-1",shard="1"}', values: 1+0x30}
+      - {series: 'chatd_messages_lost_total{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 0+0x30}
+      - {series: 'chatd_disk_free_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 30+0x30}
+      - {series: 'chatd_disk_total_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 100+0x30}
+      - {series: 'chatd_memory_used_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 95+0x30}
+      - {series: 'chatd_memory_limit_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 0+0x30}
+      - {series: 'chatd_certificate_expiry_timestamp_seconds{namespace="team",chat_cluster="blue",certificate="peer"}', values: 700000+0x30}
+      - {series: 'chatd_ready{namespace="team",chat_cluster="green",pod="green-0"}', values: 0+0x30}
+      - {series: 'chatd_ready{namespace="other",chat_cluster="blue",pod="blue-0"}', values: 0+0x30}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[30m])', eval_time: 30m, exp_samples: []}
+
+  - name: Every symptom raises its alert.
+    interval: 1m
+    input_series:
+      - {series: 'up{namespace="team",chat_cluster="blue",pod="blue-2"}', values: 0+0x30}
+      - {series: 'chatd_ready{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 0+0x30}
+      - {series: 'chatd_shard_has_leader{namespace="team",chat_cluster="blue",pod="blue-0",shard="1"}', values: 0+0x30}
+      - {series: 'chatd_shard_has_leader{namespace="team",chat_cluster="blue",pod="blue-0",shard="2"}', values: 0+0x30}
+      - {series: 'chatd_shard_has_leader{namespace="team",chat_cluster="blue",pod="blue-0",shard="3"}', values: 1+0x30}
+      - {series: 'chatd_messages_lost_total{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 0 0 1+0x30}
+      - {series: 'chatd_sequence_gap_total{namespace="team",chat_cluster="blue",pod="blue-1"}', values: 0 0 1+0x30}
+      - {series: 'chatd_disk_free_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 9+0x30}
+      - {series: 'chatd_disk_total_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 100+0x30}
+      - {series: 'chatd_memory_used_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 95+0x30}
+      - {series: 'chatd_memory_limit_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 100+0x30}
+      - {series: 'chatd_certificate_expiry_timestamp_seconds{namespace="team",chat_cluster="blue",certificate="peer"}', values: 500000+0x30}
+      - {series: 'chatd_delivery_seconds_bucket{namespace="team",chat_cluster="blue",le="1.0"}', values: 0+90x30}
+      - {series: 'chatd_delivery_seconds_bucket{namespace="team",chat_cluster="blue",le="2.0"}', values: 0+100x30}
+      - {series: 'chatd_delivery_seconds_bucket{namespace="team",chat_cluster="blue",le="+Inf"}', values: 0+100x30}
+      - {series: 'chatd_clock_ahead_ms{namespace="team",chat_cluster="blue",pod="blue-0"}', values: -900+0x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing",namespace="team",chat_cluster="blue"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="ChatdMetricsAbsent"}', value: 1}
+          - {labels: '{alertname="ChatdNodeDown"}', value: 1}
+          - {labels: '{alertname="ChatdNodeNotReady"}', value: 1}
+          - {labels: '{alertname="ChatdShardsWithoutLeader"}', value: 1}
+          - {labels: '{alertname="ChatdMessagesLost"}', value: 2}
+          - {labels: '{alertname="ChatdDiskSpaceLow"}', value: 1}
+          - {labels: '{alertname="ChatdDiskAlmostFull"}', value: 1}
+          - {labels: '{alertname="ChatdMemoryHigh"}', value: 1}
+          - {labels: '{alertname="ChatdCertificateExpiring"}', value: 1}
+          - {labels: '{alertname="ChatdDeliverySlow"}', value: 1}
+          - {labels: '{alertname="ChatdClockSkew"}', value: 1}
+    alert_rule_test:
+      - alertname: ChatdShardsWithoutLeader
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: team, chat_cluster: blue}
+            exp_annotations:
+              summary: Some shards accept no messages.
+              description: In team/blue, 2 shards have no leader.
+              runbook_url: docs/kubernetes/monitoring.md#chatdshardswithoutleader

@@ -1,0 +1,37 @@
+# Cases for `promtool test rules`. The chart is rendered in the namespace team.
+rule_files: [chat-operator.rules.yaml]
+tests:
+  - name: A change of leader, one error and a short rolling restart raise no alert.
+    interval: 1m
+    input_series:
+      - {series: 'chat_operator_leader{namespace="team",pod="a"}', values: 1 1 0+0x30}
+      - {series: 'chat_operator_leader{namespace="team",pod="b"}', values: 0 0 0 1+0x30}
+      - {series: 'chat_operator_reconciliations_total{namespace="team",result="error"}', values: 0 0 1+0x30}
+      - {series: 'chat_operator_reconciliations_total{namespace="team",result="success"}', values: 0+5x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="Ready"}', values: 0 0 1+0x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="Degraded"}', values: 1+0x5 0+0x30}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[30m])', eval_time: 30m, exp_samples: []}
+
+  - name: Every symptom raises its alert.
+    interval: 1m
+    input_series:
+      - {series: 'chat_operator_leader{namespace="team",pod="a"}', values: 0+0x30}
+      - {series: 'chat_operator_leader{namespace="other",pod="a"}', values: 1+0x30}
+      - {series: 'chat_operator_reconciliations_total{namespace="team",result="error"}', values: 0+1x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="Ready"}', values: 0+0x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="Degraded"}', values: 1+0x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="UpgradeBlocked"}', values: 1+0x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="SpecValid"}', values: 0+0x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="TLSReady"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="ChatOperatorNoLeader"}', value: 1}
+          - {labels: '{alertname="ChatOperatorReconcileErrors"}', value: 1}
+          - {labels: '{alertname="ChatClusterNotReady",cluster="chat"}', value: 1}
+          - {labels: '{alertname="ChatClusterDegraded",cluster="chat"}', value: 1}
+          - {labels: '{alertname="ChatClusterUpgradeBlocked",cluster="chat"}', value: 1}
+          - {labels: '{alertname="ChatClusterSpecInvalid",cluster="chat"}', value: 1}
+          - {labels: '{alertname="ChatClusterTLSNotReady",cluster="chat"}', value: 1}
