@@ -38,7 +38,9 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     let budget = |is_open| pods::disruption_budget(cluster, is_open);
     let named = [budget(false)];
     let named = credentials.iter().chain(&network).chain(&named);
-    if let Some(conflict) = validate::name_conflict(cluster, observed, named) {
+    // A resource that cannot adopt what it finds must not change it, and above all not own it.
+    let conflict = validate::name_conflict(cluster, observed, named);
+    if let Some(conflict) = conflict.or_else(|| validate::foreign_layout(cluster, observed)) {
         return Step::idle(Progress::Invalid(conflict));
     }
 

@@ -54,7 +54,6 @@ pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding>
     managed
         .map(|message| Finding::new("InvalidSettings", message))
         .or_else(|| missing_secret(cluster, observed))
-        .or_else(|| foreign_layout(cluster, observed))
         .or_else(|| missing_storage_class(cluster, observed))
 }
 
@@ -82,7 +81,7 @@ fn missing_secret(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
 }
 
 /// Retained volumes can be adopted only by a cluster of the same shape.
-fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+pub(crate) fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let wanted = cluster.layout();
     observed.claims.iter().find_map(|claim| {
         let layout = annotation(&claim.metadata, LAYOUT).filter(|it| *it != wanted)?;

@@ -32,6 +32,7 @@ const WITHOUT_CLOCK: &[&str] = &[
     "logstore/types",
     "chatd/core",
     "chatd/node",
+    "operator",
 ];
 /// What cargo checks besides. `compare` is code that nothing else compiles.
 const CHECKS: &[&str] = &[

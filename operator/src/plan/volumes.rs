@@ -32,9 +32,7 @@ fn patch(
     member: &Member,
     claim: &PersistentVolumeClaim,
 ) -> Option<Value> {
-    // A resource that cannot adopt a claim must not change it, and above all not own it.
-    let layout = annotation(&claim.metadata, LAYOUT);
-    if layout.is_some_and(|it| it != cluster.layout()) || is_doomed(cluster, claim) {
+    if is_doomed(cluster, claim) {
         return None;
     }
     let mut patch = Value::Null;

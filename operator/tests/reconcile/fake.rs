@@ -1,0 +1,169 @@
+//! A fake Kubernetes with a model of chatd. Tests use it where the real one cannot serve: to stop
+//! the operator at an exact call, and to hold hundreds of clusters.
+
+#[path = "fake/api.rs"]
+pub(crate) mod api;
+#[path = "fake/chatd.rs"]
+mod chatd;
+#[path = "fake/controllers.rs"]
+mod controllers;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use serde_json::{Value, json};
+
+/// The plural of the kind, the namespace and the name.
+pub(crate) type Key = (String, String, String);
+
+#[derive(Clone, Default)]
+pub(crate) struct World {
+    pub(crate) objects: BTreeMap<Key, Value>,
+    /// Every change in order, for watches. The resource version is the position, from 1.
+    changes: Vec<(Key, &'static str, Value)>,
+    /// By the UID of the claim.
+    pub(crate) volumes: BTreeMap<String, chatd::Volume>,
+    /// By pod IP address.
+    pub(crate) processes: BTreeMap<String, chatd::Process>,
+    /// Pods that the scheduler finds no node for.
+    pub(crate) unschedulable: BTreeSet<String>,
+    /// The operator's calls that change something, in order.
+    pub(crate) writes: Vec<String>,
+    /// The operator stops at this many half writes: before a write if even, after it if odd.
+    pub(crate) stop_at: Option<usize>,
+    pub(crate) is_stopped: bool,
+    /// The zones of each bootstrap.
+    pub(crate) bootstraps: Vec<Vec<String>>,
+    /// Running pods that the operator deleted.
+    pub(crate) restarts: Vec<String>,
+    /// What the operator did that a real cluster would suffer from.
+    pub(crate) violations: Vec<String>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Fake(Arc<Mutex<World>>);
+
+impl Fake {
+    pub(crate) fn new(world: World) -> Self {
+        Self(Arc::new(Mutex::new(world)))
+    }
+
+    pub(crate) fn world(&self) -> MutexGuard<'_, World> {
+        self.0.lock().expect("no holder has panicked")
+    }
+}
+
+pub(crate) fn key(plural: &str, namespace: &str, name: &str) -> Key {
+    (plural.into(), namespace.into(), name.into())
+}
+
+pub(crate) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// A JSON merge patch (RFC 7386).
+pub(crate) fn merge(target: &mut Value, patch: &Value) {
+    let Some(fields) = patch.as_object() else {
+        return target.clone_from(patch);
+    };
+    if !target.is_object() {
+        *target = json!({});
+    }
+    for (name, value) in fields {
+        if value.is_null() {
+            target.as_object_mut().expect("an object").remove(name);
+        } else {
+            merge(&mut target[name], value);
+        }
+    }
+}
+
+impl World {
+    /// Three Kubernetes nodes in three zones, and a default storage class.
+    pub(crate) fn new() -> Self {
+        let mut world = Self::default();
+        for number in 0..3 {
+            let labels = json!({"topology.kubernetes.io/zone": format!("z{number}")});
+            world.put(
+                &key("nodes", "", &format!("n{number}")),
+                json!({"metadata": {"labels": labels}}),
+            );
+        }
+        let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
+        let class = json!({"metadata": {"annotations": annotations}, "provisioner": "fake", "allowVolumeExpansion": true});
+        world.put(&key("storageclasses", "", "standard"), class);
+        world
+    }
+
+    /// Creates a `ChatCluster`, or merges `spec` into it.
+    pub(crate) fn apply_cluster(&mut self, namespace: &str, name: &str, spec: &Value) {
+        let resource =
+            json!({"apiVersion": "chat.dev/v1alpha1", "kind": "ChatCluster", "spec": spec});
+        self.patch(&key("chatclusters", namespace, name), &resource);
+    }
+
+    pub(crate) fn patch(&mut self, key: &Key, patch: &Value) -> Value {
+        let mut object = self.objects.get(key).cloned().unwrap_or_default();
+        merge(&mut object, patch);
+        self.put(key, object)
+    }
+
+    /// Stores an object with the metadata that an API server maintains.
+    pub(crate) fn put(&mut self, key: &Key, mut object: Value) -> Value {
+        let old = self.objects.get(key);
+        if old == Some(&object) {
+            return object;
+        }
+        let version = self.changes.len() + 1;
+        let generation = old
+            .and_then(|old| old["metadata"]["generation"].as_u64())
+            .unwrap_or(0);
+        let is_new_spec = old.is_none_or(|old| old["spec"] != object["spec"]);
+        let metadata = &mut object["metadata"];
+        metadata["name"] = key.2.as_str().into();
+        metadata["namespace"] = key.1.as_str().into();
+        metadata["resourceVersion"] = version.to_string().into();
+        metadata["uid"] = old.map_or_else(
+            || format!("uid-{version}").into(),
+            |old| old["metadata"]["uid"].clone(),
+        );
+        if matches!(&*key.0, "chatclusters" | "statefulsets") {
+            metadata["generation"] = (generation + u64::from(is_new_spec)).into();
+        }
+        let change = if old.is_some() { "MODIFIED" } else { "ADDED" };
+        self.changes.push((key.clone(), change, metadata.clone()));
+        self.objects.insert(key.clone(), object.clone());
+        object
+    }
+
+    pub(crate) fn remove(&mut self, key: &Key) {
+        if let Some(object) = self.objects.remove(key) {
+            self.changes
+                .push((key.clone(), "DELETED", object["metadata"].clone()));
+        }
+    }
+
+    pub(crate) fn all(&self, plural: &str) -> Vec<(Key, Value)> {
+        let found = self.objects.iter().filter(|(key, _)| key.0 == plural);
+        found
+            .map(|(key, object)| (key.clone(), object.clone()))
+            .collect()
+    }
+
+    /// Carries out one call of the operator. `None` if the operator has stopped and gets no answer.
+    fn call<T>(&mut self, write: Option<String>, effect: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        let half_writes = 2 * self.writes.len();
+        let stops_at =
+            |world: &Self, offset| write.is_some() && world.stop_at == Some(half_writes + offset);
+        self.is_stopped |= stops_at(self, 0);
+        if self.is_stopped {
+            return None;
+        }
+        let result = effect(self);
+        self.is_stopped |= stops_at(self, 1);
+        self.writes.extend(write);
+        (!self.is_stopped).then_some(result)
+    }
+}

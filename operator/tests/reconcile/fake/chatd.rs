@@ -1,0 +1,232 @@
+//! A model of chatd's admin API. Every node has a replica of every shard, and a node's ID is the
+//! UID of its claim.
+
+use chat_admin::{
+    BootstrapRequest, CanStop, ClusterNode, Health, Overview, Phase, RaftGroup, Replica, Status,
+};
+use chat_operator::nodes::{Nodes, Reply, Target};
+use serde_json::Value;
+
+use super::{Fake, Key, World, key, text};
+
+/// A process accepts clients after one tick, and has caught up after this many.
+const CATCH_UP_TICKS: u32 = 3;
+const SHARDS: usize = 65;
+
+#[derive(Clone, Default)]
+pub(crate) struct Volume {
+    /// The IDs of the members of the cluster whose data it holds.
+    pub(crate) cluster: Option<Vec<String>>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Process {
+    pub(crate) pod: Key,
+    volume: String,
+    pub(super) age: u32,
+    pub(crate) draining: bool,
+    leaders: usize,
+}
+
+impl Process {
+    pub(super) fn new(pod: Key, volume: String) -> Self {
+        Self {
+            pod,
+            volume,
+            age: 0,
+            draining: false,
+            leaders: 0,
+        }
+    }
+
+    pub(super) fn advance(&mut self, is_member: bool) {
+        self.age += u32::from(is_member);
+        self.leaders = if self.draining {
+            self.leaders.saturating_sub(1)
+        } else {
+            2
+        };
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.age >= CATCH_UP_TICKS
+    }
+}
+
+impl World {
+    fn members(&self, process: &Process) -> &[String] {
+        self.volumes[&process.volume]
+            .cluster
+            .as_deref()
+            .unwrap_or_default()
+    }
+
+    fn process_of(&self, id: &str) -> Option<&Process> {
+        self.processes.values().find(|it| it.volume == id)
+    }
+
+    fn others_are_healthy(&self, process: &Process) -> bool {
+        let mut others = self
+            .members(process)
+            .iter()
+            .filter(|id| **id != process.volume);
+        others.all(|id| {
+            self.process_of(id)
+                .is_some_and(|it| it.has_caught_up() && !it.draining)
+        })
+    }
+
+    /// Records the deletion of a pod, and whether a real cluster would have suffered.
+    pub(super) fn judge_deletion(&mut self, pod: &Value) {
+        let Some(process) = self.processes.remove(text(&pod["status"]["podIP"])) else {
+            return;
+        };
+        let name = &process.pod.2;
+        self.restarts.push(name.clone());
+        if self.members(&process).len() > 1 {
+            let cluster = text(&pod["metadata"]["labels"]["app.kubernetes.io/instance"]);
+            let budget = &self.objects[&key("poddisruptionbudgets", &process.pod.1, cluster)];
+            let faults = [
+                (
+                    !self.others_are_healthy(&process),
+                    "another node was not healthy",
+                ),
+                (process.leaders > 0, "it led shards"),
+                (
+                    budget["spec"]["maxUnavailable"] != 0,
+                    "evictions were allowed",
+                ),
+            ];
+            let faults = faults.into_iter().filter(|(happened, _)| *happened);
+            self.violations
+                .extend(faults.map(|(_, fault)| format!("{name} was deleted while {fault}")));
+        }
+    }
+
+    pub(crate) fn node_status(&self, process: &Process) -> Status {
+        let cluster = self.members(process).first().cloned();
+        Status {
+            node: process.volume.clone(),
+            phase: if cluster.is_some() {
+                Phase::Running
+            } else {
+                Phase::AwaitingBootstrap
+            },
+            cluster,
+            ready: process.has_caught_up(),
+            draining: process.draining,
+            leaders: process.leaders,
+            leads_system_shard: process.pod.2.ends_with("-0"),
+            ..Status::default()
+        }
+    }
+
+    pub(crate) fn node_overview(&self, process: &Process) -> Overview {
+        let members = self.members(process);
+        let count = |is: fn(&Process) -> bool| {
+            members
+                .iter()
+                .filter(|id| self.process_of(id).is_some_and(is))
+                .count()
+        };
+        let health = if count(Process::has_caught_up) == members.len() {
+            Health::Healthy
+        } else if 2 * count(|_| true) > members.len() {
+            Health::Degraded
+        } else {
+            Health::Unavailable
+        };
+        let replica = |id: &String| Replica {
+            node: id.clone(),
+            ..Replica::default()
+        };
+        let group = RaftGroup {
+            health,
+            replicas: members.iter().map(replica).collect(),
+            ..RaftGroup::default()
+        };
+        let node = |id: &String| ClusterNode {
+            node: id.clone(),
+            address: self
+                .process_of(id)
+                .map(|it| format!("{}.nodes:7445", it.pod.2))
+                .unwrap_or_default(),
+            answers: self.process_of(id).is_some(),
+            ..ClusterNode::default()
+        };
+        Overview {
+            health: Some(health),
+            nodes: members.iter().map(node).collect(),
+            groups: vec![group; SHARDS],
+            ..Overview::default()
+        }
+    }
+
+    pub(crate) fn bootstrap(&mut self, request: &BootstrapRequest) {
+        let zones = request
+            .nodes
+            .iter()
+            .map(|id| request.zones.get(id).cloned().unwrap_or_default());
+        self.bootstraps.push(zones.collect());
+        for id in &request.nodes {
+            let volume = self
+                .volumes
+                .get_mut(id)
+                .expect("the request names existing nodes");
+            if volume.cluster.replace(request.nodes.clone()).is_some() {
+                self.violations
+                    .push(format!("a bootstrap named {id}, which held a cluster"));
+            }
+        }
+    }
+}
+
+impl Fake {
+    fn ask<T: Send + 'static>(
+        &self,
+        node: &Target,
+        write: Option<&str>,
+        answer: impl FnOnce(&mut World, &Process) -> T,
+    ) -> Reply<'static, T> {
+        let answer = self.world().call(write.map(str::to_owned), |world| {
+            let process = world.processes.get(&node.ip)?.clone();
+            Some(answer(world, &process))
+        });
+        Box::pin(std::future::ready(
+            answer
+                .flatten()
+                .ok_or_else(|| "connection refused".to_owned()),
+        ))
+    }
+}
+
+impl Nodes for Fake {
+    fn status<'a>(&'a self, node: &'a Target) -> Reply<'a, Status> {
+        self.ask(node, None, |world, process| world.node_status(process))
+    }
+
+    fn overview<'a>(&'a self, node: &'a Target) -> Reply<'a, Overview> {
+        self.ask(node, None, |world, process| world.node_overview(process))
+    }
+
+    fn can_stop<'a>(&'a self, node: &'a Target) -> Reply<'a, CanStop> {
+        self.ask(node, None, |world, process| CanStop {
+            safe: world.members(process).len() > 1 && world.others_are_healthy(process),
+            reasons: vec!["A shard would lose its quorum.".into()],
+        })
+    }
+
+    fn set_draining<'a>(&'a self, node: &'a Target, draining: bool) -> Reply<'a, ()> {
+        self.ask(node, Some("drain"), |world, _| {
+            world
+                .processes
+                .get_mut(&node.ip)
+                .expect("it was asked")
+                .draining = draining;
+        })
+    }
+
+    fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()> {
+        self.ask(node, Some("bootstrap"), |world, _| world.bootstrap(request))
+    }
+}

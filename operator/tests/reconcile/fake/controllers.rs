@@ -1,0 +1,144 @@
+//! What the rest of Kubernetes does between two reconciliations: garbage collection, the
+//! `StatefulSet` controller and the kubelet.
+//!
+//! The image tag `missing` cannot be pulled, the tag `crashing` passes the check and then exits,
+//! and the setting `no_such_setting` fails the check.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::{Key, World, chatd::Process, key, text};
+
+impl World {
+    pub(crate) fn tick(&mut self) {
+        // The second pass removes the pods of a StatefulSet that the first one removed.
+        self.collect_garbage();
+        self.collect_garbage();
+        for (key, pod) in self.all("pods") {
+            self.run_pod(&key, &pod);
+        }
+        for (key, set) in self.all("statefulsets") {
+            self.create_pods(&key, &set);
+        }
+    }
+
+    fn collect_garbage(&mut self) {
+        let uids: BTreeSet<_> = self
+            .objects
+            .values()
+            .map(|it| text(&it["metadata"]["uid"]))
+            .collect();
+        let is_garbage = |metadata: &Value| {
+            let owner = metadata["ownerReferences"][0]["uid"].as_str();
+            owner.is_some_and(|uid| !uids.contains(uid)) || !metadata["deletionTimestamp"].is_null()
+        };
+        let garbage = self
+            .objects
+            .iter()
+            .filter(|(_, it)| is_garbage(&it["metadata"]));
+        for key in garbage.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.remove(&key);
+        }
+        let objects = &self.objects;
+        let exists = |ip: &String, pod: &Key| {
+            objects
+                .get(pod)
+                .is_some_and(|it| it["status"]["podIP"] == **ip)
+        };
+        self.processes
+            .retain(|ip, process| exists(ip, &process.pod));
+    }
+
+    fn create_pods(&mut self, set_key: &Key, set: &Value) {
+        let (namespace, spec) = (&set_key.1, &set["spec"]);
+        self.patch(
+            set_key,
+            &json!({"status": {"observedGeneration": set["metadata"]["generation"]}}),
+        );
+        for ordinal in 0..spec["replicas"].as_u64().expect("a number of replicas") {
+            let name = format!("{}-{ordinal}", set_key.2);
+            let claim_key = key("persistentvolumeclaims", namespace, &format!("data-{name}"));
+            if !self.objects.contains_key(&claim_key) {
+                let mut claim = spec["volumeClaimTemplates"][0].clone();
+                claim["metadata"]["labels"] = spec["selector"]["matchLabels"].clone();
+                claim["spec"]["storageClassName"] = "standard".into();
+                claim["status"] = json!({"phase": "Bound"});
+                self.put(&claim_key, claim);
+            }
+            let pod_key = key("pods", namespace, &name);
+            if !self.objects.contains_key(&pod_key) {
+                let mut pod = spec["template"].clone();
+                let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": set_key.2, "uid": set["metadata"]["uid"]});
+                pod["metadata"]["ownerReferences"] = json!([owner]);
+                pod["spec"]["nodeName"] = format!("n{}", ordinal % 3).into();
+                self.put(&pod_key, pod);
+            }
+        }
+    }
+
+    fn run_pod(&mut self, pod_key: &Key, pod: &Value) {
+        let image = text(&pod["spec"]["containers"][0]["image"]);
+        let config = text(&pod["spec"]["volumes"][0]["configMap"]["name"]);
+        let config = self.objects.get(&key("configmaps", &pod_key.1, config));
+        let config = config.map(|map| text(&map["data"]["chatd.yaml"]).to_owned());
+        let container = |state: Value| json!({"containerStatuses": [{"name": "chatd", "image": image, "imageID": "", "ready": false, "restartCount": 0, "state": state}]});
+        let exited = |code: i32, message: &str| {
+            container(json!({"terminated": {"exitCode": code, "message": message}}))
+        };
+        let Some(config) = config else {
+            return self
+                .violations
+                .push(format!("the ConfigMap of pod {} is missing", pod_key.2));
+        };
+        let status = if self.unschedulable.contains(&pod_key.2) {
+            json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}]})
+        } else if image.ends_with(":missing") {
+            container(json!({"waiting": {"reason": "ErrImagePull"}}))
+        } else if config.contains("no_such_setting") {
+            exited(2, "chatd: there is no setting edge.no_such_setting\n")
+        } else if pod["spec"]["restartPolicy"] == "Never" {
+            exited(0, "")
+        } else if image.ends_with(":crashing") {
+            exited(1, "illegal instruction")
+        } else {
+            let ip = self.run_process(pod_key, pod);
+            let mut status = container(json!({"running": {}}));
+            let ready = if self.processes[&ip].age > 0 {
+                "True"
+            } else {
+                "False"
+            };
+            status["conditions"] = json!([{"type": "Ready", "status": ready}]);
+            status["podIP"] = ip.into();
+            status
+        };
+        let mut pod = pod.clone();
+        pod["status"] = status;
+        self.put(pod_key, pod);
+    }
+
+    /// Starts or advances the chatd process of a pod, and returns its address.
+    fn run_process(&mut self, pod_key: &Key, pod: &Value) -> String {
+        let [.., high, middle, low] = self.changes.len().to_be_bytes();
+        let fresh = format!("127.{}.{middle}.{low}", 100 + high);
+        let ip = pod["status"]["podIP"].as_str().map_or(fresh, str::to_owned);
+        let claim = &self.objects[&key(
+            "persistentvolumeclaims",
+            &pod_key.1,
+            &format!("data-{}", pod_key.2),
+        )];
+        let volume = text(&claim["metadata"]["uid"]).to_owned();
+        let is_member = self
+            .volumes
+            .entry(volume.clone())
+            .or_default()
+            .cluster
+            .is_some();
+        let process = self.processes.entry(ip.clone());
+        process
+            .or_insert_with(|| Process::new(pod_key.clone(), volume))
+            .advance(is_member);
+        ip
+    }
+}

@@ -1,0 +1,9 @@
+//! The operator's reconciliation against a fake Kubernetes.
+
+mod bad_input;
+mod crash_points;
+mod fake;
+mod generated;
+mod lifecycle;
+mod rig;
+mod rolls;

@@ -1,0 +1,190 @@
+//! Runs the operator for one cluster, `chat`, in turns with the fake Kubernetes.
+
+use std::sync::Arc;
+
+use chat_operator::reconcile::{Options, Reconciler};
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+
+use crate::fake::{Fake, Key, World, api, key, text};
+
+/// The world is settled when this many turns in a row change nothing. Catching up takes fewer.
+const QUIET_TURNS: usize = 4;
+const MAX_TURNS: usize = 100;
+
+pub(crate) struct Rig {
+    pub(crate) fake: Fake,
+    pub(crate) now: Timestamp,
+    operator: Reconciler,
+}
+
+pub(crate) fn named(plural: &str, name: &str) -> Key {
+    key(plural, "apps", name)
+}
+
+fn operator(fake: &Fake, default_image: &str) -> Reconciler {
+    let client = kube::Client::new(api::router(fake), "apps");
+    let options = Options {
+        namespace: "chat-system".into(),
+        identity: "test".into(),
+        default_image: default_image.into(),
+    };
+    Reconciler::new(client, Arc::new(fake.clone()), options, Arc::default())
+}
+
+impl Rig {
+    pub(crate) fn new(world: World) -> Self {
+        let fake = Fake::new(world);
+        let now = Timestamp::from_second(1_800_000_000).expect("a valid time");
+        Self {
+            operator: operator(&fake, "chatd:1"),
+            fake,
+            now,
+        }
+    }
+
+    /// A settled cluster with this spec.
+    pub(crate) async fn with(spec: Value) -> Self {
+        let mut rig = Self::new(World::new());
+        rig.change(spec).await;
+        rig
+    }
+
+    pub(crate) async fn running() -> Self {
+        let rig = Self::with(json!({})).await;
+        assert_eq!(rig.condition("Progressing"), "False Complete");
+        rig
+    }
+
+    /// Replaces the operator by a new process.
+    pub(crate) fn restart_operator(&mut self, default_image: &str) {
+        self.operator = operator(&self.fake, default_image);
+    }
+
+    pub(crate) fn set(&self, spec: &Value) {
+        self.fake.world().apply_cluster("apps", "chat", spec);
+    }
+
+    pub(crate) async fn change(&mut self, spec: Value) {
+        self.set(&spec);
+        self.settle().await;
+    }
+
+    pub(crate) async fn turn(&mut self) {
+        self.now += SignedDuration::from_secs(1);
+        let result = Box::pin(self.operator.reconcile("apps", "chat", self.now)).await;
+        if std::mem::take(&mut self.fake.world().is_stopped) {
+            self.fake.world().stop_at = None;
+            self.restart_operator("chatd:1");
+        } else {
+            result.expect("the reconciliation succeeds");
+        }
+        self.fake.world().tick();
+    }
+
+    /// Takes turns until the operator writes nothing, and checks that it did no harm.
+    pub(crate) async fn settle(&mut self) {
+        let mut quiet = 0;
+        for _ in 0..MAX_TURNS {
+            let before = self.writes();
+            self.turn().await;
+            quiet = if self.writes() == before {
+                quiet + 1
+            } else {
+                0
+            };
+            if quiet == QUIET_TURNS {
+                return assert_eq!(self.fake.world().violations, [""; 0]);
+            }
+        }
+        panic!(
+            "the operator keeps writing: {:?}",
+            self.fake.world().writes.last()
+        );
+    }
+
+    pub(crate) async fn until_a_drain_begins(&mut self) {
+        for _ in 0..MAX_TURNS {
+            self.turn().await;
+            if self.draining() > 0 {
+                return;
+            }
+        }
+        panic!("no drain begins");
+    }
+
+    pub(crate) fn writes(&self) -> usize {
+        self.fake.world().writes.len()
+    }
+
+    pub(crate) fn draining(&self) -> usize {
+        self.fake
+            .world()
+            .processes
+            .values()
+            .filter(|it| it.draining)
+            .count()
+    }
+
+    pub(crate) fn restarts(&self) -> Vec<String> {
+        self.fake.world().restarts.clone()
+    }
+
+    /// The object, or null.
+    pub(crate) fn get(&self, plural: &str, name: &str) -> Value {
+        self.fake
+            .world()
+            .objects
+            .get(&named(plural, name))
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn remove(&self, plural: &str, name: &str) {
+        self.fake.world().remove(&named(plural, name));
+    }
+
+    pub(crate) fn status(&self) -> Value {
+        self.get("chatclusters", "chat")["status"].take()
+    }
+
+    fn find_condition(&self, name: &str) -> Value {
+        let status = self.status();
+        let mut conditions = status["conditions"].as_array().into_iter().flatten();
+        conditions
+            .find(|it| it["type"] == name)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    /// The status and the reason of a condition.
+    pub(crate) fn condition(&self, name: &str) -> String {
+        let condition = self.find_condition(name);
+        format!(
+            "{} {}",
+            text(&condition["status"]),
+            text(&condition["reason"])
+        )
+    }
+
+    #[track_caller]
+    pub(crate) fn assert_condition(&self, name: &str, expected: &str, says: &str) {
+        let condition = self.find_condition(name);
+        assert_eq!(self.condition(name), expected, "{condition}");
+        assert!(text(&condition["message"]).contains(says), "{condition}");
+    }
+
+    /// The image of each pod, by name.
+    pub(crate) fn images(&self) -> Vec<String> {
+        let pods = self.fake.world().all("pods");
+        pods.iter()
+            .map(|(_, pod)| text(&pod["spec"]["containers"][0]["image"]).to_owned())
+            .collect()
+    }
+
+    /// Deletes the resource and waits for the garbage collector.
+    pub(crate) async fn delete_cluster(&mut self) {
+        self.remove("chatclusters", "chat");
+        self.settle().await;
+    }
+}
