@@ -134,7 +134,10 @@ fn write_credentials(observed: &Observed, credentials: &[Object]) -> Vec<Action>
         };
         let owners = &wanted.manifest["metadata"]["ownerReferences"];
         let data = &wanted.manifest["data"];
-        let is_same = live.data["data"] == *data && json!(live.owner_references()) == *owners;
+        // Entries that somebody else added stay, and are no reason to write.
+        let mut entries = data.as_object().into_iter().flatten();
+        let is_same = entries.all(|(key, value)| live.data["data"][key] == *value)
+            && json!(live.owner_references()) == *owners;
         // The resource version keeps two operators from overwriting each other's keys.
         let metadata =
             json!({"resourceVersion": live.resource_version(), "ownerReferences": owners});

@@ -8,7 +8,7 @@ use chat_admin::{BootstrapRequest, Phase};
 
 use super::{
     action::{Action, Progress, Step},
-    roll::wait_for,
+    roll::{ROLLING, wait_for},
 };
 use crate::{cluster::Cluster, member::Member, observed::Observed};
 
@@ -34,15 +34,16 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
             ),
         ),
         (Some(_), Some(_)) => {
-            // After a rollout has completed, a pod that fails degrades the cluster but is no rollout.
-            let was_complete = cluster.status.conditions.iter().any(|it| {
-                it.type_ == "Progressing"
-                    && it.reason == "Complete"
-                    && it.observed_generation == cluster.generation
+            let mut conditions = cluster.status.conditions.iter();
+            let last = conditions.find(|it| {
+                it.type_ == "Progressing" && it.observed_generation == cluster.generation
             });
-            match members.iter().find(|it| !it.is_healthy()) {
-                Some(member) if !was_complete => wait_for(member, observed, "Starting"),
-                _ => Step::idle(Progress::Complete),
+            let unhealthy = members.iter().find(|it| !it.is_healthy());
+            match (unhealthy, last.map(|it| it.reason.as_str())) {
+                // After a rollout has completed, a failed pod degrades the cluster but is no rollout.
+                (None, _) | (_, Some("Complete")) => Step::idle(Progress::Complete),
+                (Some(member), Some(ROLLING)) => wait_for(member, observed, ROLLING),
+                (Some(member), _) => wait_for(member, observed, "Starting"),
             }
         }
     }

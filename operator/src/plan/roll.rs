@@ -10,7 +10,7 @@ use k8s_openapi::jiff::SignedDuration;
 use super::action::{Action, Step};
 use crate::{cluster::Cluster, member::Member, object::DRAIN_STARTED, observed::Observed};
 
-const ROLLING: &str = "RollingRestart";
+pub(super) const ROLLING: &str = "RollingRestart";
 /// A new pod that is not healthy after this time is reported as blocking. The operator keeps waiting.
 const STARTUP_PATIENCE: SignedDuration = SignedDuration::from_secs(120);
 /// A pod that still exists this long after its grace period is on an unreachable Kubernetes node.

@@ -78,6 +78,18 @@ async fn pods_wait_for_the_certificate_from_cert_manager() {
 }
 
 #[tokio::test]
+async fn entries_that_others_add_to_a_secret_or_the_key_set_stay_and_block_nothing() {
+    let mut rig = Rig::running().await;
+    let binary = json!({"data": {"keystore": "//79"}});
+    for (plural, name) in [("secrets", "chat-tls"), ("configmaps", "chat-jwks")] {
+        rig.fake.world().patch(&named(plural, name), &binary);
+    }
+    rig.change(json!({"version": "2"})).await;
+    assert_eq!(rig.images(), ["chatd:2"; 3]);
+    assert_eq!(rig.get("secrets", "chat-tls")["data"]["keystore"], "//79");
+}
+
+#[tokio::test]
 async fn an_object_of_somebody_else_is_neither_overwritten_nor_deleted() {
     let theirs = json!({"spec": {"selector": {"app": "theirs"}}});
     let mut rig = Rig::new(World::new());
