@@ -51,6 +51,17 @@ async fn a_spec_that_cannot_work_creates_no_pod_and_no_claim() {
 }
 
 #[tokio::test]
+async fn a_secret_without_the_named_entry_creates_no_pod() {
+    let mut rig = Rig::new(World::new());
+    let secret = json!({"data": {"other": "e30="}});
+    rig.fake.world().put(&named("secrets", "keys"), secret);
+    rig.change(json!({"auth": {"jwks": {"secretRef": {"name": "keys", "key": "a"}}}}))
+        .await;
+    rig.assert_condition("SpecValid", "False SecretNotFound", "no text entry a");
+    assert!(rig.images().is_empty());
+}
+
+#[tokio::test]
 async fn pods_wait_for_the_certificate_from_cert_manager() {
     let tls = json!({"mode": "CertManager", "issuerRef": {"name": "acme"}, "dnsNames": ["chat.example.com"]});
     let mut rig = Rig::with(json!({"tls": tls})).await;

@@ -4,7 +4,7 @@
 #[path = "fake/api.rs"]
 pub(crate) mod api;
 #[path = "fake/chatd.rs"]
-mod chatd;
+pub(crate) mod chatd;
 #[path = "fake/controllers.rs"]
 mod controllers;
 
@@ -18,6 +18,9 @@ use serde_json::{Value, json};
 /// The plural of the kind, the namespace and the name.
 pub(crate) type Key = (String, String, String);
 
+/// The name of a write, and what somebody else does just before it arrives.
+type Race = (&'static str, fn(&mut World));
+
 #[derive(Clone, Default)]
 pub(crate) struct World {
     pub(crate) objects: BTreeMap<Key, Value>,
@@ -29,6 +32,10 @@ pub(crate) struct World {
     pub(crate) processes: BTreeMap<String, chatd::Process>,
     /// Pods that the scheduler finds no node for.
     pub(crate) unschedulable: BTreeSet<String>,
+    /// The plurals of the kinds that the controllers of Kubernetes are too busy to look at.
+    pub(crate) stalled: BTreeSet<String>,
+    /// It happens once.
+    pub(crate) race: Option<Race>,
     /// The operator's calls that change something, in order.
     pub(crate) writes: Vec<String>,
     /// The operator stops at this many half writes: before a write if even, after it if odd.
@@ -160,6 +167,9 @@ impl World {
         self.is_stopped |= stops_at(self, 0);
         if self.is_stopped {
             return None;
+        }
+        if let Some((_, rival)) = self.race.take_if(|it| write.as_deref() == Some(it.0)) {
+            rival(self);
         }
         let result = effect(self);
         self.is_stopped |= stops_at(self, 1);

@@ -5,5 +5,6 @@ mod crash_points;
 mod fake;
 mod generated;
 mod lifecycle;
+mod mishaps;
 mod rig;
 mod rolls;

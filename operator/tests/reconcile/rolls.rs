@@ -78,6 +78,7 @@ async fn a_crashing_image_stops_the_roll_at_the_first_pod_and_reverts_with_the_s
         "Pod chat-1 exited with code 1",
     );
     assert_eq!(rig.condition("Ready"), "True Serving");
+    assert_eq!(rig.status()["currentVersion"], "1");
     rig.change(json!({"version": null})).await;
     assert_eq!(
         (rig.images(), rig.restarts()),

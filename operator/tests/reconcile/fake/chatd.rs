@@ -19,12 +19,23 @@ pub(crate) struct Volume {
     pub(crate) cluster: Option<Vec<String>>,
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Fault {
+    /// The admin port answers neither the operator nor the kubelet, but the node still votes.
+    AdminPortHangs,
+    /// The node reaches no other node.
+    Isolated,
+    /// A drain transfers no leadership.
+    KeepsLeaderships,
+}
+
 #[derive(Clone)]
 pub(crate) struct Process {
     pub(crate) pod: Key,
     volume: String,
     pub(super) age: u32,
     pub(crate) draining: bool,
+    pub(crate) fault: Option<Fault>,
     leaders: usize,
 }
 
@@ -35,13 +46,14 @@ impl Process {
             volume,
             age: 0,
             draining: false,
+            fault: None,
             leaders: 0,
         }
     }
 
     pub(super) fn advance(&mut self, is_member: bool) {
         self.age += u32::from(is_member);
-        self.leaders = if self.draining {
+        self.leaders = if self.draining && self.fault != Some(Fault::KeepsLeaderships) {
             self.leaders.saturating_sub(1)
         } else {
             2
@@ -49,7 +61,11 @@ impl Process {
     }
 
     fn has_caught_up(&self) -> bool {
-        self.age >= CATCH_UP_TICKS
+        self.age >= CATCH_UP_TICKS && self.fault != Some(Fault::Isolated)
+    }
+
+    pub(super) fn passes_probe(&self) -> bool {
+        self.age > 0 && !matches!(self.fault, Some(Fault::AdminPortHangs | Fault::Isolated))
     }
 }
 
@@ -131,7 +147,7 @@ impl World {
         };
         let health = if count(Process::has_caught_up) == members.len() {
             Health::Healthy
-        } else if 2 * count(|_| true) > members.len() {
+        } else if 2 * count(|_| true) > members.len() && process.fault != Some(Fault::Isolated) {
             Health::Degraded
         } else {
             Health::Unavailable
@@ -190,7 +206,7 @@ impl Fake {
     ) -> Reply<'static, T> {
         let answer = self.world().call(write.map(str::to_owned), |world| {
             let process = world.processes.get(&node.ip)?.clone();
-            Some(answer(world, &process))
+            (process.fault != Some(Fault::AdminPortHangs)).then(|| answer(world, &process))
         });
         Box::pin(std::future::ready(
             answer

@@ -16,10 +16,15 @@ impl World {
         self.collect_garbage();
         self.collect_garbage();
         for (key, pod) in self.all("pods") {
-            self.run_pod(&key, &pod);
+            // An evicted pod never runs again.
+            if pod["status"]["reason"] != "Evicted" {
+                self.run_pod(&key, &pod);
+            }
         }
         for (key, set) in self.all("statefulsets") {
-            self.create_pods(&key, &set);
+            if !self.stalled.contains(&key.0) {
+                self.create_pods(&key, &set);
+            }
         }
     }
 
@@ -36,7 +41,7 @@ impl World {
         let garbage = self
             .objects
             .iter()
-            .filter(|(_, it)| is_garbage(&it["metadata"]));
+            .filter(|(key, it)| is_garbage(&it["metadata"]) && !self.stalled.contains(&key.0));
         for key in garbage.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.remove(&key);
         }
@@ -104,7 +109,7 @@ impl World {
         } else {
             let ip = self.run_process(pod_key, pod);
             let mut status = container(json!({"running": {}}));
-            let ready = if self.processes[&ip].age > 0 {
+            let ready = if self.processes[&ip].passes_probe() {
                 "True"
             } else {
                 "False"
