@@ -46,7 +46,7 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
 
     let mut actions = write_credentials(observed, credentials);
     let credentials_changed = !actions.is_empty();
-    actions.extend(volumes::plan(cluster, observed));
+    actions.extend(volumes::mark(cluster, observed));
     let digest = credentials_digest(observed, cluster);
     let step = if credentials_changed {
         Step::working(
@@ -65,10 +65,13 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     // The budget closes before a drain begins, so that an eviction cannot stop a second node.
     let is_open = cluster.spec.replication_factor() == 1
         || (step.draining.is_none() && is_stable(cluster, observed));
+    let is_open = is_open && validate::terminating_claim(observed).is_none();
     actions.push(Action::Apply(budget(is_open)));
     actions.extend(network.iter().cloned().map(Action::Apply));
     actions.extend(step.actions);
     actions.extend(remove_unused(cluster, observed, &network));
+    // A quota may refuse this indefinitely, which must not hold up anything else.
+    actions.extend(volumes::expand(cluster, observed));
     Step { actions, ..step }
 }
 
@@ -90,6 +93,9 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
     {
         let message = format!("The claim {claim} of an earlier cluster is still being deleted.");
         return Step::working("WaitingForVolumes", message);
+    }
+    if let Some(claim) = validate::terminating_claim(observed) {
+        return Step::idle(Progress::Blocked(claim));
     }
 
     let config_map = config::config_map(cluster);

@@ -216,6 +216,9 @@ fn degraded(observed: &Observed, shards: Option<ShardCounts>, is_bootstrapped: b
             Finding::new("NotBootstrapped", "The cluster holds no data yet."),
         );
     }
+    if let Some(claim) = validate::terminating_claim(observed) {
+        return claim.holds();
+    }
     // A node that has just been named in a bootstrap is empty for a moment, but the others know it.
     let is_stranger = |member: &&Member| {
         let known = observed.overview.as_ref().zip(member.status.as_ref());

@@ -149,6 +149,22 @@ pub(crate) fn refused_expansion(cluster: &Cluster, observed: &Observed) -> Optio
     Some(Finding::new("VolumeNotExpandable", message))
 }
 
+/// A deleted claim that only its pod keeps alive. Stopping that pod would release the volume.
+pub(crate) fn terminating_claim(observed: &Observed) -> Option<Finding> {
+    let mut members = observed
+        .members
+        .iter()
+        .filter(|it| it.pod.is_some() && !it.is_terminating());
+    members.find_map(|member| {
+        let (pod, claim) = (&member.name, claim_name(&member.name));
+        observed.claim(&claim)?.metadata.deletion_timestamp.as_ref()?;
+        let message = format!(
+            "The claim {claim} was deleted, and its volume is released as soon as pod {pod} stops, so the operator restarts no pod. Set persistentVolumeReclaimPolicy: Retain on the PersistentVolume now, and then bind it to a new claim of that name."
+        );
+        Some(Finding::new("ClaimTerminating", message))
+    })
+}
+
 /// The state of the certificate that clients see.
 pub(crate) fn client_certificate(
     cluster: &Cluster,

@@ -11,6 +11,7 @@ use super::action::{Action, Step};
 use crate::{cluster::Cluster, member::Member, object::DRAIN_STARTED, observed::Observed};
 
 pub(super) const ROLLING: &str = "RollingRestart";
+const QUORUM_AT_RISK: &str = "QuorumAtRisk";
 /// A new pod that is not healthy after this time is reported as blocking. The operator keeps waiting.
 const STARTUP_PATIENCE: SignedDuration = SignedDuration::from_secs(120);
 /// A pod that still exists this long after its grace period is on an unreachable Kubernetes node.
@@ -132,26 +133,38 @@ fn replace(cluster: &Cluster, observed: &Observed, ordinal: usize, member: &Memb
         let message = format!("Pod {name} may not stop now. {reason}");
         let mut others = observed.members.iter().filter(|it| it.name != *name);
         // Leadership transfers make the answer negative for a moment, which ends no drain.
-        return if others.any(|it| !it.is_in(Phase::Running) || it.is_draining()) {
-            Step::blocked("QuorumAtRisk", message)
+        let has_cause = others.any(|it| !it.is_in(Phase::Running) || it.is_draining());
+        return if has_cause || (started.is_none() && is_stalled(cluster, observed)) {
+            Step::blocked(QUORUM_AT_RISK, message)
         } else if started.is_some() && !is_overdue {
             draining(message)
         } else {
             Step::working(ROLLING, message)
         };
     }
-    if status.draining && started.is_some() && (status.leaders == 0 || is_overdue) {
+    if status.draining && (status.leaders == 0 || is_overdue) {
         return restart(ordinal, member);
     }
     // The annotation comes first, so that every drain by the operator can be found and cancelled.
+    // A drain by a person gets none, and so is never cancelled.
+    let is_new = started.is_none() && !status.draining;
     let now = observed.now.to_string();
     draining(format!("Pod {name} is transferring its shard leaderships."))
-        .with(
-            started
-                .is_none()
-                .then(|| Action::annotate(member, DRAIN_STARTED, Some(&now))),
-        )
+        .with(is_new.then(|| Action::annotate(member, DRAIN_STARTED, Some(&now))))
         .with((!status.draining).then_some(Action::SetDraining(ordinal, true)))
+}
+
+/// Whether the roll has replaced no pod for a long time, or is already reported as blocked.
+fn is_stalled(cluster: &Cluster, observed: &Observed) -> bool {
+    let mut conditions = cluster.status.conditions.iter();
+    conditions
+        .find(|it| it.type_ == "Progressing")
+        .is_some_and(|last| {
+            let created = observed.members.iter().filter_map(Member::created_at);
+            let since = created.fold(last.last_transition_time.0, Ord::max);
+            last.reason == QUORUM_AT_RISK
+                || (last.reason == ROLLING && observed.now > since + STARTUP_PATIENCE)
+        })
 }
 
 fn restart(ordinal: usize, member: &Member) -> Step {

@@ -13,10 +13,11 @@ use crate::{
     validate::can_expand,
 };
 
-pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Vec<Action> {
+/// Records the cluster on each claim, and sets the owner that the reclaim policy asks for.
+pub(super) fn mark(cluster: &Cluster, observed: &Observed) -> Vec<Action> {
     let action = |member: &Member| {
         let name = claim_name(&member.name);
-        let patch = patch(cluster, observed, member, observed.claim(&name)?)?;
+        let patch = patch(cluster, member, observed.claim(&name)?)?;
         Some(Action::Patch {
             kind: Kind::PersistentVolumeClaim,
             name,
@@ -26,12 +27,7 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Vec<Action> {
     observed.members.iter().filter_map(action).collect()
 }
 
-fn patch(
-    cluster: &Cluster,
-    observed: &Observed,
-    member: &Member,
-    claim: &PersistentVolumeClaim,
-) -> Option<Value> {
+fn patch(cluster: &Cluster, member: &Member, claim: &PersistentVolumeClaim) -> Option<Value> {
     if is_doomed(cluster, claim) {
         return None;
     }
@@ -51,15 +47,31 @@ fn patch(
         let own = cluster.owns_data().then(|| cluster.owner_reference());
         patch["metadata"]["ownerReferences"] = others.chain(own).collect();
     }
-    if is_too_small(claim, cluster) && can_expand(claim, observed) {
-        patch["spec"]["resources"]["requests"]["storage"] =
-            cluster.spec.storage.size.as_str().into();
-    }
     if patch.is_null() {
         return None;
     }
     patch["metadata"]["resourceVersion"] = json!(claim.resource_version());
     Some(patch)
+}
+
+/// Requests the size of the spec for each claim that can grow.
+pub(super) fn expand(cluster: &Cluster, observed: &Observed) -> Vec<Action> {
+    let patch =
+        json!({"spec": {"resources": {"requests": {"storage": cluster.spec.storage.size}}}});
+    let claims = observed
+        .members
+        .iter()
+        .filter_map(|it| observed.claim(&claim_name(&it.name)));
+    claims
+        .filter(|it| {
+            is_too_small(it, cluster) && can_expand(it, observed) && !is_doomed(cluster, it)
+        })
+        .map(|claim| Action::Patch {
+            kind: Kind::PersistentVolumeClaim,
+            name: claim.name_any(),
+            patch: patch.clone(),
+        })
+        .collect()
 }
 
 /// Whether the claim is being deleted, or will be because an earlier resource of this name owns it.

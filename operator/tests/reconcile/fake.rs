@@ -36,6 +36,10 @@ pub(crate) struct World {
     pub(crate) stalled: BTreeSet<String>,
     /// It happens once.
     pub(crate) race: Option<Race>,
+    /// Every node refuses to stop, as when another node's disk is full.
+    pub(crate) refuses_to_stop: bool,
+    /// A quota refuses every larger claim.
+    pub(crate) refuses_expansion: bool,
     /// The operator's calls that change something, in order.
     pub(crate) writes: Vec<String>,
     /// The operator stops at this many half writes: before a write if even, after it if odd.

@@ -71,15 +71,19 @@ impl Rig {
     }
 
     pub(crate) async fn turn(&mut self) {
+        self.reconcile().await;
+        self.fake.world().tick();
+    }
+
+    pub(crate) async fn reconcile(&mut self) {
         self.now += SignedDuration::from_secs(1);
         let result = Box::pin(self.operator.reconcile("apps", "chat", self.now)).await;
         if std::mem::take(&mut self.fake.world().is_stopped) {
             self.fake.world().stop_at = None;
             self.restart_operator("chatd:1");
-        } else {
+        } else if !self.fake.world().refuses_expansion {
             result.expect("the reconciliation succeeds");
         }
-        self.fake.world().tick();
     }
 
     /// Takes turns until the operator writes nothing, and checks that it did no harm.

@@ -168,3 +168,53 @@ async fn a_single_node_restarts_although_it_has_no_quorum_without_itself() {
         1
     );
 }
+
+#[tokio::test]
+async fn a_pod_whose_claim_was_deleted_is_neither_restarted_nor_evicted() {
+    let mut rig = Rig::with(json!({"replicas": 1})).await;
+    rig.set(&json!({"version": "2"}));
+    for _ in 0..8 {
+        // The fake's garbage collector knows no finalizers, so the claim is put back each turn.
+        let key = named("persistentvolumeclaims", "data-chat-0");
+        let claim = rig.get("persistentvolumeclaims", "data-chat-0");
+        rig.fake.world().patch(
+            &key,
+            &json!({"metadata": {"deletionTimestamp": "2027-01-01T00:00:00Z"}}),
+        );
+        rig.reconcile().await;
+        rig.fake.world().put(&key, claim);
+        rig.fake.world().tick();
+    }
+    rig.assert_condition("Degraded", "True ClaimTerminating", "Retain");
+    assert!(rig.restarts().is_empty());
+    assert_eq!(
+        rig.get("poddisruptionbudgets", "chat")["spec"]["maxUnavailable"],
+        0
+    );
+}
+
+#[tokio::test]
+async fn a_lasting_refusal_to_stop_is_reported_as_blocking() {
+    let mut rig = Rig::running().await;
+    rig.fake.world().refuses_to_stop = true;
+    rig.change(json!({"version": "2"})).await;
+    assert_eq!(rig.condition("UpgradeBlocked"), "False NotBlocked");
+    rig.now += std::time::Duration::from_secs(120);
+    rig.settle().await;
+    assert_eq!(rig.condition("UpgradeBlocked"), "True QuorumAtRisk");
+    rig.fake.world().refuses_to_stop = false;
+    rig.settle().await;
+    assert_eq!(rig.images(), ["chatd:2"; 3]);
+}
+
+#[tokio::test]
+async fn an_expansion_that_a_quota_refuses_holds_up_no_roll() {
+    let mut rig = Rig::running().await;
+    rig.fake.world().refuses_expansion = true;
+    rig.set(&json!({"version": "2", "storage": {"size": "20Gi"}}));
+    for _ in 0..40 {
+        rig.turn().await;
+    }
+    rig.assert_condition("Progressing", "False ApplyFailed", "exceeded quota");
+    assert_eq!(rig.images(), ["chatd:2"; 3]);
+}

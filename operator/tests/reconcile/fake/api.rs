@@ -64,6 +64,12 @@ async fn handle(
         }
         Method::POST => Ok(world.put(&key, body.clone())),
         Method::DELETE => world.delete(&key, &body["preconditions"]),
+        _ if world.refuses_expansion
+            && key.0 == "persistentvolumeclaims"
+            && !body["spec"].is_null() =>
+        {
+            Err((StatusCode::FORBIDDEN, "exceeded quota"))
+        }
         _ if is_apply && key.0 != "leases" => world.apply(&key, &body),
         _ => world
             .check(&key, &body["metadata"])

@@ -227,7 +227,9 @@ impl Nodes for Fake {
 
     fn can_stop<'a>(&'a self, node: &'a Target) -> Reply<'a, CanStop> {
         self.ask(node, None, |world, process| CanStop {
-            safe: world.members(process).len() > 1 && world.others_are_healthy(process),
+            safe: !world.refuses_to_stop
+                && world.members(process).len() > 1
+                && world.others_are_healthy(process),
             reasons: vec!["A shard would lose its quorum.".into()],
         })
     }
