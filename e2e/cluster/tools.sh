@@ -40,7 +40,10 @@ esac
 mkdir -p "$TOOLS"
 exec 9>"$TOOLS/lock"
 flock 9
-from_conda_forge clients kubernetes-client=1.34.3 kubernetes-helm=4.2.0 prometheus=2.34.0
+from_conda_forge clients kubernetes-client=1.34.3 kubernetes-helm=4.2.0
+# The prometheus package of conda-forge has no promtool.
+from_apt prometheus
+ln -sf "$TOOLS/prometheus/usr/bin/promtool" "$TOOLS/clients/bin/promtool"
 if [ "$1" = cluster ]; then
 	from_conda_forge kubernetes kubernetes-server=1.34.3 kubernetes-node=1.34.3 \
 		etcd=3.4.16 coredns=1.8.4 runc=1.4.1 cni-plugins=1.3.0

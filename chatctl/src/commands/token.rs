@@ -75,6 +75,12 @@ pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
     let token = jsonwebtoken::encode(&header, &claims, &key)
         .map_err(|error| Failure::new(FAILED, format!("cannot sign the token: {error}")))?;
     if let Some(path) = &options.out {
+        let resolved = fs::canonicalize(path).ok();
+        if resolved.is_some() && resolved == fs::canonicalize(&options.key_file).ok() {
+            return Err(Failure::usage(
+                "--out names the key file, and would overwrite the key",
+            ));
+        }
         return fs::write(path, token + "\n").map_err(|error| {
             Failure::new(FAILED, format!("cannot write {}: {error}", path.display()))
         });

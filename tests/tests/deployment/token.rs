@@ -132,5 +132,9 @@ fn out_writes_the_token_to_a_private_file_and_prints_nothing() -> Result<()> {
     let output = token(&key, &["alice", &format!("--out={}/x", file.display())])?;
     assert_eq!(output.status.code(), Some(1));
     assert!(String::from_utf8(output.stderr)?.contains("cannot write"));
+
+    let output = token(&key, &["alice", &format!("--out={}", key.display())])?;
+    assert_eq!(output.status.code(), Some(2));
+    assert!(fs::read_to_string(&key)?.contains("PRIVATE KEY"));
     Ok(())
 }

@@ -97,6 +97,11 @@ async fn a_drain_under_traffic_loses_nothing_blocks_other_stops_and_is_reversibl
     let (code, said) = run(&nodes[1], "cluster can-stop")?;
     let reason = format!("127.0.0.1:{} is draining", all.ports[0]);
     ensure!(code == 5 && said.contains(&reason), "{said}");
+    let (code, said) = run(&nodes[1], "cluster drain")?;
+    ensure!(
+        code == 5 && !admin(&nodes[1]).status().await?.draining,
+        "{said}"
+    );
     until_safe(&nodes[0]).await?;
     chatter.goes_on().await?;
 

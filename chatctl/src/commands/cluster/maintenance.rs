@@ -24,6 +24,9 @@ pub(crate) struct DrainOptions {
     /// Start the drain and return, instead of waiting up to --timeout for it to complete.
     #[arg(long)]
     no_wait: bool,
+    /// Turn clients away even if another node is draining too.
+    #[arg(long)]
+    force: bool,
 }
 
 /// Falling over to another address would drain, or vouch for, the wrong node.
@@ -71,6 +74,9 @@ pub(super) async fn drain(global: &Global, options: &DrainOptions) -> Result<(),
     let admin = the_node(global)?;
     let deadline = Instant::now() + Duration::from_secs(global.timeout);
     let clients = !options.keep_clients;
+    if clients && !options.force {
+        refuse_second_drain(&admin).await?;
+    }
     let mut progress = admin
         .drain(DrainRequest { clients })
         .await
@@ -93,6 +99,21 @@ pub(super) async fn drain(global: &Global, options: &DrainOptions) -> Result<(),
         ));
     }
     Ok(())
+}
+
+/// Draining one node after another without undraining them would leave clients no node.
+async fn refuse_second_drain(admin: &Admin) -> Result<(), Failure> {
+    // A node that is still starting has no view of the others, and no clients to turn away.
+    let view = admin.overview().await.unwrap_or_default();
+    let mut others = view.nodes.iter().filter(|it| it.node != view.local.node);
+    let Some(other) = others.find(|it| it.draining == Some(true)) else {
+        return Ok(());
+    };
+    let text = format!(
+        "the node at {} is already draining",
+        output::clean(&other.address)
+    );
+    Err(Failure::new(FOUND, text).hint("restart or undrain that node first, or pass --force"))
 }
 
 pub(super) async fn undrain(global: &Global) -> Result<(), Failure> {
