@@ -11,7 +11,10 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 
-use crate::{image, native, steps::answers};
+use crate::{
+    image, native,
+    steps::{answers, target},
+};
 
 /// The arguments of `cargo xtask e2e`.
 #[derive(clap::Args)]
@@ -65,9 +68,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
         }
         return exit_code(run.arg("--kubeconfig").arg(kubeconfig));
     }
-    let mut archives = images.write_product()?;
-    archives.extend(images.write_test_images()?);
-    archives.push(images.write_pause()?);
+    // These must not replace the archives of `cargo xtask image`, which may have another profile.
+    let folder = target().join("e2e");
+    let mut archives = images.write_product(&folder)?;
+    archives.extend(images.write_test_images(&folder)?);
+    archives.push(images.write_pause(&folder)?);
     let outcome = local::up(&archives).and_then(|()| exit_code(&mut run));
     if !arguments.keep {
         local::down()?;

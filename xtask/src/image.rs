@@ -6,7 +6,7 @@ mod rootfs;
 use std::{
     fs::{self, File},
     io::BufWriter,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, ExitCode},
 };
 
@@ -52,9 +52,10 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(Arguments { options, e2e }: &Arguments) -> Result<ExitCode> {
     options.build(if *e2e { &["--bin=chat-e2e"] } else { &[] })?;
-    options.write_product()?;
+    let folder = target().join("images");
+    options.write_product(&folder)?;
     if *e2e {
-        options.write_test_images()?;
+        options.write_test_images(&folder)?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -90,29 +91,39 @@ impl Options {
     }
 
     /// Writes the images of chatd and the operator, and returns the paths of the archives.
-    pub(crate) fn write_product(&self) -> Result<Vec<PathBuf>> {
+    pub(crate) fn write_product(&self, folder: &Path) -> Result<Vec<PathBuf>> {
         let write = |(name, programs): &(&str, &[&str])| {
             let programs: Vec<_> = programs.iter().map(|name| self.program(name)).collect();
-            self.write(&self.repository, name, &self.tag, &programs)
+            self.write(folder, self.name(name), &programs)
         };
         PRODUCT.iter().map(write).collect()
     }
 
     /// Writes the image of the test clients and a chatd image that crashes.
-    pub(crate) fn write_test_images(&self) -> Result<Vec<PathBuf>> {
+    pub(crate) fn write_test_images(&self, folder: &Path) -> Result<Vec<PathBuf>> {
         let (clients, crash) = (self.program("chat-e2e"), compile("crash.c", "chatd")?);
         Ok(vec![
-            self.write(&self.repository, "chat-e2e", &self.tag, &[clients])?,
-            self.write(&self.repository, "chatd-crash", &self.tag, &[crash])?,
+            self.write(folder, self.name("chat-e2e"), &[clients])?,
+            self.write(folder, self.name("chatd-crash"), &[crash])?,
         ])
     }
 
     /// Writes the sandbox image under the name that e2e/cluster/conf/containerd.toml expects.
-    pub(crate) fn write_pause(&self) -> Result<PathBuf> {
-        self.write("localhost", "pause", "1", &[compile("pause.c", "pause")?])
+    pub(crate) fn write_pause(&self, folder: &Path) -> Result<PathBuf> {
+        let pause = compile("pause.c", "pause")?;
+        self.write(folder, ["localhost", "pause", "1"], &[pause])
     }
 
-    fn write(&self, prefix: &str, name: &str, tag: &str, programs: &[PathBuf]) -> Result<PathBuf> {
+    fn name<'a>(&'a self, name: &'a str) -> [&'a str; 3] {
+        [&self.repository, name, &self.tag]
+    }
+
+    fn write(
+        &self,
+        folder: &Path,
+        [prefix, name, tag]: [&str; 3],
+        programs: &[PathBuf],
+    ) -> Result<PathBuf> {
         ensure!(
             cfg!(target_os = "linux"),
             "images hold the programs of this machine, so they need Linux: use the Dockerfile instead"
@@ -124,9 +135,10 @@ impl Options {
             entrypoint: format!("/usr/bin/{entrypoint}"),
             files: rootfs::collect(programs)?,
         };
-        let path = output_dir()?.join(format!("{name}.tar"));
+        let path = folder.join(format!("{name}.tar"));
         // Development images are large and stay on this machine, so compression only costs time.
-        let digest = File::create(&path)
+        let digest = fs::create_dir_all(folder)
+            .and_then(|()| File::create(&path))
             .and_then(|file| image.write(!self.is_dev(), BufWriter::new(file)))
             .with_context(|| format!("cannot write {}", path.display()))?;
         println!(
@@ -139,15 +151,9 @@ impl Options {
     }
 }
 
-fn output_dir() -> Result<PathBuf> {
-    let folder = target().join("images");
-    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    Ok(folder)
-}
-
 /// Compiles a C file of e2e/images.
 fn compile(source: &str, name: &str) -> Result<PathBuf> {
-    let program = target().join("e2e-programs").join(name);
+    let program = target().join("e2e").join(name);
     fs::create_dir_all(program.with_file_name(""))?;
     let status = Command::new("cc")
         .args(["-Os", "-Wall", "-o"])

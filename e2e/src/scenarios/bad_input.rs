@@ -135,6 +135,7 @@ pub(super) fn deleted_objects(harness: &mut Harness) -> Result<()> {
             "secret/chat-tls",
             "secret/chat-node-tls",
             "secret/chat-admin",
+            "secret/chat-signing-key",
         ] {
             delete(object)?;
         }
