@@ -4,7 +4,10 @@ use std::process::{ExitCode, Stdio};
 
 use anyhow::{Context as _, bail};
 
-use crate::{root, steps::cargo};
+use crate::{
+    root,
+    steps::{cargo, step},
+};
 
 /// A file, the program whose output it is, and that program's argument.
 const GENERATED: &[(&str, &str, &str)] = &[
@@ -44,6 +47,20 @@ pub(crate) fn run(check: bool) -> anyhow::Result<ExitCode> {
             println!("--- {path}: written");
         }
     }
+    // This schema is derived from the CRD above by the chart test that also checks it.
+    let mut schema = cargo(&[
+        "test",
+        "--quiet",
+        "--locked",
+        "--workspace",
+        "--test",
+        "charts",
+    ]);
+    schema.arg("the_schema_of_chat_cluster_follows_the_crd");
+    if !check {
+        schema.env("CHAT_TESTS_WRITE_DOCS", "1");
+    }
+    drifted |= !step("charts/chat-cluster/values.schema.json", &mut schema)?;
     Ok(if drifted {
         ExitCode::FAILURE
     } else {
