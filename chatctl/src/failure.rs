@@ -102,7 +102,7 @@ impl From<ConnectError> for Failure {
             ConnectError::Token(_) => Self::new(TOKEN, text),
             ConnectError::Unreachable { .. } => Self::new(UNREACHABLE, text).hint(
                 "is chatd running there? `chatd --dev` starts one on this machine; \
-                 `chatctl doctor` looks for the reason",
+                 a self-signed certificate needs --ca-file; `chatctl doctor` looks for the reason",
             ),
             ConnectError::Trust(_) => Self::new(FAILED, text).hint("see --ca-file"),
             ConnectError::Replaced => Self::new(FAILED, text)

@@ -92,6 +92,9 @@ impl Member {
             }
             (Some(_), _) => "does not pass its readiness probe yet".to_owned(),
             (None, Some(error)) => format!("does not answer on its admin port: {error}"),
+            (None, None) if self.address().is_some() => {
+                "cannot be asked until the operator has recreated its credentials".to_owned()
+            }
             (None, None) => self.failure().unwrap_or_else(|| "is starting".to_owned()),
         };
         format!("Pod {} {}.", self.name, why.trim_end_matches('.'))

@@ -232,6 +232,17 @@ fn degraded(observed: &Observed, shards: Option<ShardCounts>, is_bootstrapped: b
         );
         return Finding::new("VolumeLost", message).holds();
     }
+    if let Some(member) = observed
+        .members
+        .iter()
+        .find(|it| it.is_draining() && it.drain_started().is_none() && !it.is_terminating())
+    {
+        let message = format!(
+            "Pod {} was drained by hand. Run chatctl cluster undrain in it when the maintenance is over.",
+            member.name
+        );
+        return Finding::new("NodeDrained", message).holds();
+    }
     let members = unhealthy_members(observed);
     match shards {
         _ if !members.is_empty() => Finding::new("NodesUnhealthy", members).holds(),

@@ -155,6 +155,7 @@ async fn a_drain_by_a_person_stays_and_blocks_the_restart_of_other_pods() {
         "True QuorumAtRisk",
         "A shard would lose its quorum",
     );
+    rig.assert_condition("Degraded", "True NodeDrained", "chat-0");
     assert_eq!((rig.draining(), rig.restarts()), (2, vec![]));
 }
 
