@@ -62,6 +62,8 @@ render Corefile >"$RUN/Corefile"
 spawn_in_control coredns coredns -conf "$RUN/Corefile"
 spawn provisioner "$HERE/provisioner.sh"
 for i in "${NODES[@]}"; do start_node "$i"; done
+# By default, all nodes together would get the CPU share of a single process on a busy host.
+echo $((1024 * ${#NODES[@]})) >"/sys/fs/cgroup/cpu/$CGROUP/cpu.shares"
 k apply --filename "$HERE/conf/storage-class.yaml" >/dev/null
 load_images "$@"
 
