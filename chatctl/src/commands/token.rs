@@ -75,8 +75,7 @@ pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
     let token = jsonwebtoken::encode(&header, &claims, &key)
         .map_err(|error| Failure::new(FAILED, format!("cannot sign the token: {error}")))?;
     if let Some(path) = &options.out {
-        let resolved = fs::canonicalize(path).ok();
-        if resolved.is_some() && resolved == fs::canonicalize(&options.key_file).ok() {
+        if is_key_file(path, &options.key_file) {
             return Err(Failure::usage(
                 "--out names the key file, and would overwrite the key",
             ));
@@ -92,6 +91,17 @@ pub(crate) fn run(global: &Global, options: &Options) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Whether `path` is the file that the key was read from, directly or through standard input.
+fn is_key_file(path: &Path, key_file: &Path) -> bool {
+    let is_stdin = key_file == Path::new("-");
+    let key_file = if is_stdin {
+        Path::new("/dev/stdin")
+    } else {
+        key_file
+    };
+    fs::canonicalize(path).is_ok_and(|path| fs::canonicalize(key_file).is_ok_and(|key| key == path))
 }
 
 /// The private key, and its public JWK with the RFC 7638 thumbprint as `kid`.
