@@ -99,9 +99,11 @@ impl Reader {
             }
             self.skipped_here = 0;
         }
-        // The last line of `cargo xtask e2e`. Its SKIPPED lines have been counted above.
-        if let [passed, "passed,", failed, "failed,", _, "skipped"] =
-            line.split(' ').collect::<Vec<_>>()[..]
+        // The last line of `cargo xtask e2e`. Its SKIPPED lines have been counted above. What a
+        // successful test printed is no result, whatever its form.
+        if !self.quiet
+            && let [passed, "passed,", failed, "failed,", _, "skipped"] =
+                line.split(' ').collect::<Vec<_>>()[..]
             && let (Ok(passed), Ok(failed)) = (passed.parse::<u64>(), failed.parse::<u64>())
         {
             tally.passed += passed;
@@ -149,6 +151,15 @@ mod unit {
         assert_eq!(tally.line(), "1 passed, 1 failed, 1 skipped");
         assert_eq!(tally.failures, ["b"]);
         assert_eq!(shown.len(), 3);
+    }
+
+    #[test]
+    fn a_total_that_a_successful_test_prints_is_not_counted() {
+        let output =
+            "successes:\n41 passed, 1 failed, 3 skipped\ntest result: ok. 1 passed; 0 failed;\n";
+        let mut tally = Tally::default();
+        tally.count("xtask", true, output);
+        assert_eq!(tally.line(), "1 passed, 0 failed, 0 skipped");
     }
 
     #[test]
