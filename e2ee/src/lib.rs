@@ -1,0 +1,1 @@
+//! Encrypts conversations end to end with MLS (RFC 9420).

@@ -1,0 +1,1 @@
+//! Opens object storage, in a folder or on S3, for media files and backups.

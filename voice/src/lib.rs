@@ -1,0 +1,1 @@
+//! Reads, writes and encodes the audio of push-to-talk.
