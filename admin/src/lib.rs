@@ -7,6 +7,7 @@
 //! Node, replica and cluster IDs are 16 hexadecimal digits. Shard 0 is the system shard.
 
 mod api_keys;
+mod backups;
 mod bootstrap;
 mod cluster;
 mod drain;
@@ -22,6 +23,9 @@ mod settings;
 mod status;
 
 pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys};
+pub use backups::{
+    Backup, BackupJob, BackupJobKind, BackupJobState, BackupRequest, BackupStatus, Backups,
+};
 pub use bootstrap::{
     BootstrapMember, BootstrapParameters, BootstrapRequest, BootstrapResponse, DiscoveredNode,
 };

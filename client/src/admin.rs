@@ -4,6 +4,7 @@
 //! library is needed. A response may have 16 MiB, and most requests time out after 10 s.
 
 mod api_keys;
+mod backups;
 mod placement;
 mod typed;
 

@@ -1,0 +1,129 @@
+//! `/v1/backups` and `/v1/backup-status`: online backups, and the jobs that create, verify and delete them.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The request to create a backup in the destination that `backup.url` names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct BackupRequest {
+    /// A label of at most 128 bytes. If the newest backup job has the same label, and that is not
+    /// empty, the response is that job and no backup starts.
+    pub label: String,
+    /// How many backups to keep after this one, instead of `backup.keep_last`. 0 is no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_last: Option<u32>,
+    /// The age in seconds at which backups expire after this one, instead of `backup.max_age_s`.
+    /// 0 is no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_age_s: Option<u64>,
+}
+
+/// What a job does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BackupJobKind {
+    /// It creates a backup, and then deletes those that have expired.
+    Create,
+    /// It reads a backup and checks every checksum.
+    Verify,
+    /// It deletes a backup, and the objects that no other backup needs.
+    Delete,
+    /// The node sent a kind that this version does not know.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// Whether a job has ended, and how.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum BackupJobState {
+    /// The job continues, also after a node has failed.
+    Running,
+    /// The job is complete.
+    Succeeded,
+    /// The job has failed or was cancelled.
+    Failed,
+    /// The node sent a state that this version does not know.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// A job on the backups. A cluster runs one at a time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default)]
+pub struct BackupJob {
+    /// Identifies the job. A later job has a higher number.
+    pub number: u64,
+    /// What the job does.
+    pub kind: BackupJobKind,
+    /// The ID of the backup that it creates, verifies or deletes.
+    pub backup: String,
+    /// The label of the request.
+    pub label: String,
+    /// Whether it has ended, and how.
+    pub state: BackupJobState,
+    /// Why it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// When it started, in ms since 1970.
+    pub started_ms: u64,
+    /// When it ended, in ms since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<u64>,
+    /// The size of the backup. It rises until every shard has reported its size.
+    pub total_bytes: u64,
+    /// The bytes that are in the destination, or that are verified.
+    pub done_bytes: u64,
+    /// The bytes that this job has uploaded. Earlier backups had stored the others.
+    pub uploaded_bytes: u64,
+}
+
+/// The state of the cluster's backup jobs. It does not depend on the destination being reachable.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default)]
+pub struct BackupStatus {
+    /// The newest job of any kind, running or ended.
+    pub job: Option<BackupJob>,
+    /// The newest job that creates a backup, running or ended.
+    pub last_attempt: Option<BackupJob>,
+    /// The newest job that has created a backup. It holds all that was acknowledged before `started_ms`.
+    pub last_success: Option<BackupJob>,
+}
+
+/// A complete backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default)]
+pub struct Backup {
+    /// The ID, such as `20260314T020000Z-5f3a9c1e`.
+    pub id: String,
+    /// The ID of the cluster that made it.
+    pub cluster: String,
+    /// The label of the request.
+    pub label: String,
+    /// It holds everything that was acknowledged before this time, in ms since 1970.
+    pub created_ms: u64,
+    /// The number of shards, without the system shard.
+    pub shards: u16,
+    /// The size of its segments, including those that it shares with other backups.
+    pub bytes: u64,
+    /// The version of chatd that made it.
+    pub version: String,
+    /// Why its manifest cannot be read. Only `id` and `cluster` are set then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// The backups in the destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default)]
+pub struct Backups {
+    /// The value of `backup.url`.
+    pub destination: String,
+    /// The backups, oldest first.
+    pub backups: Vec<Backup>,
+}

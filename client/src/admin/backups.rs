@@ -1,0 +1,68 @@
+//! The admin routes for backups. A request starts a job and returns at once, and
+//! [`Admin::backup_status`] follows the job.
+
+use std::fmt::Write as _;
+
+use chat_admin::{BackupJob, BackupRequest, BackupStatus, Backups};
+
+use super::{Admin, AdminError, typed::json};
+
+const BACKUPS: &str = "/v1/backups";
+
+impl Admin {
+    /// Starts a backup.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 409 if another job runs, `backup.url` is not set or the cluster is
+    /// not finalized.
+    pub async fn create_backup(&self, request: &BackupRequest) -> Result<BackupJob, AdminError> {
+        self.call("POST", BACKUPS, &json(request)).await
+    }
+
+    /// Returns the newest job, the newest attempt to back up, and the newest success.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 503 while shard 0 has no leader.
+    pub async fn backup_status(&self) -> Result<BackupStatus, AdminError> {
+        self.call("GET", "/v1/backup-status", "").await
+    }
+
+    /// Lists the backups in the destination.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 502 if the destination cannot be read.
+    pub async fn backups(&self) -> Result<Backups, AdminError> {
+        self.call("GET", BACKUPS, "").await
+    }
+
+    /// Starts to verify a backup. The ID `latest` names the newest one.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 404 if no backup has this ID, and 409 if another job runs.
+    pub async fn verify_backup(&self, id: &str) -> Result<BackupJob, AdminError> {
+        let path = format!("{BACKUPS}/{}/verify", path_segment(id));
+        self.call("POST", &path, "{}").await
+    }
+
+    /// Starts to delete a backup, or cancels the job that is creating it.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 404 if no backup has this ID, and 409 if another job runs.
+    pub async fn delete_backup(&self, id: &str) -> Result<BackupJob, AdminError> {
+        let path = format!("{BACKUPS}/{}", path_segment(id));
+        self.call("DELETE", &path, "").await
+    }
+}
+
+/// Percent-encodes everything that a backup's ID cannot contain.
+fn path_segment(id: &str) -> String {
+    let mut encoded = String::new();
+    for byte in id.bytes() {
+        if byte.is_ascii_alphanumeric() || byte == b'-' {
+            encoded.push(char::from(byte));
+        } else {
+            write!(encoded, "%{byte:02X}").expect("a String grows");
+        }
+    }
+    encoded
+}
