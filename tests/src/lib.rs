@@ -14,6 +14,7 @@ pub mod node;
 pub mod port;
 pub mod python;
 pub mod replay;
+pub mod s3;
 pub mod skip;
 pub mod socket;
 pub mod token;

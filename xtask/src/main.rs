@@ -14,6 +14,7 @@ mod native;
 mod npm;
 mod package;
 mod replay;
+mod seaweedfs;
 mod sim;
 mod soak;
 mod steps;

@@ -21,7 +21,7 @@ use anyhow::Context as _;
 use serde_json::Value;
 
 use crate::{
-    native, root,
+    native, root, seaweedfs,
     steps::{answers, cargo},
 };
 use tally::Tally;
@@ -53,6 +53,7 @@ struct Job {
 pub(crate) fn run() -> anyhow::Result<ExitCode> {
     let start = Instant::now();
     native::ensure();
+    seaweedfs::ensure();
     let mut tally = Tally::default();
     let mut jobs: Vec<_> = CHECKS.iter().copied().map(check).collect();
     match native::cargo_deny()? {

@@ -7,6 +7,7 @@ mod accounts;
 mod api_access;
 mod backend;
 mod channels;
+mod objects;
 mod operations;
 mod push;
 mod server_api;

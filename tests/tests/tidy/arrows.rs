@@ -93,6 +93,7 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
             "chat-client",
             "chat-core",
             "chat-e2ee",
+            "chat-objects",
             "chat-voice",
             "chat-wire",
             "chatd",
