@@ -104,7 +104,7 @@ impl Sessions {
     }
 
     /// Queues a message for a session and wakes its connection, without blocking. Returns false if
-    /// the session is gone or overflows now. TYPING is dropped for a client that is behind.
+    /// the session is gone or overflows now. TYPING and audio are dropped for a client that is behind.
     pub fn send(&self, session: SessionId, message: ToSession) -> bool {
         let Some(mailbox) = self.mailbox(session) else {
             return false;

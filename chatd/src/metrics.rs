@@ -10,6 +10,7 @@ mod moves;
 pub(crate) mod replication;
 pub(crate) mod scrub;
 mod storage;
+pub(crate) mod voice;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -55,6 +56,8 @@ pub struct Metrics {
     pub(crate) moves: moves::MoveMetrics,
     /// Of the server API, webhooks and push notifications.
     pub(crate) apps: apps::AppMetrics,
+    /// Push-to-talk.
+    pub(crate) voice: voice::VoiceMetrics,
     /// Of the segment scrub and of repairs.
     pub(crate) scrub: scrub::ScrubMetrics,
     /// Clients that were asked to reconnect to a node with fewer clients.
@@ -258,6 +261,7 @@ impl Metrics {
             storage: storage::Storage::default(),
             moves: moves::MoveMetrics::default(),
             apps: apps::AppMetrics::default(),
+            voice: voice::VoiceMetrics::default(),
             scrub: scrub::ScrubMetrics::default(),
             clients_redirected: Counter::default(),
             snapshots_installed: Counter::default(),
@@ -427,6 +431,7 @@ impl Metrics {
         self.replication.register(catalog);
         self.storage.register(catalog);
         self.apps.register(catalog);
+        self.voice.register(catalog);
         self.scrub.register(catalog);
         self.moves.register(catalog);
     }

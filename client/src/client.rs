@@ -27,12 +27,14 @@ use crate::{
     driver::{self, Driver},
     queue::{self, QueueError, Writer},
     shared::{Command, Counts, ServerClock, Shared, unix_ms},
+    voice_hub::VoiceHub,
 };
 
 mod accounts;
 mod operations;
 mod push;
 mod requests;
+mod unanswered;
 
 pub use crate::shared::MAX_REQUESTS;
 pub use requests::HistoryFrom;
@@ -133,6 +135,7 @@ impl Client {
             frame_bytes: AtomicU32::new(0),
             who: Mutex::default(),
             counts: Counts::default(),
+            voice: VoiceHub::default(),
         });
         let handle = Arc::new(Handle {
             shared: Arc::clone(&shared),

@@ -62,6 +62,7 @@ async fn connect_again_and_again(driver: &mut Driver) -> Result<Never, ConnectEr
             return Err(ConnectError::Closed);
         }
         if driver.shared.counts.connects.load(Ordering::Relaxed) > before {
+            driver.shared.voice.disconnected();
             failures = 0;
             driver.attempts = 0;
             refused_since = None;
@@ -338,6 +339,7 @@ impl Driver {
                 self.requests.insert(ticket, answer);
             }
             Command::Typing(typing) => self.session.typing(typing),
+            Command::Voice(voice) => self.session.voice(voice),
             Command::Reauth { token, answer } => {
                 if let Token::Fixed(fixed) = &mut self.config.token {
                     fixed.clone_from(&token);
@@ -436,6 +438,7 @@ impl Driver {
 async fn finish(mut driver: Driver, error: ConnectError) {
     driver.shared.closing.store(true, Ordering::Release);
     driver.shared.room.close();
+    driver.shared.voice.close();
     driver.commands.close();
     // Dropping the answers tells those who wait that the client is closed.
     while driver.commands.try_recv().is_ok() {}

@@ -17,7 +17,7 @@
 //!
 //! # Limits
 //! A client has one session. A second session of the same device ends the first
-//! ([`ConnectError::Replaced`]). The client uses neither 0-RTT nor QUIC datagrams.
+//! ([`ConnectError::Replaced`]). The client does not use 0-RTT.
 
 pub mod admin;
 mod arrivals;
@@ -32,6 +32,8 @@ mod queue;
 mod session;
 mod shared;
 mod transport;
+pub mod voice;
+mod voice_hub;
 
 pub use arrivals::{Connected, Events, Incoming, TransportKind};
 pub use backoff::Backoff;

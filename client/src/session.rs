@@ -180,6 +180,7 @@ impl Session {
                 capabilities: [
                     Capability::Edits,
                     Capability::Accounts,
+                    Capability::Voice,
                     Capability::Channels,
                 ]
                 .map(|it| it.name().to_owned())
@@ -265,6 +266,13 @@ impl Session {
     pub(crate) fn typing(&mut self, typing: frame::Typing) {
         if self.phase == Phase::Attached && self.control.len() < 64 {
             self.control.push_back(Body::Typing(typing).into());
+        }
+    }
+
+    /// Queues audio, unless a second of it waits already.
+    pub(crate) fn voice(&mut self, voice: frame::Voice) {
+        if self.phase == Phase::Attached && self.control.len() < 50 {
+            self.control.push_back(Body::Voice(voice).into());
         }
     }
 

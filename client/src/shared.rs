@@ -14,7 +14,7 @@ use chat_wire::{
 };
 use tokio::sync::{Notify, Semaphore, oneshot};
 
-use crate::{RequestError, SendError, arrivals::Arrivals};
+use crate::{RequestError, SendError, arrivals::Arrivals, voice_hub::VoiceHub};
 
 /// Requests other than SEND that the client's task holds; more wait in the channel.
 pub const MAX_REQUESTS: usize = 256;
@@ -32,6 +32,8 @@ pub(crate) enum Command {
     },
     /// Lossy and not answered.
     Typing(frame::Typing),
+    /// Lossy and not answered.
+    Voice(frame::Voice),
     Reauth {
         token: String,
         answer: oneshot::Sender<Result<Body, RequestError>>,
@@ -51,6 +53,7 @@ pub(crate) struct Shared {
     pub(crate) frame_bytes: AtomicU32,
     pub(crate) who: Mutex<Who>,
     pub(crate) counts: Counts,
+    pub(crate) voice: VoiceHub,
 }
 
 #[derive(Clone, Default)]

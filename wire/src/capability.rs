@@ -11,11 +11,19 @@ pub enum Capability {
     Channels,
     /// Push notifications.
     Push,
+    /// Push-to-talk.
+    Voice,
 }
 
 impl Capability {
     /// Every capability of this version.
-    pub const ALL: [Self; 4] = [Self::Edits, Self::Accounts, Self::Channels, Self::Push];
+    pub const ALL: [Self; 5] = [
+        Self::Edits,
+        Self::Accounts,
+        Self::Channels,
+        Self::Push,
+        Self::Voice,
+    ];
 
     /// The name in HELLO and WELCOME.
     #[must_use]
@@ -25,6 +33,7 @@ impl Capability {
             Self::Accounts => "accounts",
             Self::Channels => "channels",
             Self::Push => "push",
+            Self::Voice => "voice",
         }
     }
 
@@ -66,6 +75,6 @@ mod tests {
     fn a_set_has_the_known_names_and_ignores_others() {
         let set = Capabilities::from_names(&["push", "teleport", "edits"].map(String::from));
         let has = Capability::ALL.map(|capability| set.has(capability));
-        assert_eq!(has, [true, false, false, true]);
+        assert_eq!(has, [true, false, false, true, false]);
     }
 }

@@ -69,6 +69,8 @@ codes! {
     NotMember = 300, "NOT_MEMBER", false;
     /// The user's role does not allow the request.
     NotAllowed = 301, "NOT_ALLOWED", false;
+    /// The session sent audio without holding the floor.
+    NoFloor = 330, "NO_FLOOR", false;
 
     /// A field is missing or has no valid value.
     InvalidArgument = 400, "INVALID_ARGUMENT", false;

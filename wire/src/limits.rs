@@ -31,6 +31,22 @@ pub const BLOCKED_USERS: u32 = 10_000;
 pub const CHANNEL_MEMBERS: u32 = 100_000;
 /// Channels of one user that get live messages and unread counts.
 pub const CHANNELS_LISTED: usize = 1_000;
+/// The longest time that a speaker holds the floor, in ms.
+pub const FLOOR_MS: u64 = 60_000;
+/// The time without audio after which a speaker loses the floor, in ms.
+pub const FLOOR_SILENCE_MS: u64 = 2_000;
+/// Longest packet of audio, in bytes. Its frame fits into a QUIC datagram on every path.
+pub const VOICE_PACKET_BYTES: usize = 1_000;
+/// The bytes of audio per second from one speaker.
+pub const VOICE_BYTES_A_SECOND: u64 = 16_000;
+/// Audio that has waited in the server's queues for longer than this is dropped, in ms.
+pub const VOICE_LATE_MS: u64 = 200;
+/// The length of the salt in a FLOOR_REQUEST for an encrypted group, in bytes.
+pub const VOICE_SALT_BYTES: usize = 16;
+/// Conversations that one session listens to.
+pub const VOICE_CONVERSATIONS: usize = 32;
+/// Sessions that listen to one conversation.
+pub const VOICE_LISTENERS: usize = 4_096;
 /// Users in one PROFILES request.
 pub const PROFILES_A_REQUEST: u32 = 100;
 /// Longest display name, in bytes.

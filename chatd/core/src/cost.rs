@@ -13,6 +13,8 @@
 //! | HISTORY, CONVERSATIONS, MEMBERS, MARKS, GROUP_GET | 50 + 5 an entry, 10 of CONVERSATIONS, + 1 for each 256 bytes of the page |
 //! | PRESENCE_SUBSCRIBE | 50 + 2 a user |
 //! | TYPING | 20 to a user; to a group 20 + 5 a member |
+//! | VOICE_LISTEN, FLOOR_RELEASE | 50 |
+//! | FLOOR_REQUEST | 100 + 10 a member. VOICE has a rate limit of its own. |
 //! | PROFILES | 50 + 20 a user |
 //! | PROFILE_SET, DEVICE_REVOKE, ACCOUNT_DATA_SET | 100 + 1 for each 256 bytes beyond the first KiB |
 //! | HELLO | 50 |
@@ -31,7 +33,7 @@ use chat_wire::{
 use crate::{
     bucket::Rate,
     command::GroupOp,
-    message::{AccountRead, GroupRead, PartRead, Read, Request},
+    message::{AccountRead, GroupRead, PartRead, Read, Request, VoiceVerb},
 };
 
 /// A plain SEND.
@@ -177,6 +179,15 @@ pub(crate) fn charged_members(state: &chat_wire::frame::GroupState) -> u32 {
     }
 }
 
+/// The cost of a request about a floor. The members may be told of a grant's start and of its end.
+#[must_use]
+pub(crate) const fn voice_call(verb: &VoiceVerb, members: u32) -> u32 {
+    match verb {
+        VoiceVerb::Request { .. } => SEND + 2 * deliveries(members),
+        VoiceVerb::Listen | VoiceVerb::Unlisten | VoiceVerb::Release { .. } => READ,
+    }
+}
+
 /// The cost of TYPING to a group of this size, or to one user if `members` is 0.
 #[must_use]
 pub const fn typing(members: u32) -> u32 {
@@ -208,6 +219,8 @@ pub fn at_once(request: &Request) -> u32 {
         Request::PresenceSubscribe { users, .. } => presence(users.len()),
         Request::Service { .. } => READ,
         Request::Typing { .. } => TYPING,
+        Request::Voice { .. } => READ,
+        Request::Audio { .. } => SIGNAL,
         Request::Attach(_) | Request::Block { .. } => SEND_AT_ONCE,
         Request::Account { account, .. } => {
             SEND_AT_ONCE + long(prost::Message::encoded_len(&**account))

@@ -34,6 +34,7 @@ mod settings;
 mod shared;
 mod storage;
 mod topology;
+mod voice;
 
 use bytes::Bytes;
 use chat_wire::{

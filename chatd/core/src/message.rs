@@ -1,6 +1,8 @@
 //! The messages between sessions, hosts and shards. The channels that carry them are bounded, and each
 //! type states what happens when its channel is full.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use chat_wire::{
     codec::Encoding,
@@ -19,10 +21,12 @@ use crate::{
 mod account;
 mod channel;
 mod parts;
+mod voice;
 
 pub use account::AccountRead;
 pub use channel::{ChannelFrom, ChannelHead};
 pub use parts::{ChannelList, Part, PartRead, SortedPage};
+pub use voice::{Audio, Packet, VoiceCall, VoiceVerb};
 
 /// The current time, which the caller passes in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -237,6 +241,22 @@ pub enum Request {
         /// Begins or ends.
         on: bool,
     },
+    /// A request about a floor, at the shard that `router::of_floor` names.
+    Voice {
+        /// The return address.
+        origin: Origin,
+        /// The requesting user.
+        user: UserId,
+        /// What is asked.
+        call: Box<VoiceCall>,
+    },
+    /// A speaker's audio, at the same shard. It is dropped when anything is full.
+    Audio {
+        /// The session that sent it.
+        session: SessionId,
+        /// The packet.
+        packet: Arc<Packet>,
+    },
     /// A call of the server API or the webhook dispatcher, or a change of a push subscription.
     Service {
         /// The return address.
@@ -257,6 +277,7 @@ impl Request {
             | Self::GroupOp { origin, .. }
             | Self::Operation { origin, .. }
             | Self::Block { origin, .. }
+            | Self::Voice { origin, .. }
             | Self::Read { origin, .. }
             | Self::ReadGroup { origin, .. }
             | Self::Account { origin, .. }
@@ -278,6 +299,7 @@ impl Request {
             | Self::Mark { session, .. }
             | Self::Credit { session, .. }
             | Self::Spent { session, .. }
+            | Self::Audio { session, .. }
             | Self::Typing { session, .. } => *session,
             other => other.origin().expect("all others have one").session,
         }
@@ -471,6 +493,10 @@ pub enum ToSession {
     Events(Vec<Event>),
     /// RECEIPT, PRESENCE, TYPING: no answer to anything.
     Signal(frame::Body),
+    /// Audio for the listeners on the session's node. It may be dropped.
+    Audio(Audio),
+    /// The home has dropped a packet of this speaker, because its thread forwards too much audio.
+    AudioDropped,
     /// A page of the marks that the session has missed, a RECEIPT each.
     Receipts(Vec<frame::Receipt>),
     /// The session must refuse requests that cost units for some time.

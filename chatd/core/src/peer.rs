@@ -24,6 +24,7 @@ mod account_schema;
 mod repair;
 mod schema;
 mod service_schema;
+mod voice_schema;
 
 pub use repair::RepairMessage;
 
@@ -139,6 +140,11 @@ impl ToNode {
                     },
                 ..
             }) => 7,
+            Self::Request(ToShard {
+                request: Request::Voice { .. } | Request::Audio { .. },
+                ..
+            })
+            | Self::Session(_, ToSession::Audio(_) | ToSession::AudioDropped) => 7,
             Self::Request(to) if account_schema::is_new_request(&to.request) => 7,
             Self::Session(_, message) if account_schema::is_new_answer(message) => 7,
             Self::Shard(message) if account_schema::is_new_between_shards(&message.says) => 7,

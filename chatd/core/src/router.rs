@@ -28,6 +28,16 @@ pub fn of_conversation(map: &ShardMap, conversation: ConversationId) -> ShardId 
     map.shard_of(home_of(conversation))
 }
 
+/// Where the floor of a user's conversation is kept: at the home of a group, or at the inbox with the
+/// lower key, which both users of a direct conversation agree on.
+#[must_use]
+pub fn of_floor(map: &ShardMap, user: UserId, conversation: ConversationId) -> ShardId {
+    match conversation.user() {
+        Some(peer) => map.shard_of(user.key().min(peer.key())),
+        None => of_conversation(map, conversation),
+    }
+}
+
 /// Where an operation is committed. A message's id names the shard that committed the message, which
 /// in a direct conversation is that of its receiver, whichever of the two users that was.
 #[must_use]

@@ -28,6 +28,8 @@ mod retry;
 mod scatter;
 mod serving;
 mod state;
+mod voice;
+mod voice_state;
 mod vouching;
 mod window;
 mod work;
@@ -46,7 +48,7 @@ use state::State;
 
 pub use acting::{Actor, check_name};
 pub use app_rate_limiter::AppRateLimiter;
-pub use interface::{Input, Output, SessionSettings, WebPushSettings};
+pub use interface::{Input, Output, SessionSettings, VoiceOutput, WebPushSettings};
 pub use requests::{group_digest, send_digest};
 pub use state::Session;
 
@@ -243,6 +245,12 @@ impl Session {
             Some(origin) if origin.req > 0 => {
                 let full = "the shard's queue is full: try again";
                 self.refused(now, origin.req, Refusal::new(Code::Overloaded, full), out);
+            }
+            None if matches!(to.request, Request::Audio { .. }) => {
+                out.push(Output::Voice(VoiceOutput::Dropped("overloaded")));
+            }
+            Some(_) if matches!(to.request, Request::Voice { .. }) => {
+                self.refused_unasked(now, &Refusal::new(Code::Overloaded, "the queue is full"));
             }
             // Typing is dropped first.
             None if matches!(to.request, Request::Typing { .. }) => {}

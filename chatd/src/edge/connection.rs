@@ -8,6 +8,8 @@
 //! the mailbox. One read is at most 16 KiB, and all frames in it are handled. A turn takes at most
 //! `TURN_MESSAGES` messages, and the task yields after `TURNS` turns.
 
+mod voice;
+
 use std::{
     future::Future,
     pin::Pin,
@@ -410,10 +412,15 @@ impl<T: Transport> Connection<T> {
             return false;
         };
         let mut arrivals = Vec::new();
-        if transport.poll_arrivals(cx, &mut arrivals).is_pending() {
-            return false;
-        }
+        let has_arrivals = transport.poll_arrivals(cx, &mut arrivals).is_ready();
         let arriving = transport.arriving();
+        // Datagrams are read after the stream and handled before it, so that FLOOR_RELEASE does not
+        // overtake the last packets.
+        let has_datagrams = self.take_datagrams(cx, now, out);
+        if !has_arrivals {
+            self.pause_if_asked();
+            return has_datagrams;
+        }
         self.registration.mailbox().note_arriving(arriving);
         let is_frame = |arrival: &Arrival| matches!(arrival, Arrival::Frame(_));
         let whole = arrivals.iter().any(is_frame);
@@ -450,11 +457,15 @@ impl<T: Transport> Connection<T> {
                 Arrival::Gone(reason) => self.gone(now, Some(reason), out),
             }
         }
+        self.pause_if_asked();
+        true
+    }
+
+    fn pause_if_asked(&mut self) {
         if let Some(ms) = self.session.take_pause_ms() {
             self.timer = Some(Box::pin(tokio::time::sleep(Duration::from_millis(ms))));
             self.is_paused = true;
         }
-        true
     }
 
     fn decode(&self, bytes: &bytes::Bytes) -> Input {
@@ -507,6 +518,7 @@ impl<T: Transport> Connection<T> {
                     transport.queue(bytes, bulk);
                 }
             }
+            Output::Voice(output) => self.carry_out_voice(output),
             Output::Authenticate(token) => {
                 self.place.said_hello();
                 let authenticator = Arc::clone(&self.shared.authenticator);

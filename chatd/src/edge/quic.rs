@@ -1,5 +1,6 @@
 //! The QUIC transport. The first bidirectional stream carries the session as length-prefixed frames.
-//! Each page is sent on its own stream, so that it never blocks live messages.
+//! Each page is sent on its own stream, so that it never blocks live messages. The audio of
+//! push-to-talk travels in datagrams.
 //!
 //! A client may open one stream, with a receive window of 64 KiB (16 KiB before WELCOME). At most 256
 //! KiB to the client are unacknowledged, and at most [`BULK_FRAMES`] pages wait. At these bounds the
@@ -46,6 +47,10 @@ const RECEIVE_WINDOW: u32 = 64 * 1024;
 const HELLO_WINDOW: u32 = 16 * 1024;
 /// Bytes to the client that are not acknowledged.
 const SEND_WINDOW: u64 = 256 * 1024;
+/// Bytes of datagrams that wait to be read. Beyond this the oldest are dropped.
+const DATAGRAMS_IN_BYTES: usize = 8 * 1024;
+/// The same for datagrams that wait to be sent. It holds the longest packet, or half a second of speech.
+const DATAGRAMS_OUT_BYTES: usize = 3 * 1024;
 /// Handshakes that wait to be accepted, and bytes kept for them.
 const MAX_INCOMING: usize = 1_024;
 const INCOMING_BYTES: u64 = 16 * 1024;
@@ -66,8 +71,8 @@ pub(crate) fn server_config(
         .stream_receive_window(VarInt::from_u32(RECEIVE_WINDOW))
         .receive_window(VarInt::from_u32(HELLO_WINDOW))
         .send_window(SEND_WINDOW)
-        .datagram_receive_buffer_size(None)
-        .datagram_send_buffer_size(0)
+        .datagram_receive_buffer_size(Some(DATAGRAMS_IN_BYTES))
+        .datagram_send_buffer_size(DATAGRAMS_OUT_BYTES)
         .mtu_discovery_config(None)
         .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("less than 2^62 ms")));
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
@@ -271,7 +276,11 @@ pub(crate) struct Quic {
     taken: Option<Step>,
     /// The client has finished its side: ready when the connection is gone.
     finished: Option<Step>,
+    /// Ready with the next datagram. It is boxed twice, so that an idle connection has one word for it.
+    datagram: Option<Box<NextDatagram>>,
 }
+
+type NextDatagram = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
 type Step = Pin<Box<dyn Future<Output = ()> + Send>>;
 
@@ -305,6 +314,7 @@ impl Quic {
             closing: None,
             taken: None,
             finished: None,
+            datagram: None,
         }
     }
 
@@ -412,6 +422,26 @@ impl Transport for Quic {
             Err(_) => arrivals.push(Arrival::Gone("lost")),
         }
         Poll::Ready(())
+    }
+
+    fn poll_datagram(&mut self, cx: &mut Context<'_>, is_wanted: bool) -> Poll<Bytes> {
+        if !is_wanted {
+            self.datagram = None;
+            return Poll::Pending;
+        }
+        let next = self.datagram.get_or_insert_with(|| {
+            let connection = self.connection.clone();
+            let next: NextDatagram = Box::pin(async move { connection.read_datagram().await.ok() });
+            Box::new(next)
+        });
+        let datagram = ready!(Pin::as_mut(&mut **next).poll(cx));
+        self.datagram = None;
+        // A connection that has failed reports that through its stream.
+        datagram.map_or(Poll::Pending, Poll::Ready)
+    }
+
+    fn send_datagram(&mut self, frame: &Bytes) -> bool {
+        self.connection.send_datagram(frame.clone()).is_ok()
     }
 
     fn queue(&mut self, frame: Bytes, bulk: bool) {

@@ -35,6 +35,17 @@ pub(crate) trait Transport: Send + Unpin + 'static {
     /// Reads once and appends what that completed. Ready means something did happen.
     fn poll_arrivals(&mut self, cx: &mut Context<'_>, arrivals: &mut Vec<Arrival>) -> Poll<()>;
 
+    /// The next datagram, if the transport has datagrams. Unless one `is_wanted`, the transport stops
+    /// waiting for it.
+    fn poll_datagram(&mut self, _cx: &mut Context<'_>, _is_wanted: bool) -> Poll<Bytes> {
+        Poll::Pending
+    }
+
+    /// Sends a frame as a datagram. Returns false if the transport or the client has none.
+    fn send_datagram(&mut self, _frame: &Bytes) -> bool {
+        false
+    }
+
     /// Queues a frame to be written; a bulk frame may overtake and be overtaken.
     fn queue(&mut self, frame: Bytes, bulk: bool);
 

@@ -22,6 +22,8 @@ use futures_util::task::AtomicWaker;
 pub(super) const STUCK: Duration = Duration::from_secs(2);
 /// TYPING is dropped behind this many queued messages, because it would arrive too late.
 pub(super) const TYPING_BEHIND: usize = 64;
+/// Audio is dropped behind this many queued messages, so that it never closes a slow client.
+const AUDIO_BEHIND: usize = 128;
 
 /// The cost that a session has incurred since the last overload check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,6 +185,11 @@ impl Mailbox {
         self.total.fetch_sub(before, Ordering::Relaxed);
     }
 
+    /// The bytes that the transport could not write at its last flush.
+    pub(crate) fn held(&self) -> usize {
+        self.held.load(Ordering::Relaxed)
+    }
+
     /// Records that the client has read from the transport's buffer. While that buffer is not empty,
     /// moving more messages into it does not show that the client reads.
     pub fn note_read(&self) {
@@ -281,6 +288,12 @@ impl Mailbox {
         if is_typing && queue.messages.len() >= TYPING_BEHIND {
             return true;
         }
+        if matches!(message, ToSession::Audio(_) | ToSession::AudioDropped)
+            && (queue.messages.len() >= AUDIO_BEHIND.min(bounds.session_messages)
+                || queue.bytes + weight > bounds.session_bytes)
+        {
+            return false;
+        }
         let bytes = queue.bytes + weight;
         self.total.fetch_add(weight, Ordering::Relaxed);
         let full = queue.messages.len() >= bounds.session_messages
@@ -359,6 +372,7 @@ pub(super) fn weight(message: &ToSession) -> usize {
         ToSession::Answer { body, .. } | ToSession::Signal(body) => FIXED + body.encoded_len(),
         ToSession::Receipts(receipts) => FIXED + size_of_val(receipts.as_slice()),
         ToSession::Part { part, .. } => FIXED + part.bytes(),
+        ToSession::Audio(audio) => FIXED + audio.packet.voice.data.len(),
         ToSession::Attached(_)
         | ToSession::TokensNotBefore(_)
         | ToSession::Service(_)
@@ -367,6 +381,7 @@ pub(super) fn weight(message: &ToSession) -> usize {
         | ToSession::Wait { .. }
         | ToSession::SpentBefore { .. }
         | ToSession::Unfollowed(_)
+        | ToSession::AudioDropped
         | ToSession::NotLed(_)
         | ToSession::Led(_)
         | ToSession::Replaced

@@ -131,6 +131,13 @@ impl Shared {
     pub(super) fn tell_session(&self, session: SessionId, message: ToSession) {
         if self.peers.is_own(session) {
             self.tell_own(self.node, session, message);
+        } else if let ToSession::Audio(_) = message {
+            let said = ToNode::Session(session, message);
+            if self.peers.say(session.node, &said) {
+                self.metrics.voice.forwarded.inc();
+            } else {
+                self.metrics.voice.count_dropped("peer_link");
+            }
         } else {
             // If the message is lost, the session's node learns that the link has broken.
             self.peers
@@ -140,6 +147,14 @@ impl Shared {
 
     /// Delivers a message from a node to a local session. It is dropped if the session has closed.
     pub(super) fn tell_own(&self, from: NodeId, session: SessionId, mut message: ToSession) {
+        if let ToSession::Audio(audio) = message {
+            for (session, audio) in audio.split(session) {
+                if !self.sessions.send(session, ToSession::Audio(audio)) {
+                    self.metrics.voice.count_dropped("slow_client");
+                }
+            }
+            return;
+        }
         if let ToSession::NotLed(_) = message {
             let Some(mailbox) = self.sessions.mailbox(session) else {
                 return;

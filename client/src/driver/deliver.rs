@@ -55,6 +55,8 @@ impl Driver {
             } => arrivals.confirm_mark(conversation, seen_up_to),
             Output::Presence(presence) => arrivals.push_signal(Incoming::Presence(presence)),
             Output::Typing(typing) => arrivals.push_signal(Incoming::Typing(typing)),
+            Output::Floor(floor) => self.shared.voice.floor(floor),
+            Output::Voice(voice) => self.shared.voice.voice(voice),
             Output::TokenExpiring { in_ms } => self.token_expires(in_ms),
             Output::Sent { ticket, id, sent } => self.over(ticket, id, true, Ok(sent), room),
             Output::SendRefused {

@@ -29,6 +29,13 @@ impl Session {
             Some(Body::Receipt(receipt)) => self.receipt(receipt, out),
             Some(Body::Presence(presence)) => out.push(Output::Presence(presence)),
             Some(Body::Typing(typing)) => out.push(Output::Typing(typing)),
+            Some(Body::Voice(voice)) => out.push(Output::Voice(voice)),
+            Some(Body::Floor(floor)) => {
+                out.push(Output::Floor(floor.clone()));
+                if req != 0 {
+                    self.answered(req, Body::Floor(floor), out);
+                }
+            }
             Some(Body::TokenExpiring(expiring)) => out.push(Output::TokenExpiring {
                 in_ms: expiring.in_ms,
             }),

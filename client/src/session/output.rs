@@ -29,6 +29,8 @@ pub(crate) enum Output {
     AccountData(frame::AccountDatum),
     Presence(frame::Presence),
     Typing(frame::Typing),
+    Floor(frame::Floor),
+    Voice(frame::Voice),
     TokenExpiring {
         in_ms: u64,
     },

@@ -1,5 +1,6 @@
 //! The QUIC transport. The session uses one bidirectional stream of length-prefixed frames. Pages
-//! arrive on streams that the server opens, so that they never delay a message.
+//! arrive on streams that the server opens, so that they never delay a message. Audio travels in
+//! datagrams.
 //!
 //! A frame from the server has at most 1 MiB, and at most [`PAGES`] pages are read ahead.
 
@@ -11,7 +12,12 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use chat_wire::{codec, codec::Encoding, frame::Frame, limits};
+use chat_wire::{
+    codec,
+    codec::Encoding,
+    frame::{Body, Frame},
+    limits,
+};
 use prost::Message;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 use tokio::{
@@ -26,6 +32,10 @@ use crate::error::TransportError;
 const PAGES: usize = 16;
 /// Bytes read at once.
 const READ_BYTES: usize = 16 * 1024;
+/// Bytes of datagrams that wait to be read. Beyond this the oldest are dropped.
+const DATAGRAMS_IN_BYTES: usize = 64 * 1024;
+/// The same for datagrams that wait to be sent.
+const DATAGRAMS_OUT_BYTES: usize = 8 * 1024;
 
 /// How long a closing connection waits for its close packet to be sent.
 const LEAVE: Duration = Duration::from_millis(25);
@@ -37,7 +47,8 @@ pub(super) fn transport_config() -> quinn::TransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(16))
         .stream_receive_window(VarInt::from_u32(1024 * 1024))
         .receive_window(VarInt::from_u32(4 * 1024 * 1024))
-        .datagram_receive_buffer_size(None)
+        .datagram_receive_buffer_size(Some(DATAGRAMS_IN_BYTES))
+        .datagram_send_buffer_size(DATAGRAMS_OUT_BYTES)
         // NAT forgets UDP flows after 30 s in bad networks.
         .keep_alive_interval(Some(Duration::from_secs(20)))
         .max_idle_timeout(Some(VarInt::from_u32(60_000).into()));
@@ -53,7 +64,10 @@ pub(crate) struct Quic {
     outgoing: BytesMut,
     incoming: BytesMut,
     pages: mpsc::Receiver<Result<Frame, TransportError>>,
+    datagram: Option<NextDatagram>,
 }
+
+type NextDatagram = Pin<Box<dyn Future<Output = Option<Bytes>> + Send + Sync>>;
 
 pub(super) async fn connect(
     sockets: &Sockets,
@@ -78,6 +92,7 @@ pub(super) async fn connect(
         outgoing: BytesMut::new(),
         incoming: BytesMut::new(),
         pages,
+        datagram: None,
     })
 }
 
@@ -135,6 +150,10 @@ impl Quic {
         while let Poll::Ready(Some(page)) = self.pages.poll_recv(cx) {
             frames.push(page?);
         }
+        while let Poll::Ready(Some(bytes)) = self.poll_datagram(cx) {
+            let frame = codec::decode(Encoding::Proto, &bytes, bytes.len()).ok();
+            frames.extend(frame.filter(|frame| matches!(frame.body, Some(Body::Voice(_)))));
+        }
         loop {
             while let Some(frame) = next_frame(&mut self.incoming)? {
                 frames.push(frame);
@@ -158,6 +177,17 @@ impl Quic {
         }
     }
 
+    /// The next datagram, or `None` if the connection has ended, which the stream then reports.
+    fn poll_datagram(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let next = self.datagram.get_or_insert_with(|| {
+            let connection = self.connection.clone();
+            Box::pin(async move { connection.read_datagram().await.ok() })
+        });
+        let datagram = ready!(next.as_mut().poll(cx));
+        self.datagram = None;
+        Poll::Ready(datagram)
+    }
+
     /// An error of a stream hides why the connection ended.
     fn why(&self, error: std::io::Error) -> TransportError {
         self.connection
@@ -173,6 +203,11 @@ impl Quic {
     }
 
     pub(super) fn write(&mut self, frame: &Frame) {
+        if let (0, Some(Body::Voice(_))) = (frame.req, &frame.body)
+            && (self.connection.send_datagram(frame.encode_to_vec().into())).is_ok()
+        {
+            return;
+        }
         let length = frame.encoded_len();
         self.outgoing.reserve(4 + length);
         self.outgoing
@@ -229,7 +264,7 @@ fn connection_error(error: ConnectionError) -> TransportError {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::frame::{Body, Pong};
+    use chat_wire::frame::Pong;
 
     use super::*;
 

@@ -28,6 +28,7 @@ impl<S: ShardStore> Leading<'_, S> {
         self.propose_acks(shared)?;
         self.run_outbox_timers(shared)?;
         self.run_channel_timers(shared)?;
+        self.run_voice_timers(shared);
         let (map, pace) = (&shared.settings.map, &mut shared.presence);
         let said = self.leader.presence.on_time(shared.now, map, pace);
         shared.say_all(self.state.id, said);

@@ -23,6 +23,7 @@ use super::{
     reads::ReadState,
     shared::Shared,
     storage::{flushes::NextFlush, planner::Planner, wal_space::MAX_WAIT_MS},
+    voice::rooms::Rooms,
 };
 use crate::{
     command::Settings,
@@ -45,6 +46,7 @@ pub(super) struct Leader {
     pub(super) presence: PresenceTracker,
     pub(super) announcer: Announcer,
     pub(super) audience: Audience,
+    pub(super) voice: Rooms,
     /// The settings that the shard will have when this leader's proposals are applied.
     pub(super) settings_proposed: Option<Settings>,
     /// On shard 0, when the settings are next sent to all shards.
@@ -108,6 +110,7 @@ impl Leader {
             self.presence.due_ms(),
             self.announcer.due_ms(),
             self.audience.due_ms(),
+            self.voice.due_ms(),
             self.planner.due_ms(),
             self.moves.due_ms(),
         ]
@@ -153,6 +156,7 @@ impl Leader {
         let attaching = self.sessions.attaching();
         let here = attaching
             .chain(self.delivery.sessions())
+            .chain(self.voice.sessions())
             .chain(self.sessions.subscribers());
         here.filter(move |session| session.node == node)
     }
@@ -163,6 +167,7 @@ impl Leader {
         let mut all: BTreeSet<_> = waiters.filter_map(|waiter| waiter.session()).collect();
         all.extend(self.delivery.sessions());
         all.extend(self.sessions.subscribers());
+        all.extend(self.voice.sessions());
         all.extend(self.reads.requests().map(Request::session));
         all
     }

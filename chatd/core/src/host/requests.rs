@@ -79,6 +79,11 @@ impl<S: ShardStore> Leading<'_, S> {
             } => {
                 self.subscribe(shared, origin, user, users);
             }
+            Request::Voice { origin, user, call } => {
+                let served = self.voice_call(shared, origin, user, *call);
+                self.stop_unless(served);
+            }
+            Request::Audio { session, packet } => self.audio(shared, session, packet),
             Request::Typing {
                 session,
                 conversation,

@@ -31,6 +31,8 @@ const RECEIPTS_A_SECOND: u64 = 50_000;
 const PRESENCE_A_SECOND: u64 = 20_000;
 /// The most TYPING signals per second. A member without a session counts as one.
 const TYPING_A_SECOND: u64 = 20_000;
+/// The most packets of audio per second, counted for each listener.
+const AUDIO_A_SECOND: u64 = 250_000;
 /// The bytes of new events after which a node counts as jammed, before its link has reported a backlog.
 const BUSY_BYTES: usize = 4 * 1024 * 1024;
 
@@ -80,6 +82,8 @@ pub(super) struct Shared {
     pub(super) presence: Pace,
     /// The pace of TYPING. The excess is dropped.
     pub(super) typing: Pace,
+    /// The pace of audio. The excess is dropped.
+    pub(super) audio: Pace,
     pub(super) counters: Counters,
     pub(super) effects: Vec<Effect>,
 }
@@ -106,6 +110,7 @@ impl Shared {
             receipts: Pace::a_second(RECEIPTS_A_SECOND),
             presence: Pace::a_second(PRESENCE_A_SECOND),
             typing: Pace::a_second(TYPING_A_SECOND),
+            audio: Pace::a_second(AUDIO_A_SECOND),
             counters: Counters::default(),
             effects: Vec::new(),
         }

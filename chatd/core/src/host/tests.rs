@@ -18,6 +18,7 @@ mod operations;
 mod piggybacking;
 mod presence;
 mod recovery;
+mod voice;
 mod wal_space;
 
 use chat_wire::{

@@ -113,6 +113,8 @@ codec_enum!(Request {
     12 = Typing { session, user, conversation, on },
     130 = Operation { origin, op, body },
     131 = Block { origin, block },
+    196 = Voice { origin, user, call },
+    197 = Audio { session, packet },
     140 = Account { origin, account },
     141 = ReadPart { origin, user, app, read },
     142 = ReadTail { origin, user, group, after_seq, limit },
@@ -155,6 +157,8 @@ codec_enum!(ToSession {
     14 = Led(shard),
     140 = Part { req, shard, part },
     141 = TokensNotBefore(unix_ms),
+    196 = Audio(audio),
+    197 = AudioDropped,
     160 = Service(reply),
 });
 

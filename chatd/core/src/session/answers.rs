@@ -14,7 +14,7 @@ use chat_wire::{
 };
 
 use super::{
-    interface::Output,
+    interface::{Output, VoiceOutput},
     state::{Session, State},
     work::{Pending, Waiting},
 };
@@ -48,6 +48,9 @@ impl Session {
         let Some(pending) = work.answered(req) else {
             return;
         };
+        if let Some(voice) = &mut work.voice {
+            voice.refused(req, &refusal);
+        }
         let waiting = pending.waiting;
         match waiting {
             Waiting::Send {
@@ -97,10 +100,15 @@ impl Session {
         if is_for_attached && !self.is_live() {
             return;
         }
+        if let ToSession::NotLed(shard) | ToSession::Led(shard) = message {
+            self.floor_not_led(shard, out);
+        }
         match message {
             ToSession::Attached(attached) if self.is_live() => self.reattached(now, &attached, out),
             ToSession::Attached(attached) => self.attached(now, &attached, out),
             ToSession::NotLed(shard) => self.not_led(now, shard),
+            ToSession::Audio(audio) => self.play(now, &audio.packet, out),
+            ToSession::AudioDropped => out.push(Output::Voice(VoiceOutput::Dropped("overloaded"))),
             ToSession::Led(shard) => self.led(now, shard, out),
             ToSession::Answer { req: 0, body } => self.answer_unasked(body, out),
             ToSession::Answer { req, body } => self.write_answer(now, req, body, out),
@@ -202,6 +210,7 @@ impl Session {
     fn write_signal(&mut self, body: Body, out: &mut Vec<Output>) {
         let is_wanted = match &body {
             Body::GroupHead(_) => self.announced(Capability::Channels),
+            Body::Floor(floor) => self.floor_changed(floor, out),
             Body::AccountDataPage(_) => self.announced(Capability::Accounts),
             other => self.progress.is_new(other),
         };
@@ -216,6 +225,9 @@ impl Session {
         let Some(pending) = work.answered(req) else {
             return;
         };
+        if let Some(voice) = &mut work.voice {
+            voice.answered(req, &body, out);
+        }
         if !matches!(pending.waiting, Waiting::Marks { follow: true, .. }) {
             work.unfollowed(req, pending.waiting);
         }

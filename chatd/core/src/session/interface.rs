@@ -56,6 +56,8 @@ pub enum Output {
         /// A PAGE.
         bulk: bool,
     },
+    /// Audio for the client, or an event for the metrics of push-to-talk.
+    Voice(VoiceOutput),
     /// Check this token and answer with [`Input::Authenticated`].
     Authenticate(String),
     /// Hand this to the host of its shard.
@@ -66,6 +68,19 @@ pub enum Output {
     /// End the connection after what was written. A WebSocket closes with 1000 for
     /// none, else with 4000 + code; QUIC with the code.
     Close(Option<Refusal>),
+}
+
+/// What push-to-talk asks of a connection.
+#[derive(Debug)]
+pub enum VoiceOutput {
+    /// Write this VOICE frame, as a datagram if possible. Drop it if the client is behind.
+    Write(Bytes),
+    /// A packet of the client was accepted.
+    Received,
+    /// A packet was dropped for this reason.
+    Dropped(&'static str),
+    /// The client's request for the floor, or its grant, had this outcome.
+    Floor(&'static str),
 }
 
 /// What sessions need to know of a node's Web Push configuration.
@@ -113,7 +128,7 @@ impl SessionSettings {
             heartbeat_ms: 270_000,
             resume_key,
             capabilities: [
-                "groups", "marks", "presence", "typing", "edits", "accounts", "channels",
+                "groups", "marks", "presence", "typing", "edits", "accounts", "channels", "voice",
             ]
             .map(String::from)
             .to_vec(),

@@ -143,6 +143,7 @@ impl Session {
                 out.extend(self.follow_again(*group, Bytes::new()));
             }
         }
+        self.listen_again(Some(shard), out);
     }
 
     /// Renews a receipt subscription. No request awaits the answer, which is delivered as RECEIPTs.
@@ -207,6 +208,7 @@ impl Session {
         let followed = self.work.iter().flat_map(|work| work.followed.keys());
         out.extend(followed.filter_map(|group| self.follow_again(*group, Bytes::new())));
         out.extend(self.watch_again());
+        self.listen_again(None, out);
         self.forget_again();
     }
 

@@ -36,7 +36,9 @@ impl Session {
                 let meant_bytes = body.as_ref().map_or(0, Body::encoded_len);
                 self.rate_limiter
                     .decoded(self.frame_bytes as usize, meant_bytes);
-                let heard = if let Some(units) = body.as_ref().and_then(signal) {
+                let heard = if let Some(Body::Voice(voice)) = body {
+                    self.speak(now, req, voice, out)
+                } else if let Some(units) = body.as_ref().and_then(signal) {
                     let heard = self.rate_limiter.signal(&self.settings.limits, now, units);
                     self.serve(now, req, body, out);
                     heard
@@ -123,6 +125,10 @@ impl Session {
                 Err(refusal) => self.refuse(req, refusal, out),
             },
             Body::Typing(typing) => self.typing(now, req, user, typing, out),
+            Body::VoiceListen(_) | Body::FloorRequest(_) | Body::FloorRelease(_) => {
+                self.voice_call(now, req, body, out);
+            }
+            Body::Voice(_) => unreachable!("audio has its own rate limit, and is served before"),
             Body::PresenceSubscribe(subscribe) => self.presence(now, req, user, &subscribe, out),
             Body::Hello(_) => self.unexpected("HELLO comes once", out),
             Body::History(_)
@@ -167,6 +173,7 @@ impl Session {
             | Body::GroupState(_)
             | Body::MembersPage(_)
             | Body::Presence(_)
+            | Body::Floor(_)
             | Body::BlockedPage(_)
             | Body::DevicesPage(_)
             | Body::ProfilesPage(_)

@@ -180,10 +180,14 @@ impl Session {
 
     /// Frees what nothing in flight needs.
     pub(super) fn tidy(&mut self) {
+        if let Some(work) = &mut self.work {
+            work.voice.take_if(|voice| voice.is_empty());
+        }
         self.work = self.work.take().filter(|work| {
             !(work.in_flight.is_empty()
                 && work.lanes.is_empty()
                 && work.waiting_reads.is_empty()
+                && work.voice.is_none()
                 && work.followed.is_empty())
         });
     }
@@ -241,6 +245,10 @@ impl Session {
         };
         self.say_spent(out);
         let mut shards = BTreeSet::from([router::of_user(&self.map, user)]);
+        if let Some(voice) = work.as_ref().and_then(|work| work.voice.as_ref()) {
+            let home = |conversation| router::of_floor(&self.map, user, conversation);
+            shards.extend(voice.conversations().map(home));
+        }
         let followed = work.map(|work| work.followed).unwrap_or_default();
         shards.extend(
             followed

@@ -3,7 +3,10 @@
 use chat_wire::ids::{ClientId, ConversationId, GroupId};
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{order::Lanes, parts::Parts, progress::Unanswered, rate_limiter::SessionRateLimiter};
+use super::{
+    order::Lanes, parts::Parts, progress::Unanswered, rate_limiter::SessionRateLimiter,
+    voice_state::VoiceState,
+};
 use crate::{cost, message::ToShard};
 
 /// Groups whose size a session remembers.
@@ -20,6 +23,7 @@ pub(super) struct Work {
     pub(super) waiting_reads: VecDeque<(u32, ToShard)>,
     /// The groups with a receipt subscription, each with the last MARKS request that asked for it.
     pub(super) followed: BTreeMap<GroupId, u32>,
+    pub(super) voice: Option<Box<VoiceState>>,
 }
 
 impl Work {

@@ -24,6 +24,8 @@ pub(super) const APPEND_BYTES: usize = 16 * MIB;
 pub(super) const CONTROL_BYTES: usize = 4 * MIB;
 /// Segments wait in their files: whoever needs a piece asks for it again.
 pub(super) const BULK_BYTES: usize = 12 * MIB;
+/// Audio beyond this is dropped, because it would arrive too late. It fits into one frame of the link.
+const AUDIO_BYTES: usize = 64 * 1024;
 /// With this much data queued, TYPING is dropped.
 const TYPING_BYTES: usize = MIB;
 /// With this much data queued, long pages are refused as OVERLOADED.
@@ -84,6 +86,7 @@ pub(super) fn has_room(waiting: &Outgoing, said: &ToNode) -> bool {
         (Class::Appends, _) => APPEND_BYTES,
         (Class::Control, _) => CONTROL_BYTES,
         (Class::Bulk, _) => BULK_BYTES,
+        (Class::Audio, _) => AUDIO_BYTES,
         (Class::Data, _) if is_typing(said) => TYPING_BYTES,
         (Class::Data, ToNode::Shard(_)) => SHARD_BYTES,
         (Class::Data, ToNode::Request(to)) if is_refusable(to) => REQUEST_BYTES,

@@ -1,6 +1,7 @@
 //! Multiplexes messages over a peer connection. Each class is a separate byte stream, and a frame carries
 //! the next bytes of all of them: `4 × length u32 · bytes of each class`, little-endian, in the order of
-//! [`Class`].
+//! [`Class`]. A frame with audio, which only protocol 7 has, sets the top bit of the fourth length and has
+//! a fifth.
 //!
 //! A class gets at most [`SLICE_BYTES`] of a frame, and a longer message continues in the next frame. No
 //! message thus waits for more than one frame of other classes, and an ordinary pass over all shards is one
@@ -9,12 +10,18 @@
 use std::{collections::VecDeque, io::IoSlice};
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
-use chat_core::peer::{NoFrame, RepairMessage, Segments, ToNode};
+use chat_core::{
+    message::{Request, ToSession, ToShard},
+    peer::{NoFrame, RepairMessage, Segments, ToNode},
+};
 
 /// Bytes of one class in a frame, at most.
 pub(super) const SLICE_BYTES: usize = 128 * 1024;
-const CLASSES: usize = 4;
-const HEADER_BYTES: usize = 4 * CLASSES;
+const CLASSES: usize = 5;
+/// The header of a frame without audio.
+const HEADER_BYTES: usize = 4 * (CLASSES - 1);
+/// In the last byte of that header, the flag that the length of the audio follows.
+const HAS_AUDIO: u8 = 0x80;
 
 /// A traffic class. Its messages stay in order and are not blocked by those of other classes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,12 +35,19 @@ pub(super) enum Class {
     Data,
     /// Segments.
     Bulk,
+    /// The audio of push-to-talk, which is dropped rather than delayed.
+    Audio,
 }
 
 impl Class {
     pub(super) fn of(said: &ToNode) -> Self {
         match said {
             ToNode::Replica(_, message) if message.is_append() => Self::Appends,
+            ToNode::Session(_, ToSession::Audio(_))
+            | ToNode::Request(ToShard {
+                request: Request::Audio { .. },
+                ..
+            }) => Self::Audio,
             ToNode::Segments(_, Segments::Offer { .. } | Segments::Piece { .. }) => Self::Bulk,
             ToNode::Segments(
                 _,
@@ -105,9 +119,11 @@ impl Outgoing {
         if self.bytes() == 0 {
             return None;
         }
-        let mut header = Vec::with_capacity(HEADER_BYTES);
-        let (mut parts, mut bytes) = (VecDeque::new(), HEADER_BYTES);
-        for queue in &mut self.0 {
+        let has_audio = self.bytes_of(Class::Audio) > 0;
+        let classes = CLASSES - usize::from(!has_audio);
+        let mut header = Vec::with_capacity(4 * classes);
+        let (mut parts, mut bytes) = (VecDeque::new(), 4 * classes);
+        for queue in &mut self.0[..classes] {
             let mut left = queue.bytes.min(SLICE_BYTES);
             header.put_u32_le(u32::try_from(left).expect("a slice"));
             queue.bytes -= left;
@@ -117,6 +133,9 @@ impl Outgoing {
                 left -= part.len();
                 parts.push_back(part);
             }
+        }
+        if has_audio {
+            header[HEADER_BYTES - 1] |= HAS_AUDIO;
         }
         parts.push_front(header.into());
         Some(Frame { parts, bytes })
@@ -183,7 +202,9 @@ impl Incoming {
     /// [`NoFrame`] if a frame or a message is too long or malformed.
     pub fn decode(&mut self, arrived: &mut BytesMut) -> Result<Option<ToNode>, NoFrame> {
         loop {
-            for class in self.0.iter_mut().filter(|class| !class.is_empty()) {
+            // Audio goes first, so that the release of a floor does not overtake its last packets.
+            let (others, audio) = self.0.split_at_mut(Class::Audio as usize);
+            for class in audio.iter_mut().chain(others).filter(|it| !it.is_empty()) {
                 if let Some(said) = ToNode::decode(class)? {
                     if class.is_empty() {
                         // It would keep the reader from using its buffer again.
@@ -192,17 +213,21 @@ impl Incoming {
                     return Ok(Some(said));
                 }
             }
-            let Some(mut header) = arrived.get(..HEADER_BYTES) else {
+            let flags = arrived.get(HEADER_BYTES - 1);
+            let has_audio = flags.is_some_and(|flags| flags & HAS_AUDIO != 0);
+            let header_bytes = HEADER_BYTES + 4 * usize::from(has_audio);
+            let Some(mut header) = arrived.get(..header_bytes) else {
                 return Ok(None);
             };
-            let lengths = [(); CLASSES].map(|()| header.get_u32_le() as usize);
+            let mut lengths = [(); CLASSES].map(|()| header.try_get_u32_le().unwrap_or(0) as usize);
+            lengths[Class::Bulk as usize] &= !(usize::from(HAS_AUDIO) << 24);
             if lengths.iter().any(|length| *length > SLICE_BYTES) {
                 return Err(NoFrame);
             }
-            if arrived.len() < HEADER_BYTES + lengths.iter().sum::<usize>() {
+            if arrived.len() < header_bytes + lengths.iter().sum::<usize>() {
                 return Ok(None);
             }
-            arrived.advance(HEADER_BYTES);
+            arrived.advance(header_bytes);
             for (class, length) in self.0.iter_mut().zip(lengths) {
                 if length > 0 {
                     class.unsplit(arrived.split_to(length));

@@ -114,8 +114,8 @@ impl InboundStream {
 
     fn keep(&mut self, peers: &Peers, to: ToShard) {
         let (user, device) = match to.request {
-            // It is dropped first.
-            Request::Typing { .. } => return,
+            // These are dropped first.
+            Request::Typing { .. } | Request::Audio { .. } => return,
             Request::Spent { user, device, .. } => (user, Some(device)),
             Request::Ack { user, .. }
             | Request::Mark { user, .. }

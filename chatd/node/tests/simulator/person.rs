@@ -465,6 +465,7 @@ impl Person {
                         let answers = self.hears(now, frame);
                         inputs.extend(answers.into_iter().rev().map(Input::Frame));
                     }
+                    Output::Voice(_) => {}
                     Output::Authenticate(token) => {
                         inputs.push(Input::Authenticated(Ok(Identity {
                             app: "default".into(),

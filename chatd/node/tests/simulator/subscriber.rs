@@ -217,6 +217,7 @@ impl Subscriber {
                         });
                         inputs.extend(self.hears(now, frame, record).into_iter().map(Input::Frame));
                     }
+                    Output::Voice(_) => {}
                     Output::Authenticate(token) => {
                         inputs.push(Input::Authenticated(Ok(Identity {
                             app: "default".into(),

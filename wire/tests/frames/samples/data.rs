@@ -4,6 +4,7 @@
 #![expect(clippy::too_many_lines, reason = "lists of literals")]
 
 mod apps;
+mod voice;
 
 use std::collections::BTreeMap;
 
@@ -638,6 +639,7 @@ pub(super) fn samples() -> BTreeMap<&'static str, Frame> {
         messages_from_servers(),
         groups(),
         signals(),
+        voice::all(),
         apps::all(),
     ]
     .into_iter()

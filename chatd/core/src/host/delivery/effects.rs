@@ -194,6 +194,7 @@ impl<S: ShardStore> Leading<'_, S> {
             Notice::MarksApplied(marks) => self.marks_applied(shared, marks),
             Notice::Block { owner, other } => {
                 let changed = self.block_changed(shared, owner, other);
+                let changed = changed.and_then(|()| self.voice_block_changed(shared, owner, other));
                 self.stop_unless(changed);
             }
             Notice::NameCollision { .. } => shared.counters.name_collisions += 1,
@@ -202,7 +203,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Ends the receipt subscriptions of users who are no longer members of the group.
+    /// Ends the receipt subscriptions and the push-to-talk of users who are no longer members of the group.
     fn group_changed(&mut self, shared: &mut Shared, of: GroupId) -> Result<(), Unreadable> {
         let store = self.state.replica.store();
         let receipt_subscribers = &mut self.leader.sessions.receipt_subscribers;
@@ -216,7 +217,7 @@ impl<S: ShardStore> Leading<'_, S> {
             receipt_subscribers.unfollow(of, session);
             shared.tell(session, ToSession::Unfollowed(of));
         }
-        Ok(())
+        self.voice_group_changed(shared, of)
     }
 }
 

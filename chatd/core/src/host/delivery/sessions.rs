@@ -311,6 +311,7 @@ impl<S: ShardStore> Leading<'_, S> {
             .sessions
             .receipt_subscribers
             .unfollow_all(session);
+        self.voice_detach(shared, session);
         if let Some(feed) = self.leader.delivery.detach(session) {
             self.leader.rate_limiter.left(feed.user);
             if self.leader.delivery.of_user(feed.user).is_empty() {

@@ -277,8 +277,9 @@ fn only_for(request: &Request) -> Option<SessionId> {
         | Request::ReadGroup { origin, .. }
         | Request::ReadPart { origin, .. }
         | Request::ReadTail { origin, .. }
+        | Request::Voice { origin, .. }
         | Request::PresenceSubscribe { origin, .. } => Some(origin.session),
-        Request::Typing { session, .. } => Some(*session),
+        Request::Typing { session, .. } | Request::Audio { session, .. } => Some(*session),
         Request::Send { .. }
         | Request::Service { .. }
         | Request::GroupOp { .. }
@@ -301,6 +302,7 @@ fn payer(request: &Request) -> UserId {
         Request::GroupOp { op, .. } => UserId(op.actor),
         Request::Operation { op, .. } => UserId(op.action.actor),
         Request::Block { block, .. } => UserId(block.user),
+        Request::Audio { packet, .. } => packet.speaker,
         Request::Account { account, .. } => UserId(account.user),
         Request::Detach { user, .. }
         | Request::Ack { user, .. }
@@ -311,6 +313,7 @@ fn payer(request: &Request) -> UserId {
         | Request::ReadGroup { user, .. }
         | Request::ReadPart { user, .. }
         | Request::ReadTail { user, .. }
+        | Request::Voice { user, .. }
         | Request::PresenceSubscribe { user, .. }
         | Request::Service { user, .. }
         | Request::Typing { user, .. } => *user,
@@ -322,7 +325,11 @@ fn payer(request: &Request) -> UserId {
 const fn is_signal(request: &Request) -> bool {
     matches!(
         request,
-        Request::Ack { .. } | Request::Mark { .. } | Request::Credit { .. } | Request::Spent { .. }
+        Request::Ack { .. }
+            | Request::Mark { .. }
+            | Request::Credit { .. }
+            | Request::Spent { .. }
+            | Request::Audio { .. }
     )
 }
 

@@ -148,6 +148,11 @@ const TABLE: &[Row] = &[
     ("push_subscribe", ALL_OK),
     ("push_unsubscribe", ALL_OK),
     ("group_head", SERVERS),
+    ("voice_listen", MEMBERS),
+    ("floor_request", MEMBERS),
+    ("floor_release", ALL_OK),
+    ("floor", SERVERS),
+    ("voice", ["NO_FLOOR"; 6]),
 ];
 
 /// Frames that name a group: one that does not exist is NOT_FOUND for everybody.
@@ -431,6 +436,9 @@ fn body_of_a_capability(node: &mut Node, kind: &str, group: u64, message: i64) -
         }
         "push_unsubscribe" => Body::PushUnsubscribe(frame::PushUnsubscribe {}),
         "group_head" => Body::GroupHead(frame::GroupHead::default()),
+        "voice_listen" | "floor_request" | "floor_release" | "floor" | "voice" => {
+            super::voice::frame_of(kind, group)
+        }
         _ => return None,
     })
 }

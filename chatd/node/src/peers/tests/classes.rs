@@ -308,3 +308,28 @@ fn typing_between_shards_is_dropped_as_early_as_that_for_sessions() {
     assert!(peers.say(B, &typing) && peers.say(B, &data(LONG)));
     assert!(!peers.say(B, &typing));
 }
+
+#[test]
+fn audio_overtakes_other_classes_and_is_dropped_when_its_own_is_full() {
+    use chat_core::message::{Audio, Packet};
+    let voice = chat_wire::frame::Voice {
+        data: filling(1_000).into(),
+        ..Default::default()
+    };
+    let audio = Audio {
+        packet: Arc::new(Packet {
+            speaker: UserId(1),
+            received_ms: 2,
+            voice,
+        }),
+        others: vec![session(B); 3],
+    };
+    let audio = ToNode::Session(session(B), ToSession::Audio(audio));
+    assert_eq!(audio.protocol(), 7);
+    let (peers, [to_b, ..]) = connected();
+    assert!(peers.say(B, &bulk(100)) && peers.say(B, &data(LONG)));
+    let queued = (0..1_000).take_while(|_| peers.say(B, &audio)).count();
+    assert!((50..70).contains(&queued) && peers.say(B, &data(1)));
+    let expected = [vec![audio; queued], vec![bulk(100)]].concat();
+    assert_eq!(in_first_frame(&peers, to_b), expected);
+}
