@@ -493,6 +493,7 @@ mod tests {
                     }],
                     name: "hikers".into(),
                     channel: false,
+                    mls: None,
                 })),
                 ..Event::default()
             })

@@ -198,7 +198,8 @@ impl From<frame::Member> for Member {
 /// A change of a group.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct GroupChange {
-    /// One of `created`, `added`, `removed`, `left`, `renamed` and `role`.
+    /// One of `created`, `added`, `removed`, `left`, `renamed` and `role`, or `unspecified` if only the
+    /// keys of an encrypted group changed.
     kind: String,
     /// The group's name, if it was created or renamed.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -31,6 +31,7 @@ use crate::{
 };
 
 mod accounts;
+mod encrypted;
 mod operations;
 mod push;
 mod requests;
@@ -68,6 +69,7 @@ struct Handle {
     commands: mpsc::Sender<Command>,
     writer: Option<Writer>,
     bound: usize,
+    device: u64,
     encoding: Encoding,
     request_timeout: std::time::Duration,
 }
@@ -142,6 +144,7 @@ impl Client {
             commands,
             writer: writer.clone(),
             bound,
+            device: config.device,
             encoding: config.encoding,
             request_timeout: config.request_timeout,
         });
@@ -202,6 +205,15 @@ impl Client {
     ) -> Result<Pending, SendError> {
         let id = message.id.unwrap_or_else(|| self.new_id());
         let send = Box::new(message.into_frame(Bytes::copy_from_slice(&id.0)));
+        self.queue_frame(id, send, permit).await
+    }
+
+    async fn queue_frame(
+        &self,
+        id: ClientId,
+        send: Box<frame::Send>,
+        permit: SemaphorePermit<'_>,
+    ) -> Result<Pending, SendError> {
         self.fits(id, &send)?;
         let (answer, answered) = oneshot::channel();
         let told = |error| match error {

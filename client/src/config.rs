@@ -282,7 +282,9 @@ impl Content {
         Self::Text(text.into())
     }
 
-    pub(crate) fn into_frame(self) -> frame::Content {
+    /// The content as the protocol carries it.
+    #[must_use]
+    pub fn into_frame(self) -> frame::Content {
         use frame::content::Kind;
         frame::Content {
             kind: Some(match self {

@@ -13,16 +13,19 @@ pub enum Capability {
     Push,
     /// Push-to-talk.
     Voice,
+    /// End-to-end encryption.
+    E2ee,
 }
 
 impl Capability {
     /// Every capability of this version.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::Edits,
         Self::Accounts,
         Self::Channels,
         Self::Push,
         Self::Voice,
+        Self::E2ee,
     ];
 
     /// The name in HELLO and WELCOME.
@@ -32,6 +35,7 @@ impl Capability {
             Self::Edits => "edits",
             Self::Accounts => "accounts",
             Self::Channels => "channels",
+            Self::E2ee => "e2ee",
             Self::Push => "push",
             Self::Voice => "voice",
         }
@@ -75,6 +79,6 @@ mod tests {
     fn a_set_has_the_known_names_and_ignores_others() {
         let set = Capabilities::from_names(&["push", "teleport", "edits"].map(String::from));
         let has = Capability::ALL.map(|capability| set.has(capability));
-        assert_eq!(has, [true, false, false, true, false]);
+        assert_eq!(has, [true, false, false, true, false, false]);
     }
 }

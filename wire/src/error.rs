@@ -88,6 +88,8 @@ codes! {
     LimitExceeded = 407, "LIMIT_EXCEEDED", false;
     /// An ACK is beyond the delivered events, or a number is out of range.
     OutOfRange = 408, "OUT_OF_RANGE", false;
+    /// No device of the user has a key package left.
+    NoKeyPackage = 424, "NO_KEY_PACKAGE", false;
 
     /// The id was already used with a different body.
     Conflict = 500, "CONFLICT", false;
@@ -99,6 +101,10 @@ codes! {
     LastOwner = 503, "LAST_OWNER", false;
     /// The message was deleted, so it can take no edit or reaction.
     MessageDeleted = 504, "MESSAGE_DELETED", false;
+    /// The encrypted group is in another epoch: catch up, and encrypt again under a new id.
+    StaleEpoch = 524, "STALE_EPOCH", false;
+    /// The encrypted group's devices have changed: commit that, and encrypt again under a new id.
+    CommitNeeded = 525, "COMMIT_NEEDED", false;
 
     /// A queue is full: try again.
     Overloaded = 600, "OVERLOADED", true;

@@ -47,6 +47,18 @@ pub const VOICE_SALT_BYTES: usize = 16;
 pub const VOICE_CONVERSATIONS: usize = 32;
 /// Sessions that listen to one conversation.
 pub const VOICE_LISTENERS: usize = 4_096;
+/// Longest key package, in bytes. One of cipher suite 1 has about 280.
+pub const KEY_PACKAGE_BYTES: usize = 1024;
+/// Unclaimed key packages of one device.
+pub const KEY_PACKAGES: usize = 100;
+/// Devices of one user that have key packages.
+pub const ENCRYPTION_DEVICES: usize = 50;
+/// Devices in an encrypted group, and also its members.
+pub const ENCRYPTED_GROUP_DEVICES: usize = 250;
+/// Longest MLS commit together with its welcome, in bytes.
+pub const HANDSHAKE_BYTES: usize = 192 * 1024;
+/// The `scheme` of encrypted content that is an MLS message.
+pub const SCHEME_MLS: u32 = 1;
 /// Users in one PROFILES request.
 pub const PROFILES_A_REQUEST: u32 = 100;
 /// Longest display name, in bytes.

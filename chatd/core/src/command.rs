@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 mod account;
 mod batch;
 mod compaction;
+mod mls;
 mod operation;
 mod rules;
 mod service;
@@ -16,6 +17,7 @@ pub use crate::topology::{
 };
 pub use account::{Account, AccountChange, RevokeDevice};
 pub use compaction::{Expire, Merge, RunName};
+pub use mls::{ClaimKeyPackages, DeviceList, ListedDevice, MlsOp, PutKeyPackages};
 pub use operation::{Action, Block, Operation, OperationCopy, Verb};
 pub use rules::Rules;
 #[cfg(test)]
@@ -290,6 +292,10 @@ pub struct Send {
     /// The sender's session knows that the server has assigned an id at least as high as `after`.
     #[prost(bool, tag = "11")]
     pub after_is_vouched: bool,
+    /// The epoch in which the content was encrypted, if it is. It is absent until the cluster is
+    /// finalized.
+    #[prost(uint64, optional, tag = "44")]
+    pub epoch: Option<u64>,
 }
 
 /// The command that creates or changes a group. Creation is an operation on the group that
@@ -336,6 +342,9 @@ pub struct GroupOp {
     /// The server API asks, so the actor needs no membership and has the rights of an owner.
     #[prost(bool, tag = "30")]
     pub by_server: bool,
+    /// The MLS commit or request to join. It is absent until the cluster is finalized.
+    #[prost(message, optional, tag = "44")]
+    pub mls: Option<MlsOp>,
 }
 
 /// The command that applies one entry of a source shard's outbox at its destination.
@@ -378,6 +387,7 @@ impl Deliver {
             | Effect::GroupChange(_)
             | Effect::Operation(_)
             | Effect::Mention(_)
+            | Effect::DeviceList(_)
             | Effect::Block(_) => None,
         }
     }
@@ -387,7 +397,7 @@ impl Deliver {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OutboxEffect {
     /// The kind of the entry.
-    #[prost(oneof = "Effect", tags = "1, 2, 3, 20, 21, 30")]
+    #[prost(oneof = "Effect", tags = "1, 2, 3, 20, 21, 30, 44")]
     pub effect: Option<Effect>,
 }
 
@@ -412,6 +422,9 @@ pub enum Effect {
     /// A channel's message mentions users of the destination.
     #[prost(message, tag = "30")]
     Mention(Mention),
+    /// The devices of a member, for encrypted groups whose home is the destination.
+    #[prost(message, tag = "44")]
+    DeviceList(DeviceList),
 }
 
 /// An outbox entry that records a user's own message in that user's inbox.
@@ -485,6 +498,9 @@ pub struct GroupChanged {
     /// In a channel, whether the next entry carries more of the same change.
     #[prost(bool, tag = "26")]
     pub is_continued: bool,
+    /// Whether the group is encrypted.
+    #[prost(bool, tag = "44")]
+    pub encrypted: bool,
 }
 
 /// The command that deletes the outbox entries which a destination has applied.

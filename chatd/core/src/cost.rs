@@ -40,6 +40,8 @@ use crate::{
 pub const SEND: u32 = 100;
 /// The surcharge for a SEND that creates an inbox.
 pub const INBOX: u32 = 40;
+/// The surcharge for claiming key packages, which another user's devices must replace.
+pub(crate) const KEY_PACKAGE_CLAIM: u32 = 100;
 /// The cost of starting a session.
 pub const HELLO: u32 = 50;
 /// The cost of replacing a session's token, whose signature must be verified.
@@ -100,6 +102,12 @@ pub(crate) fn group_send(body_bytes: usize, members: u32) -> u32 {
     let copies = members.clamp(1, SHARDS);
     let deliveries = members.saturating_mul(DELIVERY);
     (SEND + deliveries).saturating_add(long(body_bytes).saturating_mul(copies))
+}
+
+/// The surcharge for an MLS commit, whose body is stored once in each shard with members.
+#[must_use]
+pub(crate) fn handshake(body_bytes: usize, members: u32) -> u32 {
+    long(body_bytes).saturating_mul(members.clamp(1, SHARDS))
 }
 
 /// The cost of a group change that names this many members.
@@ -212,6 +220,7 @@ pub fn at_once(request: &Request) -> u32 {
         },
         Request::ReadGroup { read, .. } => match read {
             GroupRead::State => READ,
+            GroupRead::MlsDevices => 2 * READ,
             GroupRead::History { limit, .. }
             | GroupRead::Members { limit, .. }
             | GroupRead::Marks { limit, .. } => page_asked(*limit),

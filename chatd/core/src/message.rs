@@ -434,6 +434,8 @@ pub enum GroupRead {
         /// Entries at most.
         limit: u32,
     },
+    /// MLS_DEVICES: the devices of an encrypted group.
+    MlsDevices,
     /// HISTORY: a page of a channel's log.
     History {
         /// Where the page starts.

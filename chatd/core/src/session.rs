@@ -17,6 +17,7 @@ mod app_rate_limiter;
 mod check;
 mod handshake;
 mod interface;
+mod mls;
 mod operations;
 mod order;
 mod parts;

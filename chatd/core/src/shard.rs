@@ -11,6 +11,7 @@ pub(crate) mod group;
 pub(crate) mod inbox;
 pub mod keys;
 pub(crate) mod marks;
+pub(crate) mod mls;
 pub(crate) mod number;
 pub(crate) mod outbox;
 pub(crate) mod overlay;

@@ -54,6 +54,11 @@ impl Session {
             Some(
                 body @ (Body::DevicesPage(_) | Body::ProfilesPage(_) | Body::AccountDataPage(_)),
             ) => self.answered(req, body, out),
+            Some(
+                body @ (Body::KeyPackagesStored(_)
+                | Body::KeyPackagesClaimed(_)
+                | Body::MlsDevicesPage(_)),
+            ) => self.answered(req, body, out),
             Some(Body::Replaced(_)) => out.push(Output::Replaced),
             Some(Body::Pong(pong)) => out.push(Output::ServerTime(pong.server_time_ms)),
             Some(

@@ -17,7 +17,7 @@ import type { Message as Message$1 } from "@bufbuild/protobuf";
  * Describes the file chat.proto.
  */
 export const file_chat: GenFile = /*@__PURE__*/
-  fileDesc("CgpjaGF0LnByb3RvEgdjaGF0LnYxIowSCgVGcmFtZRILCgNyZXEYASABKA0SHwoFaGVsbG8YAiABKAsyDi5jaGF0LnYxLkhlbGxvSAASIQoGY3JlZGl0GAMgASgLMg8uY2hhdC52MS5DcmVkaXRIABIdCgRwaW5nGAQgASgLMg0uY2hhdC52MS5QaW5nSAASIQoGcmVhdXRoGAUgASgLMg8uY2hhdC52MS5SZWF1dGhIABIjCgd3ZWxjb21lGAYgASgLMhAuY2hhdC52MS5XZWxjb21lSAASIwoHcmVzdW1lZBgHIAEoCzIQLmNoYXQudjEuUmVzdW1lZEgAEhsKA2dhcBgIIAEoCzIMLmNoYXQudjEuR2FwSAASJQoIcmVwbGFjZWQYCSABKAsyES5jaGF0LnYxLlJlcGxhY2VkSAASHQoEcG9uZxgKIAEoCzINLmNoYXQudjEuUG9uZ0gAEjAKDnRva2VuX2V4cGlyaW5nGAsgASgLMhYuY2hhdC52MS5Ub2tlbkV4cGlyaW5nSAASIQoGZ29hd2F5GAwgASgLMg8uY2hhdC52MS5Hb2F3YXlIABIfCgVlcnJvchgNIAEoCzIOLmNoYXQudjEuRXJyb3JIABIdCgRzZW5kGBAgASgLMg0uY2hhdC52MS5TZW5kSAASGwoDYWNrGBEgASgLMgwuY2hhdC52MS5BY2tIABIdCgRtYXJrGBIgASgLMg0uY2hhdC52MS5NYXJrSAASIgoFbWFya3MYEyABKAsyES5jaGF0LnYxLk1hcmtzR2V0SAASJgoHaGlzdG9yeRgUIAEoCzITLmNoYXQudjEuSGlzdG9yeUdldEgAEjIKDWNvbnZlcnNhdGlvbnMYFSABKAsyGS5jaGF0LnYxLkNvbnZlcnNhdGlvbnNHZXRIABIdCgRzZW50GBggASgLMg0uY2hhdC52MS5TZW50SAASJAoFZXZlbnQYGSABKAsyEy5jaGF0LnYxLkV2ZW50QmF0Y2hIABIjCgdyZWNlaXB0GBogASgLMhAuY2hhdC52MS5SZWNlaXB0SAASKAoKbWFya3NfcGFnZRgbIAEoCzISLmNoYXQudjEuTWFya3NQYWdlSAASLAoMaGlzdG9yeV9wYWdlGBwgASgLMhQuY2hhdC52MS5IaXN0b3J5UGFnZUgAEjgKEmNvbnZlcnNhdGlvbnNfcGFnZRgdIAEoCzIaLmNoYXQudjEuQ29udmVyc2F0aW9uc1BhZ2VIABIsCgxncm91cF9jcmVhdGUYICABKAsyFC5jaGF0LnYxLkdyb3VwQ3JlYXRlSAASLAoMZ3JvdXBfdXBkYXRlGCEgASgLMhQuY2hhdC52MS5Hcm91cFVwZGF0ZUgAEiYKCWdyb3VwX2FkZBgiIAEoCzIRLmNoYXQudjEuR3JvdXBBZGRIABIsCgxncm91cF9yZW1vdmUYIyABKAsyFC5jaGF0LnYxLkdyb3VwUmVtb3ZlSAASKgoLZ3JvdXBfbGVhdmUYJCABKAsyEy5jaGF0LnYxLkdyb3VwTGVhdmVIABIoCgpncm91cF9yb2xlGCUgASgLMhIuY2hhdC52MS5Hcm91cFJvbGVIABImCglncm91cF9nZXQYJiABKAsyES5jaGF0LnYxLkdyb3VwR2V0SAASJgoHbWVtYmVycxgnIAEoCzITLmNoYXQudjEuTWVtYmVyc0dldEgAEioKC2dyb3VwX3N0YXRlGCwgASgLMhMuY2hhdC52MS5Hcm91cFN0YXRlSAASLAoMbWVtYmVyc19wYWdlGC0gASgLMhQuY2hhdC52MS5NZW1iZXJzUGFnZUgAEjgKEnByZXNlbmNlX3N1YnNjcmliZRgwIAEoCzIaLmNoYXQudjEuUHJlc2VuY2VTdWJzY3JpYmVIABIlCghwcmVzZW5jZRgxIAEoCzIRLmNoYXQudjEuUHJlc2VuY2VIABIhCgZ0eXBpbmcYMiABKAsyDy5jaGF0LnYxLlR5cGluZ0gAEh0KBGRvbmUYMyABKAsyDS5jaGF0LnYxLkRvbmVIABIdCgRlZGl0GDwgASgLMg0uY2hhdC52MS5FZGl0SAASIQoGZGVsZXRlGD0gASgLMg8uY2hhdC52MS5EZWxldGVIABIfCgVyZWFjdBg+IAEoCzIOLmNoYXQudjEuUmVhY3RIABIfCgVibG9jaxg/IAEoCzIOLmNoYXQudjEuQmxvY2tIABImCgdibG9ja2VkGEAgASgLMhMuY2hhdC52MS5CbG9ja2VkR2V0SAASLAoMYmxvY2tlZF9wYWdlGEEgASgLMhQuY2hhdC52MS5CbG9ja2VkUGFnZUgAEiYKB2RldmljZXMYQiABKAsyEy5jaGF0LnYxLkRldmljZXNHZXRIABIsCgxkZXZpY2VzX3BhZ2UYQyABKAsyFC5jaGF0LnYxLkRldmljZXNQYWdlSAASLgoNZGV2aWNlX3Jldm9rZRhEIAEoCzIVLmNoYXQudjEuRGV2aWNlUmV2b2tlSAASKgoLcHJvZmlsZV9zZXQYRSABKAsyEy5jaGF0LnYxLlByb2ZpbGVTZXRIABIoCghwcm9maWxlcxhGIAEoCzIULmNoYXQudjEuUHJvZmlsZXNHZXRIABIuCg1wcm9maWxlc19wYWdlGEcgASgLMhUuY2hhdC52MS5Qcm9maWxlc1BhZ2VIABIzChBhY2NvdW50X2RhdGFfc2V0GEggASgLMhcuY2hhdC52MS5BY2NvdW50RGF0YVNldEgAEi8KDGFjY291bnRfZGF0YRhJIAEoCzIXLmNoYXQudjEuQWNjb3VudERhdGFHZXRIABI1ChFhY2NvdW50X2RhdGFfcGFnZRhKIAEoCzIYLmNoYXQudjEuQWNjb3VudERhdGFQYWdlSAASMAoOcHVzaF9zdWJzY3JpYmUYSyABKAsyFi5jaGF0LnYxLlB1c2hTdWJzY3JpYmVIABI0ChBwdXNoX3Vuc3Vic2NyaWJlGEwgASgLMhguY2hhdC52MS5QdXNoVW5zdWJzY3JpYmVIABIoCgpncm91cF9oZWFkGE0gASgLMhIuY2hhdC52MS5Hcm91cEhlYWRIAEIGCgRib2R5SgQIThBkIsoBCgVIZWxsbxITCgttaW5fdmVyc2lvbhgBIAEoDRITCgttYXhfdmVyc2lvbhgCIAEoDRINCgV0b2tlbhgDIAEoCRIOCgZkZXZpY2UYBCABKAYSFAoMY2FwYWJpbGl0aWVzGAUgAygJEh8KBnJlc3VtZRgGIAEoCzIPLmNoYXQudjEuUmVzdW1lEhoKDWV2ZW50X2NyZWRpdHMYByABKA1IAIgBARITCgtkZXZpY2VfbmFtZRgIIAEoCUIQCg5fZXZlbnRfY3JlZGl0cyJcCgZSZXN1bWUSEQoJaW5ib3hfc2VxGAEgASgEEhUKDW1hcmtzX3ZlcnNpb24YAiABKAQSEgoKZ2VuZXJhdGlvbhgDIAEoDRIUCgxyZXN1bWVfdG9rZW4YBCABKAwivQIKB1dlbGNvbWUSDwoHdmVyc2lvbhgBIAEoDRIPCgdzZXNzaW9uGAIgASgGEgwKBHVzZXIYAyABKAYSDAoEbmFtZRgEIAEoCRIWCg5zZXJ2ZXJfdGltZV9tcxgFIAEoBBIUCgxoZWFydGJlYXRfbXMYBiABKA0SHwoGbGltaXRzGAcgASgLMg8uY2hhdC52MS5MaW1pdHMSIQoHY3JlZGl0cxgIIAEoCzIQLmNoYXQudjEuQ3JlZGl0cxISCgppbmJveF9oZWFkGAkgASgEEhIKCmdlbmVyYXRpb24YCiABKA0SFAoMcmVzdW1lX3Rva2VuGAsgASgMEhQKDGNhcGFiaWxpdGllcxgMIAMoCRIVCg1tYXJrc192ZXJzaW9uGA0gASgEEhcKD3B1c2hfcHVibGljX2tleRgOIAEoDCLmAQoGTGltaXRzEhMKC2ZyYW1lX2J5dGVzGAEgASgNEhUKDWNvbnRlbnRfYnl0ZXMYAiABKA0SGAoQc2VuZHNfcGVyX3NlY29uZBgDIAEoDRITCgtzZW5kc19idXJzdBgEIAEoDRIeChZwcmVzZW5jZV9zdWJzY3JpcHRpb25zGAUgASgNEhUKDWdyb3VwX21lbWJlcnMYBiABKA0SDwoHZGV2aWNlcxgHIAEoDRIQCghtZW50aW9ucxgIIAEoDRIUCgxoaXN0b3J5X3BhZ2UYCSABKA0SEQoJaW5fZmxpZ2h0GAogASgNIicKB0NyZWRpdHMSDgoGZXZlbnRzGAEgASgNEgwKBGJ1bGsYAiABKA0iFwoHUmVzdW1lZBIMCgRmcm9tGAEgASgEIiMKA0dhcBIOCgZvbGRlc3QYASABKAQSDAoEaGVhZBgCIAEoBCIwCgZDcmVkaXQSGwoEbGFuZRgBIAEoDjINLmNoYXQudjEuTGFuZRIJCgFuGAIgASgNIgoKCFJlcGxhY2VkIgYKBFBpbmciHgoEUG9uZxIWCg5zZXJ2ZXJfdGltZV9tcxgBIAEoBCIXCgZSZWF1dGgSDQoFdG9rZW4YASABKAkiHgoNVG9rZW5FeHBpcmluZxINCgVpbl9tcxgBIAEoBCJHCgZHb2F3YXkSDgoGcmVhc29uGAEgASgJEhsKE3JlY29ubmVjdF93aXRoaW5fbXMYAiABKA0SEAoIZW5kcG9pbnQYAyABKAkiaAoFRXJyb3ISDAoEY29kZRgBIAEoDRIRCglyZXRyeWFibGUYAiABKAgSFgoOcmV0cnlfYWZ0ZXJfbXMYAyABKA0SDwoHbWVzc2FnZRgEIAEoCRIVCg1jbGllbnRfbXNnX2lkGAUgASgMIgYKBERvbmUiPwoGVGFyZ2V0Eg4KBHVzZXIYASABKAZIABIOCgRuYW1lGAIgASgJSAASDwoFZ3JvdXAYAyABKAZIAEIECgJ0byK+AQoHQ29udGVudBIOCgR0ZXh0GAEgASgJSAASKAoFbWVkaWEYAiABKAsyFy5jaGF0LnYxLk1lZGlhUmVmZXJlbmNlSAASJQoGc3lzdGVtGAMgASgLMhMuY2hhdC52MS5TeXN0ZW1UZXh0SAASIQoGY3VzdG9tGAQgASgLMg8uY2hhdC52MS5DdXN0b21IABInCgllbmNyeXB0ZWQYBSABKAsyEi5jaGF0LnYxLkVuY3J5cHRlZEgAQgYKBGtpbmQiZQoOTWVkaWFSZWZlcmVuY2USCwoDdXJsGAEgASgJEhEKCW1pbWVfdHlwZRgCIAEoCRISCgpzaXplX2J5dGVzGAMgASgEEg4KBmJsYWtlMxgEIAEoDBIPCgdjYXB0aW9uGAUgASgJIhoKClN5c3RlbVRleHQSDAoEdGV4dBgBIAEoCSIkCgZDdXN0b20SDAoEdHlwZRgBIAEoCRIMCgRkYXRhGAIgASgMIikKCUVuY3J5cHRlZBIOCgZzY2hlbWUYASABKA0SDAoEZGF0YRgCIAEoDCKyAQoEU2VuZBIVCg1jbGllbnRfbXNnX2lkGAEgASgMEhsKAnRvGAIgASgLMg8uY2hhdC52MS5UYXJnZXQSDQoFYWZ0ZXIYAyABKAMSEAoIYWJhbmRvbnMYBCABKAwSIQoHY29udGVudBgFIAEoCzIQLmNoYXQudjEuQ29udGVudBIQCghyZXBseV90bxgGIAEoAxIQCghtZW50aW9ucxgHIAMoBhIOCgZzaWxlbnQYCCABKAgicgoEU2VudBIVCg1jbGllbnRfbXNnX2lkGAEgASgMEg4KBm1zZ19pZBgCIAEoAxINCgV0c19tcxgDIAEoBBILCgNzZXEYBCABKAQSEQoJZHVwbGljYXRlGAUgASgIEhQKDGNvbnZlcnNhdGlvbhgGIAEoBiIsCgpFdmVudEJhdGNoEh4KBmV2ZW50cxgBIAMoCzIOLmNoYXQudjEuRXZlbnQi+AIKBUV2ZW50EhEKCWluYm94X3NlcRgBIAEoBBIUCgxjb252ZXJzYXRpb24YAiABKAYSDgoGbXNnX2lkGAMgASgDEg0KBXRzX21zGAQgASgEEg4KBnNlbmRlchgFIAEoBhITCgtzZW5kZXJfbmFtZRgGIAEoCRIRCglncm91cF9zZXEYByABKAQSIwoHbWVzc2FnZRgIIAEoCzIQLmNoYXQudjEuTWVzc2FnZUgAEiwKDGdyb3VwX2NoYW5nZRgJIAEoCzIULmNoYXQudjEuR3JvdXBDaGFuZ2VIABInCglvcGVyYXRpb24YCiABKAsyEi5jaGF0LnYxLk9wZXJhdGlvbkgAEhEKCWVkaXRlZF9tcxgLIAEoBBIPCgdkZWxldGVkGAwgASgIEiQKCXJlYWN0aW9ucxgNIAMoCzIRLmNoYXQudjEuUmVhY3Rpb24SEQoJYXNfb2Zfc2VxGA4gASgEEg4KBmhpZGRlbhgPIAEoCEIGCgR3aGF0IncKB01lc3NhZ2USIQoHY29udGVudBgBIAEoCzIQLmNoYXQudjEuQ29udGVudBIQCghyZXBseV90bxgCIAEoAxIQCghtZW50aW9ucxgDIAMoBhIOCgZzaWxlbnQYBCABKAgSFQoNY2xpZW50X21zZ19pZBgFIAEoDCL6AQoLR3JvdXBDaGFuZ2USJwoEa2luZBgBIAEoDjIZLmNoYXQudjEuR3JvdXBDaGFuZ2UuS2luZBIgCgdtZW1iZXJzGAIgAygLMg8uY2hhdC52MS5NZW1iZXISDAoEbmFtZRgDIAEoCRIPCgdjaGFubmVsGAQgASgIIoABCgRLaW5kEhQKEEtJTkRfVU5TUEVDSUZJRUQQABIQCgxLSU5EX0NSRUFURUQQARIOCgpLSU5EX0FEREVEEAISEAoMS0lORF9SRU1PVkVEEAMSDQoJS0lORF9MRUZUEAQSEAoMS0lORF9SRU5BTUVEEAUSDQoJS0lORF9ST0xFEAYiGAoDQWNrEhEKCWluYm94X3NlcRgBIAEoBCIwCgRNYXJrEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhISCgpzZWVuX3VwX3RvGAIgASgDIoQBCgdSZWNlaXB0EhQKDGZyb21fdmVyc2lvbhgBIAEoBBISCgp0b192ZXJzaW9uGAIgASgEEhQKDGNvbnZlcnNhdGlvbhgDIAEoBhIMCgR1c2VyGAQgASgGEhcKD2RlbGl2ZXJlZF91cF90bxgFIAEoAxISCgpzZWVuX3VwX3RvGAYgASgDIkgKCE1hcmtzR2V0Eg0KBWdyb3VwGAEgASgGEg4KBmZvbGxvdxgCIAEoCBIOCgZjdXJzb3IYAyABKAwSDQoFbGltaXQYBCABKA0iWgoJTWFya3NQYWdlEg0KBWdyb3VwGAEgASgGEiIKBW1hcmtzGAIgAygLMhMuY2hhdC52MS5NZW1iZXJNYXJrEgwKBG5leHQYAyABKAwSDAoEbW9yZRgEIAEoCCJHCgpNZW1iZXJNYXJrEgwKBHVzZXIYASABKAYSFwoPZGVsaXZlcmVkX3VwX3RvGAIgASgDEhIKCnNlZW5fdXBfdG8YAyABKAMicQoKSGlzdG9yeUdldBIUCgxjb252ZXJzYXRpb24YASABKAYSEAoGYmVmb3JlGAIgASgDSAASDwoFYWZ0ZXIYAyABKANIABITCglhZnRlcl9zZXEYBSABKARIABINCgVsaW1pdBgEIAEoDUIGCgRmcm9tIl8KC0hpc3RvcnlQYWdlEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhIeCgZldmVudHMYAiADKAsyDi5jaGF0LnYxLkV2ZW50EgwKBG1vcmUYAyABKAgSDAoEbmV4dBgEIAEoAyIxChBDb252ZXJzYXRpb25zR2V0Eg4KBmN1cnNvchgBIAEoDBINCgVsaW1pdBgCIAEoDSKIAQoRQ29udmVyc2F0aW9uc1BhZ2USLAoNY29udmVyc2F0aW9ucxgBIAMoCzIVLmNoYXQudjEuQ29udmVyc2F0aW9uEgwKBG5leHQYAiABKAwSDAoEbW9yZRgDIAEoCBISCgppbmJveF9oZWFkGAQgASgEEhUKDW1hcmtzX3ZlcnNpb24YBSABKAQi7gEKDENvbnZlcnNhdGlvbhIUCgxjb252ZXJzYXRpb24YASABKAYSDAoEbmFtZRgCIAEoCRIiCgpsYXN0X2V2ZW50GAMgASgLMg4uY2hhdC52MS5FdmVudBIOCgZ1bnJlYWQYBCABKAQSFwoPZGVsaXZlcmVkX3VwX3RvGAUgASgDEhIKCnNlZW5fdXBfdG8YBiABKAMSHAoUcGVlcl9kZWxpdmVyZWRfdXBfdG8YByABKAMSFwoPcGVlcl9zZWVuX3VwX3RvGAggASgDEg8KB2NoYW5uZWwYCSABKAgSEQoJZ3JvdXBfc2VxGAogASgEIkEKBk1lbWJlchIMCgR1c2VyGAEgASgGEgwKBG5hbWUYAiABKAkSGwoEcm9sZRgDIAEoDjINLmNoYXQudjEuUm9sZSJMCgtHcm91cENyZWF0ZRINCgVvcF9pZBgBIAEoDBIMCgRuYW1lGAIgASgJEg8KB21lbWJlcnMYAyADKAkSDwoHY2hhbm5lbBgEIAEoCCI5CgtHcm91cFVwZGF0ZRINCgVvcF9pZBgBIAEoDBINCgVncm91cBgCIAEoBhIMCgRuYW1lGAMgASgJIjkKCEdyb3VwQWRkEg0KBW9wX2lkGAEgASgMEg0KBWdyb3VwGAIgASgGEg8KB21lbWJlcnMYAyADKAkiPAoLR3JvdXBSZW1vdmUSDQoFb3BfaWQYASABKAwSDQoFZ3JvdXAYAiABKAYSDwoHbWVtYmVycxgDIAMoBiIqCgpHcm91cExlYXZlEg0KBW9wX2lkGAEgASgMEg0KBWdyb3VwGAIgASgGIlYKCUdyb3VwUm9sZRINCgVvcF9pZBgBIAEoDBINCgVncm91cBgCIAEoBhIOCgZtZW1iZXIYAyABKAYSGwoEcm9sZRgEIAEoDjINLmNoYXQudjEuUm9sZSIZCghHcm91cEdldBINCgVncm91cBgBIAEoBiKwAQoKR3JvdXBTdGF0ZRINCgVncm91cBgBIAEoBhIMCgRuYW1lGAIgASgJEg8KB21lbWJlcnMYAyABKA0SHgoHbXlfcm9sZRgEIAEoDjINLmNoYXQudjEuUm9sZRIRCglncm91cF9zZXEYBSABKAQSDgoGbXNnX2lkGAYgASgDEhEKCWR1cGxpY2F0ZRgHIAEoCBINCgVlcG9jaBgIIAEoBBIPCgdjaGFubmVsGAkgASgIIjoKCk1lbWJlcnNHZXQSDQoFZ3JvdXAYASABKAYSDgoGY3Vyc29yGAIgASgMEg0KBWxpbWl0GAMgASgNIloKC01lbWJlcnNQYWdlEg0KBWdyb3VwGAEgASgGEiAKB21lbWJlcnMYAiADKAsyDy5jaGF0LnYxLk1lbWJlchIMCgRuZXh0GAMgASgMEgwKBG1vcmUYBCABKAgiIgoRUHJlc2VuY2VTdWJzY3JpYmUSDQoFdXNlcnMYASADKAYiVQoIUHJlc2VuY2USDAoEdXNlchgBIAEoBhIlCgVzdGF0ZRgCIAEoDjIWLmNoYXQudjEuUHJlc2VuY2VTdGF0ZRIUCgxsYXN0X3NlZW5fbXMYAyABKAQiOAoGVHlwaW5nEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhIKCgJvbhgCIAEoCBIMCgR1c2VyGAMgASgGInAKBEVkaXQSDQoFb3BfaWQYASABKAwSFAoMY29udmVyc2F0aW9uGAIgASgGEg4KBm1zZ19pZBgDIAEoAxIhCgdjb250ZW50GAQgASgLMhAuY2hhdC52MS5Db250ZW50EhAKCG1lbnRpb25zGAUgAygGIlMKBkRlbGV0ZRINCgVvcF9pZBgBIAEoDBIUCgxjb252ZXJzYXRpb24YAiABKAYSDgoGbXNnX2lkGAMgASgDEhQKDGZvcl9ldmVyeW9uZRgEIAEoCCJbCgVSZWFjdBINCgVvcF9pZBgBIAEoDBIUCgxjb252ZXJzYXRpb24YAiABKAYSDgoGbXNnX2lkGAMgASgDEg0KBWVtb2ppGAQgASgJEg4KBnJlbW92ZRgFIAEoCCKfAQoJT3BlcmF0aW9uEg4KBnRhcmdldBgBIAEoAxINCgVvcF9pZBgCIAEoDBIhCgZlZGl0ZWQYAyABKAsyDy5jaGF0LnYxLkVkaXRlZEgAEiMKB2RlbGV0ZWQYBCABKAsyEC5jaGF0LnYxLkRlbGV0ZWRIABIjCgdyZWFjdGVkGAUgASgLMhAuY2hhdC52MS5SZWFjdGVkSABCBgoEa2luZCI9CgZFZGl0ZWQSIQoHY29udGVudBgBIAEoCzIQLmNoYXQudjEuQ29udGVudBIQCghtZW50aW9ucxgCIAMoBiIfCgdEZWxldGVkEhQKDGZvcl9ldmVyeW9uZRgBIAEoCCIpCgdSZWFjdGVkEg0KBWVtb2ppGAEgASgJEg8KB3JlbW92ZWQYAiABKAgiNgoIUmVhY3Rpb24SDQoFZW1vamkYASABKAkSDQoFY291bnQYAiABKA0SDAoEbWluZRgDIAEoCCI3CgVCbG9jaxIdCgR1c2VyGAEgASgLMg8uY2hhdC52MS5UYXJnZXQSDwoHYmxvY2tlZBgCIAEoCCIrCgpCbG9ja2VkR2V0Eg4KBmN1cnNvchgBIAEoDBINCgVsaW1pdBgCIAEoDSJJCgtCbG9ja2VkUGFnZRIeCgV1c2VycxgBIAMoCzIPLmNoYXQudjEuTWVtYmVyEgwKBG5leHQYAiABKAwSDAoEbW9yZRgDIAEoCCIMCgpEZXZpY2VzR2V0Ii8KC0RldmljZXNQYWdlEiAKB2RldmljZXMYASADKAsyDy5jaGF0LnYxLkRldmljZSJNCgZEZXZpY2USDgoGZGV2aWNlGAEgASgGEgwKBG5hbWUYAiABKAkSFAoMbGFzdF9zZWVuX21zGAMgASgEEg8KB2N1cnJlbnQYBCABKAgiHgoMRGV2aWNlUmV2b2tlEg4KBmRldmljZRgBIAEoBiKAAQoKUHJvZmlsZVNldBIZCgxkaXNwbGF5X25hbWUYASABKAlIAIgBARIXCgphdmF0YXJfdXJsGAIgASgJSAGIAQESEwoGY3VzdG9tGAMgASgJSAKIAQFCDwoNX2Rpc3BsYXlfbmFtZUINCgtfYXZhdGFyX3VybEIJCgdfY3VzdG9tIisKC1Byb2ZpbGVzR2V0Eg0KBXVzZXJzGAEgAygGEg0KBW5hbWVzGAIgAygJIjIKDFByb2ZpbGVzUGFnZRIiCghwcm9maWxlcxgBIAMoCzIQLmNoYXQudjEuUHJvZmlsZSJwCgdQcm9maWxlEgwKBHVzZXIYASABKAYSDAoEbmFtZRgCIAEoCRIUCgxkaXNwbGF5X25hbWUYAyABKAkSEgoKYXZhdGFyX3VybBgEIAEoCRIOCgZjdXN0b20YBSABKAkSDwoHdmVyc2lvbhgGIAEoBCJCCg5BY2NvdW50RGF0YVNldBIUCgxjb252ZXJzYXRpb24YASABKAYSCwoDa2V5GAIgASgJEg0KBXZhbHVlGAMgASgMIjYKDkFjY291bnREYXRhR2V0EhUKDXNpbmNlX3ZlcnNpb24YASABKAQSDQoFbGltaXQYAiABKA0iWAoPQWNjb3VudERhdGFQYWdlEiYKB2VudHJpZXMYASADKAsyFS5jaGF0LnYxLkFjY291bnREYXR1bRIPCgd2ZXJzaW9uGAIgASgEEgwKBG1vcmUYAyABKAgiUQoMQWNjb3VudERhdHVtEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhILCgNrZXkYAiABKAkSDQoFdmFsdWUYAyABKAwSDwoHdmVyc2lvbhgEIAEoBCJdCg1QdXNoU3Vic2NyaWJlEh8KA3dlYhgBIAEoCzIQLmNoYXQudjEuV2ViUHVzaEgAEiUKBm5hdGl2ZRgCIAEoCzITLmNoYXQudjEuTmF0aXZlUHVzaEgAQgQKAnRvIjkKB1dlYlB1c2gSEAoIZW5kcG9pbnQYASABKAkSDgoGcDI1NmRoGAIgASgMEgwKBGF1dGgYAyABKAwiLQoKTmF0aXZlUHVzaBIQCghwcm92aWRlchgBIAEoCRINCgV0b2tlbhgCIAEoCSIRCg9QdXNoVW5zdWJzY3JpYmUiXQoJR3JvdXBIZWFkEg0KBWdyb3VwGAEgASgGEhEKCWdyb3VwX3NlcRgCIAEoBBIOCgZtc2dfaWQYAyABKAMSHgoGZXZlbnRzGAQgAygLMg4uY2hhdC52MS5FdmVudComCgRMYW5lEg8KC0xBTkVfRVZFTlRTEAASDQoJTEFORV9CVUxLEAEqTQoEUm9sZRIUChBST0xFX1VOU1BFQ0lGSUVEEAASDwoLUk9MRV9NRU1CRVIQARIOCgpST0xFX0FETUlOEAISDgoKUk9MRV9PV05FUhADKkYKDVByZXNlbmNlU3RhdGUSGgoWUFJFU0VOQ0VfU1RBVEVfT0ZGTElORRAAEhkKFVBSRVNFTkNFX1NUQVRFX09OTElORRABYgZwcm90bzM");
+  fileDesc("CgpjaGF0LnByb3RvEgdjaGF0LnYxIvwWCgVGcmFtZRILCgNyZXEYASABKA0SHwoFaGVsbG8YAiABKAsyDi5jaGF0LnYxLkhlbGxvSAASIQoGY3JlZGl0GAMgASgLMg8uY2hhdC52MS5DcmVkaXRIABIdCgRwaW5nGAQgASgLMg0uY2hhdC52MS5QaW5nSAASIQoGcmVhdXRoGAUgASgLMg8uY2hhdC52MS5SZWF1dGhIABIjCgd3ZWxjb21lGAYgASgLMhAuY2hhdC52MS5XZWxjb21lSAASIwoHcmVzdW1lZBgHIAEoCzIQLmNoYXQudjEuUmVzdW1lZEgAEhsKA2dhcBgIIAEoCzIMLmNoYXQudjEuR2FwSAASJQoIcmVwbGFjZWQYCSABKAsyES5jaGF0LnYxLlJlcGxhY2VkSAASHQoEcG9uZxgKIAEoCzINLmNoYXQudjEuUG9uZ0gAEjAKDnRva2VuX2V4cGlyaW5nGAsgASgLMhYuY2hhdC52MS5Ub2tlbkV4cGlyaW5nSAASIQoGZ29hd2F5GAwgASgLMg8uY2hhdC52MS5Hb2F3YXlIABIfCgVlcnJvchgNIAEoCzIOLmNoYXQudjEuRXJyb3JIABIdCgRzZW5kGBAgASgLMg0uY2hhdC52MS5TZW5kSAASGwoDYWNrGBEgASgLMgwuY2hhdC52MS5BY2tIABIdCgRtYXJrGBIgASgLMg0uY2hhdC52MS5NYXJrSAASIgoFbWFya3MYEyABKAsyES5jaGF0LnYxLk1hcmtzR2V0SAASJgoHaGlzdG9yeRgUIAEoCzITLmNoYXQudjEuSGlzdG9yeUdldEgAEjIKDWNvbnZlcnNhdGlvbnMYFSABKAsyGS5jaGF0LnYxLkNvbnZlcnNhdGlvbnNHZXRIABIdCgRzZW50GBggASgLMg0uY2hhdC52MS5TZW50SAASJAoFZXZlbnQYGSABKAsyEy5jaGF0LnYxLkV2ZW50QmF0Y2hIABIjCgdyZWNlaXB0GBogASgLMhAuY2hhdC52MS5SZWNlaXB0SAASKAoKbWFya3NfcGFnZRgbIAEoCzISLmNoYXQudjEuTWFya3NQYWdlSAASLAoMaGlzdG9yeV9wYWdlGBwgASgLMhQuY2hhdC52MS5IaXN0b3J5UGFnZUgAEjgKEmNvbnZlcnNhdGlvbnNfcGFnZRgdIAEoCzIaLmNoYXQudjEuQ29udmVyc2F0aW9uc1BhZ2VIABIsCgxncm91cF9jcmVhdGUYICABKAsyFC5jaGF0LnYxLkdyb3VwQ3JlYXRlSAASLAoMZ3JvdXBfdXBkYXRlGCEgASgLMhQuY2hhdC52MS5Hcm91cFVwZGF0ZUgAEiYKCWdyb3VwX2FkZBgiIAEoCzIRLmNoYXQudjEuR3JvdXBBZGRIABIsCgxncm91cF9yZW1vdmUYIyABKAsyFC5jaGF0LnYxLkdyb3VwUmVtb3ZlSAASKgoLZ3JvdXBfbGVhdmUYJCABKAsyEy5jaGF0LnYxLkdyb3VwTGVhdmVIABIoCgpncm91cF9yb2xlGCUgASgLMhIuY2hhdC52MS5Hcm91cFJvbGVIABImCglncm91cF9nZXQYJiABKAsyES5jaGF0LnYxLkdyb3VwR2V0SAASJgoHbWVtYmVycxgnIAEoCzITLmNoYXQudjEuTWVtYmVyc0dldEgAEioKC2dyb3VwX3N0YXRlGCwgASgLMhMuY2hhdC52MS5Hcm91cFN0YXRlSAASLAoMbWVtYmVyc19wYWdlGC0gASgLMhQuY2hhdC52MS5NZW1iZXJzUGFnZUgAEjgKEnByZXNlbmNlX3N1YnNjcmliZRgwIAEoCzIaLmNoYXQudjEuUHJlc2VuY2VTdWJzY3JpYmVIABIlCghwcmVzZW5jZRgxIAEoCzIRLmNoYXQudjEuUHJlc2VuY2VIABIhCgZ0eXBpbmcYMiABKAsyDy5jaGF0LnYxLlR5cGluZ0gAEh0KBGRvbmUYMyABKAsyDS5jaGF0LnYxLkRvbmVIABIdCgRlZGl0GDwgASgLMg0uY2hhdC52MS5FZGl0SAASIQoGZGVsZXRlGD0gASgLMg8uY2hhdC52MS5EZWxldGVIABIfCgVyZWFjdBg+IAEoCzIOLmNoYXQudjEuUmVhY3RIABIfCgVibG9jaxg/IAEoCzIOLmNoYXQudjEuQmxvY2tIABImCgdibG9ja2VkGEAgASgLMhMuY2hhdC52MS5CbG9ja2VkR2V0SAASLAoMYmxvY2tlZF9wYWdlGEEgASgLMhQuY2hhdC52MS5CbG9ja2VkUGFnZUgAEiYKB2RldmljZXMYQiABKAsyEy5jaGF0LnYxLkRldmljZXNHZXRIABIsCgxkZXZpY2VzX3BhZ2UYQyABKAsyFC5jaGF0LnYxLkRldmljZXNQYWdlSAASLgoNZGV2aWNlX3Jldm9rZRhEIAEoCzIVLmNoYXQudjEuRGV2aWNlUmV2b2tlSAASKgoLcHJvZmlsZV9zZXQYRSABKAsyEy5jaGF0LnYxLlByb2ZpbGVTZXRIABIoCghwcm9maWxlcxhGIAEoCzIULmNoYXQudjEuUHJvZmlsZXNHZXRIABIuCg1wcm9maWxlc19wYWdlGEcgASgLMhUuY2hhdC52MS5Qcm9maWxlc1BhZ2VIABIzChBhY2NvdW50X2RhdGFfc2V0GEggASgLMhcuY2hhdC52MS5BY2NvdW50RGF0YVNldEgAEi8KDGFjY291bnRfZGF0YRhJIAEoCzIXLmNoYXQudjEuQWNjb3VudERhdGFHZXRIABI1ChFhY2NvdW50X2RhdGFfcGFnZRhKIAEoCzIYLmNoYXQudjEuQWNjb3VudERhdGFQYWdlSAASMAoOcHVzaF9zdWJzY3JpYmUYSyABKAsyFi5jaGF0LnYxLlB1c2hTdWJzY3JpYmVIABI0ChBwdXNoX3Vuc3Vic2NyaWJlGEwgASgLMhguY2hhdC52MS5QdXNoVW5zdWJzY3JpYmVIABIoCgpncm91cF9oZWFkGE0gASgLMhIuY2hhdC52MS5Hcm91cEhlYWRIABIzChBrZXlfcGFja2FnZXNfcHV0GFQgASgLMhcuY2hhdC52MS5LZXlQYWNrYWdlc1B1dEgAEjkKE2tleV9wYWNrYWdlc19zdG9yZWQYVSABKAsyGi5jaGF0LnYxLktleVBhY2thZ2VzU3RvcmVkSAASNwoSa2V5X3BhY2thZ2VzX2NsYWltGFYgASgLMhkuY2hhdC52MS5LZXlQYWNrYWdlc0NsYWltSAASOwoUa2V5X3BhY2thZ2VzX2NsYWltZWQYVyABKAsyGy5jaGF0LnYxLktleVBhY2thZ2VzQ2xhaW1lZEgAEigKCm1sc19jb21taXQYWCABKAsyEi5jaGF0LnYxLk1sc0NvbW1pdEgAEiQKCG1sc19qb2luGFkgASgLMhAuY2hhdC52MS5NbHNKb2luSAASLQoLbWxzX2RldmljZXMYWiABKAsyFi5jaGF0LnYxLk1sc0RldmljZXNHZXRIABIzChBtbHNfZGV2aWNlc19wYWdlGFsgASgLMhcuY2hhdC52MS5NbHNEZXZpY2VzUGFnZUgAEiwKDHZvaWNlX2xpc3RlbhhcIAEoCzIULmNoYXQudjEuVm9pY2VMaXN0ZW5IABIuCg1mbG9vcl9yZXF1ZXN0GF0gASgLMhUuY2hhdC52MS5GbG9vclJlcXVlc3RIABIuCg1mbG9vcl9yZWxlYXNlGF4gASgLMhUuY2hhdC52MS5GbG9vclJlbGVhc2VIABIfCgVmbG9vchhfIAEoCzIOLmNoYXQudjEuRmxvb3JIABIfCgV2b2ljZRhgIAEoCzIOLmNoYXQudjEuVm9pY2VIAEIGCgRib2R5SgQIThBUSgQIYRBkIsoBCgVIZWxsbxITCgttaW5fdmVyc2lvbhgBIAEoDRITCgttYXhfdmVyc2lvbhgCIAEoDRINCgV0b2tlbhgDIAEoCRIOCgZkZXZpY2UYBCABKAYSFAoMY2FwYWJpbGl0aWVzGAUgAygJEh8KBnJlc3VtZRgGIAEoCzIPLmNoYXQudjEuUmVzdW1lEhoKDWV2ZW50X2NyZWRpdHMYByABKA1IAIgBARITCgtkZXZpY2VfbmFtZRgIIAEoCUIQCg5fZXZlbnRfY3JlZGl0cyJcCgZSZXN1bWUSEQoJaW5ib3hfc2VxGAEgASgEEhUKDW1hcmtzX3ZlcnNpb24YAiABKAQSEgoKZ2VuZXJhdGlvbhgDIAEoDRIUCgxyZXN1bWVfdG9rZW4YBCABKAwivQIKB1dlbGNvbWUSDwoHdmVyc2lvbhgBIAEoDRIPCgdzZXNzaW9uGAIgASgGEgwKBHVzZXIYAyABKAYSDAoEbmFtZRgEIAEoCRIWCg5zZXJ2ZXJfdGltZV9tcxgFIAEoBBIUCgxoZWFydGJlYXRfbXMYBiABKA0SHwoGbGltaXRzGAcgASgLMg8uY2hhdC52MS5MaW1pdHMSIQoHY3JlZGl0cxgIIAEoCzIQLmNoYXQudjEuQ3JlZGl0cxISCgppbmJveF9oZWFkGAkgASgEEhIKCmdlbmVyYXRpb24YCiABKA0SFAoMcmVzdW1lX3Rva2VuGAsgASgMEhQKDGNhcGFiaWxpdGllcxgMIAMoCRIVCg1tYXJrc192ZXJzaW9uGA0gASgEEhcKD3B1c2hfcHVibGljX2tleRgOIAEoDCLmAQoGTGltaXRzEhMKC2ZyYW1lX2J5dGVzGAEgASgNEhUKDWNvbnRlbnRfYnl0ZXMYAiABKA0SGAoQc2VuZHNfcGVyX3NlY29uZBgDIAEoDRITCgtzZW5kc19idXJzdBgEIAEoDRIeChZwcmVzZW5jZV9zdWJzY3JpcHRpb25zGAUgASgNEhUKDWdyb3VwX21lbWJlcnMYBiABKA0SDwoHZGV2aWNlcxgHIAEoDRIQCghtZW50aW9ucxgIIAEoDRIUCgxoaXN0b3J5X3BhZ2UYCSABKA0SEQoJaW5fZmxpZ2h0GAogASgNIicKB0NyZWRpdHMSDgoGZXZlbnRzGAEgASgNEgwKBGJ1bGsYAiABKA0iFwoHUmVzdW1lZBIMCgRmcm9tGAEgASgEIiMKA0dhcBIOCgZvbGRlc3QYASABKAQSDAoEaGVhZBgCIAEoBCIwCgZDcmVkaXQSGwoEbGFuZRgBIAEoDjINLmNoYXQudjEuTGFuZRIJCgFuGAIgASgNIgoKCFJlcGxhY2VkIgYKBFBpbmciHgoEUG9uZxIWCg5zZXJ2ZXJfdGltZV9tcxgBIAEoBCIXCgZSZWF1dGgSDQoFdG9rZW4YASABKAkiHgoNVG9rZW5FeHBpcmluZxINCgVpbl9tcxgBIAEoBCJHCgZHb2F3YXkSDgoGcmVhc29uGAEgASgJEhsKE3JlY29ubmVjdF93aXRoaW5fbXMYAiABKA0SEAoIZW5kcG9pbnQYAyABKAkiaAoFRXJyb3ISDAoEY29kZRgBIAEoDRIRCglyZXRyeWFibGUYAiABKAgSFgoOcmV0cnlfYWZ0ZXJfbXMYAyABKA0SDwoHbWVzc2FnZRgEIAEoCRIVCg1jbGllbnRfbXNnX2lkGAUgASgMIgYKBERvbmUiPwoGVGFyZ2V0Eg4KBHVzZXIYASABKAZIABIOCgRuYW1lGAIgASgJSAASDwoFZ3JvdXAYAyABKAZIAEIECgJ0byK+AQoHQ29udGVudBIOCgR0ZXh0GAEgASgJSAASKAoFbWVkaWEYAiABKAsyFy5jaGF0LnYxLk1lZGlhUmVmZXJlbmNlSAASJQoGc3lzdGVtGAMgASgLMhMuY2hhdC52MS5TeXN0ZW1UZXh0SAASIQoGY3VzdG9tGAQgASgLMg8uY2hhdC52MS5DdXN0b21IABInCgllbmNyeXB0ZWQYBSABKAsyEi5jaGF0LnYxLkVuY3J5cHRlZEgAQgYKBGtpbmQiZQoOTWVkaWFSZWZlcmVuY2USCwoDdXJsGAEgASgJEhEKCW1pbWVfdHlwZRgCIAEoCRISCgpzaXplX2J5dGVzGAMgASgEEg4KBmJsYWtlMxgEIAEoDBIPCgdjYXB0aW9uGAUgASgJIhoKClN5c3RlbVRleHQSDAoEdGV4dBgBIAEoCSIkCgZDdXN0b20SDAoEdHlwZRgBIAEoCRIMCgRkYXRhGAIgASgMIjgKCUVuY3J5cHRlZBIOCgZzY2hlbWUYASABKA0SDAoEZGF0YRgCIAEoDBINCgVlcG9jaBgsIAEoBCKyAQoEU2VuZBIVCg1jbGllbnRfbXNnX2lkGAEgASgMEhsKAnRvGAIgASgLMg8uY2hhdC52MS5UYXJnZXQSDQoFYWZ0ZXIYAyABKAMSEAoIYWJhbmRvbnMYBCABKAwSIQoHY29udGVudBgFIAEoCzIQLmNoYXQudjEuQ29udGVudBIQCghyZXBseV90bxgGIAEoAxIQCghtZW50aW9ucxgHIAMoBhIOCgZzaWxlbnQYCCABKAgicgoEU2VudBIVCg1jbGllbnRfbXNnX2lkGAEgASgMEg4KBm1zZ19pZBgCIAEoAxINCgV0c19tcxgDIAEoBBILCgNzZXEYBCABKAQSEQoJZHVwbGljYXRlGAUgASgIEhQKDGNvbnZlcnNhdGlvbhgGIAEoBiIsCgpFdmVudEJhdGNoEh4KBmV2ZW50cxgBIAMoCzIOLmNoYXQudjEuRXZlbnQi+AIKBUV2ZW50EhEKCWluYm94X3NlcRgBIAEoBBIUCgxjb252ZXJzYXRpb24YAiABKAYSDgoGbXNnX2lkGAMgASgDEg0KBXRzX21zGAQgASgEEg4KBnNlbmRlchgFIAEoBhITCgtzZW5kZXJfbmFtZRgGIAEoCRIRCglncm91cF9zZXEYByABKAQSIwoHbWVzc2FnZRgIIAEoCzIQLmNoYXQudjEuTWVzc2FnZUgAEiwKDGdyb3VwX2NoYW5nZRgJIAEoCzIULmNoYXQudjEuR3JvdXBDaGFuZ2VIABInCglvcGVyYXRpb24YCiABKAsyEi5jaGF0LnYxLk9wZXJhdGlvbkgAEhEKCWVkaXRlZF9tcxgLIAEoBBIPCgdkZWxldGVkGAwgASgIEiQKCXJlYWN0aW9ucxgNIAMoCzIRLmNoYXQudjEuUmVhY3Rpb24SEQoJYXNfb2Zfc2VxGA4gASgEEg4KBmhpZGRlbhgPIAEoCEIGCgR3aGF0IncKB01lc3NhZ2USIQoHY29udGVudBgBIAEoCzIQLmNoYXQudjEuQ29udGVudBIQCghyZXBseV90bxgCIAEoAxIQCghtZW50aW9ucxgDIAMoBhIOCgZzaWxlbnQYBCABKAgSFQoNY2xpZW50X21zZ19pZBgFIAEoDCKbAgoLR3JvdXBDaGFuZ2USJwoEa2luZBgBIAEoDjIZLmNoYXQudjEuR3JvdXBDaGFuZ2UuS2luZBIgCgdtZW1iZXJzGAIgAygLMg8uY2hhdC52MS5NZW1iZXISDAoEbmFtZRgDIAEoCRIPCgdjaGFubmVsGAQgASgIEh8KA21scxgsIAEoCzISLmNoYXQudjEuTWxzQ2hhbmdlIoABCgRLaW5kEhQKEEtJTkRfVU5TUEVDSUZJRUQQABIQCgxLSU5EX0NSRUFURUQQARIOCgpLSU5EX0FEREVEEAISEAoMS0lORF9SRU1PVkVEEAMSDQoJS0lORF9MRUZUEAQSEAoMS0lORF9SRU5BTUVEEAUSDQoJS0lORF9ST0xFEAYiGAoDQWNrEhEKCWluYm94X3NlcRgBIAEoBCIwCgRNYXJrEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhISCgpzZWVuX3VwX3RvGAIgASgDIoQBCgdSZWNlaXB0EhQKDGZyb21fdmVyc2lvbhgBIAEoBBISCgp0b192ZXJzaW9uGAIgASgEEhQKDGNvbnZlcnNhdGlvbhgDIAEoBhIMCgR1c2VyGAQgASgGEhcKD2RlbGl2ZXJlZF91cF90bxgFIAEoAxISCgpzZWVuX3VwX3RvGAYgASgDIkgKCE1hcmtzR2V0Eg0KBWdyb3VwGAEgASgGEg4KBmZvbGxvdxgCIAEoCBIOCgZjdXJzb3IYAyABKAwSDQoFbGltaXQYBCABKA0iWgoJTWFya3NQYWdlEg0KBWdyb3VwGAEgASgGEiIKBW1hcmtzGAIgAygLMhMuY2hhdC52MS5NZW1iZXJNYXJrEgwKBG5leHQYAyABKAwSDAoEbW9yZRgEIAEoCCJHCgpNZW1iZXJNYXJrEgwKBHVzZXIYASABKAYSFwoPZGVsaXZlcmVkX3VwX3RvGAIgASgDEhIKCnNlZW5fdXBfdG8YAyABKAMicQoKSGlzdG9yeUdldBIUCgxjb252ZXJzYXRpb24YASABKAYSEAoGYmVmb3JlGAIgASgDSAASDwoFYWZ0ZXIYAyABKANIABITCglhZnRlcl9zZXEYBSABKARIABINCgVsaW1pdBgEIAEoDUIGCgRmcm9tIl8KC0hpc3RvcnlQYWdlEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhIeCgZldmVudHMYAiADKAsyDi5jaGF0LnYxLkV2ZW50EgwKBG1vcmUYAyABKAgSDAoEbmV4dBgEIAEoAyIxChBDb252ZXJzYXRpb25zR2V0Eg4KBmN1cnNvchgBIAEoDBINCgVsaW1pdBgCIAEoDSKIAQoRQ29udmVyc2F0aW9uc1BhZ2USLAoNY29udmVyc2F0aW9ucxgBIAMoCzIVLmNoYXQudjEuQ29udmVyc2F0aW9uEgwKBG5leHQYAiABKAwSDAoEbW9yZRgDIAEoCBISCgppbmJveF9oZWFkGAQgASgEEhUKDW1hcmtzX3ZlcnNpb24YBSABKAQigQIKDENvbnZlcnNhdGlvbhIUCgxjb252ZXJzYXRpb24YASABKAYSDAoEbmFtZRgCIAEoCRIiCgpsYXN0X2V2ZW50GAMgASgLMg4uY2hhdC52MS5FdmVudBIOCgZ1bnJlYWQYBCABKAQSFwoPZGVsaXZlcmVkX3VwX3RvGAUgASgDEhIKCnNlZW5fdXBfdG8YBiABKAMSHAoUcGVlcl9kZWxpdmVyZWRfdXBfdG8YByABKAMSFwoPcGVlcl9zZWVuX3VwX3RvGAggASgDEg8KB2NoYW5uZWwYCSABKAgSEQoJZ3JvdXBfc2VxGAogASgEEhEKCWVuY3J5cHRlZBgsIAEoCCJBCgZNZW1iZXISDAoEdXNlchgBIAEoBhIMCgRuYW1lGAIgASgJEhsKBHJvbGUYAyABKA4yDS5jaGF0LnYxLlJvbGUiTAoLR3JvdXBDcmVhdGUSDQoFb3BfaWQYASABKAwSDAoEbmFtZRgCIAEoCRIPCgdtZW1iZXJzGAMgAygJEg8KB2NoYW5uZWwYBCABKAgiOQoLR3JvdXBVcGRhdGUSDQoFb3BfaWQYASABKAwSDQoFZ3JvdXAYAiABKAYSDAoEbmFtZRgDIAEoCSI5CghHcm91cEFkZBINCgVvcF9pZBgBIAEoDBINCgVncm91cBgCIAEoBhIPCgdtZW1iZXJzGAMgAygJIjwKC0dyb3VwUmVtb3ZlEg0KBW9wX2lkGAEgASgMEg0KBWdyb3VwGAIgASgGEg8KB21lbWJlcnMYAyADKAYiKgoKR3JvdXBMZWF2ZRINCgVvcF9pZBgBIAEoDBINCgVncm91cBgCIAEoBiJWCglHcm91cFJvbGUSDQoFb3BfaWQYASABKAwSDQoFZ3JvdXAYAiABKAYSDgoGbWVtYmVyGAMgASgGEhsKBHJvbGUYBCABKA4yDS5jaGF0LnYxLlJvbGUiGQoIR3JvdXBHZXQSDQoFZ3JvdXAYASABKAYisAEKCkdyb3VwU3RhdGUSDQoFZ3JvdXAYASABKAYSDAoEbmFtZRgCIAEoCRIPCgdtZW1iZXJzGAMgASgNEh4KB215X3JvbGUYBCABKA4yDS5jaGF0LnYxLlJvbGUSEQoJZ3JvdXBfc2VxGAUgASgEEg4KBm1zZ19pZBgGIAEoAxIRCglkdXBsaWNhdGUYByABKAgSDQoFZXBvY2gYCCABKAQSDwoHY2hhbm5lbBgJIAEoCCI6CgpNZW1iZXJzR2V0Eg0KBWdyb3VwGAEgASgGEg4KBmN1cnNvchgCIAEoDBINCgVsaW1pdBgDIAEoDSJaCgtNZW1iZXJzUGFnZRINCgVncm91cBgBIAEoBhIgCgdtZW1iZXJzGAIgAygLMg8uY2hhdC52MS5NZW1iZXISDAoEbmV4dBgDIAEoDBIMCgRtb3JlGAQgASgIIiIKEVByZXNlbmNlU3Vic2NyaWJlEg0KBXVzZXJzGAEgAygGIlUKCFByZXNlbmNlEgwKBHVzZXIYASABKAYSJQoFc3RhdGUYAiABKA4yFi5jaGF0LnYxLlByZXNlbmNlU3RhdGUSFAoMbGFzdF9zZWVuX21zGAMgASgEIjgKBlR5cGluZxIUCgxjb252ZXJzYXRpb24YASABKAYSCgoCb24YAiABKAgSDAoEdXNlchgDIAEoBiJwCgRFZGl0Eg0KBW9wX2lkGAEgASgMEhQKDGNvbnZlcnNhdGlvbhgCIAEoBhIOCgZtc2dfaWQYAyABKAMSIQoHY29udGVudBgEIAEoCzIQLmNoYXQudjEuQ29udGVudBIQCghtZW50aW9ucxgFIAMoBiJTCgZEZWxldGUSDQoFb3BfaWQYASABKAwSFAoMY29udmVyc2F0aW9uGAIgASgGEg4KBm1zZ19pZBgDIAEoAxIUCgxmb3JfZXZlcnlvbmUYBCABKAgiWwoFUmVhY3QSDQoFb3BfaWQYASABKAwSFAoMY29udmVyc2F0aW9uGAIgASgGEg4KBm1zZ19pZBgDIAEoAxINCgVlbW9qaRgEIAEoCRIOCgZyZW1vdmUYBSABKAginwEKCU9wZXJhdGlvbhIOCgZ0YXJnZXQYASABKAMSDQoFb3BfaWQYAiABKAwSIQoGZWRpdGVkGAMgASgLMg8uY2hhdC52MS5FZGl0ZWRIABIjCgdkZWxldGVkGAQgASgLMhAuY2hhdC52MS5EZWxldGVkSAASIwoHcmVhY3RlZBgFIAEoCzIQLmNoYXQudjEuUmVhY3RlZEgAQgYKBGtpbmQiPQoGRWRpdGVkEiEKB2NvbnRlbnQYASABKAsyEC5jaGF0LnYxLkNvbnRlbnQSEAoIbWVudGlvbnMYAiADKAYiHwoHRGVsZXRlZBIUCgxmb3JfZXZlcnlvbmUYASABKAgiKQoHUmVhY3RlZBINCgVlbW9qaRgBIAEoCRIPCgdyZW1vdmVkGAIgASgIIjYKCFJlYWN0aW9uEg0KBWVtb2ppGAEgASgJEg0KBWNvdW50GAIgASgNEgwKBG1pbmUYAyABKAgiNwoFQmxvY2sSHQoEdXNlchgBIAEoCzIPLmNoYXQudjEuVGFyZ2V0Eg8KB2Jsb2NrZWQYAiABKAgiKwoKQmxvY2tlZEdldBIOCgZjdXJzb3IYASABKAwSDQoFbGltaXQYAiABKA0iSQoLQmxvY2tlZFBhZ2USHgoFdXNlcnMYASADKAsyDy5jaGF0LnYxLk1lbWJlchIMCgRuZXh0GAIgASgMEgwKBG1vcmUYAyABKAgiDAoKRGV2aWNlc0dldCIvCgtEZXZpY2VzUGFnZRIgCgdkZXZpY2VzGAEgAygLMg8uY2hhdC52MS5EZXZpY2UiTQoGRGV2aWNlEg4KBmRldmljZRgBIAEoBhIMCgRuYW1lGAIgASgJEhQKDGxhc3Rfc2Vlbl9tcxgDIAEoBBIPCgdjdXJyZW50GAQgASgIIh4KDERldmljZVJldm9rZRIOCgZkZXZpY2UYASABKAYigAEKClByb2ZpbGVTZXQSGQoMZGlzcGxheV9uYW1lGAEgASgJSACIAQESFwoKYXZhdGFyX3VybBgCIAEoCUgBiAEBEhMKBmN1c3RvbRgDIAEoCUgCiAEBQg8KDV9kaXNwbGF5X25hbWVCDQoLX2F2YXRhcl91cmxCCQoHX2N1c3RvbSIrCgtQcm9maWxlc0dldBINCgV1c2VycxgBIAMoBhINCgVuYW1lcxgCIAMoCSIyCgxQcm9maWxlc1BhZ2USIgoIcHJvZmlsZXMYASADKAsyEC5jaGF0LnYxLlByb2ZpbGUicAoHUHJvZmlsZRIMCgR1c2VyGAEgASgGEgwKBG5hbWUYAiABKAkSFAoMZGlzcGxheV9uYW1lGAMgASgJEhIKCmF2YXRhcl91cmwYBCABKAkSDgoGY3VzdG9tGAUgASgJEg8KB3ZlcnNpb24YBiABKAQiQgoOQWNjb3VudERhdGFTZXQSFAoMY29udmVyc2F0aW9uGAEgASgGEgsKA2tleRgCIAEoCRINCgV2YWx1ZRgDIAEoDCI2Cg5BY2NvdW50RGF0YUdldBIVCg1zaW5jZV92ZXJzaW9uGAEgASgEEg0KBWxpbWl0GAIgASgNIlgKD0FjY291bnREYXRhUGFnZRImCgdlbnRyaWVzGAEgAygLMhUuY2hhdC52MS5BY2NvdW50RGF0dW0SDwoHdmVyc2lvbhgCIAEoBBIMCgRtb3JlGAMgASgIIlEKDEFjY291bnREYXR1bRIUCgxjb252ZXJzYXRpb24YASABKAYSCwoDa2V5GAIgASgJEg0KBXZhbHVlGAMgASgMEg8KB3ZlcnNpb24YBCABKAQiXQoNUHVzaFN1YnNjcmliZRIfCgN3ZWIYASABKAsyEC5jaGF0LnYxLldlYlB1c2hIABIlCgZuYXRpdmUYAiABKAsyEy5jaGF0LnYxLk5hdGl2ZVB1c2hIAEIECgJ0byI5CgdXZWJQdXNoEhAKCGVuZHBvaW50GAEgASgJEg4KBnAyNTZkaBgCIAEoDBIMCgRhdXRoGAMgASgMIi0KCk5hdGl2ZVB1c2gSEAoIcHJvdmlkZXIYASABKAkSDQoFdG9rZW4YAiABKAkiEQoPUHVzaFVuc3Vic2NyaWJlIl8KDktleVBhY2thZ2VzUHV0EhUKDXNpZ25hdHVyZV9rZXkYASABKAwSEAoIcGFja2FnZXMYAiADKAwSEwoLbGFzdF9yZXNvcnQYAyABKAwSDwoHcmVwbGFjZRgEIAEoCCI/ChFLZXlQYWNrYWdlc1N0b3JlZBIRCglhdmFpbGFibGUYASABKA0SFwoPaGFzX2xhc3RfcmVzb3J0GAIgASgIIlEKEEtleVBhY2thZ2VzQ2xhaW0SDQoFb3BfaWQYASABKAwSHQoEdXNlchgCIAEoCzIPLmNoYXQudjEuVGFyZ2V0Eg8KB2RldmljZXMYAyADKAYiSQoSS2V5UGFja2FnZXNDbGFpbWVkEgwKBHVzZXIYASABKAYSJQoIcGFja2FnZXMYAiADKAsyEy5jaGF0LnYxLktleVBhY2thZ2UiPwoKS2V5UGFja2FnZRIOCgZkZXZpY2UYASABKAYSDAoEZGF0YRgCIAEoDBITCgtsYXN0X3Jlc29ydBgDIAEoCCIpCglNbHNEZXZpY2USDAoEdXNlchgBIAEoBhIOCgZkZXZpY2UYAiABKAYikAIKCU1sc0NvbW1pdBINCgVvcF9pZBgBIAEoDBINCgVncm91cBgCIAEoBhINCgVlcG9jaBgDIAEoBBIOCgZjb21taXQYBCABKAwSDwoHd2VsY29tZRgFIAEoDBIhCgVhZGRlZBgGIAMoCzISLmNoYXQudjEuTWxzRGV2aWNlEiMKB3JlbW92ZWQYByADKAsyEi5jaGF0LnYxLk1sc0RldmljZRIjCgdza2lwcGVkGAggAygLMhIuY2hhdC52MS5NbHNEZXZpY2USDAoEbmFtZRgJIAEoCRITCgthZGRfbWVtYmVycxgKIAMoCRIWCg5yZW1vdmVfbWVtYmVycxgLIAMoBhINCgVyZXNldBgMIAEoCCI2CgdNbHNKb2luEg0KBW9wX2lkGAEgASgMEg0KBWdyb3VwGAIgASgGEg0KBWVwb2NoGAMgASgEIqIBCglNbHNDaGFuZ2USDgoGZGV2aWNlGAEgASgGEg0KBWVwb2NoGAIgASgEEg4KBmNvbW1pdBgDIAEoDBIPCgd3ZWxjb21lGAQgASgMEiEKBWFkZGVkGAUgAygLMhIuY2hhdC52MS5NbHNEZXZpY2USIwoHcmVtb3ZlZBgGIAMoCzISLmNoYXQudjEuTWxzRGV2aWNlEg0KBXJlc2V0GAcgASgIIh4KDU1sc0RldmljZXNHZXQSDQoFZ3JvdXAYASABKAYitQEKDk1sc0RldmljZXNQYWdlEg0KBWdyb3VwGAEgASgGEg0KBWVwb2NoGAIgASgEEiMKB2RldmljZXMYAyADKAsyEi5jaGF0LnYxLk1sc0RldmljZRIlCgl0b19yZW1vdmUYBCADKAsyEi5jaGF0LnYxLk1sc0RldmljZRIiCgZ0b19hZGQYBSADKAsyEi5jaGF0LnYxLk1sc0RldmljZRIVCg1jb21taXRfbmVlZGVkGAYgASgIIpABCgxNbHNQbGFpbnRleHQSIwoHbWVzc2FnZRgBIAEoCzIQLmNoYXQudjEuTWVzc2FnZUgAEicKCW9wZXJhdGlvbhgCIAEoCzISLmNoYXQudjEuT3BlcmF0aW9uSAASKgoKYXR0YWNobWVudBgDIAEoCzIWLmNoYXQudjEuQXR0YWNobWVudEtleUIGCgR3aGF0IjsKDUF0dGFjaG1lbnRLZXkSCwoDa2V5GAEgASgMEg0KBW5vbmNlGAIgASgMEg4KBnNoYTI1NhgDIAEoDCIxCgtWb2ljZUxpc3RlbhIUCgxjb252ZXJzYXRpb24YASABKAYSDAoEc3RvcBgCIAEoCCJBCgxGbG9vclJlcXVlc3QSFAoMY29udmVyc2F0aW9uGAEgASgGEg0KBWVwb2NoGAIgASgEEgwKBHNhbHQYAyABKAwiQQoMRmxvb3JSZWxlYXNlEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhIMCgR0ZXJtGAIgASgEEg0KBWdyYW50GAMgASgEItACCgVGbG9vchIUCgxjb252ZXJzYXRpb24YASABKAYSDAoEdGVybRgCIAEoBBINCgVncmFudBgDIAEoBBIPCgdzcGVha2VyGAQgASgGEhQKDHNwZWFrZXJfbmFtZRgFIAEoCRIMCgRtaW5lGAYgASgIEh8KA2VuZBgHIAEoDjISLmNoYXQudjEuRmxvb3IuRW5kEhQKDHJlbWFpbmluZ19tcxgIIAEoDRIPCgdwYWNrZXRzGAkgASgNEg0KBWVwb2NoGAogASgEEgwKBHNhbHQYCyABKAwSDwoHcmVtb3ZlZBgMIAEoCCJpCgNFbmQSDAoIRU5EX05PTkUQABIQCgxFTkRfUkVMRUFTRUQQARIOCgpFTkRfU0lMRU5UEAISEgoORU5EX1RJTUVfTElNSVQQAxIMCghFTkRfTE9TVBAEEhAKDEVORF9OT1RfSEVMRBAFIlUKBVZvaWNlEhQKDGNvbnZlcnNhdGlvbhgBIAEoBhIMCgR0ZXJtGAIgASgEEg0KBWdyYW50GAMgASgEEgsKA3NlcRgEIAEoDRIMCgRkYXRhGAUgASgMIl0KCUdyb3VwSGVhZBINCgVncm91cBgBIAEoBhIRCglncm91cF9zZXEYAiABKAQSDgoGbXNnX2lkGAMgASgDEh4KBmV2ZW50cxgEIAMoCzIOLmNoYXQudjEuRXZlbnQqJgoETGFuZRIPCgtMQU5FX0VWRU5UUxAAEg0KCUxBTkVfQlVMSxABKk0KBFJvbGUSFAoQUk9MRV9VTlNQRUNJRklFRBAAEg8KC1JPTEVfTUVNQkVSEAESDgoKUk9MRV9BRE1JThACEg4KClJPTEVfT1dORVIQAypGCg1QcmVzZW5jZVN0YXRlEhoKFlBSRVNFTkNFX1NUQVRFX09GRkxJTkUQABIZChVQUkVTRU5DRV9TVEFURV9PTkxJTkUQAWIGcHJvdG8z");
 
 /**
  * @generated from message chat.v1.Frame
@@ -394,6 +394,88 @@ export type Frame = Message$1<"chat.v1.Frame"> & {
      */
     value: GroupHead;
     case: "groupHead";
+  } | {
+    /**
+     * Capability `e2ee`: end-to-end encryption with MLS.
+     *
+     * @generated from field: chat.v1.KeyPackagesPut key_packages_put = 84;
+     */
+    value: KeyPackagesPut;
+    case: "keyPackagesPut";
+  } | {
+    /**
+     * @generated from field: chat.v1.KeyPackagesStored key_packages_stored = 85;
+     */
+    value: KeyPackagesStored;
+    case: "keyPackagesStored";
+  } | {
+    /**
+     * @generated from field: chat.v1.KeyPackagesClaim key_packages_claim = 86;
+     */
+    value: KeyPackagesClaim;
+    case: "keyPackagesClaim";
+  } | {
+    /**
+     * @generated from field: chat.v1.KeyPackagesClaimed key_packages_claimed = 87;
+     */
+    value: KeyPackagesClaimed;
+    case: "keyPackagesClaimed";
+  } | {
+    /**
+     * @generated from field: chat.v1.MlsCommit mls_commit = 88;
+     */
+    value: MlsCommit;
+    case: "mlsCommit";
+  } | {
+    /**
+     * @generated from field: chat.v1.MlsJoin mls_join = 89;
+     */
+    value: MlsJoin;
+    case: "mlsJoin";
+  } | {
+    /**
+     * @generated from field: chat.v1.MlsDevicesGet mls_devices = 90;
+     */
+    value: MlsDevicesGet;
+    case: "mlsDevices";
+  } | {
+    /**
+     * @generated from field: chat.v1.MlsDevicesPage mls_devices_page = 91;
+     */
+    value: MlsDevicesPage;
+    case: "mlsDevicesPage";
+  } | {
+    /**
+     * Capability `voice`: push-to-talk.
+     *
+     * @generated from field: chat.v1.VoiceListen voice_listen = 92;
+     */
+    value: VoiceListen;
+    case: "voiceListen";
+  } | {
+    /**
+     * @generated from field: chat.v1.FloorRequest floor_request = 93;
+     */
+    value: FloorRequest;
+    case: "floorRequest";
+  } | {
+    /**
+     * @generated from field: chat.v1.FloorRelease floor_release = 94;
+     */
+    value: FloorRelease;
+    case: "floorRelease";
+  } | {
+    /**
+     * @generated from field: chat.v1.Floor floor = 95;
+     */
+    value: Floor;
+    case: "floor";
+  } | {
+    /**
+     * @generated from field: chat.v1.Voice voice = 96;
+     */
+    value: Voice;
+    case: "voice";
   } | { case: undefined; value?: undefined };
 };
 
@@ -1047,8 +1129,8 @@ export const TargetSchema: GenMessage<Target> = /*@__PURE__*/
   messageDesc(file_chat, 17);
 
 /**
- * Part of SEND and of events: the payload. Clients send text, media and custom in
- * this version; the others are UNSUPPORTED.
+ * Part of SEND and of events: the payload. Clients send text, media and custom, or
+ * `encrypted` to an encrypted group. `system` is UNSUPPORTED.
  *
  * @generated from message chat.v1.Content
  */
@@ -1189,12 +1271,14 @@ export const CustomSchema: GenMessage<Custom> = /*@__PURE__*/
   messageDesc(file_chat, 21);
 
 /**
- * Part of a content: end-to-end encrypted data. Reserved for the next release.
+ * Part of a content: end-to-end encrypted data, which only an encrypted group accepts.
  *
  * @generated from message chat.v1.Encrypted
  */
 export type Encrypted = Message$1<"chat.v1.Encrypted"> & {
   /**
+   * 1 means that `data` is an MLS PrivateMessage (RFC 9420) with an `MlsPlaintext` in it.
+   *
    * @generated from field: uint32 scheme = 1;
    */
   scheme: number;
@@ -1203,6 +1287,13 @@ export type Encrypted = Message$1<"chat.v1.Encrypted"> & {
    * @generated from field: bytes data = 2;
    */
   data: Uint8Array;
+
+  /**
+   * The group's epoch in which the data was encrypted.
+   *
+   * @generated from field: uint64 epoch = 44;
+   */
+  epoch: bigint;
 };
 
 /**
@@ -1548,6 +1639,14 @@ export type GroupChange = Message$1<"chat.v1.GroupChange"> & {
    * @generated from field: bool channel = 4;
    */
   channel: boolean;
+
+  /**
+   * The MLS_COMMIT or MLS_JOIN that made the change. If the members stay the same, `kind`
+   * is unspecified.
+   *
+   * @generated from field: chat.v1.MlsChange mls = 44;
+   */
+  mls?: MlsChange;
 };
 
 /**
@@ -2047,6 +2146,13 @@ export type Conversation = Message$1<"chat.v1.Conversation"> & {
    * @generated from field: uint64 group_seq = 10;
    */
   groupSeq: bigint;
+
+  /**
+   * The conversation is an encrypted group.
+   *
+   * @generated from field: bool encrypted = 44;
+   */
+  encrypted: boolean;
 };
 
 /**
@@ -2341,7 +2447,8 @@ export type GroupState = Message$1<"chat.v1.GroupState"> & {
   duplicate: boolean;
 
   /**
-   * The number of the group's epochs, kept for end-to-end encryption.
+   * The number of MLS commits that the group has accepted. It is above 0 exactly if the
+   * group is encrypted.
    *
    * @generated from field: uint64 epoch = 8;
    */
@@ -3374,6 +3481,825 @@ export const PushUnsubscribeSchema: GenMessage<PushUnsubscribe> = /*@__PURE__*/
   messageDesc(file_chat, 80);
 
 /**
+ * Client to server: stores MLS key packages of this device. Answered by
+ * KEY_PACKAGES_STORED. A request without packages only asks how many are left.
+ *
+ * @generated from message chat.v1.KeyPackagesPut
+ */
+export type KeyPackagesPut = Message$1<"chat.v1.KeyPackagesPut"> & {
+  /**
+   * The public key that signs the packages. A new key deletes the stored packages, and
+   * makes the user's encrypted groups add the device anew.
+   *
+   * @generated from field: bytes signature_key = 1;
+   */
+  signatureKey: Uint8Array;
+
+  /**
+   * Packages that are each handed out once.
+   *
+   * @generated from field: repeated bytes packages = 2;
+   */
+  packages: Uint8Array[];
+
+  /**
+   * Replaces the package that is handed out when no other is left; empty keeps it.
+   *
+   * @generated from field: bytes last_resort = 3;
+   */
+  lastResort: Uint8Array;
+
+  /**
+   * Deletes the stored packages first, for example because they will soon expire.
+   *
+   * @generated from field: bool replace = 4;
+   */
+  replace: boolean;
+};
+
+/**
+ * Describes the message chat.v1.KeyPackagesPut.
+ * Use `create(KeyPackagesPutSchema)` to create a new message.
+ */
+export const KeyPackagesPutSchema: GenMessage<KeyPackagesPut> = /*@__PURE__*/
+  messageDesc(file_chat, 81);
+
+/**
+ * Server to client, answers KEY_PACKAGES_PUT.
+ *
+ * @generated from message chat.v1.KeyPackagesStored
+ */
+export type KeyPackagesStored = Message$1<"chat.v1.KeyPackagesStored"> & {
+  /**
+   * The number of unclaimed packages, without the last-resort package.
+   *
+   * @generated from field: uint32 available = 1;
+   */
+  available: number;
+
+  /**
+   * The device has a last-resort package.
+   *
+   * @generated from field: bool has_last_resort = 2;
+   */
+  hasLastResort: boolean;
+};
+
+/**
+ * Describes the message chat.v1.KeyPackagesStored.
+ * Use `create(KeyPackagesStoredSchema)` to create a new message.
+ */
+export const KeyPackagesStoredSchema: GenMessage<KeyPackagesStored> = /*@__PURE__*/
+  messageDesc(file_chat, 82);
+
+/**
+ * Client to server: takes one key package from each device of a user. Answered by
+ * KEY_PACKAGES_CLAIMED, or by NO_KEY_PACKAGE if none of the devices has one.
+ *
+ * @generated from message chat.v1.KeyPackagesClaim
+ */
+export type KeyPackagesClaim = Message$1<"chat.v1.KeyPackagesClaim"> & {
+  /**
+   * UUIDv7, 16 bytes. A retry with the same id gets the same packages.
+   *
+   * @generated from field: bytes op_id = 1;
+   */
+  opId: Uint8Array;
+
+  /**
+   * A user id or a name.
+   *
+   * @generated from field: chat.v1.Target user = 2;
+   */
+  user?: Target;
+
+  /**
+   * Limits the claim to these devices. Empty means all but the device that asks.
+   *
+   * @generated from field: repeated fixed64 devices = 3;
+   */
+  devices: bigint[];
+};
+
+/**
+ * Describes the message chat.v1.KeyPackagesClaim.
+ * Use `create(KeyPackagesClaimSchema)` to create a new message.
+ */
+export const KeyPackagesClaimSchema: GenMessage<KeyPackagesClaim> = /*@__PURE__*/
+  messageDesc(file_chat, 83);
+
+/**
+ * Server to client, answers KEY_PACKAGES_CLAIM. It omits devices without a package.
+ *
+ * @generated from message chat.v1.KeyPackagesClaimed
+ */
+export type KeyPackagesClaimed = Message$1<"chat.v1.KeyPackagesClaimed"> & {
+  /**
+   * @generated from field: fixed64 user = 1;
+   */
+  user: bigint;
+
+  /**
+   * @generated from field: repeated chat.v1.KeyPackage packages = 2;
+   */
+  packages: KeyPackage[];
+};
+
+/**
+ * Describes the message chat.v1.KeyPackagesClaimed.
+ * Use `create(KeyPackagesClaimedSchema)` to create a new message.
+ */
+export const KeyPackagesClaimedSchema: GenMessage<KeyPackagesClaimed> = /*@__PURE__*/
+  messageDesc(file_chat, 84);
+
+/**
+ * Part of KEY_PACKAGES_CLAIMED.
+ *
+ * @generated from message chat.v1.KeyPackage
+ */
+export type KeyPackage = Message$1<"chat.v1.KeyPackage"> & {
+  /**
+   * @generated from field: fixed64 device = 1;
+   */
+  device: bigint;
+
+  /**
+   * The package as the device stored it.
+   *
+   * @generated from field: bytes data = 2;
+   */
+  data: Uint8Array;
+
+  /**
+   * It is the device's last-resort package, which others may get too.
+   *
+   * @generated from field: bool last_resort = 3;
+   */
+  lastResort: boolean;
+};
+
+/**
+ * Describes the message chat.v1.KeyPackage.
+ * Use `create(KeyPackageSchema)` to create a new message.
+ */
+export const KeyPackageSchema: GenMessage<KeyPackage> = /*@__PURE__*/
+  messageDesc(file_chat, 85);
+
+/**
+ * Part of the frames for encryption: one device of one user.
+ *
+ * @generated from message chat.v1.MlsDevice
+ */
+export type MlsDevice = Message$1<"chat.v1.MlsDevice"> & {
+  /**
+   * @generated from field: fixed64 user = 1;
+   */
+  user: bigint;
+
+  /**
+   * @generated from field: fixed64 device = 2;
+   */
+  device: bigint;
+};
+
+/**
+ * Describes the message chat.v1.MlsDevice.
+ * Use `create(MlsDeviceSchema)` to create a new message.
+ */
+export const MlsDeviceSchema: GenMessage<MlsDevice> = /*@__PURE__*/
+  messageDesc(file_chat, 86);
+
+/**
+ * Client to server: creates an encrypted group, or starts its next epoch. Answered by
+ * GROUP_STATE. At most one of `name`, `add_members`, `remove_members` and `reset` is set,
+ * except that a creation names its members in `add_members`.
+ *
+ * @generated from message chat.v1.MlsCommit
+ */
+export type MlsCommit = Message$1<"chat.v1.MlsCommit"> & {
+  /**
+   * UUIDv7, 16 bytes. A new group's id is derived from it and the creator.
+   *
+   * @generated from field: bytes op_id = 1;
+   */
+  opId: Uint8Array;
+
+  /**
+   * 0 creates a group.
+   *
+   * @generated from field: fixed64 group = 2;
+   */
+  group: bigint;
+
+  /**
+   * The epoch that the commit ends, which must be the current one; 0 for a creation.
+   *
+   * @generated from field: uint64 epoch = 3;
+   */
+  epoch: bigint;
+
+  /**
+   * The MLS commit.
+   *
+   * @generated from field: bytes commit = 4;
+   */
+  commit: Uint8Array;
+
+  /**
+   * The MLS welcome for the added devices, with the ratchet tree.
+   *
+   * @generated from field: bytes welcome = 5;
+   */
+  welcome: Uint8Array;
+
+  /**
+   * The devices that the commit adds.
+   *
+   * @generated from field: repeated chat.v1.MlsDevice added = 6;
+   */
+  added: MlsDevice[];
+
+  /**
+   * The devices that the commit removes.
+   *
+   * @generated from field: repeated chat.v1.MlsDevice removed = 7;
+   */
+  removed: MlsDevice[];
+
+  /**
+   * Waiting devices that cannot be added. The group stops waiting for them.
+   *
+   * @generated from field: repeated chat.v1.MlsDevice skipped = 8;
+   */
+  skipped: MlsDevice[];
+
+  /**
+   * The name of a new group.
+   *
+   * @generated from field: string name = 9;
+   */
+  name: string;
+
+  /**
+   * The names of users who become members. Only an admin or owner may add them.
+   *
+   * @generated from field: repeated string add_members = 10;
+   */
+  addMembers: string[];
+
+  /**
+   * The users who stop being members, as in GROUP_REMOVE.
+   *
+   * @generated from field: repeated fixed64 remove_members = 11;
+   */
+  removeMembers: bigint[];
+
+  /**
+   * By an admin or owner: replaces the MLS group with a new one, which consists of this
+   * device and the added ones.
+   *
+   * @generated from field: bool reset = 12;
+   */
+  reset: boolean;
+};
+
+/**
+ * Describes the message chat.v1.MlsCommit.
+ * Use `create(MlsCommitSchema)` to create a new message.
+ */
+export const MlsCommitSchema: GenMessage<MlsCommit> = /*@__PURE__*/
+  messageDesc(file_chat, 87);
+
+/**
+ * Client to server, by a member: asks the other devices to add this device to the MLS
+ * group, or to add it again. Answered by GROUP_STATE.
+ *
+ * @generated from message chat.v1.MlsJoin
+ */
+export type MlsJoin = Message$1<"chat.v1.MlsJoin"> & {
+  /**
+   * UUIDv7, 16 bytes.
+   *
+   * @generated from field: bytes op_id = 1;
+   */
+  opId: Uint8Array;
+
+  /**
+   * @generated from field: fixed64 group = 2;
+   */
+  group: bigint;
+
+  /**
+   * An epoch whose keys the device lacks. The request changes nothing if the device was
+   * added in a later one.
+   *
+   * @generated from field: uint64 epoch = 3;
+   */
+  epoch: bigint;
+};
+
+/**
+ * Describes the message chat.v1.MlsJoin.
+ * Use `create(MlsJoinSchema)` to create a new message.
+ */
+export const MlsJoinSchema: GenMessage<MlsJoin> = /*@__PURE__*/
+  messageDesc(file_chat, 88);
+
+/**
+ * Part of a group change: an accepted MLS_COMMIT or MLS_JOIN.
+ *
+ * @generated from message chat.v1.MlsChange
+ */
+export type MlsChange = Message$1<"chat.v1.MlsChange"> & {
+  /**
+   * The sender's device.
+   *
+   * @generated from field: fixed64 device = 1;
+   */
+  device: bigint;
+
+  /**
+   * The epoch that the commit ended. The group's epoch is now one higher.
+   *
+   * @generated from field: uint64 epoch = 2;
+   */
+  epoch: bigint;
+
+  /**
+   * The MLS commit. It is empty if the sender's device asks to be added.
+   *
+   * @generated from field: bytes commit = 3;
+   */
+  commit: Uint8Array;
+
+  /**
+   * The MLS welcome for the added devices.
+   *
+   * @generated from field: bytes welcome = 4;
+   */
+  welcome: Uint8Array;
+
+  /**
+   * @generated from field: repeated chat.v1.MlsDevice added = 5;
+   */
+  added: MlsDevice[];
+
+  /**
+   * @generated from field: repeated chat.v1.MlsDevice removed = 6;
+   */
+  removed: MlsDevice[];
+
+  /**
+   * The commit is the first of a new MLS group, which replaces the previous one.
+   *
+   * @generated from field: bool reset = 7;
+   */
+  reset: boolean;
+};
+
+/**
+ * Describes the message chat.v1.MlsChange.
+ * Use `create(MlsChangeSchema)` to create a new message.
+ */
+export const MlsChangeSchema: GenMessage<MlsChange> = /*@__PURE__*/
+  messageDesc(file_chat, 89);
+
+/**
+ * Client to server, by a member: the devices of an encrypted group. Answered by
+ * MLS_DEVICES_PAGE.
+ *
+ * @generated from message chat.v1.MlsDevicesGet
+ */
+export type MlsDevicesGet = Message$1<"chat.v1.MlsDevicesGet"> & {
+  /**
+   * @generated from field: fixed64 group = 1;
+   */
+  group: bigint;
+};
+
+/**
+ * Describes the message chat.v1.MlsDevicesGet.
+ * Use `create(MlsDevicesGetSchema)` to create a new message.
+ */
+export const MlsDevicesGetSchema: GenMessage<MlsDevicesGet> = /*@__PURE__*/
+  messageDesc(file_chat, 90);
+
+/**
+ * Server to client, answers MLS_DEVICES.
+ *
+ * @generated from message chat.v1.MlsDevicesPage
+ */
+export type MlsDevicesPage = Message$1<"chat.v1.MlsDevicesPage"> & {
+  /**
+   * @generated from field: fixed64 group = 1;
+   */
+  group: bigint;
+
+  /**
+   * The group's current epoch.
+   *
+   * @generated from field: uint64 epoch = 2;
+   */
+  epoch: bigint;
+
+  /**
+   * The devices in the MLS group, according to the accepted commits.
+   *
+   * @generated from field: repeated chat.v1.MlsDevice devices = 3;
+   */
+  devices: MlsDevice[];
+
+  /**
+   * The devices that the next commit must remove.
+   *
+   * @generated from field: repeated chat.v1.MlsDevice to_remove = 4;
+   */
+  toRemove: MlsDevice[];
+
+  /**
+   * The devices that the next commit must add or skip. A device may be in both lists.
+   *
+   * @generated from field: repeated chat.v1.MlsDevice to_add = 5;
+   */
+  toAdd: MlsDevice[];
+
+  /**
+   * The group refuses messages until the next commit.
+   *
+   * @generated from field: bool commit_needed = 6;
+   */
+  commitNeeded: boolean;
+};
+
+/**
+ * Describes the message chat.v1.MlsDevicesPage.
+ * Use `create(MlsDevicesPageSchema)` to create a new message.
+ */
+export const MlsDevicesPageSchema: GenMessage<MlsDevicesPage> = /*@__PURE__*/
+  messageDesc(file_chat, 91);
+
+/**
+ * Part of an encrypted content, after decryption. The server never sees it.
+ *
+ * @generated from message chat.v1.MlsPlaintext
+ */
+export type MlsPlaintext = Message$1<"chat.v1.MlsPlaintext"> & {
+  /**
+   * @generated from oneof chat.v1.MlsPlaintext.what
+   */
+  what: {
+    /**
+     * @generated from field: chat.v1.Message message = 1;
+     */
+    value: Message;
+    case: "message";
+  } | {
+    /**
+     * An edit or a reaction.
+     *
+     * @generated from field: chat.v1.Operation operation = 2;
+     */
+    value: Operation;
+    case: "operation";
+  } | { case: undefined; value?: undefined };
+
+  /**
+   * Decrypts the file that the message's media reference names.
+   *
+   * @generated from field: chat.v1.AttachmentKey attachment = 3;
+   */
+  attachment?: AttachmentKey;
+};
+
+/**
+ * Describes the message chat.v1.MlsPlaintext.
+ * Use `create(MlsPlaintextSchema)` to create a new message.
+ */
+export const MlsPlaintextSchema: GenMessage<MlsPlaintext> = /*@__PURE__*/
+  messageDesc(file_chat, 92);
+
+/**
+ * Part of a plaintext: the secrets of a file that is encrypted with AES-128-GCM.
+ *
+ * @generated from message chat.v1.AttachmentKey
+ */
+export type AttachmentKey = Message$1<"chat.v1.AttachmentKey"> & {
+  /**
+   * 16 random bytes.
+   *
+   * @generated from field: bytes key = 1;
+   */
+  key: Uint8Array;
+
+  /**
+   * 12 random bytes.
+   *
+   * @generated from field: bytes nonce = 2;
+   */
+  nonce: Uint8Array;
+
+  /**
+   * The SHA-256 hash of the encrypted file.
+   *
+   * @generated from field: bytes sha256 = 3;
+   */
+  sha256: Uint8Array;
+};
+
+/**
+ * Describes the message chat.v1.AttachmentKey.
+ * Use `create(AttachmentKeySchema)` to create a new message.
+ */
+export const AttachmentKeySchema: GenMessage<AttachmentKey> = /*@__PURE__*/
+  messageDesc(file_chat, 93);
+
+/**
+ * Client to server: starts listening to a conversation. Answered by FLOOR, and FLOOR and
+ * VOICE frames follow until the session stops listening or ends.
+ *
+ * @generated from message chat.v1.VoiceListen
+ */
+export type VoiceListen = Message$1<"chat.v1.VoiceListen"> & {
+  /**
+   * The peer's user id, one's own, or a group.
+   *
+   * @generated from field: fixed64 conversation = 1;
+   */
+  conversation: bigint;
+
+  /**
+   * Stops listening. The answer is then DONE.
+   *
+   * @generated from field: bool stop = 2;
+   */
+  stop: boolean;
+};
+
+/**
+ * Describes the message chat.v1.VoiceListen.
+ * Use `create(VoiceListenSchema)` to create a new message.
+ */
+export const VoiceListenSchema: GenMessage<VoiceListen> = /*@__PURE__*/
+  messageDesc(file_chat, 94);
+
+/**
+ * Client to server: asks for the right to speak. Answered by FLOOR, which has `mine` if
+ * the floor is granted, and otherwise names the current speaker.
+ *
+ * @generated from message chat.v1.FloorRequest
+ */
+export type FloorRequest = Message$1<"chat.v1.FloorRequest"> & {
+  /**
+   * The peer's user id, one's own, or a group.
+   *
+   * @generated from field: fixed64 conversation = 1;
+   */
+  conversation: bigint;
+
+  /**
+   * In an encrypted group, the current epoch.
+   *
+   * @generated from field: uint64 epoch = 2;
+   */
+  epoch: bigint;
+
+  /**
+   * In an encrypted group, 16 random bytes that go into the key of the grant.
+   *
+   * @generated from field: bytes salt = 3;
+   */
+  salt: Uint8Array;
+};
+
+/**
+ * Describes the message chat.v1.FloorRequest.
+ * Use `create(FloorRequestSchema)` to create a new message.
+ */
+export const FloorRequestSchema: GenMessage<FloorRequest> = /*@__PURE__*/
+  messageDesc(file_chat, 95);
+
+/**
+ * Client to server: gives up a grant. Answered by DONE, also if the grant has ended.
+ *
+ * @generated from message chat.v1.FloorRelease
+ */
+export type FloorRelease = Message$1<"chat.v1.FloorRelease"> & {
+  /**
+   * @generated from field: fixed64 conversation = 1;
+   */
+  conversation: bigint;
+
+  /**
+   * @generated from field: uint64 term = 2;
+   */
+  term: bigint;
+
+  /**
+   * @generated from field: uint64 grant = 3;
+   */
+  grant: bigint;
+};
+
+/**
+ * Describes the message chat.v1.FloorRelease.
+ * Use `create(FloorReleaseSchema)` to create a new message.
+ */
+export const FloorReleaseSchema: GenMessage<FloorRelease> = /*@__PURE__*/
+  messageDesc(file_chat, 96);
+
+/**
+ * Server to client: who holds the floor of a conversation. It answers VOICE_LISTEN and
+ * FLOOR_REQUEST, and reports the start and the end of a grant with `req` 0.
+ *
+ * @generated from message chat.v1.Floor
+ */
+export type Floor = Message$1<"chat.v1.Floor"> & {
+  /**
+   * @generated from field: fixed64 conversation = 1;
+   */
+  conversation: bigint;
+
+  /**
+   * The Raft term of the conversation's home. Grants are ordered by `term`, then `grant`.
+   *
+   * @generated from field: uint64 term = 2;
+   */
+  term: bigint;
+
+  /**
+   * The number of the grant. Without a speaker, every grant up to this one has ended.
+   *
+   * @generated from field: uint64 grant = 3;
+   */
+  grant: bigint;
+
+  /**
+   * The user who speaks or spoke; 0 if the floor is free.
+   *
+   * @generated from field: fixed64 speaker = 4;
+   */
+  speaker: bigint;
+
+  /**
+   * @generated from field: string speaker_name = 5;
+   */
+  speakerName: string;
+
+  /**
+   * The grant is this session's.
+   *
+   * @generated from field: bool mine = 6;
+   */
+  mine: boolean;
+
+  /**
+   * Why the grant has ended.
+   *
+   * @generated from field: chat.v1.Floor.End end = 7;
+   */
+  end: Floor_End;
+
+  /**
+   * The time until the grant reaches its limit.
+   *
+   * @generated from field: uint32 remaining_ms = 8;
+   */
+  remainingMs: number;
+
+  /**
+   * One more than the highest `seq` that the grant has had so far.
+   *
+   * @generated from field: uint32 packets = 9;
+   */
+  packets: number;
+
+  /**
+   * From the speaker's FLOOR_REQUEST.
+   *
+   * @generated from field: uint64 epoch = 10;
+   */
+  epoch: bigint;
+
+  /**
+   * From the speaker's FLOOR_REQUEST. If it is not empty, the audio is encrypted.
+   *
+   * @generated from field: bytes salt = 11;
+   */
+  salt: Uint8Array;
+
+  /**
+   * The session no longer listens, because its user has left the group or was removed.
+   *
+   * @generated from field: bool removed = 12;
+   */
+  removed: boolean;
+};
+
+/**
+ * Describes the message chat.v1.Floor.
+ * Use `create(FloorSchema)` to create a new message.
+ */
+export const FloorSchema: GenMessage<Floor> = /*@__PURE__*/
+  messageDesc(file_chat, 97);
+
+/**
+ * @generated from enum chat.v1.Floor.End
+ */
+export enum Floor_End {
+  /**
+   * The grant has not ended, or there is none.
+   *
+   * @generated from enum value: END_NONE = 0;
+   */
+  NONE = 0,
+
+  /**
+   * @generated from enum value: END_RELEASED = 1;
+   */
+  RELEASED = 1,
+
+  /**
+   * No audio came for two seconds.
+   *
+   * @generated from enum value: END_SILENT = 2;
+   */
+  SILENT = 2,
+
+  /**
+   * The grant has lasted 60 seconds.
+   *
+   * @generated from enum value: END_TIME_LIMIT = 3;
+   */
+  TIME_LIMIT = 3,
+
+  /**
+   * The speaker disconnected or may no longer speak, or the leader changed.
+   *
+   * @generated from enum value: END_LOST = 4;
+   */
+  LOST = 4,
+
+  /**
+   * The client sent VOICE without holding this grant.
+   *
+   * @generated from enum value: END_NOT_HELD = 5;
+   */
+  NOT_HELD = 5,
+}
+
+/**
+ * Describes the enum chat.v1.Floor.End.
+ */
+export const Floor_EndSchema: GenEnum<Floor_End> = /*@__PURE__*/
+  enumDesc(file_chat, 97, 0);
+
+/**
+ * Both directions: 20 ms of Opus audio. It may be lost or reordered, and may overtake the
+ * FLOOR of its grant. Over QUIC it is a datagram. Only a refused packet is answered.
+ *
+ * @generated from message chat.v1.Voice
+ */
+export type Voice = Message$1<"chat.v1.Voice"> & {
+  /**
+   * The peer or the group. For a listener, the peer is the other user.
+   *
+   * @generated from field: fixed64 conversation = 1;
+   */
+  conversation: bigint;
+
+  /**
+   * @generated from field: uint64 term = 2;
+   */
+  term: bigint;
+
+  /**
+   * @generated from field: uint64 grant = 3;
+   */
+  grant: bigint;
+
+  /**
+   * Counts the packets of the grant from 0.
+   *
+   * @generated from field: uint32 seq = 4;
+   */
+  seq: number;
+
+  /**
+   * At most 1,000 bytes, which the server does not decode.
+   *
+   * @generated from field: bytes data = 5;
+   */
+  data: Uint8Array;
+};
+
+/**
+ * Describes the message chat.v1.Voice.
+ * Use `create(VoiceSchema)` to create a new message.
+ */
+export const VoiceSchema: GenMessage<Voice> = /*@__PURE__*/
+  messageDesc(file_chat, 98);
+
+/**
  * Server to client: a channel has new entries, which the client reads with `after_seq`
  * of HISTORY. These frames are coalesced and may be lost.
  *
@@ -3413,7 +4339,7 @@ export type GroupHead = Message$1<"chat.v1.GroupHead"> & {
  * Use `create(GroupHeadSchema)` to create a new message.
  */
 export const GroupHeadSchema: GenMessage<GroupHead> = /*@__PURE__*/
-  messageDesc(file_chat, 81);
+  messageDesc(file_chat, 99);
 
 /**
  * @generated from enum chat.v1.Lane

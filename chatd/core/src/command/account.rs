@@ -3,6 +3,8 @@
 
 use chat_wire::frame;
 
+use super::{ClaimKeyPackages, PutKeyPackages};
+
 /// A change of one user's account. Applying it twice has the same effect as applying it once.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Account {
@@ -16,8 +18,18 @@ pub struct Account {
     #[prost(string, tag = "3")]
     pub name: String,
     /// What changes.
-    #[prost(oneof = "AccountChange", tags = "4, 5, 6, 7")]
+    #[prost(oneof = "AccountChange", tags = "4, 5, 6, 7, 44, 45")]
     pub change: Option<AccountChange>,
+}
+
+impl Account {
+    /// The user who asks for the change.
+    pub(crate) const fn actor(&self) -> u64 {
+        match &self.change {
+            Some(AccountChange::ClaimKeyPackages(claim)) => claim.claimer,
+            _ => self.user,
+        }
+    }
 }
 
 /// The kinds of account change.
@@ -35,6 +47,12 @@ pub enum AccountChange {
     /// Sets or deletes one key of the account data.
     #[prost(message, tag = "7")]
     Datum(frame::AccountDataSet),
+    /// Stores key packages of one of the user's devices.
+    #[prost(message, tag = "44")]
+    PutKeyPackages(PutKeyPackages),
+    /// Takes key packages of the user's devices, for another user or device.
+    #[prost(message, tag = "45")]
+    ClaimKeyPackages(ClaimKeyPackages),
 }
 
 /// The device to revoke.

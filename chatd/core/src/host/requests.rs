@@ -22,6 +22,9 @@ impl<S: ShardStore> Leading<'_, S> {
                 units,
                 inboxes,
             } => self.spent(shared, session, (user, device), units, inboxes),
+            Request::Send { origin, send, body } if send.epoch.is_some() => {
+                self.propose_finalized(shared, *send, body, origin);
+            }
             Request::Send { origin, send, body } => {
                 self.propose_for(shared, *send, body, Waiter::Request(origin));
             }

@@ -104,9 +104,12 @@ const fn has_details(attach: &Attach) -> bool {
 pub(super) const fn is_new_request(request: &Request) -> bool {
     match request {
         Request::Attach(attach) => has_details(attach),
-        Request::GroupOp { op, .. } => op.channel,
+        Request::Send { send, .. } => send.epoch.is_some(),
+        Request::GroupOp { op, .. } => op.channel || op.mls.is_some(),
         Request::Read { read, .. } => matches!(read, Read::Account(_)),
-        Request::ReadGroup { read, .. } => matches!(read, GroupRead::History { .. }),
+        Request::ReadGroup { read, .. } => {
+            matches!(read, GroupRead::History { .. } | GroupRead::MlsDevices)
+        }
         _ => matches!(
             request,
             Request::Account { .. } | Request::ReadPart { .. } | Request::ReadTail { .. }

@@ -138,6 +138,7 @@ codec_enum!(GroupRead {
     2 = Members { cursor, limit },
     3 = Marks { follow, cursor, limit },
     140 = History { from, limit, encoding },
+    188 = MlsDevices,
 });
 
 codec_enum!(ToSession {

@@ -4,7 +4,7 @@ use chat_wire::{
     error::{Code, Refusal},
     frame::{self, content::Kind},
     ids::{ClientId, ConversationId, GroupId, UserId},
-    limits::{CUSTOM_TYPE_BYTES, Limits, MEDIA_URL_BYTES, NAME_BYTES},
+    limits::{CUSTOM_TYPE_BYTES, Limits, MEDIA_URL_BYTES, NAME_BYTES, SCHEME_MLS},
 };
 
 /// Longest cursor of a page, in bytes: the server's own are shorter.
@@ -128,11 +128,36 @@ pub(super) fn content(content: Option<&frame::Content>) -> Result<(), Refusal> {
         Kind::System(_) | Kind::Encrypted(_) => {
             return Err(Refusal::new(
                 Code::Unsupported,
-                "this server takes text, media and custom contents from clients",
+                "this server takes text, media and custom contents from clients, and MLS messages in \
+                 a SEND to an encrypted group",
             ));
         }
     }
     Ok(())
+}
+
+/// The content of a SEND, if it is an MLS message to a group.
+pub(super) fn encrypted(send: &frame::Send) -> Option<&frame::Encrypted> {
+    let Kind::Encrypted(encrypted) = send.content.as_ref()?.kind.as_ref()? else {
+        return None;
+    };
+    let is_to_group = matches!(send.to.as_ref()?.to, Some(frame::target::To::Group(_)));
+    (is_to_group && encrypted.scheme == SCHEME_MLS).then_some(encrypted)
+}
+
+/// Validates the content of a SEND, which may be encrypted.
+pub(super) fn sent_content(send: &frame::Send) -> Result<(), Refusal> {
+    match encrypted(send) {
+        None => content(send.content.as_ref()),
+        Some(encrypted) if encrypted.data.is_empty() => Err(Refusal::new(
+            Code::EmptyContent,
+            "`encrypted.data` is empty: send an MLS message",
+        )),
+        Some(_) if send.reply_to != 0 || !send.mentions.is_empty() => Err(invalid(
+            "`replyTo` and `mentions` of an encrypted message belong inside the ciphertext",
+        )),
+        Some(_) => Ok(()),
+    }
 }
 
 /// Checks the limits that an operator may have lowered since the message was first sent. The shard applies

@@ -128,7 +128,8 @@ impl SessionSettings {
             heartbeat_ms: 270_000,
             resume_key,
             capabilities: [
-                "groups", "marks", "presence", "typing", "edits", "accounts", "channels", "voice",
+                "groups", "marks", "presence", "typing", "edits", "accounts", "channels", "e2ee",
+                "voice",
             ]
             .map(String::from)
             .to_vec(),

@@ -88,7 +88,12 @@ impl Session {
     }
 
     /// Passes a checked request on if the cluster and the session's limits allow it.
-    fn admits<T>(&mut self, now: Now, req: u32, checked: Result<T, Refusal>) -> Result<T, Refusal> {
+    pub(super) fn admits<T>(
+        &mut self,
+        now: Now,
+        req: u32,
+        checked: Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
         self.check_req(req)?;
         self.check_finalized()?;
         let checked = checked?;

@@ -246,11 +246,12 @@ pub(super) struct Unanswered {
     bytes: usize,
 }
 
-const fn bytes_of(request: &Request) -> usize {
+fn bytes_of(request: &Request) -> usize {
     match request {
         Request::Send { body, .. }
         | Request::GroupOp { body, .. }
         | Request::Operation { body, .. } => body.len(),
+        Request::Account { account, .. } => prost::Message::encoded_len(&**account),
         _ => 0,
     }
 }

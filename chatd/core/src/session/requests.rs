@@ -57,7 +57,7 @@ pub(super) fn check_send(
             ));
         }
     };
-    check::content(send.content.as_ref())?;
+    check::sent_content(&send)?;
     check::mentions(&send.mentions)?;
     check::msg_id("after", send.after)?;
     check::msg_id("replyTo", send.reply_to)?;
@@ -172,6 +172,7 @@ pub(super) fn build_send(
         mut send,
         ..
     } = checked;
+    let epoch = check::encrypted(&send).map(|encrypted| encrypted.epoch);
     let message = frame::Message {
         content: send.content.take(),
         reply_to: send.reply_to,
@@ -201,6 +202,7 @@ pub(super) fn build_send(
         digest,
         beyond: number(beyond),
         after_is_vouched,
+        epoch,
     };
     let body = match beyond {
         None => body::seal(body::SCHEME_MESSAGE, salt, &encoded),
@@ -358,6 +360,7 @@ fn op(
         beyond: 0,
         left_out: Vec::new(),
         by_server: false,
+        mls: None,
         channel: matches!(subject, Subject::New { channel: true }),
     };
     op.digest = group_digest(&op);
@@ -371,24 +374,32 @@ fn op(
     Ok(op)
 }
 
-/// The stored body of an operation: the change as members will see it. A creation
-/// shows its creator, as the owner, before those named.
+/// The stored body of an operation.
 pub(super) fn group_body(op: &command::GroupOp, salt: [u8; 16]) -> Bytes {
     if op.beyond != 0 {
         return Bytes::new();
     }
+    body::seal(
+        body::SCHEME_GROUP_CHANGE,
+        salt,
+        &group_change(op).encode_to_vec(),
+    )
+}
+
+/// The change as members will see it. A creation shows its creator, as the owner, before those named.
+pub(super) fn group_change(op: &command::GroupOp) -> frame::GroupChange {
     let mut members = op.members.clone();
     if op.change == i32::from(Change::Created) {
         let owner = member(UserId(op.actor), &op.actor_name, frame::Role::Owner);
         members.insert(0, owner);
     }
-    let change = frame::GroupChange {
+    frame::GroupChange {
         kind: op.change,
         members,
         name: op.name.clone(),
         channel: op.channel,
-    };
-    body::seal(body::SCHEME_GROUP_CHANGE, salt, &change.encode_to_vec())
+        mls: None,
+    }
 }
 
 fn member(user: UserId, name: &str, role: frame::Role) -> frame::Member {

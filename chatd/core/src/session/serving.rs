@@ -154,6 +154,11 @@ impl Session {
             | Body::Profiles(_)
             | Body::AccountDataSet(_)
             | Body::AccountData(_) => self.account(now, req, body, out),
+            Body::KeyPackagesPut(_)
+            | Body::KeyPackagesClaim(_)
+            | Body::MlsCommit(_)
+            | Body::MlsJoin(_)
+            | Body::MlsDevices(_) => self.mls(now, req, body, out),
             Body::PushSubscribe(subscribe) => self.push(now, req, Some(subscribe), out),
             Body::PushUnsubscribe(_) => self.push(now, req, None, out),
             Body::Welcome(_)
@@ -178,6 +183,9 @@ impl Session {
             | Body::DevicesPage(_)
             | Body::ProfilesPage(_)
             | Body::AccountDataPage(_)
+            | Body::KeyPackagesStored(_)
+            | Body::KeyPackagesClaimed(_)
+            | Body::MlsDevicesPage(_)
             | Body::GroupHead(_)
             | Body::Done(_) => self.unexpected("only servers send such a frame", out),
         }
@@ -188,9 +196,12 @@ impl Session {
         let Some(identity) = &self.identity else {
             return;
         };
-        let checked = self
-            .check_req(req)
-            .map(|()| requests::check_send(send, identity, self.limits(), &self.progress.vouching));
+        let checked = self.check_req(req).map(|()| {
+            if check::encrypted(&send).is_some() {
+                self.check_finalized()?;
+            }
+            requests::check_send(send, identity, self.limits(), &self.progress.vouching)
+        });
         let mut checked = match checked {
             Ok(Ok(checked)) => checked,
             Ok(Err(refusal)) => {

@@ -17,6 +17,7 @@ use crate::{
         changes::Changes,
         effects::{AccountNotice, Answer, Notice},
         keys::{self, Profile},
+        mls::key_packages,
         profile::names,
         view::{Stepped, Stop, View, refuse, user},
     },
@@ -35,7 +36,10 @@ pub fn check(change: &AccountChange) -> Result<(), Refusal> {
             Code::InvalidArgument,
             "`device` is missing: name a device that DEVICES lists",
         )),
-        AccountChange::RevokeDevice(_) | AccountChange::TokensNotBefore(_) => Ok(()),
+        AccountChange::PutKeyPackages(put) => key_packages::check_put(put),
+        AccountChange::RevokeDevice(_)
+        | AccountChange::ClaimKeyPackages(_)
+        | AccountChange::TokensNotBefore(_) => Ok(()),
     }
 }
 
@@ -55,6 +59,12 @@ pub(crate) fn apply(shard: &View<'_>, account: &Account, changes: &mut Changes) 
         }
         AccountChange::RevokeDevice(revoke) => devices::revoke(shard, user, revoke, changes)?,
         AccountChange::Datum(set) => data::set(shard, user, set, changes)?,
+        AccountChange::PutKeyPackages(put) => {
+            answer = Body::KeyPackagesStored(key_packages::put(shard, user, put, changes)?);
+        }
+        AccountChange::ClaimKeyPackages(claim) => {
+            answer = Body::KeyPackagesClaimed(key_packages::claim(shard, user, claim, changes)?);
+        }
         AccountChange::TokensNotBefore(unix_ms) => {
             let unix_ms = owner.tokens_not_before_ms.max(*unix_ms);
             owner.tokens_not_before_ms = unix_ms;
@@ -78,7 +88,10 @@ fn open(
     let stored = shard.read::<Profile>(&key)?;
     if account.name.is_empty() {
         let stored = stored.filter(|owner| owner.app == account.app.as_bytes());
-        return stored.ok_or_else(|| Stop::Refused(no_such_user()));
+        return stored.ok_or_else(|| match account.change {
+            Some(AccountChange::ClaimKeyPackages(_)) => Stop::Refused(key_packages::none_left()),
+            _ => Stop::Refused(no_such_user()),
+        });
     }
     let is_new = stored.is_none();
     let owner = stored.unwrap_or_else(|| Profile {

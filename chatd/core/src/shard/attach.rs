@@ -62,7 +62,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
         longest_unseen(shard, &all, limit, &attach.present)?
     };
     match dropped {
-        Some(dropped) if has_accounts => devices::forget_device(user, dropped, changes),
+        Some(dropped) if has_accounts => devices::forget_device(shard, user, dropped, changes)?,
         Some(dropped) => changes.delete(keys::device(inbox, dropped)),
         None => {}
     }

@@ -156,7 +156,8 @@ fn entries(
     };
     let names = names(store, user, &ids, &events)?;
     let mut entries = Vec::with_capacity(ids.len());
-    for (at, (last, name)) in events.into_iter().zip(names).enumerate() {
+    for (at, (last, Conversation { name, encrypted })) in events.into_iter().zip(names).enumerate()
+    {
         let last = last.filter(|event| event.inbox_seq >= head.oldest());
         let last = last.map(|last| newest_shown(store, user, head, last));
         let shown = last
@@ -177,6 +178,7 @@ fn entries(
             peer_seen_up_to: peer.seen,
             channel: false,
             group_seq: 0,
+            encrypted,
         });
     }
     Ok(entries)
@@ -309,7 +311,7 @@ fn names(
     user: UserId,
     ids: &[ConversationId],
     last_events: &[Option<Event>],
-) -> Result<Vec<Bytes>, Unreadable> {
+) -> Result<Vec<Conversation>, Unreadable> {
     let in_events = ids.iter().zip(last_events).map(|(id, last)| {
         let (header, peer) = (&last.as_ref()?.header, conversation_user(*id));
         let is_named = id.group().is_none() && (header.sender == peer || peer == user);
@@ -320,8 +322,11 @@ fn names(
     let keys = keys.map(|(id, name)| name.is_none().then(|| keys::conversation(user.key(), *id)));
     let rows = read_each(store, keys, usize::MAX)?;
     let names = in_events.into_iter().zip(rows).map(|pair| match pair {
-        (_, Some((key, row))) => Ok(keys::decode::<Conversation>(&key, &row)?.name),
-        (name, None) => Ok(name.unwrap_or_default()),
+        (_, Some((key, row))) => keys::decode(&key, &row),
+        (name, None) => Ok(Conversation {
+            name: name.unwrap_or_default(),
+            encrypted: false,
+        }),
     });
     names.collect()
 }

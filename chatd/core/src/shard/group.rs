@@ -36,7 +36,7 @@ use crate::{
             self, Answered, Group, GroupHead, MAX_VALUE_BYTES, Member, OpAnswer,
             channel::{Index, MembersSeq, members_sent},
         },
-        number,
+        mls, number,
         outbox::Outboxes,
         view::{Stepped, View, client_id, refuse, user},
     },
@@ -86,7 +86,19 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
         actor,
         group,
     };
-    let plan = rules::plan(&found, row)?;
+    let is_creation = row.is_none();
+    let mut plan = rules::plan(&found, row)?;
+    if op.mls.is_some() || plan.row.is_encrypted() {
+        let operation = mls::commit::Operation {
+            shard,
+            group,
+            actor,
+            is_creation,
+            joined: &plan.joined,
+            left: &plan.left,
+        };
+        plan.idle &= !mls::commit::apply(&operation, op.mls.as_ref(), &mut plan.row, changes)?;
+    }
     apply(&found, &attempt, plan, changes)
 }
 
@@ -252,6 +264,7 @@ fn tell(
             group: found.group.0,
             channel: false,
             is_continued: false,
+            encrypted: plan.row.is_encrypted(),
         })
     };
     for (destination, (joined, left)) in parts {

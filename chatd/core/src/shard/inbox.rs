@@ -221,7 +221,13 @@ pub(crate) fn sent_copy(shard: &View<'_>, copy: &SentCopy, changes: &mut Changes
     // A user's name never changes: the id follows from it.
     if !shard.has(&name_key)? {
         let name = Bytes::copy_from_slice(copy.conversation_name.as_bytes());
-        changes.put(name_key, &Conversation { name });
+        changes.put(
+            name_key,
+            &Conversation {
+                name,
+                encrypted: false,
+            },
+        );
     }
     let msg_id = MsgId(copy.msg_id);
     let header = Header {

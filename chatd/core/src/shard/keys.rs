@@ -12,6 +12,7 @@
 //! | 10 block | user | direction u8 · user u64 | the rows of `block` |
 //! | 6, 7, 11–13 | user | | the rows of [`account`] |
 //! | 14, 43, 100, 101 | user, group, 0 | | the rows of [`channel`] |
+//! | 18–20, 102 | user, group | | the rows of [`mls`] |
 //! | 8 push subscription | user | device u64 | `service::PushTarget` |
 //! | 32 event | user | inbox_seq u64 | `chat_wire::event::Header`, body |
 //! | 40 incoming | user | conversation u64 · msg_id u64 | inbox_seq u64 |
@@ -52,6 +53,7 @@ use prost::Message;
 
 pub mod account;
 pub mod channel;
+pub mod mls;
 mod values;
 
 pub use values::{

@@ -78,6 +78,12 @@ impl Outboxes {
         })
     }
 
+    /// Lifts the byte limit, for small entries that must not be refused.
+    pub(crate) const fn without_limit(mut self) -> Self {
+        self.limit_bytes = u64::MAX;
+        self
+    }
+
     /// Adds an entry.
     pub(crate) fn push(
         &mut self,

@@ -21,7 +21,7 @@ use crate::{
         effects::Notice,
         group, inbox,
         keys::{self, Conversation, Head, Roster, Source},
-        operation,
+        mls, operation,
         outbox::shard_id,
         profile::{names, open_inbox},
         view::{Stepped, Stop, View},
@@ -123,6 +123,7 @@ fn apply(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) -> Stepped<
             operation::to_members(shard, copy, &members, changes)
         }
         Some(Effect::Mention(mention)) => super::mention::arrive(shard, mention, changes),
+        Some(Effect::DeviceList(list)) => mls::members::list_arrives(shard, list, changes),
         Some(Effect::Block(block)) => {
             block::mirror(block, changes);
             Ok(())
@@ -143,6 +144,10 @@ fn group_change(shard: &View<'_>, change: &GroupChanged, changes: &mut Changes) 
     for member in &change.joined {
         join(shard, change, member, &mut members, changes)?;
     }
+    if change.encrypted {
+        let is_member = |user: UserId| members.contains_key(&user.key());
+        mls::directory::roster_changed(shard, change, is_member, changes)?;
+    }
     let name = Bytes::copy_from_slice(change.name.as_bytes());
     let named = if change.joined.is_empty() && change.left.is_empty() {
         // A new name, or a role.
@@ -151,7 +156,10 @@ fn group_change(shard: &View<'_>, change: &GroupChanged, changes: &mut Changes) 
         joined_inboxes(&change.joined, &members)
     };
     if !named.is_empty() {
-        let value = changes.encode(&Conversation { name });
+        let value = changes.encode(&Conversation {
+            name,
+            encrypted: change.encrypted,
+        });
         for inbox in named {
             changes.put_bytes(keys::conversation(inbox, group.into()), value.clone(), None);
         }

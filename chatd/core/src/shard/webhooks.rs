@@ -1,7 +1,7 @@
 //! Derives the webhook event of a command that has committed, and queues it for each subscriber.
 //!
 //! The event is queued where the command commits: at the receiver's shard for a direct message, and at
-//! the group's home otherwise. A repeated command has no event.
+//! the group's home otherwise. A repeated command has no event, nor has an MLS commit that changes no member.
 
 use chat_wire::ids::{ConversationId, MsgId, UserId};
 
@@ -40,7 +40,7 @@ pub(super) fn after(shard: &View<'_>, command: &Command, changes: &mut Changes) 
             (&send.app, send.to, event)
         }
         (Command::GroupOp(op), Some(Answer::Group(state)))
-            if !state.duplicate && state.msg_id != 0 =>
+            if !state.duplicate && state.msg_id != 0 && op.change != 0 =>
         {
             let event = QueuedEvent {
                 kind: EventKind::GroupChanged.into(),

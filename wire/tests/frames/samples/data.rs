@@ -4,6 +4,7 @@
 #![expect(clippy::too_many_lines, reason = "lists of literals")]
 
 mod apps;
+mod mls;
 mod voice;
 
 use std::collections::BTreeMap;
@@ -94,6 +95,7 @@ fn joined(inbox_seq: u64) -> Event {
             members: vec![member()],
             name: "hikers".into(),
             channel: false,
+            mls: None,
         })),
         ..Event::default()
     }
@@ -320,6 +322,7 @@ fn messages_from_clients() -> Vec<(&'static str, Frame)> {
                     content::Kind::Encrypted(Encrypted {
                         scheme: 1,
                         data: Bytes::from_static(b"sealed"),
+                        epoch: 0,
                     }),
                 ),
             ),
@@ -471,6 +474,7 @@ fn messages_from_servers() -> Vec<(&'static str, Frame)> {
                         peer_seen_up_to: 0,
                         channel: false,
                         group_seq: 0,
+                        encrypted: false,
                     }],
                     next: Bytes::from_static(b"next"),
                     more: true,
@@ -639,6 +643,7 @@ pub(super) fn samples() -> BTreeMap<&'static str, Frame> {
         messages_from_servers(),
         groups(),
         signals(),
+        mls::all(),
         voice::all(),
         apps::all(),
     ]

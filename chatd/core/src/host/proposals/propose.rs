@@ -30,7 +30,7 @@ impl<S: ShardStore> Leading<'_, S> {
         if let Err(refusal) = self.may_write(shared) {
             return shared.refuse_waiter(waiter, refusal);
         }
-        if op.channel
+        if (op.channel || op.mls.is_some())
             && let Err(refusal) = self.check_finalized()
         {
             return shared.refuse_waiter(waiter, refusal);

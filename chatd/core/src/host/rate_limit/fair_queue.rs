@@ -262,6 +262,7 @@ fn bytes_of(to: &ToShard) -> usize {
         Request::Send { body, .. } | Request::Operation { body, .. } => body.len(),
         // Its members are in both the command and the body of its event.
         Request::GroupOp { body, .. } => 2 * body.len(),
+        Request::Account { account, .. } => prost::Message::encoded_len(&**account),
         Request::PresenceSubscribe { users, .. } => size_of_val(users.as_slice()),
         _ => 0,
     };
@@ -303,7 +304,7 @@ fn payer(request: &Request) -> UserId {
         Request::Operation { op, .. } => UserId(op.action.actor),
         Request::Block { block, .. } => UserId(block.user),
         Request::Audio { packet, .. } => packet.speaker,
-        Request::Account { account, .. } => UserId(account.user),
+        Request::Account { account, .. } => UserId(account.actor()),
         Request::Detach { user, .. }
         | Request::Ack { user, .. }
         | Request::Mark { user, .. }

@@ -248,6 +248,7 @@ fn inbox_page(rows: &impl ReadRows, user: UserId, read: &Read, encoding: Encodin
 fn group_page(rows: &impl ReadRows, who: (UserId, &str), of: GroupId, read: &GroupRead) -> Page {
     Ok(match read {
         GroupRead::State => group::group_state(rows, of, who.0, who.1)?.map(Body::GroupState),
+        GroupRead::MlsDevices => group::mls_devices(rows, of, who)?.map(Body::MlsDevicesPage),
         GroupRead::History {
             from,
             limit,

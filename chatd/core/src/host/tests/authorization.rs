@@ -4,6 +4,7 @@
 //! The frames come from the schema's descriptor, so a new frame fails here until it has a row.
 
 mod messages;
+mod mls;
 
 use bytes::Bytes;
 use chat_wire::{
@@ -148,6 +149,14 @@ const TABLE: &[Row] = &[
     ("push_subscribe", ALL_OK),
     ("push_unsubscribe", ALL_OK),
     ("group_head", SERVERS),
+    ("key_packages_put", ALL_OK),
+    ("key_packages_stored", SERVERS),
+    ("key_packages_claim", ["NO_KEY_PACKAGE"; 6]),
+    ("key_packages_claimed", SERVERS),
+    ("mls_commit", mls::MEMBERS_UNSUPPORTED),
+    ("mls_join", mls::MEMBERS_UNSUPPORTED),
+    ("mls_devices", mls::MEMBERS_UNSUPPORTED),
+    ("mls_devices_page", SERVERS),
     ("voice_listen", MEMBERS),
     ("floor_request", MEMBERS),
     ("floor_release", ALL_OK),
@@ -301,6 +310,9 @@ fn op(node: &mut Node) -> Bytes {
 fn body(node: &mut Node, kind: &str, group: u64) -> Body {
     let op_id = op(node);
     match kind {
+        _ if kind.starts_with("mls_") || kind.starts_with("key_packages_") => {
+            mls::body(kind, op_id, group)
+        }
         "hello" => Body::Hello(Node::hello("ann", 1, None)),
         "credit" => Body::Credit(frame::Credit {
             lane: frame::Lane::Events.into(),

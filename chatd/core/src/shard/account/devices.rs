@@ -18,6 +18,7 @@ use crate::{
             self, Device, Profile,
             account::{DeviceName, RevokedDevice, device_name, revoked_device},
         },
+        mls::key_packages,
         view::{Stepped, Stop, View, refuse},
     },
     store::{ReadRows, Unreadable},
@@ -56,10 +57,16 @@ pub(crate) fn admit(shard: &View<'_>, attach: &Attach, changes: &mut Changes) ->
 }
 
 /// Deletes all rows of a device that was revoked or evicted.
-pub(crate) fn forget_device(user: UserId, device: DeviceId, changes: &mut Changes) {
+pub(crate) fn forget_device(
+    shard: &View<'_>,
+    user: UserId,
+    device: DeviceId,
+    changes: &mut Changes,
+) -> Stepped<()> {
     changes.delete(keys::device(user.key(), device));
     changes.delete(device_name(user, device));
     changes.delete(keys::push(user, device));
+    key_packages::forget_device(shard, user, device, changes)
 }
 
 pub(super) fn revoke(
@@ -79,7 +86,7 @@ pub(super) fn revoke(
             "you have no such device: name a device that DEVICES lists",
         );
     }
-    forget_device(user, device, changes);
+    forget_device(shard, user, device, changes)?;
     let revoked_ms = shard.context.ts_ms;
     changes.put(tombstone, &RevokedDevice { revoked_ms });
     changes.notice(Notice::Account(user, AccountNotice::Revoked(device)));

@@ -17,6 +17,7 @@ use crate::{
         effects::{Answer, Notice},
         inbox::{asked, new_fits, sent},
         keys::{self, Answered, Group, GroupHead},
+        mls,
         outbox::Outboxes,
         view::{Stepped, View, refuse},
     },
@@ -58,6 +59,7 @@ pub(crate) fn send(
             "only members may send to a group, and you are not a member",
         );
     }
+    mls::admit_message(&row, send.epoch)?;
     attempt.in_turn(shard)?;
     let shards = super::shards_of(&row)?;
     let destinations = || shards.keys().copied().filter(|_| !row.channel);

@@ -79,6 +79,21 @@ pub(crate) fn group_state(
     }))
 }
 
+/// MLS_DEVICES, by a user of `app`.
+///
+/// # Errors
+/// [`Unreadable`] if a row cannot be read or verified.
+pub(crate) fn mls_devices(
+    store: &impl ReadRows,
+    group: GroupId,
+    (user, app): (UserId, &str),
+) -> Answer<frame::MlsDevicesPage> {
+    match as_member(store, group, user, app)? {
+        Ok((row, _)) => crate::shard::mls::members::page(store, &row),
+        Err(refusal) => Ok(Err(refusal)),
+    }
+}
+
 /// MEMBERS: at most `limit` behind `cursor`, and `byte_budget` encoded bytes.
 ///
 /// # Errors

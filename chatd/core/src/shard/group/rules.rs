@@ -7,6 +7,7 @@
 //! | add | admin; existing members are skipped | LIMIT_EXCEEDED, UNAVAILABLE (see `naming`) |
 //! | remove | admin, or owner to remove an admin or owner; not oneself | NOT_FOUND |
 //! | leave | membership | LAST_OWNER, while others remain |
+//! | reset of the encryption | admin | see `mls::commit` |
 //! | role | owner | NOT_FOUND, LAST_OWNER |
 //!
 //! A non-member gets NOT_MEMBER, and a member whose role is too low gets NOT_ALLOWED. A group of another
@@ -97,6 +98,12 @@ pub(crate) fn plan(found: &Asked<'_>, row: Option<Group>) -> Stepped<Plan> {
         Ok(group_change::Kind::Removed) => remove(found, &actor, same),
         Ok(group_change::Kind::Left) => leave(found, &actor, same),
         Ok(group_change::Kind::Role) => role(found, &actor, same),
+        Ok(group_change::Kind::Unspecified) if found.op.mls.is_some() => {
+            if found.op.mls.as_ref().is_some_and(|mls| mls.is_reset) {
+                at_least(&actor, Role::Admin)?;
+            }
+            Ok(Plan { idle: true, ..same })
+        }
         _ => refuse(
             Code::Unsupported,
             "this server does not know this change of a group",

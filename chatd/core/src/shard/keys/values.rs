@@ -102,6 +102,9 @@ pub struct Conversation {
     /// The peer's or the group's name.
     #[prost(bytes = "bytes", tag = "1")]
     pub name: Bytes,
+    /// Whether the conversation is an encrypted group.
+    #[prost(bool, tag = "44")]
+    pub encrypted: bool,
 }
 
 /// The first answer to a client id, stored for deduplication.
@@ -159,7 +162,7 @@ pub struct Group {
     /// When, ms since 1970.
     #[prost(uint64, tag = "5")]
     pub created_ms: u64,
-    /// Kept for end-to-end encryption; 0 in this version.
+    /// The number of accepted MLS commits. It is 0 unless the group is encrypted.
     #[prost(uint64, tag = "6")]
     pub epoch: u64,
     /// How many members it has.
@@ -177,6 +180,17 @@ pub struct Group {
     /// Whether the group is a channel, whose messages stay in its log.
     #[prost(bool, tag = "25")]
     pub channel: bool,
+    /// The devices of the encrypted group have changed, so it takes no message until the next commit.
+    #[prost(bool, tag = "44")]
+    pub commit_needed: bool,
+}
+
+impl Group {
+    /// Whether the group is end-to-end encrypted. Its creation is then its first commit.
+    #[must_use]
+    pub const fn is_encrypted(&self) -> bool {
+        self.epoch > 0
+    }
 }
 
 /// The sequence number and message id of a group's newest event.

@@ -18,6 +18,7 @@ use crate::{
         changes::Changes,
         departures, group,
         keys::{self, Group, GroupHead, Member},
+        mls,
         outbox::Outboxes,
         overlay::{Log, Overlay, Target},
         view::{Stepped, View, refuse},
@@ -44,6 +45,9 @@ pub(super) fn commit(
             "only members may edit, delete or react in a group, and you are not a member",
         );
     };
+    if op.action.verb() != Verb::Delete {
+        mls::admit_plaintext(&row)?;
+    }
     let head: GroupHead = shard.read(&keys::group_head(group))?.unwrap_or_default();
     let (log, conversation, msg_id) = (Log::Group(group), group.into(), MsgId(op.action.target));
     let first_seq = if row.channel { member.joined_seq } else { 1 };

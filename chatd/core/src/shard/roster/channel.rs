@@ -35,7 +35,10 @@ pub(super) fn change(
         return Ok(());
     };
     let name = Bytes::copy_from_slice(change.name.as_bytes());
-    let name = changes.encode(&Conversation { name });
+    let name = changes.encode(&Conversation {
+        name,
+        encrypted: false,
+    });
     for member in &change.joined {
         let user = UserId(member.user);
         let is_own_name = if shard.known_users_only() && !shard.has(&keys::profile(user.key()))? {

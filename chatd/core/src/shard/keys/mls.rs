@@ -1,0 +1,117 @@
+//! The keys and values of the rows for end-to-end encryption.
+
+use bytes::Bytes;
+use chat_wire::ids::{DeviceId, GroupId, UserId};
+use prost::Message;
+
+use crate::{command::ListedDevice, store::Key};
+
+/// The family of the row that lists a user's devices with key packages.
+pub const DIRECTORY: u8 = 18;
+/// The family of key packages, and of each device's counters for them.
+pub const KEY_PACKAGE: u8 = 19;
+/// The family that lists a user's encrypted groups.
+pub const ENCRYPTED_GROUP: u8 = 20;
+/// The family of each member's devices, at the home of an encrypted group.
+pub const MEMBER_DEVICES: u8 = 102;
+
+/// The list of a user's devices with key packages.
+#[must_use]
+pub fn directory(user: UserId) -> Key {
+    Key::new(user.key().0, DIRECTORY, &[])
+}
+
+/// The counters and the last-resort package of a device.
+#[must_use]
+pub fn key_package_head(user: UserId, device: DeviceId) -> Key {
+    Key::new(user.key().0, KEY_PACKAGE, &device.0.to_be_bytes())
+}
+
+/// One key package of a device.
+#[must_use]
+pub fn key_package(user: UserId, device: DeviceId, number: u64) -> Key {
+    Key::new(user.key().0, KEY_PACKAGE, &super::two(device.0, number))
+}
+
+/// A user's membership of an encrypted group, at the user's shard. The row has no value.
+#[must_use]
+pub fn encrypted_group(user: UserId, group: GroupId) -> Key {
+    Key::new(user.key().0, ENCRYPTED_GROUP, &group.0.to_be_bytes())
+}
+
+/// The devices of a member, at the group's home.
+#[must_use]
+pub fn member_devices(group: GroupId, user: UserId) -> Key {
+    Key::new(group.key().0, MEMBER_DEVICES, &user.key().0.to_be_bytes())
+}
+
+/// A user's devices that have stored key packages.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Directory {
+    /// The devices, in the order in which they first stored packages.
+    #[prost(message, repeated, tag = "1")]
+    pub devices: Vec<ListedDevice>,
+}
+
+/// The state of one device's key packages. Those numbered `first..next` are unclaimed.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct KeyPackageHead {
+    /// The number of the package that the next claim takes.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// The number that the next stored package gets.
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
+    /// The package that is handed out when no other is left, or empty.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub last_resort: Bytes,
+    /// The digest of the latest request that stored packages.
+    #[prost(fixed64, tag = "4")]
+    pub put_digest: u64,
+    /// The digests of the latest claims, oldest first. They took the packages just below `first`,
+    /// whose rows stay for retries.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub claims: Vec<u64>,
+}
+
+/// A key package.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct KeyPackage {
+    /// The package as the device stored it.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: Bytes,
+}
+
+/// What the home of an encrypted group knows of one user's devices.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct MemberDevices {
+    /// A member, or a former member whose devices are still in the MLS group.
+    #[prost(fixed64, tag = "1")]
+    pub user: u64,
+    /// The user's shard has sent its list since the user joined.
+    #[prost(bool, tag = "2")]
+    pub is_listed: bool,
+    /// The devices that are listed, in the MLS group, or waiting to be added.
+    #[prost(message, repeated, tag = "3")]
+    pub devices: Vec<MemberDevice>,
+}
+
+/// One device of a member.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct MemberDevice {
+    /// The device's number.
+    #[prost(fixed64, tag = "1")]
+    pub device: u64,
+    /// The digest of its signature key in the latest list, or 0 if that list omits the device.
+    #[prost(fixed64, tag = "2")]
+    pub key_id: u64,
+    /// The first epoch whose keys it has, or 0 if it is not in the MLS group.
+    #[prost(uint64, tag = "3")]
+    pub joined_epoch: u64,
+    /// It is in the MLS group, and a commit must remove it.
+    #[prost(bool, tag = "4")]
+    pub to_remove: bool,
+    /// A commit must add or skip it.
+    #[prost(bool, tag = "5")]
+    pub to_add: bool,
+}

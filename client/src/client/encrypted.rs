@@ -1,0 +1,42 @@
+//! What the crate `chat-e2ee` needs from the client: its device, and a way to send ciphertext.
+
+use bytes::Bytes;
+use chat_wire::{
+    frame,
+    ids::{ClientId, DeviceId, GroupId},
+};
+
+use crate::{Client, Pending, SendError, Target};
+
+impl Client {
+    /// The number of the session's device.
+    #[must_use]
+    pub fn device(&self) -> DeviceId {
+        DeviceId(self.handle.device)
+    }
+
+    /// Queues a message that is already encrypted. A retry must repeat both the id and the ciphertext.
+    ///
+    /// # Errors
+    /// [`SendError`] if it could not be queued.
+    pub async fn send_encrypted(
+        &self,
+        id: ClientId,
+        group: GroupId,
+        encrypted: frame::Encrypted,
+        silent: bool,
+    ) -> Result<Pending, SendError> {
+        let permit = self.handle.shared.room.acquire().await;
+        let permit = permit.map_err(|_| SendError::Closed)?;
+        let send = Box::new(frame::Send {
+            client_msg_id: Bytes::copy_from_slice(&id.0),
+            to: Some(Target::Group(group).to_frame()),
+            content: Some(frame::Content {
+                kind: Some(frame::content::Kind::Encrypted(encrypted)),
+            }),
+            silent,
+            ..frame::Send::default()
+        });
+        self.queue_frame(id, send, permit).await
+    }
+}
