@@ -1,0 +1,179 @@
+//! One device's state in one encrypted group. It follows the group's events in order, and does no I/O.
+//!
+//! The server counts all commits of a group, while a reset starts a new MLS group at epoch 0. The server's
+//! epoch is therefore `base`, its epoch at the last reset, plus the MLS epoch.
+
+mod commit;
+mod events;
+
+use bytes::Bytes;
+use chat_wire::{
+    frame::{self, MlsPlaintext},
+    ids::{ClientId, GroupId},
+    limits::SCHEME_MLS,
+};
+use prost::Message;
+
+pub(crate) use commit::Addition;
+
+use crate::{
+    Entry, Error, Leaf,
+    keys::{self, Group, Keys},
+    store::Log,
+};
+
+/// What a conversation's state file holds.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub(crate) struct State {
+    /// The id of the last processed event.
+    #[prost(int64, tag = "1")]
+    pub(crate) msg_id: i64,
+    /// Its place in the group's log.
+    #[prost(uint64, tag = "2")]
+    pub(crate) group_seq: u64,
+    /// The server's epoch after that event.
+    #[prost(uint64, tag = "3")]
+    pub(crate) epoch: u64,
+    #[prost(uint64, tag = "4")]
+    base: u64,
+    /// The MLS group, or empty if the device lacks the keys of `epoch`.
+    #[prost(bytes = "vec", tag = "5")]
+    mls: Vec<u8>,
+    /// The devices of the last epoch whose keys this device had.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) leaves: Vec<Leaf>,
+    /// The device's own commit, until an event shows whether it has won.
+    #[prost(message, optional, tag = "7")]
+    pub(crate) commit: Option<OwnCommit>,
+    /// The message that has no answer yet.
+    #[prost(message, optional, tag = "8")]
+    pub(crate) unsent: Option<OwnMessage>,
+    /// The accepted messages whose events have not been processed.
+    #[prost(message, repeated, tag = "9")]
+    pub(crate) sent: Vec<OwnMessage>,
+    /// The epoch in which the device last asked to be added.
+    #[prost(uint64, tag = "10")]
+    pub(crate) asked_epoch: u64,
+    /// How often it has asked since it last had keys.
+    #[prost(uint32, tag = "11")]
+    pub(crate) asked: u32,
+    #[prost(message, required, tag = "12")]
+    pub(crate) log: Log,
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub(crate) struct OwnCommit {
+    #[prost(message, required, tag = "1")]
+    pub(crate) request: frame::MlsCommit,
+    /// The MLS group after the commit.
+    #[prost(bytes = "vec", tag = "2")]
+    mls: Vec<u8>,
+    #[prost(uint64, tag = "3")]
+    base: u64,
+}
+
+/// A message of this device. Its plaintext is kept, because a sender cannot decrypt its own message.
+#[derive(Clone, PartialEq, Message)]
+#[prost(skip_debug)]
+pub(crate) struct OwnMessage {
+    #[prost(message, required, tag = "1")]
+    pub(crate) plaintext: MlsPlaintext,
+    /// The id under which `encrypted` is sent.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) id: Bytes,
+    /// It is absent while no attempt can have been accepted.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) encrypted: Option<frame::Encrypted>,
+    /// The id that the server assigned, or 0.
+    #[prost(int64, tag = "4")]
+    pub(crate) msg_id: i64,
+}
+
+pub(crate) struct Conversation {
+    pub(crate) group: GroupId,
+    pub(crate) state: State,
+    mls: Option<Group>,
+    /// The entries that are not in the log yet.
+    pub(crate) entries: Vec<Entry>,
+    /// The welcomes whose key packages are used up once the state is stored.
+    pub(crate) welcomes: Vec<Bytes>,
+    /// Another device has asked to be added.
+    pub(crate) is_join_wanted: bool,
+}
+
+fn mls_id(group: GroupId, base: u64) -> Vec<u8> {
+    [group.0.to_be_bytes(), base.to_be_bytes()].concat()
+}
+
+/// The devices of an MLS group, sorted.
+fn leaves(mls: &Group) -> Result<Vec<Leaf>, Error> {
+    let members = mls.roster().members();
+    let leaves = members.iter().map(|it| keys::leaf(&it.signing_identity));
+    let mut leaves = leaves.collect::<Result<Vec<_>, _>>()?;
+    leaves.sort();
+    Ok(leaves)
+}
+
+impl Conversation {
+    pub(crate) fn new(keys: &Keys, group: GroupId, state: State) -> Result<Self, Error> {
+        let mls = (!state.mls.is_empty()).then(|| keys.load(mls_id(group, state.base), &state.mls));
+        let mut mls = mls.transpose()?;
+        // The state is useless if the file with the device's keys was replaced.
+        mls.take_if(|_| !state.leaves.contains(&keys.secrets.me));
+        Ok(Self {
+            group,
+            state,
+            mls,
+            entries: Vec::new(),
+            welcomes: Vec::new(),
+            is_join_wanted: false,
+        })
+    }
+
+    /// Puts the MLS group into the state, before the state is stored.
+    pub(crate) fn freeze(&mut self, keys: &Keys) -> Result<(), Error> {
+        let bytes = self.mls.as_mut().map(|mls| keys.to_bytes(mls));
+        self.state.mls = bytes.transpose()?.unwrap_or_default();
+        Ok(())
+    }
+
+    pub(crate) const fn is_joined(&self) -> bool {
+        self.mls.is_some()
+    }
+
+    /// Deletes the group's keys.
+    pub(crate) fn drop_keys(&mut self) {
+        self.mls = None;
+    }
+
+    /// Encrypts the unsent message in the current epoch.
+    pub(crate) fn encrypt(&mut self, id: ClientId) -> Result<(), Error> {
+        let mls = self.mls.as_mut().ok_or(Error::NotJoined)?;
+        if let Some(own) = &mut self.state.unsent {
+            let message =
+                mls.encrypt_application_message(&own.plaintext.encode_to_vec(), vec![])?;
+            own.id = Bytes::copy_from_slice(&id.0);
+            own.encrypted = Some(frame::Encrypted {
+                scheme: SCHEME_MLS,
+                data: message.to_bytes()?.into(),
+                epoch: self.state.epoch,
+            });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn export(
+        &self,
+        label: &[u8],
+        context: &[u8],
+        len: usize,
+    ) -> Result<Vec<u8>, Error> {
+        let mls = self.mls.as_ref().ok_or(Error::NotJoined)?;
+        Ok(mls.export_secret(label, context, len)?.to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,136 @@
+//! A device's handle for encrypted conversations. Every call loads a conversation from the folder and
+//! stores it before the next request, so a dropped future is no worse than a crash.
+
+mod commits;
+mod groups;
+mod packages;
+mod reading;
+mod sending;
+
+use std::{path::Path, time::Duration};
+
+use bytes::Bytes;
+use chat_client::Client;
+use chat_wire::{frame::MlsDevice, ids::GroupId};
+
+use crate::{
+    Error, Leaf,
+    conversation::Conversation,
+    keys::{Keys, Secrets},
+    store::{Store, state_name},
+};
+
+const KEYS_FILE: &str = "keys";
+const VOICE_LABEL: &[u8] = b"chatd voice v1";
+
+/// The keys and the encrypted conversations of one device.
+pub struct Device {
+    client: Client,
+    store: Store,
+    keys: Keys,
+    patience: Duration,
+}
+
+impl std::fmt::Debug for Device {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Device")
+            .field("store", &self.store)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Device {
+    /// Opens the folder of the client's device, creates its keys on first use, and publishes key packages.
+    /// Other users can add the device from then on.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the folder is in use or unreadable, [`Error::Invalid`] if it belongs to
+    /// another device, or the server's refusal.
+    pub async fn open(client: Client, folder: impl AsRef<Path>) -> Result<Self, Error> {
+        let store = Store::open(folder.as_ref())?;
+        let me = MlsDevice {
+            user: client.user().0,
+            device: client.device().0,
+        };
+        let secrets = match store.read::<Secrets>(KEYS_FILE)? {
+            Some(secrets) if secrets.me.id() == me => secrets,
+            Some(_) => {
+                return Err(Error::Invalid(format!(
+                    "{} holds the keys of another user or device: give each device its own folder",
+                    folder.as_ref().display()
+                )));
+            }
+            None => Secrets::generate(me)?,
+        };
+        let mut device = Self {
+            client,
+            store,
+            keys: Keys::new(secrets),
+            patience: Duration::from_secs(30),
+        };
+        device.publish_key_packages().await?;
+        Ok(device)
+    }
+
+    /// The client, for everything that needs no keys, such as leaving a group or deleting a message.
+    #[must_use]
+    pub const fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Sets how long a call waits for other devices: to be added by one, or to win against their commits.
+    /// The default is 30 seconds.
+    pub const fn set_patience(&mut self, patience: Duration) {
+        self.patience = patience;
+    }
+
+    /// The devices that can read the conversation, as of the last processed event. Pass them to
+    /// [`crate::safety_number`].
+    ///
+    /// # Errors
+    /// [`Error::NotJoined`] or [`Error::Storage`].
+    pub fn devices(&self, group: GroupId) -> Result<Vec<Leaf>, Error> {
+        let conversation = self.load(group)?;
+        let is_joined = conversation.is_joined();
+        (is_joined.then_some(conversation.state.leaves)).ok_or(Error::NotJoined)
+    }
+
+    /// Derives a secret for push-to-talk from the MLS exporter, as of the last processed event. Returns the
+    /// epoch with it. Every device in that epoch gets the same secret for the same context.
+    ///
+    /// # Errors
+    /// [`Error::NotJoined`] or [`Error::Storage`].
+    pub fn export_voice_secret(
+        &self,
+        group: GroupId,
+        context: &[u8],
+        length: usize,
+    ) -> Result<(u64, Vec<u8>), Error> {
+        let conversation = self.load(group)?;
+        let secret = conversation.export(VOICE_LABEL, context, length)?;
+        Ok((conversation.state.epoch, secret))
+    }
+
+    fn load(&self, group: GroupId) -> Result<Conversation, Error> {
+        let state = self.store.read(&state_name(group))?.unwrap_or_default();
+        Conversation::new(&self.keys, group, state)
+    }
+
+    /// Stores the new entries, the MLS state and the unsent data as one change.
+    fn save(&self, conversation: &mut Conversation) -> Result<(), Error> {
+        conversation.freeze(&self.keys)?;
+        let (group, state) = (conversation.group, &mut conversation.state);
+        self.store
+            .append(group, &mut state.log, &conversation.entries)?;
+        conversation.entries.clear();
+        self.store.write(&state_name(group), state)
+    }
+
+    fn new_op(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.client.new_id().0)
+    }
+
+    fn now_s(&self) -> u64 {
+        self.client.server_time_ms() / 1000
+    }
+}

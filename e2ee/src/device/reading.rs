@@ -1,0 +1,241 @@
+//! Brings a conversation up to date, and reads its decrypted log.
+//!
+//! A conversation keeps its own cursor and reads HISTORY from there. It therefore depends neither on the
+//! inbox cursor nor on the application passing on every event.
+
+use std::{mem::take, time::Duration};
+
+use chat_client::{Code, HistoryFrom};
+use chat_wire::{
+    frame::{self, Body, content, event::What, operation},
+    ids::{ConversationId, GroupId},
+};
+use tokio::time::Instant;
+
+use super::{Device, KEYS_FILE};
+use crate::{
+    Entry, Error,
+    conversation::Conversation,
+    entry,
+    store::{Log, state_name},
+};
+
+/// How often a device asks by itself to be added before it has success. Each request costs the group a
+/// commit.
+const MAX_AUTOMATIC_JOINS: u32 = 3;
+/// How long `sync` waits for a group's newest event to reach the inbox. The event never appears if it has
+/// expired, or if the user has deleted it for themselves.
+const INBOX_LAG: Duration = Duration::from_secs(5);
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+fn is_encrypted(event: &frame::Event) -> bool {
+    match &event.what {
+        Some(What::GroupChange(change)) => change.mls.is_some(),
+        Some(What::Message(message)) => matches!(
+            message.content.as_ref().and_then(|it| it.kind.as_ref()),
+            Some(content::Kind::Encrypted(_))
+        ),
+        _ => false,
+    }
+}
+
+impl Device {
+    /// Handles an event from the inbox, and returns whether it belongs to an encrypted conversation.
+    /// [`Device::take_new`] then has the decrypted entries.
+    ///
+    /// # Errors
+    /// [`Error`]. The next call for the group catches up.
+    pub async fn receive(&mut self, event: &frame::Event) -> Result<bool, Error> {
+        let group = ConversationId(event.conversation).group();
+        let is_ours = |group: &GroupId| is_encrypted(event) || self.store.has(&state_name(*group));
+        let Some(group) = group.filter(is_ours) else {
+            return Ok(false);
+        };
+        let mut conversation = self.load(group)?;
+        let before = conversation.state.msg_id;
+        match &event.what {
+            Some(What::Operation(operation)) => {
+                if matches!(operation.kind, Some(operation::Kind::Deleted(_))) {
+                    self.erase(&mut conversation, operation.target)?;
+                }
+            }
+            _ if event.msg_id <= before => {}
+            _ if event.group_seq == conversation.state.group_seq + 1 => {
+                conversation.process(&self.keys, event.clone());
+                self.keep(&mut conversation).await?;
+            }
+            _ => self.catch_up(&mut conversation).await?,
+        }
+        self.respond(&mut conversation, before).await?;
+        Ok(true)
+    }
+
+    /// Processes all events of an encrypted group up to now, and sends what an earlier process left unsent.
+    ///
+    /// # Errors
+    /// [`Error`], also for a group that is not encrypted.
+    pub async fn sync(&mut self, group: GroupId) -> Result<(), Error> {
+        let mut conversation = self.load(group)?;
+        let before = conversation.state.msg_id;
+        match self.client.group(group).await {
+            Ok(state) if state.epoch == 0 => {
+                return Err(Error::invalid("the group is not encrypted"));
+            }
+            Ok(state) => {
+                let deadline = Instant::now() + INBOX_LAG;
+                let has_all = |it: &Conversation| it.state.group_seq >= state.group_seq;
+                self.wait_for(&mut conversation, deadline, has_all).await?;
+            }
+            Err(error) if error.code() == Some(Code::NotMember) => {
+                self.catch_up(&mut conversation).await?;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        self.respond(&mut conversation, before).await?;
+        if conversation.is_joined() && conversation.state.unsent.is_some() {
+            self.deliver(&mut conversation).await?;
+        }
+        Ok(())
+    }
+
+    /// The entries that no earlier call has returned, with edits and reactions as entries of their own.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn take_new(&mut self, group: GroupId) -> Result<Vec<Entry>, Error> {
+        let mut conversation = self.load(group)?;
+        let log = &mut conversation.state.log;
+        let entries = self
+            .store
+            .entries(group, log, (log.taken_bytes, log.bytes))?;
+        if !entries.is_empty() {
+            log.taken_bytes = log.bytes;
+            self.save(&mut conversation)?;
+        }
+        Ok(entries)
+    }
+
+    /// The whole conversation as this device has stored it, oldest first, with edits and reactions applied.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn history(&self, group: GroupId) -> Result<Vec<Entry>, Error> {
+        let log = self.load(group)?.state.log;
+        let entries = self.store.entries(group, &log, (0, log.bytes))?;
+        Ok(entry::fold(entries, self.client.user()))
+    }
+
+    /// Rewrites the log without the plaintext of a deleted message and of its edits.
+    fn erase(&self, conversation: &mut Conversation, msg_id: i64) -> Result<(), Error> {
+        let (group, old) = (conversation.group, conversation.state.log);
+        let mut new = Log {
+            number: old.number + 1,
+            ..Log::default()
+        };
+        for part in [(0, old.taken_bytes), (old.taken_bytes, old.bytes)] {
+            let mut entries = self.store.entries(group, &old, part)?;
+            entries.retain(
+                |it| !matches!(&it.event.what, Some(What::Operation(op)) if op.target == msg_id),
+            );
+            for entry in entries.iter_mut().filter(|it| it.event.msg_id == msg_id) {
+                // The server must not be able to hide a change of devices.
+                if !matches!(entry.event.what, Some(What::GroupChange(_))) {
+                    (entry.event.what, entry.attachment) = (None, None);
+                    (entry.event.deleted, entry.problem) = (true, None);
+                }
+            }
+            new.taken_bytes = new.bytes;
+            self.store.append(group, &mut new, &entries)?;
+        }
+        conversation.state.log = new;
+        self.save(conversation)?;
+        self.store.remove_log(group, old.number)
+    }
+
+    /// Acts on the events after `before`: adds a device that has asked, or asks to be added.
+    async fn respond(&mut self, conversation: &mut Conversation, before: i64) -> Result<(), Error> {
+        let state = &conversation.state;
+        let may_ask = state.msg_id != before && state.asked < MAX_AUTOMATIC_JOINS;
+        let responded = match conversation.is_joined() {
+            true if take(&mut conversation.is_join_wanted) => self.repair(conversation).await,
+            false if may_ask => self.ask_to_join(conversation).await,
+            _ => Ok(()),
+        };
+        match responded {
+            // Reading has succeeded. The next message that is sent here reports these conditions.
+            Err(Error::NotJoined | Error::Diverged | Error::Behind) => Ok(()),
+            Err(error) if error.code() == Some(Code::NotMember) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Asks the other devices to add this one, at most once in an epoch.
+    pub(super) async fn ask_to_join(&self, conversation: &mut Conversation) -> Result<(), Error> {
+        let state = &mut conversation.state;
+        if state.asked > 0 && state.asked_epoch == state.epoch {
+            return Ok(());
+        }
+        let join = frame::MlsJoin {
+            op_id: self.new_op(),
+            group: conversation.group.0,
+            epoch: state.epoch,
+        };
+        self.client.request(Body::MlsJoin(join)).await?;
+        (state.asked_epoch, state.asked) = (state.epoch, state.asked.saturating_add(1));
+        self.save(conversation)
+    }
+
+    pub(super) async fn catch_up(&mut self, conversation: &mut Conversation) -> Result<(), Error> {
+        loop {
+            let before = conversation.state.msg_id;
+            let (group, from) = (conversation.group.into(), HistoryFrom::After(before));
+            let page = self.client.history(group, from, 0).await?;
+            for event in page.events {
+                conversation.process(&self.keys, event);
+            }
+            if page.more {
+                // A page omits the messages that the user has deleted for themselves.
+                conversation.state.msg_id = conversation.state.msg_id.max(page.next);
+            }
+            if conversation.state.msg_id != before {
+                self.keep(conversation).await?;
+            }
+            if !page.more {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reads events until the condition holds or the deadline passes. Returns whether it holds.
+    pub(super) async fn wait_for(
+        &mut self,
+        conversation: &mut Conversation,
+        deadline: Instant,
+        is_done: impl Fn(&Conversation) -> bool,
+    ) -> Result<bool, Error> {
+        let mut pause = FIRST_PAUSE;
+        while !is_done(conversation) {
+            self.catch_up(conversation).await?;
+            if is_done(conversation) || Instant::now() >= deadline {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+        Ok(is_done(conversation))
+    }
+
+    /// Stores processed events, and only then deletes and replaces the key packages that they used.
+    async fn keep(&mut self, conversation: &mut Conversation) -> Result<(), Error> {
+        self.save(conversation)?;
+        if conversation.welcomes.is_empty() {
+            return Ok(());
+        }
+        for welcome in take(&mut conversation.welcomes) {
+            self.keys.forget_used(&welcome);
+        }
+        self.store.write(KEYS_FILE, &self.keys.secrets)?;
+        self.publish_key_packages().await
+    }
+}

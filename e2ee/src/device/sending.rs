@@ -1,0 +1,108 @@
+//! Sends messages. A ciphertext is stored with the MLS state before it leaves, and is replaced only after
+//! the server has finally refused it, so no key is used twice and no message arrives twice.
+
+use chat_client::Code;
+use chat_wire::{
+    frame::{self, mls_plaintext::What},
+    ids::{ClientId, GroupId},
+};
+use tokio::time::Instant;
+
+use super::Device;
+use crate::{
+    Error, Plaintext,
+    conversation::{Conversation, OwnMessage},
+};
+
+/// The sent messages whose plaintext may wait in the state before the device reads their events.
+const MAX_UNREAD_OWN: usize = 16;
+
+impl Device {
+    /// Encrypts and sends a message, an edit or a reaction, and returns when it is durable. If devices have
+    /// come or gone, it first commits that. Like a plain message, it waits through a loss of the
+    /// connection.
+    ///
+    /// # Errors
+    /// [`Error`]. The message is not sent, unless the error is that the client has ended. In that case the
+    /// next [`Device::sync`] or `send` for this group repeats it.
+    pub async fn send(
+        &mut self,
+        group: GroupId,
+        plaintext: Plaintext,
+    ) -> Result<frame::Sent, Error> {
+        let mut conversation = self.load(group)?;
+        if conversation.state.unsent.is_some() {
+            self.deliver(&mut conversation).await?;
+        }
+        if conversation.state.sent.len() >= MAX_UNREAD_OWN {
+            self.catch_up(&mut conversation).await?;
+        }
+        conversation.state.unsent = Some(OwnMessage {
+            plaintext: plaintext.with_id(self.client.new_id()),
+            ..OwnMessage::default()
+        });
+        let sent = self.deliver(&mut conversation).await;
+        let unsent = &mut conversation.state.unsent;
+        if unsent.take_if(|own| own.encrypted.is_none()).is_some() && conversation.state.epoch > 0 {
+            self.save(&mut conversation)?;
+        }
+        sent
+    }
+
+    /// Sends the conversation's unsent message, and encrypts it again as often as the epoch changes.
+    pub(super) async fn deliver(
+        &mut self,
+        conversation: &mut Conversation,
+    ) -> Result<frame::Sent, Error> {
+        let deadline = Instant::now() + self.patience;
+        loop {
+            if (conversation.state.unsent.as_ref()).is_some_and(|own| own.encrypted.is_none()) {
+                if !conversation.is_joined() {
+                    self.repair_until(conversation, deadline).await?;
+                }
+                conversation.encrypt(self.client.new_id())?;
+                self.save(conversation)?;
+            }
+            let answer = self.transmit(conversation).await;
+            let state = &mut conversation.state;
+            match answer.as_ref().map_err(Error::code) {
+                Ok(sent) => {
+                    let (own, msg_id) = (state.unsent.take(), sent.msg_id);
+                    let own = own.filter(|_| msg_id > state.msg_id);
+                    state
+                        .sent
+                        .extend(own.map(|own| OwnMessage { msg_id, ..own }));
+                }
+                Err(Some(Code::StaleEpoch | Code::CommitNeeded)) => {
+                    state.unsent.iter_mut().for_each(|own| own.encrypted = None);
+                    if Instant::now() >= deadline {
+                        return Err(Error::Behind);
+                    }
+                    self.repair_until(conversation, deadline).await?;
+                    continue;
+                }
+                Err(Some(_)) => state.unsent = None,
+                Err(None) => return answer,
+            }
+            self.save(conversation)?;
+            return answer;
+        }
+    }
+
+    async fn transmit(&self, conversation: &Conversation) -> Result<frame::Sent, Error> {
+        let stored = conversation.state.unsent.as_ref().and_then(|own| {
+            let silent = match &own.plaintext.what {
+                Some(What::Message(message)) => message.silent,
+                _ => true,
+            };
+            Some((
+                ClientId::from_slice(&own.id)?,
+                own.encrypted.clone()?,
+                silent,
+            ))
+        });
+        let (id, encrypted, silent) = stored.expect("the caller has stored a ciphertext");
+        let queued = (self.client).send_encrypted(id, conversation.group, encrypted, silent);
+        Ok(queued.await?.await?)
+    }
+}
