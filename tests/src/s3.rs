@@ -1,4 +1,7 @@
 //! Runs SeaweedFS as a real S3 server with credentials, on loopback ports only.
+//!
+//! SeaweedFS 4.18 accepts no write for 15 s after its master has started. The S3 gateway is therefore a
+//! process of its own, which a test can stop and start without that wait.
 
 use std::{
     env, fs,
@@ -24,8 +27,8 @@ pub const ACCESS_KEY: &str = "test-access-key";
 /// The secret key of every server.
 pub const SECRET_KEY: &str = "test-secret-key-7f3a9c";
 
-/// Each has an HTTP port and, after it, a gRPC port.
-const SERVICES: [&str; 4] = ["master", "volume", "filer", "s3"];
+/// Each has an HTTP port and, after it, a gRPC port. The ports of the gateway follow.
+const SERVICES: [&str; 3] = ["master", "volume", "filer"];
 const MASTER: u16 = 0;
 const FILER: u16 = 4;
 const S3: u16 = 6;
@@ -47,7 +50,8 @@ pub struct S3Server {
     program: PathBuf,
     folder: TempDir,
     first_port: u16,
-    process: Option<Child>,
+    storage: Option<Child>,
+    gateway: Option<Child>,
 }
 
 impl S3Server {
@@ -70,7 +74,8 @@ impl S3Server {
             program,
             folder: tempfile::tempdir()?,
             first_port: own_ports(8)?,
-            process: None,
+            storage: None,
+            gateway: None,
         };
         // With the Admin action, a write to a missing bucket would create that bucket.
         let identities = json!({"identities": [{
@@ -82,8 +87,10 @@ impl S3Server {
         fs::write(server.access_key_file(), format!("{ACCESS_KEY}\n"))?;
         fs::write(server.secret_key_file(), format!("{SECRET_KEY}\n"))?;
         fs::create_dir(server.data_dir())?;
-        server.spawn()?;
+        server.storage = Some(server.spawn_storage()?);
         server.wait_for(Self::create_bucket)?;
+        server.restart()?;
+        // The first write creates a volume, and only the next one waits for the master.
         server.wait_for(Self::write_probe)?;
         Ok(server)
     }
@@ -147,27 +154,18 @@ impl S3Server {
         Ok(Objects::open(&self.url(prefix).parse()?, &self.options())?)
     }
 
-    /// Kills the server and keeps its data.
+    /// Kills the S3 gateway, so that connections are refused. The data stays.
     pub fn stop(&mut self) {
-        let Some(mut process) = self.process.take() else {
-            return;
-        };
-        drop(process.kill());
-        drop(process.wait());
-        // SeaweedFS has no option to move these sockets.
-        for (service, port) in SERVICES.iter().zip((self.first_port + 1..).step_by(2)) {
-            let socket = format!("/tmp/seaweedfs-{service}-grpc-{port}.sock");
-            drop(fs::remove_file(socket));
-        }
+        kill(self.gateway.take());
     }
 
-    /// Starts the server again with the same ports and data, and waits until it accepts writes.
+    /// Starts the gateway again on the same port, and waits until it accepts writes.
     ///
     /// # Errors
     /// If it does not start, or the bucket is still full.
     pub fn restart(&mut self) -> Result<()> {
         self.stop();
-        self.spawn()?;
+        self.gateway = Some(self.spawn_gateway()?);
         self.wait_for(Self::write_probe)
     }
 
@@ -177,14 +175,10 @@ impl S3Server {
     /// # Errors
     /// If the server is not running.
     pub fn set_full(&self, full: bool) -> Result<()> {
-        let address = |service| {
-            let port = self.first_port + service;
-            format!("127.0.0.1:{port}.{}", port + 1)
-        };
         let mut shell = Command::new(&self.program)
             .arg("shell")
-            .arg(format!("-master={}", address(MASTER)))
-            .arg(format!("-filer={}", address(FILER)))
+            .arg(format!("-master={}", self.address(MASTER)))
+            .arg(format!("-filer={}", self.address(FILER)))
             .current_dir(&self.folder)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -207,14 +201,17 @@ impl S3Server {
         self.folder.path().join(name)
     }
 
-    fn spawn(&mut self) -> Result<()> {
-        let mut command = Command::new(&self.program);
+    /// The address of a service with both of its ports.
+    fn address(&self, service: u16) -> String {
+        let port = self.first_port + service;
+        format!("127.0.0.1:{port}.{}", port + 1)
+    }
+
+    fn spawn_storage(&self) -> Result<Child> {
+        let mut command = self.command("server")?;
         command.args([
-            "-logtostderr",
-            "server",
             "-dir=data",
             "-ip=127.0.0.1",
-            "-ip.bind=127.0.0.1",
             "-master.telemetry=false",
             "-master.peers=none",
             "-master.volumeSizeLimitMB=1024",
@@ -222,25 +219,39 @@ impl S3Server {
             "-volume.minFreeSpace=0",
             "-filer",
             "-filer.localSocket=filer.sock",
-            "-s3",
-            "-s3.config=s3.json",
-            "-s3.localSocket=s3.sock",
-            "-s3.port.iceberg=0",
         ]);
         for (service, port) in SERVICES.iter().zip((self.first_port..).step_by(2)) {
             command.arg(format!("-{service}.port={port}"));
             command.arg(format!("-{service}.port.grpc={}", port + 1));
         }
+        command.spawn().context("cannot run weed")
+    }
+
+    fn spawn_gateway(&self) -> Result<Child> {
+        let port = self.first_port + S3;
+        self.command("s3")?
+            .args(["-config=s3.json", "-localSocket=s3.sock", "-port.iceberg=0"])
+            .arg(format!("-filer={}", self.address(FILER)))
+            .arg(format!("-port={port}"))
+            .arg(format!("-port.grpc={}", port + 1))
+            .spawn()
+            .context("cannot run weed")
+    }
+
+    fn command(&self, subcommand: &str) -> Result<Command> {
+        let mut log = fs::File::options();
+        let log = log.create(true).append(true).open(self.file("log"))?;
+        let mut command = Command::new(&self.program);
         // SeaweedFS would accept the developer's own AWS keys as an administrator's.
         command
+            .args(["-logtostderr", subcommand, "-ip.bind=127.0.0.1"])
             .env_clear()
             .env("WEED_MASTER_VOLUME_GROWTH_COPY_1", "1")
             .current_dir(&self.folder)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(fs::File::create(self.file("log"))?);
-        self.process = Some(command.spawn().context("cannot run weed")?);
-        Ok(())
+            .stderr(log);
+        Ok(command)
     }
 
     fn wait_for(&self, attempt: impl Fn(&Self) -> Result<()>) -> Result<()> {
@@ -285,5 +296,18 @@ impl S3Server {
 impl Drop for S3Server {
     fn drop(&mut self) {
         self.stop();
+        kill(self.storage.take());
+        // SeaweedFS has no option to move these sockets.
+        for (service, port) in SERVICES.iter().zip((self.first_port + 1..).step_by(2)) {
+            let socket = format!("/tmp/seaweedfs-{service}-grpc-{port}.sock");
+            drop(fs::remove_file(socket));
+        }
+    }
+}
+
+fn kill(process: Option<Child>) {
+    if let Some(mut process) = process {
+        drop(process.kill());
+        drop(process.wait());
     }
 }

@@ -62,4 +62,6 @@ async fn objects_are_stored_and_each_failure_names_its_cause() {
     let error = failed_write(&objects).await;
     assert_eq!(error.kind, ErrorKind::Unreachable, "{error}");
     assert!(error.to_string().contains("refused"), "{error}");
+    server.restart().unwrap();
+    assert_eq!(store.get_range(&path, 3..6).await.unwrap(), content[3..6]);
 }
