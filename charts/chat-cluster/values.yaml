@@ -30,6 +30,7 @@ scaleIn: {}
 #  minFreePercent: 20
 
 # The operator deletes the claim of a member that is unreachable for this long, and rebuilds its shards.
+# It is off unless you set it, so that an upgrade of the chart or the operator never deletes a claim.
 failover: {}
 #  replaceAfter: 10m
 
@@ -80,6 +81,37 @@ push: {}
 # The built-in web chat, on the client port.
 web: {}
 #  enabled: true
+
+# Uploads of images, files and voice messages. See docs/kubernetes/media.md.
+media: {}
+#  bucket:
+#    url: s3://example-chat/media
+#    region: eu-west-1
+#    credentialsSecretRef:
+#      name: s3-keys
+#  cdnUrl: https://cdn.example.com
+#  maxFileSize: 100Mi
+#  userQuota: 5Gi
+
+# Online backups. See docs/kubernetes/backup.md.
+backup: {}
+#  destination:
+#    url: s3://example-chat/backups
+#    region: eu-west-1
+#    credentialsSecretRef:
+#      name: s3-keys
+#  schedule: "0 2 * * *"
+#  retention:
+#    count: 14
+
+# The backup that the first install restores.
+bootstrap: {}
+#  source:
+#    url: s3://example-chat/backups
+#    region: eu-west-1
+#    credentialsSecretRef:
+#      name: s3-keys
+#  backup: latest
 
 # Settings of chatd, as in docs/configuration.md.
 settings: {}
@@ -192,6 +224,8 @@ monitoring:
     alertLabels: {}
     # The names of alerts to leave out.
     disabled: []
+    # ChatdBackupTooOld fires when the newest backup is older. The default suits a daily schedule.
+    backupMaxAgeHours: 30
     # The address of your copy of the runbook page. Each alert appends its own anchor.
     runbookUrl: docs/kubernetes/monitoring.md
   # A ConfigMap for the dashboard sidecar of Grafana.

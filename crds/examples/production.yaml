@@ -13,6 +13,8 @@ spec:
   storage:
     size: 200Gi
     storageClassName: fast
+  failover:
+    replaceAfter: 10m
   topology:
     whenUnsatisfiable: DoNotSchedule
   listeners:

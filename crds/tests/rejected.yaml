@@ -45,3 +45,17 @@
   spec: {auth: {jwks: {secretRef: {name: keys, key: jwks.json}, caSecretRef: {name: ca, key: ca.crt}}}}
   message: remove caSecretRef
 - {name: a push contact without a scheme, spec: {push: {contact: ops@example.com}}, message: push.contact must start with}
+- name: a bucket that is a web address
+  spec: {backup: {destination: {url: "https://s3.example.com/chat", credentialsSecretRef: {name: s3}}}}
+  message: Write the url of a bucket as s3://bucket/prefix
+- name: a file size that is no quantity
+  spec: {media: {bucket: &bucket {url: "s3://chat", credentialsSecretRef: {name: s3}}, maxFileSize: 100MB}}
+  message: media.maxFileSize must be a quantity
+- {name: a quota in millibytes, spec: {media: {bucket: *bucket, userQuota: 500m}}, message: media.userQuota must be a quantity}
+- {name: a backup deadline without a unit, spec: {backup: {destination: *bucket, overdueAfter: "6"}}, message: backup.overdueAfter must be}
+- {name: a backup age in months, spec: {backup: {destination: *bucket, retention: {age: 3m}}}, message: backup.retention.age must be}
+- {name: a restore over existing data, before: {}, spec: {bootstrap: {source: *bucket}}, message: bootstrap cannot be added}
+- name: another backup to restore
+  before: {bootstrap: {source: *bucket}}
+  spec: {bootstrap: {source: *bucket, backup: 20260314T020000Z-5f3a9c1e}}
+  message: bootstrap.backup and bootstrap.source.url cannot change

@@ -126,6 +126,14 @@ impl Applier<'_> {
                     .map(drop)
                     .map_err(|cause| self.node_failure(*ordinal, cause))
             }
+            Action::StartBackup(request) => {
+                let contact = self.observed.contact;
+                let answer = self
+                    .nodes
+                    .start_backup(&self.target(contact)?, request)
+                    .await;
+                answer.map_err(|cause| self.node_failure(contact, cause))
+            }
             Action::Bootstrap(request) => {
                 let answer = self.nodes.bootstrap(&self.target(0)?, request).await;
                 answer.map_err(|cause| self.node_failure(0, cause))

@@ -4,6 +4,7 @@
 
 mod access;
 mod apps;
+mod buckets;
 mod pods;
 mod reference;
 mod scaling;
@@ -12,7 +13,9 @@ mod status;
 
 use kube::CustomResourceExt as _;
 
-pub use self::{access::*, apps::*, pods::*, reference::reference, scaling::*, spec::*, status::*};
+pub use self::{
+    access::*, apps::*, buckets::*, pods::*, reference::reference, scaling::*, spec::*, status::*,
+};
 use crate::object::prune;
 
 /// The `CustomResourceDefinition` as YAML.

@@ -28,6 +28,10 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
                 request.nodes.len()
             ),
         ),
+        Action::StartBackup(request) => (
+            "BackupStarted",
+            format!("The operator started a backup ({}).", request.label),
+        ),
         Action::Finalize => (
             "Finalized",
             "The operator finalized the upgrade. Older versions can no longer run.".to_owned(),
@@ -173,9 +177,11 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
             continue;
         }
         let type_ = match (&*condition.type_, &*condition.status, &*condition.reason) {
-            ("Ready", "True", _) | ("Progressing", _, "Complete" | "Paused") => EventType::Normal,
+            ("Ready" | "BackupHealthy", "True", _) | ("Progressing", _, "Complete" | "Paused") => {
+                EventType::Normal
+            }
             ("Ready", ..) if was_ready => EventType::Warning,
-            ("Progressing" | "SpecValid", "False", _)
+            ("Progressing" | "SpecValid" | "BackupHealthy", "False", _)
             | ("ReplacementBlocked", "True", _)
             | (_, _, "CertificateExpired" | "VolumeLost") => EventType::Warning,
             _ => continue,

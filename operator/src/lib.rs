@@ -6,6 +6,7 @@
 //! memory between reconciliations, so the operator may stop between any two calls.
 
 mod apply;
+mod backup;
 mod build;
 mod cluster;
 pub mod controller;

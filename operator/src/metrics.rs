@@ -131,9 +131,13 @@ impl Metrics {
                 .get_or_create(&labels)
                 .set(i64::from(condition.status == "True"));
         }
-        let types = conditions.iter().map(|it| it.type_.clone()).collect();
-        self.reported()
-            .insert((namespace.to_owned(), name.to_owned()), types);
+        let types: Vec<_> = conditions.iter().map(|it| it.type_.clone()).collect();
+        let key = (namespace.to_owned(), name.to_owned());
+        let earlier = self.reported().insert(key, types.clone());
+        for gone in earlier.iter().flatten().filter(|it| !types.contains(it)) {
+            self.conditions
+                .remove(&condition_labels(namespace, name, gone));
+        }
     }
 
     pub(crate) fn retain_clusters(&self, exists: impl Fn(&str, &str) -> bool) {

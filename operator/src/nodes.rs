@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use chat_admin::{
-    AddNodeRequest, BootstrapRequest, CanStop, DecommissionRequest, DrainRequest, FinalizeRequest,
-    Health, Overview, Placement, RebalanceRequest, RetentionChange, RetentionRequest,
-    RetentionStatus, Status,
+    AddNodeRequest, BackupRequest, BackupStatus, BootstrapRequest, CanStop, DecommissionRequest,
+    DrainRequest, FinalizeRequest, Health, Overview, Placement, RebalanceRequest, RetentionChange,
+    RetentionRequest, RetentionStatus, Status,
 };
 use chat_client::admin::{Admin, AdminError};
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -19,6 +19,8 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 const FINALIZE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The node asks all others for their free space, and then commits the change.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(15);
+/// The node commits the start of a backup, and does not wait for its end.
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for a leadership transfer to finish before a leaderless shard is believed.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(700);
 
@@ -82,6 +84,10 @@ pub trait Nodes: Send + Sync {
         node: &'a Target,
         request: &'a RetentionRequest,
     ) -> Reply<'a, RetentionChange>;
+    /// Asks for the cluster's newest backup jobs.
+    fn backup_status<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupStatus>;
+    /// Starts a backup, which the cluster completes by itself.
+    fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()>;
     /// Bootstraps a cluster of the named nodes.
     fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()>;
     /// Asks for the members and the placement of the shards.
@@ -201,6 +207,18 @@ impl Nodes for HttpNodes {
         request: &'a RetentionRequest,
     ) -> Reply<'a, RetentionChange> {
         async { within(REQUEST_TIMEOUT, admin(node).set_retention(request)).await }.boxed()
+    }
+
+    fn backup_status<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupStatus> {
+        async { within(REQUEST_TIMEOUT, admin(node).backup_status()).await }.boxed()
+    }
+
+    fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()> {
+        async {
+            let answer = within(BACKUP_TIMEOUT, admin(node).create_backup(request)).await;
+            answer.map(drop)
+        }
+        .boxed()
     }
 
     fn set_draining<'a>(&'a self, node: &'a Target, draining: bool) -> Reply<'a, ()> {

@@ -21,6 +21,10 @@ pub(crate) const REVISION: &str = "chat.dev/revision";
 pub(crate) const CHECKED: &str = "chat.dev/checked";
 /// On pods: the name of the ConfigMap that they mount.
 pub(crate) const CONFIG: &str = "chat.dev/config";
+/// On pods: a hash of the backup destination that they were created with.
+pub(crate) const BACKUP_DESTINATION: &str = "chat.dev/backup-destination";
+/// On pods: the backup that `spec.bootstrap` names.
+pub(crate) const RESTORES: &str = "chat.dev/restores";
 /// On a pod: when the operator began to drain it. A drain without it is a person's, and stays.
 pub(crate) const DRAIN_STARTED: &str = "chat.dev/drain-started";
 /// On pods: a hash of the mounted credentials. A change makes the kubelet refresh them at once.

@@ -184,6 +184,9 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
             join3(nodes.overview(target), nodes.placement(target), retention).await;
         (observed.overview, observed.retention) = (overview.ok(), retention);
         (observed.contact, observed.placement) = (ordinal, placement.ok());
+        if cluster.spec.backup.is_some() {
+            observed.backups = nodes.backup_status(target).await.ok();
+        }
     }
 
     if observed

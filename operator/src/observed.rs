@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use chat_admin::{Overview, Phase, Placement, RetentionChange, RetentionStatus};
+use chat_admin::{BackupStatus, Overview, Phase, Placement, RetentionChange, RetentionStatus};
 use k8s_openapi::{
     api::{
         core::v1::{PersistentVolumeClaim, Pod},
@@ -54,6 +54,8 @@ pub(crate) struct Observed {
     pub(crate) contact: usize,
     /// The members and the placement of the shards, as that node knows them.
     pub(crate) placement: Option<Placement>,
+    /// The backup jobs, as that node knows them. It is asked only if the spec has `backup`.
+    pub(crate) backups: Option<BackupStatus>,
     /// Why a dry run of the decommission or rebalance that is due was refused.
     pub(crate) refusal: Option<Refusal>,
 }

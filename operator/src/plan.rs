@@ -82,6 +82,10 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     actions.extend(retention.map(|it| Action::SetRetention(it.ordinal)));
     actions.extend(step.actions);
     actions.extend(remove_unused(cluster, observed, &network));
+    // A refused backup holds up no step, and the member that is asked must not be about to stop.
+    if step.draining != Some(observed.contact) {
+        actions.extend(crate::backup::due(cluster, observed).map(Action::StartBackup));
+    }
     // A quota may refuse this indefinitely, which must not hold up anything else.
     actions.extend(volumes::expand(cluster, observed));
     Step { actions, ..step }
@@ -274,6 +278,7 @@ pub(crate) fn spec_problem(
         _ => validate::blocker(cluster, observed)
             .or_else(|| validate::too_few_replicas(cluster, observed))
             .or_else(|| validate::refused_expansion(cluster, observed))
-            .or_else(|| crate::retention::problem(cluster, observed)),
+            .or_else(|| crate::retention::problem(cluster, observed))
+            .or_else(|| crate::backup::problem(cluster)),
     }
 }

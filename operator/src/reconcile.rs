@@ -175,8 +175,11 @@ impl Reconciler {
                 .iter()
                 .any(|it| it.type_ == name && it.status == "True")
         };
+        let is_backing_up = status.backup.iter().any(|it| it.running.is_some())
+            || (step.actions.iter()).any(|it| matches!(it, Action::StartBackup(_)));
         let interval = match progress {
             Progress::Working(_) => POLL_WHILE_WORKING,
+            _ if is_backing_up => POLL_WHILE_UNHEALTHY,
             Progress::Complete | Progress::Paused if holds("Ready") && !holds("Degraded") => {
                 POLL_WHILE_HEALTHY
             }

@@ -6,6 +6,7 @@ use chat_admin::{Health, Phase};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::{
+    backup,
     cluster::Cluster,
     crd::{ChatClusterStatus, ShardCounts},
     member::Member,
@@ -20,7 +21,7 @@ use crate::{
 const MAX_MESSAGE_BYTES: usize = 1000;
 
 /// The status of a condition, where `None` is `Unknown`, with its reason and message.
-type Verdict = (Option<bool>, Finding);
+pub(crate) type Verdict = (Option<bool>, Finding);
 
 /// `progress` is that of the `step`, unless one of its actions failed.
 pub(crate) fn status(
@@ -96,6 +97,7 @@ pub(crate) fn status(
             .iter()
             .map(|it| membership::member(cluster, observed, it))
             .collect(),
+        backup: backup::status(cluster, observed),
         conditions: conditions(cluster, observed, step, progress, shards),
     }
 }
@@ -169,9 +171,12 @@ fn conditions(
             },
         ),
     ];
+    let backup = backup::health(cluster, observed).map(|it| ("BackupHealthy", it));
     verdicts
+        .into_iter()
+        .chain(backup)
         .map(|(name, verdict)| condition(cluster, observed, name, verdict))
-        .into()
+        .collect()
 }
 
 impl Finding {
@@ -375,7 +380,7 @@ fn condition(
     }
 }
 
-fn shorten(message: &str) -> String {
+pub(crate) fn shorten(message: &str) -> String {
     message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]
         .trim_end()
         .to_owned()

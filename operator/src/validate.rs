@@ -1,5 +1,6 @@
 //! Finds what the API server's rules cannot: problems that depend on other objects.
 
+use chat_admin::Phase;
 use k8s_openapi::api::{core::v1::PersistentVolumeClaim, storage::v1::StorageClass};
 use kube::ResourceExt as _;
 
@@ -8,7 +9,7 @@ use crate::{
     cluster::{Cluster, claim_name},
     crd::TlsMode,
     layout::Layout,
-    object::{Kind, Object, annotation},
+    object::{Kind, Object, RESTORES, annotation},
     observed::{Observed, belongs_to, is_bound, is_too_small},
 };
 
@@ -56,6 +57,20 @@ pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding>
         .map(|message| Finding::new("InvalidSettings", message))
         .or_else(|| missing_secret(cluster, observed))
         .or_else(|| missing_storage_class(cluster, observed))
+        .or_else(|| abandoned_restore(cluster, observed))
+}
+
+/// Nodes need the source of a restore until all of them have downloaded their shards.
+fn abandoned_restore(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let backup = observed.template_annotation(cluster, RESTORES)?;
+    let is_unfinished = cluster.status.current_version.is_none()
+        && !observed.members.iter().all(|it| it.is_in(Phase::Running));
+    (cluster.spec.bootstrap.is_none() && is_unfinished).then(|| {
+        let message = format!(
+            "spec.bootstrap was removed before the backup {backup} was restored, so the pods keep their configuration. Wait for the restore, or delete the ChatCluster and its claims."
+        );
+        Finding::new("RestoreUnfinished", message)
+    })
 }
 
 fn missing_secret(cluster: &Cluster, observed: &Observed) -> Option<Finding> {

@@ -1,5 +1,5 @@
-# chatd's alerts. The chart replaces SELECTOR with the label matchers of the cluster and links each
-# alert to the section of its name in docs/kubernetes/monitoring.md.
+# chatd's alerts. The chart replaces SELECTOR with the label matchers of the cluster and the age limit
+# of backups with its value, and links each alert to the section of its name in docs/kubernetes/monitoring.md.
 rules:
   - alert: ChatdMetricsAbsent
     expr: absent(chatd_build_info{SELECTOR})
@@ -87,6 +87,14 @@ rules:
     annotations:
       summary: A certificate expires within 7 days.
       description: The {{ $labels.certificate }} certificate of {{ $labels.namespace }}/{{ $labels.chat_cluster }} expires in {{ $value | humanizeDuration }}.
+  - alert: ChatdBackupTooOld
+    expr: time() - max by (namespace, chat_cluster) (chatd_backup_last_success_timestamp_seconds{SELECTOR}) > BACKUP_HOURS * 3600
+    for: 1h
+    labels:
+      severity: warning
+    annotations:
+      summary: A cluster has no recent backup.
+      description: The cluster {{ $labels.namespace }}/{{ $labels.chat_cluster }} has no backup from the last BACKUP_HOURS hours.
   - alert: ChatdDeliverySlow
     expr: histogram_quantile(0.99, sum by (namespace, chat_cluster, le) (rate(chatd_delivery_seconds_bucket{SELECTOR}[5m]))) > 1
     for: 10m

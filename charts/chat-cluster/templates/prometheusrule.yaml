@@ -1,7 +1,8 @@
 {{- if .Values.monitoring.rules.enabled }}
 {{- $options := .Values.monitoring.rules }}
 {{- $selector := printf "namespace=%q,chat_cluster=%q" .Release.Namespace (include "chat-cluster.name" .) }}
-{{- $all := (.Files.Get "files/alerts.yaml" | replace "SELECTOR" $selector | fromYaml).rules }}
+{{- $backupHours := $options.backupMaxAgeHours | default 30 | int | toString }}
+{{- $all := (.Files.Get "files/alerts.yaml" | replace "SELECTOR" $selector | replace "BACKUP_HOURS" $backupHours | fromYaml).rules }}
 {{- $names := list }}
 {{- $rules := list }}
 {{- range $all }}

@@ -65,6 +65,14 @@ rules:
     annotations:
       summary: The shards of a ChatCluster have been moving for a long time.
       description: The ShardsBalanced condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 6 hours.
+  - alert: ChatClusterBackupUnhealthy
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="BackupHealthy"}) == 0
+    for: 1h
+    labels:
+      severity: warning
+    annotations:
+      summary: The backups of a ChatCluster fail or are overdue.
+      description: The BackupHealthy condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 1 hour.
   - alert: ChatClusterSpecInvalid
     expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="SpecValid"}) == 0
     for: 15m

@@ -114,14 +114,190 @@ spec:
                     - message: auth.jwks.caSecretRef verifies auth.jwks.url. Set the URL, or remove caSecretRef.
                       rule: '!has(self.caSecretRef) || has(self.url)'
                 type: object
+              backup:
+                description: Turns on online backups, on a schedule or on request.
+                nullable: true
+                properties:
+                  destination:
+                    description: Where the backups are stored. A change starts a rolling restart.
+                    properties:
+                      caSecretRef:
+                        description: A Secret with the CA certificates (PEM) that verify the endpoint, in place of the public ones.
+                        nullable: true
+                        properties:
+                          key:
+                            description: The key of the entry in the Secret.
+                            type: string
+                          name:
+                            description: The name of the Secret.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        - name
+                        type: object
+                      credentialsSecretRef:
+                        description: The Secret with the keys. The nodes use changed keys without a restart.
+                        properties:
+                          accessKeyIdKey:
+                            default: AWS_ACCESS_KEY_ID
+                            description: The entry with the access key.
+                            type: string
+                          name:
+                            description: The name of the Secret.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          secretAccessKeyKey:
+                            default: AWS_SECRET_ACCESS_KEY
+                            description: The entry with the secret key.
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      endpoint:
+                        description: The URL of an S3-compatible server. The default is Amazon S3.
+                        nullable: true
+                        pattern: ^https?://[^\s@?#]+$
+                        type: string
+                      region:
+                        description: The region of the bucket. The default is `us-east-1`.
+                        nullable: true
+                        type: string
+                      url:
+                        description: The bucket and an optional prefix, as `s3://bucket/prefix`. The bucket must exist.
+                        maxLength: 1024
+                        type: string
+                        x-kubernetes-validations:
+                        - message: Write the url of a bucket as s3://bucket/prefix, and put the address of the server in endpoint.
+                          rule: self.matches('^s3://[A-Za-z0-9][-A-Za-z0-9._]*(/.*)?$')
+                    required:
+                    - credentialsSecretRef
+                    - url
+                    type: object
+                  overdueAfter:
+                    default: 6h
+                    description: How long after its scheduled time a backup may still be missing before the condition `BackupHealthy` becomes False.
+                    maxLength: 32
+                    type: string
+                    x-kubernetes-validations:
+                    - message: backup.overdueAfter must be a duration with the units m (minutes), h or d, such as 6h.
+                      rule: self.matches('^([0-9]{1,5}(m|h|d))+$')
+                  requestedAt:
+                    description: Any change of this text starts one backup. The current time is the usual value.
+                    nullable: true
+                    pattern: ^[ -~]{1,64}$
+                    type: string
+                  retention:
+                    default: {}
+                    description: Which backups are deleted after each backup that the operator starts. The newest one always stays, and without a limit all do.
+                    properties:
+                      age:
+                        description: The age at which a backup is deleted, such as `30d` or `12h`.
+                        maxLength: 32
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: backup.retention.age must be a number of hours or days, such as 12h or 30d.
+                          rule: self.matches('^([1-9][0-9]{0,4}(h|d))+$')
+                      count:
+                        description: The number of backups to keep.
+                        format: int32
+                        minimum: 1.0
+                        nullable: true
+                        type: integer
+                    type: object
+                  schedule:
+                    description: When backups start, as a cron expression of five fields in UTC, such as `0 2 * * *`. A cluster without a backup takes its first one at once. When it is unset, backups start only on request.
+                    maxLength: 128
+                    nullable: true
+                    type: string
+                required:
+                - destination
+                type: object
+              bootstrap:
+                description: Restores a backup instead of starting empty. It can be set only at creation, and can be removed once the cluster is ready.
+                nullable: true
+                properties:
+                  backup:
+                    default: latest
+                    description: The ID of the backup, or `latest`.
+                    maxLength: 64
+                    pattern: ^[A-Za-z0-9-]+$
+                    type: string
+                  source:
+                    description: The `backup.destination` of the cluster that made the backup. An unset endpoint, region or CA is taken from this cluster's `backup.destination`.
+                    properties:
+                      caSecretRef:
+                        description: A Secret with the CA certificates (PEM) that verify the endpoint, in place of the public ones.
+                        nullable: true
+                        properties:
+                          key:
+                            description: The key of the entry in the Secret.
+                            type: string
+                          name:
+                            description: The name of the Secret.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        - name
+                        type: object
+                      credentialsSecretRef:
+                        description: The Secret with the keys. The nodes use changed keys without a restart.
+                        properties:
+                          accessKeyIdKey:
+                            default: AWS_ACCESS_KEY_ID
+                            description: The entry with the access key.
+                            type: string
+                          name:
+                            description: The name of the Secret.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          secretAccessKeyKey:
+                            default: AWS_SECRET_ACCESS_KEY
+                            description: The entry with the secret key.
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      endpoint:
+                        description: The URL of an S3-compatible server. The default is Amazon S3.
+                        nullable: true
+                        pattern: ^https?://[^\s@?#]+$
+                        type: string
+                      region:
+                        description: The region of the bucket. The default is `us-east-1`.
+                        nullable: true
+                        type: string
+                      url:
+                        description: The bucket and an optional prefix, as `s3://bucket/prefix`. The bucket must exist.
+                        maxLength: 1024
+                        type: string
+                        x-kubernetes-validations:
+                        - message: Write the url of a bucket as s3://bucket/prefix, and put the address of the server in endpoint.
+                          rule: self.matches('^s3://[A-Za-z0-9][-A-Za-z0-9._]*(/.*)?$')
+                    required:
+                    - credentialsSecretRef
+                    - url
+                    type: object
+                required:
+                - source
+                type: object
+                x-kubernetes-validations:
+                - message: bootstrap.backup and bootstrap.source.url cannot change. To restore another backup, create a new ChatCluster.
+                  rule: self.backup == oldSelf.backup && self.source.url == oldSelf.source.url
               failover:
                 default:
-                  replaceAfter: 10m
+                  replaceAfter: Never
                 description: When a member that has failed is replaced.
                 properties:
                   replaceAfter:
-                    default: 10m
-                    description: 'How long a member may be unreachable before the operator deletes its claim and pod and rebuilds its shards on an empty volume: at least `10s`, or `Never`. The operator waits for as long as one of those shards lacks a healthy quorum on other pods.'
+                    default: Never
+                    description: 'How long a member may be unreachable before the operator deletes its claim and pod and rebuilds its shards on an empty volume: at least `10s`, such as `10m`. With `Never`, a member is replaced only when a person deletes its claim. The operator waits for as long as one of those shards lacks a healthy quorum on other pods.'
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -243,6 +419,102 @@ spec:
                 x-kubernetes-validations:
                 - message: With listeners.ingress the pods accept WebSocket without TLS, which must not be exposed. Use service.type ClusterIP, or service.mode Split to expose only QUIC.
                   rule: '!has(self.ingress) || self.service.type == ''ClusterIP'' || self.service.mode == ''Split'''
+              media:
+                description: Turns on the upload of images, files and voice messages. A change starts a rolling restart.
+                nullable: true
+                properties:
+                  bucket:
+                    description: Where the files are stored.
+                    properties:
+                      caSecretRef:
+                        description: A Secret with the CA certificates (PEM) that verify the endpoint, in place of the public ones.
+                        nullable: true
+                        properties:
+                          key:
+                            description: The key of the entry in the Secret.
+                            type: string
+                          name:
+                            description: The name of the Secret.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - key
+                        - name
+                        type: object
+                      credentialsSecretRef:
+                        description: The Secret with the keys. The nodes use changed keys without a restart.
+                        properties:
+                          accessKeyIdKey:
+                            default: AWS_ACCESS_KEY_ID
+                            description: The entry with the access key.
+                            type: string
+                          name:
+                            description: The name of the Secret.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$
+                            type: string
+                          secretAccessKeyKey:
+                            default: AWS_SECRET_ACCESS_KEY
+                            description: The entry with the secret key.
+                            type: string
+                        required:
+                        - name
+                        type: object
+                      endpoint:
+                        description: The URL of an S3-compatible server. The default is Amazon S3.
+                        nullable: true
+                        pattern: ^https?://[^\s@?#]+$
+                        type: string
+                      region:
+                        description: The region of the bucket. The default is `us-east-1`.
+                        nullable: true
+                        type: string
+                      url:
+                        description: The bucket and an optional prefix, as `s3://bucket/prefix`. The bucket must exist.
+                        maxLength: 1024
+                        type: string
+                        x-kubernetes-validations:
+                        - message: Write the url of a bucket as s3://bucket/prefix, and put the address of the server in endpoint.
+                          rule: self.matches('^s3://[A-Za-z0-9][-A-Za-z0-9._]*(/.*)?$')
+                    required:
+                    - credentialsSecretRef
+                    - url
+                    type: object
+                  cdnUrl:
+                    description: The URL of a CDN or caching proxy, to which downloads are redirected.
+                    nullable: true
+                    pattern: ^https?://[^\s@?#]+$
+                    type: string
+                  maxFileSize:
+                    description: The size of the largest file, such as `100Mi`. The default is that of the setting `media.file_bytes`.
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: media.maxFileSize must be a quantity of at least 1Ki, such as 100Mi.
+                      rule: isQuantity(self) && !quantity(self).isLessThan(quantity('1Ki'))
+                  publicEndpoint:
+                    description: The URL at which clients reach the S3 server, if it differs from `bucket.endpoint`.
+                    nullable: true
+                    pattern: ^https?://[^\s@?#]+$
+                    type: string
+                  publicUrl:
+                    description: The URL at which clients reach this cluster. It becomes a permanent part of the file addresses in messages. The default is the address that the uploader connected to.
+                    nullable: true
+                    pattern: ^https?://[^\s@?#]+$
+                    type: string
+                  userQuota:
+                    description: The size of all files of one user together, such as `5Gi`. The default is that of the setting `media.quota_bytes`.
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: media.userQuota must be a quantity of at least 1Ki, such as 5Gi.
+                      rule: isQuantity(self) && !quantity(self).isLessThan(quantity('1Ki'))
+                required:
+                - bucket
+                type: object
               networkPolicy:
                 default:
                   enabled: true
@@ -1451,16 +1723,71 @@ spec:
               rule: '(has(self.shards.replicationFactor) ? self.shards.replicationFactor : 3) >= (has(oldSelf.shards.replicationFactor) ? oldSelf.shards.replicationFactor : (oldSelf.replicas < 3 ? 1 : 3))'
             - message: shards.count must be at least replicas, so that every node holds a shard. Use fewer replicas, or create the cluster with more shards.
               rule: self.shards.count >= self.replicas
+            - message: bootstrap cannot be added to an existing cluster, because a restore needs empty volumes. Create a new ChatCluster.
+              rule: '!has(self.bootstrap) || has(oldSelf.bootstrap)'
           status:
             description: The state of the cluster as the operator last observed it.
             nullable: true
             properties:
+              backup:
+                description: The state of the backups. It is absent without `spec.backup`.
+                nullable: true
+                properties:
+                  lastFailure:
+                    description: The newest failure. It is absent once a later backup has succeeded.
+                    nullable: true
+                    properties:
+                      message:
+                        description: Why it failed.
+                        type: string
+                      startedAt:
+                        description: When the backup started.
+                        format: date-time
+                        type: string
+                    required:
+                    - message
+                    - startedAt
+                    type: object
+                  lastSuccess:
+                    description: The newest complete backup.
+                    nullable: true
+                    properties:
+                      id:
+                        description: The ID, for `spec.bootstrap.backup`.
+                        type: string
+                      sizeBytes:
+                        description: The size, including what the backup shares with earlier ones.
+                        format: int64
+                        type: integer
+                      startedAt:
+                        description: The backup holds everything that was acknowledged before this time.
+                        format: date-time
+                        type: string
+                    required:
+                    - id
+                    - sizeBytes
+                    - startedAt
+                    type: object
+                  nextScheduledAt:
+                    description: The next time of the schedule.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  requestedAt:
+                    description: The last value of `spec.backup.requestedAt` whose backup has ended, with success or not.
+                    nullable: true
+                    type: string
+                  running:
+                    description: The ID of the backup that is being created.
+                    nullable: true
+                    type: string
+                type: object
               clusterId:
                 description: The identifier that the cluster received at bootstrap. The operator never bootstraps again while it is set.
                 nullable: true
                 type: string
               conditions:
-                description: The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`.
+                description: The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`, and `BackupHealthy` with `spec.backup`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -1,19 +1,20 @@
-//! The settings and key files of the server API, webhooks, Web Push and the web chat.
+//! The settings and key files of the server API, webhooks, Web Push and the web chat, joined with
+//! those of the buckets.
 
 use serde_json::{Value, json};
 
+use super::buckets;
 use crate::{
     cluster::{API_PORT, Cluster, KEY_ENTRY},
     crd::SecretKey,
 };
 
-/// The name of the one file in the volume of a [`KeyFile`].
-pub(crate) const FILE_NAME: &str = "file.pem";
-
 /// An entry of a Secret that the nodes read as a file.
 pub(crate) struct KeyFile {
-    pub(crate) volume: &'static str,
-    setting: &'static str,
+    pub(crate) volume: String,
+    /// The name of the one file in the volume.
+    pub(crate) name: &'static str,
+    pub(super) setting: String,
     pub(crate) entry: SecretKey,
     /// The spec field that names the Secret. It is `None` for a Secret of the operator.
     pub(crate) field: Option<&'static str>,
@@ -22,11 +23,15 @@ pub(crate) struct KeyFile {
 /// The files that the spec asks for.
 pub(crate) fn key_files(cluster: &Cluster) -> Vec<KeyFile> {
     let spec = &cluster.spec;
-    let file = |volume, setting, (field, given): (_, &Option<SecretKey>), own: Option<String>| {
+    let file = |volume: &str,
+                setting: &str,
+                (field, given): (_, &Option<SecretKey>),
+                own: Option<String>| {
         let key = KEY_ENTRY.to_owned();
         Some(KeyFile {
-            volume,
-            setting,
+            volume: volume.to_owned(),
+            name: "file.pem",
+            setting: setting.to_owned(),
             entry: given.clone().or(own.map(|name| SecretKey { name, key }))?,
             field: given.is_some().then_some(field),
         })
@@ -59,21 +64,28 @@ pub(crate) fn key_files(cluster: &Cluster) -> Vec<KeyFile> {
         )
     });
     let files = [signing_key.filter(|_| api.enabled), authorities, vapid_key];
-    files.into_iter().flatten().collect()
+    files
+        .into_iter()
+        .flatten()
+        .chain(buckets::key_files(cluster))
+        .collect()
 }
 
 /// The settings by dotted key. A feature that is off has only null values, so that an image which
 /// does not know its settings still starts.
 pub(crate) fn settings(cluster: &Cluster) -> Value {
     let spec = &cluster.spec;
-    let mut settings = json!({
-        "api.listen": spec.server_api.enabled.then(|| format!("0.0.0.0:{API_PORT}")),
-        "webhooks.allow_private": spec.webhooks.allow_private.then_some(true),
-        "push.contact": spec.push.as_ref().map(|it| &it.contact),
-        "edge.web": spec.web.enabled.then_some(true),
-    });
+    let mut settings = buckets::settings(cluster);
+    settings["api.listen"] = json!(
+        spec.server_api
+            .enabled
+            .then(|| format!("0.0.0.0:{API_PORT}"))
+    );
+    settings["webhooks.allow_private"] = json!(spec.webhooks.allow_private.then_some(true));
+    settings["push.contact"] = json!(spec.push.as_ref().map(|it| &it.contact));
+    settings["edge.web"] = json!(spec.web.enabled.then_some(true));
     for file in key_files(cluster) {
-        settings[file.setting] = format!("/etc/chatd/{}/{FILE_NAME}", file.volume).into();
+        settings[file.setting] = format!("/etc/chatd/{}/{}", file.volume, file.name).into();
     }
     settings
 }

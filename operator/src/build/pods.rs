@@ -3,11 +3,11 @@
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
 
-use super::{apps, config};
+use super::{apps, buckets, config};
 use crate::{
     cluster::{ADMIN_PORT, API_PORT, CLIENT_PORT, CONFIG_CHECK, Cluster, NODE, PEER_PORT},
     crd::{Resources, SecretKey},
-    object::{CHECKED, CONFIG, Kind, Object, REVISION, hash},
+    object::{BACKUP_DESTINATION, CHECKED, CONFIG, Kind, Object, RESTORES, REVISION, hash},
 };
 
 /// A deleted pod keeps serving this long before SIGTERM, while kube-proxy stops routing new
@@ -69,6 +69,8 @@ pub(crate) fn stateful_set(
     let mut metadata = pod_metadata(cluster, NODE, config_map);
     metadata["annotations"][REVISION] = revision(cluster).into();
     metadata["annotations"][CHECKED] = check_key(cluster).into();
+    metadata["annotations"][BACKUP_DESTINATION] = json!(buckets::destination_hash(cluster));
+    metadata["annotations"][RESTORES] = json!(cluster.spec.bootstrap.as_ref().map(|it| &it.backup));
     let manifest = json!({"spec": {
         "serviceName": cluster.nodes_service(),
         "replicas": size,
@@ -281,11 +283,7 @@ fn volumes(cluster: &Cluster, config_map: &str) -> Vec<Value> {
         }
     }
     let files = apps::key_files(cluster);
-    volumes.extend(
-        files
-            .iter()
-            .map(|it| entry(it.volume, &it.entry, apps::FILE_NAME)),
-    );
+    volumes.extend(files.iter().map(|it| entry(&it.volume, &it.entry, it.name)));
     volumes
 }
 

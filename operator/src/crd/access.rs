@@ -145,7 +145,7 @@ pub struct Tls {
     pub duration: String,
 }
 
-const OBJECT_NAME: &str = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$";
+pub(super) const OBJECT_NAME: &str = r"^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$";
 
 impl Default for Tls {
     fn default() -> Self {

@@ -24,7 +24,7 @@ impl Default for ScaleIn {
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Failover {
-    /// How long a member may be unreachable before the operator deletes its claim and pod and rebuilds its shards on an empty volume: at least `10s`, or `Never`. The operator waits for as long as one of those shards lacks a healthy quorum on other pods.
+    /// How long a member may be unreachable before the operator deletes its claim and pod and rebuilds its shards on an empty volume: at least `10s`, such as `10m`. With `Never`, a member is replaced only when a person deletes its claim. The operator waits for as long as one of those shards lacks a healthy quorum on other pods.
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
         "rule": "self == 'Never' || (self.matches('^([0-9]+([.][0-9]+)?(s|m|h))+$') && duration(self) >= duration('10s'))",
         "message": "failover.replaceAfter must be Never, or a duration of at least 10s with the units s, m or h, such as 10m."
@@ -35,7 +35,7 @@ pub struct Failover {
 impl Default for Failover {
     fn default() -> Self {
         Self {
-            replace_after: "10m".into(),
+            replace_after: "Never".into(),
         }
     }
 }

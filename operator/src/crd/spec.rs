@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::{
     access::{Auth, Listeners, NetworkPolicy, Tls},
     apps::{Push, ServerApi, Web, Webhooks},
+    buckets::{Backup, Bootstrap, Media},
     pods::{Image, PodTemplate, Resources, Topology},
     scaling::{Failover, ScaleIn},
     status::ChatClusterStatus,
@@ -59,6 +60,10 @@ use super::{
     {
         "rule": "self.shards.count >= self.replicas",
         "message": "shards.count must be at least replicas, so that every node holds a shard. Use fewer replicas, or create the cluster with more shards."
+    },
+    {
+        "rule": "!has(self.bootstrap) || has(oldSelf.bootstrap)",
+        "message": "bootstrap cannot be added to an existing cluster, because a restore needs empty volumes. Create a new ChatCluster."
     }
 ]))]
 pub struct ChatClusterSpec {
@@ -105,6 +110,15 @@ pub struct ChatClusterSpec {
     pub push: Option<Push>,
     /// The built-in web chat. A change starts a rolling restart.
     pub web: Web,
+    /// Turns on the upload of images, files and voice messages. A change starts a rolling restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub media: Option<Media>,
+    /// Turns on online backups, on a schedule or on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Backup>,
+    /// Restores a backup instead of starting empty. It can be set only at creation, and can be removed once the cluster is ready.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<Bootstrap>,
     /// Settings of chatd, by section as in its configuration file. The operator checks them before it restarts a pod, and refuses those that it manages itself.
     #[serde(skip_serializing_if = "Map::is_empty")]
     #[schemars(schema_with = "any_object")]
@@ -156,6 +170,9 @@ impl Default for ChatClusterSpec {
             webhooks: Webhooks::default(),
             push: None,
             web: Web::default(),
+            media: None,
+            backup: None,
+            bootstrap: None,
             settings: Map::new(),
             resources: Resources::default(),
             priority_class_name: None,

@@ -5,6 +5,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::buckets::BackupStatus;
+
 /// The state of the cluster as the operator last observed it.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -55,7 +57,10 @@ pub struct ChatClusterStatus {
     /// The operation that is running or blocked. It is absent when there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationStatus>,
-    /// The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`.
+    /// The state of the backups. It is absent without `spec.backup`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<BackupStatus>,
+    /// The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`, and `BackupHealthy` with `spec.backup`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -1,6 +1,6 @@
 //! The result of planning: actions to carry out, and the progress to report.
 
-use chat_admin::BootstrapRequest;
+use chat_admin::{BackupRequest, BootstrapRequest};
 use k8s_openapi::{
     api::core::v1::PersistentVolumeClaim, apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
@@ -46,6 +46,7 @@ pub(crate) enum Action {
     SetDraining(usize, bool),
     /// Applies `spec.retention` through this member.
     SetRetention(usize),
+    StartBackup(BackupRequest),
     Bootstrap(BootstrapRequest),
     /// Raises the feature level. The cluster completes that by itself once one node has accepted it.
     Finalize,

@@ -14,6 +14,9 @@ use crate::{cluster::Cluster, member::Member, object::CONFIG, observed::Observed
 
 pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
     let members = &observed.members;
+    if let Some(step) = restoring(cluster, observed) {
+        return step;
+    }
     let is_empty = |member: &Member| member.is_in(Phase::AwaitingBootstrap);
     match (
         observed.cluster_id(cluster),
@@ -58,6 +61,20 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
             }
         }
     }
+}
+
+/// The download of a backup takes as long as it needs, so a slow start is no failure here.
+fn restoring(cluster: &Cluster, observed: &Observed) -> Option<Step> {
+    let backup = &cluster.spec.bootstrap.as_ref()?.backup;
+    let members = &observed.members;
+    let starting = members.iter().find(|it| it.is_in(Phase::Starting))?;
+    let is_restoring =
+        cluster.status.current_version.is_none() && members.iter().all(|it| it.failure().is_none());
+    let message = format!(
+        "The nodes are restoring the backup {backup}. {}",
+        starting.describe()
+    );
+    is_restoring.then(|| Step::working("Restoring", message))
 }
 
 /// Nodes are named by their IDs, so a volume that was swapped meanwhile makes the request fail.

@@ -310,6 +310,7 @@ fn a_member_is_replaced_only_when_it_is_gone_and_its_shards_can_spare_it() {
     ];
     for (row, (change, expected)) in rows.iter().enumerate() {
         let mut case = Case::healthy(3, 3);
+        case.cluster.spec.failover.replace_after = "10m".into();
         case.down(1, 10);
         change(&mut case);
         let Case { cluster, observed } = &case;

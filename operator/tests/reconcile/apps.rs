@@ -7,7 +7,7 @@ use crate::{
     rig::{Rig, named},
 };
 
-fn config(rig: &Rig) -> Value {
+pub(crate) fn config(rig: &Rig) -> Value {
     let pod = rig.get("pods", "chat-0");
     let map = rig.get(
         "configmaps",
@@ -17,7 +17,7 @@ fn config(rig: &Rig) -> Value {
 }
 
 /// The Secret and its entry that a pod finds at `path`.
-fn mounted_at(rig: &Rig, path: &Value) -> String {
+pub(crate) fn mounted_at(rig: &Rig, path: &Value) -> String {
     let spec = rig.get("pods", "chat-0")["spec"].take();
     let (folder, file) = text(path).rsplit_once('/').expect("a path");
     let find = |list: &Value, field: &str, value: &str| {

@@ -199,7 +199,7 @@ async fn scale_out_over_a_retained_claim() {
 
 #[tokio::test]
 async fn replacement_of_a_dead_node() {
-    let mut rig = Rig::running().await;
+    let mut rig = Rig::with_failover().await;
     rig.kill_node_of("chat-1");
     rig.settle().await;
     rig.now += std::time::Duration::from_mins(10);

@@ -3,7 +3,10 @@
 
 use serde_json::json;
 
-use crate::{fake::chatd::Fault, rig::Rig};
+use crate::{
+    fake::{chatd::Fault, merge},
+    rig::Rig,
+};
 
 fn nodes(rig: &Rig) -> [String; 3] {
     ["chat-0", "chat-1", "chat-2"].map(|pod| rig.node(pod))
@@ -29,7 +32,9 @@ fn assert_replaced(rig: &Rig, before: &[String; 3]) {
 }
 
 async fn with_a_dead_node(spec: serde_json::Value) -> (Rig, [String; 3]) {
-    let mut rig = Rig::with(spec).await;
+    let mut whole = json!({"failover": {"replaceAfter": "10m"}});
+    merge(&mut whole, &spec);
+    let mut rig = Rig::with(whole).await;
     rig.kill_node_of("chat-1");
     rig.settle().await;
     let before = nodes(&rig);
@@ -62,8 +67,8 @@ async fn a_node_that_returns_restarts_the_count() {
 }
 
 #[tokio::test]
-async fn never_leaves_the_decision_to_a_person() {
-    let (mut rig, before) = with_a_dead_node(json!({"failover": {"replaceAfter": "Never"}})).await;
+async fn by_default_the_decision_is_left_to_a_person() {
+    let (mut rig, before) = with_a_dead_node(json!({"failover": null})).await;
     rig.after_minutes(10_000).await;
     assert_eq!(nodes(&rig), before);
     rig.remove("persistentvolumeclaims", "data-chat-1");
@@ -107,7 +112,7 @@ async fn a_volume_stays_while_a_survivor_has_corrupt_data() {
 
 #[tokio::test]
 async fn a_node_that_its_peers_reach_is_not_replaced() {
-    let mut rig = Rig::running().await;
+    let mut rig = Rig::with_failover().await;
     let before = nodes(&rig);
     rig.set_fault("chat-1", Some(Fault::AdminPortHangs));
     rig.settle().await;
@@ -117,7 +122,7 @@ async fn a_node_that_its_peers_reach_is_not_replaced() {
 
 #[tokio::test]
 async fn a_pod_that_crashes_on_a_new_image_keeps_its_volume() {
-    let mut rig = Rig::running().await;
+    let mut rig = Rig::with_failover().await;
     let before = nodes(&rig);
     rig.change(json!({"version": "crashing"})).await;
     rig.after_minutes(60).await;
@@ -142,7 +147,7 @@ async fn a_spec_that_fails_its_check_holds_up_no_replacement() {
 
 #[tokio::test]
 async fn an_empty_volume_under_the_same_claim_waits_for_the_limit() {
-    let mut rig = Rig::running().await;
+    let mut rig = Rig::with_failover().await;
     let before = nodes(&rig);
     // The model's node IDs are the UIDs of claims, so the claim changes its UID and nothing else.
     let claim = rig.get("persistentvolumeclaims", "data-chat-1");
@@ -161,7 +166,7 @@ async fn an_empty_volume_under_the_same_claim_waits_for_the_limit() {
 
 #[tokio::test]
 async fn the_pod_of_a_deleted_claim_is_drained_and_replaced_at_once() {
-    let mut rig = Rig::running().await;
+    let mut rig = Rig::with_failover().await;
     let before = nodes(&rig);
     rig.delete_claim_of("chat-1");
     rig.until_step("MovingShards").await;
@@ -173,7 +178,7 @@ async fn the_pod_of_a_deleted_claim_is_drained_and_replaced_at_once() {
 
 #[tokio::test]
 async fn no_pod_stops_after_the_claims_of_a_quorum_were_deleted() {
-    let mut rig = Rig::running().await;
+    let mut rig = Rig::with_failover().await;
     rig.delete_claim_of("chat-1");
     rig.delete_claim_of("chat-2");
     rig.after_minutes(60).await;

@@ -56,6 +56,12 @@ pub(crate) struct World {
     pub(crate) retention: chat_admin::Retention,
     /// The nodes cannot apply retention limits, as before an upgrade is finalized.
     pub(crate) lacks_retention: bool,
+    /// The newest backup jobs of the cluster.
+    pub(crate) backups: chat_admin::BackupStatus,
+    /// The requests that have started a backup.
+    pub(crate) backup_requests: Vec<chat_admin::BackupRequest>,
+    /// Bootstrapped nodes are still downloading a backup.
+    pub(crate) is_restoring: bool,
     /// A quota refuses every larger claim.
     pub(crate) refuses_expansion: bool,
     /// The operator's calls that change something, in order.

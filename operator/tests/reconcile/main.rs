@@ -1,6 +1,7 @@
 //! The operator's reconciliation against a fake Kubernetes.
 
 mod apps;
+mod backups;
 mod bad_input;
 mod crash_points;
 mod failover;

@@ -59,6 +59,11 @@ impl Rig {
         rig
     }
 
+    /// A running cluster whose failed members are replaced after ten minutes.
+    pub(crate) async fn with_failover() -> Self {
+        Self::with(json!({"failover": {"replaceAfter": "10m"}})).await
+    }
+
     /// Replaces the operator by a new process.
     pub(crate) fn restart_operator(&mut self, default_image: &str) {
         self.operator = operator(&self.fake, default_image);

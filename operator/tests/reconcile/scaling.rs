@@ -187,7 +187,8 @@ async fn a_dead_pod_is_scaled_away_but_a_dead_survivor_stops_the_scale_in() {
     assert_settled(&rig, &[49, 49, 49, 48]);
 
     rig.kill_node_of("chat-0");
-    rig.change(json!({"replicas": 3})).await;
+    rig.change(json!({"replicas": 3, "failover": {"replaceAfter": "10m"}}))
+        .await;
     rig.assert_condition("Progressing", "True WaitingForPod", "chat-0");
     assert_eq!(rig.replicas(), [49, 49, 49, 48]);
     rig.after_minutes(10).await;

@@ -69,3 +69,20 @@ tests:
               summary: Some shards accept no messages.
               description: In team/blue, 2 shards have no leader.
               runbook_url: docs/kubernetes/monitoring.md#chatdshardswithoutleader
+
+  - name: The age of the newest backup counts, whatever a node that is behind reports.
+    interval: 5m
+    input_series:
+      - {series: 'chatd_backup_last_success_timestamp_seconds{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 3600+0x395 118800+0x2}
+      - {series: 'chatd_backup_last_success_timestamp_seconds{namespace="team",chat_cluster="blue",pod="blue-1"}', values: 0+0x398}
+    alert_rule_test:
+      - {alertname: ChatdBackupTooOld, eval_time: 31h50m, exp_alerts: []}
+      - alertname: ChatdBackupTooOld
+        eval_time: 32h30m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: team, chat_cluster: blue}
+            exp_annotations:
+              summary: A cluster has no recent backup.
+              description: The cluster team/blue has no backup from the last 30 hours.
+              runbook_url: docs/kubernetes/monitoring.md#chatdbackuptooold
+      - {alertname: ChatdBackupTooOld, eval_time: 33h, exp_alerts: []}

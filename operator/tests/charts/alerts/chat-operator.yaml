@@ -25,6 +25,7 @@ tests:
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="ScalingBlocked"}', values: 1+0x30}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="ReplacementBlocked"}', values: 1+0x30}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="ShardsBalanced"}', values: 0+0x400}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="BackupHealthy"}', values: 0+0x70}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="SpecValid"}', values: 0+0x30}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="TLSReady"}', values: 0+0x30}
     promql_expr_test:
@@ -44,3 +45,7 @@ tests:
         eval_time: 370m
         exp_samples:
           - {labels: '{alertname="ChatClusterShardsMoving",cluster="chat"}', value: 1}
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing",alertname="ChatClusterBackupUnhealthy"})
+        eval_time: 65m
+        exp_samples:
+          - {labels: '{alertname="ChatClusterBackupUnhealthy",cluster="chat"}', value: 1}

@@ -1,8 +1,9 @@
 //! A model of chatd's admin API. A node's ID is the UID of its claim.
 
 use chat_admin::{
-    BootstrapRequest, CanStop, ClusterNode, Health, Overview, Phase, Placement, RaftGroup, Replica,
-    ReplicaState, RetentionChange, RetentionRequest, RetentionStatus, ShardPlacement, Status,
+    BackupJob, BackupJobState, BackupRequest, BackupStatus, BootstrapRequest, CanStop, ClusterNode,
+    Health, Overview, Phase, Placement, RaftGroup, Replica, ReplicaState, RetentionChange,
+    RetentionRequest, RetentionStatus, ShardPlacement, Status,
 };
 use chat_operator::nodes::{MembershipChange, Nodes, Refusal, Reply, Target};
 use serde_json::Value;
@@ -142,10 +143,10 @@ impl World {
             .and_then(|it| it.member(&process.volume));
         Status {
             node: process.volume.clone(),
-            phase: if cluster.is_some() {
-                Phase::Running
-            } else {
-                Phase::AwaitingBootstrap
+            phase: match cluster {
+                Some(_) if self.is_restoring => Phase::Starting,
+                Some(_) => Phase::Running,
+                None => Phase::AwaitingBootstrap,
             },
             cluster,
             level: self.volumes[&process.volume].level,
@@ -358,6 +359,26 @@ impl Nodes for Fake {
                 }
             },
         )
+    }
+
+    fn backup_status<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupStatus> {
+        self.ask(node, None, |world, _| world.backups.clone())
+    }
+
+    fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()> {
+        self.ask(node, Some("backup"), |world, _| {
+            world.backup_requests.push(request.clone());
+            let number = world.backup_requests.len() as u64;
+            world.backups.job = Some(BackupJob {
+                number,
+                backup: format!("b{number}"),
+                label: request.label.clone(),
+                state: BackupJobState::Running,
+                started_ms: world.now.as_millisecond().unsigned_abs(),
+                ..BackupJob::default()
+            });
+            world.backups.last_attempt = world.backups.job.clone();
+        })
     }
 
     fn set_draining<'a>(&'a self, node: &'a Target, draining: bool) -> Reply<'a, ()> {

@@ -1,0 +1,218 @@
+//! Decides when a backup is due, and reports the state of the backups. It does no I/O.
+//!
+//! The cluster records its own backup jobs, and the operator compares that record with the schedule.
+//! Each request has a label that makes it idempotent, so a repeated one starts no second backup.
+
+use std::time::Duration;
+
+use chat_admin::{BackupJob, BackupJobState, BackupRequest};
+use chrono::{DateTime, Utc};
+use croner::{
+    Cron,
+    parser::{CronParser, Seconds, Year},
+};
+use k8s_openapi::{
+    apimachinery::pkg::apis::meta::v1::Time,
+    jiff::{SignedDuration, Timestamp},
+};
+
+use crate::{
+    build::buckets::destination_hash,
+    cluster::Cluster,
+    crd::{Backup, BackupStatus, CompletedBackup, FailedBackup},
+    object::BACKUP_DESTINATION,
+    observed::Observed,
+    status::{Verdict, shorten},
+    validate::Finding,
+};
+
+/// The pause after a failure, until the operator tries again to take a scheduled backup.
+const RETRY_AFTER: SignedDuration = SignedDuration::from_mins(10);
+
+struct Schedule(Cron);
+
+impl Schedule {
+    /// `None` if there is no valid schedule.
+    fn of(backup: &Backup) -> Option<Self> {
+        Self::parse(backup.schedule.as_ref()?).ok()
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let parser = CronParser::builder()
+            .seconds(Seconds::Disallowed)
+            .year(Year::Disallowed);
+        let cron = parser.build().parse(text).map_err(|it| it.to_string())?;
+        let schedule = Self(cron);
+        match schedule.after(Timestamp::UNIX_EPOCH) {
+            Some(_) => Ok(schedule),
+            None => Err("no date matches it".to_owned()),
+        }
+    }
+
+    fn after(&self, time: Timestamp) -> Option<Timestamp> {
+        let next = self.0.find_next_occurrence(&utc(time)?, false).ok()?;
+        Timestamp::from_second(next.timestamp()).ok()
+    }
+
+    fn at_or_before(&self, time: Timestamp) -> Option<Timestamp> {
+        let previous = self.0.find_previous_occurrence(&utc(time)?, true).ok()?;
+        Timestamp::from_second(previous.timestamp()).ok()
+    }
+}
+
+fn utc(time: Timestamp) -> Option<DateTime<Utc>> {
+    DateTime::from_timestamp(time.as_second(), 0)
+}
+
+/// The status keeps whole seconds.
+fn time_of(ms: u64) -> Timestamp {
+    let second = i64::try_from(ms / 1000).unwrap_or_default();
+    Timestamp::from_second(second).unwrap_or_default()
+}
+
+/// The CRD's rules admit only durations that this can parse.
+fn seconds(duration: &str) -> Option<u64> {
+    chat_input::quantity::duration(duration, Duration::from_secs(1))
+}
+
+fn request_label(requested_at: &str) -> String {
+    format!("requested {requested_at}")
+}
+
+/// The backup to start now, if any.
+pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupRequest> {
+    let (spec, jobs) = (cluster.spec.backup.as_ref()?, observed.backups.as_ref()?);
+    let is_busy = (jobs.job.iter()).any(|it| it.state == BackupJobState::Running);
+    if is_busy || obstacle(cluster, observed).is_some() {
+        return None;
+    }
+    let recorded = cluster.status.backup.as_ref();
+    let handled = recorded.and_then(|it| it.requested_at.as_ref());
+    let requested = (spec.requested_at.as_ref())
+        .filter(|text| Some(*text) != handled)
+        .map(|text| request_label(text))
+        .filter(|label| jobs.last_attempt.iter().all(|it| it.label != *label));
+    let scheduled = || scheduled_label(&Schedule::of(spec)?, jobs, observed.now);
+    Some(BackupRequest {
+        label: requested.or_else(scheduled)?,
+        keep_last: Some(spec.retention.count.map_or(0, i32::unsigned_abs)),
+        max_age_s: Some(spec.retention.age.as_deref().and_then(seconds).unwrap_or(0)),
+    })
+}
+
+/// Only the newest time of the schedule counts, so one backup makes up for all that were missed.
+fn scheduled_label(
+    schedule: &Schedule,
+    jobs: &chat_admin::BackupStatus,
+    now: Timestamp,
+) -> Option<String> {
+    let time = schedule.at_or_before(now)?;
+    let label = format!("scheduled {time}");
+    // The label also identifies a job whose node has a clock that is behind.
+    let covers = |job: &&BackupJob| time_of(job.started_ms) >= time || job.label == label;
+    if jobs.last_success.as_ref().filter(covers).is_some() {
+        return None;
+    }
+    let Some(failed) = jobs.last_attempt.as_ref().filter(covers) else {
+        return Some(label);
+    };
+    let ended = time_of(failed.ended_ms.unwrap_or(failed.started_ms));
+    (now.duration_since(ended) >= RETRY_AFTER).then(|| format!("retry of job {}", failed.number))
+}
+
+/// Why the nodes cannot take a backup yet.
+fn obstacle(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let destination = destination_hash(cluster);
+    let mut members = observed.members.iter().filter(|it| it.pod.is_some());
+    if let Some(member) =
+        members.find(|it| it.annotation(BACKUP_DESTINATION) != destination.as_deref())
+    {
+        let message = format!(
+            "Backups wait until pod {} has restarted with spec.backup.destination.",
+            member.name
+        );
+        return Some(Finding::new("WaitingForRestart", message));
+    }
+    (observed.overview.is_some() && observed.changeable_placement().is_none()).then(|| {
+        let message = "Backups wait until every node runs a version with backups and the upgrade \
+                       is finalized. See spec.version and spec.update.finalize.";
+        Finding::new("NeedsFinalize", message)
+    })
+}
+
+/// Why `spec.backup.schedule` is not followed. This problem blocks nothing else.
+pub(crate) fn problem(cluster: &Cluster) -> Option<Finding> {
+    let text = cluster.spec.backup.as_ref()?.schedule.as_ref()?;
+    let cause = Schedule::parse(text).err()?;
+    let message = format!(
+        "No backup is scheduled, because spec.backup.schedule is invalid: {}. Write five fields in UTC, such as \"0 2 * * *\".",
+        cause.trim_end_matches('.')
+    );
+    Some(Finding::new("InvalidSchedule", message))
+}
+
+/// While no node answers, the recorded jobs stay.
+pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<BackupStatus> {
+    let spec = cluster.spec.backup.as_ref()?;
+    let mut status = cluster.status.backup.clone().unwrap_or_default();
+    let next = Schedule::of(spec).and_then(|it| it.after(observed.now));
+    status.next_scheduled_at = next.map(Time);
+    let Some(jobs) = &observed.backups else {
+        return Some(status);
+    };
+    status.last_success = jobs.last_success.as_ref().map(|job| CompletedBackup {
+        id: job.backup.clone(),
+        started_at: Time(time_of(job.started_ms)),
+        size_bytes: job.total_bytes.try_into().unwrap_or(i64::MAX),
+    });
+    status.running = None;
+    let Some(job) = &jobs.last_attempt else {
+        return Some(status);
+    };
+    if job.state == BackupJobState::Running {
+        status.running = Some(job.backup.clone());
+        return Some(status);
+    }
+    status.last_failure = (job.state == BackupJobState::Failed).then(|| FailedBackup {
+        started_at: Time(time_of(job.started_ms)),
+        message: shorten(job.error.as_deref().unwrap_or_default()),
+    });
+    if (spec.requested_at.iter()).any(|text| request_label(text) == job.label) {
+        status.requested_at.clone_from(&spec.requested_at);
+    }
+    Some(status)
+}
+
+/// The condition `BackupHealthy`, which exists only while `spec.backup` is set.
+pub(crate) fn health(cluster: &Cluster, observed: &Observed) -> Option<Verdict> {
+    let (spec, status) = (cluster.spec.backup.as_ref()?, status(cluster, observed)?);
+    if let Some(problem) = problem(cluster) {
+        return Some((Some(false), problem));
+    }
+    if let Some(failure) = status.last_failure {
+        let message = format!(
+            "The backup of {} failed: {}",
+            failure.started_at.0, failure.message
+        );
+        return Some((Some(false), Finding::new("BackupFailed", message)));
+    }
+    let obstacle = obstacle(cluster, observed);
+    let Some(success) = status.last_success else {
+        let waiting = || Finding::new("NoBackupYet", "No backup has completed yet.");
+        return Some((None, obstacle.unwrap_or_else(waiting)));
+    };
+    let (id, started) = (success.id, success.started_at.0);
+    let newest = format!("The newest backup is {id}, from {started}.");
+    let allowed = seconds(&spec.overdue_after).and_then(|it| i64::try_from(it).ok());
+    let missed = Schedule::of(spec)
+        .and_then(|it| it.after(started))
+        .filter(|time| observed.now.duration_since(*time).as_secs() > allowed.unwrap_or(0));
+    Some(match missed {
+        Some(time) => {
+            let cause = obstacle.map(|it| it.message).unwrap_or_default();
+            let message = format!("The backup of {time} is overdue. {newest} {cause}");
+            (Some(false), Finding::new("BackupOverdue", message))
+        }
+        None => (Some(true), Finding::new("BackupSucceeded", newest)),
+    })
+}

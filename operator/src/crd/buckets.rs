@@ -1,0 +1,199 @@
+//! The fields of a `ChatCluster` that use S3: media files, backups, and the restore of a backup.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::access::{OBJECT_NAME, SecretKey};
+
+const HTTP_URL: &str = r"^https?://[^\s@?#]+$";
+
+/// A location in an S3 bucket.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Bucket {
+    /// The bucket and an optional prefix, as `s3://bucket/prefix`. The bucket must exist.
+    #[schemars(length(max = 1024), extend("x-kubernetes-validations" = [{
+        "rule": "self.matches('^s3://[A-Za-z0-9][-A-Za-z0-9._]*(/.*)?$')",
+        "message": "Write the url of a bucket as s3://bucket/prefix, and put the address of the server in endpoint."
+    }]))]
+    pub url: String,
+    /// The URL of an S3-compatible server. The default is Amazon S3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = HTTP_URL))]
+    pub endpoint: Option<String>,
+    /// The region of the bucket. The default is `us-east-1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// The Secret with the keys. The nodes use changed keys without a restart.
+    pub credentials_secret_ref: BucketCredentials,
+    /// A Secret with the CA certificates (PEM) that verify the endpoint, in place of the public ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_secret_ref: Option<SecretKey>,
+}
+
+/// The S3 keys in a Secret in the namespace of the cluster.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BucketCredentials {
+    /// The name of the Secret.
+    #[schemars(regex(pattern = OBJECT_NAME), length(max = 253))]
+    pub name: String,
+    /// The entry with the access key.
+    #[serde(default = "access_key_entry")]
+    pub access_key_id_key: String,
+    /// The entry with the secret key.
+    #[serde(default = "secret_key_entry")]
+    pub secret_access_key_key: String,
+}
+
+fn access_key_entry() -> String {
+    "AWS_ACCESS_KEY_ID".into()
+}
+
+fn secret_key_entry() -> String {
+    "AWS_SECRET_ACCESS_KEY".into()
+}
+
+/// The storage and the limits of uploaded files.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Media {
+    /// Where the files are stored.
+    pub bucket: Bucket,
+    /// The URL at which clients reach the S3 server, if it differs from `bucket.endpoint`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = HTTP_URL))]
+    pub public_endpoint: Option<String>,
+    /// The URL at which clients reach this cluster. It becomes a permanent part of the file addresses in messages. The default is the address that the uploader connected to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = HTTP_URL))]
+    pub public_url: Option<String>,
+    /// The URL of a CDN or caching proxy, to which downloads are redirected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = HTTP_URL))]
+    pub cdn_url: Option<String>,
+    /// The size of the largest file, such as `100Mi`. The default is that of the setting `media.file_bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
+        "rule": "isQuantity(self) && !quantity(self).isLessThan(quantity('1Ki'))",
+        "message": "media.maxFileSize must be a quantity of at least 1Ki, such as 100Mi."
+    }]))]
+    pub max_file_size: Option<String>,
+    /// The size of all files of one user together, such as `5Gi`. The default is that of the setting `media.quota_bytes`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
+        "rule": "isQuantity(self) && !quantity(self).isLessThan(quantity('1Ki'))",
+        "message": "media.userQuota must be a quantity of at least 1Ki, such as 5Gi."
+    }]))]
+    pub user_quota: Option<String>,
+}
+
+/// Online backups.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backup {
+    /// Where the backups are stored. A change starts a rolling restart.
+    pub destination: Bucket,
+    /// When backups start, as a cron expression of five fields in UTC, such as `0 2 * * *`. A cluster without a backup takes its first one at once. When it is unset, backups start only on request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 128))]
+    pub schedule: Option<String>,
+    /// Any change of this text starts one backup. The current time is the usual value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[ -~]{1,64}$"))]
+    pub requested_at: Option<String>,
+    /// Which backups are deleted after each backup that the operator starts. The newest one always stays, and without a limit all do.
+    #[serde(default)]
+    pub retention: BackupRetention,
+    /// How long after its scheduled time a backup may still be missing before the condition `BackupHealthy` becomes False.
+    #[serde(default = "six_hours")]
+    #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
+        "rule": "self.matches('^([0-9]{1,5}(m|h|d))+$')",
+        "message": "backup.overdueAfter must be a duration with the units m (minutes), h or d, such as 6h."
+    }]))]
+    pub overdue_after: String,
+}
+
+fn six_hours() -> String {
+    "6h".into()
+}
+
+/// The limits beyond which backups are deleted.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(default)]
+pub struct BackupRetention {
+    /// The number of backups to keep.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub count: Option<i32>,
+    /// The age at which a backup is deleted, such as `30d` or `12h`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
+        "rule": "self.matches('^([1-9][0-9]{0,4}(h|d))+$')",
+        "message": "backup.retention.age must be a number of hours or days, such as 12h or 30d."
+    }]))]
+    pub age: Option<String>,
+}
+
+/// The backup from which a new cluster starts.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[schemars(extend("x-kubernetes-validations" = [{
+    "rule": "self.backup == oldSelf.backup && self.source.url == oldSelf.source.url",
+    "message": "bootstrap.backup and bootstrap.source.url cannot change. To restore another backup, create a new ChatCluster."
+}]))]
+pub struct Bootstrap {
+    /// The `backup.destination` of the cluster that made the backup. An unset endpoint, region or CA is taken from this cluster's `backup.destination`.
+    pub source: Bucket,
+    /// The ID of the backup, or `latest`.
+    #[serde(default = "latest")]
+    #[schemars(regex(pattern = r"^[A-Za-z0-9-]+$"), length(max = 64))]
+    pub backup: String,
+}
+
+fn latest() -> String {
+    "latest".into()
+}
+
+/// The backups of the cluster, including those that `chatctl` has started.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupStatus {
+    /// The newest complete backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_success: Option<CompletedBackup>,
+    /// The newest failure. It is absent once a later backup has succeeded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<FailedBackup>,
+    /// The ID of the backup that is being created.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub running: Option<String>,
+    /// The last value of `spec.backup.requestedAt` whose backup has ended, with success or not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requested_at: Option<String>,
+    /// The next time of the schedule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_scheduled_at: Option<Time>,
+}
+
+/// A complete backup.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct CompletedBackup {
+    /// The ID, for `spec.bootstrap.backup`.
+    pub id: String,
+    /// The backup holds everything that was acknowledged before this time.
+    pub started_at: Time,
+    /// The size, including what the backup shares with earlier ones.
+    pub size_bytes: i64,
+}
+
+/// A backup that has failed.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct FailedBackup {
+    /// When the backup started.
+    pub started_at: Time,
+    /// Why it failed.
+    pub message: String,
+}

@@ -1,0 +1,222 @@
+//! The buckets of a cluster: the backup schedule, the restore of a backup, and media files.
+
+use chat_admin::BackupJobState;
+use serde_json::{Value, json};
+
+use crate::{
+    apps::{config, mounted_at},
+    fake::{World, merge},
+    rig::{Rig, named},
+};
+
+fn bucket(prefix: &str) -> Value {
+    json!({
+        "url": format!("s3://chat/{prefix}"),
+        "endpoint": "https://s3.example.com",
+        "credentialsSecretRef": {"name": "s3"},
+    })
+}
+
+/// The rig's clock starts at 2027-01-15T08:00:00Z.
+async fn with_keys(spec: Value) -> Rig {
+    let mut world = World::new();
+    let keys = json!({"AWS_ACCESS_KEY_ID": "aWQ=", "AWS_SECRET_ACCESS_KEY": "a2V5", "ca": "Y2E="});
+    world.put(&named("secrets", "s3"), json!({"data": keys}));
+    let mut rig = Rig::new(world);
+    rig.change(spec).await;
+    rig
+}
+
+/// A cluster that is creating its first backup, unless `fields` remove the schedule.
+async fn daily(fields: Value) -> Rig {
+    let mut backup = json!({"destination": bucket("backups"), "schedule": "0 2 * * *"});
+    merge(&mut backup, &fields);
+    with_keys(json!({"backup": backup})).await
+}
+
+async fn end_backup(rig: &mut Rig, error: Option<&str>) {
+    {
+        let mut world = rig.fake.world();
+        let mut job = world.backups.job.take().expect("a backup has started");
+        job.ended_ms = Some(rig.now.as_millisecond().unsigned_abs());
+        job.error = error.map(str::to_owned);
+        job.state = BackupJobState::Failed;
+        if error.is_none() {
+            job.state = BackupJobState::Succeeded;
+            world.backups.last_success = Some(job.clone());
+        }
+        world.backups.last_attempt = Some(job.clone());
+        world.backups.job = Some(job);
+    }
+    rig.settle().await;
+}
+
+fn labels(rig: &Rig) -> Vec<String> {
+    let requests = rig.fake.world().backup_requests.clone();
+    requests.into_iter().map(|it| it.label).collect()
+}
+
+#[tokio::test]
+async fn each_time_of_the_schedule_gets_one_backup_and_missed_times_share_one() {
+    let mut rig = daily(json!({"retention": {"count": 7, "age": "30d"}})).await;
+    assert_eq!(labels(&rig), ["scheduled 2027-01-15T02:00:00Z"]);
+    let request = rig.fake.world().backup_requests[0].clone();
+    assert_eq!(
+        (request.keep_last, request.max_age_s),
+        (Some(7), Some(30 * 86_400))
+    );
+    assert_eq!(rig.condition("BackupHealthy"), "Unknown NoBackupYet");
+    assert_eq!(rig.status()["backup"]["running"], "b1");
+    end_backup(&mut rig, None).await;
+    rig.assert_condition("BackupHealthy", "True BackupSucceeded", "b1");
+    let status = rig.status()["backup"].take();
+    assert_eq!(status["nextScheduledAt"], "2027-01-16T02:00:00Z");
+    assert!(status["running"].is_null());
+
+    rig.restart_operator("chatd:1");
+    rig.after_minutes(17 * 60).await;
+    assert_eq!(labels(&rig).len(), 1);
+    rig.after_minutes(60).await;
+    assert_eq!(labels(&rig)[1..], ["scheduled 2027-01-16T02:00:00Z"]);
+    assert_eq!(rig.condition("BackupHealthy"), "True BackupSucceeded");
+
+    // The backup hangs for three days, and no other one starts beside it.
+    rig.after_minutes(3 * 24 * 60).await;
+    rig.assert_condition("BackupHealthy", "False BackupOverdue", "2027-01-16T02:00");
+    end_backup(&mut rig, None).await;
+    assert_eq!(labels(&rig)[2..], ["scheduled 2027-01-19T02:00:00Z"]);
+    end_backup(&mut rig, None).await;
+    rig.assert_condition("BackupHealthy", "True BackupSucceeded", "b3");
+    assert_eq!((labels(&rig).len(), rig.restarts().len()), (3, 0));
+}
+
+#[tokio::test]
+async fn a_failure_is_reported_until_a_retry_succeeds() {
+    let mut rig = daily(json!({})).await;
+    end_backup(&mut rig, Some("the store refused the credentials")).await;
+    rig.assert_condition("BackupHealthy", "False BackupFailed", "credentials");
+    assert!(rig.has_event("BackupFailed", "credentials"));
+    assert_eq!(rig.condition("Progressing"), "False Complete");
+    rig.after_minutes(9).await;
+    assert_eq!(labels(&rig).len(), 1);
+    rig.after_minutes(1).await;
+    assert_eq!(labels(&rig)[1..], ["retry of job 1"]);
+    assert_eq!(rig.condition("BackupHealthy"), "False BackupFailed");
+    end_backup(&mut rig, None).await;
+    assert_eq!(rig.condition("BackupHealthy"), "True BackupSucceeded");
+    assert!(rig.status()["backup"]["lastFailure"].is_null());
+}
+
+#[tokio::test]
+async fn a_request_starts_one_backup_wherever_the_operator_stops() {
+    let mut first = daily(json!({})).await;
+    end_backup(&mut first, None).await;
+    first.set(&json!({"backup": {"requestedAt": "now", "retention": {"count": 2}}}));
+    first.restart_operator("chatd:1");
+    let start = first.fake.world().clone();
+    first.settle().await;
+    for point in 2 * start.writes.len()..2 * first.writes() {
+        let mut rig = Rig::new(start.clone());
+        rig.now = first.now;
+        rig.fake.world().stop_at = Some(point);
+        rig.settle().await;
+        assert_eq!(labels(&rig)[1..], ["requested now"], "stop {point}");
+    }
+    assert!(first.status()["backup"]["requestedAt"].is_null());
+    end_backup(&mut first, None).await;
+    assert_eq!(first.status()["backup"]["requestedAt"], "now");
+    first.after_minutes(24 * 60).await;
+    end_backup(&mut first, None).await;
+    assert_eq!(labels(&first)[2..], ["scheduled 2027-01-16T02:00:00Z"]);
+    assert!(first.restarts().is_empty());
+}
+
+#[tokio::test]
+async fn the_first_backup_waits_until_every_pod_has_the_destination() {
+    let mut rig = with_keys(json!({})).await;
+    assert_eq!(rig.condition("BackupHealthy"), " ");
+    let plain = config(&rig);
+    let backup = json!({"destination": bucket("backups"), "schedule": "@daily"});
+    rig.set(&json!({"backup": backup}));
+    rig.until_a_drain_begins().await;
+    assert_eq!(rig.condition("BackupHealthy"), "Unknown WaitingForRestart");
+    assert!(labels(&rig).is_empty());
+    rig.settle().await;
+    assert_eq!((labels(&rig).len(), rig.restarts().len()), (1, 3));
+    assert_eq!(config(&rig)["backup"]["url"], "s3://chat/backups");
+    rig.change(json!({"backup": null})).await;
+    assert_eq!(config(&rig), plain);
+    assert_eq!(rig.condition("BackupHealthy"), " ");
+    assert!(rig.status()["backup"].is_null());
+}
+
+#[tokio::test]
+async fn a_bad_schedule_is_named_and_blocks_nothing_else() {
+    let mut rig = daily(json!({"schedule": null})).await;
+    for schedule in ["daily", "", "0 0 2 * * *", "0 25 * * *", "0 0 31 2 *"] {
+        rig.change(json!({"backup": {"schedule": schedule}})).await;
+        rig.assert_condition("SpecValid", "False InvalidSchedule", "five fields");
+        assert_eq!(rig.condition("BackupHealthy"), "False InvalidSchedule");
+    }
+    assert!(labels(&rig).is_empty());
+    rig.change(json!({"backup": {"requestedAt": "now"}, "version": "2"}))
+        .await;
+    assert_eq!((labels(&rig).len(), rig.restarts().len()), (1, 3));
+}
+
+#[tokio::test]
+async fn a_long_restore_is_no_failure_and_keeps_its_source() {
+    let mut rig = with_keys(json!({"reconcile": "Paused"})).await;
+    rig.fake.world().is_restoring = true;
+    let bootstrap = json!({"source": bucket("backups"), "backup": "b7"});
+    rig.change(json!({"reconcile": null, "bootstrap": bootstrap}))
+        .await;
+    let restore = config(&rig)["restore"].take();
+    assert_eq!(restore["url"], "s3://chat/backups");
+    assert_eq!(restore["backup"], "b7");
+    rig.after_minutes(600).await;
+    rig.assert_condition("Progressing", "True Restoring", "b7");
+    rig.change(json!({"bootstrap": null})).await;
+    assert_eq!(rig.condition("SpecValid"), "False RestoreUnfinished");
+    assert!(rig.restarts().is_empty());
+    rig.fake.world().is_restoring = false;
+    rig.settle().await;
+    assert_eq!(rig.condition("Progressing"), "False Complete");
+    assert!(config(&rig)["restore"].is_null());
+}
+
+#[tokio::test]
+async fn media_gets_its_bucket_keys_and_limits() {
+    let mut rig = with_keys(json!({})).await;
+    let mut media = json!({
+        "bucket": bucket("media"),
+        "cdnUrl": "https://cdn.example.com",
+        "maxFileSize": "100Mi",
+    });
+    media["bucket"]["caSecretRef"] = json!({"name": "s3", "key": "missing"});
+    rig.change(json!({"media": media})).await;
+    rig.assert_condition("SpecValid", "False SecretNotFound", "spec.media.bucket");
+    assert!(rig.restarts().is_empty());
+    rig.change(json!({"media": {"bucket": {"caSecretRef": {"key": "ca"}}}}))
+        .await;
+    let mut media = config(&rig)["media"].take();
+    for setting in ["s3_access_key_file", "s3_secret_key_file", "s3_ca_file"] {
+        media[setting] = mounted_at(&rig, &media[setting]).into();
+    }
+    let expected = json!({
+        "url": "s3://chat/media",
+        "s3_endpoint": "https://s3.example.com",
+        "s3_access_key_file": "s3/AWS_ACCESS_KEY_ID",
+        "s3_secret_key_file": "s3/AWS_SECRET_ACCESS_KEY",
+        "s3_ca_file": "s3/ca",
+        "cdn_url": "https://cdn.example.com",
+        "file_bytes": 100 << 20,
+    });
+    assert_eq!(media, expected);
+    // A policy without egress rules lets the pods reach any bucket.
+    let policy = rig.get("networkpolicies", "chat");
+    assert_eq!(policy["spec"]["policyTypes"], json!(["Ingress"]));
+    rig.change(json!({"settings": {"media": {"url": "/tmp"}}}))
+        .await;
+    rig.assert_condition("SpecValid", "False InvalidSettings", "spec.media.bucket");
+}
