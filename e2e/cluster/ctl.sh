@@ -2,6 +2,7 @@
 # Works with the running cluster. NODE is one of n1 to n4.
 #   ctl.sh exec COMMAND...         runs a command that can reach the cluster, with kubectl and helm in its PATH
 #   ctl.sh running                 succeeds if the cluster runs
+#   ctl.sh network                 prints the network namespace of the control plane and its address there
 #   ctl.sh load ARCHIVE...         imports OCI archives on every node
 #   ctl.sh kill-container NODE ID  sends SIGKILL to a container
 #   ctl.sh power-off NODE          kills every process of a node and keeps its disk
@@ -33,6 +34,7 @@ esac
 case $command in
 exec) KUBECONFIG=$RUN/admin.conf KUBECACHEDIR=$RUN/cache exec nsenter "$(control_net)" "$@" ;;
 running) ;;
+network) echo "/proc/$(pid_of net)/ns/net $NET.1" ;;
 load) load_images "$@" ;;
 kill-container) ctr --address "$RUN/nodes/$node/containerd.sock" --namespace k8s.io tasks kill --signal KILL "$1" ;;
 power-off) kill_node "$i" ;;

@@ -180,7 +180,7 @@ impl Harness {
             }
         }
         for namespace in std::mem::take(&mut self.namespaces) {
-            let line = format!("delete namespace {namespace} --wait=false");
+            let line = format!("delete namespace {namespace} --wait=false --ignore-not-found");
             self.kube.kubectl(&line)?;
         }
         Ok(())

@@ -2,6 +2,7 @@
 //! `ca.crt` and `key.pem` in [`CREDENTIALS`].
 
 pub(crate) mod chatter;
+pub(crate) mod histories;
 pub(crate) mod replay;
 
 use std::{path::Path, process::ExitCode};
@@ -25,6 +26,8 @@ pub(crate) enum Command {
     },
     /// Sends a request to the `chatter` process of this pod and prints the answer.
     Ask { request: chatter::Request },
+    /// Prints every history of the users whose names it reads from standard input. Both are JSON.
+    Histories,
     /// Replays the dataset, which it reads from standard input.
     Replay {
         /// The span to which the recorded times are compressed.
@@ -42,6 +45,7 @@ pub(crate) async fn run(command: Command) -> Result<ExitCode> {
     match command {
         Command::Chatter { people, pace_ms } => chatter::serve(server()?, people, pace_ms).await?,
         Command::Ask { request } => println!("{}", chatter::ask(request).await?),
+        Command::Histories => histories::print(server()?).await?,
         Command::Replay {
             seconds,
             dataset_bytes,

@@ -3,6 +3,7 @@
 //! `run` drives kubectl and helm from outside the cluster. `load` is the other half: it runs in
 //! a pod, where its clients reach chatd through the Service.
 
+mod bucket;
 mod chat;
 mod clients;
 mod harness;

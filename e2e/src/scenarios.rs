@@ -1,6 +1,7 @@
 //! The list of scenarios, in the order in which they run.
 
 mod apps;
+mod backup;
 mod bad_input;
 mod faults;
 mod figures;
@@ -63,12 +64,13 @@ pub(crate) const ALL: &[Scenario] = &[
     scenario("scale-under-replay", membership::scale_under_replay, "Three pods become five and three again during the replay."),
     scenario("roll-under-load", figures::roll_under_load, "Measures the longest wait of 1,000 clients in a roll."),
     scenario("replay", replay::run, "Real conversations are replayed while pods are rolled and killed."),
+    scenario("backup-restore", backup::run, "Backups to S3 during and after the replay are restored after the namespace is deleted."),
     scenario("operator-memory", figures::operator_memory, "Measures the operator's memory with 200 ChatClusters."),
 ];
 
 /// The error of a scenario that cannot run here.
 #[derive(Debug)]
-pub(crate) struct Skip(String);
+pub(crate) struct Skip(pub(crate) String);
 
 impl fmt::Display for Skip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -12,7 +12,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 
 use crate::{
-    image, native,
+    image, native, seaweedfs,
     steps::{answers, target},
 };
 
@@ -44,6 +44,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let is_local = arguments.kubeconfig.is_none() && !arguments.list;
     if is_local {
         native::ensure();
+        seaweedfs::ensure();
         if let Some(obstacle) = local::obstacle() {
             bail!("{obstacle}\nTo use another cluster, pass --kubeconfig.");
         }

@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{BufRead as _, BufReader},
+    path::{Path, PathBuf},
     process::{ChildStdout, Stdio},
     sync::mpsc::{SyncSender, TryRecvError, sync_channel},
     thread,
@@ -10,10 +11,14 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use chat_tests::{dataset, node::workspace};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::Skip;
-use crate::{chat::Chat, clients::edge_settings_for_one_address, harness::Harness};
+use crate::{
+    chat::Chat,
+    clients::{Clients, edge_settings_for_one_address},
+    harness::Harness,
+};
 
 /// The recorded times are compressed to this span, so that even a few conversations last long
 /// enough to meet a killed pod and a rolling restart.
@@ -32,11 +37,24 @@ pub(super) fn during(
     seconds: u32,
     disrupt: impl FnOnce(&Harness, &Chat, &dyn Fn() -> bool) -> Result<()>,
 ) -> Result<()> {
+    let dataset = dataset_file()?;
+    let chat = harness.cluster(&spec())?;
+    let clients = harness.clients(&chat)?;
+    play(harness, &clients, &dataset, seconds, |is_playing| {
+        disrupt(harness, &chat, is_playing)
+    })?;
+    clients.finish().map(drop)
+}
+
+/// Downloads the dataset unless it is cached, or skips the scenario.
+pub(super) fn dataset_file() -> Result<PathBuf> {
     let dataset = dataset::download(&workspace().join(".cache"));
-    let dataset = dataset.map_err(|why| anyhow!(Skip(format!("there is no dataset: {why}"))))?;
-    let dataset = File::open(dataset)?;
-    // The replay compresses months into minutes, so people exceed the usual rate limits.
-    let chat = harness.cluster(&json!({
+    dataset.map_err(|why| anyhow!(Skip(format!("there is no dataset: {why}"))))
+}
+
+/// The replay compresses months into minutes, so people exceed the usual rate limits.
+pub(super) fn spec() -> Value {
+    json!({
         "replicas": 3,
         "storage": {"size": "10Gi"},
         "settings": {
@@ -47,8 +65,18 @@ pub(super) fn during(
             },
             "edge": edge_settings_for_one_address(),
         },
-    }))?;
-    let clients = harness.clients(&chat)?;
+    })
+}
+
+/// Runs the replay in the pod of the `clients`, and calls `disrupt` once it plays.
+pub(super) fn play(
+    harness: &Harness,
+    clients: &Clients,
+    dataset: &Path,
+    seconds: u32,
+    disrupt: impl FnOnce(&dyn Fn() -> bool) -> Result<()>,
+) -> Result<()> {
+    let dataset = File::open(dataset)?;
     let mut arguments = format!(
         "replay --seconds={seconds} --dataset-bytes={}",
         dataset.metadata()?.len()
@@ -62,9 +90,7 @@ pub(super) fn during(
     let (playing, is_playing) = sync_channel(1);
     let printer = thread::spawn(move || follow(stdout, playing));
     let disrupted = match is_playing.recv() {
-        Ok(()) => disrupt(harness, &chat, &|| {
-            is_playing.try_recv() == Err(TryRecvError::Empty)
-        }),
+        Ok(()) => disrupt(&|| is_playing.try_recv() == Err(TryRecvError::Empty)),
         Err(_) => Err(anyhow!("the replay ended before it reported progress")),
     };
     if disrupted.is_err() {
@@ -74,7 +100,7 @@ pub(super) fn during(
     drop(printer.join());
     disrupted?;
     ensure!(status.success(), "the replay has failed");
-    clients.finish().map(drop)
+    Ok(())
 }
 
 /// Prints the output of the replay. Sends on `playing` when the replay first reports progress,
