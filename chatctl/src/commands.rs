@@ -3,6 +3,7 @@
 pub(crate) mod account_data;
 pub(crate) mod api_key;
 pub(crate) mod audit;
+pub(crate) mod backup;
 pub(crate) mod block;
 pub(crate) mod certs;
 pub(crate) mod chat;
@@ -91,6 +92,9 @@ pub(crate) enum Command {
     /// Bootstrap a cluster, show its health, or drain a node.
     #[command(subcommand)]
     Cluster(cluster::Options),
+    /// Create, list, verify and delete online backups, at the admin port.
+    #[command(subcommand)]
+    Backup(backup::Options),
     /// Create a CA and the peer certificates for mutual TLS between nodes.
     Certs(certs::Options),
     /// Issue a token (a JWT) for a user, signed with an Ed25519 key.
@@ -129,6 +133,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Webhook(options) => webhook::run(global, options).await,
         Command::Status(options) => status::run(global, options).await,
         Command::Cluster(options) => cluster::run(global, options).await,
+        Command::Backup(options) => backup::run(global, options).await,
         Command::Certs(options) => certs::run(&options),
         Command::Token(options) => token::run(global, &options),
         Command::Doctor(options) => doctor::run(global, options).await,

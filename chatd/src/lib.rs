@@ -9,6 +9,7 @@ mod admin;
 mod api;
 mod api_key;
 mod app_json;
+mod backup;
 mod caller;
 mod clock;
 pub mod edge;

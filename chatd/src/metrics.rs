@@ -5,6 +5,7 @@
 //! from clients, so the number of series is bounded.
 
 pub(crate) mod apps;
+mod backups;
 mod catalog;
 mod moves;
 pub(crate) mod replication;
@@ -52,6 +53,8 @@ pub struct Metrics {
     /// The Raft metrics of each local replica.
     pub(crate) replication: replication::Replication,
     pub(crate) storage: storage::Storage,
+    /// Of online backups.
+    pub(crate) backups: backups::BackupMetrics,
     /// Of replicas that move between nodes.
     pub(crate) moves: moves::MoveMetrics,
     /// Of the server API, webhooks and push notifications.
@@ -259,6 +262,7 @@ impl Metrics {
             outbox_oldest_ms: Family::default(),
             replication: replication::Replication::default(),
             storage: storage::Storage::default(),
+            backups: backups::BackupMetrics::default(),
             moves: moves::MoveMetrics::default(),
             apps: apps::AppMetrics::default(),
             voice: voice::VoiceMetrics::default(),
@@ -433,6 +437,7 @@ impl Metrics {
         self.apps.register(catalog);
         self.voice.register(catalog);
         self.scrub.register(catalog);
+        self.backups.register(catalog);
         self.moves.register(catalog);
     }
 

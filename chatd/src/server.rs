@@ -18,6 +18,7 @@ pub(crate) mod crash_report;
 pub(crate) mod data;
 pub mod dev_cluster;
 mod process;
+mod restore;
 mod volume;
 
 use std::{
@@ -47,6 +48,8 @@ use crate::{
         port,
         state::{Admin, Parts},
     },
+    backup,
+    caller::Caller,
     edge::{
         admission::{Admission, Caps},
         auth::Authenticator,
@@ -213,10 +216,17 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let Some(bound) = when_named(entered.as_ref(), &admin, stop, (bound, bind)).await? else {
         return Ok(None);
     };
-    let parts = (&sessions, &metrics, &watchdog);
-    let (shards, join, topology) =
-        cluster::start(settings, &data, entered, parts, crash_reporter.down()).await?;
-    admin.opened(shards.clone(), topology);
+    let opened = open_shards(
+        settings,
+        &data,
+        entered,
+        &admin,
+        crash_reporter.down(),
+        stop,
+    );
+    let Some((shards, join)) = Box::pin(opened).await? else {
+        return Ok(None);
+    };
 
     let heartbeat = Arc::new(Heartbeat::new(Arc::clone(&sessions), workers));
     for worker in 0..heartbeat.workers() {
@@ -260,6 +270,45 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     }))
 }
 
+/// Starts the shards, after a restore if the settings ask for one. Returns `None` if a signal stops
+/// the node during the restore, which the next start continues.
+async fn open_shards(
+    settings: &Settings,
+    data: &Data,
+    entered: Option<cluster::Entered>,
+    admin: &Admin,
+    panicked: Vec<chat_node::startup::Panicked>,
+    stop: &mut Stop,
+) -> Result<Option<(Shards, Join)>> {
+    let record = entered.as_ref().and_then(|it| it.membership.record());
+    tokio::select! {
+        biased;
+        downloaded = restore::download(settings, data, record.as_deref()) => downloaded?,
+        _ = stop.next() => return Ok(None),
+    }
+    let Parts {
+        sessions,
+        metrics,
+        watchdog,
+        ..
+    } = &admin.parts;
+    let parts = (sessions, metrics, watchdog);
+    let (shards, join, topology) = cluster::start(settings, data, entered, parts, panicked).await?;
+    let caller = Caller::new(Arc::clone(sessions), shards.clone());
+    let finished = tokio::select! {
+        biased;
+        finished = restore::finish(data) => finished.map(|()| true),
+        _ = stop.next() => Ok(false),
+    };
+    if !matches!(finished, Ok(true)) {
+        tokio::task::spawn_blocking(move || join.stop()).await?;
+        return finished.map(|_| None);
+    }
+    backup::runner::start(admin.backups.get().cloned(), caller, metrics, watchdog)?;
+    admin.opened(shards.clone(), topology);
+    Ok(Some((shards, join)))
+}
+
 fn open_data(settings: &Settings) -> Result<Data> {
     if dev_cluster::is_cluster(&settings.data) {
         bail!(
@@ -267,7 +316,9 @@ fn open_data(settings: &Settings) -> Result<Data> {
             settings.data.display()
         );
     }
-    Ok(Data::open(&settings.data, rand::random)?)
+    let data = Data::open(&settings.data, rand::random)?;
+    restore::check(settings, &data)?;
+    Ok(data)
 }
 
 async fn bind_admin(settings: &Settings) -> Result<tokio::net::TcpListener> {

@@ -50,6 +50,7 @@ use crate::{
 
 mod commit;
 mod corruption;
+mod cuts;
 mod flusher;
 mod inline_commit;
 mod load;

@@ -361,6 +361,19 @@ impl Shard {
         })
     }
 
+    /// The state as of an earlier flush, for a backup. Returns `None` until that flush is complete. The
+    /// caller ensures that no merge has joined runs from both sides of `position`. The term is 0.
+    #[must_use]
+    pub fn snapshot_through(&self, position: u64) -> Option<Snapshot> {
+        let segments = self.sealed.segments.iter();
+        let older = segments.filter(|segment| segment.meta().name.position <= position);
+        (position <= self.flushed).then(|| Snapshot {
+            position,
+            term: 0,
+            segments: Arc::new(older.cloned().collect()),
+        })
+    }
+
     /// Begins to receive a snapshot. Nothing of the shard changes before
     /// [`replace`](Self::replace).
     ///

@@ -20,6 +20,7 @@ mod arrival;
 pub use arrival::{Arrival, ArrivalError, Arrived, Received};
 
 use crate::{
+    inspect::{self, Finding},
     reads::{ReadError, Rows},
     segment::{
         SegmentMeta,
@@ -105,14 +106,40 @@ impl Snapshot {
     /// # Errors
     /// If there is no such segment, or its file cannot be read.
     pub fn read(&self, wanted: Wanted, most: usize) -> Result<Vec<u8>, ReadError> {
-        let Wanted { segment, offset } = wanted;
+        self.find(wanted.segment)?.copy(wanted.offset, most)
+    }
+
+    /// Reads the segment with this number and verifies every checksum.
+    ///
+    /// # Errors
+    /// If there is no such segment, or its file is corrupt or cannot be read.
+    pub fn verify(&self, segment: u64) -> Result<(), ReadError> {
+        let segment = self.find(segment)?;
+        let wanted = SegmentMeta {
+            shipped_with: None,
+            ..segment.meta().clone()
+        };
+        let files = segment.files();
+        let error = match inspect::compare(&*files.storage, segment.path(), &wanted) {
+            Ok(None) => return Ok(()),
+            Ok(Some(Finding { part, reason })) => ReadError::Damaged {
+                segment: segment.path().to_owned(),
+                part,
+                reason,
+            },
+            Err(error) => error,
+        };
+        files.corruption.report(&error);
+        Err(error)
+    }
+
+    fn find(&self, segment: u64) -> Result<&Arc<Segment>, ReadError> {
         let mut segments = self.segments.iter();
         let found = segments.find(|found| found.meta().id() == segment);
-        let found = found.ok_or_else(|| ReadError::Open {
+        found.ok_or_else(|| ReadError::Open {
             segment: format!("segment {segment}"),
             source: io::Error::new(io::ErrorKind::NotFound, "the snapshot does not have it"),
-        })?;
-        found.copy(offset, most)
+        })
     }
 }
 

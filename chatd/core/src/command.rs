@@ -4,6 +4,7 @@
 use bytes::{Bytes, BytesMut};
 
 mod account;
+mod backup;
 mod batch;
 mod compaction;
 mod mls;
@@ -16,6 +17,7 @@ pub use crate::topology::{
     PlacedReplica, Placement, RegisteredNode, Registry, Report, TopologyChange,
 };
 pub use account::{Account, AccountChange, RevokeDevice};
+pub use backup::{BackupJob, BackupProgress, Backups, Cut, EndBackupJob, JobKind, ShardProgress};
 pub use compaction::{Expire, Merge, RunName};
 pub use mls::{ClaimKeyPackages, DeviceList, ListedDevice, MlsOp, PutKeyPackages};
 pub use operation::{Action, Block, Operation, OperationCopy, Verb};
@@ -112,6 +114,14 @@ commands! {
     17 TopologyChange,
     /// The retention floor rises. It stands alone in its entry.
     18 Expire,
+    /// A flush that marks the state for a backup. It stands alone in its entry.
+    60 Cut,
+    /// Starts a job on the backups, in shard 0.
+    61 BackupJob,
+    /// Records the progress of that job, in shard 0.
+    62 BackupProgress,
+    /// Ends that job, in shard 0.
+    63 EndBackupJob,
     /// An edit, a deletion or a reaction. Has a body.
     24 Operation,
     /// A user blocks or unblocks another.
@@ -137,7 +147,10 @@ commands! {
 impl Command {
     /// Whether the command adds, merges or hides runs. The host applies its entry separately.
     pub(crate) const fn changes_runs(&self) -> bool {
-        matches!(self, Self::Flush(_) | Self::Merge(_) | Self::Expire(_))
+        matches!(
+            self,
+            Self::Flush(_) | Self::Cut(_) | Self::Merge(_) | Self::Expire(_)
+        )
     }
 }
 
@@ -214,6 +227,12 @@ pub struct Settings {
     /// by itself after a data loss.
     #[prost(uint64, tag = "23")]
     pub revision: u64,
+    /// The number of the newest job that creates a backup. It never decreases.
+    #[prost(uint64, tag = "52")]
+    pub backup_begun: u64,
+    /// The number of the newest such job that has ended. It never decreases.
+    #[prost(uint64, tag = "53")]
+    pub backup_ended: u64,
     /// What each webhook endpoint subscribes to. It is empty until the cluster is finalized.
     #[prost(message, repeated, tag = "32")]
     pub webhooks: Vec<Subscription>,

@@ -9,6 +9,7 @@ mod retention;
 mod steps;
 mod tiers;
 
+pub(crate) use layout::Hold;
 pub use layout::{Layout, Pending};
 pub use retention::Retention;
 pub(crate) use steps::Step;

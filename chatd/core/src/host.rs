@@ -16,6 +16,7 @@ mod background;
 mod catch_up;
 mod channels;
 mod control;
+mod cut;
 mod delivery;
 mod interface;
 mod leader;

@@ -661,6 +661,8 @@ pub enum Says {
     ChannelHeadsWanted(Vec<(GroupId, u64)>),
     /// The cluster's settings, from shard 0.
     Settings(command::Settings),
+    /// A message that its source sent after the backup's cut with this number.
+    AfterCut(u64, Box<Says>),
     /// A follower asks the shard's leader for a flush. It sends this with the shard as the source.
     FlushWanted,
     /// A leader reports its shard's committed placement to shard 0.

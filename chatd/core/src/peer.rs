@@ -145,6 +145,7 @@ impl ToNode {
                 ..
             })
             | Self::Session(_, ToSession::Audio(_) | ToSession::AudioDropped) => 7,
+            Self::Shard(it) if matches!(it.says, Says::AfterCut(..)) => 7,
             Self::Request(to) if account_schema::is_new_request(&to.request) => 7,
             Self::Session(_, message) if account_schema::is_new_answer(message) => 7,
             Self::Shard(message) if account_schema::is_new_between_shards(&message.says) => 7,

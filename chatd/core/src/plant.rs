@@ -85,6 +85,8 @@ mod planted {
         TrustsStaleMembers,
         /// Expired rows stay visible until a merge drops them.
         ShowsExpiredRows,
+        /// An outbox confirmation takes effect before a backup's cut, although it was sent after one.
+        ConfirmationCrossesCut,
         /// A failed attempt to deliver a webhook deletes the event.
         FailedWebhookIsDropped,
         /// A shard that returns to a node gets the replica id that it had there.

@@ -29,6 +29,12 @@ pub const MAX_BATCH: usize = 256;
 pub enum Call {
     /// At shard 0. The reply is [`Reply::ApiKeys`] with the stored key, or [`Reply::Done`].
     ApiKey(ApiKeyChange),
+    /// At shard 0. The reply is [`Reply::Backups`].
+    BeginBackupJob(Box<crate::command::BackupJob>),
+    /// At shard 0. The reply is [`Reply::Done`].
+    BackupProgress(crate::command::BackupProgress),
+    /// At shard 0. The reply is [`Reply::Backups`].
+    EndBackupJob(crate::command::EndBackupJob),
     /// At shard 0. The reply is [`Reply::Endpoints`] with the stored endpoint, if any.
     Webhook(WebhookChange),
     /// The reply is [`Reply::Count`] of the new dead letters.
@@ -58,6 +64,11 @@ pub enum Call {
 pub enum Query {
     /// One API key or all of them, at shard 0.
     ApiKeys(Option<u64>),
+    /// The jobs on the backups, at shard 0.
+    Backups {
+        /// Whether to read the progress of the running job too.
+        with_progress: bool,
+    },
     /// All webhook endpoints, at shard 0.
     Endpoints,
     /// The state of all queues.
@@ -89,6 +100,8 @@ pub enum Reply {
     Count(u64),
     /// API keys, by id.
     ApiKeys(Vec<ApiKey>),
+    /// The jobs on the backups.
+    Backups(Box<crate::command::Backups>),
     /// Webhook endpoints.
     Endpoints {
         /// The revision of the subscriptions that includes them.

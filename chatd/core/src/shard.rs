@@ -3,6 +3,7 @@
 //! over the same log and get the same writes. Only the leader's answers and deliveries leave the node.
 
 pub mod account;
+pub mod backup;
 pub(crate) mod block;
 pub mod compaction;
 pub(crate) mod conversations;
@@ -16,6 +17,7 @@ pub(crate) mod number;
 pub(crate) mod outbox;
 pub(crate) mod overlay;
 pub(crate) mod queue;
+pub mod restore;
 pub(crate) mod roster;
 pub(crate) mod run;
 pub(crate) mod service;

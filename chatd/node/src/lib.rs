@@ -17,6 +17,7 @@ pub mod preparer;
 pub mod queues;
 pub mod reader;
 pub mod repair;
+pub mod restore;
 mod round;
 mod rows;
 pub mod segments;

@@ -365,7 +365,10 @@ fn open_directory(config: &Config) -> Result<Opened, OpenError> {
 }
 
 /// The first start: a replica of each shard, the system shard included.
-fn create_shards(log: &mut Log, config: &Config) -> Result<BTreeMap<u16, Recovered>, OpenError> {
+pub(crate) fn create_shards(
+    log: &mut Log,
+    config: &Config,
+) -> Result<BTreeMap<u16, Recovered>, OpenError> {
     let first = log.next_replica();
     let identity = |key: ReplicaKey| {
         let Some(initial_voters) = &config.initial_voters else {
@@ -448,7 +451,7 @@ fn take_panicked(
     keys
 }
 
-fn segment_files(config: &Config) -> Result<Arc<SegmentFiles>, OpenError> {
+pub(crate) fn segment_files(config: &Config) -> Result<Arc<SegmentFiles>, OpenError> {
     if config.initial_voters.is_some() {
         // A stale fence does no harm, so a full disk need not stop the start.
         drop(inspect::lift_stale_fences(&*config.storage));

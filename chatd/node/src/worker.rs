@@ -22,6 +22,7 @@ use crate::{
     store::RaftStore,
 };
 
+mod cuts;
 mod merge_queue;
 mod merges;
 mod repair;
@@ -31,6 +32,7 @@ mod snapshots;
 mod state;
 mod truncation;
 
+pub use cuts::OpenCut;
 pub use merge_queue::SegmentWrites;
 pub use replica_set::ReplicaChange;
 pub(crate) use replica_set::{ReplicaSet, Unopened};

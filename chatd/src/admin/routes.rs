@@ -3,6 +3,7 @@
 
 mod admission;
 mod api_keys;
+mod backups;
 mod body;
 mod bootstrap;
 mod cluster;
@@ -72,6 +73,10 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
         ))
         .routes(routes!(placement::remove))
         .routes(routes!(placement::moves, placement::cancel_moves))
+        .routes(routes!(backups::list_backups, backups::create_backup))
+        .routes(routes!(backups::backup_status))
+        .routes(routes!(backups::verify_backup))
+        .routes(routes!(backups::delete_backup))
         .routes(routes!(settings::settings, settings::set_settings))
         .routes(routes!(api_keys::list_api_keys, api_keys::create_api_key))
         .routes(routes!(api_keys::revoke_api_key))

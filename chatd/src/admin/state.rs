@@ -58,6 +58,8 @@ pub(crate) struct Parts {
 pub(crate) struct Admin {
     pub(crate) parts: Parts,
     pub(super) last_clock_jump: std::sync::Mutex<Option<chat_admin::ClockJump>>,
+    /// Set at the start, if the node has `backup.url`.
+    pub(crate) backups: OnceLock<crate::backup::destination::Destination>,
     /// Set when the data directory is open.
     shards: OnceLock<Shards>,
     /// Set unless this node is standalone.
@@ -74,6 +76,7 @@ impl Admin {
         Self {
             parts,
             last_clock_jump: std::sync::Mutex::default(),
+            backups: OnceLock::new(),
             shards: OnceLock::new(),
             membership: OnceLock::new(),
             topology: OnceLock::new(),

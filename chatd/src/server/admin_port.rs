@@ -51,6 +51,9 @@ pub(super) fn gauge_sources(
 pub(super) fn serve(settings: &Settings, listener: TcpListener, admin: &Arc<Admin>) -> Result<()> {
     let watchdog = &admin.parts.watchdog;
     let tokens = Arc::new(tokens(settings)?);
+    if let Some(destination) = crate::backup::destination::Destination::of(settings)? {
+        admin.backups.get_or_init(|| destination);
+    }
     let mut tls = None;
     if let Some(certificate) = admin.parts.gauges.admin_certificate.clone() {
         tls = Some(TlsAcceptor::from(certificate.tcp()?));

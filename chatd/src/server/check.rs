@@ -26,6 +26,8 @@ pub fn problems(settings: &Settings) -> Vec<String> {
             .context("admin.certificate and admin.key"),
         admin_port::tokens(settings).map(drop),
         authentication::keys(settings).map(drop),
+        crate::backup::destination::Destination::of(settings).map(drop),
+        crate::backup::destination::Source::of(settings).map(drop),
         super::apps::issuer(settings).map(drop),
         super::apps::Apps::load(settings).map(drop),
         peer_certificates(settings).context("peer.certificate, peer.key and peer.ca"),

@@ -99,6 +99,7 @@ pub(super) async fn enter(
         shards: settings.cluster.shards,
         copies: settings.cluster.replicas,
     };
+    let source = crate::backup::destination::Source::of(settings)?;
     let node_info = NodeInfo {
         node: format!("{:016x}", data.node.0),
         name: String::new(),
@@ -110,6 +111,9 @@ pub(super) async fn enter(
         supported_level: LEVEL,
         cluster: was_standalone.then(|| format!("{:016x}", rand::random::<u64>())),
         founds: None,
+        restores: source
+            .as_ref()
+            .map(|it| format!("{} in {}", it.backup, it.location)),
         wishes,
     };
     if record.is_none() && !was_standalone {
@@ -122,7 +126,7 @@ pub(super) async fn enter(
     let join = settings.cluster.join.clone();
     let folder = PrivateDir::open(data.path())?;
     let membership = Membership::new(folder, node_info, Arc::clone(&certificates), join, record);
-    let membership = Arc::new(membership);
+    let membership = Arc::new(membership.restoring(source));
     tokio::spawn(watchdog.task("peer certificates", certificates.follow()));
     let peer_listener = PeerListener::open(listener, &membership, &data.level, watchdog);
     if was_standalone {
@@ -153,6 +157,11 @@ fn check_growth(data: &Data) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Whether the storage engine has used the data directory.
+pub(super) fn has_log(data: &Data) -> bool {
+    data.path().join(LOG).exists()
 }
 
 /// Whether the data directory records that its node was removed from the cluster.
@@ -286,7 +295,7 @@ async fn start_shards(
 }
 
 /// The configuration of the storage engine and the shards. Without a record, the node is standalone.
-fn node_config(
+pub(super) fn node_config(
     settings: &Settings,
     data: &Data,
     record: Option<&ClusterConfig>,

@@ -29,6 +29,9 @@ pub async fn run_all(settings: Settings, count: u16) -> Result<()> {
             settings.data.display()
         );
     }
+    if settings.restore.url.is_some() {
+        bail!("--nodes cannot restore a backup: leave it out to restore into one node");
+    }
     let certificate = tls::dev_files(&whole)?;
     let mut all = Vec::new();
     for number in 0..count {

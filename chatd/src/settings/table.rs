@@ -416,6 +416,47 @@ settings! {{
         bytes_per_second: u64 = "4194304", "bytes/s", range(0, 10_737_418_240);
     }
 
+    /// Online backups. Use the same values on every node. docs/backup.md explains them.
+    backup BackupSettings {
+        /// Where backups go: `s3://bucket/prefix`, or a folder that all nodes share.
+        url: Option<String> = "", "", words("s3://bucket/prefix or a path");
+        /// The address of an S3 service other than AWS. Unset: `AWS_ENDPOINT_URL`.
+        s3_endpoint: Option<String> = "", "", words("an http:// or https:// address");
+        /// The bucket's region. Unset: `AWS_REGION`.
+        s3_region: Option<String> = "", "", words("a name");
+        /// File with the access key ID. Unset: `AWS_ACCESS_KEY_ID`.
+        s3_access_key_file: Option<PathBuf> = "", "", words("a path");
+        /// File with the secret access key. Unset: `AWS_SECRET_ACCESS_KEY`.
+        s3_secret_key_file: Option<PathBuf> = "", "", words("a path");
+        /// CA certificates (PEM) to trust for the S3 service, besides the system's.
+        s3_ca_file: Option<PathBuf> = "", "", words("a path");
+        /// Pace of this node's uploads and verifications. 0 is no limit.
+        bytes_per_second: u64 = "33554432", "bytes", range(0, 1_000_000_000_000);
+        /// How many backups stay after a new one. 0 is no limit.
+        keep_last: u32 = "0", "", range(0, 1_000_000);
+        /// The age at which a backup is deleted after a new one. 0 is no limit.
+        max_age_s: u64 = "0", "s", range(0, 3_153_600_000);
+    }
+
+    /// The backup from which a new cluster starts. It is ignored once the restore is complete, and
+    /// refused on a node that has other data.
+    restore RestoreSettings {
+        /// The `backup.url` of the cluster that made the backup.
+        url: Option<String> = "", "", words("s3://bucket/prefix or a path");
+        /// The ID of the backup, or `latest` for the newest one there.
+        backup: String = "latest", "", words("a backup's ID, or latest");
+        /// The address of the S3 service. Unset: `backup.s3_endpoint`.
+        s3_endpoint: Option<String> = "", "", words("an http:// or https:// address");
+        /// The bucket's region. Unset: `backup.s3_region`.
+        s3_region: Option<String> = "", "", words("a name");
+        /// File with the access key ID. Unset: `backup.s3_access_key_file`.
+        s3_access_key_file: Option<PathBuf> = "", "", words("a path");
+        /// File with the secret access key. Unset: `backup.s3_secret_key_file`.
+        s3_secret_key_file: Option<PathBuf> = "", "", words("a path");
+        /// CA certificates (PEM) to trust for the S3 service. Unset: `backup.s3_ca_file`.
+        s3_ca_file: Option<PathBuf> = "", "", words("a path");
+    }
+
     /// The background audit, in which each leader reads its inboxes and counts missing events.
     audit AuditSettings {
         /// Read rate of the audit.

@@ -52,6 +52,10 @@ pub(super) enum ToThread {
     Walk(WalkRequest, Sender<WalkPage>),
     /// A request for a shard's segments. The answer is `None` if no replica runs here.
     Segments(ShardId, Sender<Option<SegmentList>>),
+    /// A request for the cuts that a backup is to upload from here.
+    OpenCuts(Sender<Vec<chat_node::worker::OpenCut>>),
+    /// Whether a shard is led here.
+    Leads(ShardId, Sender<bool>),
     /// The runs and pending merges of each replica.
     Storage(Sender<Vec<(ShardId, Layout)>>),
     /// A change of the topology, for shard 0.

@@ -184,6 +184,10 @@ impl Thread {
                 let store = self.worker.host().store(shard);
                 drop(answer.try_send(store.map(|store| segments::list(store.shard()))));
             }
+            ToThread::OpenCuts(answer) => drop(answer.try_send(self.worker.open_cuts())),
+            ToThread::Leads(shard, answer) => {
+                answer.try_send(self.worker.host().leads(shard)).ok();
+            }
             ToThread::Storage(answer) => {
                 let shards = [SYSTEM]
                     .into_iter()

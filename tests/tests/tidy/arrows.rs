@@ -116,8 +116,8 @@ const NEEDED: &[(&str, &[&str])] = &[
 
 /// What only some modules of a crate may name: (crate's folder, crate, modules).
 const JOINTS: &[(&str, &str, &[&str])] = &[
-    // The shards' threads watch the engine's calls; the server opens the directory.
-    ("chatd", "logstore", &["shards", "server"]),
+    // The shards' threads watch the engine's calls; the server opens the directory; backups copy segments.
+    ("chatd", "logstore", &["backup", "shards", "server"]),
     ("chatd/core", "raft", &["replica"]),
     ("logstore", "memmap2", &["mmap"]),
 ];

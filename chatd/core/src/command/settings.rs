@@ -69,6 +69,8 @@ impl Settings {
         };
         let merged = Self {
             level: self.level.max(new.level),
+            backup_begun: self.backup_begun.max(new.backup_begun),
+            backup_ended: self.backup_ended.max(new.backup_ended),
             webhooks: webhooks.webhooks.clone(),
             webhooks_revision: webhooks.webhooks_revision,
             retention_age_ms: changed.retention_age_ms,

@@ -30,11 +30,35 @@ impl Pending {
     }
 }
 
+/// The runs that a backup needs unchanged. Plans that were committed before it still run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Hold {
+    /// No new merge takes a run at or before this position. It is 0 without a backup.
+    pub(super) through: u64,
+    /// Purges wait too, unless the disk is full: then the backup fails instead of the writes.
+    pub(super) delays_purges: bool,
+}
+
+impl Hold {
+    pub(crate) const fn new(through: u64, is_disk_full: bool) -> Self {
+        Self {
+            through,
+            delays_purges: !is_disk_full,
+        }
+    }
+
+    /// Whether a merge has to wait for the backup.
+    pub(crate) fn delays(self, merge: &crate::command::Merge) -> bool {
+        self.delays_purges && merge.inputs.iter().any(|run| run.position <= self.through)
+    }
+}
+
 /// The runs of one replica, with the committed plans applied.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
     pub(super) progress: Progress,
     pub(super) flushed: u64,
+    pub(super) hold: Hold,
     /// The runs on this replica's disk, oldest first.
     pub(super) stored: Vec<Run>,
     /// The runs after all pending merges, oldest first.
@@ -53,6 +77,7 @@ impl Layout {
         let mut layout = Self {
             progress: compaction::progress(rows)?,
             flushed,
+            hold: Hold::default(),
             planned: stored.clone(),
             stored,
             pending: Vec::new(),
@@ -60,6 +85,11 @@ impl Layout {
         };
         layout.apply_plans(rows)?;
         Ok(layout)
+    }
+
+    /// The same layout, in which the next step respects a backup.
+    pub(crate) fn holding(self, hold: Hold) -> Self {
+        Self { hold, ..self }
     }
 
     /// Works from the newest run to the oldest, because a plan's later inputs may be the outputs

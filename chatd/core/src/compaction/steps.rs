@@ -48,7 +48,10 @@ impl Layout {
         // limit goes on hiding runs meanwhile.
         let mut plans = self.pending.iter().map(|pending| &pending.plan);
         let is_purging = plans.any(|plan| plan.expire_ids_before_ms.is_some());
-        if !is_purging && let Some(window) = self.purge() {
+        if !is_purging
+            && !self.hold.delays_purges
+            && let Some(window) = self.purge()
+        {
             return Some(Step::Purge(merge(window)));
         }
         let enforced = if is_purging {
@@ -91,7 +94,8 @@ impl Layout {
             let allows = |window: Range<usize>| {
                 let window = absolute(window);
                 let mut runs = self.planned[window.clone()].iter();
-                runs.all(|run| self.is_stored(run.id)) && self.span_ms(window) <= max_span_ms
+                runs.all(|run| self.is_stored(run.id) && run.id.position > self.hold.through)
+                    && self.span_ms(window) <= max_span_ms
             };
             tiers::choose(&self.planned[side.clone()], limits, allows).map(absolute)
         };

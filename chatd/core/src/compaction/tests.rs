@@ -120,6 +120,23 @@ fn messages_keep_a_quarter_of_the_size_limit_when_other_state_fills_it() {
 }
 
 #[test]
+fn a_backup_holds_its_runs_until_the_disk_is_full() {
+    let step = |layout: &Layout, through, is_disk_full| {
+        let held = layout
+            .clone()
+            .holding(super::Hold::new(through, is_disk_full));
+        held.next_step(Limits::default(), Retention::default(), (0, 0))
+    };
+    let mut layout = layout(&[1; 10]);
+    let after_cut = step(&layout, 2, false);
+    assert!(matches!(after_cut, Some(Step::Merge(merge)) if merge.inputs[0].position == 3));
+    assert_eq!(step(&layout, 3, false), None);
+    layout.progress.expired_through = 3;
+    assert_eq!(step(&layout, 3, false), None);
+    assert!(matches!(step(&layout, 3, true), Some(Step::Purge(_))));
+}
+
+#[test]
 fn a_leader_that_has_not_flushed_the_planned_runs_plans_nothing() {
     let mut layout = layout(&[1; 8]);
     let step = |it: &Layout| it.next_step(Limits::default(), Retention::default(), (0, 0));

@@ -10,6 +10,7 @@ impl<S: ShardStore> Leading<'_, S> {
     /// Does what a leader can do now.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
         if !shared.finishing {
+            self.resume_after_cut(shared);
             self.on_time(shared)?;
             self.plan_compaction(shared)?;
         }

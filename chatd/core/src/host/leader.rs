@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     channels::{announcer::Announcer, audience::Audience},
+    cut::state::CutState,
     delivery::SessionState,
     interface::HostSettings,
     moves::state::Moves,
@@ -54,6 +55,7 @@ pub(super) struct Leader {
     /// On shard 0, whether a change of the topology is proposed and not yet applied.
     pub(super) topology_proposed: bool,
     pub(super) flush: NextFlush,
+    pub(super) cut: CutState,
     pub(super) planner: Planner,
     pub(super) no_room: WalStall,
     /// By queue, the dispatcher that waits for work, and the version that it has seen.

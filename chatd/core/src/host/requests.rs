@@ -101,6 +101,10 @@ impl<S: ShardStore> Leading<'_, S> {
 
     pub(super) fn message(&mut self, shared: &mut Shared, from: ShardId, says: Says) {
         match says {
+            Says::AfterCut(number, says) => self.after_cut(shared, from, number, *says),
+            Says::Settings(settings) if self.settings_wait_for_cut(&settings) => {
+                self.wait_for_cut(from, settings.backup_begun, Says::Settings(settings));
+            }
             Says::Settings(settings) => self.settings_said(shared, settings),
             Says::Placed(placement) => self.placement_reported(from, placement),
             Says::Rebuild(replica) => self.rebuild_wanted(replica),

@@ -38,6 +38,9 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let command: Command = match *call {
             Call::ApiKey(change) => change.into(),
+            Call::BeginBackupJob(job) => (*job).into(),
+            Call::BackupProgress(report) => report.into(),
+            Call::EndBackupJob(end) => end.into(),
             Call::Webhook(change) => change.into(),
             Call::Settle(settle) => settle.into(),
             Call::Replay(replay) => replay.into(),

@@ -186,6 +186,7 @@ codec_enum!(Says {
     8 = Typing { sender, conversation, to, on },
     9 = Settings(settings),
     10 = FlushWanted,
+    214 = AfterCut(number, says),
     100 = Placed(placement),
     101 = Rebuild(replica),
     140 = ChannelHead(head),

@@ -8,6 +8,9 @@ use crate::{
 
 codec_enum!(Call {
     1 = ApiKey(change),
+    214 = BeginBackupJob(job),
+    215 = BackupProgress(report),
+    216 = EndBackupJob(end),
     2 = Webhook(change),
     3 = Settle(settle),
     4 = Replay(replay),
@@ -20,6 +23,7 @@ codec_enum!(Call {
 
 codec_enum!(Query {
     1 = ApiKeys(id),
+    214 = Backups { with_progress },
     2 = Endpoints,
     3 = Queues,
     4 = Due { queue, limit },
@@ -30,6 +34,7 @@ codec_enum!(Reply {
     1 = Done,
     2 = Count(count),
     3 = ApiKeys(keys),
+    214 = Backups(jobs),
     4 = Endpoints { revision, endpoints },
     5 = Queues { revision, queues },
     6 = Batch(batch),
@@ -38,6 +43,10 @@ codec_enum!(Reply {
 codec_protobuf!(
     command::ApiKey,
     command::ApiKeyChange,
+    command::BackupJob,
+    command::BackupProgress,
+    command::Backups,
+    command::EndBackupJob,
     command::Endpoint,
     command::WebhookChange,
     command::Settle,

@@ -463,7 +463,8 @@ fn reports_and_rebuild_requests_need_protocol_7_and_survive_encoding() {
         }],
         ..Default::default()
     };
-    for says in [Says::Placed(placement), Says::Rebuild(5)] {
+    let after_cut = Says::AfterCut(9, Box::new(Says::Marks(Vec::new())));
+    for says in [Says::Placed(placement), Says::Rebuild(5), after_cut] {
         let (from, to) = (ShardId(1), ShardId(0));
         let message = ToNode::Shard(Box::new(ShardMessage { from, to, says }));
         let mut bytes = BytesMut::new();

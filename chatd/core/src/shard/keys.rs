@@ -38,6 +38,7 @@
 //! | 125 plan | 0 | `04` · shard u16 | `command::Placement` |
 //! | 125 topology | 0 | `05` to `09` · id u64 | the rows of [`super::topology`] |
 //! | 125 compaction | 0 | `10`, `11` · run, `12` · run | the rows of [`super::compaction`] |
+//! | 125 backups, 138 | 0 | `20`, `21`; shard u16 | the rows of [`super::backup`] |
 //! | 126 last | 0 | – | [`Last`] |
 //! | 127 incarnation | 0 | – | [`Incarnation`] |
 //! | 128 to 134 | 0 | | webhook and push queues, API keys and endpoints: see `queue` and `credentials` |

@@ -54,6 +54,7 @@ pub(super) fn notify(shard: &View<'_>, command: &Command, changes: &mut Changes)
 pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<Reply, Unreadable> {
     match query {
         Query::ApiKeys(id) => credentials::api_keys(store, id),
+        Query::Backups { with_progress } => super::backup::query(store, with_progress),
         Query::Endpoints => credentials::endpoints(store),
         Query::Queues => read::queues(store),
         Query::DeadLetters {

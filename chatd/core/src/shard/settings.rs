@@ -28,22 +28,27 @@ pub(crate) fn bootstrap(
     if shard.has(&keys::cluster())? {
         changes.notice(Notice::Duplicate { id: None });
     } else {
-        let mut identity = bootstrap.clone();
-        let (registry, plan) = (identity.registry.take(), std::mem::take(&mut identity.plan));
-        changes.put(keys::cluster(), &identity);
-        if let Some(mut registry) = registry {
-            if registry.encoded_len() > keys::MAX_VALUE_BYTES {
-                for node in registry.nodes.drain(..) {
-                    changes.put(topology::key(topology::REGISTERED, node.node), &node);
-                }
-            }
-            changes.put(keys::registry(), &registry);
-        }
-        for (shard, planned) in (0..=chat_wire::ids::MAX_SHARD).zip(&plan) {
-            changes.put(keys::plan(shard), planned);
-        }
+        put_bootstrap(bootstrap, changes);
     }
     Ok(())
+}
+
+/// Writes the cluster's identity, members and desired placement.
+pub(super) fn put_bootstrap(bootstrap: &Bootstrap, changes: &mut Changes) {
+    let mut identity = bootstrap.clone();
+    let (registry, plan) = (identity.registry.take(), std::mem::take(&mut identity.plan));
+    changes.put(keys::cluster(), &identity);
+    if let Some(mut registry) = registry {
+        if registry.encoded_len() > keys::MAX_VALUE_BYTES {
+            for node in registry.nodes.drain(..) {
+                changes.put(topology::key(topology::REGISTERED, node.node), &node);
+            }
+        }
+        changes.put(keys::registry(), &registry);
+    }
+    for (shard, planned) in (0..=chat_wire::ids::MAX_SHARD).zip(&plan) {
+        changes.put(keys::plan(shard), planned);
+    }
 }
 
 /// Newer settings win; the first ones also name the shard's first incarnation.

@@ -3,7 +3,7 @@
 use chat_wire::ids::ConversationId;
 
 use super::{
-    account, attach, block,
+    account, attach, backup, block,
     changes::Changes,
     compaction,
     effects::Answer,
@@ -45,7 +45,12 @@ fn attempt(shard: &View<'_>, command: &Command, changes: &mut Changes) -> Steppe
             compaction::flush(shard, changes);
             Ok(())
         }
-        Command::Merge(merge) => compaction::merge(shard, merge, changes),
+        Command::Cut(cut) => backup::cut(shard, *cut, changes),
+        Command::BackupJob(job) => backup::begin(shard, job, changes),
+        Command::BackupProgress(report) => backup::advance(shard, report, changes),
+        Command::EndBackupJob(end) => backup::end(shard, end, changes),
+        Command::Merge(merge) => compaction::merge(shard, merge, changes)
+            .and_then(|()| backup::after_merge(shard, merge, changes)),
         Command::Expire(expire) => compaction::expire(shard, expire, changes),
         Command::Floor(floor) => settings::floor(shard, floor, changes),
         Command::Incarnation(incarnation) => outbox::incarnation(shard, incarnation, changes),

@@ -51,6 +51,9 @@ pub struct ClusterConfig {
     /// first is the preferred leader. If the list is empty, each node has a replica of every shard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub placement: Vec<Vec<u16>>,
+    /// The ID of the backup from which the members at bootstrap take their shards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<String>,
     /// Without it, the fields above give revision 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     topology: Option<Encoded<Topology>>,
@@ -193,6 +196,7 @@ impl ClusterConfig {
             shards,
             nodes,
             placement,
+            restores: None,
             topology: None,
         }
     }

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use chat_admin::BootstrapRequest;
 use chat_core::{command::LEVEL, placement::desired::plan};
 use chat_node::bootstrap::{Candidate, decide, is_called};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,10 @@ use super::{
     membership::{Membership, Refused, refused},
     reservation::Reservation,
 };
-use crate::peer::transport::http_client::{BOOTSTRAP_TIMEOUT, RESERVATION_TIMEOUT};
+use crate::{
+    backup::{download::Download, manifest::Manifest},
+    peer::transport::http_client::{BOOTSTRAP_TIMEOUT, RESERVATION_TIMEOUT},
+};
 
 /// A bootstrap request on its way to the coordinator, with nodes named by ID.
 #[derive(Debug, Deserialize, Serialize)]
@@ -165,7 +168,8 @@ impl Membership {
                 .map(|node_info| self.verify_address(node_info)),
         )
         .await?;
-        let record = self.new_record(chosen);
+        let backup = self.choose_backup(chosen).await?;
+        let record = self.new_record(chosen, backup);
         let _attempt = self.reservations.attempt(record.number()).await;
         if let Some(record) = self.record() {
             return Ok(record);
@@ -178,13 +182,19 @@ impl Membership {
         let reservation = serde_json::to_vec(&reservation).expect("names and numbers");
         // Reservations are taken in order. Of two coordinators, the one that gets the first shared
         // node wins.
-        for place in places {
+        for place in &places {
             let asked = (Method::PUT, "/promise");
-            self.tell(place, asked, reservation.clone(), RESERVATION_TIMEOUT)
+            self.tell(*place, asked, reservation.clone(), RESERVATION_TIMEOUT)
                 .await?;
         }
         self.take(record)?;
-        Ok(self.record().expect("it was taken"))
+        let record = self.record().expect("it was taken");
+        if record.restores.is_some() {
+            // This node dials the others only after its download, and they should not wait for that.
+            // One that misses this offer gets the next.
+            join_all(places.iter().map(|place| self.offer(*place, &record))).await;
+        }
+        Ok(record)
     }
 
     /// Reserves this node for a coordinator's bootstrap.
@@ -220,19 +230,43 @@ impl Membership {
         })
     }
 
-    fn new_record(&self, chosen: &[NodeInfo]) -> ClusterConfig {
+    /// The backup that the nodes are to restore. All must name the same one, and it must be complete.
+    async fn choose_backup(&self, chosen: &[NodeInfo]) -> Result<Option<Manifest>, Refused> {
+        if let Some(other) = chosen.iter().find(|it| it.restores != self.own.restores) {
+            let [theirs, own] =
+                [other, &self.own].map(|it| it.restores.as_deref().unwrap_or("nothing"));
+            let text = format!(
+                "{} would restore {theirs}, and {} would restore {own}: start all nodes with the \
+                 same restore.url and restore.backup",
+                other.name, self.own.name
+            );
+            return Err(refused(StatusCode::BAD_REQUEST, text));
+        }
+        let Some(source) = &self.source else {
+            return Ok(None);
+        };
+        let chosen = Download::choose(source).await.map_err(|error| {
+            let text = format!("the backup cannot be restored: {error:#}");
+            refused(StatusCode::BAD_REQUEST, text)
+        })?;
+        Ok(Some(chosen.manifest))
+    }
+
+    fn new_record(&self, chosen: &[NodeInfo], backup: Option<Manifest>) -> ClusterConfig {
         let BootstrapParameters {
             name,
             shards,
             copies,
         } = self.own.wishes.clone();
+        let shards = backup.as_ref().map_or(shards, Manifest::shard_count);
         let zones: Vec<_> = chosen
             .iter()
             .map(|node_info| node_info.zone.as_deref().unwrap_or_default())
             .collect();
         let placement = plan(&zones, usize::from(shards) + 1, copies.into());
         let nodes = chosen.iter().map(NodeInfo::member).collect();
-        let record = ClusterConfig::new(name, shards, nodes, placement);
+        let mut record = ClusterConfig::new(name, shards, nodes, placement);
+        record.restores = backup.map(|manifest| manifest.id);
         // A cluster that includes a node of the previous release is finalized after its upgrade.
         if chosen
             .iter()
@@ -294,9 +328,9 @@ mod tests {
             node_info("02", "b"),
             node_info("03", "c"),
         ];
-        assert_eq!(membership.new_record(&node_infos).version, 3);
+        assert_eq!(membership.new_record(&node_infos, None).version, 3);
         node_infos[2].supported_level = 0;
-        assert_eq!(membership.new_record(&node_infos).version, 2);
+        assert_eq!(membership.new_record(&node_infos, None).version, 2);
     }
 
     #[test]

@@ -68,6 +68,9 @@ pub struct NodeInfo {
     pub cluster: Option<String>,
     /// The ID of the cluster whose bootstrap the node is coordinating.
     pub founds: Option<String>,
+    /// The backup that the node's settings name for a restore, and its location.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restores: Option<String>,
     /// The parameters with which the node would bootstrap a cluster.
     pub wishes: BootstrapParameters,
 }

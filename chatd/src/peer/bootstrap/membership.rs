@@ -23,6 +23,7 @@ use super::{
     reservation::Reservations,
 };
 use crate::{
+    backup::destination::Source,
     peer::transport::{
         certificate::Certificates,
         http_client::{QUERY_TIMEOUT, call_peer},
@@ -53,6 +54,8 @@ pub struct Membership {
     /// Serializes writes of the configuration.
     one: Mutex<()>,
     pub(super) reservations: Reservations,
+    /// The backup from which a bootstrap starts the cluster.
+    pub(super) source: Option<Source>,
 }
 
 impl IntoResponse for Refused {
@@ -92,7 +95,13 @@ impl Membership {
             record: watch::Sender::new(record.map(Arc::new)),
             one: Mutex::new(()),
             reservations: Reservations::default(),
+            source: None,
         }
+    }
+
+    /// Makes a bootstrap restore this backup.
+    pub(crate) fn restoring(self, source: Option<Source>) -> Self {
+        Self { source, ..self }
     }
 
     /// Keeps the peers' addresses for the next start. Only a finalized node may write this file.
@@ -348,6 +357,7 @@ pub(in crate::peer) mod tests {
             supported_level: LEVEL,
             cluster: None,
             founds: None,
+            restores: None,
             client_address: None,
             admin_address: None,
             wishes: BootstrapParameters {

@@ -109,6 +109,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         match &item.command {
             Command::Handshake(_) | Command::Incarnation(_) => self.load_outboxes(shared)?,
+            Command::Cut(_) => self.load_cut()?,
             Command::TopologyChange(_) => self.leader.topology_proposed = false,
             Command::GroupOp(op) => self.group_changed(shared, GroupId(op.group))?,
             _ => {}

@@ -179,7 +179,7 @@ impl<S: ShardStore> ReplicaState<S> {
 
 fn flushes(batch: &Batch) -> bool {
     let mut commands = batch.items.iter().flatten().map(|item| &item.command);
-    commands.any(|command| matches!(command, Command::Flush(_)))
+    commands.any(|command| matches!(command, Command::Flush(_) | Command::Cut(_)))
 }
 
 fn changes_runs(batch: &Batch) -> bool {

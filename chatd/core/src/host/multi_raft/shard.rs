@@ -431,6 +431,7 @@ impl<S: ShardStore> Shard<S> {
         self.state.settings = settings::current(self.state.replica.store())?;
         let heard = self.settings_heard.take();
         if let Some(mut leading) = self.leading() {
+            leading.load_cut()?;
             leading.load_outboxes(shared)?;
             leading.leader.outbox.begin(shared.now.mono_ms);
             leading.place(shared)?;

@@ -35,8 +35,9 @@ impl<S: ShardStore> Leading<'_, S> {
         shared: &mut Shared,
     ) -> Result<(), Unreadable> {
         let (id, store) = (self.state.id, self.state.replica.store());
+        let (cut, ended) = (&self.leader.cut, self.backup_ended());
         for (source, applied) in self.leader.outbox.incoming.take_answers() {
-            shared.say(id, source, Says::OutboxApplied(applied));
+            shared.say(id, source, cut.stamp(ended, Says::OutboxApplied(applied)));
         }
         let read = |destination, after| {
             let (items, bytes) = (ITEMS_A_MESSAGE, BYTES_A_MESSAGE);
@@ -45,10 +46,10 @@ impl<S: ShardStore> Leading<'_, S> {
         let outgoing = &mut self.leader.outbox.outgoing;
         for (destination, items) in outgoing.send(shared.now.mono_ms, &shared.settings, read)? {
             shared.counters.outbox_sent += items.len() as u64;
-            shared.say(id, destination, Says::Outbox(items));
+            shared.say(id, destination, cut.stamp(ended, Says::Outbox(items)));
         }
         for (destination, marks) in self.leader.outbox.relay.take_out() {
-            shared.say(id, destination, Says::Marks(marks));
+            shared.say(id, destination, cut.stamp(ended, Says::Marks(marks)));
         }
         Ok(())
     }
@@ -143,7 +144,11 @@ impl<S: ShardStore> Leading<'_, S> {
             by_shard.entry(reader).or_default().push(mark);
         }
         for (reader, marks) in by_shard {
-            shared.say(self.state.id, reader, Says::MarksApplied(marks));
+            let says = self
+                .leader
+                .cut
+                .stamp(self.backup_ended(), Says::MarksApplied(marks));
+            shared.say(self.state.id, reader, says);
         }
     }
 

@@ -117,13 +117,13 @@ impl<S: ShardStore> Leading<'_, S> {
     /// Proposes the queued commands, after a flush if one is due.
     pub(in crate::host) fn propose(&mut self, shared: &mut Shared) {
         let now = (shared.now, shared.settings.map.epoch);
-        let is_due = self
-            .leader
-            .flush
-            .is_due(&self.state.flushes, self.gain_of_flush(shared));
+        // A backup's cut takes the place of the next flush, and is as urgent as a full memtable.
+        let cut = self.wanted_cut();
+        let gain = cut.map_or_else(|| self.gain_of_flush(shared), |_| Gain::Memory);
+        let is_due = self.leader.flush.is_due(&self.state.flushes, gain);
         let proposals = &mut self.leader.proposals;
         if is_due && !shared.finishing {
-            let flush = Command::Flush(Flush {});
+            let flush = cut.map_or(Command::Flush(Flush {}), Command::Cut);
             if proposals.propose_alone(self.state, &flush, now, &mut shared.room) {
                 self.leader.flush.proposed();
             }

@@ -34,6 +34,7 @@ impl<S: ShardStore> Leading<'_, S> {
         &mut self,
         shared: &mut Shared,
     ) -> Result<(), Unreadable> {
+        let hold = self.compaction_hold(shared);
         let Some(settings) = self.state.settings.as_ref().filter(|it| it.is_finalized()) else {
             return Ok(());
         };
@@ -46,7 +47,7 @@ impl<S: ShardStore> Leading<'_, S> {
         if planner.awaits_proposal(compaction::progress(store)?.number) {
             return Ok(());
         }
-        let layout = Layout::read(store, store.runs(), store.flushed())?;
+        let layout = Layout::read(store, store.runs(), store.flushed())?.holding(hold);
         let (number, command, frees_space) = match layout.next_step(
             shared.settings.compaction,
             retention,
@@ -59,6 +60,7 @@ impl<S: ShardStore> Leading<'_, S> {
             }
             Some(Step::Expire(expire)) => (expire.number, Command::Expire(expire), true),
             Some(Step::Purge(merge)) => (merge.number, Command::Merge(merge), true),
+            Some(Step::Merge(merge)) if hold.delays(&merge) => return Ok(()),
             Some(Step::Merge(merge)) => (merge.number, Command::Merge(merge), false),
         };
         let may_propose = frees_space || shared.room.fits_beside_requests(PLAN_BYTES);

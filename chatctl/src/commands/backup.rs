@@ -1,0 +1,232 @@
+//! `chatctl backup`: creates, lists, verifies and deletes the backups in the nodes' `backup.url`.
+
+use std::time::Duration;
+
+use chat_admin::{Backup, BackupJob, BackupJobKind, BackupJobState, BackupRequest};
+use chat_client::admin::{Admin, AdminError};
+use clap::{Args, Subcommand};
+use tokio::time::{Instant, sleep};
+
+use super::status::admin;
+use crate::{
+    failure::{FAILED, FOUND, Failure, UNKNOWN},
+    options::{Format, Global},
+    output,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct Wait {
+    /// Start the job and return. `chatctl backup status` shows its progress.
+    #[arg(long)]
+    no_wait: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Options {
+    /// Back up the running cluster, and then delete the backups that have expired.
+    Create {
+        /// A label. If the newest backup job has the same one, no new backup starts.
+        #[arg(long, default_value = "")]
+        label: String,
+        /// How many backups to keep, instead of the nodes' backup.keep_last. 0 is no limit.
+        #[arg(long, value_name = "COUNT")]
+        keep_last: Option<u32>,
+        /// The age at which backups expire, such as 30d, instead of backup.max_age_s. 0 is no limit.
+        #[arg(long, value_name = "AGE", value_parser = seconds)]
+        max_age: Option<u64>,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// List the backups, oldest first.
+    List,
+    /// Show the newest job, and the last good backup.
+    Status,
+    /// Read a whole backup and check every checksum.
+    Verify {
+        /// The backup's ID, as `list` shows it.
+        #[arg(default_value = "latest")]
+        id: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Delete a backup. If it is being created or verified, cancel that job instead.
+    Delete {
+        /// The backup's ID, as `list` or `status` shows it.
+        id: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+}
+
+fn seconds(text: &str) -> Result<u64, &'static str> {
+    chat_input::quantity::duration(text, Duration::from_secs(1)).ok_or("write it like 30d or 12h")
+}
+
+pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
+    let admin = admin(global).await?;
+    let (job, wait) = match options {
+        Options::List => return list(global, &admin).await,
+        Options::Status => return status(global, &admin).await,
+        Options::Create {
+            label,
+            keep_last,
+            max_age,
+            wait,
+        } => {
+            let request = BackupRequest {
+                label,
+                keep_last,
+                max_age_s: max_age,
+            };
+            (admin.create_backup(&request).await?, wait)
+        }
+        Options::Verify { id, wait } => (admin.verify_backup(&id).await?, wait),
+        Options::Delete { id, wait } => {
+            let job = admin.delete_backup(&id).await?;
+            if job.kind != BackupJobKind::Delete {
+                return show(global, &job);
+            }
+            (job, wait)
+        }
+    };
+    if wait.no_wait {
+        return show(global, &job);
+    }
+    let job = follow(global, &admin, job).await?;
+    if job.state != BackupJobState::Failed || matches!(global.output, Format::Json) {
+        show(global, &job)?;
+    }
+    match (job.state, job.kind) {
+        (BackupJobState::Failed, BackupJobKind::Verify) => Err(Failure::new(FOUND, describe(&job))),
+        (BackupJobState::Failed, _) => Err(Failure::new(FAILED, describe(&job))),
+        _ => Ok(()),
+    }
+}
+
+/// Shows a progress bar until the job ends. The node may be silent for as long as `--timeout`.
+async fn follow(global: &Global, admin: &Admin, mut job: BackupJob) -> Result<BackupJob, Failure> {
+    let unknown = |why: String| {
+        Failure::new(UNKNOWN, format!("the outcome of the job is unknown: {why}"))
+            .hint("the job does not need this command: run `chatctl backup status` at any node")
+    };
+    let (bar, mut answered) = (output::byte_bar(global.output), Instant::now());
+    bar.set_message(output::clean(&job.backup));
+    let result = loop {
+        if job.state != BackupJobState::Running {
+            break Ok(job);
+        }
+        sleep(POLL_INTERVAL).await;
+        match admin.backup_status().await {
+            Ok(status) => {
+                let jobs = [status.job, status.last_attempt, status.last_success];
+                match jobs
+                    .into_iter()
+                    .flatten()
+                    .find(|it| it.number == job.number)
+                {
+                    Some(now) => (job, answered) = (now, Instant::now()),
+                    None => break Err(unknown("a later job has started".into())),
+                }
+                bar.set_length(job.total_bytes);
+                bar.set_position(job.done_bytes);
+            }
+            Err(error @ AdminError::Refused { status: 401, .. }) => break Err(error.into()),
+            Err(error) if answered.elapsed().as_secs() >= global.timeout => {
+                break Err(unknown(error.to_string()));
+            }
+            Err(_) => {}
+        }
+    };
+    bar.finish_and_clear();
+    result
+}
+
+fn show(global: &Global, job: &BackupJob) -> Result<(), Failure> {
+    match global.output {
+        Format::Json => output::json(&output::value(job)?),
+        Format::Table => output::say(&describe(job)),
+    }
+    Ok(())
+}
+
+fn describe(job: &BackupJob) -> String {
+    let id = output::clean(&job.backup);
+    let [total, done, uploaded] =
+        [job.total_bytes, job.done_bytes, job.uploaded_bytes].map(output::bytes);
+    let verb = match job.kind {
+        BackupJobKind::Create => "created",
+        BackupJobKind::Verify => "verified",
+        BackupJobKind::Delete => "deleted",
+        _ => "processed",
+    };
+    match (job.state, job.kind) {
+        (BackupJobState::Running, _) => format!("backup {id} is being {verb}: {done} of {total}"),
+        (BackupJobState::Succeeded, BackupJobKind::Create) => {
+            format!("backup {id} is complete: {total}, of which {uploaded} were uploaded")
+        }
+        (BackupJobState::Succeeded, BackupJobKind::Verify) => {
+            format!("backup {id} is intact: {total} were read")
+        }
+        (BackupJobState::Succeeded, _) => format!("backup {id} was {verb}"),
+        _ => {
+            let error = output::clean(job.error.as_deref().unwrap_or_default());
+            format!("backup {id} was not {verb}: {error}")
+        }
+    }
+}
+
+async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
+    let status = admin.backup_status().await?;
+    if matches!(global.output, Format::Json) {
+        output::json(&output::value(&status)?);
+        return Ok(());
+    }
+    let attempt = status
+        .last_attempt
+        .filter(|it| Some(it) != status.job.as_ref());
+    for job in status.job.iter().chain(&attempt) {
+        output::say(&describe(job));
+    }
+    output::say(&status.last_success.map_or_else(
+        || "this cluster has made no backup".to_owned(),
+        |job| {
+            format!(
+                "the last good backup started at {}",
+                output::time(job.started_ms)
+            )
+        },
+    ));
+    Ok(())
+}
+
+async fn list(global: &Global, admin: &Admin) -> Result<(), Failure> {
+    let backups = admin.backups().await?.backups;
+    if matches!(global.output, Format::Json) {
+        for backup in &backups {
+            output::json(&output::value(backup)?);
+        }
+        return Ok(());
+    }
+    let row = |backup: Backup| {
+        let (created, size, note) = match backup.error {
+            Some(error) => ("-".to_owned(), "-".to_owned(), error),
+            None => (
+                output::time(backup.created_ms),
+                output::bytes(backup.bytes),
+                backup.label,
+            ),
+        };
+        vec![
+            output::clean(&backup.id),
+            created,
+            size,
+            backup.cluster,
+            output::clean(&note),
+        ]
+    };
+    let titles = ["ID", "CREATED", "SIZE", "CLUSTER", "LABEL"];
+    output::table(&titles, backups.into_iter().map(row).collect());
+    Ok(())
+}

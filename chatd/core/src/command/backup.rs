@@ -1,0 +1,158 @@
+//! The commands of online backups: the cut in every shard, and the jobs in shard 0.
+
+use bytes::Bytes;
+
+/// A flush that marks the shard's state for a backup. It stands alone in its entry.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Cut {
+    /// The number of the backup's job. Only the first cut with a number counts.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+}
+
+/// What a job does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum JobKind {
+    /// Creates a backup.
+    Create = 0,
+    /// Verifies a backup.
+    Verify = 1,
+    /// Deletes a backup.
+    Delete = 2,
+}
+
+/// A job on the backups. As a command it starts the job, unless another one runs.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct BackupJob {
+    /// Assigned when the job starts. It rises with every job.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// What it does.
+    #[prost(enumeration = "JobKind", tag = "2")]
+    pub kind: i32,
+    /// The ID of the backup.
+    #[prost(string, tag = "3")]
+    pub backup: String,
+    /// The requester's label.
+    #[prost(string, tag = "4")]
+    pub label: String,
+    /// A random number by which a repeated command is recognized.
+    #[prost(fixed64, tag = "5")]
+    pub token: u64,
+    /// How many backups stay after a new one; 0 is no limit.
+    #[prost(uint32, tag = "6")]
+    pub keep_last: u32,
+    /// The age at which backups expire after a new one; 0 is no limit.
+    #[prost(uint64, tag = "7")]
+    pub max_age_s: u64,
+    /// When it started, in ms since 1970.
+    #[prost(uint64, tag = "8")]
+    pub started_ms: u64,
+    /// When it ended, in ms since 1970.
+    #[prost(uint64, optional, tag = "9")]
+    pub ended_ms: Option<u64>,
+    /// Why it failed.
+    #[prost(string, optional, tag = "10")]
+    pub error: Option<String>,
+    /// The sum of [`ShardProgress::total_bytes`].
+    #[prost(uint64, tag = "11")]
+    pub total_bytes: u64,
+    /// The sum of [`ShardProgress::done_bytes`].
+    #[prost(uint64, tag = "12")]
+    pub done_bytes: u64,
+    /// The sum of [`ShardProgress::uploaded_bytes`].
+    #[prost(uint64, tag = "13")]
+    pub uploaded_bytes: u64,
+}
+
+/// How far a job has come with one shard.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ShardProgress {
+    /// The shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// The size of its segments at the cut.
+    #[prost(uint64, tag = "2")]
+    pub total_bytes: u64,
+    /// The bytes of them that are in the destination, or verified.
+    #[prost(uint64, tag = "3")]
+    pub done_bytes: u64,
+    /// The bytes of them that this job has uploaded.
+    #[prost(uint64, tag = "4")]
+    pub uploaded_bytes: u64,
+    /// The hash of the uploaded list of its segments. It is empty until the shard is complete.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub list: Bytes,
+}
+
+/// Records the progress of the running job. A complete shard stays as it is.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct BackupProgress {
+    /// The job.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The shards that have advanced.
+    #[prost(message, repeated, tag = "2")]
+    pub shards: Vec<ShardProgress>,
+}
+
+/// Ends the running job, and releases its cut.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct EndBackupJob {
+    /// The job.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// Why it failed.
+    #[prost(string, optional, tag = "2")]
+    pub error: Option<String>,
+    /// When the oldest remaining backup started, or 0 if none remains. It is absent if the job has
+    /// not cleaned the destination.
+    #[prost(uint64, optional, tag = "3")]
+    pub oldest_backup_ms: Option<u64>,
+}
+
+/// The jobs of a cluster.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Backups {
+    /// The newest job of any kind.
+    #[prost(message, optional, tag = "1")]
+    pub job: Option<BackupJob>,
+    /// The newest job that creates a backup.
+    #[prost(message, optional, tag = "2")]
+    pub last_attempt: Option<BackupJob>,
+    /// The newest job that has created one.
+    #[prost(message, optional, tag = "3")]
+    pub last_success: Option<BackupJob>,
+    /// No data in the destination is older than this time, in ms since 1970. It is 0 without any.
+    #[prost(uint64, tag = "4")]
+    pub oldest_backup_ms: u64,
+    /// The clusters from which this one descends by restores, oldest first.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub ancestors: Vec<u64>,
+    /// The ID of this cluster. Only a reply has it.
+    #[prost(fixed64, tag = "6")]
+    pub cluster: u64,
+    /// The progress of the running job, by shard. Only the reply to a query for it has it.
+    #[prost(message, repeated, tag = "7")]
+    pub shards: Vec<ShardProgress>,
+}
+
+impl Backups {
+    /// The job that has not ended.
+    #[must_use]
+    pub fn running(&self) -> Option<&BackupJob> {
+        self.job.as_ref().filter(|job| job.ended_ms.is_none())
+    }
+
+    /// Makes a job the newest one.
+    pub(crate) fn set_job(&mut self, job: BackupJob) {
+        if job.kind() == JobKind::Create {
+            self.last_attempt = Some(job.clone());
+            if job.ended_ms.is_some() && job.error.is_none() {
+                self.last_success = Some(job.clone());
+            }
+        }
+        self.job = Some(job);
+    }
+}

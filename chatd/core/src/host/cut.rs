@@ -1,0 +1,103 @@
+//! The leader's part of a backup's consistent cut.
+//!
+//! For every outbox, a backup needs `source.confirmed <= destination.applied <= source.last`. A shard
+//! whose cut is open therefore marks its outbox entries, its marks and the confirmations of both with
+//! the cut's number. A receiver that has not applied that cut proposes it, and keeps the message until
+//! then. Nothing that happened after one shard's cut thus takes effect before the cut of another.
+
+pub(super) mod state;
+
+use chat_wire::ids::ShardId;
+
+use super::{leader::Leading, shared::Shared};
+use crate::{
+    command::{Cut, Settings},
+    compaction::Hold,
+    message::Says,
+    shard::backup,
+    store::{ShardStore, Unreadable},
+};
+
+/// The most messages that wait for a cut. Further ones are dropped, and their sources resend them.
+const MAX_WAITING: usize = 256;
+/// The same bound for the bodies of their outbox entries.
+const MAX_WAITING_BYTES: usize = 1 << 20;
+
+impl<S: ShardStore> Leading<'_, S> {
+    /// Reads the shard's cut, when leadership begins and after a cut was applied.
+    pub(super) fn load_cut(&mut self) -> Result<(), Unreadable> {
+        self.leader.cut.applied = backup::last_cut(self.state.replica.store())?;
+        Ok(())
+    }
+
+    /// The number of the last backup whose end this shard has applied.
+    pub(super) fn backup_ended(&self) -> u64 {
+        self.state.settings.as_ref().map_or(0, |it| it.backup_ended)
+    }
+
+    fn lacks_cut(&self, number: u64) -> bool {
+        number > self.leader.cut.applied.number.max(self.backup_ended())
+    }
+
+    /// The cut that this shard has to propose.
+    pub(super) fn wanted_cut(&self) -> Option<Cut> {
+        let settings = self.state.settings.as_ref()?;
+        let number = self.leader.cut.heard.max(settings.backup_begun);
+        (self.lacks_cut(number) && settings.is_finalized()).then_some(Cut { number })
+    }
+
+    /// Handles a message that its source sent after the cut with this number.
+    pub(super) fn after_cut(&mut self, shared: &mut Shared, from: ShardId, cut: u64, says: Says) {
+        if self.lacks_cut(cut) {
+            return self.wait_for_cut(from, cut, says);
+        }
+        self.message(shared, from, says);
+    }
+
+    /// Whether settings from shard 0 must wait, because they announce a backup that this shard has yet
+    /// to cut. A shard that is not finalized needs them first.
+    pub(super) fn settings_wait_for_cut(&self, said: &Settings) -> bool {
+        let own = self.state.settings.as_ref();
+        said.backup_begun > said.backup_ended
+            && self.lacks_cut(said.backup_begun)
+            && own.is_some_and(Settings::is_finalized)
+    }
+
+    pub(super) fn wait_for_cut(&mut self, from: ShardId, number: u64, says: Says) {
+        let cut = &mut self.leader.cut;
+        cut.heard = cut.heard.max(number);
+        if cut.waiting.len() < MAX_WAITING && cut.waiting_bytes < MAX_WAITING_BYTES {
+            if let Says::Outbox(items) = &says {
+                cut.waiting_bytes += items.iter().map(|item| item.body.len()).sum::<usize>();
+            }
+            cut.waiting.push((from, says));
+        }
+    }
+
+    /// Handles the waiting messages once the cut is applied, or its backup has ended.
+    pub(super) fn resume_after_cut(&mut self, shared: &mut Shared) {
+        if self.leader.cut.waiting.is_empty() || self.lacks_cut(self.leader.cut.heard) {
+            return;
+        }
+        self.leader.cut.waiting_bytes = 0;
+        for (from, says) in std::mem::take(&mut self.leader.cut.waiting) {
+            self.message(shared, from, says);
+        }
+    }
+
+    /// The runs that compaction must leave alone. A change makes the planner look again.
+    pub(super) fn compaction_hold(&mut self, shared: &Shared) -> Hold {
+        let applied = self.leader.cut.applied;
+        let hold = if self.wanted_cut().is_some() {
+            Hold::new(u64::MAX, shared.disk_full)
+        } else if applied.number > self.backup_ended() {
+            Hold::new(applied.position, shared.disk_full)
+        } else {
+            Hold::default()
+        };
+        if std::mem::replace(&mut self.leader.cut.hold, hold) != hold {
+            self.state.layout_version += 1;
+        }
+        hold
+    }
+}

@@ -1,0 +1,265 @@
+//! The replicated state of backups: each shard's newest cut, and the jobs in shard 0.
+//!
+//! A job that creates a backup raises `backup_begun` in the settings, and its end raises
+//! `backup_ended`. A cut is *open* while its number is above `backup_ended`. Progress is accepted only
+//! while the job runs, so a backup whose shards are all complete was cut before any shard released it.
+
+use chat_wire::{error::Code, ids::MAX_SHARD};
+use prost::Message;
+
+use super::{
+    changes::Changes,
+    compaction,
+    effects::{Answer, Notice},
+    keys, settings,
+    view::{Stepped, View, refuse},
+};
+use crate::{
+    command::{
+        BackupJob, BackupProgress, Backups, Cut, EndBackupJob, JobKind, Merge, Settings,
+        ShardProgress,
+    },
+    service::Reply,
+    store::{Key, Range, ReadRows, Row, Unreadable},
+};
+
+/// The longest label or backup ID.
+pub const MAX_LABEL_BYTES: usize = 128;
+/// A longer error is shortened, so that three jobs fit into one row.
+const MAX_ERROR_BYTES: usize = 900;
+
+// The first bytes of sub-keys in the settings family.
+const CUT: u8 = 0x20;
+const JOBS: u8 = 0x21;
+/// The family of the newest job's progress, by shard.
+const PROGRESS: u8 = 138;
+
+/// A shard's newest cut.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub struct CutRow {
+    /// The number of the job.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// The backup holds the runs up to this position.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    /// A later merge has taken one of those runs, so they no longer hold the state at the cut.
+    #[prost(bool, tag = "3")]
+    pub is_overwritten: bool,
+}
+
+/// A row of the family [`PROGRESS`]. It stays until a later job overwrites it.
+#[derive(Clone, PartialEq, Message)]
+struct ProgressRow {
+    #[prost(uint64, tag = "1")]
+    number: u64,
+    #[prost(message, required, tag = "2")]
+    progress: ShardProgress,
+}
+
+pub(super) fn cut_key() -> Key {
+    Key::new(keys::SHARD.0, keys::SETTINGS, &[CUT])
+}
+
+pub(super) fn jobs_key() -> Key {
+    Key::new(keys::SHARD.0, keys::SETTINGS, &[JOBS])
+}
+
+pub(super) fn all_progress() -> Range {
+    keys::all(keys::SHARD, PROGRESS, &[], usize::from(MAX_SHARD) + 1)
+}
+
+/// Records a cut. The caller has frozen the memtable before its entry.
+pub(super) fn cut(shard: &View<'_>, cut: Cut, changes: &mut Changes) -> Stepped<()> {
+    compaction::flush(shard, changes);
+    let last: CutRow = shard.read(&cut_key())?.unwrap_or_default();
+    if cut.number > last.number {
+        let row = CutRow {
+            number: cut.number,
+            position: shard.context.position - 1,
+            is_overwritten: false,
+        };
+        changes.put(cut_key(), &row);
+    }
+    Ok(())
+}
+
+/// Records that a merge takes a run of an open cut. A leader plans that only on a full disk.
+pub(super) fn after_merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> Stepped<()> {
+    let mut cut: CutRow = shard.read(&cut_key())?.unwrap_or_default();
+    let is_open = cut.number > shard.settings().map_or(0, |it| it.backup_ended);
+    if is_open && merge.inputs.iter().any(|run| run.position <= cut.position) {
+        cut.is_overwritten = true;
+        changes.put(cut_key(), &cut);
+    }
+    Ok(())
+}
+
+/// Starts a job. The answer has it as `job`, also if the command repeats an earlier one.
+pub(super) fn begin(shard: &View<'_>, asked: &BackupJob, changes: &mut Changes) -> Stepped<()> {
+    if asked.label.len().max(asked.backup.len()) > MAX_LABEL_BYTES {
+        let long = format!("a label or a backup's ID has at most {MAX_LABEL_BYTES} bytes");
+        return refuse(Code::InvalidArgument, long);
+    }
+    let mut jobs: Backups = shard.read(&jobs_key())?.unwrap_or_default();
+    let is_repeated = |job: &&BackupJob| {
+        job.token == asked.token || (!asked.label.is_empty() && job.label == asked.label)
+    };
+    if let Some(job) = jobs.job.iter().chain(&jobs.last_attempt).find(is_repeated) {
+        jobs.job = Some(job.clone());
+        answer(jobs, changes);
+        return Ok(());
+    }
+    if let Some(running) = jobs.running() {
+        let doing = match running.kind() {
+            JobKind::Create => "created",
+            JobKind::Verify => "verified",
+            JobKind::Delete => "deleted",
+        };
+        let busy = format!(
+            "backup {} is being {doing}, and only one job runs at a time: wait until it has ended",
+            running.backup
+        );
+        return refuse(Code::Conflict, busy);
+    }
+    let (settings, now_ms) = (current(shard), shard.context.ts_ms);
+    let last = jobs.job.as_ref().map_or(0, |job| job.number);
+    // The clock keeps a job newer than one that shard 0 has lost and other shards remember.
+    let number = (last.max(settings.backup_begun) + 1).max(now_ms);
+    if asked.kind() == JobKind::Create {
+        if jobs.oldest_backup_ms == 0 {
+            jobs.oldest_backup_ms = now_ms;
+        }
+        let begun = Settings {
+            backup_begun: number,
+            ..settings
+        };
+        put_settings(begun, changes);
+    }
+    jobs.set_job(BackupJob {
+        number,
+        started_ms: now_ms,
+        ended_ms: None,
+        error: None,
+        ..asked.clone()
+    });
+    changes.put(jobs_key(), &jobs);
+    answer(jobs, changes);
+    Ok(())
+}
+
+/// Records the progress of shards.
+pub(super) fn advance(
+    shard: &View<'_>,
+    report: &BackupProgress,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let (jobs, number) = (shard.read::<Backups>(&jobs_key())?, report.number);
+    if jobs.unwrap_or_default().running().map(|job| job.number) != Some(number) {
+        return refuse(Code::Conflict, "the job has ended");
+    }
+    for progress in report.shards.iter().cloned() {
+        let of = super::outbox::shard_id(progress.shard)?;
+        let key = Key::new(keys::SHARD.0, PROGRESS, &of.0.to_be_bytes());
+        let old: ProgressRow = shard.read(&key)?.unwrap_or_default();
+        if old.number != number || old.progress.list.is_empty() {
+            changes.put(key, &ProgressRow { number, progress });
+        }
+    }
+    changes.answer(Answer::Service(Reply::Done));
+    Ok(())
+}
+
+/// Ends a job, unless it has ended before.
+pub(super) fn end(shard: &View<'_>, end: &EndBackupJob, changes: &mut Changes) -> Stepped<()> {
+    let mut jobs: Backups = shard.read(&jobs_key())?.unwrap_or_default();
+    if let Some(mut job) = jobs.running().filter(|it| it.number == end.number).cloned() {
+        let shards = sum_progress(&mut job, &shard.range(&all_progress())?)?;
+        job.ended_ms = Some(shard.context.ts_ms);
+        job.error = end.error.as_deref().map(|error| {
+            let kept = error.floor_char_boundary(MAX_ERROR_BYTES);
+            error[..kept].to_owned()
+        });
+        // A shard reports its size before it uploads anything.
+        if shards.is_empty() && jobs.oldest_backup_ms == job.started_ms {
+            jobs.oldest_backup_ms = 0;
+        }
+        jobs.oldest_backup_ms = end.oldest_backup_ms.unwrap_or(jobs.oldest_backup_ms);
+        if job.kind() == JobKind::Create {
+            let ended = Settings {
+                backup_ended: job.number,
+                ..current(shard)
+            };
+            put_settings(ended, changes);
+        }
+        jobs.set_job(job);
+        changes.put(jobs_key(), &jobs);
+    }
+    answer(jobs, changes);
+    Ok(())
+}
+
+fn current(shard: &View<'_>) -> Settings {
+    shard.settings().cloned().unwrap_or_default()
+}
+
+fn put_settings(settings: Settings, changes: &mut Changes) {
+    changes.put(keys::settings(), &settings);
+    changes.notice(Notice::Settings(settings));
+}
+
+fn answer(jobs: Backups, changes: &mut Changes) {
+    changes.answer(Answer::Service(Reply::Backups(Box::new(jobs))));
+}
+
+/// Sets a job's totals from the rows of its shards, and returns those.
+fn sum_progress(
+    job: &mut BackupJob,
+    rows: &[(Key, Row)],
+) -> Result<Vec<ShardProgress>, Unreadable> {
+    let mut shards = Vec::new();
+    for (key, row) in rows {
+        let row: ProgressRow = keys::decode(key, row)?;
+        shards.extend((row.number == job.number).then_some(row.progress));
+    }
+    job.total_bytes = shards.iter().map(|it| it.total_bytes).sum();
+    job.done_bytes = shards.iter().map(|it| it.done_bytes).sum();
+    job.uploaded_bytes = shards.iter().map(|it| it.uploaded_bytes).sum();
+    Ok(shards)
+}
+
+/// The jobs that shard 0 has stored.
+///
+/// # Errors
+/// [`Unreadable`] if a row cannot be read or verified.
+pub fn state(store: &impl ReadRows) -> Result<Backups, Unreadable> {
+    let id = settings::cluster(store)?.unwrap_or_default().cluster_id;
+    Ok(Backups {
+        cluster: keys::word(&id, 8),
+        ..keys::load(store, &jobs_key())?.unwrap_or_default()
+    })
+}
+
+/// Answers a query for the jobs.
+pub(super) fn query(store: &impl ReadRows, with_progress: bool) -> Result<Reply, Unreadable> {
+    let mut jobs = state(store)?;
+    if with_progress && let Some(mut job) = jobs.running().cloned() {
+        jobs.shards = sum_progress(&mut job, &store.range(&all_progress())?)?;
+        jobs.set_job(job);
+    }
+    Ok(Reply::Backups(Box::new(jobs)))
+}
+
+/// A shard's newest cut. Its number is 0 if it has none.
+pub(crate) fn last_cut(store: &impl ReadRows) -> Result<CutRow, Unreadable> {
+    Ok(keys::load(store, &cut_key())?.unwrap_or_default())
+}
+
+/// A shard's cut, if its backup has not ended.
+///
+/// # Errors
+/// [`Unreadable`] if a row cannot be read or verified.
+pub fn open_cut(store: &impl ReadRows) -> Result<Option<CutRow>, Unreadable> {
+    let ended = settings::current(store)?.map_or(0, |it| it.backup_ended);
+    Ok(Some(last_cut(store)?).filter(|cut| cut.number > ended))
+}

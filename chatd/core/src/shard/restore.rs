@@ -1,0 +1,55 @@
+//! The rows by which a shard from a backup becomes a shard of a new cluster.
+//!
+//! Every replica writes them before it starts, from the same backup and the same [`Bootstrap`], so the
+//! replicas are equal. The outboxes need no new incarnation, because the backup's cut is consistent.
+
+use std::collections::BTreeMap;
+
+use super::{backup, changes::Changes, keys, settings, topology};
+use crate::{
+    command::{Backups, Bootstrap, Settings},
+    store::{Range, ReadRows, Unreadable, Write},
+};
+
+/// The most clusters that a restored one remembers as its ancestors.
+const MAX_ANCESTORS: usize = 32;
+
+/// The writes that replace the old cluster's identity, members, placement and generation.
+///
+/// # Errors
+/// [`Unreadable`] if a row cannot be read or verified.
+pub fn writes(store: &impl ReadRows, cluster: &Bootstrap) -> Result<Vec<Write>, Unreadable> {
+    let mut changes = Changes::default();
+    let of_old_cluster = Range {
+        from: keys::cluster(),
+        to: topology::key(topology::REGISTERED, u64::MAX),
+        ..keys::all(keys::SHARD, keys::SETTINGS, &[], usize::MAX)
+    };
+    for range in [of_old_cluster, backup::all_progress()] {
+        for (key, _) in store.range(&range)? {
+            changes.delete(key);
+        }
+    }
+    changes.delete(backup::cut_key());
+    let old = settings::current(store)?;
+    let old = old.ok_or_else(|| Unreadable("the shard has no settings".to_owned()))?;
+    let new = Settings {
+        generation: cluster.generation,
+        backup_ended: old.backup_begun,
+        ..old
+    };
+    changes.put(keys::settings(), &new);
+    if settings::cluster(store)?.is_some() {
+        settings::put_bootstrap(cluster, &mut changes);
+        let old = backup::state(store)?;
+        let forgotten = (old.ancestors.len() + 1).saturating_sub(MAX_ANCESTORS);
+        let ancestors = old.ancestors.into_iter().chain([old.cluster]);
+        let jobs = Backups {
+            ancestors: ancestors.skip(forgotten).collect(),
+            ..Backups::default()
+        };
+        changes.put(backup::jobs_key(), &jobs);
+    }
+    let by_key = changes.writes.into_iter().map(|write| (write.key, write));
+    Ok(by_key.collect::<BTreeMap<_, _>>().into_values().collect())
+}

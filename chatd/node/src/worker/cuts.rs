@@ -1,0 +1,39 @@
+//! Hands out the segments of a backup's cut, for the shards that a worker leads.
+
+use chat_core::{placement::map::SYSTEM, shard::backup};
+use chat_wire::ids::ShardId;
+use logstore::snapshot::Snapshot;
+
+use super::state::Worker;
+
+/// A shard's flushed cut, whose backup has not ended.
+pub struct OpenCut {
+    /// The shard.
+    pub shard: ShardId,
+    /// The number of the backup's job.
+    pub number: u64,
+    /// The state at the cut. It is `None` if a merge had to take a part of it to free a full disk.
+    pub snapshot: Option<Snapshot>,
+}
+
+impl Worker {
+    /// The open cuts of the shards that are led here.
+    #[must_use]
+    pub fn open_cuts(&self) -> Vec<OpenCut> {
+        let shards = [SYSTEM].into_iter().chain(self.host.map().shards());
+        let led = shards.filter(|shard| self.host.leads(*shard));
+        led.filter_map(|shard| self.open_cut(shard)).collect()
+    }
+
+    /// A shard that cannot be read has no cut until it is repaired.
+    fn open_cut(&self, shard: ShardId) -> Option<OpenCut> {
+        let store = self.host.store(shard)?;
+        let cut = backup::open_cut(store).ok()??;
+        let snapshot = store.shard().snapshot_through(cut.position)?;
+        Some(OpenCut {
+            shard,
+            number: cut.number,
+            snapshot: (!cut.is_overwritten).then_some(snapshot),
+        })
+    }
+}

@@ -1,0 +1,266 @@
+//! `/v1/backups` and `/v1/backup-status`: starts and shows backup jobs, at any node.
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Path, State},
+    http::StatusCode,
+};
+use chat_admin::{
+    Backup, BackupJob, BackupJobKind, BackupJobState, BackupRequest, BackupStatus, Backups,
+    ErrorCode,
+};
+use chat_core::command::{self, EndBackupJob, JobKind};
+use chat_wire::error::{Code, Refusal};
+
+use crate::{
+    admin::{error::ApiError, state::Admin},
+    backup::{
+        destination::Destination,
+        jobs, manifest,
+        repository::{Found, NoSuchBackup},
+    },
+    caller::Caller,
+    clock,
+};
+
+/// The time for reading the destination. It stays below the timeout of the port.
+const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Lists the backups in the destination.
+#[utoipa::path(get, path = "/v1/backups", responses(
+    (status = OK, description = "The backups.", body = Backups),
+    (status = CONFLICT, description = "`backup.url` is not set.", body = String),
+    (status = BAD_GATEWAY, description = "The destination cannot be read.", body = String),
+))]
+pub(super) async fn list_backups(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<Backups>, ApiError> {
+    let destination = destination(&admin)?;
+    let found = read(async { destination.open()?.backups().await }).await?;
+    Ok(Json(Backups {
+        destination: destination.location.to_string(),
+        backups: found.into_iter().map(shown_backup).collect(),
+    }))
+}
+
+/// Starts a backup, and returns at once.
+#[utoipa::path(post, path = "/v1/backups", request_body = BackupRequest, responses(
+    (status = OK, description = "The job.", body = BackupJob),
+    (status = BAD_REQUEST, description = "The body or a value is not valid.", body = String),
+    (status = CONFLICT, description = "Another job runs, `backup.url` is not set, or the cluster is not finalized.", body = String),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
+))]
+pub(super) async fn create_backup(
+    State(admin): State<Arc<Admin>>,
+    body: Bytes,
+) -> Result<Json<BackupJob>, ApiError> {
+    let request = parse(&body).map_err(|error| {
+        let text =
+            format!(r#"the body must be like {{"label": "nightly-1", "keep_last": 7}}: {error}"#);
+        ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, text)
+    })?;
+    let destination = destination(&admin)?;
+    let job = command::BackupJob {
+        label: request.label,
+        keep_last: request.keep_last.unwrap_or(destination.keep_last),
+        max_age_s: request.max_age_s.unwrap_or(destination.max_age_s),
+        ..job(
+            JobKind::Create,
+            manifest::new_id(clock::now().unix_ms, rand::random()),
+        )
+    };
+    begin(&admin, job).await
+}
+
+/// Returns the newest job, the newest attempt to back up, and the newest success.
+#[utoipa::path(get, path = "/v1/backup-status", responses(
+    (status = OK, description = "The jobs.", body = BackupStatus),
+    (status = CONFLICT, description = "The cluster is not finalized.", body = String),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
+))]
+pub(super) async fn backup_status(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<BackupStatus>, ApiError> {
+    let jobs = jobs::read(&caller(&admin)?).await.map_err(refused)?;
+    Ok(Json(BackupStatus {
+        job: jobs.job.map(shown_job),
+        last_attempt: jobs.last_attempt.map(shown_job),
+        last_success: jobs.last_success.map(shown_job),
+    }))
+}
+
+/// Starts to verify a backup, and returns at once.
+#[utoipa::path(post, path = "/v1/backups/{id}/verify", params(("id" = String, Path, description = "The backup's ID, or `latest`.")), responses(
+    (status = OK, description = "The job.", body = BackupJob),
+    (status = NOT_FOUND, description = "No backup has this ID.", body = String),
+    (status = CONFLICT, description = "Another job runs, or `backup.url` is not set.", body = String),
+    (status = BAD_GATEWAY, description = "The destination cannot be read.", body = String),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
+))]
+pub(super) async fn verify_backup(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<BackupJob>, ApiError> {
+    let destination = destination(&admin)?;
+    let found = read(async { destination.open()?.find(&id).await }).await?;
+    begin(&admin, job(JobKind::Verify, found.id)).await
+}
+
+/// Starts to delete a backup, and returns at once. If the backup is being created or verified, that
+/// job is cancelled instead.
+#[utoipa::path(delete, path = "/v1/backups/{id}", params(("id" = String, Path, description = "The backup's ID.")), responses(
+    (status = OK, description = "The job that was started or cancelled.", body = BackupJob),
+    (status = NOT_FOUND, description = "No backup has this ID.", body = String),
+    (status = CONFLICT, description = "Another job runs, `backup.url` is not set, or the backup is another cluster's.", body = String),
+    (status = BAD_GATEWAY, description = "The destination cannot be read.", body = String),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
+))]
+pub(super) async fn delete_backup(
+    State(admin): State<Arc<Admin>>,
+    Path(id): Path<String>,
+) -> Result<Json<BackupJob>, ApiError> {
+    let caller = caller(&admin)?;
+    let jobs = jobs::read(&caller).await.map_err(refused)?;
+    let is_cancelled = |it: &&command::BackupJob| it.backup == id && it.kind() != JobKind::Delete;
+    if let Some(running) = jobs.running().filter(is_cancelled) {
+        let end = EndBackupJob {
+            number: running.number,
+            error: Some("the job was cancelled".to_owned()),
+            oldest_backup_ms: None,
+        };
+        let ended = jobs::end(&caller, end).await.map_err(refused)?;
+        return Ok(Json(shown_job(ended.job.unwrap_or_default())));
+    }
+    let destination = destination(&admin)?;
+    // A failed backup or deletion has left objects and no manifest.
+    let mut known = jobs.last_attempt.iter().chain(&jobs.job);
+    if !known.any(|it| it.backup == id && it.error.is_some() && it.kind() != JobKind::Verify) {
+        let found = read(async { destination.open()?.find(&id).await }).await?;
+        if found.id != id {
+            return Err(conflict(format!("name the backup by its ID, {}", found.id)));
+        }
+        if found.cluster != jobs.cluster && !jobs.ancestors.contains(&found.cluster) {
+            let other = found.cluster;
+            return Err(conflict(format!(
+                "backup {id} belongs to cluster {other:016x}: delete it there"
+            )));
+        }
+    }
+    begin(&admin, job(JobKind::Delete, id)).await
+}
+
+fn parse(body: &[u8]) -> Result<BackupRequest, String> {
+    let text = chat_input::text::decode(body).map_err(|error| error.to_string())?;
+    if text.trim().is_empty() {
+        return Ok(BackupRequest::default());
+    }
+    serde_json::from_str(&text).map_err(|error| error.to_string())
+}
+
+fn job(kind: JobKind, backup: String) -> command::BackupJob {
+    command::BackupJob {
+        kind: kind.into(),
+        backup,
+        ..command::BackupJob::default()
+    }
+}
+
+async fn begin(admin: &Admin, job: command::BackupJob) -> Result<Json<BackupJob>, ApiError> {
+    let job = jobs::begin(&caller(admin)?, job).await.map_err(refused)?;
+    Ok(Json(shown_job(job)))
+}
+
+fn conflict(text: String) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, ErrorCode::Conflict, text)
+}
+
+fn destination(admin: &Admin) -> Result<&Destination, ApiError> {
+    let unset = "backups need a destination: set `backup.url` on every node";
+    admin.backups.get().ok_or_else(|| conflict(unset.into()))
+}
+
+fn caller(admin: &Admin) -> Result<Caller, ApiError> {
+    let caller = Caller::new(Arc::clone(&admin.parts.sessions), admin.shards()?.clone());
+    let early =
+        "backups need a finalized cluster: upgrade all nodes, then run `chatctl cluster finalize`";
+    caller
+        .check_finalized()
+        .map_err(|_| conflict(early.into()))?;
+    Ok(caller)
+}
+
+fn refused(Refusal { code, message, .. }: Refusal) -> ApiError {
+    match code {
+        Code::InvalidArgument => {
+            ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, message)
+        }
+        code if code.retryable() => ApiError::unavailable(ErrorCode::Unavailable, message),
+        _ => conflict(message),
+    }
+}
+
+/// Awaits a read of the destination.
+async fn read<T>(reading: impl Future<Output = anyhow::Result<T>>) -> Result<T, ApiError> {
+    let failed = |text| ApiError::new(StatusCode::BAD_GATEWAY, ErrorCode::Unavailable, text);
+    match tokio::time::timeout(TIMEOUT, reading).await {
+        Ok(Ok(read)) => Ok(read),
+        Ok(Err(error)) if error.is::<NoSuchBackup>() => Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            ErrorCode::NotFound,
+            error.to_string(),
+        )),
+        Ok(Err(error)) => Err(failed(format!("{error:#}"))),
+        Err(_) => Err(failed(
+            "the destination in `backup.url` does not answer in time".into(),
+        )),
+    }
+}
+
+fn shown_job(job: command::BackupJob) -> BackupJob {
+    BackupJob {
+        number: job.number,
+        kind: match job.kind() {
+            JobKind::Create => BackupJobKind::Create,
+            JobKind::Verify => BackupJobKind::Verify,
+            JobKind::Delete => BackupJobKind::Delete,
+        },
+        state: match (job.ended_ms, &job.error) {
+            (None, _) => BackupJobState::Running,
+            (Some(_), None) => BackupJobState::Succeeded,
+            (Some(_), Some(_)) => BackupJobState::Failed,
+        },
+        backup: job.backup,
+        label: job.label,
+        error: job.error,
+        started_ms: job.started_ms,
+        ended_ms: job.ended_ms,
+        total_bytes: job.total_bytes,
+        done_bytes: job.done_bytes,
+        uploaded_bytes: job.uploaded_bytes,
+    }
+}
+
+fn shown_backup(found: Found) -> Backup {
+    let known = Backup {
+        id: found.id,
+        cluster: format!("{:016x}", found.cluster),
+        ..Backup::default()
+    };
+    match found.manifest {
+        Ok(manifest) => Backup {
+            shards: manifest.shard_count(),
+            bytes: manifest.bytes(),
+            label: manifest.label,
+            created_ms: manifest.created_ms,
+            version: manifest.version,
+            ..known
+        },
+        Err(error) => Backup {
+            error: Some(format!("{error:#}")),
+            ..known
+        },
+    }
+}

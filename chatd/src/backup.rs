@@ -1,0 +1,15 @@
+//! Online backups in object storage. `docs/backup.md` is the manual.
+//!
+//! Shard 0 stores the running job, and every shard commits a consistent cut for it. The node that leads
+//! a shard uploads that shard, and the leader of shard 0 writes the manifest last. All progress is in
+//! shard 0 or in the destination, so another node continues where a failed one stopped.
+
+mod cleanup;
+pub(crate) mod destination;
+pub(crate) mod download;
+pub(crate) mod jobs;
+pub(crate) mod manifest;
+pub(crate) mod repository;
+pub(crate) mod runner;
+mod upload;
+mod verify;

@@ -1,0 +1,89 @@
+//! The places that the `backup` and `restore` settings name.
+
+use anyhow::{Context as _, Result};
+use chat_objects::{Location, Objects, S3Options};
+
+use super::repository::Repository;
+use crate::settings::Settings;
+
+/// Where a node writes backups, with its pace and the default policy of expiry.
+#[derive(Clone)]
+pub(crate) struct Destination {
+    pub(crate) location: Location,
+    options: S3Options,
+    pub(crate) bytes_per_second: u64,
+    pub(crate) keep_last: u32,
+    pub(crate) max_age_s: u64,
+}
+
+/// The backup from which a new cluster starts.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) location: Location,
+    options: S3Options,
+    /// An ID, or `latest`.
+    pub(crate) backup: String,
+}
+
+fn options(settings: &Settings) -> S3Options {
+    let backup = settings.backup.clone();
+    S3Options {
+        endpoint: backup.s3_endpoint,
+        region: backup.s3_region,
+        access_key_file: backup.s3_access_key_file,
+        secret_key_file: backup.s3_secret_key_file,
+        ca_file: backup.s3_ca_file,
+        ..S3Options::default()
+    }
+}
+
+impl Destination {
+    /// The destination, or `None` without `backup.url`.
+    pub(crate) fn of(settings: &Settings) -> Result<Option<Self>> {
+        let backup = &settings.backup;
+        let Some(url) = &backup.url else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            location: url.parse().context("backup.url")?,
+            options: options(settings),
+            bytes_per_second: backup.bytes_per_second,
+            keep_last: backup.keep_last,
+            max_age_s: backup.max_age_s,
+        }))
+    }
+
+    /// Reads the keys. It sends no request.
+    pub(crate) fn open(&self) -> Result<Repository> {
+        let objects = Objects::open(&self.location, &self.options);
+        Ok(Repository::new(objects.context("backup.url")?))
+    }
+}
+
+impl Source {
+    /// The source, or `None` without `restore.url`.
+    pub(crate) fn of(settings: &Settings) -> Result<Option<Self>> {
+        let (restore, of_backups) = (settings.restore.clone(), options(settings));
+        let Some(url) = &restore.url else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            location: url.parse().context("restore.url")?,
+            options: S3Options {
+                endpoint: restore.s3_endpoint.or(of_backups.endpoint),
+                region: restore.s3_region.or(of_backups.region),
+                access_key_file: restore.s3_access_key_file.or(of_backups.access_key_file),
+                secret_key_file: restore.s3_secret_key_file.or(of_backups.secret_key_file),
+                ca_file: restore.s3_ca_file.or(of_backups.ca_file),
+                ..S3Options::default()
+            },
+            backup: restore.backup,
+        }))
+    }
+
+    /// Reads the keys. It sends no request.
+    pub(crate) fn open(&self) -> Result<Repository> {
+        let objects = Objects::open(&self.location, &self.options);
+        Ok(Repository::new(objects.context("restore.url")?))
+    }
+}

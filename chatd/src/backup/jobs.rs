@@ -1,0 +1,55 @@
+//! The calls by which any node reads and changes the backup jobs in shard 0.
+
+use chat_core::{
+    command::{BackupJob, BackupProgress, Backups, EndBackupJob, ShardProgress},
+    placement::map::SYSTEM,
+    service::{Call, Query, Reply},
+};
+use chat_wire::error::Refusal;
+
+use crate::caller::{Caller, unexpected};
+
+async fn call(caller: &Caller, call: Call) -> Result<Backups, Refusal> {
+    match caller.call(SYSTEM, call).await? {
+        Reply::Backups(jobs) => Ok(*jobs),
+        _ => Err(unexpected()),
+    }
+}
+
+/// A linearizable read of the jobs, with the progress of the running one.
+pub(crate) async fn read(caller: &Caller) -> Result<Backups, Refusal> {
+    let with_progress = true;
+    call(caller, Call::Read(Query::Backups { with_progress })).await
+}
+
+/// A cheap read of the jobs, which may be stale and has no progress.
+pub(super) async fn peek(caller: &Caller) -> Result<Backups, Refusal> {
+    let with_progress = false;
+    call(caller, Call::Peek(Query::Backups { with_progress })).await
+}
+
+/// Starts a job, and returns it as it was stored.
+pub(crate) async fn begin(caller: &Caller, job: BackupJob) -> Result<BackupJob, Refusal> {
+    let token = rand::random();
+    let jobs = call(
+        caller,
+        Call::BeginBackupJob(Box::new(BackupJob { token, ..job })),
+    )
+    .await?;
+    jobs.job.ok_or_else(unexpected)
+}
+
+/// Records progress. It is refused once the job has ended.
+pub(super) async fn report(
+    caller: &Caller,
+    number: u64,
+    shards: Vec<ShardProgress>,
+) -> Result<(), Refusal> {
+    let report = Call::BackupProgress(BackupProgress { number, shards });
+    caller.call(SYSTEM, report).await.map(drop)
+}
+
+/// Ends a job, unless it has ended before.
+pub(crate) async fn end(caller: &Caller, end: EndBackupJob) -> Result<Backups, Refusal> {
+    call(caller, Call::EndBackupJob(end)).await
+}

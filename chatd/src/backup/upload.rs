@@ -1,0 +1,154 @@
+//! Uploads the cuts of the shards that this node leads, at the configured pace.
+//!
+//! A segment is verified before its first piece leaves, so corruption on this disk never reaches a
+//! backup. A piece that the destination has already is skipped, which makes a backup incremental and
+//! lets a new leader resume it.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use bytes::Bytes;
+use chat_core::command::ShardProgress;
+use chat_wire::ids::ShardId;
+use logstore::{reads::ReadError, snapshot::Snapshot};
+use prometheus_client::metrics::counter::Counter;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep_until},
+};
+
+use super::{
+    jobs,
+    repository::{self, Piece, Repository},
+};
+use crate::caller::Caller;
+
+/// How often the progress of a shard is reported.
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Spreads transfers over time.
+pub(super) struct Pace {
+    bytes_per_second: u64,
+    next: Instant,
+}
+
+impl Pace {
+    /// A rate of 0 is no limit.
+    pub(super) fn new(bytes_per_second: u64) -> Self {
+        Self {
+            bytes_per_second,
+            next: Instant::now(),
+        }
+    }
+
+    /// Waits until the earlier bytes have had their time.
+    pub(super) async fn admit(&mut self, bytes: u64) {
+        if let Some(micros) = (bytes * 1_000_000).checked_div(self.bytes_per_second) {
+            let start = self.next.max(Instant::now());
+            sleep_until(self.next).await;
+            self.next = start + Duration::from_micros(micros);
+        }
+    }
+}
+
+/// This node's share of one job.
+pub(super) struct Upload<'a> {
+    pub(super) caller: &'a Caller,
+    pub(super) repository: &'a Repository,
+    pub(super) number: u64,
+    pub(super) pace: Pace,
+    pub(super) uploaded: &'a Counter,
+}
+
+impl Upload<'_> {
+    /// Uploads the shards that are led here, flushed and not complete.
+    pub(super) async fn led_shards(&mut self) -> Result<()> {
+        let mut cuts = self.caller.shards.open_cuts().await;
+        cuts.retain(|cut| cut.number == self.number);
+        if cuts.is_empty() {
+            return Ok(());
+        }
+        let jobs = jobs::read(self.caller).await?;
+        let mut open = Vec::new();
+        for cut in cuts {
+            let shard = u32::from(cut.shard.0);
+            let known = jobs.shards.binary_search_by_key(&shard, |it| it.shard);
+            let known = known.map(|at| jobs.shards[at].clone()).unwrap_or_default();
+            if !known.list.is_empty() {
+                continue;
+            }
+            let Some(snapshot) = cut.snapshot else {
+                bail!(
+                    "a disk was full, so compaction has replaced segments of shard {shard} that the backup needed"
+                );
+            };
+            let list = snapshot.list();
+            let progress = ShardProgress {
+                shard,
+                total_bytes: list.segments().iter().map(|it| it.file_bytes).sum(),
+                ..known
+            };
+            open.push((cut.shard, snapshot, progress));
+        }
+        if open.is_empty() {
+            return Ok(());
+        }
+        let sizes = open.iter().map(|(_, _, it)| it.clone()).collect();
+        jobs::report(self.caller, self.number, sizes).await?;
+        for (shard, snapshot, progress) in open {
+            if self.caller.shards.leads(shard).await {
+                self.shard(jobs.cluster, shard, &snapshot, progress).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn shard(
+        &mut self,
+        cluster: u64,
+        shard: ShardId,
+        snapshot: &Snapshot,
+        mut progress: ShardProgress,
+    ) -> Result<()> {
+        let folder = repository::shard_folder(cluster, shard.0);
+        let (stored, list) = (self.repository.sizes(&folder).await?, snapshot.list());
+        let (mut verified, mut reported) = (None, Instant::now());
+        progress.done_bytes = 0;
+        for piece in repository::all_pieces(cluster, &list) {
+            if !piece.is_in(&stored) {
+                self.pace.admit(piece.bytes).await;
+                let verifies = verified.replace(piece.at.segment) != Some(piece.at.segment);
+                let (source, wanted) = (snapshot.clone(), piece.clone());
+                let read = spawn_blocking(move || read(&source, &wanted, verifies)).await?;
+                let object = read.with_context(|| format!("shard {shard} cannot be read"))?;
+                self.repository.put(&piece.path, object).await?;
+                progress.uploaded_bytes += piece.bytes;
+                self.uploaded.inc_by(piece.bytes);
+            }
+            progress.done_bytes += piece.bytes;
+            if reported.elapsed() >= REPORT_INTERVAL {
+                jobs::report(self.caller, self.number, vec![progress.clone()]).await?;
+                reported = Instant::now();
+            }
+        }
+        let encoded = list.encode();
+        let name = repository::list_name(&encoded);
+        let path = repository::list_path(cluster, &name);
+        self.repository.put(&path, encoded.into()).await?;
+        progress.list = name.into();
+        Ok(jobs::report(self.caller, self.number, vec![progress]).await?)
+    }
+}
+
+/// Reads a piece from the disk and appends its checksum.
+fn read(snapshot: &Snapshot, piece: &Piece, verifies: bool) -> Result<Bytes, ReadError> {
+    if verifies {
+        snapshot.verify(piece.at.segment)?;
+    }
+    let most = usize::try_from(piece.bytes).expect("a piece has 4 MiB at most");
+    let mut object = snapshot.read(piece.at, most)?;
+    let checksum = piece.checksum(&object);
+    object.reserve_exact(blake3::OUT_LEN);
+    object.extend_from_slice(checksum.as_bytes());
+    Ok(object.into())
+}

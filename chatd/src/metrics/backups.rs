@@ -1,0 +1,51 @@
+//! The metrics of backups. A node without `backup.url` leaves them at 0.
+
+use chat_core::command::Backups;
+use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
+
+use super::catalog::Catalog;
+
+/// The cluster's backup jobs, and this node's uploads.
+#[derive(Debug, Default)]
+pub(crate) struct BackupMetrics {
+    last_success_s: Gauge,
+    last_attempt_failed: Gauge,
+    running: Gauge,
+    pub uploaded_bytes: Counter,
+}
+
+impl BackupMetrics {
+    pub(crate) fn show(&self, jobs: &Backups) {
+        let started_ms = jobs.last_success.as_ref().map_or(0, |job| job.started_ms);
+        self.last_success_s.set((started_ms / 1_000).cast_signed());
+        if let Some(attempt) = &jobs.last_attempt {
+            self.running.set(attempt.ended_ms.is_none().into());
+            if attempt.ended_ms.is_some() {
+                self.last_attempt_failed.set(attempt.error.is_some().into());
+            }
+        }
+    }
+
+    pub(super) fn register(&self, catalog: &mut Catalog) {
+        catalog.add(
+            "backup_last_success_timestamp_seconds",
+            "When the cluster's newest complete backup started, in seconds since 1970; 0 without one",
+            &self.last_success_s,
+        );
+        catalog.add(
+            "backup_last_attempt_failed",
+            "1 if the cluster's last backup has failed or was cancelled",
+            &self.last_attempt_failed,
+        );
+        catalog.add(
+            "backup_running",
+            "1 while the cluster creates a backup",
+            &self.running,
+        );
+        catalog.add(
+            "backup_uploaded_bytes",
+            "Bytes of segments that this node has uploaded for backups",
+            &self.uploaded_bytes,
+        );
+    }
+}

@@ -1,0 +1,172 @@
+//! Restores a backup at a node's first start, as the `restore` settings ask.
+//!
+//! The file RESTORE records how far that has come. It makes the settings harmless at later starts,
+//! resumes an interrupted restore, and keeps a node with half of a backup from serving. In a cluster
+//! the bootstrap chooses the backup, and nodes that are added later get their data from the members.
+
+use anyhow::{Context as _, Result, bail};
+use chat_core::command::{Bootstrap, LEVEL};
+use chat_wire::ids::mix64;
+use serde::{Deserialize, Serialize};
+
+use super::{cluster, data::Data};
+use crate::{
+    backup::{destination::Source, download::Download, manifest::LATEST},
+    peer::ClusterConfig,
+    settings::Settings,
+};
+
+const FILE: &str = "RESTORE";
+const FILE_BYTES: u64 = 4_096;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Stage {
+    /// The node began with an empty directory, to join a cluster.
+    Joining,
+    Downloading,
+    /// The shards are complete, and the erasures since the backup are still to be applied.
+    Erasing,
+    Done,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+struct Progress {
+    stage: Stage,
+    /// The ID of the backup. It is empty while the node is joining.
+    backup: String,
+    /// The ID of the new cluster.
+    cluster: u64,
+}
+
+impl Progress {
+    fn read(data: &Data) -> Result<Option<Self>> {
+        let bytes = data.folder().read(FILE, FILE_BYTES)?;
+        let read = bytes
+            .map(|bytes| serde_json::from_slice(&bytes))
+            .transpose();
+        read.with_context(|| format!("{} is corrupt", data.path().join(FILE).display()))
+    }
+
+    fn write(&mut self, data: &Data, stage: Stage) -> Result<()> {
+        self.stage = stage;
+        Ok(data.folder().replace(FILE, &serde_json::to_vec(self)?)?)
+    }
+}
+
+/// Refuses a restore over existing data. It changes no directory that has any.
+pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
+    let Some(source) = Source::of(settings)? else {
+        return Ok(());
+    };
+    let (progress, record) = (Progress::read(data)?, ClusterConfig::read(data.folder())?);
+    let is_member = record.is_some();
+    let begun = progress.clone().filter(|it| it.stage != Stage::Joining);
+    let restored = begun
+        .map(|it| it.backup)
+        .or(record.and_then(|it| it.restores));
+    let holds = match restored {
+        Some(id) if source.backup == LATEST || source.backup == id => return Ok(()),
+        Some(id) => format!("a restore of backup {id}"),
+        None if is_member && progress.is_some() => return Ok(()),
+        None if is_member || cluster::has_log(data) => "data".to_owned(),
+        None if settings.cluster.join.is_empty() => return Ok(()),
+        None => {
+            let mut joining = Progress {
+                stage: Stage::Joining,
+                backup: String::new(),
+                cluster: 0,
+            };
+            return joining.write(data, Stage::Joining);
+        }
+    };
+    bail!(
+        "{} already holds {holds}, and a restore never replaces existing data: start with an empty \
+         data directory, or remove `restore.url`",
+        data.path().display()
+    )
+}
+
+fn source(settings: &Settings, backup: &str) -> Result<Source> {
+    Source::of(settings)?.with_context(|| {
+        format!("the restore of backup {backup} is not complete: set `restore.url` to continue it")
+    })
+}
+
+/// Downloads this node's shards, if it is to be restored and lacks some.
+pub(super) async fn download(
+    settings: &Settings,
+    data: &Data,
+    record: Option<&ClusterConfig>,
+) -> Result<()> {
+    let begun = Progress::read(data)?.filter(|it| it.stage != Stage::Joining);
+    let stage = Stage::Downloading;
+    let (mut progress, chosen) = match (begun, record, Source::of(settings)?) {
+        (Some(progress), ..) if progress.stage == stage => (progress, None),
+        (None, Some(record), _) if !cluster::has_log(data) => {
+            let is_initial = !record.initial_voters_for(data.node).is_empty();
+            let Some(backup) = record.restores.clone().filter(|_| is_initial) else {
+                return Ok(());
+            };
+            let cluster = record.cluster;
+            (
+                Progress {
+                    stage,
+                    backup,
+                    cluster,
+                },
+                None,
+            )
+        }
+        (None, None, Some(source)) => {
+            let chosen = Download::choose(&source).await;
+            let chosen = chosen.context("the backup cannot be restored")?;
+            let (backup, cluster) = (chosen.manifest.id.clone(), rand::random());
+            (
+                Progress {
+                    stage,
+                    backup,
+                    cluster,
+                },
+                Some(chosen),
+            )
+        }
+        _ => return Ok(()),
+    };
+    progress.write(data, stage)?;
+    let downloaded = async {
+        let download = match chosen {
+            Some(chosen) => chosen,
+            None => Download::find(&source(settings, &progress.backup)?, &progress.backup).await?,
+        };
+        data.level.raise(LEVEL).await?;
+        let mut settings = settings.clone();
+        settings.cluster.shards = download.manifest.shard_count();
+        let alone = || standalone(progress.cluster, settings.cluster.shards);
+        let cluster = record.map_or_else(alone, ClusterConfig::bootstrap);
+        let config = cluster::node_config(&settings, data, record, Vec::new())?;
+        download.run(config, cluster).await
+    };
+    let downloaded = downloaded.await;
+    downloaded.with_context(|| format!("backup {} cannot be restored", progress.backup))?;
+    progress.write(data, Stage::Erasing)
+}
+
+fn standalone(cluster: u64, shards: u16) -> Bootstrap {
+    let generation = u32::try_from(mix64(cluster) >> 32).expect("32 bits");
+    Bootstrap {
+        cluster_id: u128::from(cluster).to_be_bytes().to_vec().into(),
+        generation: generation.max(1),
+        shards: shards.into(),
+        ..Bootstrap::default()
+    }
+}
+
+/// Completes a restore once the shards run, and before any client is served.
+pub(super) async fn finish(data: &Data) -> Result<()> {
+    let Some(mut progress) = Progress::read(data)?.filter(|it| it.stage == Stage::Erasing) else {
+        return Ok(());
+    };
+    tracing::info!(backup = progress.backup, "the restore is complete");
+    progress.write(data, Stage::Done)
+}
