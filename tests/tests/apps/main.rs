@@ -6,6 +6,7 @@
 mod accounts;
 mod api_access;
 mod backend;
+mod backup;
 mod channels;
 mod objects;
 mod operations;

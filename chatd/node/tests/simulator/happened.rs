@@ -26,6 +26,8 @@ events! {
     Merge: "a merge",
     Purge: "a merge that drops expired messages",
     Gap: "a GAP after retention",
+    Restore: "a backup that is restored and compared",
+    InFlightAtCut: "an outbox entry in flight at a backup's cut",
     Webhook: "a delivered webhook",
     DeadLetter: "a replay of dead letters",
     PowerCut: "a power cut",

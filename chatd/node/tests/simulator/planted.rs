@@ -53,7 +53,7 @@ const fn in_moves(bug: Core) -> Planted {
 
 /// Not a manifest in one slot: two writes of thousands would have to be hit,
 /// which the crash sweeps of logstore do.
-pub(crate) static ALL: [Planted; 44] = [
+pub(crate) static ALL: [Planted; 45] = [
     planted(Bug::Disk(Disk::AckBeforeSync), &[]),
     planted(Bug::Disk(Disk::SkipDirSync), &[Fault::PowerCut]),
     planted(Bug::Disk(Disk::RetrySync), &[Fault::FailedSync]),
@@ -98,6 +98,7 @@ pub(crate) static ALL: [Planted; 44] = [
     planted(Bug::Carrier(Carrier::TellsOwnCopy), &[]),
     planted(Bug::Core(Core::PurgesBeforeFlush), &[]),
     planted(Bug::Core(Core::ShowsExpiredRows), &[]),
+    planted(Bug::Core(Core::ConfirmationCrossesCut), &[]),
     in_moves(Core::ReusesReplicaId),
     in_moves(Core::KeepsOldVoters),
     in_moves(Core::LeavesTwoChangesUncommitted),

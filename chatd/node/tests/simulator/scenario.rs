@@ -122,6 +122,8 @@ pub(crate) struct Scenario {
     pub(crate) silent_ms: u64,
     /// The run begins on the previous release. Two of eleven seeds do.
     pub(crate) upgrades: bool,
+    /// The run takes backups. One seed in seven does, unless it begins on the previous release.
+    pub(crate) backups: bool,
     /// About one of five seeds has them.
     pub(crate) changes: Option<Changes>,
     /// Those that are turned on, as in [`FAULTS`].
@@ -199,6 +201,7 @@ impl Scenario {
             },
             silent_ms: chance.pick(&[500, 5_000]),
             upgrades,
+            backups: seed % 7 == 4 && !upgrades,
             changes,
             faults,
         }
@@ -215,6 +218,7 @@ impl Scenario {
             log_files: 6,
             silent_ms: 500,
             upgrades: false,
+            backups: false,
             changes: None,
             faults: chosen
                 .map(|(fault, ms)| (*fault, ms / ALONE_TIMES))

@@ -53,6 +53,7 @@ use crate::{
     trace,
 };
 
+mod backups;
 mod between;
 mod by_hand;
 mod catch_up;
@@ -110,6 +111,7 @@ pub(crate) struct World {
     probes: Probes,
     upgrade: Option<Upgrade>,
     administrator: Option<Administrator>,
+    backups: backups::Backups,
     webhooks: webhooks::Webhooks,
     ledger: Ledger,
     copies: Copies,
@@ -245,6 +247,7 @@ impl World {
             probes: Probes::default(),
             upgrade: Upgrade::of(&scenario),
             administrator: Administrator::of(&scenario),
+            backups: backups::Backups::of(&scenario),
             webhooks: webhooks::Webhooks::of(&scenario),
             ledger: Ledger::new(&placed, &nodes),
             copies: Copies::default(),
@@ -271,6 +274,7 @@ impl World {
         self.live_with_a_majority();
         self.deliver_all_webhooks();
         self.come_to_rest();
+        self.compare_restores();
         self.agree_on_the_level();
         self.agree_on_the_channel();
         self.agree_on_who_is_there();
@@ -317,6 +321,7 @@ impl World {
         }
         self.tend_upgrade(faults);
         self.tend_membership(faults);
+        self.tend_backups(faults);
         self.tend_links(faults);
         for at in 0..self.nodes.len() {
             self.tend_ailments(at);
@@ -438,6 +443,7 @@ impl World {
         for out in outward {
             if let Outward::Session(_, ToSession::Sent { sent, .. }) = out {
                 self.ledger.acknowledges(sent);
+                self.backups.acknowledges(sent);
                 self.webhooks.acknowledges(at, process, sent);
             }
         }

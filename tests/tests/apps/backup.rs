@@ -1,0 +1,308 @@
+//! Tests online backups and restores with real nodes, in a folder and on a real S3 server. The settings
+//! and commands come from `docs/backup.md`.
+
+mod fixture;
+mod manual;
+mod talk;
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use chat_admin::{BackupJobState, BackupRequest};
+use chat_tests::{
+    members::{Members, admin, eventually, settled},
+    node::{Node, Options, READY_WITHIN},
+    s3::S3Server,
+};
+
+use self::{
+    manual::{Manual, with_settings},
+    talk::Talk,
+};
+
+fn files_below(folder: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.extend(files_below(&path)?);
+        } else {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Starts a node that must refuse to run, and checks its reason.
+fn refuses_to_start(options: Options, words: &str) -> Result<()> {
+    let mut node = Node::prepare(options)?;
+    node.launch()?;
+    let (status, log) = (node.wait_exit(READY_WITHIN)?, node.log());
+    ensure!(!status.success() && log.contains(words), "{words}: {log}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_under_load_survives_its_leader_and_restores_three_nodes_into_one() -> Result<()> {
+    let mut members = Members::new(4, 3)?;
+    let manual = Manual::new(&members)?;
+    members.options = with_settings(members.options.clone(), &manual.folder_settings());
+    // At this pace a node uploads one piece, so no backup ends before the nodes are restarted.
+    members.options.arguments = vec!["--set=backup.bytes_per_second=1".into()];
+    let mut nodes = members.bootstrap(3).await?;
+    let talk = Talk::begin(&nodes).await?;
+
+    let cancelled = admin(&nodes[0])
+        .create_backup(&BackupRequest::default())
+        .await?;
+    let said = manual.run(
+        &nodes[1],
+        &format!("chatctl backup delete {}", cancelled.backup),
+    )?;
+    ensure!(said.contains("was cancelled"), "{said}");
+
+    let owed = talk.advances().await?;
+    let request = BackupRequest {
+        label: "nightly".into(),
+        ..BackupRequest::default()
+    };
+    let job = admin(&nodes[1]).create_backup(&request).await?;
+    manual.fails(
+        &nodes[2],
+        "chatctl backup create",
+        1,
+        "only one job runs at a time",
+    )?;
+    ensure!(admin(&nodes[2]).create_backup(&request).await?.number == job.number);
+    let leader = eventually(&nodes[0], "the first uploads", async |admin| {
+        let job = admin.backup_status().await?.job.context("no job")?;
+        let leader = admin.overview().await?.groups.remove(0).leader;
+        Ok(leader.filter(|_| job.total_bytes > 0))
+    });
+    let leader = leader.await?;
+    talk.advances().await?;
+    let first = nodes
+        .iter()
+        .position(|it| it.number().is_ok_and(|id| id == leader));
+    nodes.swap(0, first.context("no leader")?);
+    for node in &mut nodes {
+        node.kill();
+        node.options_mut().arguments.clear();
+        node.restart()?;
+    }
+    let ended = eventually(&nodes[0], "the backup", async |admin| {
+        Ok(admin
+            .backup_status()
+            .await?
+            .job
+            .filter(|it| it.ended_ms.is_some()))
+    });
+    let ended = ended.await?;
+    ensure!(
+        (ended.number, ended.state) == (job.number, BackupJobState::Succeeded),
+        "{ended:?}"
+    );
+    let metric = format!(
+        "chatd_backup_last_success_timestamp_seconds {}\n",
+        job.started_ms / 1_000
+    );
+    eventually(&nodes[1], "the metric", async |admin| {
+        Ok(admin.metrics().await?.text.contains(&metric).then_some(()))
+    })
+    .await?;
+    let device = talk.end().await?;
+    drop(nodes);
+
+    let mut node = Node::start_with(with_settings(
+        members.standalone(),
+        &manual.restore_settings(),
+    ))?;
+    talk::gets_gap(&node, device).await?;
+    talk::is_restored(&node, &owed).await?;
+    node.kill();
+    fs::remove_dir_all(manual.folder())?;
+    node.restart()?;
+    talk::is_restored(&node, &owed).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_on_s3_outlive_its_failures_and_restore_one_node_into_three() -> Result<()> {
+    let Some(mut s3) = S3Server::start() else {
+        return Ok(());
+    };
+    let old = Members::new(3, 1)?;
+    let manual = Manual::new(&old)?;
+    let (settings, secret) = manual.s3_settings(&s3)?;
+    let node = Node::start_with(with_settings(old.standalone(), &settings))?;
+    let talk = Talk::begin(std::slice::from_ref(&node)).await?;
+    let owed = talk.advances().await?;
+    manual.run(&node, "chatctl backup create")?;
+    let device = talk.end().await?;
+
+    s3.set_full(true)?;
+    manual.fails(&node, "chatctl backup create", 1, "full")?;
+    s3.set_full(false)?;
+    fs::write(&secret, "wrong")?;
+    manual.fails(&node, "chatctl backup create", 1, "credentials")?;
+    let mut members = Members::new(1, 4)?;
+    let restore = format!("{settings}restore: {{url: '{}'}}\n", s3.url("production"));
+    refuses_to_start(with_settings(members.standalone(), &restore), "credentials")?;
+    fs::write(&secret, s3.secret_key())?;
+    let said = manual.run(&node, "chatctl backup verify; chatctl backup status")?;
+    ensure!(
+        said.contains("is intact") && said.contains("was not created"),
+        "{said}"
+    );
+
+    members.options = with_settings(members.options.clone(), &restore);
+    let waiting = (0..3).map(|index| members.waiting(index));
+    let mut nodes = futures_util::future::try_join_all(waiting).await?;
+    let names = (0..3).map(|index| format!("NODE_{}={}\n", index + 1, members.address(index)));
+    let script = names.collect::<String>() + &manual.commands("Restore");
+    // On a busy machine a node may miss the discovery's timeout, and the command is idempotent.
+    eventually(&nodes[0], "the bootstrap", async |_| {
+        manual.run(&nodes[0], &script).map(Some)
+    })
+    .await?;
+    for node in &mut nodes {
+        node.wait_ready(READY_WITHIN)?;
+    }
+    talk::gets_gap(&nodes[1], device).await?;
+    talk::is_restored(&nodes[2], &owed).await?;
+    let placement = settled(&nodes[0]).await?;
+    ensure!(placement.shards.len() == 4 && placement.shards.iter().all(|it| it.voters.len() == 3));
+    let said = manual.run(
+        &nodes[0],
+        "chatctl backup create --keep-last 1; chatctl audit --replicas",
+    )?;
+    ensure!(
+        admin(&node).backups().await?.backups.len() == 2,
+        "the old cluster's backup stays: {said}"
+    );
+
+    // Neither a restart nor a new node needs the bucket.
+    s3.stop();
+    nodes[1].kill();
+    nodes[1].restart()?;
+    let mut added = members.add(&nodes[0], 3).await?;
+    added.kill();
+    added.restart()?;
+    talk::is_restored(&added, &owed).await?;
+    manual.fails(&node, "chatctl backup create", 1, "unreachable")?;
+    ensure!(admin(&node).readiness().await?.ready);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_are_incremental_and_expire_and_damage_is_named() -> Result<()> {
+    let members = Members::new(2, 1)?;
+    let manual = Manual::new(&members)?;
+    let mut node = Node::start_with(with_settings(
+        members.standalone(),
+        &manual.folder_settings(),
+    ))?;
+    let restore = with_settings(members.standalone(), &manual.restore_settings());
+    refuses_to_start(restore.clone(), "holds no backup")?;
+    let talk = Talk::begin(std::slice::from_ref(&node)).await?;
+    let owed = talk.advances().await?;
+    talk.end().await?;
+    let said = manual.run(&node, &manual.commands("Take a backup"))?;
+    ensure!(
+        said.contains("is complete") && said.contains("is intact"),
+        "{said}"
+    );
+    let first = admin(&node)
+        .backup_status()
+        .await?
+        .last_success
+        .context("no backup")?;
+    ensure!(first.uploaded_bytes == first.total_bytes && first.total_bytes > 0);
+
+    let orphan = files_below(manual.folder())?
+        .pop()
+        .context("no object")?
+        .with_extension("99");
+    fs::write(&orphan, "left by a failed backup")?;
+    manual.run(
+        &node,
+        "chatctl backup create; chatctl backup create --keep-last 2",
+    )?;
+    let third = admin(&node)
+        .backup_status()
+        .await?
+        .last_success
+        .context("no backup")?;
+    ensure!(
+        third.uploaded_bytes * 4 < first.uploaded_bytes,
+        "{first:?} {third:?}"
+    );
+    let kept = admin(&node).backups().await?.backups;
+    ensure!(
+        kept.len() == 2 && kept[0].id != first.backup && !orphan.exists(),
+        "{kept:?}"
+    );
+    let delete = manual.commands("Expire and delete backups");
+    manual.run(
+        &node,
+        &format!("BACKUP={}\n{delete}\nchatctl backup verify", kept[0].id),
+    )?;
+    manual.fails(&node, "chatctl backup delete ../x", 1, "holds no backup")?;
+    manual.fails(&node, "chatctl backup delete latest", 1, "by its ID")?;
+
+    let files = files_below(manual.folder())?;
+    let manifest = files
+        .iter()
+        .find(|it| it.to_string_lossy().contains("/backups/2"));
+    let manifest = manifest.context("no manifest")?;
+    let text = fs::read_to_string(manifest)?;
+    fs::write(manifest, text.replace(r#"{"format":1,"#, r#"{"format":2,"#))?;
+    manual.fails(&node, "chatctl backup verify", 5, "newer format 2")?;
+    refuses_to_start(restore.clone(), "newer format 2")?;
+    fs::write(manifest, text)?;
+
+    let piece = files.last().context("no object")?;
+    let (name, bytes) = (
+        piece.file_name().context("no name")?.to_string_lossy(),
+        fs::read(piece)?,
+    );
+    fs::remove_file(piece)?;
+    manual.fails(&node, "chatctl backup verify", 5, &format!("{name} in"))?;
+    refuses_to_start(restore.clone(), "is missing")?;
+    let mut flipped = bytes.clone();
+    flipped[40] ^= 1;
+    fs::write(piece, flipped)?;
+    manual.fails(&node, "chatctl backup verify", 5, "is corrupt")?;
+    // Half of a backup is never served, and the restore continues once the object is intact.
+    let data = Some(members.folder().join("restored"));
+    let interrupted = |options| Options {
+        data: data.clone(),
+        ..options
+    };
+    refuses_to_start(interrupted(restore.clone()), "corrupt segment")?;
+    refuses_to_start(interrupted(members.standalone()), "is not complete")?;
+    fs::write(piece, bytes)?;
+    talk::is_restored(&Node::start_with(interrupted(restore.clone()))?, &owed).await?;
+
+    node.kill();
+    let over_data = Options {
+        data: Some(node.data().to_owned()),
+        ..restore
+    };
+    refuses_to_start(over_data, "never replaces existing data")?;
+    node.restart()?;
+    talk::is_restored(&node, &owed).await?;
+    manual.run(&node, &format!("chatctl backup delete {}", third.backup))?;
+    let left = files_below(manual.folder())?;
+    ensure!(left.is_empty(), "{left:?}");
+    node.kill();
+    let snapshot = manual.commands("Disk snapshots");
+    manual.run(
+        &node,
+        &snapshot.replace("/var/lib/chatd", &node.data().to_string_lossy()),
+    )?;
+    Ok(())
+}

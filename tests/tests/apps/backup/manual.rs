@@ -1,0 +1,116 @@
+//! Takes settings and commands from `docs/backup.md`, and runs them against a test's nodes.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Command, Output},
+};
+
+use anyhow::{Result, ensure};
+use chat_tests::{
+    members::Members,
+    node::{Node, Options, binary, workspace},
+    s3::S3Server,
+};
+
+/// The folder that the page names.
+const FOLDER: &str = "/mnt/backups/chatd";
+
+pub(super) struct Manual {
+    page: String,
+    folder: PathBuf,
+    token_file: PathBuf,
+}
+
+/// The same options with more sections in the settings file.
+pub(super) fn with_settings(options: Options, more: &str) -> Options {
+    Options {
+        settings: Some(options.settings.clone().unwrap_or_default() + more),
+        ..options
+    }
+}
+
+impl Manual {
+    pub(super) fn new(members: &Members) -> Result<Self> {
+        Ok(Self {
+            page: fs::read_to_string(workspace().join("docs/backup.md"))?,
+            folder: members.folder().join("destination"),
+            token_file: members.token_file(),
+        })
+    }
+
+    /// The folder that takes the place of the page's.
+    pub(super) fn folder(&self) -> &Path {
+        &self.folder
+    }
+
+    fn blocks(&self, heading: &str, language: &str) -> Vec<String> {
+        let section = self.page.split("\n## ").find(|it| it.starts_with(heading));
+        let fence = format!("```{language}\n");
+        let blocks = section.unwrap().split(&fence).skip(1);
+        let blocks = blocks.map(|rest| rest.split_once("```").unwrap().0);
+        let folder = self.folder.to_string_lossy();
+        blocks.map(|it| it.replace(FOLDER, &folder)).collect()
+    }
+
+    pub(super) fn commands(&self, heading: &str) -> String {
+        self.blocks(heading, "sh").concat()
+    }
+
+    pub(super) fn folder_settings(&self) -> String {
+        self.blocks("Choose a destination", "yaml").remove(1)
+    }
+
+    pub(super) fn restore_settings(&self) -> String {
+        self.blocks("Restore", "yaml").remove(0)
+    }
+
+    /// The page's settings for the test's server, and their file with the secret key.
+    pub(super) fn s3_settings(&self, s3: &S3Server) -> Result<(String, PathBuf)> {
+        let secret = self.token_file.with_file_name("s3-secret-key");
+        fs::write(&secret, s3.secret_key())?;
+        let mut settings = self.blocks("Choose a destination", "yaml").remove(0);
+        for (written, own) in [
+            ("s3://chat-backups/production", s3.url("production")),
+            ("https://s3.example.com", s3.endpoint()),
+            (
+                "/etc/chatd/s3-access-key",
+                s3.access_key_file().display().to_string(),
+            ),
+            ("/etc/chatd/s3-secret-key", secret.display().to_string()),
+        ] {
+            ensure!(settings.contains(written), "the page lacks {written}");
+            settings = settings.replace(written, &own);
+        }
+        Ok((settings, secret))
+    }
+
+    fn shell(&self, node: &Node, script: &str) -> Result<Output> {
+        let chatctl = r#"chatctl() { "$CHATCTL" --timeout 120 "$@"; }"#;
+        let mut command = Command::new("sh");
+        command
+            .args(["-ec", &format!("{chatctl}\n{script}")])
+            .env("CHATCTL", binary("chatctl")?)
+            .env("CHATCTL_ADMIN", node.admin().to_string())
+            .env("CHATCTL_ADMIN_TOKEN_FILE", &self.token_file);
+        Ok(tokio::task::block_in_place(|| command.output())?)
+    }
+
+    /// Runs a script in which `chatctl` addresses this node, and returns what it printed.
+    pub(super) fn run(&self, node: &Node, script: &str) -> Result<String> {
+        let output = self.shell(node, script)?;
+        ensure!(output.status.success(), "{script}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// Runs a script that must fail with this exit code and these words.
+    pub(super) fn fails(&self, node: &Node, script: &str, code: i32, words: &str) -> Result<()> {
+        let output = self.shell(node, script)?;
+        let has_words = String::from_utf8_lossy(&output.stderr).contains(words);
+        ensure!(
+            output.status.code() == Some(code) && has_words,
+            "{words}: {output:?}"
+        );
+        Ok(())
+    }
+}
