@@ -102,6 +102,21 @@ pub(crate) struct Media {
     blake3: String,
     #[serde(default)]
     caption: String,
+    /// The file's name.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    name: String,
+    /// A small picture of the file.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    thumbnail_url: String,
+    /// The width of a picture or a video, in pixels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    width: Option<u32>,
+    /// Its height.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    height: Option<u32>,
+    /// The length of a recording.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    duration_ms: Option<u32>,
 }
 
 /// Data that the app defines.
@@ -129,6 +144,11 @@ impl Content {
                 size_bytes: media.size_bytes,
                 blake3: decode("media.blake3", media.blake3)?,
                 caption: media.caption,
+                name: media.name,
+                thumbnail_url: media.thumbnail_url,
+                dimensions: (media.width.zip(media.height))
+                    .map(|(width, height)| frame::Dimensions { width, height }),
+                duration_ms: media.duration_ms.unwrap_or(0),
             }),
             Self::Custom(custom) => Kind::Custom(frame::Custom {
                 r#type: custom.r#type,
@@ -152,6 +172,11 @@ impl Content {
                 size_bytes: media.size_bytes,
                 blake3: STANDARD.encode(media.blake3),
                 caption: media.caption,
+                name: media.name,
+                thumbnail_url: media.thumbnail_url,
+                width: media.dimensions.map(|it| it.width),
+                height: media.dimensions.map(|it| it.height),
+                duration_ms: Some(media.duration_ms).filter(|ms| *ms > 0),
             }),
             Kind::Custom(custom) => Self::Custom(Custom {
                 r#type: custom.r#type,

@@ -16,6 +16,7 @@ pub mod edge;
 mod file_descriptors;
 pub mod logging;
 mod mailboxes;
+mod media;
 mod metrics;
 mod overload;
 mod peer;

@@ -7,6 +7,7 @@
 pub(crate) mod apps;
 mod backups;
 mod catalog;
+pub(crate) mod media;
 mod moves;
 pub(crate) mod replication;
 pub(crate) mod scrub;
@@ -61,6 +62,7 @@ pub struct Metrics {
     pub(crate) apps: apps::AppMetrics,
     /// Push-to-talk.
     pub(crate) voice: voice::VoiceMetrics,
+    pub(crate) media: media::MediaMetrics,
     /// Of the segment scrub and of repairs.
     pub(crate) scrub: scrub::ScrubMetrics,
     /// Clients that were asked to reconnect to a node with fewer clients.
@@ -266,6 +268,7 @@ impl Metrics {
             moves: moves::MoveMetrics::default(),
             apps: apps::AppMetrics::default(),
             voice: voice::VoiceMetrics::default(),
+            media: media::MediaMetrics::default(),
             scrub: scrub::ScrubMetrics::default(),
             clients_redirected: Counter::default(),
             snapshots_installed: Counter::default(),
@@ -436,6 +439,7 @@ impl Metrics {
         self.storage.register(catalog);
         self.apps.register(catalog);
         self.voice.register(catalog);
+        self.media.register(catalog);
         self.scrub.register(catalog);
         self.backups.register(catalog);
         self.moves.register(catalog);

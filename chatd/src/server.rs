@@ -63,6 +63,7 @@ use crate::{
     },
     file_descriptors::{self, Needs},
     mailboxes::{Bounds, Sessions, Signal},
+    media::Media,
     metrics::Metrics,
     overload,
     peer::Membership,
@@ -239,11 +240,11 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let shared = shared(
         settings,
         &shards,
-        &sessions,
+        &admin,
         heartbeat,
         (authenticator, apps.web_push(settings)),
-        &metrics,
-    );
+        membership.is_some(),
+    )?;
     apps.serve(settings, &admin, &shards)?;
     spawn_overload(&watchdog, &admission, &shared, settings);
     let addresses = bound.iter().map(|bound| bound.address).collect();
@@ -472,11 +473,15 @@ fn certificate(settings: &Settings, data: &PrivateDir) -> Result<Option<Arc<Cert
 fn shared(
     settings: &Settings,
     shards: &Shards,
-    sessions: &Arc<Sessions>,
+    admin: &Admin,
     heartbeat: Arc<Heartbeat>,
     (authenticator, web_push): (Arc<Authenticator>, Option<WebPushSettings>),
-    metrics: &Arc<Metrics>,
-) -> Arc<Shared> {
+    is_cluster: bool,
+) -> Result<Arc<Shared>> {
+    let (sessions, metrics) = (&admin.parts.sessions, &admin.parts.metrics);
+    let caller = crate::caller::Caller::new(Arc::clone(sessions), shards.clone());
+    let media = Media::open(settings, is_cluster, caller, metrics)?;
+    tokio::spawn((admin.parts.watchdog).task("media sweep", Arc::clone(&media).sweep()));
     // The key is new at every start, so an old resume token costs its client one round trip.
     let mut common = SessionSettings {
         mailbox_bytes: settings.edge.outbound_session_bytes,
@@ -488,13 +493,17 @@ fn shared(
         .capabilities
         .extend(web_push.is_some().then(|| "push".to_owned()));
     common.web_push = web_push;
+    common
+        .capabilities
+        .extend(media.is_on().then(|| "media".to_owned()));
     let with_heartbeat = |heartbeat_ms| {
         Arc::new(SessionSettings {
             heartbeat_ms,
             ..common.clone()
         })
     };
-    Arc::new(Shared {
+    Ok(Arc::new(Shared {
+        media,
         sessions: Arc::clone(sessions),
         heartbeat,
         shards: shards.clone(),
@@ -503,7 +512,7 @@ fn shared(
         websocket: with_heartbeat(settings.edge.websocket_heartbeat_ms),
         quic: with_heartbeat(settings.edge.quic_heartbeat_ms),
         reconnect_within_ms: settings.edge.reconnect_within_ms,
-    })
+    }))
 }
 
 fn open_listeners(
@@ -532,6 +541,9 @@ fn open_listeners(
     if let Some(certificate) = certificate {
         tokio::spawn(watchdog.task("certificate", certificate.follow()));
     }
+    let page = settings
+        .serves_web()
+        .then(|| Page::new(settings.dev, &shared.media.origins()));
     let edge = Arc::new(Edge {
         shared,
         watchdog,
@@ -544,7 +556,7 @@ fn open_listeners(
             head_bytes: settings.edge.http_header_bytes,
             local_origins_only: settings.dev,
         },
-        page: settings.serves_web().then(|| Page::new(settings.dev)),
+        page,
         handshake_timeout_ms: settings.edge.handshake_timeout_ms,
     });
     bound

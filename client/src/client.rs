@@ -32,6 +32,7 @@ use crate::{
 
 mod accounts;
 mod encrypted;
+mod media;
 mod operations;
 mod push;
 mod requests;
@@ -72,6 +73,7 @@ struct Handle {
     device: u64,
     encoding: Encoding,
     request_timeout: std::time::Duration,
+    http: crate::media::Http,
 }
 
 impl Drop for Handle {
@@ -147,6 +149,7 @@ impl Client {
             device: config.device,
             encoding: config.encoding,
             request_timeout: config.request_timeout,
+            http: crate::media::Http::new(&config),
         });
         let (ready, welcomed) = oneshot::channel();
         let driver = Driver::new(config, shared, command_receiver, writer, recovered, ready);

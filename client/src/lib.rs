@@ -28,6 +28,7 @@ mod config;
 mod driver;
 mod endpoint;
 mod error;
+pub mod media;
 mod queue;
 mod session;
 mod shared;

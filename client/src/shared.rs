@@ -62,6 +62,8 @@ pub(crate) struct Who {
     pub(crate) name: String,
     pub(crate) limits: frame::Limits,
     pub(crate) generation: u32,
+    /// Whether the session runs without TLS.
+    pub(crate) is_plain: bool,
 }
 
 #[derive(Default)]

@@ -9,6 +9,8 @@ pub enum Capability {
     Accounts,
     /// Channels.
     Channels,
+    /// Uploads and stored files.
+    Media,
     /// Push notifications.
     Push,
     /// Push-to-talk.
@@ -19,10 +21,11 @@ pub enum Capability {
 
 impl Capability {
     /// Every capability of this version.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Edits,
         Self::Accounts,
         Self::Channels,
+        Self::Media,
         Self::Push,
         Self::Voice,
         Self::E2ee,
@@ -36,6 +39,7 @@ impl Capability {
             Self::Accounts => "accounts",
             Self::Channels => "channels",
             Self::E2ee => "e2ee",
+            Self::Media => "media",
             Self::Push => "push",
             Self::Voice => "voice",
         }
@@ -79,6 +83,6 @@ mod tests {
     fn a_set_has_the_known_names_and_ignores_others() {
         let set = Capabilities::from_names(&["push", "teleport", "edits"].map(String::from));
         let has = Capability::ALL.map(|capability| set.has(capability));
-        assert_eq!(has, [true, false, false, true, false, false]);
+        assert_eq!(has, [true, false, false, false, true, false, false]);
     }
 }

@@ -76,7 +76,7 @@ codes! {
     InvalidArgument = 400, "INVALID_ARGUMENT", false;
     /// The content is missing, or its text is empty.
     EmptyContent = 401, "EMPTY_CONTENT", false;
-    /// The content exceeds the content limit.
+    /// The content exceeds the content limit, or a file exceeds the file limit.
     ContentTooLarge = 402, "CONTENT_TOO_LARGE", false;
     /// The user, group or member does not exist in this app.
     NotFound = 404, "NOT_FOUND", false;
@@ -88,6 +88,8 @@ codes! {
     LimitExceeded = 407, "LIMIT_EXCEEDED", false;
     /// An ACK is beyond the delivered events, or a number is out of range.
     OutOfRange = 408, "OUT_OF_RANGE", false;
+    /// The user's files would exceed the storage quota.
+    QuotaExceeded = 420, "QUOTA_EXCEEDED", false;
     /// No device of the user has a key package left.
     NoKeyPackage = 424, "NO_KEY_PACKAGE", false;
 
@@ -126,6 +128,8 @@ codes! {
     Damaged = 608, "DAMAGED", true;
     /// The client's cursor is ahead of this replica: reconnect.
     StaleLeader = 609, "STALE_LEADER", true;
+    /// The folder or bucket of the media files is unreachable or full.
+    StorageUnavailable = 620, "STORAGE_UNAVAILABLE", true;
     /// The server hit a bug. Its log has the details.
     Internal = 699, "INTERNAL", true;
 }

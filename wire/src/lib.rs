@@ -12,4 +12,5 @@ pub mod event;
 pub mod frame;
 pub mod ids;
 pub mod limits;
+pub mod media;
 pub mod overlay;

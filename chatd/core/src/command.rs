@@ -8,6 +8,7 @@ mod backup;
 mod batch;
 mod compaction;
 mod mls;
+mod media;
 mod operation;
 mod rules;
 mod service;
@@ -20,6 +21,7 @@ pub use account::{Account, AccountChange, RevokeDevice};
 pub use backup::{BackupJob, BackupProgress, Backups, Cut, EndBackupJob, JobKind, ShardProgress};
 pub use compaction::{Expire, Merge, RunName};
 pub use mls::{ClaimKeyPackages, DeviceList, ListedDevice, MlsOp, PutKeyPackages};
+pub use media::{MediaChange, MediaFile, MediaReservation, MediaState, MediaStep};
 pub use operation::{Action, Block, Operation, OperationCopy, Verb};
 pub use rules::Rules;
 #[cfg(test)]
@@ -130,6 +132,8 @@ commands! {
     19 Report,
     /// A change of a user's profile, devices, token cutoff or account data.
     28 Account,
+    /// Records a step in the life of a user's file.
+    48 MediaChange,
     /// Stores or deletes a key of the server API, in shard 0.
     36 ApiKeyChange,
     /// Stores or deletes a webhook endpoint, in shard 0.

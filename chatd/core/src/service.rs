@@ -5,6 +5,7 @@
 
 pub mod address;
 pub mod lane;
+pub mod media;
 
 use bytes::Bytes;
 use chat_wire::frame;
@@ -45,6 +46,8 @@ pub enum Call {
     Purge(Purge),
     /// At the user's shard. The reply is [`Reply::Done`].
     Push(PushChange),
+    /// At the user's shard. The reply is [`Reply::Media`] with the file, if it still has a row.
+    Media(crate::command::MediaChange),
     /// A linearizable read.
     Read(Query),
     /// A read of the leader's applied state, which needs no round trip and may be stale.
@@ -71,6 +74,8 @@ pub enum Query {
     },
     /// All webhook endpoints, at shard 0.
     Endpoints,
+    /// The rows of uploaded files.
+    Media(media::MediaQuery),
     /// The state of all queues.
     Queues,
     /// The events of a queue whose next attempt is due.
@@ -98,6 +103,8 @@ pub enum Reply {
     Done,
     /// How many events the call affected.
     Count(u64),
+    /// The rows of uploaded files.
+    Media(media::MediaRows),
     /// API keys, by id.
     ApiKeys(Vec<ApiKey>),
     /// The jobs on the backups.

@@ -18,6 +18,7 @@ mod check;
 mod handshake;
 mod interface;
 mod mls;
+mod media;
 mod operations;
 mod order;
 mod parts;

@@ -13,6 +13,7 @@ pub(crate) mod inbox;
 pub mod keys;
 pub(crate) mod marks;
 pub(crate) mod mls;
+pub(crate) mod media;
 pub(crate) mod number;
 pub(crate) mod outbox;
 pub(crate) mod overlay;

@@ -19,7 +19,7 @@ use std::{
 };
 
 use chat_core::{
-    message::{Identity, Now, Request, ToSession, ToShard},
+    message::{Identity, Now, Origin, Request, ToSession, ToShard},
     router,
     session::{Input, Output, Session, SessionSettings},
 };
@@ -69,6 +69,8 @@ pub(crate) struct Shared {
     pub shards: Shards,
     /// The verifier of tokens.
     pub authenticator: Arc<Authenticator>,
+    /// The service that answers media requests.
+    pub media: Arc<crate::media::Media>,
     /// The node's metrics.
     pub metrics: Arc<Metrics>,
     /// Settings of sessions over WebSocket.
@@ -525,6 +527,13 @@ impl<T: Transport> Connection<T> {
                 let client = self.place.address();
                 let login = async move { authenticator.login(token, client).await };
                 self.login = Some(Box::pin(login));
+            }
+            Output::Media { req, body } => {
+                let (shared, session) = (&self.shared, self.session.id());
+                let user = self.session.user().expect("a live session has a user");
+                shared
+                    .media
+                    .submit(&shared.sessions, Origin { session, req }, user, body);
             }
             Output::Submit(to) => {
                 let mailbox = self.registration.mailbox();

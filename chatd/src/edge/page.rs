@@ -9,21 +9,27 @@ use flate2::{Compression, write::GzEncoder};
 
 use super::websocket::upgrade::{has_token, header_slots, tokens};
 
-/// Scripts, styles and connections come only from this origin, and no string can become markup. Images
-/// may come from elsewhere because profiles name their avatars by URL.
-const SECURITY_HEADERS: &str = "Content-Security-Policy: default-src 'none'; script-src 'self'; \
-    style-src 'self'; connect-src 'self'; worker-src 'self'; img-src 'self' https:; base-uri 'none'; \
-    form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
-    trusted-types service-worker\r\n\
-    X-Content-Type-Options: nosniff\r\n\
-    Referrer-Policy: no-referrer\r\n\
-    Cross-Origin-Opener-Policy: same-origin\r\n";
+/// Scripts and styles come only from this origin, and no string can become markup. Images may come from
+/// elsewhere because profiles name their avatars by URL. Files also travel to and from `media_origins`.
+fn security_headers(media_origins: &[String]) -> String {
+    let media: String = media_origins.iter().flat_map(|it| [" ", it]).collect();
+    format!(
+        "Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; \
+         connect-src 'self'{media}; worker-src 'self'; img-src 'self' https: blob:{media}; \
+         media-src 'self' blob:{media}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+         require-trusted-types-for 'script'; trusted-types service-worker\r\n\
+         X-Content-Type-Options: nosniff\r\n\
+         Referrer-Policy: no-referrer\r\n\
+         Cross-Origin-Opener-Policy: same-origin\r\n"
+    )
+}
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The web chat of one node.
 pub(crate) struct Page {
     files: Vec<File>,
+    security_headers: String,
 }
 
 struct File {
@@ -37,7 +43,7 @@ struct File {
 
 impl Page {
     /// With `dev`, the page asks for a name instead of a token.
-    pub(crate) fn new(dev: bool) -> Self {
+    pub(crate) fn new(dev: bool, media_origins: &[String]) -> Self {
         let config: &[u8] = if dev {
             br#"{"dev":true}"#
         } else {
@@ -47,6 +53,7 @@ impl Page {
         let style = include_bytes!("../../page/app.css");
         let icon = include_bytes!("../../page/icon.svg");
         Self {
+            security_headers: security_headers(media_origins),
             files: vec![
                 File::new("/", "text/html; charset=utf-8", index),
                 File::new("/app.js", SCRIPT, include_bytes!("../../page/app.js")),
@@ -77,8 +84,8 @@ impl Page {
         }
         let shared = format!(
             "Connection: close\r\nCache-Control: no-cache\r\nVary: Accept-Encoding\r\n\
-             ETag: {}\r\n{SECURITY_HEADERS}",
-            file.etag
+             ETag: {}\r\n{}",
+            file.etag, self.security_headers
         );
         if has_token(request.headers, "if-none-match", &file.etag) {
             return Some(format!("HTTP/1.1 304 Not Modified\r\n{shared}\r\n").into());

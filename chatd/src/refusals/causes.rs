@@ -38,6 +38,12 @@ pub(crate) const OVERLOADED: Cause = Cause {
              edge.memory_bytes, or add CPU or a faster disk.",
 };
 
+pub(crate) const MEDIA_STORE: Cause = Cause {
+    name: "media_store",
+    setting: "media.url",
+    advice: "Check that the media folder or bucket is reachable, has free space and accepts the keys.",
+};
+
 pub(crate) const DRAINING: Cause = Cause {
     name: "draining",
     setting: "",

@@ -118,6 +118,7 @@ impl Apps {
 
     /// Reads the files and binds the API's port, so that a port in use is found before recovery.
     pub(super) async fn open(settings: &Settings) -> Result<Self> {
+        crate::media::store::check(settings)?;
         let mut apps = Self::load(settings)?;
         if let Some(address) = settings.api_listen() {
             let bound = TcpListener::bind(address).await;

@@ -28,6 +28,7 @@ pub fn problems(settings: &Settings) -> Vec<String> {
         authentication::keys(settings).map(drop),
         crate::backup::destination::Destination::of(settings).map(drop),
         crate::backup::destination::Source::of(settings).map(drop),
+        crate::media::store::check(settings),
         super::apps::issuer(settings).map(drop),
         super::apps::Apps::load(settings).map(drop),
         peer_certificates(settings).context("peer.certificate, peer.key and peer.ca"),

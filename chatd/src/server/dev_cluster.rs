@@ -40,6 +40,8 @@ pub async fn run_all(settings: Settings, count: u16) -> Result<()> {
         for address in own.listen.iter_mut().chain([&mut own.admin.listen]) {
             *address = above(*address, number * STEP)?;
         }
+        let media = || settings.data.join("media").to_string_lossy().into_owned();
+        own.media.url.get_or_insert_with(media);
         own.api.listen = settings
             .api_listen()
             .map(|it| above(it, number * STEP))

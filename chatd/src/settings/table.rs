@@ -165,6 +165,42 @@ settings! {{
         signing_key_file: Option<PathBuf> = "", "", words("a path");
     }
 
+    /// Uploaded images, files and voice notes. Use the same values on every node.
+    media MediaSettings {
+        /// Whether users may upload and download files.
+        enabled: bool = "true", "", words("true or false");
+        /// Where files are stored: a folder, or `s3://bucket/prefix`. Without it a standalone node uses
+        /// `<data>/media`, and a cluster stores no files. All nodes must see the same folder.
+        url: Option<String> = "", "", words("a path or an s3:// URL");
+        /// The S3 server, if it is not AWS.
+        s3_endpoint: Option<String> = "", "", words("an http:// or https:// URL");
+        /// The address by which clients and the CDN reach the S3 server, if it is not `media.s3_endpoint`.
+        s3_public_endpoint: Option<String> = "", "", words("an http:// or https:// URL");
+        /// The bucket's region. The default is `AWS_REGION`.
+        s3_region: Option<String> = "", "", words("a name like eu-west-1");
+        /// File with the access key ID. The default is `AWS_ACCESS_KEY_ID`.
+        s3_access_key_file: Option<PathBuf> = "", "", words("a path");
+        /// File with the secret access key. The default is `AWS_SECRET_ACCESS_KEY`.
+        s3_secret_key_file: Option<PathBuf> = "", "", words("a path");
+        /// CA certificates (PEM) to trust for the S3 server, in addition to the system's.
+        s3_ca_file: Option<PathBuf> = "", "", words("a path");
+        /// Whether to ask the cloud's metadata service for keys if none are set.
+        s3_instance_credentials: bool = "false", "", words("true or false");
+        /// The address of the client port in the URLs that messages keep. Without it a URL has the address
+        /// to which its uploader was connected.
+        public_url: Option<String> = "", "", words("a URL like https://chat.example.com");
+        /// A CDN or caching proxy in front of the store, to which downloads are redirected.
+        cdn_url: Option<String> = "", "", words("a URL like https://cdn.example.com");
+        /// Maximum size of a file.
+        file_bytes: u64 = "2147483648", "bytes", range(1, 34_359_738_368);
+        /// Maximum size of all files and unfinished uploads of one user.
+        quota_bytes: u64 = "10737418240", "bytes", range(1, 1_125_899_906_842_624);
+        /// How long a signed URL is valid, and how long caches may keep a file.
+        url_lifetime_s: u64 = "3600", "s", range(1, 604_800);
+        /// An upload that is not finished within this time is removed.
+        upload_timeout_s: u64 = "86400", "s", range(1, 2_592_000);
+    }
+
     /// The delivery of webhooks.
     webhooks WebhookSettings {
         /// Whether webhooks may use `http://`, loopback and private networks. The default is `true` with

@@ -162,6 +162,7 @@ impl Driver {
             user: attached.user,
             name: attached.name.clone(),
             limits: attached.limits,
+            is_plain: self.transport_kind == crate::TransportKind::WebSocket,
             generation: attached.generation,
         };
         self.shared.counts.connects.fetch_add(1, Ordering::Relaxed);

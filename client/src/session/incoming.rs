@@ -59,6 +59,9 @@ impl Session {
                 | Body::KeyPackagesClaimed(_)
                 | Body::MlsDevicesPage(_)),
             ) => self.answered(req, body, out),
+            Some(body @ (Body::MediaUpload(_) | Body::MediaPage(_))) => {
+                self.answered(req, body, out)
+            }
             Some(Body::Replaced(_)) => out.push(Output::Replaced),
             Some(Body::Pong(pong)) => out.push(Output::ServerTime(pong.server_time_ms)),
             Some(
@@ -242,7 +245,8 @@ impl Session {
             return;
         }
         if self.requests.is_in_flight(req) {
-            if error.retryable {
+            // A store can be down for long, so its error goes to the caller instead of a timeout.
+            if error.retryable && error.code != u32::from(Code::StorageUnavailable.number()) {
                 self.requests.failed(req, now_ms + retry_after_ms);
             } else if let Some(ticket) = self.requests.finish(req) {
                 self.channels.refused(ticket);

@@ -42,6 +42,7 @@ impl<S: ShardStore> Leading<'_, S> {
             Call::BackupProgress(report) => report.into(),
             Call::EndBackupJob(end) => end.into(),
             Call::Webhook(change) => change.into(),
+            Call::Media(change) => change.into(),
             Call::Settle(settle) => settle.into(),
             Call::Replay(replay) => replay.into(),
             Call::Purge(purge) => purge.into(),

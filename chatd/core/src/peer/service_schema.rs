@@ -13,6 +13,7 @@ codec_enum!(Call {
     216 = EndBackupJob(end),
     2 = Webhook(change),
     3 = Settle(settle),
+    180 = Media(change),
     4 = Replay(replay),
     5 = Purge(purge),
     6 = Push(change),
@@ -26,15 +27,25 @@ codec_enum!(Query {
     214 = Backups { with_progress },
     2 = Endpoints,
     3 = Queues,
+    180 = Media(query),
     4 = Due { queue, limit },
     5 = DeadLetters { queue, after, limit },
 });
+
+codec_enum!(crate::service::media::MediaQuery {
+    1 = File { user, id },
+    2 = List { user, after },
+    3 = Due,
+});
+
+codec_protobuf!(command::MediaChange, crate::service::media::MediaRows,);
 
 codec_enum!(Reply {
     1 = Done,
     2 = Count(count),
     3 = ApiKeys(keys),
     214 = Backups(jobs),
+    180 = Media(rows),
     4 = Endpoints { revision, endpoints },
     5 = Queues { revision, queues },
     6 = Batch(batch),

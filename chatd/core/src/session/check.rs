@@ -20,6 +20,16 @@ fn not_found(message: impl Into<String>) -> Refusal {
     Refusal::new(Code::NotFound, message)
 }
 
+/// Checks an optional text that may be shown on one line.
+pub(super) fn plain_text(field: &str, text: &str, most_bytes: usize) -> Result<(), Refusal> {
+    if text.len() > most_bytes || text.contains(char::is_control) {
+        return Err(invalid(format!(
+            "`{field}` has at most {most_bytes} bytes, without control characters"
+        )));
+    }
+    Ok(())
+}
+
 /// A name of a user, an app or a group.
 pub(super) fn name(field: &str, name: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_BYTES || name.chars().any(char::is_control) {
@@ -111,6 +121,8 @@ pub(super) fn content(content: Option<&frame::Content>) -> Result<(), Refusal> {
                     "`media.mimeType` has at most {CUSTOM_TYPE_BYTES} bytes, without control characters"
                 )));
             }
+            plain_text("media.name", &media.name, chat_wire::media::NAME_BYTES)?;
+            plain_text("media.thumbnailUrl", &media.thumbnail_url, MEDIA_URL_BYTES)?;
             if !matches!(media.blake3.len(), 0 | 32) {
                 return Err(invalid("`media.blake3` has 32 bytes, or none"));
             }

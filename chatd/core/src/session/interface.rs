@@ -60,6 +60,14 @@ pub enum Output {
     Voice(VoiceOutput),
     /// Check this token and answer with [`Input::Authenticated`].
     Authenticate(String),
+    /// Serve this request, which needs the media store, and answer with [`ToSession::Answer`] or
+    /// [`ToSession::Refused`]. Only sessions with the capability `media` ask for this.
+    Media {
+        /// The request's number.
+        req: u32,
+        /// MEDIA_CREATE, MEDIA_FINISH, MEDIA_DELETE or MEDIA_LIST, with valid fields.
+        body: Box<chat_wire::frame::Body>,
+    },
     /// Hand this to the host of its shard.
     Submit(ToShard),
     /// The session's own shard has had no reachable leader for seconds. Answer with [`Input::Drain`] if

@@ -159,6 +159,10 @@ impl Session {
             | Body::MlsCommit(_)
             | Body::MlsJoin(_)
             | Body::MlsDevices(_) => self.mls(now, req, body, out),
+            Body::MediaCreate(_)
+            | Body::MediaFinish(_)
+            | Body::MediaDelete(_)
+            | Body::MediaList(_) => self.media(now, req, body, out),
             Body::PushSubscribe(subscribe) => self.push(now, req, Some(subscribe), out),
             Body::PushUnsubscribe(_) => self.push(now, req, None, out),
             Body::Welcome(_)
@@ -181,6 +185,8 @@ impl Session {
             | Body::Floor(_)
             | Body::BlockedPage(_)
             | Body::DevicesPage(_)
+            | Body::MediaUpload(_)
+            | Body::MediaPage(_)
             | Body::ProfilesPage(_)
             | Body::AccountDataPage(_)
             | Body::KeyPackagesStored(_)

@@ -56,6 +56,7 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::ApiKeys(id) => credentials::api_keys(store, id),
         Query::Backups { with_progress } => super::backup::query(store, with_progress),
         Query::Endpoints => credentials::endpoints(store),
+        Query::Media(query) => super::media::query(store, query, now_ms).map(Reply::Media),
         Query::Queues => read::queues(store),
         Query::DeadLetters {
             queue,

@@ -77,6 +77,7 @@ fn attempt(shard: &View<'_>, command: &Command, changes: &mut Changes) -> Steppe
         Command::Account(change) => shard
             .ready()
             .and_then(|()| account::apply(shard, change, changes)),
+        Command::MediaChange(change) => super::media::change(shard, change, changes),
         Command::Deliver(deliver) => shard
             .ready()
             .and_then(|()| roster::deliver(shard, deliver, changes)),

@@ -476,6 +476,7 @@ impl Person {
                             issued_ms: None,
                         })));
                     }
+                    Output::Media { .. } => unreachable!("the capability is not offered"),
                     Output::Submit(to) => submitted.push(to),
                     // It stays as long as it may, and is served elsewhere then.
                     Output::Unserved => inputs.push(Input::Drain {

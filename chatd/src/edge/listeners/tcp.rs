@@ -22,6 +22,7 @@ use crate::{
             upgrade::{self, Refused, Upgrade},
         },
     },
+    media,
     refusals::causes,
 };
 
@@ -187,6 +188,9 @@ where
     let mut head = Vec::with_capacity(1024);
     let upgrade = match read_upgrade(edge, &mut stream, &mut head).await? {
         Ok(upgrade) => upgrade,
+        Err(refused) if refused.status != 431 && media::http::is_for_media(&head) => {
+            return serve_media(edge, stream, head, place).await;
+        }
         Err(refused) => {
             if refused.status == 404
                 && let Some(response) = edge.page.as_ref().and_then(|page| page.respond(&head))
@@ -232,6 +236,32 @@ where
         began_ms + edge.handshake_timeout_ms,
     )
     .spawn();
+    Ok(())
+}
+
+/// Hands a request for a file to a task of its own, because a transfer outlasts the handshake's
+/// deadline. It keeps its unauthenticated slot, so the limits per address apply.
+async fn serve_media<S>(
+    edge: &Edge,
+    mut stream: S,
+    head: Vec<u8>,
+    mut place: ConnectionSlot,
+) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Meter + Unpin + Send + 'static,
+{
+    if let Some(client) = forwarded_client::<S>(edge, &place, &upgrade::forwarded_for(&head))
+        && place.forward(client, clock::mono_ms()).is_err()
+    {
+        return answer(&mut stream, &upgrade::address_limit(RETRY_AFTER_S)).await;
+    }
+    place.said_hello();
+    stream.lift();
+    let media = Arc::clone(&edge.shared.media);
+    tokio::spawn(async move {
+        media.serve_http(stream, head).await;
+        drop(place);
+    });
     Ok(())
 }
 

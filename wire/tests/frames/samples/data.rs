@@ -296,6 +296,7 @@ fn messages_from_clients() -> Vec<(&'static str, Frame)> {
                         size_bytes: 123_456,
                         blake3: Bytes::from_static(&[0xaf; 32]),
                         caption: "the view".into(),
+                        ..MediaReference::default()
                     }),
                 ),
             ),

@@ -146,6 +146,13 @@ const TABLE: &[Row] = &[
     ("account_data_set", ALL_OK),
     ("account_data", ALL_OK),
     ("account_data_page", SERVERS),
+    // These need the daemon's store. The process tests check that they reach only the user's own files.
+    ("media_create", ["UNSUPPORTED"; 6]),
+    ("media_upload", SERVERS),
+    ("media_finish", ["UNSUPPORTED"; 6]),
+    ("media_delete", ["UNSUPPORTED"; 6]),
+    ("media_list", ["UNSUPPORTED"; 6]),
+    ("media_page", SERVERS),
     ("push_subscribe", ALL_OK),
     ("push_unsubscribe", ALL_OK),
     ("group_head", SERVERS),
@@ -437,6 +444,12 @@ fn body_of_a_capability(node: &mut Node, kind: &str, group: u64, message: i64) -
         }),
         "account_data" => Body::AccountData(frame::AccountDataGet::default()),
         "account_data_page" => Body::AccountDataPage(frame::AccountDataPage::default()),
+        "media_create" => Body::MediaCreate(frame::MediaCreate::default()),
+        "media_upload" => Body::MediaUpload(frame::MediaUpload::default()),
+        "media_finish" => Body::MediaFinish(frame::MediaFinish::default()),
+        "media_delete" => Body::MediaDelete(frame::MediaDelete::default()),
+        "media_list" => Body::MediaList(frame::MediaList::default()),
+        "media_page" => Body::MediaPage(frame::MediaPage::default()),
         "push_subscribe" => {
             let native = frame::NativePush {
                 provider: "fcm".into(),

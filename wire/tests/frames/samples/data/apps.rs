@@ -201,6 +201,56 @@ fn accounts() -> Vec<(&'static str, Body)> {
     ]
 }
 
+fn media() -> Vec<(&'static str, Body)> {
+    let id = 0x0123_4567_89ab_cdef;
+    let create = frame::MediaCreate {
+        id,
+        size_bytes: 6_000_000,
+        mime_type: "image/png".into(),
+        name: "view.png".into(),
+    };
+    let file = frame::MediaFile {
+        id,
+        url: "/v1/media/5f3a".into(),
+        size_bytes: create.size_bytes,
+        mime_type: create.mime_type.clone(),
+        name: create.name.clone(),
+        created_ms: 1_800_000_000_000,
+        finished: false,
+    };
+    let part = frame::MediaPart {
+        offset: 5_242_880,
+        size_bytes: 757_120,
+        url: "https://s3.example/part".into(),
+    };
+    let upload = frame::MediaUpload {
+        file: Some(file.clone()),
+        parts: vec![part],
+        missing_bytes: 757_120,
+    };
+    let page = frame::MediaPage {
+        files: vec![frame::MediaFile {
+            finished: true,
+            ..file
+        }],
+        next: id,
+        used_bytes: 6_000_000,
+        quota_bytes: 10 << 30,
+        file_bytes: 2 << 30,
+    };
+    vec![
+        ("media_create", Body::MediaCreate(create)),
+        ("media_upload", Body::MediaUpload(upload)),
+        ("media_finish", Body::MediaFinish(frame::MediaFinish { id })),
+        ("media_delete", Body::MediaDelete(frame::MediaDelete { id })),
+        (
+            "media_list",
+            Body::MediaList(frame::MediaList { after: id }),
+        ),
+        ("media_page", Body::MediaPage(page)),
+    ]
+}
+
 fn push_and_channels() -> Vec<(&'static str, Body)> {
     use frame::push_subscribe::To;
     let subscribe = |to| Body::PushSubscribe(frame::PushSubscribe { to: Some(to) });
@@ -242,7 +292,7 @@ fn push_and_channels() -> Vec<(&'static str, Body)> {
 }
 
 pub(super) fn all() -> Vec<(&'static str, Frame)> {
-    let numbered = [edits(), accounts(), push_and_channels()]
+    let numbered = [edits(), accounts(), media(), push_and_channels()]
         .concat()
         .into_iter();
     let events = Body::Event(frame::EventBatch {

@@ -1,0 +1,124 @@
+//! The command that records the life of an uploaded file. It needs feature level 3. The file's bytes
+//! are in a folder or a bucket, and never in the log.
+
+use bytes::Bytes;
+use chat_wire::media::Address;
+
+/// A file of a user, as its row stores it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MediaFile {
+    /// The user who uploads it.
+    #[prost(fixed64, tag = "1")]
+    pub user: u64,
+    /// The id that the client chose.
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    /// The 16 random bytes of its address.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub secret: Bytes,
+    /// The size that the client announced, which the finished file has.
+    #[prost(uint64, tag = "4")]
+    pub size_bytes: u64,
+    /// The type that the client announced.
+    #[prost(string, tag = "5")]
+    pub mime_type: String,
+    /// The name under which a download is saved.
+    #[prost(string, tag = "6")]
+    pub name: String,
+    /// The id of the S3 multipart upload, until the file is stored.
+    #[prost(string, tag = "7")]
+    pub multipart_id: String,
+    /// When the upload began, in ms since 1970.
+    #[prost(uint64, tag = "8")]
+    pub created_ms: u64,
+    /// Where the file is in its life.
+    #[prost(enumeration = "MediaState", tag = "9")]
+    pub state: i32,
+    /// When the file is removed unless it is stored, in ms since 1970.
+    #[prost(uint64, tag = "10")]
+    pub due_ms: u64,
+}
+
+impl MediaFile {
+    /// The file's stable address.
+    #[must_use]
+    pub fn address(&self) -> Address {
+        Address {
+            user: self.user,
+            id: self.id,
+            secret: self.secret[..].try_into().map_or(0, u128::from_be_bytes),
+        }
+    }
+}
+
+/// The states of a file, in the only order in which it can pass through them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum MediaState {
+    /// Parts may be uploaded.
+    Uploading = 0,
+    /// The file can be downloaded.
+    Stored = 1,
+    /// The bytes are being removed, and the row is deleted afterwards.
+    Deleting = 2,
+}
+
+/// A change of one file. Applying it twice has the same effect as applying it once.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MediaChange {
+    /// The file's user.
+    #[prost(fixed64, tag = "1")]
+    pub user: u64,
+    /// The file's id.
+    #[prost(fixed64, tag = "2")]
+    pub id: u64,
+    /// The file's secret. The change leaves alone a later file that has the same id.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub secret: Bytes,
+    /// What happens.
+    #[prost(oneof = "MediaStep", tags = "4, 5, 6, 7, 8")]
+    pub step: Option<MediaStep>,
+}
+
+/// The kinds of change.
+#[derive(Clone, PartialEq, prost::Oneof)]
+pub enum MediaStep {
+    /// Creates the row and charges the quota, unless the id has a row.
+    #[prost(message, tag = "4")]
+    Create(MediaReservation),
+    /// Records that the store has the whole file.
+    #[prost(message, tag = "5")]
+    Finish(()),
+    /// Begins the removal.
+    #[prost(message, tag = "6")]
+    Delete(()),
+    /// Begins the removal, unless the file is stored.
+    #[prost(message, tag = "7")]
+    Expire(()),
+    /// Records that the bytes are removed: deletes the row and frees the quota.
+    #[prost(message, tag = "8")]
+    Forget(()),
+}
+
+/// A new upload, with the limits of the node that proposes it.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct MediaReservation {
+    /// The same as [`MediaFile::size_bytes`].
+    #[prost(uint64, tag = "1")]
+    pub size_bytes: u64,
+    /// The same as [`MediaFile::mime_type`].
+    #[prost(string, tag = "2")]
+    pub mime_type: String,
+    /// The same as [`MediaFile::name`].
+    #[prost(string, tag = "3")]
+    pub name: String,
+    /// The same as [`MediaFile::multipart_id`].
+    #[prost(string, tag = "4")]
+    pub multipart_id: String,
+    /// The most bytes of all the user's files.
+    #[prost(uint64, tag = "5")]
+    pub quota_bytes: u64,
+    /// The time for finishing the upload.
+    #[prost(uint64, tag = "6")]
+    pub timeout_ms: u64,
+}

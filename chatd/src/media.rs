@@ -1,0 +1,184 @@
+//! Stores users' files. Rows at the user's shard record each file and the quota, and the bytes go from
+//! the client to a folder or a bucket without entering the log.
+//!
+//! Every step is idempotent and keeps nothing in memory, so any node can continue an upload. The store
+//! changes before the row does: a file is `Stored` only once it is whole, and its row is deleted only
+//! once its bytes are gone.
+
+mod bucket;
+mod folder;
+mod headers;
+pub(crate) mod http;
+mod parts;
+mod removal;
+mod requests;
+pub(crate) mod store;
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use chat_core::{
+    command::{MediaChange, MediaFile, MediaState, MediaStep},
+    router,
+    service::{
+        Call, Query, Reply,
+        media::{MediaQuery, MediaRows},
+    },
+};
+use chat_wire::{
+    error::{Code, Refusal},
+    frame,
+    ids::{ShardId, UserId},
+    media::PATH,
+};
+use tokio::sync::Semaphore;
+
+use self::store::{Store, StoreError};
+use crate::{
+    caller::{Caller, unexpected},
+    metrics::Metrics,
+    settings::Settings,
+};
+
+/// The most requests of sessions that a node serves at once. Further ones get OVERLOADED.
+const MAX_REQUESTS: usize = 512;
+/// The most HTTP requests that a node serves at once. Further ones get status 503.
+const MAX_TRANSFERS: usize = 1024;
+
+/// The media service of one node.
+pub(crate) struct Media {
+    caller: Caller,
+    metrics: Arc<Metrics>,
+    /// It is `None` if the node stores no files.
+    store: Option<Store>,
+    /// What precedes the path of a stable address. It may be empty.
+    public_url: String,
+    file_bytes: u64,
+    quota_bytes: u64,
+    upload_timeout_ms: u64,
+    url_lifetime_s: u64,
+    requests: Arc<Semaphore>,
+    transfers: Arc<Semaphore>,
+}
+
+fn not_found() -> Refusal {
+    let gone = "there is no such file: it was deleted, or its upload was not finished in time";
+    Refusal::new(Code::NotFound, gone)
+}
+
+impl Media {
+    /// Opens the store that the settings name, without touching it.
+    pub(crate) fn open(
+        settings: &Settings,
+        is_cluster: bool,
+        caller: Caller,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Arc<Self>> {
+        let (own, store) = (&settings.media, Store::open(settings, is_cluster)?);
+        if store.is_none() && own.enabled {
+            tracing::info!("media is off, because a cluster needs media.url to store files");
+        }
+        Ok(Arc::new(Self {
+            caller,
+            metrics: Arc::clone(metrics),
+            store,
+            public_url: store::base_url("media.public_url", own.public_url.as_deref())?,
+            file_bytes: own.file_bytes,
+            quota_bytes: own.quota_bytes,
+            upload_timeout_ms: own.upload_timeout_s * 1_000,
+            url_lifetime_s: own.url_lifetime_s,
+            requests: Arc::new(Semaphore::new(MAX_REQUESTS)),
+            transfers: Arc::new(Semaphore::new(MAX_TRANSFERS)),
+        }))
+    }
+
+    /// Whether the node has a store.
+    pub(crate) const fn is_on(&self) -> bool {
+        self.store.is_some()
+    }
+
+    /// The other origins that a browser contacts for files.
+    pub(crate) fn origins(&self) -> Vec<String> {
+        self.store.as_ref().map(Store::origins).unwrap_or_default()
+    }
+
+    fn store(&self) -> Result<&Store, Refusal> {
+        let off = || {
+            Refusal::new(
+                Code::Unsupported,
+                "this node stores no files: see media.url",
+            )
+        };
+        self.store.as_ref().ok_or_else(off)
+    }
+
+    fn shard_of(&self, user: u64) -> ShardId {
+        router::of_user(&self.caller.shards.map(), UserId(user))
+    }
+
+    async fn call(&self, shard: ShardId, call: Call) -> Result<MediaRows, Refusal> {
+        match self.caller.call(shard, call).await? {
+            Reply::Media(rows) => Ok(rows),
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Reads the row of a file, and its user's usage.
+    async fn rows(&self, user: u64, id: u64) -> Result<MediaRows, Refusal> {
+        let query = Query::Media(MediaQuery::File { user, id });
+        self.call(self.shard_of(user), Call::Read(query)).await
+    }
+
+    /// Reads a page of a user's files, and the usage.
+    async fn page(&self, user: u64, after: u64) -> Result<MediaRows, Refusal> {
+        let query = Query::Media(MediaQuery::List { user, after });
+        self.call(self.shard_of(user), Call::Read(query)).await
+    }
+
+    /// Commits a step, and returns the row that the file's id has afterwards.
+    async fn commit(
+        &self,
+        file: &MediaFile,
+        step: MediaStep,
+    ) -> Result<Option<MediaFile>, Refusal> {
+        let change = MediaChange {
+            user: file.user,
+            id: file.id,
+            secret: file.secret.clone(),
+            step: Some(step),
+        };
+        let mut rows = self
+            .call(self.shard_of(file.user), Call::Media(change))
+            .await?;
+        Ok(rows.files.pop())
+    }
+
+    /// Counts and logs a failure of the store. The client learns its kind, but not the store's address.
+    fn failed(&self, error: StoreError) -> Refusal {
+        let cause = match &error {
+            StoreError::Gone => return not_found(),
+            StoreError::Full(_) => "is full",
+            StoreError::Unreachable(_) => "is unreachable",
+            StoreError::Other(_) => "refuses the request",
+        };
+        self.metrics.media.store_errors.inc();
+        self.metrics
+            .refusals
+            .record(&crate::refusals::causes::MEDIA_STORE, None, &error);
+        let message =
+            format!("the media store {cause}: try again later; the server's log has the details");
+        Refusal::new(Code::StorageUnavailable, message)
+    }
+
+    fn shown(&self, file: &MediaFile) -> frame::MediaFile {
+        frame::MediaFile {
+            id: file.id,
+            url: format!("{}{PATH}{}", self.public_url, file.address()),
+            size_bytes: file.size_bytes,
+            mime_type: file.mime_type.clone(),
+            name: file.name.clone(),
+            created_ms: file.created_ms,
+            finished: file.state() == MediaState::Stored,
+        }
+    }
+}

@@ -1,0 +1,307 @@
+//! Answers the HTTP requests under `/v1/media/` on the client port.
+//!
+//! | request | answer |
+//! | --- | --- |
+//! | `GET <address>` | a redirect to a signed URL |
+//! | `GET files/<address>?…` | a file of the folder, or a range of it |
+//! | `PUT uploads/<address>/<part>/<bytes>?…` | stores a part in the folder |
+//!
+//! URLs are the only credentials, so every origin may call them. A connection carries one request,
+//! because a proxy could otherwise reuse it for a WebSocket.
+
+use std::{
+    convert::Infallible,
+    io::Cursor,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use axum::body::Body;
+use chat_core::command::{MediaFile, MediaState};
+use chat_wire::{
+    error::{Code, Refusal},
+    media::{Address, PATH},
+};
+use futures_util::TryStreamExt as _;
+use http_body_util::BodyExt as _;
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::Incoming,
+    header::{self, HeaderValue},
+    http::response::Builder,
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+
+use super::{
+    Media,
+    folder::Folder,
+    headers::{self, FileHeaders},
+    not_found,
+    parts::Part,
+    store::Store,
+};
+
+/// A request ends if it moves fewer than [`MIN_PROGRESS_BYTES`] in this time.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_PROGRESS_BYTES: usize = 16 * 1024;
+/// The most that one request buffers in each direction.
+const BUFFER_BYTES: usize = 128 * 1024;
+/// How long unread input is discarded after the response. A reset could otherwise destroy it.
+const LINGER: Duration = Duration::from_secs(2);
+/// How long a browser may reuse a redirect, and with it the file in its cache.
+const MAX_REDIRECT_AGE_S: u64 = 300;
+
+const ALWAYS: [(&str, &str); 6] = [
+    ("access-control-allow-origin", "*"),
+    ("access-control-expose-headers", "Content-Range"),
+    ("content-security-policy", "sandbox; default-src 'none'"),
+    ("cross-origin-resource-policy", "cross-origin"),
+    ("referrer-policy", "no-referrer"),
+    ("x-content-type-options", "nosniff"),
+];
+
+type Answer = Result<Response<Body>, Refusal>;
+/// Counts the bytes of a request's body and its response's.
+type Progress = Arc<AtomicUsize>;
+
+/// Whether the start of a request names a path of this module.
+pub(crate) fn is_for_media(head: &[u8]) -> bool {
+    let target = head.split(|byte| *byte == b' ').nth(1);
+    target.is_some_and(|target| target.starts_with(PATH.as_bytes()))
+}
+
+fn build(builder: Builder, body: Body) -> Answer {
+    let invalid = |_| Refusal::new(Code::Internal, "a header of the response is invalid");
+    builder.body(body).map_err(invalid)
+}
+
+fn error_response(refusal: &Refusal) -> Response<Body> {
+    let mut response = Response::new(Body::from(format!("{refusal}\n")));
+    *response.status_mut() = match refusal.code {
+        Code::NotFound | Code::Unsupported => StatusCode::NOT_FOUND,
+        Code::NotAllowed => StatusCode::FORBIDDEN,
+        Code::InvalidArgument => StatusCode::BAD_REQUEST,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let headers = response.headers_mut();
+    headers.insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("text/plain; charset=utf-8"),
+    );
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+fn parse_part(path: &str) -> Option<(Address, Part)> {
+    let (address, rest) = path.split_once('/')?;
+    let (number, size_bytes) = rest.split_once('/')?;
+    let (number, size_bytes) = (number.parse().ok()?, size_bytes.parse().ok()?);
+    Some((address.parse().ok()?, Part { number, size_bytes }))
+}
+
+impl Media {
+    /// Serves the request of which `head` has already been read.
+    pub(crate) async fn serve_http(
+        &self,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        head: Vec<u8>,
+    ) {
+        let permit = self.transfers.try_acquire();
+        let (reader, writer) = tokio::io::split(stream);
+        let mut stream = tokio::io::join(Cursor::new(head).chain(reader), writer);
+        let (progress, is_admitted) = (&Progress::default(), permit.is_ok());
+        let service = service_fn(|request| async move {
+            let answer = match is_admitted {
+                true => Box::pin(self.route(request, progress)).await,
+                false => Err(Refusal::new(
+                    Code::Overloaded,
+                    "too many transfers are open: try again",
+                )),
+            };
+            let mut response = answer.unwrap_or_else(|refusal| error_response(&refusal));
+            for (name, value) in ALWAYS {
+                response
+                    .headers_mut()
+                    .insert(name, HeaderValue::from_static(value));
+            }
+            Ok::<_, Infallible>(response)
+        });
+        let stalled = async {
+            loop {
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
+                if progress.swap(0, Ordering::Relaxed) < MIN_PROGRESS_BYTES {
+                    return;
+                }
+            }
+        };
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .max_buf_size(BUFFER_BYTES)
+            .serve_connection(TokioIo::new(&mut stream), service);
+        self.metrics.media.transfers.inc();
+        let is_answered = tokio::select! {
+            served = connection => served.is_ok(),
+            () = stalled => false,
+        };
+        self.metrics.media.transfers.dec();
+        if is_answered {
+            drop(
+                tokio::time::timeout(LINGER, tokio::io::copy(&mut stream, &mut tokio::io::sink()))
+                    .await,
+            );
+        }
+    }
+
+    async fn route(&self, request: Request<Incoming>, progress: &Progress) -> Answer {
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let resource = uri.path().strip_prefix(PATH).ok_or_else(not_found)?;
+        let is_read = method == Method::GET || method == Method::HEAD;
+        if method == Method::OPTIONS {
+            let allowed = Response::builder()
+                .status(StatusCode::NO_CONTENT)
+                .header(header::ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, PUT")
+                .header(header::ACCESS_CONTROL_ALLOW_HEADERS, "*");
+            return build(allowed, Body::empty());
+        }
+        let (folder, (kind, rest)) = match (self.store()?, resource.split_once('/')) {
+            (store, None) if is_read => return self.redirect(store, resource).await,
+            (Store::Folder(folder), Some(path)) => (folder, path),
+            _ => return Err(not_found()),
+        };
+        let is_signed = folder
+            .is_signed(resource, uri.query().unwrap_or_default())
+            .await;
+        if !is_signed.map_err(|error| self.failed(error))? {
+            let expired = "the URL's signature is wrong or has expired: ask for a new URL";
+            return Err(Refusal::new(Code::NotAllowed, expired));
+        }
+        match kind {
+            "files" if is_read => {
+                let range = request.headers().get(header::RANGE).cloned();
+                self.download(folder, rest, range, progress).await
+            }
+            "uploads" if method == Method::PUT => {
+                self.upload(folder, rest, request, progress).await
+            }
+            _ => Err(Refusal::new(
+                Code::NotAllowed,
+                "the URL is signed for another method",
+            )),
+        }
+    }
+
+    /// The finished file that has this address.
+    async fn stored(&self, address: &str) -> Result<MediaFile, Refusal> {
+        let address: Address = address.parse().map_err(|_| not_found())?;
+        let file = self.rows(address.user, address.id).await?.files.pop();
+        let is_it =
+            |file: &MediaFile| file.address() == address && file.state() == MediaState::Stored;
+        file.filter(is_it).ok_or_else(not_found)
+    }
+
+    async fn redirect(&self, store: &Store, address: &str) -> Answer {
+        let url = store.download_url(&self.stored(address).await?).await;
+        let max_age_s = (self.url_lifetime_s / 2).min(MAX_REDIRECT_AGE_S);
+        let redirect = Response::builder()
+            .status(StatusCode::FOUND)
+            .header(header::LOCATION, url.map_err(|error| self.failed(error))?)
+            .header(
+                header::CACHE_CONTROL,
+                format!("private, max-age={max_age_s}"),
+            );
+        self.metrics.media.redirects.inc();
+        build(redirect, Body::empty())
+    }
+
+    async fn download(
+        &self,
+        folder: &Folder,
+        address: &str,
+        range: Option<HeaderValue>,
+        progress: &Progress,
+    ) -> Answer {
+        let file = self.stored(address).await?;
+        let size_bytes = file.size_bytes;
+        let mut response = Response::builder().header(header::ACCEPT_RANGES, "bytes");
+        let range = match range.and_then(|it| headers::range(it.to_str().ok()?, size_bytes)) {
+            None => 0..size_bytes,
+            Some(range) if range.is_empty() => {
+                let response = response
+                    .status(StatusCode::RANGE_NOT_SATISFIABLE)
+                    .header(header::CONTENT_RANGE, format!("bytes */{size_bytes}"));
+                return build(response, Body::empty());
+            }
+            Some(range) => {
+                let selected = format!("bytes {}-{}/{size_bytes}", range.start, range.end - 1);
+                response = response
+                    .status(StatusCode::PARTIAL_CONTENT)
+                    .header(header::CONTENT_RANGE, selected);
+                range
+            }
+        };
+        let headers = FileHeaders::of(&file, self.url_lifetime_s);
+        let response = response
+            .header(header::CONTENT_LENGTH, range.end - range.start)
+            .header(header::CONTENT_TYPE, headers.content_type)
+            .header(header::CONTENT_DISPOSITION, headers.content_disposition)
+            .header(header::CACHE_CONTROL, headers.cache_control)
+            .header(header::ETAG, format!("\"{:x}\"", file.id));
+        let chunks = folder
+            .read(file.address(), range)
+            .await
+            .map_err(|error| self.failed(error))?;
+        let progress = Arc::clone(progress);
+        let counted = chunks.inspect_ok(move |chunk| {
+            progress.fetch_add(chunk.len(), Ordering::Relaxed);
+        });
+        self.metrics.media.folder_reads.inc();
+        build(response, Body::from_stream(counted))
+    }
+
+    async fn upload(
+        &self,
+        folder: &Folder,
+        path: &str,
+        request: Request<Incoming>,
+        progress: &Progress,
+    ) -> Answer {
+        let (address, part) = parse_part(path).ok_or_else(not_found)?;
+        let wrong_size = || {
+            let message = format!(
+                "this part must have {} bytes, and a Content-Length",
+                part.size_bytes
+            );
+            Refusal::new(Code::InvalidArgument, message)
+        };
+        let mut body = request.into_body();
+        // Hyper fails a body that differs from its Content-Length.
+        if hyper::body::Body::size_hint(&body).exact() != Some(part.size_bytes.into()) {
+            return Err(wrong_size());
+        }
+        let mut offset = part.offset();
+        while let Some(frame) = body.frame().await {
+            let chunk = frame
+                .map_err(|_| wrong_size())?
+                .into_data()
+                .unwrap_or_default();
+            let chunk_bytes = chunk.len();
+            folder
+                .write(address, offset, chunk)
+                .await
+                .map_err(|error| self.failed(error))?;
+            offset += chunk_bytes as u64;
+            progress.fetch_add(chunk_bytes, Ordering::Relaxed);
+        }
+        folder
+            .commit_part(address, part)
+            .await
+            .map_err(|error| self.failed(error))?;
+        Ok(Response::new(Body::empty()))
+    }
+}

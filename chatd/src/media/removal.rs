@@ -1,0 +1,141 @@
+//! Removes files: one at its user's request, all of a user, and those that are due in the shards that
+//! this node leads. It also lists and reads a user's files for an export.
+
+use std::{sync::Arc, time::Duration};
+
+use chat_core::{
+    command::{MediaFile, MediaState, MediaStep},
+    service::{
+        Call, Query,
+        media::{MediaQuery, PAGE_FILES},
+    },
+};
+use chat_wire::{
+    error::Refusal,
+    frame,
+    ids::{ShardId, UserId},
+};
+use futures_util::future::try_join_all;
+
+use super::{Media, not_found, store::Chunks};
+
+/// The longest pause between two searches for files that are due.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+
+impl Media {
+    /// Commits `Delete` or `Expire`, and then removes the bytes and the row. The file is unreachable from
+    /// the commit on, and the sweep repeats the rest if it fails.
+    pub(super) async fn remove(&self, file: &MediaFile, step: MediaStep) -> Result<bool, Refusal> {
+        let row = self.commit(file, step).await?;
+        let Some(file) = row.filter(|row| row.state() == MediaState::Deleting) else {
+            return Ok(false);
+        };
+        self.store()?
+            .remove(&file)
+            .await
+            .map_err(|error| self.failed(error))?;
+        self.commit(&file, MediaStep::Forget(())).await?;
+        Ok(true)
+    }
+
+    /// Removes unfinished uploads after their timeout, and completes interrupted deletions.
+    pub(crate) async fn sweep(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL.min(Duration::from_millis(self.upload_timeout_ms)))
+                .await;
+            if !self.is_on() || self.caller.check_finalized().is_err() {
+                continue;
+            }
+            let shards = &self.caller.shards;
+            let led = |shard: &ShardId| shards.peers().leader_elsewhere(*shard).is_none();
+            for shard in shards.walk_order().filter(led).collect::<Vec<_>>() {
+                if let Err(refusal) = self.sweep_shard(shard).await {
+                    tracing::debug!(%shard, %refusal, "unfinished uploads cannot be removed now");
+                }
+            }
+        }
+    }
+
+    async fn sweep_shard(&self, shard: ShardId) -> Result<(), Refusal> {
+        loop {
+            let due = self
+                .call(shard, Call::Peek(Query::Media(MediaQuery::Due)))
+                .await?
+                .files;
+            // One file that cannot be removed must not hold back the rest of its page.
+            let mut failure = Ok(());
+            for file in &due {
+                match self.remove(file, MediaStep::Expire(())).await {
+                    Ok(true) if file.state() == MediaState::Uploading => {
+                        self.metrics.media.count_upload("expired")
+                    }
+                    Ok(_) => {}
+                    Err(refusal) => failure = Err(refusal),
+                }
+            }
+            if failure.is_err() || due.len() < PAGE_FILES {
+                return failure;
+            }
+        }
+    }
+
+    /// All rows of a user, of which there are at most `MAX_FILES`.
+    async fn all_rows(&self, user: UserId) -> Result<Vec<MediaFile>, Refusal> {
+        let mut all: Vec<MediaFile> = Vec::new();
+        loop {
+            let page = self
+                .page(user.0, all.last().map_or(0, |file| file.id))
+                .await?
+                .files;
+            let is_last = page.len() < PAGE_FILES;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// The files and unfinished uploads of a user.
+    pub(crate) async fn list(&self, user: UserId) -> Result<Vec<frame::MediaFile>, Refusal> {
+        let all = self.all_rows(user).await?;
+        let kept = all
+            .iter()
+            .filter(|file| file.state() != MediaState::Deleting);
+        Ok(kept.map(|file| self.shown(file)).collect())
+    }
+
+    /// The bytes of a user's finished file.
+    pub(crate) async fn read(&self, user: UserId, id: u64) -> Result<Chunks, Refusal> {
+        let file = self.rows(user.0, id).await?.files.pop();
+        let file = file
+            .filter(|file| file.state() == MediaState::Stored)
+            .ok_or_else(not_found)?;
+        self.store()?
+            .read(&file)
+            .await
+            .map_err(|error| self.failed(error))
+    }
+
+    /// Deletes all files of a user, and returns their number. All become unreachable before the store is
+    /// asked, so the sweep completes the work if the store is down.
+    pub(crate) async fn delete_all(&self, user: UserId) -> Result<u64, Refusal> {
+        let all = self.all_rows(user).await?;
+        for files in all.chunks(PAGE_FILES) {
+            try_join_all(
+                files
+                    .iter()
+                    .map(|file| self.commit(file, MediaStep::Delete(()))),
+            )
+            .await?;
+        }
+        for files in all.chunks(PAGE_FILES) {
+            try_join_all(
+                files
+                    .iter()
+                    .map(|file| self.remove(file, MediaStep::Delete(()))),
+            )
+            .await?;
+        }
+        Ok(all.len() as u64)
+    }
+}

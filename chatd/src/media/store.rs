@@ -1,0 +1,158 @@
+//! Opens the folder or the bucket that the settings name, and gives both one interface.
+
+use std::{collections::BTreeSet, io, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
+use chat_core::command::MediaFile;
+use chat_objects::Location;
+use futures_util::stream::BoxStream;
+use url::Url;
+
+use super::{
+    bucket::Bucket,
+    folder::Folder,
+    parts::{self, Part},
+};
+use crate::settings::Settings;
+
+/// The bytes of a file, in order.
+pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
+
+/// Why a call to the store failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StoreError {
+    #[error("the store has no such upload or file")]
+    Gone,
+    #[error("{0}")]
+    Full(String),
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("{0}")]
+    Other(String),
+}
+
+/// The place of the files. Both kinds keep a finished file under `files/<address>`.
+pub(super) enum Store {
+    Folder(Folder),
+    Bucket(Box<Bucket>),
+}
+
+/// Checks the `media` settings, without touching the store.
+pub(crate) fn check(settings: &Settings) -> Result<()> {
+    base_url("media.public_url", settings.media.public_url.as_deref())?;
+    Store::open(settings, false).map(drop)
+}
+
+/// Checks a URL to which paths are appended, and returns it without its last slash, or empty.
+pub(super) fn base_url(setting: &str, text: Option<&str>) -> Result<String> {
+    let Some(text) = text else {
+        return Ok(String::new());
+    };
+    let url = Url::parse(text).with_context(|| format!("{setting} is not a URL"))?;
+    let is_plain = url.query().is_none()
+        && url.fragment().is_none()
+        && url.username().is_empty()
+        && url.password().is_none();
+    ensure!(
+        is_plain && matches!(url.scheme(), "http" | "https"),
+        "{setting} must begin with http:// or https://, and have no user, query or fragment"
+    );
+    Ok(url.as_str().trim_end_matches('/').to_owned())
+}
+
+impl Store {
+    /// Returns `None` if media is off.
+    pub(super) fn open(settings: &Settings, is_cluster: bool) -> Result<Option<Self>> {
+        let own = &settings.media;
+        let location = match &own.url {
+            _ if !own.enabled => return Ok(None),
+            Some(url) => url.parse().context("media.url")?,
+            None if is_cluster => return Ok(None),
+            None => Location::Folder(settings.data.join("media")),
+        };
+        let cdn_url = base_url("media.cdn_url", own.cdn_url.as_deref())?;
+        let lifetime = Duration::from_secs(own.url_lifetime_s);
+        Ok(Some(match location {
+            Location::Folder(path) => Self::Folder(Folder::new(path, cdn_url, lifetime)),
+            Location::S3 { .. } => Self::Bucket(Box::new(Bucket::open(
+                &location, settings, cdn_url, lifetime,
+            )?)),
+        }))
+    }
+
+    /// The origins of the signed URLs, apart from the node's own.
+    pub(super) fn origins(&self) -> Vec<String> {
+        let origin = |url: &str| Some(Url::parse(url).ok()?.origin().ascii_serialization());
+        match self {
+            Self::Folder(folder) => origin(&folder.cdn_url).into_iter().collect(),
+            Self::Bucket(bucket) => {
+                let aws = || "https://*.amazonaws.com".to_owned();
+                let store = origin(&bucket.public_endpoint).unwrap_or_else(aws);
+                origin(&bucket.cdn_url).into_iter().chain([store]).collect()
+            }
+        }
+    }
+
+    /// Prepares for the parts of a file, and returns its `multipart_id`.
+    pub(super) async fn begin(&self, file: &MediaFile) -> Result<String, StoreError> {
+        match self {
+            Self::Folder(folder) => folder.begin(file).await.map(|()| String::new()),
+            Self::Bucket(bucket) => bucket.begin(file).await,
+        }
+    }
+
+    /// The parts that have not arrived whole.
+    pub(super) async fn missing(&self, file: &MediaFile) -> Result<Vec<Part>, StoreError> {
+        let arrived: BTreeSet<u32> = match self {
+            Self::Folder(folder) => folder.arrived(file).await?,
+            Self::Bucket(bucket) => bucket.arrived(file).await?,
+        };
+        let all = parts::of(file.size_bytes);
+        Ok(all.filter(|part| !arrived.contains(&part.number)).collect())
+    }
+
+    /// A signed URL that takes exactly this part.
+    pub(super) async fn part_url(
+        &self,
+        file: &MediaFile,
+        part: Part,
+    ) -> Result<String, StoreError> {
+        match self {
+            Self::Folder(folder) => folder.part_url(file.address(), part).await,
+            Self::Bucket(bucket) => bucket.part_url(file, part).await,
+        }
+    }
+
+    /// Makes a file of the parts, which must all have arrived. No part's URL can change it afterwards.
+    pub(super) async fn complete(&self, file: &MediaFile) -> Result<(), StoreError> {
+        match self {
+            Self::Folder(folder) => folder.complete(file.address()).await,
+            Self::Bucket(bucket) => bucket.complete(file).await,
+        }
+    }
+
+    /// A signed URL of a stored file. It may be relative to the file's stable address.
+    pub(super) async fn download_url(&self, file: &MediaFile) -> Result<String, StoreError> {
+        match self {
+            Self::Folder(folder) => folder.download_url(file.address()).await,
+            Self::Bucket(bucket) => bucket.download_url(file).await,
+        }
+    }
+
+    /// The bytes of a stored file.
+    pub(super) async fn read(&self, file: &MediaFile) -> Result<Chunks, StoreError> {
+        match self {
+            Self::Folder(folder) => folder.read(file.address(), 0..file.size_bytes).await,
+            Self::Bucket(bucket) => bucket.read(file).await,
+        }
+    }
+
+    /// Removes the parts and then the file, so that a concurrent completion leaves nothing behind.
+    pub(super) async fn remove(&self, file: &MediaFile) -> Result<(), StoreError> {
+        match self {
+            Self::Folder(folder) => folder.remove(file.address()).await,
+            Self::Bucket(bucket) => bucket.remove(file).await,
+        }
+    }
+}
