@@ -13,9 +13,10 @@ export default defineConfig({
     modulePreload: false,
     rolldownOptions: {
       input: { app: "page/index.html", push: "page/push.ts" },
-      // chatd/src/edge/page.rs names these files.
+      // chatd embeds every file of the folder, which must be flat. Fixed names keep the commits small.
       output: {
         entryFileNames: "[name].js",
+        chunkFileNames: "[name].js",
         assetFileNames: "app[extname]",
         postBanner: (chunk) =>
           chunk.name === "app"
@@ -24,5 +25,5 @@ export default defineConfig({
       },
     },
   },
-  server: { proxy: { "/config.json": CHATD, "/v1/ws": { target: CHATD, ws: true } } },
+  server: { proxy: { "/config.json": CHATD, "/v1/media": CHATD, "/v1/ws": { target: CHATD, ws: true } } },
 });

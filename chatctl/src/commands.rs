@@ -15,6 +15,7 @@ pub(crate) mod group;
 pub(crate) mod history;
 pub(crate) mod inspect;
 pub(crate) mod listen;
+pub(crate) mod media;
 pub(crate) mod operations;
 pub(crate) mod presence;
 pub(crate) mod profile;
@@ -45,6 +46,9 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Send one message and wait until it is durable.
     Send(send::Options),
+    /// Send, download, list and delete files.
+    #[command(subcommand)]
+    Media(media::Options),
     /// Replace the text of a message that you sent.
     Edit(operations::Edit),
     /// Delete a message for yourself, or for everyone.
@@ -113,6 +117,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
     let global = &arguments.global;
     match arguments.command {
         Command::Send(options) => send::run(global, options).await,
+        Command::Media(options) => Box::pin(media::run(global, options)).await,
         Command::Edit(options) => operations::edit(global, options).await,
         Command::Delete(options) => operations::delete(global, options).await,
         Command::React(options) => operations::react(global, options).await,

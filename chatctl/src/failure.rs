@@ -136,6 +136,22 @@ impl From<RequestError> for Failure {
     }
 }
 
+impl From<chat_client::media::MediaError> for Failure {
+    fn from(error: chat_client::media::MediaError) -> Self {
+        use chat_client::media::MediaError;
+        let text = error.to_string();
+        match error {
+            _ if error.code() == Some(Code::QuotaExceeded) => {
+                Self::new(FAILED, text).hint("see `chatctl media list`, and `chatctl media delete`")
+            }
+            MediaError::Request(RequestError::Refused(_)) => Self::new(FAILED, text),
+            MediaError::Request(error) => error.into(),
+            MediaError::Transfer { .. } => Self::new(UNREACHABLE, text),
+            _ => Self::new(FAILED, text),
+        }
+    }
+}
+
 impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Self {
         let text = error.to_string();

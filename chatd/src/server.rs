@@ -479,7 +479,7 @@ fn shared(
     is_cluster: bool,
 ) -> Result<Arc<Shared>> {
     let (sessions, metrics) = (&admin.parts.sessions, &admin.parts.metrics);
-    let caller = crate::caller::Caller::new(Arc::clone(sessions), shards.clone());
+    let caller = Caller::new(Arc::clone(sessions), shards.clone());
     let media = Media::open(settings, is_cluster, caller, metrics)?;
     tokio::spawn((admin.parts.watchdog).task("media sweep", Arc::clone(&media).sweep()));
     // The key is new at every start, so an old resume token costs its client one round trip.

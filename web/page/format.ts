@@ -62,7 +62,23 @@ export function noticeText(notice: GroupNotice, nameOf: NameOf): string {
 
 export function messageText({ content, text, deleted }: Pick<Message, "content" | "text"> & Partial<Message>): string {
   if (deleted) return "This message was deleted";
-  return text || (content.type === "media" ? "Attachment" : "This message cannot be shown here");
+  if (content.type !== "media") return text || "This message cannot be shown here";
+  return (
+    text ||
+    (content.durationMs && content.mimeType?.startsWith("audio/") ? "Voice message" : (content.name ?? "Attachment"))
+  );
+}
+
+export function fileSize(bytes: number): string {
+  const units = ["bytes", "KB", "MB", "GB"];
+  const power = Math.min(Math.floor(Math.log10(Math.max(bytes, 1)) / 3), units.length - 1);
+  return `${(bytes / 1000 ** power).toLocaleString(undefined, { maximumFractionDigits: 1 })} ${units[power]}`;
+}
+
+/** A duration as minutes and seconds. */
+export function minutes(ms: number): string {
+  const seconds = Math.round(ms / 1000);
+  return `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, "0")}`;
 }
 
 export function entryText(entry: Entry, nameOf: NameOf): string {

@@ -5,6 +5,7 @@ import { useContext } from "preact/hooks";
 import { ErrorCode, type ChatClient, type ConversationList } from "../sdk/index.js";
 import type { Conversation, Presence, Profile, Target } from "../sdk/index.js";
 import { sentence } from "./format.js";
+import { Uploads } from "./uploads.js";
 
 /** A typing indicator ends by itself, because the signal that it has stopped may be lost. */
 const TYPING_SHOWN_MS = 6_000;
@@ -14,6 +15,7 @@ const WATCHED_PEERS = 200;
 
 export class Model {
   readonly list: ConversationList;
+  readonly uploads: Uploads;
   readonly presence = new Map<bigint, Presence>();
   readonly drafts = new Map<Target, string>();
   /** The names of blocked users. */
@@ -31,6 +33,7 @@ export class Model {
 
   constructor(readonly client: ChatClient) {
     this.list = client.conversations();
+    this.uploads = new Uploads(client, () => this.onChange());
     this.list.on("change", () => {
       this.#watchPeers();
       this.onChange();
@@ -57,7 +60,7 @@ export class Model {
     client.on("error", (error) => this.report(error));
   }
 
-  has(capability: "edits" | "accounts" | "channels"): boolean {
+  has(capability: "edits" | "accounts" | "channels" | "media"): boolean {
     return this.client.me?.capabilities.includes(capability) ?? false;
   }
 

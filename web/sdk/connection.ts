@@ -57,6 +57,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
     return this.#state.me;
   }
 
+  /** @internal The WebSocket URLs of the servers. */
+  get urls(): readonly string[] {
+    return this.#settings.urls;
+  }
+
   /** The unsent messages of this device, from all of its tabs and from earlier runs, oldest first. */
   get pending(): PendingMessage[] {
     return [...this.#queued.values()].flatMap((item) => toPending(item) ?? []);

@@ -31,8 +31,9 @@ export function fromContent(content: OutgoingContent): MessageInitShape<typeof w
   if (content.type === "custom") {
     return { kind: { case: "custom", value: { type: content.customType, data: content.data } } };
   }
-  const { url, mimeType, caption, sizeBytes = 0 } = content;
-  return { kind: { case: "media", value: { url, mimeType, caption, sizeBytes: BigInt(sizeBytes) } } };
+  const { url, mimeType, caption, sizeBytes = 0, name, thumbnailUrl, dimensions, durationMs = 0 } = content;
+  const details = { name, thumbnailUrl, dimensions, durationMs: Math.round(durationMs) };
+  return { kind: { case: "media", value: { url, mimeType, caption, sizeBytes: BigInt(sizeBytes), ...details } } };
 }
 
 /** The content, and the text that stands for it. */
@@ -46,8 +47,15 @@ export function toContent(from: wire.Content | undefined): { content: Content; t
     case "custom":
       return { content: { type: "custom", customType: kind.value.type, data: kind.value.data }, text: "" };
     case "media": {
-      const { url, mimeType, caption, sizeBytes } = kind.value;
-      return { content: { type: "media", url, mimeType, caption, sizeBytes: Number(sizeBytes) }, text: caption };
+      const { url, mimeType, caption, sizeBytes, name, thumbnailUrl, dimensions, durationMs } = kind.value;
+      const details = {
+        ...(name && { name }),
+        ...(thumbnailUrl && { thumbnailUrl }),
+        ...(dimensions && { dimensions: { width: dimensions.width, height: dimensions.height } }),
+        ...(durationMs && { durationMs }),
+      };
+      const content = { type: "media", url, mimeType, caption, sizeBytes: Number(sizeBytes), ...details } as const;
+      return { content, text: caption };
     }
     default:
       return { content: { type: "unknown" }, text: "" };

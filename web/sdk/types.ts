@@ -17,6 +17,13 @@ export interface MediaContent {
   readonly mimeType?: string;
   readonly sizeBytes?: number;
   readonly caption?: string;
+  readonly name?: string;
+  /** A small picture of the file. */
+  readonly thumbnailUrl?: string;
+  /** The size of a picture or a video, in pixels. */
+  readonly dimensions?: { readonly width: number; readonly height: number };
+  /** The length of a recording. */
+  readonly durationMs?: number;
 }
 
 /** Data whose meaning the application defines. */

@@ -61,6 +61,15 @@ async fn send(
             Content::text(text),
         )
     };
+    commit(global, client, message).await
+}
+
+/// Sends a message, waits until it is durable, and prints its id.
+pub(super) async fn commit(
+    global: &Global,
+    client: &Client,
+    message: Message,
+) -> Result<(), Failure> {
     let pending = client.send_message(message).await?;
     let id = pending.id();
     let sent = tokio::time::timeout(Duration::from_secs(global.timeout), pending)

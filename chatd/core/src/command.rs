@@ -7,8 +7,8 @@ mod account;
 mod backup;
 mod batch;
 mod compaction;
-mod mls;
 mod media;
+mod mls;
 mod operation;
 mod rules;
 mod service;
@@ -20,8 +20,8 @@ pub use crate::topology::{
 pub use account::{Account, AccountChange, RevokeDevice};
 pub use backup::{BackupJob, BackupProgress, Backups, Cut, EndBackupJob, JobKind, ShardProgress};
 pub use compaction::{Expire, Merge, RunName};
-pub use mls::{ClaimKeyPackages, DeviceList, ListedDevice, MlsOp, PutKeyPackages};
 pub use media::{MediaChange, MediaFile, MediaReservation, MediaState, MediaStep};
+pub use mls::{ClaimKeyPackages, DeviceList, ListedDevice, MlsOp, PutKeyPackages};
 pub use operation::{Action, Block, Operation, OperationCopy, Verb};
 pub use rules::Rules;
 #[cfg(test)]

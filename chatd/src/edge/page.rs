@@ -24,7 +24,8 @@ fn security_headers(media_origins: &[String]) -> String {
     )
 }
 
-const SCRIPT: &str = "text/javascript; charset=utf-8";
+/// The path and the contents of each file, as `build.rs` lists them.
+const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 /// The web chat of one node.
 pub(crate) struct Page {
@@ -49,19 +50,10 @@ impl Page {
         } else {
             br#"{"dev":false}"#
         };
-        let index = include_bytes!("../../page/index.html");
-        let style = include_bytes!("../../page/app.css");
-        let icon = include_bytes!("../../page/icon.svg");
+        let files = FILES.iter().copied().chain([("/config.json", config)]);
         Self {
             security_headers: security_headers(media_origins),
-            files: vec![
-                File::new("/", "text/html; charset=utf-8", index),
-                File::new("/app.js", SCRIPT, include_bytes!("../../page/app.js")),
-                File::new("/push.js", SCRIPT, include_bytes!("../../page/push.js")),
-                File::new("/app.css", "text/css; charset=utf-8", style),
-                File::new("/icon.svg", "image/svg+xml", icon),
-                File::new("/config.json", "application/json", config),
-            ],
+            files: files.map(|(path, body)| File::new(path, body)).collect(),
         }
     }
 
@@ -109,9 +101,17 @@ impl Page {
 }
 
 impl File {
-    fn new(path: &'static str, media_type: &'static str, body: &'static [u8]) -> Self {
+    fn new(path: &'static str, body: &'static [u8]) -> Self {
+        let media_type = match path.rsplit('.').next() {
+            Some("html") => "text/html; charset=utf-8",
+            Some("js") => "text/javascript; charset=utf-8",
+            Some("css") => "text/css; charset=utf-8",
+            Some("svg") => "image/svg+xml",
+            Some("json") => "application/json",
+            _ => "application/octet-stream",
+        };
         Self {
-            path,
+            path: if path == "/index.html" { "/" } else { path },
             media_type,
             body,
             // The tag is weak, because the plain and the compressed body share it.

@@ -5,6 +5,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ErrorCode, type ChatError, type Message, type Target } from "../../sdk/index.js";
 import { messageText } from "../format.js";
 import { useModel } from "../model.js";
+import { AttachButton, Transfers, VoiceNote } from "./attach.js";
 import { Icon, IconButton } from "./icon.js";
 
 /** What the text in the composer will become, if not a plain message. */
@@ -72,6 +73,18 @@ export function Composer({ target, id, draftKey, title, intent, onIntent, onEdit
     onIntent(undefined);
   };
 
+  const mayAttach = model.has("media") && !edited;
+  const attach = (file: File, durationMs?: number): void => {
+    model.attempt(model.uploads.send({ file, key: draftKey, target, replyTo: intent?.message.id, durationMs }));
+    onIntent(undefined);
+  };
+  /** Sends the files of a paste or a drop, and leaves text to the browser. */
+  const attachAll = (event: Event, data: DataTransfer | null): void => {
+    if (!mayAttach || !data?.files.length || data.types.includes("text/plain")) return;
+    event.preventDefault();
+    for (const file of data.files) attach(file);
+  };
+
   const onKeyDown = (event: KeyboardEvent): void => {
     // Enter also confirms a character of an input method.
     if (event.isComposing) return;
@@ -85,6 +98,7 @@ export function Composer({ target, id, draftKey, title, intent, onIntent, onEdit
 
   return (
     <form class="composer" onSubmit={submit}>
+      <Transfers draftKey={draftKey} />
       {intent && (
         <div class="intent">
           <Icon name={intent.action} />
@@ -98,6 +112,7 @@ export function Composer({ target, id, draftKey, title, intent, onIntent, onEdit
         </div>
       )}
       <div class="entry">
+        {mayAttach && <AttachButton onFile={attach} />}
         <textarea
           id="composer"
           ref={field}
@@ -109,7 +124,10 @@ export function Composer({ target, id, draftKey, title, intent, onIntent, onEdit
           value={text}
           onInput={(event) => write(event.currentTarget.value)}
           onKeyDown={onKeyDown}
+          onPaste={(event) => attachAll(event, event.clipboardData)}
+          onDrop={(event) => attachAll(event, event.dataTransfer)}
         />
+        {mayAttach && <VoiceNote onFile={attach} />}
         <button class="icon-button accent" aria-label={edited ? "Save" : "Send"} disabled={text.trim() === ""}>
           <Icon name={edited ? "sent" : "send"} />
         </button>

@@ -4,6 +4,7 @@ import type { VNode } from "preact";
 
 const CIRCLE = "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18z";
 const PATHS = {
+  attach: "M19 11l-7.5 7.5a4.5 4.5 0 0 1-6.4-6.4l8-8a3 3 0 0 1 4.3 4.3l-8 8a1.5 1.5 0 0 1-2.1-2.1L14 7.5",
   back: "M15 5l-7 7 7 7",
   channel: "M10 4L8 20M16 4l-2 16M5 9h15M4 15h15",
   clock: `${CIRCLE}M12 7v5l3 2`,
@@ -11,10 +12,12 @@ const PATHS = {
   delivered: "M2 13l4 4 9-10M12 16l1 1 9-10",
   down: "M6 10l6 6 6-6",
   edit: "M4 20l1-5L16 4l4 4L9 19zM13 7l4 4",
+  file: "M6 3h8l4 4v14H6zM14 3v4h4",
   info: `${CIRCLE}M12 11v5M12 8h.01`,
   muted: "M4 10v4h4l4 4V6l-4 4zM16 10l4 4M20 10l-4 4",
   pin: "M8 4h8M10 4v6l-3 4h10l-3-4V4M12 14v6",
   plus: "M12 5v14M5 12h14",
+  record: "M12 3a3 3 0 0 0-3 3v5a3 3 0 0 0 6 0V6a3 3 0 0 0-3-3zM6 11a6 6 0 0 0 12 0M12 17v4",
   reply: "M9 6l-5 5 5 5M4 11h10a6 6 0 0 1 6 6v1",
   search: "M11 4a7 7 0 1 0 0 14 7 7 0 0 0 0-14zM16 16l4 4",
   send: "M12 19V5M6 11l6-6 6 6",

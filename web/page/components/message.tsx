@@ -3,8 +3,10 @@
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { isGroup, type Message, type PendingMessage } from "../../sdk/index.js";
+import { mediaUrl } from "../../sdk/media/address.js";
 import { messageText, sentence, time } from "../format.js";
 import { useModel } from "../model.js";
+import { Attachment } from "./attachment.js";
 import { Avatar } from "./avatar.js";
 import { Icon, IconButton } from "./icon.js";
 
@@ -38,6 +40,7 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
     const remove = reactions.some((reaction) => reaction.emoji === emoji && reaction.mine);
     model.attempt(model.client.react(message, emoji, { remove }));
   };
+  const stored = content.type === "media" && mediaUrl(model.client, content.url) ? content : undefined;
   const mayChange = model.has("edits") && !deleted;
   return (
     <article
@@ -65,8 +68,11 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
               )}
             </blockquote>
           )}
+          {stored && <Attachment key={stored.url} media={stored} />}
           <span class="text" dir="auto">
-            {content.type === "media" && /^https?:\/\//i.test(content.url) ? (
+            {stored ? (
+              message.text
+            ) : content.type === "media" && /^https?:\/\//i.test(content.url) ? (
               <a href={content.url} title={content.url} target="_blank" rel="noreferrer">
                 {messageText(message)}
               </a>

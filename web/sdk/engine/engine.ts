@@ -251,7 +251,7 @@ export class Engine {
     } catch (thrown) {
       const error = toFailure(thrown, ErrorCode.INVALID_ARGUMENT, "the request cannot be sent");
       // The client has its own timeout, and repeats the request if another tab takes over.
-      if (!error.retryable) this.publish({ type: "answer", id, error });
+      if (!isRepeated(error)) this.publish({ type: "answer", id, error });
     }
     this.#requests.delete(id);
   }
@@ -263,7 +263,7 @@ export class Engine {
       try {
         if (this.#session) return await this.#session.request(body);
       } catch (error) {
-        if (!(error instanceof ChatError && error.retryable)) throw error;
+        if (!(error instanceof ChatError && isRepeated(error))) throw error;
         waitMs = backoffMs(failures++, error.retryAfterMs);
       }
       if (!(this.#isStopped as boolean)) await this.#waits.sleep(waitMs);
@@ -275,4 +275,9 @@ export class Engine {
     this.#state = { ...this.#state, error: undefined, ...change };
     this.publish({ type: "state", state: this.#state });
   }
+}
+
+/** Whether a request is repeated after this error. A media store can be down for long, so the caller hears of that. */
+function isRepeated({ code, retryable }: { code: number; retryable?: boolean }): boolean {
+  return retryable === true && code !== ErrorCode.STORAGE_UNAVAILABLE;
 }

@@ -111,8 +111,8 @@ export class Session {
   }
 
   /** The server's text refers to WELCOME for the content limit, which the application's user cannot see. */
-  #toError(error: Failure): ChatError {
-    if (error.code !== ErrorCode.CONTENT_TOO_LARGE) return new ChatError(error);
+  #toError(error: Failure & { clientMsgId: Uint8Array }): ChatError {
+    if (error.code !== ErrorCode.CONTENT_TOO_LARGE || error.clientMsgId.length === 0) return new ChatError(error);
     const message = `the content exceeds the limit of ${this.#welcome?.limits?.contentBytes} bytes: shorten it`;
     return new ChatError({ ...error, message });
   }

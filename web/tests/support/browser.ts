@@ -32,7 +32,7 @@ export class Browsers {
     // This tries a new build of the page without compiling it into chatd.
     if (process.env.CHAT_PAGE_FROM_DISK) {
       await context.grantPermissions(["local-network-access"]);
-      await context.route(/\/app\.(js|css)$/, async (route) => {
+      await context.route(/^http:\/\/[^/]+\/[\w.-]+\.(js|css)$/, async (route) => {
         await route.fulfill({ path: join(WEB, "../chatd/page", new URL(route.request().url()).pathname) });
       });
     }

@@ -1,0 +1,264 @@
+//! `chatctl media`: sends, downloads, lists and deletes files.
+
+mod file_type;
+mod picture;
+
+use std::{
+    fs::File,
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use chat_client::{Client, Content, Message, Start, frame::MediaReference, media::Upload};
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use self::picture::Picture;
+use crate::{
+    connect,
+    failure::{FAILED, Failure},
+    names::{self, Typed},
+    options::{Format, Global},
+    output,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Options {
+    /// Upload a file and send it as a message. Run it again to resume an interrupted upload.
+    Send {
+        /// The recipient: a user's name, `user:ID`, `group:NAME`, or a group id.
+        to: Typed,
+        #[command(flatten)]
+        file: LocalFile,
+        /// A text to show with the file.
+        #[arg(long, default_value = "")]
+        caption: String,
+    },
+    /// Upload a file and print its URL. Run it again to resume an interrupted upload.
+    Upload(LocalFile),
+    /// Download the file of a message.
+    Download {
+        /// The URL that `history` or `listen` shows.
+        url: String,
+        /// Where to save it. The file must not exist.
+        file: PathBuf,
+    },
+    /// List your files and unfinished uploads.
+    List,
+    /// Show how much of your quota is in use.
+    Quota,
+    /// Delete one of your files. Messages keep its URL, which stops working.
+    Delete {
+        /// The id that `media list` shows.
+        id: u64,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct LocalFile {
+    /// The file.
+    file: PathBuf,
+    /// Its MIME type [default: by its extension]
+    #[arg(long = "type", value_name = "TYPE")]
+    mime_type: Option<String>,
+    /// Upload a picture unchanged: keep its metadata, such as the location, and make no thumbnail.
+    #[arg(long)]
+    original: bool,
+}
+
+pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
+    connect::one_shot(global, Start::Fresh, async |session| {
+        let client = &session.client;
+        match options {
+            Options::Send { to, file, caption } => {
+                let to = names::target(client, &to).await?;
+                let media = MediaReference {
+                    caption,
+                    ..upload(global, client, &file).await?
+                };
+                super::send::commit(global, client, Message::new(to, Content::Media(media))).await
+            }
+            Options::Upload(file) => {
+                let media = upload(global, client, &file).await?;
+                match global.output {
+                    Format::Json => output::json(&output::value(&media)?),
+                    Format::Table => output::say(&output::clean(&media.url)),
+                }
+                Ok(())
+            }
+            Options::Download { url, file } => download(global, client, url, &file).await,
+            Options::List => list(global, client).await,
+            Options::Quota => quota(global, client).await,
+            Options::Delete { id } => Ok(client.media_delete(id).await?),
+        }
+    })
+    .await
+}
+
+/// Derives an upload's id from all that it contains, so that the same command resumes it.
+fn upload_id(name: &str, mime_type: &str, bytes: impl io::Read) -> io::Result<u64> {
+    let mut hash = blake3::Hasher::new_derive_key("chatctl upload id");
+    hash.update(format!("{name}\0{mime_type}\0").as_bytes());
+    let mut id = [0; 8];
+    hash.update_reader(bytes)?.finalize_xof().fill(&mut id);
+    Ok(u64::from_be_bytes(id).max(1))
+}
+
+fn in_memory(name: &str, mime_type: &str, bytes: bytes::Bytes) -> io::Result<Upload> {
+    let id = upload_id(name, mime_type, &bytes[..])?;
+    Ok(Upload::bytes(bytes, mime_type).name(name).id(id))
+}
+
+/// Reads a file as a picture, if it starts like one.
+fn picture(path: &Path) -> Result<Option<Picture>, String> {
+    let mut file = File::open(path).map_err(|error| error.to_string())?;
+    let mut bytes = Vec::new();
+    let read = (&mut file).take(16).read_to_end(&mut bytes);
+    if read.is_err() || !picture::is_picture(&bytes) {
+        return Ok(None);
+    }
+    let rest = file.take(picture::MAX_BYTES).read_to_end(&mut bytes);
+    if rest.map_err(|error| error.to_string())? as u64 == picture::MAX_BYTES {
+        return Err("the picture is too large to remove its metadata".into());
+    }
+    Picture::new(bytes.into()).map(Some)
+}
+
+async fn upload(
+    global: &Global,
+    client: &Client,
+    local: &LocalFile,
+) -> Result<MediaReference, Failure> {
+    let path = &local.file;
+    let unreadable = |error: io::Error| Failure::usage(format!("{}: {error}", path.display()));
+    if !path.metadata().map_err(unreadable)?.is_file() {
+        return Err(unreadable(io::Error::other("it is not a regular file")));
+    }
+    let file = File::open(path).map_err(unreadable)?;
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let name = name.replace(char::is_control, " ");
+    let picture = match local.original {
+        true => None,
+        false => picture(path).map_err(|reason| {
+            Failure::new(FAILED, format!("{}: {reason}", path.display()))
+                .hint("--original uploads it with its metadata")
+        })?,
+    };
+    let detected = picture
+        .as_ref()
+        .map_or_else(|| file_type::of(path), |it| it.mime_type);
+    let mime_type = local.mime_type.as_deref().unwrap_or(detected);
+    let upload = match &picture {
+        Some(picture) => in_memory(&name, mime_type, picture.bytes.clone())?,
+        None => Upload::file(path, mime_type)
+            .name(&name)
+            .id(upload_id(&name, mime_type, file).map_err(unreadable)?),
+    };
+    let (bar, patience) = (
+        output::byte_bar(global.output),
+        Duration::from_secs(global.timeout),
+    );
+    bar.set_message("uploading");
+    let shown = bar.clone();
+    let upload = upload.patience(patience).on_progress(move |done, total| {
+        shown.set_length(total);
+        shown.set_position(done);
+    });
+    let uploaded = client.upload(upload).await;
+    bar.finish_and_clear();
+    let mut media = uploaded.map_err(|error| match error.retryable() {
+        true => Failure::from(error).hint("run the same command again to resume the upload"),
+        false => error.into(),
+    })?;
+    if let Some(picture) = picture {
+        media.dimensions = picture.dimensions;
+        if let Some((mime_type, bytes)) = picture.thumbnail {
+            let thumbnail = in_memory("thumbnail", mime_type, bytes)?.patience(patience);
+            media.thumbnail_url = client.upload(thumbnail).await?.url;
+        }
+    }
+    Ok(media)
+}
+
+async fn download(
+    global: &Global,
+    client: &Client,
+    url: String,
+    path: &Path,
+) -> Result<(), Failure> {
+    let created = tokio::fs::File::create_new(path).await;
+    let mut file =
+        created.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+    let media = MediaReference {
+        url,
+        ..MediaReference::default()
+    };
+    let bar = output::byte_bar(global.output);
+    bar.set_message("downloading");
+    let on_progress = |done| {
+        bar.set_length(done);
+        bar.set_position(done);
+    };
+    let downloaded = client.download_to(&media, &mut file, on_progress).await;
+    bar.finish_and_clear();
+    if let Err(error) = downloaded {
+        std::fs::remove_file(path)?;
+        return Err(error.into());
+    }
+    let size_bytes = file.metadata().await?.len();
+    match global.output {
+        Format::Json => output::json(&json!({ "sizeBytes": size_bytes.to_string() })),
+        Format::Table => output::say(&format!(
+            "saved {} in {}",
+            output::bytes(size_bytes),
+            path.display()
+        )),
+    }
+    Ok(())
+}
+
+async fn list(global: &Global, client: &Client) -> Result<(), Failure> {
+    let (mut files, mut after) = (Vec::new(), Some(0));
+    while let Some(id) = after {
+        let page = client.media_list(id).await?;
+        files.extend(page.files);
+        after = Some(page.next).filter(|next| *next != 0);
+    }
+    files.sort_by_key(|file| file.created_ms);
+    if global.output == Format::Json {
+        for file in &files {
+            output::json(&output::value(file)?);
+        }
+        return Ok(());
+    }
+    let rows = files.iter().map(|file| {
+        let state = if file.finished {
+            "stored"
+        } else {
+            "unfinished"
+        };
+        vec![
+            file.id.to_string(),
+            output::clean(&file.name),
+            output::bytes(file.size_bytes),
+            output::time(file.created_ms),
+            state.to_owned(),
+        ]
+    });
+    output::table(&["id", "name", "size", "created", "state"], rows.collect());
+    Ok(())
+}
+
+async fn quota(global: &Global, client: &Client) -> Result<(), Failure> {
+    let page = client.media_list(u64::MAX).await?;
+    let amounts = [page.used_bytes, page.quota_bytes, page.file_bytes];
+    if global.output == Format::Json {
+        let [used, quota, file] = amounts.map(|bytes| bytes.to_string());
+        output::json(&json!({ "usedBytes": used, "quotaBytes": quota, "fileBytes": file }));
+    } else {
+        let [used, quota, file] = amounts.map(output::bytes);
+        output::say(&format!("{used} of {quota} in use; a file may have {file}"));
+    }
+    Ok(())
+}

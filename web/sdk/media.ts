@@ -1,0 +1,64 @@
+/** The entry point `chatd-client/media`, which uploads, downloads, lists and deletes files. */
+
+import type { Connection } from "./connection.js";
+import { onServer } from "./media/address.js";
+import { preparePicture } from "./media/picture.js";
+import { upload, type UploadOptions } from "./media/transfer.js";
+import type { MediaContent } from "./types.js";
+
+export { mediaUrl } from "./media/address.js";
+export { preparePicture, type Picture } from "./media/picture.js";
+export { download, newUploadId, upload, type UploadOptions } from "./media/transfer.js";
+export type { MediaContent as Media };
+
+/** A file or an unfinished upload of the user. */
+export interface StoredFile {
+  readonly id: bigint;
+  readonly url: string;
+  readonly name: string;
+  readonly mimeType: string;
+  readonly sizeBytes: number;
+  readonly createdAt: number;
+  readonly finished: boolean;
+}
+
+export interface Quota {
+  readonly usedBytes: number;
+  readonly quotaBytes: number;
+  /** The size limit of one file. */
+  readonly fileBytes: number;
+}
+
+/** Like `upload`, but a JPEG, PNG or WebP picture loses its metadata and, in a browser, gets a thumbnail. */
+export async function uploadFile(client: Connection, file: Blob, options: UploadOptions = {}): Promise<MediaContent> {
+  const { name = (file as Partial<File>).name, signal } = options;
+  const { blob, dimensions, thumbnail } = await preparePicture(file);
+  const media = { ...(await upload(client, blob, { ...options, name })), ...(dimensions && { dimensions }) };
+  if (!thumbnail) return media;
+  return { ...media, thumbnailUrl: (await upload(client, thumbnail, { name: "thumbnail", signal })).url };
+}
+
+/** All files of the user, oldest first. */
+export async function listFiles(client: Connection): Promise<StoredFile[]> {
+  const files: StoredFile[] = [];
+  let after = 0n;
+  do {
+    const page = await client.request({ case: "mediaList", value: { after } }, "mediaPage");
+    for (const { id, url, name, mimeType, sizeBytes, createdMs, finished } of page.files) {
+      const numbers = { sizeBytes: Number(sizeBytes), createdAt: Number(createdMs) };
+      files.push({ id, url: onServer(client, url), name, mimeType, finished, ...numbers });
+    }
+    after = page.next;
+  } while (after !== 0n);
+  return files.sort((one, other) => one.createdAt - other.createdAt);
+}
+
+export async function quota(client: Connection): Promise<Quota> {
+  const page = await client.request({ case: "mediaList", value: { after: 2n ** 64n - 1n } }, "mediaPage");
+  return { usedBytes: Number(page.usedBytes), quotaBytes: Number(page.quotaBytes), fileBytes: Number(page.fileBytes) };
+}
+
+/** Deletes a file or an unfinished upload. Messages keep its URL, which stops working. */
+export async function deleteFile(client: Connection, id: bigint): Promise<void> {
+  await client.request({ case: "mediaDelete", value: { id } }, "done");
+}

@@ -1,0 +1,130 @@
+/** Prepares a JPEG, PNG or WebP picture for sending: removes its metadata without encoding it again, and makes a thumbnail. */
+
+import { ErrorCode, refuse } from "../errors.js";
+import type { MediaContent } from "../types.js";
+
+/** The longer side of a thumbnail. A picture that is no larger gets none. */
+const THUMBNAIL_PIXELS = 480;
+/** The largest picture that is read into memory. */
+const MAX_BYTES = 256 * 2 ** 20;
+const ORIENTATION_TAG = 0x0112;
+
+type Bytes = Uint8Array<ArrayBuffer>;
+
+export interface Picture {
+  readonly blob: Blob;
+  readonly dimensions?: MediaContent["dimensions"];
+  readonly thumbnail?: Blob;
+}
+
+/** A file of another format is returned unchanged. Only browsers can make a thumbnail. */
+export async function preparePicture(file: Blob): Promise<Picture> {
+  if (!(file instanceof Blob)) refuse(ErrorCode.INVALID_ARGUMENT, "the file must be a Blob or a File");
+  const start = text(new Uint8Array(await file.slice(0, 12).arrayBuffer()), 0, 12);
+  const format = FORMATS.find(({ matches }) => matches(start));
+  if (!format) return { blob: file };
+  let blob: Blob;
+  try {
+    if (file.size > MAX_BYTES) throw new RangeError();
+    blob = new Blob(format.strip(new Uint8Array(await file.arrayBuffer())), { type: format.type });
+  } catch {
+    refuse(ErrorCode.INVALID_ARGUMENT, "the picture is malformed or too large, so its metadata cannot be removed");
+  }
+  return { blob, ...(await measure(blob).catch(() => undefined)) };
+}
+
+async function measure(blob: Blob): Promise<Omit<Picture, "blob">> {
+  const bitmap = await createImageBitmap(blob);
+  try {
+    const { width, height } = bitmap;
+    const scale = THUMBNAIL_PIXELS / Math.max(width, height);
+    if (scale >= 1) return { dimensions: { width, height } };
+    const canvas = new OffscreenCanvas(Math.ceil(width * scale), Math.ceil(height * scale));
+    const context = canvas.getContext("2d") as OffscreenCanvasRenderingContext2D;
+    context.imageSmoothingQuality = "high";
+    context.drawImage(bitmap, 0, 0, canvas.width, canvas.height);
+    // WebP keeps transparency. A browser that cannot write it writes PNG.
+    const type = blob.type === "image/jpeg" ? blob.type : "image/webp";
+    return { dimensions: { width, height }, thumbnail: await canvas.convertToBlob({ type, quality: 0.8 }) };
+  } finally {
+    bitmap.close();
+  }
+}
+
+const FORMATS = [
+  { type: "image/jpeg", strip: stripJpeg, matches: (start: string) => start.startsWith("\xff\xd8\xff") },
+  { type: "image/png", strip: stripPng, matches: (start: string) => start.startsWith("\x89PNG\r\n") },
+  { type: "image/webp", strip: stripWebp, matches: (start: string) => /^RIFF.{4}WEBP/s.test(start) },
+];
+
+function text(bytes: Bytes, at: number, length: number): string {
+  return String.fromCharCode(...bytes.subarray(at, at + length));
+}
+
+/**
+ * Keeps of the optional segments only JFIF, the colour profile, Adobe's colour transform and the orientation. Phones append
+ * further pictures and videos with metadata of their own, so the file ends with its first picture.
+ */
+function stripJpeg(bytes: Bytes): Bytes[] {
+  const view = new DataView(bytes.buffer);
+  const kept = [bytes.subarray(0, 2)];
+  let at = 2;
+  while (view.getUint16(at) !== 0xffda) {
+    const marker = view.getUint16(at);
+    if (marker < 0xff00) throw new RangeError();
+    const end = marker === 0xffff ? at + 1 : at + 2 + view.getUint16(at + 2);
+    const isOptional = marker > 0xffe0 && marker !== 0xffee;
+    if (!isOptional || text(bytes, at + 4, 11) === "ICC_PROFILE") kept.push(bytes.subarray(at, end));
+    else if (text(bytes, at + 4, 6) === "Exif\0\0") kept.push(...orientationOnly(bytes.slice(at + 10, end)));
+    at = end;
+  }
+  let end = at;
+  while (end < bytes.length && !(bytes[end] === 0xff && bytes[end + 1] === 0xd9)) end++;
+  return [...kept, bytes.subarray(at, end + 2)];
+}
+
+/** An EXIF segment with the orientation as its only field, since the picture would otherwise turn. */
+function orientationOnly(tiff: Bytes): Bytes[] {
+  const view = new DataView(tiff.buffer);
+  const isLittleEndian = tiff[0] === 0x49;
+  const first = tiff.length < 8 ? Infinity : view.getUint32(4, isLittleEndian) + 2;
+  const count = first > tiff.length ? 0 : view.getUint16(first - 2, isLittleEndian);
+  for (let at = first; at + 12 <= Math.min(first + 12 * count, tiff.length); at += 12) {
+    if (view.getUint16(at, isLittleEndian) !== ORIENTATION_TAG) continue;
+    const value = String.fromCharCode(view.getUint16(at + 8, isLittleEndian) & 0xff);
+    const segment = `\xff\xe1\0\x22Exif\0\0MM\0\x2a\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0${value}\0\0\0\0\0\0`;
+    return [Uint8Array.from(segment, (it) => it.charCodeAt(0))];
+  }
+  return [];
+}
+
+function stripPng(bytes: Bytes): Bytes[] {
+  const view = new DataView(bytes.buffer);
+  const kept = [bytes.subarray(0, 8)];
+  for (let at = 8, kind = ""; kind !== "IEND";) {
+    const end = at + 12 + view.getUint32(at);
+    kind = text(bytes, at + 4, 4);
+    if (!["eXIf", "tEXt", "zTXt", "iTXt", "tIME"].includes(kind)) kept.push(bytes.subarray(at, end));
+    at = end;
+  }
+  return kept;
+}
+
+function stripWebp(bytes: Bytes): Bytes[] {
+  const view = new DataView(bytes.buffer);
+  const kept = [bytes.subarray(0, 12)];
+  for (let at = 12; at < view.getUint32(4, true) + 8;) {
+    const size = view.getUint32(at + 4, true);
+    const [kind, end] = [text(bytes, at, 4), at + 8 + size + (size % 2)];
+    // These flags announce the two chunks that are removed.
+    if (kind === "VP8X") view.setUint8(at + 8, view.getUint8(at + 8) & ~0x0c);
+    if (kind !== "EXIF" && kind !== "XMP ") kept.push(bytes.subarray(at, end));
+    at = end;
+  }
+  view.setUint32(
+    4,
+    kept.reduce((sum, it) => sum + it.length, -8),
+    true,
+  );
+  return kept;
+}

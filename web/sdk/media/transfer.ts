@@ -1,0 +1,174 @@
+/** Uploads a blob in parts, and downloads one. An upload continues after a failure where it stopped. */
+
+import type { Connection } from "../connection.js";
+import { backoffMs } from "../engine/backoff.js";
+import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
+import type { MediaPart } from "../gen/chat_pb.js";
+import { randomId } from "../ids.js";
+import type { MediaContent } from "../types.js";
+import { mediaUrl, nextServer, onServer } from "./address.js";
+
+const CONCURRENT_PARTS = 3;
+/** The time for one part of at most 5 MiB. */
+const PART_TIMEOUT_MS = 600_000;
+
+export interface UploadOptions {
+  /** The name under which receivers save the file. The default is the name of a `File`. */
+  readonly name?: string;
+  /** The length of a recording. */
+  readonly durationMs?: number;
+  /** From `newUploadId`. Passing it again with the same blob resumes the upload, even after a restart. */
+  readonly id?: bigint;
+  /** For how long failures are retried without progress. The default is 30 s. */
+  readonly patienceMs?: number;
+  readonly onProgress?: (sentBytes: number, totalBytes: number) => void;
+  /** Cancels the upload with the error CLOSED. */
+  readonly signal?: AbortSignal;
+}
+
+export const newUploadId = randomId;
+
+/**
+ * Uploads the bytes as they are, and resolves with the content to pass to `send`. An upload that fails or is cancelled is
+ * deleted, unless it has an `id` by which it can be resumed.
+ */
+export async function upload(client: Connection, blob: Blob, options: UploadOptions = {}): Promise<MediaContent> {
+  if (!(blob instanceof Blob)) refuse(ErrorCode.INVALID_ARGUMENT, "the file must be a Blob or a File");
+  const { id = randomId(), name = (blob as Partial<File>).name ?? "", durationMs, patienceMs = 30_000 } = options;
+  const mimeType = blob.type || "application/octet-stream";
+  const create = { id, name, mimeType, sizeBytes: BigInt(blob.size) };
+  let leastMissing = Infinity;
+  let since = Date.now();
+  for (let failures = 0; ;) {
+    try {
+      refuseIfAborted(options.signal);
+      let state = await client.request({ case: "mediaCreate", value: create }, "mediaUpload");
+      const missing = Number(state.missingBytes);
+      if (missing < leastMissing) [leastMissing, failures] = [missing, 0];
+      await sendParts(client, blob, state.parts, blob.size - missing, options);
+      if (state.parts.reduce((sum, part) => sum + part.sizeBytes, 0) < missing) continue;
+      state = await client.request({ case: "mediaFinish", value: { id } }, "mediaUpload");
+      if (!state.file?.finished) throw interrupted("parts that were accepted are missing");
+      const url = onServer(client, state.file.url);
+      return { type: "media", url, mimeType, sizeBytes: blob.size, name, ...(durationMs && { durationMs }) };
+    } catch (error) {
+      if (failures === 0) since = Date.now();
+      if (!(error instanceof ChatError && error.retryable) || Date.now() - since >= patienceMs) {
+        // The server removes the upload after its timeout if this request fails too.
+        if (options.id === undefined && leastMissing < Infinity) {
+          client.request({ case: "mediaDelete", value: { id } }, "done").catch(() => undefined);
+        }
+        throw error;
+      }
+      nextServer(client);
+      await new Promise((resolve) => setTimeout(resolve, Math.min(backoffMs(failures++, 0), patienceMs)));
+    }
+  }
+}
+
+async function sendParts(
+  client: Connection,
+  blob: Blob,
+  parts: readonly MediaPart[],
+  storedBytes: number,
+  { onProgress, signal }: UploadOptions,
+): Promise<void> {
+  const waiting = [...parts];
+  const sent = new Map<MediaPart, number>();
+  const report = (): void =>
+    onProgress?.(
+      [...sent.values()].reduce((sum, it) => sum + it, storedBytes),
+      blob.size,
+    );
+  const failed = new AbortController();
+  const send = async (): Promise<void> => {
+    for (let next = waiting.shift(); next; next = waiting.shift()) {
+      const part = next;
+      const body = blob.slice(Number(part.offset), Number(part.offset) + part.sizeBytes);
+      const stop = AbortSignal.any([failed.signal, AbortSignal.timeout(PART_TIMEOUT_MS), ...(signal ? [signal] : [])]);
+      const url = onServer(client, part.url);
+      const status = await put(url, body, stop, (bytes) => (sent.set(part, bytes), report())).catch(() => 0);
+      refuseIfAborted(signal);
+      checkStatus(url, status);
+      sent.set(part, part.sizeBytes);
+      report();
+    }
+  };
+  report();
+  refuseIfAborted(signal);
+  try {
+    await Promise.all(Array.from({ length: CONCURRENT_PARTS }, send));
+  } finally {
+    failed.abort();
+  }
+}
+
+/** Resolves with the status, or 0 without a response. Only `XMLHttpRequest` reports progress within a request. */
+async function put(url: string, body: Blob, signal: AbortSignal, onSent: (bytes: number) => void): Promise<number> {
+  signal.throwIfAborted();
+  if (!("XMLHttpRequest" in globalThis)) {
+    const response = await fetch(url, { method: "PUT", body, signal });
+    await response.body?.cancel();
+    return response.status;
+  }
+  return new Promise((resolve) => {
+    const request = new XMLHttpRequest();
+    signal.addEventListener("abort", () => request.abort());
+    request.upload.onprogress = ({ loaded }) => onSent(loaded);
+    request.onloadend = () => resolve(request.status);
+    request.open("PUT", url);
+    request.send(body);
+  });
+}
+
+/** Downloads the file of a message from the client's own server. The blob has no type that could run script. */
+export async function download(
+  client: Connection,
+  media: Pick<MediaContent, "url" | "sizeBytes">,
+  { signal }: { signal?: AbortSignal } = {},
+): Promise<Blob> {
+  for (let attempt = 1; ; attempt++) {
+    const url =
+      mediaUrl(client, media.url) ?? refuse(ErrorCode.INVALID_ARGUMENT, "the file is not stored by this server");
+    let blob: Blob;
+    try {
+      const response = await fetch(url, { signal });
+      if (!response.ok) await response.body?.cancel();
+      checkStatus(url, response.status);
+      blob = await response.blob();
+    } catch (error) {
+      refuseIfAborted(signal);
+      const failure = toFailure(error, ErrorCode.DISCONNECTED, "the download failed");
+      nextServer(client);
+      if (attempt < client.urls.length && failure.code !== ErrorCode.NOT_FOUND) continue;
+      throw new ChatError({ retryable: true, ...failure });
+    }
+    if (media.sizeBytes && blob.size !== media.sizeBytes) {
+      refuse(ErrorCode.MALFORMED, "the file does not have the size that its message announces");
+    }
+    return blob;
+  }
+}
+
+/** An error names only the host, because the rest of a URL is a credential. */
+function checkStatus(url: string, status: number): void {
+  const { host } = new URL(url);
+  if (status >= 200 && status < 300) return;
+  if (status === 0) throw interrupted(`${host} is unreachable, or its CORS rules refuse this page`);
+  if (status === 404) refuse(ErrorCode.NOT_FOUND, "the file was deleted, or its upload was not finished in time");
+  // A signed URL that has expired gets 403, and the next attempt has a new one.
+  const retryable = status >= 500 || [403, 408, 429].includes(status);
+  throw new ChatError({
+    code: ErrorCode.STORAGE_UNAVAILABLE,
+    message: `${host} answered with status ${status}`,
+    retryable,
+  });
+}
+
+function interrupted(message: string): ChatError {
+  return new ChatError({ code: ErrorCode.STORAGE_UNAVAILABLE, message, retryable: true });
+}
+
+function refuseIfAborted(signal: AbortSignal | undefined): void {
+  if (signal?.aborted) refuse(ErrorCode.CLOSED, "the transfer was cancelled");
+}
