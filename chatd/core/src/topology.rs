@@ -79,7 +79,7 @@ pub struct MoveLimits {
 impl MoveLimits {
     /// The limits of a cluster in which nobody has set any.
     pub const DEFAULT: Self = Self {
-        moves_per_node: 2,
+        moves_per_node: 4,
         bytes_per_second: 64 << 20,
     };
 }

@@ -27,8 +27,10 @@ use crate::{
 };
 use steps::{Situation, Step};
 
-/// How often a leader checks a move that is under way.
-const CHECK_INTERVAL_MS: u64 = 50;
+/// How often a leader checks a move that waits for its turn.
+const WAITING_INTERVAL_MS: u64 = 50;
+/// How often a leader checks a move that is under way. Every step waits for the next check.
+const RUNNING_INTERVAL_MS: u64 = 10;
 /// How often a report is repeated until the topology shows it.
 const REPORT_INTERVAL_MS: u64 = 500;
 /// A member has caught up if it has what was committed at most this long ago.
@@ -65,7 +67,10 @@ impl<S: ShardStore> Leading<'_, S> {
         if self.leader.moves.due_ms().is_none_or(|due| now_ms < due) {
             return Ok(());
         }
-        self.leader.moves.next_check_ms = now_ms + CHECK_INTERVAL_MS;
+        self.leader.moves.next_check_ms = match self.state.replica.members().learners() {
+            [] => now_ms + WAITING_INTERVAL_MS,
+            _ => now_ms + RUNNING_INTERVAL_MS,
+        };
         let is_usable = |it: &Arc<Topology>| {
             it.revision > 0 && it.member(shared.settings.node.0).is_some() && !shared.finishing
         };
@@ -77,7 +82,11 @@ impl<S: ShardStore> Leading<'_, S> {
             self.leader.moves.is_idle = true;
             return Ok(());
         };
-        if !self.is_finalized() || self.state.replica.has_pending_change() || !self.pass_barrier() {
+        if !self.is_finalized() {
+            return Ok(());
+        }
+        if self.state.replica.has_pending_change() || !self.pass_barrier() {
+            self.leader.moves.next_check_ms = now_ms + RUNNING_INTERVAL_MS;
             return Ok(());
         }
         let Some(row) = settings::placed(self.state.replica.store())? else {
@@ -90,6 +99,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 shared.say(self.state.id, SYSTEM, Says::Placed(row));
             }
         } else if row.revision == reported && topology.placement_revision >= row.topology_revision {
+            self.state.replica.contact_new_learners();
             self.take_step(shared, topology, &placed.desired, &row);
         }
         Ok(())
@@ -181,6 +191,7 @@ impl<S: ShardStore> Leading<'_, S> {
             let reserved = shared.room.take_reserve(bytes);
             self.state.unsent.proposed(position, term, reserved);
             (self.leader.moves.barrier, self.leader.moves.next_report_ms) = (None, 0);
+            self.leader.moves.next_check_ms = shared.now.mono_ms + RUNNING_INTERVAL_MS;
             shared.counters.membership_changes += 1;
         }
     }

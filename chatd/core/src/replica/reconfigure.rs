@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chat_wire::ids::ReplicaId;
-use raft::eraftpb::EntryType;
+use raft::{Progress, eraftpb::EntryType};
 
 use super::{Replica, ReplicaError};
 use crate::{command::Placement, store::ShardStore};
@@ -45,6 +45,17 @@ impl<S: ShardStore> Replica<S> {
     pub(crate) fn is_current(&self, member: ReplicaId, position: u64) -> bool {
         let progress = self.raft.raft.prs().get(member.0);
         member == self.id || progress.is_some_and(|it| it.recent_active && it.matched >= position)
+    }
+
+    /// Sends heartbeats now if a learner has acknowledged nothing. Its node creates it only after the
+    /// first append was dropped, and Raft would try again only after the next regular heartbeat.
+    pub(crate) fn contact_new_learners(&mut self) {
+        let (raft, first) = (&self.raft.raft, self.store().first_position());
+        let mut learners = self.members().learners().iter();
+        let is_new = |it: &Progress| it.matched == 0 && it.next_idx >= first;
+        if learners.any(|it| raft.prs().get(it.replica).is_some_and(is_new)) {
+            self.raft.ping();
+        }
     }
 
     /// Asks a voter to take over. Returns false if it declines.

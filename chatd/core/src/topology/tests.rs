@@ -151,10 +151,10 @@ fn a_node_receives_a_limited_number_of_replicas_and_repairs_go_first() {
     for shard in &mut topology.shards {
         shard.desired = vec![1, 2, 4];
     }
-    assert_eq!(topology.admitted_shards(), [0, 1]);
+    assert_eq!(topology.admitted_shards(), [0, 1, 2, 3]);
     topology.shards[5].reported.learners = voters([4].into_iter());
     topology.shards[3].reported.voters.retain(|it| it.node != 3);
-    assert_eq!(topology.admitted_shards(), [5, 3]);
+    assert_eq!(topology.admitted_shards(), [5, 3, 0, 1]);
 }
 
 #[test]

@@ -96,6 +96,7 @@ mod tests {
     #[test]
     fn a_transfer_waits_for_a_permit_unless_it_is_urgent() {
         let limits = ReceiveLimits::new(0);
+        limits.set(2, 1_000_000);
         let mut permits = vec![limits.permit(false), limits.permit(false)];
         assert!(limits.permit(false).is_none());
         permits.push(limits.permit(true));

@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    fn newest_topology(&self) -> Option<Arc<Topology>> {
+    pub(super) fn newest_topology(&self) -> Option<Arc<Topology>> {
         let stored = self.nodes.iter().filter_map(|it| it.topology.as_ref());
         stored.max_by_key(|it| it.revision).cloned()
     }

@@ -1,0 +1,28 @@
+//! The fixed cost of a move, on virtual time. It decides how long the moves of small shards take.
+
+use chat_core::topology::MoveStep;
+
+use super::*;
+use crate::scenario::Changes;
+
+#[test]
+fn a_small_replica_is_promoted_sooner_than_the_next_heartbeat() {
+    let mut scenario = Scenario::by_hand(1, 4, &[]);
+    (scenario.shards, scenario.changes) = (16, Some(Changes::Rebuild));
+    let mut world = World::new(scenario, None);
+    let (mut copying_ms, mut most_moves) = (0, 0);
+    for _ in 0..15_000 {
+        world.turn(false, true);
+        let moves = world.newest_topology().unwrap().moves();
+        most_moves = most_moves.max(moves.len());
+        copying_ms += moves
+            .iter()
+            .filter(|it| it.step == MoveStep::Copying)
+            .count();
+        if most_moves > 0 && moves.is_empty() {
+            let each_ms = copying_ms / most_moves;
+            return assert!(each_ms < 150, "{most_moves} moves took {each_ms} ms each");
+        }
+    }
+    panic!("the moves do not end");
+}
