@@ -59,11 +59,13 @@ mod by_hand;
 mod catch_up;
 mod clients;
 mod faults;
+mod fencing;
 mod found;
 mod late;
 mod liveness;
 mod marks;
 mod membership;
+mod move_time;
 mod placement;
 mod presence;
 mod repair;
@@ -98,6 +100,8 @@ pub(crate) struct World {
     nodes: Vec<Process>,
     /// By node.
     ailments: Vec<Ailments>,
+    /// By node.
+    fencing: Vec<fencing::Fencing>,
     /// The nodes of each shard.
     placed: Vec<Vec<usize>>,
     /// The true time: the clock of a node may say another.
@@ -235,6 +239,7 @@ impl World {
         Self {
             chance: Chance::new(scenario.seed),
             ailments: vec![Ailments::default(); count],
+            fencing: (0..count).map(|_| fencing::Fencing::default()).collect(),
             now: Now {
                 mono_ms: 1,
                 unix_ms: 1_790_000_000_000,
@@ -323,6 +328,7 @@ impl World {
         self.tend_membership(faults);
         self.tend_backups(faults);
         self.tend_links(faults);
+        self.tend_fencing();
         for at in 0..self.nodes.len() {
             self.tend_ailments(at);
             self.run_node(at, faults);
@@ -373,6 +379,7 @@ impl World {
         self.nodes[at].start(now, &mut self.chance);
         self.ledger.starts(at, &self.nodes[at]);
         self.copies.starts(at);
+        self.start_fence(at);
     }
 
     fn wait(&mut self, ms: u64) {

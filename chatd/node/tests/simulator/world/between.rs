@@ -120,11 +120,23 @@ impl World {
         }
     }
 
+    pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
+        self.now.mono_ms < self.between.routes[from][to].cut_until_ms
+            || self.is_paused(from)
+            || self.is_paused(to)
+    }
+
+    /// Whether the current processes of two nodes have a connection that delivers.
+    pub(super) fn is_linked(&self, from: usize, to: usize) -> bool {
+        let starts = (self.nodes[from].start, self.nodes[to].start);
+        let wire = self.between.routes[from][to].wire.as_ref();
+        wire.is_some_and(|it| it.starts == starts && matches!(it.hearer, Hearer::Hears(..)))
+            && !self.is_cut(from, to)
+    }
+
     /// Both ends of a connection look what there is.
     fn tend_wire(&mut self, from: usize, to: usize, faults: bool) {
-        let is_cut = self.now.mono_ms < self.between.routes[from][to].cut_until_ms
-            || self.is_paused(from)
-            || self.is_paused(to);
+        let is_cut = self.is_cut(from, to);
         let is_there = |node: &Process| node.running.is_some();
         let [one, other] = [from, to].map(|at| is_there(&self.nodes[at]));
         let starts = (self.nodes[from].start, self.nodes[to].start);
@@ -134,6 +146,7 @@ impl World {
                 && !is_cut
                 && self.chance.below(CONNECTS_MS) == 0
                 && self.know_each_other(from, to)
+                && self.passes_fences(from, to)
                 && let Some(negotiated) = self.negotiate(from, to)
             {
                 let wire = Wire {
