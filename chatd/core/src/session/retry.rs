@@ -296,8 +296,22 @@ impl Session {
         true
     }
 
+    /// Whether an earlier leader has delivered the expired events since this attachment was requested.
+    fn is_gap_outdated(&self, attached: &Attached) -> bool {
+        let (Resumed::Gap { oldest, .. }, Some(has)) = (attached.resumed, self.progress.resume)
+        else {
+            return false;
+        };
+        attached.attachment == self.progress.attachment
+            && has.generation == attached.generation
+            && has.inbox_seq + 1 >= oldest
+    }
+
     /// Continues the session at a new leader.
     pub(super) fn attached_again(&mut self, now: Now, attached: &Attached, out: &mut Vec<Output>) {
+        if self.is_gap_outdated(attached) {
+            return out.extend(self.attach_request(now).map(Output::Submit));
+        }
         let (Some(user), true) = (self.user(), self.takes_place(attached)) else {
             return;
         };

@@ -590,15 +590,13 @@ fn receipts_that_came_while_a_session_had_no_leader_are_told_by_the_next() {
     assert_eq!(delivered, Some(sent.msg_id));
 }
 
-/// Else its client would miss events, and not know.
-#[test]
-fn a_gap_that_the_next_leader_finds_is_told() {
+/// Whether the client is told of a gap that the next leader reports.
+fn is_gap_told(oldest: u64, head: u64) -> bool {
     use crate::message::{Allowance, Attached, Resumed};
     let mut node = Node::new(1, 1);
     let ann = node.attach("ann", 1, None);
     node.disk_hangs = true;
     node.input(ann, Input::Host(ToSession::Led(ShardId(1))));
-    let (oldest, head) = (5, 9);
     let attached = Attached {
         highest_id: crate::message::HighestId(None),
         attachment: 2,
@@ -616,5 +614,16 @@ fn a_gap_that_the_next_leader_finds_is_told() {
     };
     node.input(ann, Input::Host(ToSession::Attached(attached)));
     let gap = Some(Body::Gap(frame::Gap { oldest, head }));
-    assert!(node.frames(ann).any(|frame| frame.body == gap));
+    node.frames(ann).any(|frame| frame.body == gap)
+}
+
+/// Else its client would miss events, and not know.
+#[test]
+fn a_gap_that_the_next_leader_finds_is_told() {
+    assert!(is_gap_told(5, 9));
+}
+
+#[test]
+fn a_gap_that_ends_before_the_next_event_of_the_client_is_not_told() {
+    assert!(!is_gap_told(1, 9));
 }
