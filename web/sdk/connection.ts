@@ -2,13 +2,14 @@
 
 import { toContent, toEntry, toOperation } from "./convert.js";
 import { Emitter } from "./emitter.js";
+import type { CipherCall } from "./engine/cipher.js";
 import type { Command, EngineState, Interests, Update } from "./engine/messages.js";
 import { ChatError, ErrorCode, refuse, storageFailure, type Failure } from "./errors.js";
 import { decode, encode, expect, type Body, type BodyInit, type Kind, type ValueOf } from "./frames.js";
 import { PresenceState, type AccountDataPage, type Event } from "./gen/chat_pb.js";
 import { hex, uuidV7 } from "./ids.js";
 import { toSettings, type ChatOptions, type Settings } from "./options.js";
-import { queueKey, readQueue, writeQueued, type Queued } from "./storage/records.js";
+import { queueKey, readQueue, VAULT_PREFIX, writeQueued, type Queued } from "./storage/records.js";
 import { TabLink } from "./tabs.js";
 import type { ChatEvents, Me, PendingMessage, Sent, Status } from "./types.js";
 
@@ -24,7 +25,7 @@ interface Waiting<T> {
 export abstract class Connection extends Emitter<ChatEvents> {
   readonly #settings: Settings;
   readonly #link: TabLink;
-  readonly #requests = new Map<string, Waiting<Body> & { command: Command }>();
+  readonly #requests = new Map<string, Waiting<Body | CipherCall> & { command: Command }>();
   readonly #queued = new Map<string, Queued>();
   readonly #senders = new Map<string, Waiting<Sent>>();
   /** The end of the chain of writes to the queue, which keeps them in the order of the calls. */
@@ -42,7 +43,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.#settings = toSettings(options);
     this.#link = new TabLink(this.#settings, (update) => this.#update(update));
     this.#stored = this.#settings.storage
-      .load()
+      .load(VAULT_PREFIX)
       .then((stored) => readQueue(stored).forEach((item) => this.#submit(item)))
       .catch((error: unknown) => this.#setState({ status: "closed", error: storageFailure(error) }));
     if ("addEventListener" in globalThis) addEventListener("online", this.#onNetwork);
@@ -112,8 +113,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
   /** Gets account data that the server has pushed. */
   protected abstract onAccountData(page: AccountDataPage): void;
 
-  /** A new message or operation id, dated by the server's clock as far as that is known. */
-  protected newId(): Uint8Array {
+  /** @internal A new message or operation id, dated by the server's clock as far as that is known. */
+  newId(): Uint8Array {
     return uuidV7(Date.now() + (this.#state.clockOffsetMs ?? 0));
   }
 
@@ -128,17 +129,21 @@ export abstract class Connection extends Emitter<ChatEvents> {
 
   /** @internal Sends a request, and resolves with its answer, which must be of this kind. */
   async request<K extends Kind>(body: BodyInit, kind: K): Promise<ValueOf<K>> {
+    return expect((await this.call(body)) as Body, kind);
+  }
+
+  /** @internal Sends a request to the server or to the cipher, and resolves with its answer. */
+  async call(body: BodyInit | CipherCall): Promise<Body | CipherCall> {
     this.#refuseIfClosed();
     const id = `${this.#link.tab} ${++this.#lastRequest}`;
     const timeoutMs = this.#settings.requestTimeoutMs;
     const command: Command = { type: "request", id, body, deadline: Date.now() + timeoutMs };
     const timer = setTimeout(() => this.#requests.get(id)?.reject(this.#timeout()), timeoutMs);
     try {
-      const answer = await new Promise<Body>((resolve, reject) => {
+      return await new Promise<Body | CipherCall>((resolve, reject) => {
         this.#requests.set(id, { resolve, reject, command });
         this.command(command);
       });
-      return expect(answer, kind);
     } finally {
       clearTimeout(timer);
       this.#requests.delete(id);

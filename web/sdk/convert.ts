@@ -5,6 +5,7 @@ import { ErrorCode, refuse } from "./errors.js";
 import type * as wire from "./gen/chat_pb.js";
 import { hex, isGroup } from "./ids.js";
 import type { Content, Entry, Group, Member, Operation, OutgoingContent, Profile, Role, Target } from "./types.js";
+import type { UserDevice } from "./types.js";
 
 /** These lists are indexed by the protocol's enum values. */
 export const ROLES: readonly Role[] = ["member", "member", "admin", "owner"];
@@ -57,6 +58,8 @@ export function toContent(from: wire.Content | undefined): { content: Content; t
       const content = { type: "media", url, mimeType, caption, sizeBytes: Number(sizeBytes), ...details } as const;
       return { content, text: caption };
     }
+    case "encrypted":
+      return { content: { type: "encrypted" }, text: "" };
     default:
       return { content: { type: "unknown" }, text: "" };
   }
@@ -79,8 +82,11 @@ export function toEntry(event: wire.Event, me: bigint): Entry | undefined {
   const sentAt = Number(event.tsMs);
   const base = { id: event.msgId, conversation, sender, senderName, sentAt, mine: sender === me, inboxSeq, groupSeq };
   if (what.case === "groupChange") {
-    const { kind, members, name } = what.value;
-    return { ...base, kind: "notice", change: CHANGES[kind] ?? "unknown", members: members.map(toMember), name };
+    const { kind, members, name, mls } = what.value;
+    const change = mls && !kind ? "devices" : (CHANGES[kind] ?? "unknown");
+    const list = (from: wire.MlsDevice[]): UserDevice[] => from.map(({ user, device }) => ({ user, device }));
+    const devices = mls && { devices: { added: list(mls.added), removed: list(mls.removed), reset: mls.reset } };
+    return { ...base, kind: "notice", change, members: members.map(toMember), name, ...devices };
   }
   if (what.case !== "message" || event.hidden) return undefined;
   return {
@@ -128,8 +134,8 @@ export function toMember({ user, name, role }: wire.Member): Member {
   return { id: user, name, role: ROLES[role] ?? "member" };
 }
 
-export function toGroup({ group, name, channel, members, myRole }: wire.GroupState): Group {
-  return { id: group, name, channel, memberCount: members, myRole: ROLES[myRole] ?? "member" };
+export function toGroup({ group, name, channel, members, myRole, epoch }: wire.GroupState): Group {
+  return { id: group, name, channel, encrypted: epoch > 0n, memberCount: members, myRole: ROLES[myRole] ?? "member" };
 }
 
 export function toProfile({ user, name, displayName, avatarUrl, custom }: wire.Profile): Profile {

@@ -20,10 +20,13 @@ export const ErrorCode = {
   TOO_OLD: 406,
   LIMIT_EXCEEDED: 407,
   QUOTA_EXCEEDED: 420,
+  NO_KEY_PACKAGE: 424,
   CONFLICT: 500,
   REPLACED: 502,
   LAST_OWNER: 503,
   MESSAGE_DELETED: 504,
+  STALE_EPOCH: 524,
+  COMMIT_NEEDED: 525,
   OVERLOADED: 600,
   RATE_LIMITED: 601,
   UNAVAILABLE: 603,
@@ -33,6 +36,8 @@ export const ErrorCode = {
   CLOSED: 902,
   QUEUE_FULL: 903,
   STORAGE: 904,
+  NO_KEYS: 905,
+  UNDECRYPTABLE: 906,
 } as const;
 
 /** An error as plain data, which can be passed between tabs. */

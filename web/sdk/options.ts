@@ -1,5 +1,6 @@
 /** The options of a client, and their validation. */
 
+import type { CipherLoader } from "./engine/cipher.js";
 import { ErrorCode, refuse } from "./errors.js";
 import { memoryStorage, type ChatStorage } from "./storage/storage.js";
 
@@ -18,11 +19,14 @@ export interface ChatOptions {
   readonly replay?: boolean;
   /** How long a request is retried before it fails with TIMEOUT. Queued messages never time out. */
   readonly requestTimeoutMs?: number;
+  /** Turns on end-to-end encryption: `encryption` of `chatd-client/e2ee`, or a function that imports and calls it. */
+  readonly encryption?: CipherLoader;
   /** The WebSocket class, for a runtime that has no global one. */
   readonly WebSocket?: SocketConstructor;
 }
 
-export type Settings = Required<Omit<ChatOptions, "url">> & { readonly urls: readonly string[] };
+export type Settings = Required<Omit<ChatOptions, "url" | "encryption">> &
+  Pick<ChatOptions, "encryption"> & { readonly urls: readonly string[] };
 
 export function toSettings(options: ChatOptions): Settings {
   const urls = [options.url].flat().map(socketUrl);
@@ -34,6 +38,7 @@ export function toSettings(options: ChatOptions): Settings {
     token: options.token,
     storage: options.storage ?? memoryStorage(),
     deviceName: options.deviceName ?? "",
+    encryption: options.encryption,
     replay: options.replay ?? false,
     requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
     WebSocket: socket ?? refuse(ErrorCode.UNSUPPORTED, "this runtime has no WebSocket: pass the option WebSocket"),

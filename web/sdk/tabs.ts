@@ -10,6 +10,7 @@ import type { Command, Publish, Update } from "./engine/messages.js";
 import { storageFailure } from "./errors.js";
 import { randomId } from "./ids.js";
 import type { Settings } from "./options.js";
+import { VAULT_PREFIX } from "./storage/records.js";
 
 type Posted = { readonly command: Command } | { readonly update: Update };
 
@@ -65,7 +66,7 @@ export class TabLink {
 
   async #lead(): Promise<void> {
     try {
-      const stored = await this.settings.storage.load();
+      const stored = await this.settings.storage.load(VAULT_PREFIX);
       if (this.#closing.signal.aborted) return;
       this.#engine = new Engine(this.settings, stored, (update) => this.publish(update));
       void this.#engine.run();

@@ -41,6 +41,8 @@ export type Content =
   | MediaContent
   | CustomContent
   | { readonly type: "system"; readonly text: string }
+  /** A message of an encrypted group that this device cannot decrypt. */
+  | { readonly type: "encrypted" }
   | { readonly type: "unknown" };
 
 export interface SendOptions {
@@ -91,10 +93,25 @@ export interface Message extends EntryBase {
 /** A change of a group or channel. */
 export interface GroupNotice extends EntryBase {
   readonly kind: "notice";
-  readonly change: "created" | "added" | "removed" | "left" | "renamed" | "role" | "unknown";
+  readonly change: "created" | "added" | "removed" | "left" | "renamed" | "role" | "devices" | "unknown";
   readonly members: readonly Member[];
   /** The group's name after its creation or a rename. */
   readonly name: string;
+  /** The devices that have gained or lost the keys of an encrypted group. */
+  readonly devices?: DeviceChanges;
+}
+
+export interface UserDevice {
+  readonly user: bigint;
+  readonly device: bigint;
+}
+
+/** A device whose key has changed is in both lists. */
+export interface DeviceChanges {
+  readonly added: readonly UserDevice[];
+  readonly removed: readonly UserDevice[];
+  /** An admin has replaced the group's keys. */
+  readonly reset: boolean;
 }
 
 /** An item of a conversation's history. */
@@ -183,6 +200,7 @@ export interface Group {
   readonly id: bigint;
   readonly name: string;
   readonly channel: boolean;
+  readonly encrypted: boolean;
   readonly memberCount: number;
   readonly myRole: Role;
 }
@@ -197,6 +215,7 @@ export interface Flags {
 export interface Conversation extends Flags {
   readonly id: bigint;
   readonly kind: "direct" | "group" | "channel";
+  readonly encrypted: boolean;
   /** The peer's name or the group's. */
   readonly name: string;
   readonly last: Entry | undefined;

@@ -52,6 +52,16 @@ test("the example on the SDK's page is short, and sends and receives a message",
   assert.equal(await shell("node hello.mjs"), "alice: Hello, Bob!\n");
 });
 
+test("the example of encryption on the SDK's page works, also with the keys of its first run", async () => {
+  writeFileSync(
+    join(project, "secret.mjs"),
+    blocks("sdk.md", "js").find((it) => it.includes("chatd-client/e2ee")) ?? "",
+  );
+  const printed = await shell("node secret.mjs");
+  assert.match(printed, /^Only Dave can read this\.\n\d{5}( \d{5}){11}\n$/);
+  assert.equal(await shell("node secret.mjs"), printed);
+});
+
 test("the guide issues a token, creates a group and receives webhooks", async (t) => {
   const [backendCode = "", frontendCode = ""] = blocks("add-chat.md", "js");
   writeFileSync(join(project, "backend.mjs"), backendCode);

@@ -1,6 +1,6 @@
 /** Owns a device's connection: it reconnects, refreshes the token, retries requests and dispatches frames. */
 
-import { ChatError, ErrorCode, toFailure, type Failure } from "../errors.js";
+import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
 import type { Body, BodyInit } from "../frames.js";
 import type { Welcome } from "../gen/chat_pb.js";
 import type { Settings } from "../options.js";
@@ -8,6 +8,7 @@ import { readDevice, readQueue } from "../storage/records.js";
 import { readToken } from "../token.js";
 import { backoffMs, Sleepers } from "./backoff.js";
 import { Channels } from "./channels.js";
+import { CipherLink, type CipherCall } from "./cipher.js";
 import { Device } from "./device.js";
 import { Inbox } from "./inbox.js";
 import type { Command, EngineState, Publish } from "./messages.js";
@@ -15,13 +16,15 @@ import { SendQueue } from "./send-queue.js";
 import { disconnected, Session } from "./session.js";
 import { Subscriptions } from "./subscriptions.js";
 
-const CAPABILITIES = ["edits", "accounts", "channels", "push"];
+const CAPABILITIES = ["edits", "accounts", "channels", "push", "e2ee"];
 /** A session that lasted this long resets the backoff. */
 const STABLE_SESSION_MS = 5_000;
 /** A token is not replaced sooner than this unless it would expire, so that short tokens cause no loop. */
 const MIN_TOKEN_AGE_MS = 30_000;
 /** How long the application's token function may take. */
 const TOKEN_TIMEOUT_MS = 30_000;
+/** Pushed frames that keep their order with the events, which take time to decrypt. */
+const INBOX_FRAMES: Body["case"][] = ["resumed", "event", "gap", "receipt"];
 
 export class Engine {
   readonly #device: Device;
@@ -29,6 +32,9 @@ export class Engine {
   readonly #queue: SendQueue;
   readonly #channels: Channels;
   readonly #subscriptions: Subscriptions;
+  readonly #cipher: CipherLink | undefined;
+  /** The end of the chain of frames that wait for decryption. The server's credits bound its events. */
+  #decrypting = Promise.resolve();
   /** Waits that end when the connection should be tried now. */
   readonly #reconnects = new Sleepers();
   /** Waits that end when a session begins or ends. */
@@ -53,11 +59,16 @@ export class Engine {
     this.#inbox = new Inbox(this.#device, publish);
     this.#channels = new Channels(this.#device, publish, request);
     this.#subscriptions = new Subscriptions(publish, request);
+    const now = (): number => Date.now() + record.clockOffsetMs;
+    const report = (error: Failure): void => publish({ type: "error", error });
+    const { encryption, storage } = settings;
+    this.#cipher = encryption && new CipherLink(encryption, { storage, request, now, report });
     this.#queue = new SendQueue(
       settings.storage,
       publish,
-      () => Date.now() + record.clockOffsetMs,
+      now,
       (sent) => void this.#channels.read(sent.conversation, sent.seq || undefined),
+      this.#cipher,
     );
     for (const item of readQueue(stored)) this.#queue.add(item);
   }
@@ -90,6 +101,7 @@ export class Engine {
     await this.#device.idle();
     this.#connecting?.drop("the client was closed");
     this.#detach();
+    await this.#cipher?.stop();
     await this.#device.idle();
   }
 
@@ -128,6 +140,13 @@ export class Engine {
       const message = `the storage belongs to ${record.owner}, but the token is for ${owner}: give each user a storage`;
       return { code: ErrorCode.IDENTITY_CHANGED, message };
     }
+    // The queue of this storage may hold plaintext for encrypted groups.
+    if (record.hasKeys && !this.#cipher) {
+      return {
+        code: ErrorCode.INVALID_ARGUMENT,
+        message: "this storage has encryption keys: pass the option encryption",
+      };
+    }
     const hello = {
       minVersion: 1,
       maxVersion: 1,
@@ -141,7 +160,8 @@ export class Engine {
       const session: Session = new Session(this.settings.WebSocket, url, { case: "hello", value: hello }, (body) => {
         if (this.#isStopped) return;
         if (body.case === "welcome") record.owner ??= owner;
-        this.#dispatch(session, body);
+        if (this.#cipher && INBOX_FRAMES.includes(body.case)) this.#decrypt(this.#cipher, session, body);
+        else this.#dispatch(session, body);
       });
       this.#connecting = session;
       return await session.ended;
@@ -162,6 +182,21 @@ export class Engine {
     } finally {
       timeout.wake();
     }
+  }
+
+  /** An event is acknowledged only after its plaintext is stored. After a failure, the next session gets it again. */
+  #decrypt(cipher: CipherLink, session: Session, body: Body): void {
+    this.#decrypting = this.#decrypting.then(async () => {
+      try {
+        if (body.case === "event" && session === this.#session)
+          body.value.events = await cipher.events(body.value.events);
+      } catch (error) {
+        session.drop(toFailure(error, 0, "events cannot be decrypted").message);
+        // No further frame of this session may move the cursor.
+        if (session === this.#session) this.#detach();
+      }
+      if (session === this.#session) this.#dispatch(session, body);
+    });
   }
 
   #dispatch(session: Session, body: Body): void {
@@ -200,11 +235,14 @@ export class Engine {
     this.#session = session;
     this.#inbox.welcomed(session, welcome);
     this.#setState({ status: this.#state.status, me: { id: user, name, capabilities, pushPublicKey }, clockOffsetMs });
+    if (this.#cipher && capabilities.includes("e2ee")) this.#device.record.hasKeys = true;
+    const published = this.#cipher?.connected(welcome, this.#device.record.hasKeys ?? false);
     this.#queue.use(session);
     this.#subscriptions.setOnline(true);
     this.#waits.wake();
     // Once the status is online, no message is missed, even if the process dies.
     void this.#syncChannels(this.settings.replay)
+      .then(() => published)
       .then(() => this.#device.save())
       .then(() => {
         if (session === this.#session) this.#setState({ status: "online" });
@@ -243,11 +281,16 @@ export class Engine {
     }
   }
 
-  async #answer(id: string, request: BodyInit, deadline: number): Promise<void> {
+  async #answer(id: string, request: BodyInit | CipherCall, deadline: number): Promise<void> {
     if (this.#requests.has(id)) return;
     this.#requests.add(id);
     try {
-      this.publish({ type: "answer", id, body: await this.#request(request, deadline) });
+      const send = (body: BodyInit): Promise<Body> => this.#request(body, deadline);
+      let body: Body | CipherCall;
+      if (this.#cipher) body = await this.#cipher.request(request, send);
+      else if (request.case !== "cipher") body = await send(request);
+      else refuse(ErrorCode.INVALID_ARGUMENT, "this client has no encryption: pass the option encryption");
+      this.publish({ type: "answer", id, body });
     } catch (thrown) {
       const error = toFailure(thrown, ErrorCode.INVALID_ARGUMENT, "the request cannot be sent");
       // The client has its own timeout, and repeats the request if another tab takes over.

@@ -5,6 +5,7 @@ import type { Body, BodyInit } from "../frames.js";
 import type { Event, Sent } from "../gen/chat_pb.js";
 import type { Queued } from "../storage/records.js";
 import type { Me, Status } from "../types.js";
+import type { CipherCall } from "./cipher.js";
 
 /** The users whose presence a tab follows, and the groups whose receipts it follows. */
 export interface Interests {
@@ -15,7 +16,7 @@ export interface Interests {
 /** From a client to the engine. Repeating one is harmless. */
 export type Command =
   | { readonly type: "join" }
-  | { readonly type: "request"; readonly id: string; readonly body: BodyInit; readonly deadline: number }
+  | { readonly type: "request"; readonly id: string; readonly body: BodyInit | CipherCall; readonly deadline: number }
   | { readonly type: "enqueue"; readonly item: Queued }
   | { readonly type: "signal"; readonly body: BodyInit }
   | { readonly type: "mark"; readonly conversation: bigint; readonly seenUpTo: bigint }
@@ -34,7 +35,7 @@ export type Update =
   /** A new engine has started, so clients repeat the commands that are still open. */
   | { readonly type: "started" }
   | { readonly type: "state"; readonly state: EngineState }
-  | { readonly type: "answer"; readonly id: string; readonly body?: Body; readonly error?: Failure }
+  | { readonly type: "answer"; readonly id: string; readonly body?: Body | CipherCall; readonly error?: Failure }
   | { readonly type: "queued"; readonly item: Queued }
   | { readonly type: "settled"; readonly id: string; readonly sent?: Sent; readonly error?: Failure }
   | { readonly type: "events"; readonly events: readonly Event[] }

@@ -3,10 +3,11 @@
 import { ErrorCode, storageFailure, toFailure, type Failure } from "../errors.js";
 import { expect } from "../frames.js";
 import type { Sent } from "../gen/chat_pb.js";
-import { uuidV7 } from "../ids.js";
+import { isGroup, uuidV7 } from "../ids.js";
 import { queueKey, writeQueued, type Queued } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 import { backoffMs } from "./backoff.js";
+import type { CipherLink } from "./cipher.js";
 import type { Publish } from "./messages.js";
 import type { Session } from "./session.js";
 
@@ -38,6 +39,7 @@ export class SendQueue {
     private readonly publish: Publish,
     private readonly serverNow: () => number,
     private readonly onSent: (sent: Sent) => void,
+    private readonly cipher: CipherLink | undefined,
   ) {}
 
   /** The caller has stored the item. */
@@ -84,8 +86,13 @@ export class SendQueue {
     this.#inFlight++;
     let sent: Sent | undefined;
     let error: Failure | undefined;
+    let maxWindow = MAX_WINDOW;
     try {
-      sent = expect(await session.request(item.body), "sent");
+      const to = targetOf(item);
+      const cipher = this.cipher && typeof to === "bigint" && isGroup(to) && (await this.cipher.covering(to));
+      // A refused ciphertext is encrypted again, and later messages must not overtake it.
+      if (cipher) maxWindow = 1;
+      sent = cipher ? await cipher.send(to, item) : expect(await session.request(item.body), "sent");
     } catch (thrown) {
       error = toFailure(thrown, ErrorCode.INVALID_ARGUMENT, "the message cannot be sent");
     }
@@ -100,7 +107,7 @@ export class SendQueue {
     } else {
       lane.items.splice(lane.items.indexOf(item), 1);
       lane.failures = 0;
-      if (lane.delayMs === undefined) lane.window = Math.min(lane.window + 1, MAX_WINDOW);
+      if (lane.delayMs === undefined) lane.window = Math.min(lane.window + 1, maxWindow);
       if (lane.items.length === 0) this.#lanes.delete(laneKey(item));
       this.#settle(item, sent, error);
     }
@@ -138,7 +145,11 @@ export class SendQueue {
   }
 }
 
-function laneKey({ body }: Queued): string {
-  const to = body.case === "send" ? body.value.to?.to.value : body.value.conversation;
+function targetOf({ body }: Queued): string | bigint | undefined {
+  return body.case === "send" ? body.value.to?.to.value : body.value.conversation;
+}
+
+function laneKey(item: Queued): string {
+  const to = targetOf(item);
   return `${typeof to} ${to}`;
 }

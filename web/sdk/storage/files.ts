@@ -17,11 +17,11 @@ export function fileStorage(directory: string): ChatStorage {
   }
 
   return {
-    load: () =>
+    load: (below) =>
       inOrder(async () => {
         const values = new Map<string, string>();
         for (const name of await readdir(directory)) {
-          if (!name.endsWith(SUFFIX)) continue;
+          if (!name.endsWith(SUFFIX) || (below !== undefined && name >= below)) continue;
           try {
             values.set(name.slice(0, -SUFFIX.length), await readFile(join(directory, name), "utf8"));
           } catch (error) {
@@ -31,6 +31,13 @@ export function fileStorage(directory: string): ChatStorage {
         }
         return values;
       }),
+    get: (key) =>
+      inOrder(() =>
+        readFile(join(directory, key + SUFFIX), "utf8").catch((error: NodeJS.ErrnoException) => {
+          if (error.code !== "ENOENT") throw error;
+          return undefined;
+        }),
+      ),
     put: (key, value) =>
       inOrder(async () => {
         const temporary = join(directory, `${key}.tmp`);

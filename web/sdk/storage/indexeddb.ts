@@ -39,10 +39,15 @@ export function browserStorage(name: string): ChatStorage {
 
   return {
     sharedName,
-    async load() {
-      const [keys, values] = await transact("readonly", (store) => [store.getAllKeys(), store.getAll()] as const);
+    async load(below) {
+      const range = below === undefined ? undefined : IDBKeyRange.upperBound(below, true);
+      const [keys, values] = await transact(
+        "readonly",
+        (store) => [store.getAllKeys(range), store.getAll(range)] as const,
+      );
       return new Map(keys.result.map((key, at) => [key as string, values.result[at] as string]));
     },
+    get: async (key) => (await transact("readonly", (store) => store.get(key))).result as string | undefined,
     put: async (key, value) => void (await transact("readwrite", (store) => store.put(value, key))),
     delete: async (key) => void (await transact("readwrite", (store) => store.delete(key))),
   };

@@ -6,6 +6,8 @@ import { randomId } from "../ids.js";
 
 export const DEVICE_KEY = "device";
 const QUEUE_PREFIX = "queue-";
+/** Begins the keys of end-to-end encryption, which are too many to load at the start. It sorts after all others. */
+export const VAULT_PREFIX = "vault-";
 
 /** What a device must remember to resume. */
 export interface DeviceRecord {
@@ -17,6 +19,8 @@ export interface DeviceRecord {
   clockOffsetMs: number;
   /** The last `group_seq` that was read from each channel. It is unset until the channels are known. */
   channels?: [bigint, bigint][];
+  /** Whether the device has used the option `encryption` with a server that offers it. */
+  hasKeys?: boolean;
   /** Read marks that the server has not confirmed, by conversation. */
   marks: [bigint, bigint][];
 }

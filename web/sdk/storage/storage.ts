@@ -1,10 +1,16 @@
 /** The interface of a device's persistent state, and its implementation in memory. */
 
-/** A small key-value store. It holds one user's device number, cursor and unsent messages, but no token. */
+/**
+ * A key-value store. It holds one user's device number, cursor and unsent messages, but no token. With end-to-end
+ * encryption it also holds private keys and decrypted messages.
+ */
 export interface ChatStorage {
   /** Tabs whose storages have the same name share one connection. It is unset if tabs cannot share the storage. */
   readonly sharedName?: string;
-  load(): Promise<Map<string, string>>;
+  /** All values. It may omit the keys that sort at or after `below`. */
+  load(below?: string): Promise<Map<string, string>>;
+  /** One value. Encryption calls it for each message, and falls back to `load`. */
+  get?(key: string): Promise<string | undefined>;
   /** Keys consist of letters, digits and dashes. Writes take effect in order, and are durable when they resolve. */
   put(key: string, value: string): Promise<void>;
   delete(key: string): Promise<void>;
@@ -15,6 +21,7 @@ export function memoryStorage(): ChatStorage {
   const values = new Map<string, string>();
   return {
     load: () => Promise.resolve(new Map(values)),
+    get: (key) => Promise.resolve(values.get(key)),
     put: (key, value) => Promise.resolve(void values.set(key, value)),
     delete: (key) => Promise.resolve(void values.delete(key)),
   };

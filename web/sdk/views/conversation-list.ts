@@ -58,8 +58,9 @@ export class ConversationList extends View {
   /** Pinned conversations first, and otherwise the most recently active first. Archived ones are included. */
   get items(): readonly Conversation[] {
     return (this.#items ??= [...this.#rows.values()]
-      .map(({ id, kind, name, last, unread, seenUpTo, peerDeliveredUpTo, peerSeenUpTo }) => {
-        return { id, kind, name, last, unread, seenUpTo, peerDeliveredUpTo, peerSeenUpTo, ...this.client.flags(id) };
+      .map(({ id, kind, encrypted, name, last, unread, seenUpTo, peerDeliveredUpTo, peerSeenUpTo }) => {
+        const marks = { seenUpTo, peerDeliveredUpTo, peerSeenUpTo };
+        return { id, kind, encrypted, name, last, unread, ...marks, ...this.client.flags(id) };
       })
       .sort((a, b) => Number(b.pinned) - Number(a.pinned) || Number((b.last?.id ?? 0n) - (a.last?.id ?? 0n))));
   }
@@ -124,6 +125,7 @@ export class ConversationList extends View {
     return {
       ...{ id, name, last, seenUpTo, peerDeliveredUpTo, peerSeenUpTo },
       kind: channel ? "channel" : isGroup(id) ? "group" : "direct",
+      encrypted: from.encrypted,
       unread: Number(from.unread),
       asOf: channel ? from.groupSeq : inboxHead,
       newestIncoming: last?.kind === "message" && !last.mine ? last.id : undefined,

@@ -10,7 +10,7 @@ import { ChatClient, type ChatOptions } from "../../sdk/node.js";
 import { until } from "./waiting.js";
 
 export const WEB = resolve(import.meta.dirname, "../..");
-const CHATD = process.env.CHATD ?? resolve(WEB, "../target/debug/chatd");
+export const CHATD = process.env.CHATD ?? resolve(WEB, "../target/debug/chatd");
 
 /** A directory that is removed when the process ends. */
 export function temporaryDirectory(): string {
@@ -68,9 +68,13 @@ export class Server {
     return `http://${this.address}`;
   }
 
+  get dataDirectory(): string {
+    return join(this.#directory, "data");
+  }
+
   /** Starts the process on the same ports, with its data or, if `erase` is set, without. */
   async restart({ erase = false } = {}): Promise<void> {
-    const data = join(this.#directory, "data");
+    const data = this.dataDirectory;
     if (erase) rmSync(data, { recursive: true });
     const settings = ["cluster.shards=4", "log.file_bytes=4194304", "edge.reconnect_within_ms=100"];
     const flags = ["--data", data, "--listen", this.address, "--admin-listen", this.adminAddress];

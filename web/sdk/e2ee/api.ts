@@ -1,0 +1,69 @@
+/** The functions for encrypted conversations. They only call the cipher, so importing them does not load MLS. */
+
+import type { ChatClient } from "../client.js";
+import { toGroup } from "../convert.js";
+import { ErrorCode, refuse, type ChatError } from "../errors.js";
+import type { Group } from "../types.js";
+import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions } from "./calls.js";
+
+const MAX_GROUP_NAME_BYTES = 128;
+
+/** Creates an encrypted group. Each member must have connected once with encryption, or it fails with NO_KEY_PACKAGE. */
+export async function createEncryptedGroup(
+  client: ChatClient,
+  name: string,
+  members: readonly string[] = [],
+): Promise<Group> {
+  if (typeof members === "string") refuse(ErrorCode.INVALID_ARGUMENT, "members are a list: put the name in brackets");
+  const me = await client.ready();
+  const others = [...new Set(members)].filter((member) => member !== me.name);
+  return toGroup(await call(client, { type: "create", opId: client.newId(), name, members: others }));
+}
+
+/** Finds or creates the encrypted conversation with one user. It is a group in which both are owners. */
+export async function openEncryptedDirect(client: ChatClient, user: string): Promise<Group> {
+  const me = await client.ready();
+  const names = [...new Set([me.name, user])].sort();
+  const bytes = new TextEncoder().encode(names.join(" & ")).subarray(0, MAX_GROUP_NAME_BYTES);
+  // In streaming mode, the decoder drops a character that was cut in two.
+  const name = new TextDecoder().decode(bytes, { stream: true });
+  const candidates: bigint[] = [];
+  for (let cursor: Uint8Array | undefined, more = true; more;) {
+    const page = await client.request({ case: "conversations", value: { cursor, limit: 200 } }, "conversationsPage");
+    candidates.push(
+      ...page.conversations.filter((it) => it.encrypted && it.name === name).map((it) => it.conversation),
+    );
+    ({ next: cursor, more } = page);
+  }
+  // If both users have created one at the same time, all clients choose the lowest id.
+  for (const id of candidates.sort((one, other) => Number(one - other))) {
+    // Anybody can give a group this name, and the user may have left it.
+    const members = await client.members(id).catch((error: ChatError) => {
+      if (error.code !== ErrorCode.NOT_MEMBER) throw error;
+    });
+    const found = members?.items.map((member) => member.name).sort();
+    if (JSON.stringify(found) === JSON.stringify(names)) return client.group(id);
+  }
+  const group = await createEncryptedGroup(client, name, [user]);
+  const peer = (await client.members(group.id)).items.find(({ id }) => id !== me.id);
+  return peer ? client.setRole(group.id, peer.id, "owner") : group;
+}
+
+/** The safety number and the devices of a group. A device without keys also asks the other members for them. */
+export function encryptionStatus(client: ChatClient, group: bigint): Promise<EncryptionStatus> {
+  return call(client, { type: "status", group });
+}
+
+/** Gives a group new keys, for when no device that has the old ones will return. It needs the role admin or owner. */
+export async function resetEncryption(client: ChatClient, group: bigint): Promise<Group> {
+  return toGroup(await call(client, { type: "reset", group }));
+}
+
+/** Derives a secret that only the group's devices of one epoch can derive (the MLS exporter). */
+export function exportSecret(client: ChatClient, group: bigint, options: ExportOptions): Promise<ExportedSecret> {
+  return call(client, { type: "export", group, options });
+}
+
+async function call<Value extends Call>(client: ChatClient, value: Value): Promise<Answers[Value["type"]]> {
+  return (await client.call({ case: "cipher", value })).value as Answers[Value["type"]];
+}

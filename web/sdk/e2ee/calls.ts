@@ -1,0 +1,40 @@
+/** What a client asks of its device's cipher, which may run in another tab. All of it is plain data. */
+
+import type { GroupState } from "../gen/chat_pb.js";
+import type { UserDevice } from "../types.js";
+
+export interface EncryptionStatus {
+  /** Whether this device can read and write. Otherwise it waits until another member's device adds it. */
+  readonly hasKeys: boolean;
+  /** Sixty digits that are equal on all devices of the conversation, and change with its devices or their keys. */
+  readonly safetyNumber: string | undefined;
+  /** The devices that can read new messages. It is empty without keys. */
+  readonly devices: readonly (UserDevice & { readonly current: boolean })[];
+}
+
+export interface ExportOptions {
+  readonly label: string;
+  readonly context: Uint8Array;
+  /** The secret's length in bytes. */
+  readonly length: number;
+  /** The epoch in which another member has exported the secret. The default is the group's current one. */
+  readonly epoch?: bigint;
+}
+
+export interface ExportedSecret {
+  readonly epoch: bigint;
+  readonly secret: Uint8Array;
+}
+
+export type Call =
+  | { readonly type: "create"; readonly opId: Uint8Array; readonly name: string; readonly members: readonly string[] }
+  | { readonly type: "reset"; readonly group: bigint }
+  | { readonly type: "status"; readonly group: bigint }
+  | { readonly type: "export"; readonly group: bigint; readonly options: ExportOptions };
+
+export interface Answers {
+  create: GroupState;
+  reset: GroupState;
+  status: EncryptionStatus;
+  export: ExportedSecret;
+}

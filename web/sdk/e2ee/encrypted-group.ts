@@ -1,0 +1,149 @@
+/** One encrypted group on this device: its stored record, and the reading of its events from the inbox or the history. */
+
+import type { CipherHost } from "../engine/cipher.js";
+import { Sleepers } from "../engine/backoff.js";
+import { expect } from "../frames.js";
+import type { Event } from "../gen/chat_pb.js";
+import { serverEpoch } from "./conventions.js";
+import { newGroupRecord, type GroupRecord } from "./group-record.js";
+import type { Identity } from "./identity.js";
+import { MlsGroup } from "./mls/group.js";
+import { Mutex } from "./mutex.js";
+import { Receiver, unreadable } from "./receiver.js";
+import { closed, type Store } from "./store.js";
+import { Transcript } from "./transcript.js";
+
+const PAGE_ENTRIES = 200;
+
+export type StoredGroup = Omit<GroupRecord, "mls"> & { readonly mls?: Uint8Array };
+
+/** What the groups of a device share. */
+export interface Context {
+  readonly host: CipherHost;
+  readonly store: Store;
+  readonly identity: Identity;
+  /** Gets the outcome of events after the record is stored. */
+  processed(group: EncryptedGroup, receiver: Receiver): void;
+}
+
+export function groupKey(id: bigint): string {
+  return `group-${id}`;
+}
+
+export class EncryptedGroup {
+  readonly transcript: Transcript;
+  /** Each is held across the requests of one commit or one message. Events are processed meanwhile. */
+  readonly committing = new Mutex();
+  readonly sending = new Mutex();
+  readonly #mutex = new Mutex();
+  readonly #changes = new Sleepers();
+  #record: GroupRecord;
+  #isStopped = false;
+
+  constructor(
+    readonly id: bigint,
+    readonly context: Context,
+    stored: StoredGroup | undefined,
+  ) {
+    const { store, identity } = context;
+    this.transcript = new Transcript(store, id, identity.user);
+    this.#record = stored
+      ? { ...stored, mls: stored.mls && MlsGroup.decode(stored.mls) }
+      : newGroupRecord(identity.since);
+  }
+
+  /** The record as it is stored. */
+  get record(): Readonly<GroupRecord> {
+    return this.#record;
+  }
+
+  /** The server's epoch for which this device has keys; 0 without keys. */
+  get epoch(): bigint {
+    return this.#record.mls ? serverEpoch(this.#record.mls) : 0n;
+  }
+
+  /** Changes a copy of the record, which replaces the record once it is stored. Nothing is sent before that. */
+  update<Result>(change: (draft: GroupRecord) => Result | Promise<Result>): Promise<Result> {
+    return this.#mutex.run(() => this.#update(change));
+  }
+
+  /** Processes those of these events that are new, and resolves with what each shows. */
+  reveal(events: readonly Event[]): Promise<Event[]> {
+    return this.#mutex.run(async () => {
+      const entries = events.filter(({ what }) => what.case === "message" || what.case === "groupChange");
+      const fresh = entries
+        .filter(({ msgId }) => msgId > this.#record.cursor)
+        .sort((a, b) => Number(a.msgId - b.msgId));
+      const { groupSeq } = this.#record;
+      if (fresh.some((event, at) => event.groupSeq !== groupSeq + BigInt(at + 1))) await this.#readHistory();
+      await this.#process(fresh);
+      const shown = [];
+      for (const event of events) shown.push(await this.#shown(event));
+      return shown;
+    });
+  }
+
+  /** Processes the events that are in the inbox but have not been pushed yet. */
+  catchUp(): Promise<void> {
+    return this.#mutex.run(() => this.#readHistory());
+  }
+
+  /** Resolves with whether the condition became true in time. It is tested after each change of the record. */
+  async until(condition: () => boolean, timeoutMs: number): Promise<boolean> {
+    for (const deadline = Date.now() + timeoutMs; !condition(); await this.#changes.sleep(deadline - Date.now())) {
+      if (this.#isStopped) throw closed();
+      if (Date.now() >= deadline) return false;
+    }
+    return true;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#changes.wake();
+  }
+
+  async #update<Result>(change: (draft: GroupRecord) => Result | Promise<Result>): Promise<Result> {
+    const draft = { ...this.#record };
+    const result = await change(draft);
+    await this.context.store.put(groupKey(this.id), { ...draft, mls: draft.mls?.encode() });
+    this.#record = draft;
+    this.#changes.wake();
+    return result;
+  }
+
+  async #readHistory(): Promise<void> {
+    for (let after = this.#record.cursor, more = true; more;) {
+      const value = { conversation: this.id, from: { case: "after", value: after }, limit: PAGE_ENTRIES } as const;
+      const page = expect(await this.context.host.request({ case: "history", value }), "historyPage");
+      await this.#process(page.events);
+      ({ next: after, more } = page);
+    }
+  }
+
+  async #process(events: readonly Event[]): Promise<void> {
+    const fresh = events.filter(({ msgId }) => msgId > this.#record.cursor);
+    if (fresh.length === 0) return;
+    const receiver = await this.#update(async (draft) => {
+      const receiver = new Receiver(draft, this.context.identity, this.transcript);
+      for (const event of fresh) await receiver.process(event);
+      return receiver;
+    });
+    this.context.processed(this, receiver);
+  }
+
+  async #shown(event: Event): Promise<Event> {
+    const { what, msgId, inboxSeq } = event;
+    if (what.case === "operation") {
+      // The server applies deletions. Edits and reactions count only if they come inside a ciphertext.
+      if (what.value.kind.case !== "deleted") return { ...event, what: { case: undefined } };
+      await this.transcript.delete(what.value.target);
+      return event;
+    }
+    if (event.deleted || event.hidden) {
+      await this.transcript.delete(msgId);
+      return event;
+    }
+    const stored = await this.transcript.get(msgId);
+    return stored ? { ...stored, inboxSeq } : unreadable(event);
+  }
+}

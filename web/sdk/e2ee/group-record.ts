@@ -1,0 +1,45 @@
+/** What a device stores about an encrypted group. It is one value, so keys and ciphertexts change together. */
+
+import type { MlsGroup } from "./mls/group.js";
+import type { Leaf } from "./mls/key-package.js";
+
+/** A message that was encrypted and whose event has not arrived. A retry sends the same bytes (R34). */
+export interface Outgoing {
+  /** The id of the queued item. */
+  readonly item: string;
+  readonly clientMsgId: Uint8Array;
+  readonly epoch: bigint;
+  readonly ciphertext: Uint8Array;
+  /** A sender cannot decrypt its own message. */
+  readonly plaintext: Uint8Array;
+}
+
+export interface GroupRecord {
+  /** The keys. They are unset before the device is added, and after it was removed or has missed a commit. */
+  mls?: MlsGroup;
+  /** The devices at the last commit that this device has verified. */
+  leaves: readonly Leaf[];
+  /** The `msg_id` and the `group_seq` of the last event that was processed. */
+  cursor: bigint;
+  groupSeq: bigint;
+  /** An epoch whose keys this device is known to lack; 0 for none. */
+  lacks: bigint;
+  /** The last epoch for which the device has asked to be added. */
+  askedFor: bigint;
+  /** Fingerprints of the last Welcomes, so that a replayed one cannot bring back old keys. */
+  welcomes: readonly string[];
+  /** This device's commits that the server may still accept, with the state after each. */
+  commits: readonly { readonly commit: Uint8Array; readonly next: Uint8Array }[];
+  outgoing: readonly Outgoing[];
+  /** The last items whose events have arrived. A crash can bring them back into the queue. */
+  delivered: readonly { readonly item: string; readonly msgId: bigint; readonly tsMs: bigint }[];
+  /** The newest event that a timeline shows. */
+  lastShown: bigint;
+  /** The last edits and reactions of other users, which the server counts as unread messages. */
+  operations: readonly bigint[];
+}
+
+export function newGroupRecord(cursor: bigint): GroupRecord {
+  const lists = { leaves: [], welcomes: [], commits: [], outgoing: [], delivered: [], operations: [] };
+  return { ...lists, cursor, groupSeq: 0n, lacks: 0n, askedFor: 0n, lastShown: 0n };
+}

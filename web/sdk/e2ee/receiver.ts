@@ -1,0 +1,205 @@
+/**
+ * Processes the events of an encrypted group in order. It changes a draft of the group's record, and stores plaintexts
+ * before the draft is stored, so a crash repeats the work and loses none.
+ *
+ * The server is not trusted: senders and device changes are taken from MLS, and plaintext from the server is not shown.
+ */
+
+import { clone, create } from "@bufbuild/protobuf";
+import { ErrorCode, toFailure, type Failure } from "../errors.js";
+import { EventSchema, GroupChange_Kind, MessageSchema, MlsChangeSchema } from "../gen/chat_pb.js";
+import type { Event, GroupChange, Message, MlsChange, MlsPlaintext } from "../gen/chat_pb.js";
+import { hex } from "../ids.js";
+import type { UserDevice } from "../types.js";
+import { deviceOf, isSameDevice, SCHEME, serverEpoch, unpack } from "./conventions.js";
+import type { GroupRecord } from "./group-record.js";
+import type { Identity } from "./identity.js";
+import { MlsGroup } from "./mls/group.js";
+import type { Leaf, OwnPackage } from "./mls/key-package.js";
+import { welcomedPackages } from "./mls/welcome.js";
+import { fromPlaintext } from "./plaintext.js";
+import type { Transcript } from "./transcript.js";
+
+const KEPT_WELCOMES = 64;
+const KEPT_DELIVERIES = 32;
+const KEPT_OPERATIONS = 200;
+
+export class Receiver {
+  /** The key packages that Welcomes have used. */
+  readonly usedPackages: OwnPackage[] = [];
+  readonly problems: Failure[] = [];
+  /** Whether another device has asked to be added since the last commit. */
+  isJoinRequested = false;
+
+  constructor(
+    private readonly record: GroupRecord,
+    private readonly identity: Identity,
+    private readonly transcript: Transcript,
+  ) {}
+
+  async process(event: Event): Promise<void> {
+    const { record } = this;
+    const { what } = event;
+    if (what.case === "message") await this.#message(event, what.value);
+    if (what.case === "groupChange") await this.#show(event, await this.#change(event, what.value));
+    record.cursor = event.msgId;
+    record.groupSeq = event.groupSeq;
+  }
+
+  async #show(event: Event, what: Event["what"]): Promise<void> {
+    await this.transcript.put({ ...event, what, reactions: [], editedMs: 0n, asOfSeq: 0n });
+    if (what.case) this.record.lastShown = event.msgId;
+  }
+
+  async #message(event: Event, message: Message): Promise<void> {
+    const what = await this.#open(event, message).catch(() => undefined);
+    if (event.deleted || event.hidden) return;
+    if (what?.case === "message") return this.#show(event, what);
+    if (what?.case === "operation") await this.transcript.operate(event, what.value);
+    else await this.#show(event, unreadable(event).what);
+    if ((what?.case === "operation" || message.silent) && event.sender !== this.identity.user) {
+      this.record.operations = [...this.record.operations, event.msgId].slice(-KEPT_OPERATIONS);
+    }
+  }
+
+  async #open(event: Event, { content, clientMsgId }: Message): Promise<MlsPlaintext["what"] | undefined> {
+    const { record } = this;
+    const isMine = event.sender === this.identity.user;
+    const own = isMine && record.outgoing.find((it) => hex(it.clientMsgId) === hex(clientMsgId));
+    if (own) {
+      record.outgoing = record.outgoing.filter((it) => it !== own);
+      const delivery = { item: own.item, msgId: event.msgId, tsMs: event.tsMs };
+      record.delivered = [...record.delivered, delivery].slice(-KEPT_DELIVERIES);
+      return fromPlaintext(own.plaintext);
+    }
+    if (content?.kind.case !== "encrypted" || content.kind.value.scheme !== SCHEME) return undefined;
+    const { data, epoch } = content.kind.value;
+    if (!record.mls || serverEpoch(record.mls) !== epoch) return void this.#lack(epoch);
+    const { next, plaintext, sender } = await record.mls.decrypt(data);
+    record.mls = next;
+    return deviceOf(sender).user === event.sender ? fromPlaintext(plaintext) : undefined;
+  }
+
+  /** Applies a change, and returns what a timeline shows for it. */
+  async #change(event: Event, change: GroupChange): Promise<Event["what"]> {
+    const { record } = this;
+    const { kind, members, mls } = change;
+    const hasLeft = kind === GroupChange_Kind.LEFT || kind === GroupChange_Kind.REMOVED;
+    const before = record.leaves;
+    const hadKeys = record.mls !== undefined;
+    let isVerified = false;
+    if (mls?.commit.length) {
+      this.isJoinRequested = false;
+      try {
+        isVerified = await this.#commit(event, mls);
+      } catch (error) {
+        this.#lack(mls.epoch + 1n);
+        const context = `a commit in the group ${event.conversation} is unusable, so this device waits to be added again`;
+        this.problems.push(toFailure(error, ErrorCode.UNDECRYPTABLE, context));
+      }
+      record.commits = [];
+      // Earlier items are settled, and the last one may be waiting for its answer.
+      record.outgoing = record.outgoing.filter((it, at, all) => it.epoch > mls.epoch || at === all.length - 1);
+    } else if (mls && !isSameDevice({ user: event.sender, device: mls.device }, this.identity)) {
+      this.isJoinRequested = true;
+    }
+    if (hasLeft && members.some(({ user }) => user === this.identity.user)) {
+      Object.assign(record, { mls: undefined, leaves: [], lacks: 0n });
+    }
+    const me = { user: this.identity.user, device: this.identity.device };
+    // A device that has just joined knows no earlier list, so the only news is itself.
+    const added: UserDevice[] = before.length > 0 ? missing(record.leaves, before) : isVerified ? [me] : [];
+    const removed = record.leaves.length > 0 ? missing(before, record.leaves) : [];
+    const reset = isVerified && mls?.reset;
+    // A device that has lost or regained its keys gets a notice too, so that views follow its status.
+    if (hadKeys !== (record.mls !== undefined) && !kind) {
+      const list = hadKeys ? removed : added;
+      if (!list.some((it) => isSameDevice(it, this.identity))) list.push(me);
+    }
+    if (!kind && !reset && added.length + removed.length === 0) return { case: undefined };
+    const devices = { added, removed, reset };
+    return { case: "groupChange", value: { ...change, mls: mls && create(MlsChangeSchema, devices) } };
+  }
+
+  /** Resolves with whether the device has the keys of the new epoch. It throws if the commit is invalid. */
+  async #commit(event: Event, change: MlsChange): Promise<boolean> {
+    const { record, identity } = this;
+    const isMe = (device: UserDevice): boolean => isSameDevice(device, identity);
+    const own = record.commits.find(({ commit }) => hex(commit) === hex(change.commit));
+    let next: MlsGroup | undefined;
+    if (own) {
+      next = MlsGroup.decode(own.next);
+    } else if (change.added.some(isMe)) {
+      next = await this.#join(change.welcome);
+    } else if (change.reset || change.removed.some(isMe)) {
+      record.mls = undefined;
+    } else if (record.mls && serverEpoch(record.mls) === change.epoch) {
+      const { sender, added, removed, ...applied } = await record.mls.apply(change.commit);
+      const isAsStated =
+        isSameDevice(deviceOf(sender), { user: event.sender, device: change.device }) &&
+        names(added.map(deviceOf)) === names(change.added) &&
+        names(removed.map(deviceOf)) === names(change.removed);
+      if (!isAsStated) throw new Error("its sender or its devices differ from those that the server has checked");
+      next = applied.next;
+    } else {
+      this.#lack(change.epoch + 1n);
+    }
+    if (!next) return false;
+    if (unpack(next.id)[0] !== event.conversation || serverEpoch(next) !== change.epoch + 1n) {
+      throw new Error("it belongs to another group or epoch");
+    }
+    const leaves = next.members.map(({ identity, signatureKey }) => ({ identity, signatureKey }));
+    if (new Set(leaves.map((leaf) => names([deviceOf(leaf)]))).size < leaves.length) {
+      throw new Error("it gives one device two leaves");
+    }
+    Object.assign(record, { mls: next, leaves, lacks: 0n, askedFor: 0n });
+    return true;
+  }
+
+  async #join(welcome: Uint8Array): Promise<MlsGroup> {
+    const own = this.identity.find(welcomedPackages(welcome));
+    if (!own) throw new Error("its Welcome is for no key package of this device");
+    const group = await MlsGroup.join(welcome, own, this.identity.signer);
+    const fingerprint = hex(await group.export("chatd welcome", new Uint8Array(), 16));
+    if (this.record.welcomes.includes(fingerprint)) throw new Error("its Welcome was used before");
+    this.record.welcomes = [...this.record.welcomes, fingerprint].slice(-KEPT_WELCOMES);
+    this.usedPackages.push(own);
+    return group;
+  }
+
+  /** Keys that do not match the group's epoch are of no use, because the server accepts no other epoch. */
+  #lack(epoch: bigint): void {
+    this.record.mls = undefined;
+    this.record.lacks = epoch;
+  }
+}
+
+/** What an event shows if this device has no plaintext for it. */
+export function unreadable(original: Event): Event {
+  const event = clone(EventSchema, original);
+  const { what } = event;
+  event.reactions = [];
+  if (what.case === "groupChange") {
+    what.value.mls = undefined;
+    if (what.value.kind) return event;
+  } else if (what.case === "message" && !what.value.silent) {
+    const content = { kind: { case: "encrypted", value: {} } } as const;
+    return { ...event, what: { case: "message", value: create(MessageSchema, { content }) } };
+  }
+  // Edits and reactions travel as silent messages, and are no entries of a timeline.
+  return { ...event, what: { case: undefined } };
+}
+
+/** The devices in `leaves` that are not in `others` with the same key. */
+function missing(leaves: readonly Leaf[], others: readonly Leaf[]): UserDevice[] {
+  const name = ({ identity, signatureKey }: Leaf): string => hex(identity) + hex(signatureKey);
+  const known = new Set(others.map(name));
+  return leaves.filter((leaf) => !known.has(name(leaf))).map(deviceOf);
+}
+
+function names(devices: readonly UserDevice[]): string {
+  return devices
+    .map(({ user, device }) => `${user}/${device}`)
+    .sort()
+    .join();
+}

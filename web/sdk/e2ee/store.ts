@@ -1,0 +1,68 @@
+/** The records of encryption in a device's storage. Each is one value, so each write is atomic. */
+
+import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import { ChatError, ErrorCode, storageFailure } from "../errors.js";
+import { VAULT_PREFIX } from "../storage/records.js";
+import type { ChatStorage } from "../storage/storage.js";
+
+export class Store {
+  readonly #writes = new Set<Promise<void>>();
+  #isStopped = false;
+
+  constructor(private readonly storage: ChatStorage) {}
+
+  async get<Value>(name: string): Promise<Value | undefined> {
+    const key = VAULT_PREFIX + name;
+    try {
+      const text = this.storage.get ? await this.storage.get(key) : (await this.storage.load()).get(key);
+      return text === undefined ? undefined : (JSON.parse(text, revive) as Value);
+    } catch (error) {
+      throw new ChatError(storageFailure(error));
+    }
+  }
+
+  /** Stores plain data, which may hold `bigint` and `Uint8Array`. */
+  put(name: string, value: object): Promise<void> {
+    return this.#write(() => this.storage.put(VAULT_PREFIX + name, JSON.stringify(value, replace)));
+  }
+
+  delete(name: string): Promise<void> {
+    return this.#write(() => this.storage.delete(VAULT_PREFIX + name));
+  }
+
+  /** Refuses further writes and waits for those under way, because another tab is about to own the records. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await Promise.allSettled(this.#writes);
+  }
+
+  async #write(start: () => Promise<void>): Promise<void> {
+    if (this.#isStopped) throw closed();
+    const write = (async () => start())();
+    this.#writes.add(write);
+    try {
+      await write;
+    } catch (error) {
+      throw new ChatError(storageFailure(error));
+    } finally {
+      this.#writes.delete(write);
+    }
+  }
+}
+
+/** The error for work that outlives its engine. It is retryable, because the next engine repeats the work. */
+export function closed(): ChatError {
+  return new ChatError({ code: ErrorCode.CLOSED, message: "the client was closed", retryable: true });
+}
+
+function replace(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  // A Node.js Buffer has already been through its own `toJSON`.
+  const original = this[key];
+  if (original instanceof Uint8Array) return { $bytes: base64Encode(original) };
+  return typeof value === "bigint" ? { $bigint: String(value) } : value;
+}
+
+function revive(_: string, value: unknown): unknown {
+  const { $bytes, $bigint } = (value ?? {}) as { $bytes?: string; $bigint?: string };
+  return $bytes !== undefined ? base64Decode($bytes) : $bigint !== undefined ? BigInt($bigint) : value;
+}

@@ -1,0 +1,276 @@
+/** The cipher of a device. It knows which groups are encrypted, and routes their events, requests and items. */
+
+import type { Cipher, CipherCall, CipherHost, Requester } from "../engine/cipher.js";
+import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
+import { expect, type Body, type BodyInit } from "../frames.js";
+import type { Conversation, Event, GroupState, Sent } from "../gen/chat_pb.js";
+import { isGroup } from "../ids.js";
+import type { Queued } from "../storage/records.js";
+import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions } from "./calls.js";
+import { changeMembers, createGroup, readDevices, repair, requestKeys, resetGroup } from "./commits.js";
+import { deviceOf, groupIdOf, isSameDevice, safetyNumber, serverEpoch } from "./conventions.js";
+import { EncryptedGroup, groupKey, type Context, type StoredGroup } from "./encrypted-group.js";
+import { Identity } from "./identity.js";
+import type { Receiver } from "./receiver.js";
+import { sendItem } from "./sender.js";
+import { Store } from "./store.js";
+
+/** Members wait up to this long before they add a device that has asked, so that usually one of them does it. */
+const REPAIR_JITTER_MS = 300;
+/** A device asks by itself this often per group and run, so that a lasting fault causes no endless commits. */
+const MAX_AUTOMATIC_REQUESTS = 3;
+const EXPORT_WAIT_MS = 2_000;
+/** Errors after which this runtime or storage will never have keys. Plain conversations still work. */
+const PERMANENT: number[] = [ErrorCode.UNSUPPORTED, ErrorCode.IDENTITY_CHANGED];
+
+/** The value for the option `encryption` of a client. */
+export function encryption(host: CipherHost): Cipher {
+  return new Vault(host);
+}
+
+class Vault implements Cipher {
+  readonly #store: Store;
+  #context: Promise<Context> | undefined;
+  /** The encrypted groups. A group never leaves this map, whatever the server says later. */
+  readonly #groups = new Map<bigint, Promise<EncryptedGroup>>();
+  /** Whether the storage has a record of a group that is not in `#groups`. */
+  readonly #isStored = new Map<bigint, boolean>();
+  /** The groups that the server has called plain. */
+  readonly #plain = new Set<bigint>();
+  readonly #automaticRequests = new Map<bigint, number>();
+  readonly #background = new Set<string>();
+  #isStopped = false;
+
+  constructor(private readonly host: CipherHost) {
+    this.#store = new Store(host.storage);
+  }
+
+  async connected(): Promise<void> {
+    try {
+      await (await this.#open()).identity.publish();
+    } catch (error) {
+      // A runtime without the cipher suite gets its error when it first needs encryption.
+      if ((error as ChatError).code !== ErrorCode.UNSUPPORTED) this.#report(error);
+    }
+  }
+
+  async events(events: readonly Event[]): Promise<Event[]> {
+    const shown = new Map<Event, Event>();
+    for (const id of new Set(events.map(({ conversation }) => conversation))) {
+      const some = events.filter(({ conversation }) => conversation === id);
+      const group = await this.#readable(id, some.some(isEncrypted));
+      for (const [at, event] of ((await group?.reveal(some)) ?? []).entries()) shown.set(some[at] as Event, event);
+    }
+    return events.map((event) => shown.get(event) ?? event);
+  }
+
+  async request(body: BodyInit | CipherCall, send: Requester): Promise<Body | CipherCall> {
+    if (body.case === "cipher") return { case: "cipher", value: await this.#call(body.value as Call) };
+    if ((body.case === "groupAdd" || body.case === "groupRemove") && (await this.covers(body.value.group ?? 0n))) {
+      const group = await this.#group(body.value.group ?? 0n);
+      const change =
+        body.case === "groupAdd" ? { addMembers: body.value.members } : { removeMembers: body.value.members };
+      // Without keys, the server takes the change and refuses messages until another device has committed it.
+      const isLeaving = change.removeMembers?.includes(this.host.user);
+      if (group.record.mls && !isLeaving) return { case: "groupState", value: await changeMembers(group, change) };
+    }
+    const answer = await send(body);
+    if (answer.case === "historyPage") {
+      answer.value.events = (await this.events(answer.value.events)).filter(({ what }) => what.case !== "operation");
+    } else if (answer.case === "conversationsPage") {
+      await Promise.all(answer.value.conversations.map((row) => this.#conversation(row)));
+    } else if (answer.case === "groupState") {
+      await this.#learn(answer.value);
+    }
+    return answer;
+  }
+
+  async covers(group: bigint): Promise<boolean> {
+    try {
+      if (await this.#isKnown(group)) return true;
+    } catch (error) {
+      throw new ChatError({ ...toFailure(error, 0, ""), retryable: true });
+    }
+    if (this.#plain.has(group)) return false;
+    const answer = await this.host.request({ case: "groupGet", value: { group } }).catch((error: ChatError) => {
+      // A former member may still delete a message, or learn that one was accepted.
+      if (error.code !== ErrorCode.NOT_MEMBER) throw error;
+    });
+    return answer ? this.#learn(expect(answer, "groupState")) : false;
+  }
+
+  async send(group: bigint, item: Queued): Promise<Sent> {
+    return sendItem(await this.#group(group), item);
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    for (const group of this.#groups.values())
+      group.then(
+        (it) => it.stop(),
+        () => undefined,
+      );
+    await this.#store.stop();
+  }
+
+  #open(): Promise<Context> {
+    const { host } = this;
+    return (this.#context ??= Identity.open(host, this.#store).then(
+      (identity) => ({
+        host,
+        identity,
+        store: this.#store,
+        processed: (group, receiver) => this.#processed(group, receiver),
+      }),
+      (error: ChatError) => {
+        if (!PERMANENT.includes(error.code)) this.#context = undefined;
+        throw error;
+      },
+    ));
+  }
+
+  async #isKnown(id: bigint): Promise<boolean> {
+    if (!isGroup(id)) return false;
+    if (!this.#groups.has(id) && !this.#isStored.has(id)) {
+      this.#isStored.set(id, (await this.#store.get(groupKey(id))) !== undefined);
+    }
+    return this.#groups.has(id) || this.#isStored.get(id) === true;
+  }
+
+  /** The group, which is remembered as encrypted from now on. */
+  #group(id: bigint): Promise<EncryptedGroup> {
+    let group = this.#groups.get(id);
+    if (group) return group;
+    group = (async () => {
+      const stored = await this.#store.get<StoredGroup>(groupKey(id));
+      const opened = new EncryptedGroup(id, await this.#open(), stored);
+      if (!stored) await opened.update(() => undefined);
+      if (this.#isStopped) opened.stop();
+      return opened;
+    })();
+    this.#groups.set(id, group);
+    group.catch(() => {
+      this.#isStored.set(id, true);
+      this.#groups.delete(id);
+    });
+    return group;
+  }
+
+  /** The group, if it is encrypted and this device can ever have keys. */
+  async #readable(id: bigint, isEncrypted: boolean): Promise<EncryptedGroup | undefined> {
+    if (!(isEncrypted && isGroup(id)) && !(await this.#isKnown(id))) return undefined;
+    return this.#group(id).catch((error: ChatError) => {
+      if (!PERMANENT.includes(error.code)) throw error;
+      return undefined;
+    });
+  }
+
+  /** Remembers the kind of a group, and resolves with whether it is encrypted. */
+  async #learn(state: GroupState): Promise<boolean> {
+    const group = await this.#readable(state.group, state.epoch > 0n);
+    if (group) state.epoch ||= group.epoch || 1n;
+    if (state.epoch === 0n) this.#plain.add(state.group);
+    return state.epoch > 0n;
+  }
+
+  async #conversation(row: Conversation): Promise<void> {
+    const group = await this.#readable(row.conversation, row.encrypted);
+    if (!group) return;
+    row.encrypted = true;
+    if (!row.lastEvent) return;
+    const [shown] = await group.reveal([row.lastEvent]);
+    const isEntry = shown?.what.case === "message" || shown?.what.case === "groupChange";
+    const { lastShown, operations } = group.record;
+    const hidden = operations.filter((id) => id > row.seenUpTo && id <= (row.lastEvent?.msgId ?? 0n)).length;
+    row.unread = row.unread > hidden ? row.unread - BigInt(hidden) : 0n;
+    row.lastEvent = isEntry ? shown : await group.transcript.get(lastShown);
+  }
+
+  async #call(call: Call): Promise<Answers[Call["type"]]> {
+    if (call.type === "create") return this.#create(call);
+    if (!isGroup(call.group) || !(await this.covers(call.group))) {
+      refuse(ErrorCode.INVALID_ARGUMENT, `the conversation ${call.group} is not encrypted`);
+    }
+    const group = await this.#group(call.group);
+    if (call.type === "reset") return resetGroup(group);
+    return call.type === "status" ? this.#status(group) : exportSecret(group, call.options);
+  }
+
+  async #create({ opId, name, members }: Extract<Call, { type: "create" }>): Promise<GroupState> {
+    await this.#open();
+    const group = await this.#group(groupIdOf(this.host.user, opId));
+    // Another tab has begun this call before it closed.
+    if (group.record.commits.length > 0 || group.record.mls) {
+      const answer = await this.host.request({ case: "groupGet", value: { group: group.id } }).catch(() => undefined);
+      if (answer) return expect(answer, "groupState");
+    }
+    return createGroup(group, opId, name, members);
+  }
+
+  async #status(group: EncryptedGroup): Promise<EncryptionStatus> {
+    if (!group.record.mls) await group.catchUp();
+    const leaves = group.record.mls?.members;
+    if (!leaves) this.#inBackground(`join ${group.id}`, () => requestKeys(group));
+    const devices = (leaves ?? [])
+      .map(deviceOf)
+      .map((it) => ({ ...it, current: isSameDevice(it, group.context.identity) }));
+    return { hasKeys: leaves !== undefined, safetyNumber: leaves && (await safetyNumber(leaves)), devices };
+  }
+
+  #processed(group: EncryptedGroup, { usedPackages, problems, isJoinRequested }: Receiver): void {
+    const { identity } = group.context;
+    for (const problem of problems) this.host.report(problem);
+    if (usedPackages.length > 0) {
+      identity
+        .forget(usedPackages)
+        .then(() => identity.publish())
+        .catch((error: unknown) => this.#report(error));
+    }
+    const { mls, lacks, askedFor } = group.record;
+    const requests = this.#automaticRequests.get(group.id) ?? 0;
+    if (mls && isJoinRequested) {
+      this.#inBackground(`repair ${group.id} ${group.record.cursor}`, async () => {
+        const { epoch } = group;
+        await group.until(() => group.epoch !== epoch, Math.random() * REPAIR_JITTER_MS);
+        if (group.record.mls && (await readDevices(group)).commitNeeded) await repair(group);
+      });
+    } else if (!mls && lacks > 0n && askedFor === 0n && requests < MAX_AUTOMATIC_REQUESTS) {
+      this.#inBackground(`join ${group.id}`, () => {
+        this.#automaticRequests.set(group.id, requests + 1);
+        return requestKeys(group);
+      });
+    }
+  }
+
+  /** Runs a job unless one of this name is running. If it fails, the next message to the group repeats the work. */
+  #inBackground(name: string, job: () => Promise<void>): void {
+    if (this.#background.has(name)) return;
+    this.#background.add(name);
+    job()
+      .catch((error: ChatError) => error.code !== ErrorCode.NOT_MEMBER && this.#report(error))
+      .finally(() => this.#background.delete(name));
+  }
+
+  #report(error: unknown): void {
+    const failure = toFailure(error, ErrorCode.UNDECRYPTABLE, "encryption has failed");
+    if (!failure.retryable && !this.#isStopped) this.host.report(failure);
+  }
+}
+
+function isEncrypted({ what }: Event): boolean {
+  if (what.case === "groupChange") return what.value.mls !== undefined;
+  return what.case === "message" && what.value.content?.kind.case === "encrypted";
+}
+
+async function exportSecret(group: EncryptedGroup, options: ExportOptions): Promise<ExportedSecret> {
+  const { label, context, length, epoch } = options;
+  // A secret for new data must not reach a device whose removal is pending.
+  if (epoch === undefined) await repair(group);
+  else await group.until(() => group.epoch >= epoch, EXPORT_WAIT_MS);
+  const { mls } = group.record;
+  if (!mls) refuse(ErrorCode.NO_KEYS, "this device has no keys for the group");
+  if (epoch !== undefined && epoch !== serverEpoch(mls)) {
+    refuse(ErrorCode.STALE_EPOCH, `this device has the keys of epoch ${serverEpoch(mls)}, not of ${epoch}`);
+  }
+  return { epoch: serverEpoch(mls), secret: await mls.export(label, context, length) };
+}
