@@ -21,7 +21,9 @@ export default defineConfig({
         postBanner: (chunk) =>
           chunk.name === "app"
             ? "/*! Generated from web/page. Includes Preact (MIT, (c) Jason Miller) and Protobuf-ES (Apache-2.0, (c) Buf Technologies; BSD-3-Clause, (c) Google). */"
-            : "/*! Generated from web/page. */",
+            : chunk.name === "e2ee"
+              ? "/*! Generated from web/page. Includes ts-mls (MIT, (c) Luka Jacobowitz), hpke-js (MIT, (c) Ajitomi Daisuke) and noble-hashes (MIT, (c) Paul Miller). */"
+              : "/*! Generated from web/page. */",
       },
     },
   },

@@ -1,6 +1,6 @@
 /** Turns times, notices and messages into the words that the page shows. */
 
-import type { Entry, GroupNotice, Message, Presence } from "../sdk/index.js";
+import type { Entry, GroupNotice, Message, Presence, UserDevice } from "../sdk/index.js";
 
 const DAY_MS = 86_400_000;
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
@@ -49,19 +49,36 @@ export function noticeText(notice: GroupNotice, nameOf: NameOf): string {
   const actor = notice.mine ? "You" : nameOf(notice.sender, notice.senderName) || "An administrator";
   const members = notice.members.map(({ id, name }, at) => (at < NAMED_MEMBERS ? nameOf(id, name) || `${id}` : ""));
   const role = notice.members[0]?.role ?? "member";
-  return {
+  const text = {
     created: `${actor} created “${notice.name}”`,
     added: `${actor} added ${names(members)}`,
     removed: `${actor} removed ${names(members)}`,
     left: `${actor} left`,
     renamed: `${actor} changed the name to “${notice.name}”`,
     role: `${actor} made ${names(members)} ${role === "member" ? "a" : "an"} ${role}`,
+    devices: notice.devices?.reset ? `${actor} reset the encryption` : "",
     unknown: `${actor} changed the group`,
   }[notice.change];
+  return [text, ...deviceTexts(notice, nameOf)].filter(Boolean).join(". ");
+}
+
+/** The changes of devices that a notice does not already imply by naming their user. */
+function deviceTexts({ devices, members, change }: GroupNotice, nameOf: NameOf): string[] {
+  const users = (list: readonly UserDevice[] = []): string[] =>
+    [...new Set(list.map(({ user }) => user))]
+      .filter((user) => change !== "created" && !members.some(({ id }) => id === user))
+      .map((user) => nameOf(user, "") || `user ${user}`);
+  const [added, removed] = [users(devices?.added), users(devices?.removed)];
+  return [
+    added.length > 0 ? `A new device of ${names(added)} was added` : "",
+    removed.length > 0 ? `A device of ${names(removed)} was removed` : "",
+    added.length + removed.length > 0 ? "The safety number has changed" : "",
+  ];
 }
 
 export function messageText({ content, text, deleted }: Pick<Message, "content" | "text"> & Partial<Message>): string {
   if (deleted) return "This message was deleted";
+  if (content.type === "encrypted") return "This message cannot be decrypted on this device";
   if (content.type !== "media") return text || "This message cannot be shown here";
   return (
     text ||

@@ -23,7 +23,10 @@ function start(isDev: boolean, problem?: string): void {
     return render(<SignIn isDev={isDev} problem={problem} onSignIn={signIn} />, root);
   }
   const storage = browserStorage(`${location.pathname} ${readToken(token).owner}`);
-  const client = new ChatClient({ url: new URL(".", location.href).href, token, storage, deviceName: deviceName() });
+  const client = new ChatClient({
+    ...{ url: new URL(".", location.href).href, token, storage, deviceName: deviceName() },
+    encryption: async (host) => (await import("./e2ee.js")).encryption(host),
+  });
   client.on("status", ({ status, error }) => {
     if (status !== "closed") return;
     forget(token);

@@ -60,7 +60,7 @@ export class Model {
     client.on("error", (error) => this.report(error));
   }
 
-  has(capability: "edits" | "accounts" | "channels" | "media"): boolean {
+  has(capability: "edits" | "accounts" | "channels" | "media" | "e2ee"): boolean {
     return this.client.me?.capabilities.includes(capability) ?? false;
   }
 

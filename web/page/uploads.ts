@@ -1,6 +1,6 @@
 /** The files that this tab is uploading. They continue while the user looks at another conversation. */
 
-import type { ChatClient, Target } from "../sdk/index.js";
+import { isGroup, type ChatClient, type Target } from "../sdk/index.js";
 
 export interface Transfer {
   /** The conversation, by the key of its draft. */
@@ -47,8 +47,11 @@ export class Uploads {
     this.transfers.add(transfer);
     this.onChange();
     const done = this.#last.then(async () => {
-      const { uploadFile } = await import("../sdk/media.js");
-      const media = await uploadFile(this.client, file, { durationMs, signal, onProgress, patienceMs: 120_000 });
+      const isEncrypted = typeof target === "bigint" && isGroup(target) && (await this.client.group(target)).encrypted;
+      const upload = isEncrypted
+        ? (await import("../sdk/e2ee/attachments.js")).uploadEncrypted
+        : (await import("../sdk/media.js")).uploadFile;
+      const media = await upload(this.client, file, { durationMs, signal, onProgress, patienceMs: 120_000 });
       // The log shows what the server refuses.
       if (!signal.aborted) this.client.send(target, media, { replyTo }).catch(() => undefined);
     });

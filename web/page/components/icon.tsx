@@ -14,6 +14,7 @@ const PATHS = {
   edit: "M4 20l1-5L16 4l4 4L9 19zM13 7l4 4",
   file: "M6 3h8l4 4v14H6zM14 3v4h4",
   info: `${CIRCLE}M12 11v5M12 8h.01`,
+  lock: "M6 11h12v9H6zM9 11V7a3 3 0 0 1 6 0v4",
   muted: "M4 10v4h4l4 4V6l-4 4zM16 10l4 4M20 10l-4 4",
   pin: "M8 4h8M10 4v6l-3 4h10l-3-4V4M12 14v6",
   plus: "M12 5v14M5 12h14",

@@ -2,12 +2,14 @@
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
+import { splitUrl } from "../../sdk/e2ee/attachment-url.js";
 import { isGroup, type Message, type PendingMessage } from "../../sdk/index.js";
 import { mediaUrl } from "../../sdk/media/address.js";
 import { messageText, sentence, time } from "../format.js";
 import { useModel } from "../model.js";
 import { Attachment } from "./attachment.js";
 import { Avatar } from "./avatar.js";
+import { EncryptedAttachment } from "./encrypted-attachment.js";
 import { Icon, IconButton } from "./icon.js";
 
 export type Action = "reply" | "edit" | "delete";
@@ -40,7 +42,9 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
     const remove = reactions.some((reaction) => reaction.emoji === emoji && reaction.mine);
     model.attempt(model.client.react(message, emoji, { remove }));
   };
-  const stored = content.type === "media" && mediaUrl(model.client, content.url) ? content : undefined;
+  const file = content.type === "media" ? splitUrl(content.url) : undefined;
+  const stored = content.type === "media" && mediaUrl(model.client, file?.url) ? content : undefined;
+  const File = file?.secrets ? EncryptedAttachment : Attachment;
   const mayChange = model.has("edits") && !deleted;
   return (
     <article
@@ -68,7 +72,7 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
               )}
             </blockquote>
           )}
-          {stored && <Attachment key={stored.url} media={stored} />}
+          {stored && <File key={stored.url} media={stored} />}
           <span class="text" dir="auto">
             {stored ? (
               message.text

@@ -102,6 +102,7 @@ function Row({ conversation, isOpen }: { conversation: Conversation; isOpen: boo
           </span>
           <span class="line">
             <span class={isTyping ? "typing" : "preview"}>{isTyping ? "typing…" : preview(model, conversation)}</span>
+            {conversation.encrypted && <Icon name="lock" label="Encrypted" />}
             {muted && <Icon name="muted" label="Muted" />}
             {pinned && <Icon name="pin" label="Pinned" />}
             {unread > 0 && (

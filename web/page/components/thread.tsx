@@ -6,6 +6,7 @@ import { ErrorCode, isGroup } from "../../sdk/index.js";
 import type { ChatError, Conversation, Group, Message, Receipt, Target, Timeline } from "../../sdk/index.js";
 import { DeleteMessage } from "../dialogs/delete-message.js";
 import { Details } from "../dialogs/details.js";
+import { Encryption, useEncryptionStatus } from "../dialogs/encryption.js";
 import { count, names, presenceText } from "../format.js";
 import { useModel } from "../model.js";
 import { go } from "../route.js";
@@ -28,6 +29,8 @@ export function Thread({ target }: { target: Target }): VNode {
   const [intent, setIntent] = useState<Intent>();
   const [doomed, setDoomed] = useState<Message>();
   const [showsDetails, setShowsDetails] = useState(false);
+  const [showsEncryption, setShowsEncryption] = useState(false);
+  const encryption = useEncryptionStatus(details);
 
   useEffect(() => {
     if (id !== undefined && !isGroup(id)) model.refreshProfile(id);
@@ -42,7 +45,7 @@ export function Thread({ target }: { target: Target }): VNode {
     typists.map((user) => (user === id ? title : model.nameOf(user, senderName(user)) || "Someone")),
   );
   const subtitle = details
-    ? `${isChannel ? "Channel" : "Group"} · ${count(details.memberCount, "member")}`
+    ? `${isChannel ? "Channel" : details.encrypted ? "End-to-end encrypted" : "Group"} · ${count(details.memberCount, "member")}`
     : presenceText(model.presence.get(id ?? 0n));
 
   const editLast = (): void => {
@@ -60,6 +63,7 @@ export function Thread({ target }: { target: Target }): VNode {
           <h2 dir="auto">{title}</h2>
           {subtitle && <span class="muted">{subtitle}</span>}
         </div>
+        {details?.encrypted && <IconButton icon="lock" label="Encryption" onClick={() => setShowsEncryption(true)} />}
         {conversation && <IconButton icon="info" label="Details" onClick={() => setShowsDetails(true)} />}
       </header>
       <MessageLog
@@ -71,6 +75,11 @@ export function Thread({ target }: { target: Target }): VNode {
       <p class="typists" aria-live="polite">
         {typing && `${typing} ${typists.length > 1 ? "are" : "is"} typing…`}
       </p>
+      {encryption?.hasKeys === false && (
+        <p class="instead" role="status">
+          This device gets its keys when another member is online. Your messages wait until then.
+        </p>
+      )}
       {group === "left" ? (
         <p class="instead">You are not a member of this conversation.</p>
       ) : id !== undefined && model.blocked.has(id) ? (
@@ -98,6 +107,9 @@ export function Thread({ target }: { target: Target }): VNode {
           mayDeleteForMe={!isChannel}
           onClose={() => setDoomed(undefined)}
         />
+      )}
+      {showsEncryption && details && (
+        <Encryption group={details} status={encryption} onClose={() => setShowsEncryption(false)} />
       )}
       {showsDetails && conversation && client.me && (
         <Details conversation={conversation} title={title} group={details} onClose={() => setShowsDetails(false)} />

@@ -84,7 +84,14 @@ export function Switch(props: {
 }): VNode {
   const { label, hint, isOn, onChange } = props;
   return (
-    <button class="switch" role="switch" aria-label={label} aria-checked={isOn} onClick={() => onChange(!isOn)}>
+    <button
+      type="button"
+      class="switch"
+      role="switch"
+      aria-label={label}
+      aria-checked={isOn}
+      onClick={() => onChange(!isOn)}
+    >
       <span class="lines">
         <strong>{label}</strong>
         <span class="muted">{hint}</span>

@@ -2,32 +2,43 @@
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
+import { createEncryptedGroup, openEncryptedDirect } from "../../sdk/e2ee/api.js";
+import type { Target } from "../../sdk/index.js";
 import { splitNames } from "../format.js";
 import { useModel } from "../model.js";
 import { go } from "../route.js";
-import { Dialog, Form, useWork } from "./dialog.js";
+import { Dialog, Form, Switch, useWork } from "./dialog.js";
 
 const HINTS = {
   Direct: "Names are case-sensitive. The other person does not have to be signed in yet.",
   Group: "A group has read receipts and typing indicators.",
   Channel: "A channel holds up to 100,000 members, and has no receipts or typing indicators.",
 };
+const ENCRYPTED_HINT =
+  "Everyone must have signed in before. A device that is added later cannot read earlier messages.";
 
 export function NewChat({ onClose }: { onClose: () => void }): VNode {
   const model = useModel();
   const work = useWork();
   const [kind, setKind] = useState<keyof typeof HINTS>("Direct");
   const kinds = (["Direct", "Group", "Channel"] as const).filter((it) => it !== "Channel" || model.has("channels"));
+  const [wantsEncryption, setWantsEncryption] = useState(false);
+  const offersEncryption = kind !== "Channel" && model.has("e2ee");
+  const isEncrypted = offersEncryption && wantsEncryption;
 
+  const create = async (name: string, members: string[]): Promise<Target> => {
+    const { client } = model;
+    if (kind === "Direct") return isEncrypted ? (await openEncryptedDirect(client, name)).id : name;
+    if (isEncrypted) return (await createEncryptedGroup(client, name, members)).id;
+    return (await client.createGroup(name, members, { channel: kind === "Channel" })).id;
+  };
   const submit = (field: (name: string) => string): void => {
     const name = field("name");
-    const options = { channel: kind === "Channel" };
     if (!name) return;
     work.run(async () => {
-      const group =
-        kind === "Direct" ? undefined : await model.client.createGroup(name, splitNames(field("members")), options);
+      const target = await create(name, splitNames(field("members")));
       onClose();
-      go(group?.id ?? name);
+      go(target);
     });
   };
 
@@ -52,7 +63,15 @@ export function NewChat({ onClose }: { onClose: () => void }): VNode {
             <input name="members" autocapitalize="none" placeholder="Names, separated by commas" />
           </label>
         )}
-        <p class="muted">{HINTS[kind]}</p>
+        {offersEncryption && (
+          <Switch
+            label="End-to-end encryption"
+            hint="Only the members' devices can read the messages"
+            isOn={wantsEncryption}
+            onChange={setWantsEncryption}
+          />
+        )}
+        <p class="muted">{isEncrypted ? ENCRYPTED_HINT : HINTS[kind]}</p>
         <button class="button primary" disabled={work.isBusy}>
           {kind === "Direct" ? "Open conversation" : `Create ${kind.toLowerCase()}`}
         </button>

@@ -1,0 +1,71 @@
+/** An encrypted file of a message. A small picture or recording is decrypted when it is shown, and others on a click. */
+
+import type { VNode } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import type { ChatClient, MediaContent } from "../../sdk/index.js";
+import { fileSize, minutes, sentence } from "../format.js";
+import { useModel } from "../model.js";
+import { MAX_PREVIEW_BYTES, PICTURE_TYPES, previewSize } from "./attachment.js";
+import { Icon } from "./icon.js";
+
+/** The browser has read a saved file from its URL by then. */
+const SAVE_URL_LIFETIME_MS = 60_000;
+
+async function decrypt(client: ChatClient, media: MediaContent, signal?: AbortSignal): Promise<string> {
+  const { downloadEncrypted } = await import("../../sdk/e2ee/attachments.js");
+  return URL.createObjectURL(await downloadEncrypted(client, media, { signal }));
+}
+
+export function EncryptedAttachment({ media }: { media: MediaContent }): VNode {
+  const { client } = useModel();
+  const [url, setUrl] = useState<string>();
+  const [note, setNote] = useState<string>();
+  const { mimeType = "", sizeBytes = 0, name = "Attachment", durationMs } = media;
+  const isPicture = PICTURE_TYPES.test(mimeType);
+  const isShown = (isPicture || mimeType.startsWith("audio/")) && sizeBytes <= MAX_PREVIEW_BYTES;
+
+  useEffect(() => {
+    if (!isShown) return undefined;
+    const leaving = new AbortController();
+    const opened = decrypt(client, media, leaving.signal);
+    opened.then(setUrl, (error: unknown) => setNote(sentence(error)));
+    return () => {
+      leaving.abort();
+      opened.then(
+        (it) => URL.revokeObjectURL(it),
+        () => undefined,
+      );
+    };
+  }, [media.url]);
+
+  const save = async (): Promise<void> => {
+    setNote("Decrypting…");
+    const href = await decrypt(client, media);
+    Object.assign(document.createElement("a"), { href, download: name }).click();
+    setTimeout(() => URL.revokeObjectURL(href), SAVE_URL_LIFETIME_MS);
+    setNote(undefined);
+  };
+  const onError = (): void => setNote("The file cannot be shown.");
+
+  if (isShown && !note) {
+    return isPicture ? (
+      <a class="attachment picture" href={url} download={name}>
+        <img src={url} alt={url && name} {...previewSize(media)} onError={onError} />
+      </a>
+    ) : (
+      <div class="attachment recording">
+        <audio src={url} controls aria-label={durationMs ? "Voice message" : name} onError={onError} />
+        <small>{durationMs ? `Voice message, ${minutes(durationMs)}` : name}</small>
+      </div>
+    );
+  }
+  return (
+    <button class="attachment file" onClick={() => void save().catch((error: unknown) => setNote(sentence(error)))}>
+      <Icon name="file" />
+      <span class="lines">
+        <strong dir="auto">{name}</strong>
+        <small>{note ?? fileSize(sizeBytes)}</small>
+      </span>
+    </button>
+  );
+}

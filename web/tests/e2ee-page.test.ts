@@ -1,0 +1,80 @@
+/** Encrypted conversations in the web chat, driven in Chromium. */
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { readFileSync } from "node:fs";
+import { after, afterEach, test } from "node:test";
+import type { Page } from "playwright-core";
+import { encryptionStatus } from "../sdk/e2ee.js";
+import { act, Browsers, button, message, say, shows, withoutChromium } from "./support/browser.js";
+import { device, filesWith, reads } from "./support/encrypted.js";
+import { Server } from "./support/server.js";
+import { eventually } from "./support/waiting.js";
+
+const server = await Server.start();
+const browsers = new Browsers();
+afterEach(() => browsers.closeTabs());
+after(() => Promise.all([browsers.close(), server.stop()]));
+
+async function safetyNumber(page: Page): Promise<string | null> {
+  await button(page, "Encryption").click();
+  const number = await page.locator(".safety-number").textContent();
+  await button(page, "Close").click();
+  return number;
+}
+
+test(
+  "an encrypted conversation has files, a safety number and device notices, in several tabs",
+  { skip: withoutChromium },
+  async () => {
+    const [secret, fileText, fileName] = [randomUUID(), `<script>${randomUUID()}</script>`, `${randomUUID()}.html`];
+    const alice = await browsers.open(server, "alice");
+    await button(alice, "Start a conversation").click();
+    await alice.getByLabel("User name").fill("bob");
+    await alice.getByRole("switch", { name: "End-to-end encryption" }).click();
+    await button(alice, "Open conversation").click();
+    await alice.getByText("has no key package").waitFor();
+    const bob = await browsers.open(server, "bob");
+    await button(alice, "Open conversation").click();
+    await say(alice, secret);
+    await bob.getByRole("link", { name: secret }).getByRole("img", { name: "Encrypted" }).click();
+    await act(bob, secret, "React with 👍");
+    await button(message(alice, secret), "👍 1").waitFor();
+    const number = await safetyNumber(alice);
+    assert.equal(await safetyNumber(bob), number);
+
+    // The second tab has no cipher of its own until the first one closes.
+    const fragment = new URL(alice.url()).hash;
+    const tab = await browsers.open(server, "alice", fragment, alice.context());
+    await say(tab, "from the second tab");
+    await shows(alice, [secret, "from the second tab"]);
+    await alice.close();
+    await say(tab, "after the takeover");
+    const said = [secret, "from the second tab", "after the takeover"];
+    await shows(tab, said);
+    await shows(bob, said);
+
+    const group = BigInt(fragment.slice("#c/".length));
+    const phone = await device(server, "bob");
+    await phone.send(group, "from a new device");
+    await tab.getByRole("log").getByText("A new device of bob was added. The safety number has changed").waitFor();
+    await reads(phone, group, [...said.map(() => "(encrypted)"), "from a new device"]);
+    assert.equal(await safetyNumber(tab), (await encryptionStatus(phone, group)).safetyNumber);
+    assert.notEqual(await safetyNumber(bob), number);
+
+    await tab.locator("input[type=file]").setInputFiles([
+      { name: fileName, mimeType: "text/html", buffer: Buffer.from(fileText) },
+      {
+        name: "picture.png",
+        mimeType: "image/png",
+        buffer: await tab.screenshot({ clip: { x: 0, y: 0, width: 120, height: 80 } }),
+      },
+    ]);
+    const picture = bob.getByRole("img", { name: "picture.png" });
+    await eventually(() => picture.evaluate((it: HTMLImageElement) => it.naturalWidth), 120);
+    const saving = bob.waitForEvent("download");
+    await bob.getByRole("button", { name: fileName }).click();
+    assert.equal(readFileSync(await (await saving).path(), "utf8"), fileText);
+    for (const text of [secret, fileText, fileName]) assert.deepEqual(filesWith(server.dataDirectory, text), []);
+  },
+);
