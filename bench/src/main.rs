@@ -106,6 +106,8 @@ enum Suite {
     GroupResends(rows::resends::Plan),
     /// The time until a revoked device is disconnected on another node.
     Revocation(rows::revocation::Plan),
+    /// Push-to-talk on three nodes: grants, forwarding, and text delivery during bursts.
+    Voice(rows::voice::Plan),
     /// The bytes logged per message in a large channel, against one of 100 members.
     ChannelBytes(channels::BytesPlan),
     /// The CPU of a delivery in a large channel. With the feature `compare` it needs PostgreSQL.
@@ -247,6 +249,7 @@ fn main() -> Result<()> {
         Suite::Capacity(plan) => runtime.block_on(capacity::run(&plan)),
         Suite::GroupResends(plan) => runtime.block_on(rows::resends::run(&plan)),
         Suite::Revocation(plan) => runtime.block_on(rows::revocation::run(&plan)),
+        Suite::Voice(plan) => runtime.block_on(rows::voice::run(&plan)),
         Suite::ChannelBytes(plan) => runtime.block_on(channels::bytes(&plan)),
         Suite::ChannelDelivery(plan) => runtime.block_on(channels::delivery(&plan)),
         Suite::Webhooks(plan) => runtime.block_on(rows::webhooks::run(&plan)),

@@ -16,6 +16,7 @@ pub(crate) mod resends;
 pub(crate) mod restart;
 pub(crate) mod revocation;
 pub(crate) mod sends;
+pub(crate) mod voice;
 pub(crate) mod webhooks;
 
 use anyhow::{Result, bail};

@@ -23,6 +23,7 @@ pub(crate) mod push;
 pub(crate) mod send;
 pub(crate) mod status;
 pub(crate) mod token;
+pub(crate) mod voice;
 pub(crate) mod webhook;
 
 use clap::{Parser, Subcommand};
@@ -65,6 +66,9 @@ pub(crate) enum Command {
     Listen(listen::Options),
     /// Chat interactively: send each line that you type, and print the replies.
     Chat(chat::Options),
+    /// Push-to-talk: talk from a file, or listen into one.
+    #[command(subcommand)]
+    Voice(voice::Options),
     /// Print the messages of a conversation.
     History(history::Options),
     /// List the conversations, newest first.
@@ -126,6 +130,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Blocked => block::list(global).await,
         Command::Listen(options) => listen::run(global, options).await,
         Command::Chat(options) => Box::pin(chat::run(global, options)).await,
+        Command::Voice(options) => Box::pin(voice::run(global, options)).await,
         Command::History(options) => history::run(global, options).await,
         Command::Conversations(options) => conversations::run(global, options).await,
         Command::Group(options) => group::run(global, options).await,

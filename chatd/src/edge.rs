@@ -18,4 +18,5 @@ mod proxy;
 pub(crate) mod quic;
 pub(crate) mod tls;
 pub(crate) mod transport;
+mod voice;
 pub mod websocket;

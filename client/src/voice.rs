@@ -7,6 +7,6 @@ mod cipher;
 mod floor;
 mod listener;
 
-pub use cipher::{KEY_BYTES, KEY_LABEL, key_context};
+pub use cipher::{KEY_BYTES, key_context};
 pub use floor::{Floor, FloorError};
 pub use listener::{Heard, Listener};

@@ -6,6 +6,7 @@ mod groups;
 mod packages;
 mod reading;
 mod sending;
+mod voice;
 
 use std::{path::Path, time::Duration};
 

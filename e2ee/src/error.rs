@@ -14,6 +14,9 @@ pub enum Error {
     /// A message was refused or not answered.
     #[error(transparent)]
     Send(#[from] SendError),
+    /// The floor of push-to-talk was not granted.
+    #[error(transparent)]
+    Floor(chat_client::voice::FloorError),
     /// A file of the device cannot be read or written.
     #[error("{}: {source}", path.display())]
     Storage {

@@ -26,6 +26,21 @@ const NEEDS: &[Need] = &[
         arguments: &["--version"],
     },
     Need {
+        package: "cmake",
+        program: "cmake",
+        arguments: &["--version"],
+    },
+    Need {
+        package: "make",
+        program: "make",
+        arguments: &["--version"],
+    },
+    Need {
+        package: "opus-tools",
+        program: "opusenc",
+        arguments: &["--version"],
+    },
+    Need {
         package: "python3-venv",
         program: "python3",
         arguments: &["-c", "import venv, ensurepip"],

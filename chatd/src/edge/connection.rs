@@ -8,8 +8,6 @@
 //! the mailbox. One read is at most 16 KiB, and all frames in it are handled. A turn takes at most
 //! `TURN_MESSAGES` messages, and the task yields after `TURNS` turns.
 
-mod voice;
-
 use std::{
     future::Future,
     pin::Pin,
@@ -34,6 +32,7 @@ use super::{
     deliveries::Deliveries,
     heartbeat::Heartbeat,
     transport::{Arrival, Transport, Unfinished, too_much_before_welcome},
+    voice,
 };
 use crate::{
     clock,
@@ -463,6 +462,28 @@ impl<T: Transport> Connection<T> {
         true
     }
 
+    /// Takes the datagrams that have arrived. They are read only while the session uses push-to-talk, so
+    /// that other connections need no memory for waiting on them.
+    fn take_datagrams(&mut self, cx: &mut Context<'_>, now: Now, out: &mut Vec<Output>) -> bool {
+        for taken in 0..TURN_MESSAGES {
+            let is_wanted = self.session.uses_voice() && self.phase == Phase::Open;
+            let Some(transport) = &mut self.transport else {
+                return taken > 0;
+            };
+            let Poll::Ready(bytes) = transport.poll_datagram(cx, is_wanted) else {
+                return taken > 0;
+            };
+            self.heard_ms = now.mono_ms;
+            self.session.comes(bytes.len());
+            match self.decode(&bytes) {
+                input if voice::is_audio(&input) => self.step(now, input, out),
+                // Other frames depend on their order, which datagrams do not keep.
+                _ => self.session.alive(now),
+            }
+        }
+        true
+    }
+
     fn pause_if_asked(&mut self) {
         if let Some(ms) = self.session.take_pause_ms() {
             self.timer = Some(Box::pin(tokio::time::sleep(Duration::from_millis(ms))));
@@ -520,7 +541,14 @@ impl<T: Transport> Connection<T> {
                     transport.queue(bytes, bulk);
                 }
             }
-            Output::Voice(output) => self.carry_out_voice(output),
+            Output::Voice(output) => {
+                let transport = self
+                    .transport
+                    .as_mut()
+                    .filter(|_| self.phase == Phase::Open);
+                let mailbox = self.registration.mailbox();
+                voice::carry_out(output, transport, mailbox, &self.shared.metrics.voice);
+            }
             Output::Authenticate(token) => {
                 self.place.said_hello();
                 let authenticator = Arc::clone(&self.shared.authenticator);

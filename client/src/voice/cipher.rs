@@ -5,8 +5,6 @@ use aws_lc_rs::aead::{AES_128_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use bytes::Bytes;
 use chat_wire::frame;
 
-/// The label for the MLS exporter.
-pub const KEY_LABEL: &str = "chatd voice";
 /// The length of the key of a grant.
 pub const KEY_BYTES: usize = 16;
 

@@ -140,6 +140,7 @@ pub struct Listener {
     is_removed: bool,
     /// The burst that the application is reading is encrypted.
     is_encrypted: bool,
+    requires_encryption: bool,
     cipher: Option<Cipher>,
 }
 
@@ -160,6 +161,7 @@ impl Client {
             must_ask: true,
             is_removed: false,
             is_encrypted: false,
+            requires_encryption: false,
             cipher: None,
         };
         listener.ask().await?;
@@ -199,6 +201,12 @@ impl Listener {
                 Err(_) => self.bursts.end(),
             }
         }
+    }
+
+    /// Skips the packets of bursts that are not encrypted, which only a dishonest server would send to an
+    /// encrypted group.
+    pub const fn require_encryption(&mut self) {
+        self.requires_encryption = true;
     }
 
     /// Sets the key of the burst that has just started. Packets that it does not open are skipped.
@@ -242,7 +250,7 @@ impl Listener {
                 (self.is_encrypted, self.cipher) = (!floor.salt.is_empty(), None);
                 Some(heard)
             }
-            Heard::Packet { seq, data } if self.is_encrypted || self.cipher.is_some() => {
+            Heard::Packet { seq, data } if self.is_encrypted || self.requires_encryption => {
                 let data = self.cipher.as_ref()?.open(seq, &data)?;
                 Some(Heard::Packet { seq, data })
             }

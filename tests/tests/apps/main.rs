@@ -13,4 +13,5 @@ mod operations;
 mod push;
 mod server_api;
 mod signed_in;
+mod voice;
 mod webhooks;

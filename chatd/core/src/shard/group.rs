@@ -9,6 +9,7 @@
 
 pub(crate) mod channel;
 pub(crate) mod channel_read;
+pub(crate) mod floor;
 pub(crate) mod naming;
 pub(crate) mod read;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chat_wire::{
-    error::Refusal,
+    error::{Code, Refusal},
     frame::{self, Body, floor::End},
     ids::{ConversationId, GroupId, SessionId, UserId},
 };
@@ -13,7 +13,10 @@ use crate::{
     host::{leader::Leading, shared::Shared},
     message::{Audio, Origin, Packet, ToSession, VoiceCall, VoiceVerb},
     service::Reply,
-    shard::{block, group::read as group},
+    shard::{
+        block,
+        group::{floor::admits, read as group},
+    },
     store::{ShardStore, Unreadable},
 };
 
@@ -55,7 +58,7 @@ impl<S: ShardStore> Leading<'_, S> {
                     salt,
                     ..frame::Floor::default()
                 };
-                self.room_of(who, call.app)?.map(|key| {
+                self.room_of_speaker(who, call.app, &floor)?.map(|key| {
                     let (rooms, asker) =
                         (&mut self.leader.voice, (session, origin.req, conversation));
                     rooms.request(now_ms, &key, asker, floor, &mut notices);
@@ -82,6 +85,25 @@ impl<S: ShardStore> Leading<'_, S> {
             Err(refusal) => shared.refuse(origin, refusal),
         }
         Ok(())
+    }
+
+    /// The room in which a user may hold this grant.
+    fn room_of_speaker(
+        &self,
+        who: Participant,
+        app: String,
+        floor: &frame::Floor,
+    ) -> Result<Result<RoomKey, Refusal>, Unreadable> {
+        Ok(match self.room_of(who, app)? {
+            Ok(RoomKey::Group(of)) => {
+                admits(self.state.replica.store(), of, floor)?.map(|()| RoomKey::Group(of))
+            }
+            Ok(_) if !floor.salt.is_empty() => {
+                let plain = "only an encrypted group takes encrypted audio: omit `salt`";
+                Err(Refusal::new(Code::Unsupported, plain))
+            }
+            other => other,
+        })
     }
 
     /// The room in which a user listens and speaks. The inner error is for a user who may not.
@@ -159,7 +181,8 @@ impl<S: ShardStore> Leading<'_, S> {
         announce(shared, notices);
     }
 
-    /// Takes the floor and the audio from users who are no longer members of a group.
+    /// Takes the floor and the audio from users who are no longer members of a group. In an
+    /// encrypted group it also ends a grant whose key a removed device knows, or a new one lacks.
     pub(in crate::host) fn voice_group_changed(
         &mut self,
         shared: &mut Shared,
@@ -172,7 +195,7 @@ impl<S: ShardStore> Leading<'_, S> {
             }
         }
         if let Some((session, floor)) = self.leader.voice.speaker(&key)
-            && !group::is_member(self.state.replica.store(), of, UserId(floor.speaker))?
+            && admits(self.state.replica.store(), of, floor)?.is_err()
         {
             self.revoke_floor(shared, session);
         }

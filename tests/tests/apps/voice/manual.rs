@@ -1,0 +1,90 @@
+//! Runs the commands of `docs/push-to-talk.md` as they are written.
+
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+    process::{Command, Stdio},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use chat_tests::{
+    node::{Node, binary, workspace},
+    skip::skipped,
+};
+use chat_voice::{Recording, SAMPLE_RATE, codec};
+
+use super::{similarity, sweep};
+
+fn wav(samples: &[i16]) -> Result<Vec<u8>> {
+    let data: Vec<u8> = samples.iter().flat_map(|it| it.to_le_bytes()).collect();
+    let length = u32::try_from(data.len())?;
+    let parts: [&[u8]; 9] = [
+        b"RIFF",
+        &(length + 36).to_le_bytes(),
+        b"WAVEfmt \x10\0\0\0\x01\0\x01\0",
+        &SAMPLE_RATE.to_le_bytes(),
+        &(2 * SAMPLE_RATE).to_le_bytes(),
+        b"\x02\0\x10\0",
+        b"data",
+        &length.to_le_bytes(),
+        &data,
+    ];
+    Ok(parts.concat())
+}
+
+#[test]
+fn the_page_runs_as_written() -> Result<()> {
+    if Command::new("opusenc").arg("--version").output().is_err() {
+        skipped("docs/push-to-talk.md", "opusenc of opus-tools is missing");
+        return Ok(());
+    }
+    let page = fs::read_to_string(workspace().join("docs/push-to-talk.md"))?;
+    let blocks = page.split("```sh").skip(1);
+    let blocks: Vec<_> = blocks
+        .filter_map(|rest| Some(rest.split_once("```")?.0))
+        .collect();
+    let [prepare, listen, talk] = blocks[..] else {
+        anyhow::bail!("the page has {} shell blocks", blocks.len());
+    };
+    let (node, folder, chatctl) = (Node::start()?, tempfile::tempdir()?, binary("chatctl")?);
+    let shell = |script: &str| {
+        let function =
+            r#"chatctl() { "$CHATCTL" --server "$SERVER" --state state --timeout 60 "$@"; }"#;
+        let mut command = Command::new("sh");
+        command
+            .args(["-ec", &format!("{function}\n{script}")])
+            .env("CHATCTL", &chatctl)
+            .env("SERVER", node.websocket())
+            .current_dir(folder.path());
+        command
+    };
+    let run = |script: &str| {
+        let output = shell(script).output()?;
+        ensure!(output.status.success(), "{script}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    let samples = sweep();
+    fs::write(folder.path().join("speech.wav"), wav(&samples)?)?;
+    run(prepare)?;
+    let wrong = shell("chatctl --as alice voice talk group:crew speech.wav").output()?;
+    ensure!(wrong.status.code() == Some(2));
+    ensure!(String::from_utf8(wrong.stderr)?.contains("not an Ogg Opus file"));
+
+    let mut listener = shell(listen)
+        .stderr(Stdio::piped())
+        .stdout(Stdio::null())
+        .spawn()?;
+    let mut remarks = BufReader::new(listener.stderr.take().context("no pipe")?).lines();
+    ensure!(remarks.any(|line| line.is_ok_and(|line| line == "(listening)")));
+    let history = run(talk)?;
+    ensure!(history.contains("audio/ogg"), "{history}");
+    ensure!(listener.wait()?.success());
+    let read = |name| anyhow::Ok(Recording::from_ogg(&fs::read(folder.path().join(name))?)?);
+    let (sent, heard) = (read("speech.opus")?, read("heard.opus")?);
+    let arrived = heard.packets.iter().filter(|it| sent.packets.contains(it));
+    ensure!(arrived.count() * 2 >= sent.packets.len());
+    ensure!(similarity(&samples, &codec::decode(&sent)?) > 0.7);
+    // Another implementation accepts the file.
+    run("opusdec --quiet heard.opus heard.wav")?;
+    Ok(())
+}
