@@ -101,3 +101,20 @@ test("a device rejects a commit that hides an added device, and is then added ag
   await reads(gus, id, ["back again"]);
   assert.equal((await encryptionStatus(hal, id)).safetyNumber, (await encryptionStatus(gus, id)).safetyNumber);
 });
+
+test("a device replaces published key packages whose private keys it lacks, and is then added again", async () => {
+  const storage = memoryStorage();
+  const jan = await device(server, "jan");
+  await (await device(server, "kai", { storage })).close();
+  const store = new Store(storage);
+  await store.put("identity", { ...(await store.get<object>("identity")), packages: [] });
+  const kai = await device(server, "kai", { storage });
+  const errors = collect(kai, "error");
+  const { id } = await createEncryptedGroup(jan, "Restored", ["kai"]);
+  await kai.send(id, "with a new package");
+  await reads(jan, id, ["with a new package"]);
+  assert.deepEqual(
+    errors.map(({ code }) => code),
+    [ErrorCode.UNDECRYPTABLE],
+  );
+});

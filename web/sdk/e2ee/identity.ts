@@ -73,10 +73,13 @@ export class Identity implements UserDevice {
     return pack(this.user, this.device);
   }
 
-  /** Fills the server's supply of key packages. Their private keys are stored before anybody can claim them. */
-  publish(): Promise<void> {
+  /**
+   * Fills the server's supply of key packages, after emptying it if `replace` is set. Their private keys are stored
+   * before anybody can claim them.
+   */
+  publish(replace = false): Promise<void> {
     return this.#publishing.run(async () => {
-      const { available, hasLastResort } = await this.#put([], undefined);
+      const { available, hasLastResort } = await this.#put([], undefined, replace);
       if (hasLastResort && available * 2 >= PUBLISHED_PACKAGES) return;
       const length = Math.max(PUBLISHED_PACKAGES - available, 0);
       const fresh = await Promise.all(Array.from({ length }, () => newPackage(this.credential, this.signer)));
@@ -96,11 +99,16 @@ export class Identity implements UserDevice {
     return this.#update((packages) => packages.filter((it) => !used.includes(it)));
   }
 
-  async #put(packages: OwnPackage[], lastResort?: OwnPackage): Promise<{ available: number; hasLastResort: boolean }> {
+  async #put(
+    packages: OwnPackage[],
+    lastResort?: OwnPackage,
+    replace = false,
+  ): Promise<{ available: number; hasLastResort: boolean }> {
     const value = {
       signatureKey: this.signer.publicKey,
       packages: packages.map(({ message }) => message),
       lastResort: lastResort?.message,
+      replace,
     };
     return expect(await this.host.request({ case: "keyPackagesPut", value }), "keyPackagesStored");
   }

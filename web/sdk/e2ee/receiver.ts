@@ -28,6 +28,8 @@ export class Receiver {
   /** The key packages that Welcomes have used. */
   readonly usedPackages: OwnPackage[] = [];
   readonly problems: Failure[] = [];
+  /** Whether the server has handed out a package whose private keys are gone, as it can after a restore. */
+  hasStalePackages = false;
   /** Whether another device has asked to be added since the last commit. */
   isJoinRequested = false;
 
@@ -158,6 +160,7 @@ export class Receiver {
 
   async #join(welcome: Uint8Array): Promise<MlsGroup> {
     const own = this.identity.find(welcomedPackages(welcome));
+    this.hasStalePackages ||= !own;
     if (!own) throw new Error("its Welcome is for no key package of this device");
     const group = await MlsGroup.join(welcome, own, this.identity.signer);
     const fingerprint = hex(await group.export("chatd welcome", new Uint8Array(), 16));

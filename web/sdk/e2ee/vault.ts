@@ -217,9 +217,11 @@ class Vault implements Cipher {
     return { hasKeys: leaves !== undefined, safetyNumber: leaves && (await safetyNumber(leaves)), devices };
   }
 
-  #processed(group: EncryptedGroup, { usedPackages, problems, isJoinRequested }: Receiver): void {
+  #processed(group: EncryptedGroup, receiver: Receiver): void {
+    const { usedPackages, hasStalePackages, problems, isJoinRequested } = receiver;
     const { identity } = group.context;
     for (const problem of problems) this.host.report(problem);
+    if (hasStalePackages) identity.publish(true).catch((error: unknown) => this.#report(error));
     if (usedPackages.length > 0) {
       identity
         .forget(usedPackages)
