@@ -13,7 +13,7 @@ export function Avatar({ id = 0n, name, isChannel }: { id?: bigint; name: string
   const model = useModel();
   const [brokenUrl, setBrokenUrl] = useState("");
   const url = isGroup(id) ? "" : (model.profile(id)?.avatarUrl ?? "");
-  const initials = name.split(/\s+/, 2).map(([first]) => first?.toUpperCase());
+  const initials = name.split(/\s+(?:&\s+)?/, 2).map(([first]) => first?.toUpperCase());
   return (
     <span class={`avatar hue-${id % HUES} ${isGroup(id) ? "square" : ""}`} aria-hidden>
       {isChannel ? <Icon name="channel" /> : initials}
