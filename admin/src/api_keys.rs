@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The scopes that a key can have. None implies another.
-pub const API_SCOPES: [&str; 9] = [
+pub const API_SCOPES: [&str; 11] = [
     "users:read",
     "users:write",
     "tokens:write",
@@ -14,6 +14,8 @@ pub const API_SCOPES: [&str; 9] = [
     "messages:write",
     "webhooks:read",
     "webhooks:write",
+    "users:export",
+    "users:erase",
 ];
 
 /// The request to create a key.

@@ -23,6 +23,7 @@ pub(crate) mod push;
 pub(crate) mod send;
 pub(crate) mod status;
 pub(crate) mod token;
+pub(crate) mod user;
 pub(crate) mod voice;
 pub(crate) mod webhook;
 
@@ -93,6 +94,8 @@ pub(crate) enum Command {
     /// Create, list and revoke the keys of the server API, at the admin port.
     #[command(subcommand)]
     ApiKey(api_key::Options),
+    /// Export or erase a user's data, through the server API.
+    User(user::Options),
     /// Manage an app's webhook endpoints and dead letters, through the server API.
     Webhook(webhook::Options),
     /// Show the status of a node and its shards, from its admin port.
@@ -140,6 +143,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Presence(options) => presence::run(global, options).await,
         Command::Push(options) => push::run(global, options).await,
         Command::ApiKey(options) => api_key::run(global, options).await,
+        Command::User(options) => user::run(global, options).await,
         Command::Webhook(options) => webhook::run(global, options).await,
         Command::Status(options) => status::run(global, options).await,
         Command::Cluster(options) => cluster::run(global, options).await,

@@ -13,6 +13,7 @@ mod failure;
 mod names;
 mod options;
 mod output;
+mod server_api;
 
 use std::process::ExitCode;
 

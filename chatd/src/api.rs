@@ -2,7 +2,9 @@
 //! has a listener of its own, and any node serves it. `docs/server-api.md` is the reference.
 
 mod access;
+mod erasures;
 mod error;
+mod export;
 mod groups;
 mod input;
 mod messages;
@@ -41,6 +43,10 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
         .routes(routes!(users::issue_token, users::revoke_tokens))
         .routes(routes!(users::list_devices))
         .routes(routes!(users::revoke_device))
+        .routes(routes!(export::export_user))
+        .routes(routes!(erasures::erase_user))
+        .routes(routes!(erasures::list_erasures))
+        .routes(routes!(erasures::get_erasure))
         .routes(routes!(groups::create_group))
         .routes(routes!(groups::get_group, groups::rename_group))
         .routes(routes!(groups::list_members, groups::add_members))

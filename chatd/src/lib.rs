@@ -13,6 +13,7 @@ mod backup;
 mod caller;
 mod clock;
 pub mod edge;
+mod erasure;
 mod file_descriptors;
 pub mod logging;
 mod mailboxes;

@@ -245,7 +245,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         (authenticator, apps.web_push(settings)),
         membership.is_some(),
     )?;
-    apps.serve(settings, &admin, &shards)?;
+    apps.serve(settings, &admin, &shards, &shared.media)?;
     spawn_overload(&watchdog, &admission, &shared, settings);
     let addresses = bound.iter().map(|bound| bound.address).collect();
     let listener_parts = ListenerParts {

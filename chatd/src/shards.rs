@@ -56,6 +56,7 @@ mod inline_commit;
 mod load;
 mod merger;
 mod moves;
+mod purge;
 mod readers;
 mod segments;
 mod shared;
@@ -503,6 +504,8 @@ impl Parts {
             corrupt: corruption::CorruptSegments::default(),
             watchdog,
             standby: Mutex::default(),
+            disk: Arc::clone(&config.storage),
+            purged_round: 0.into(),
             committed_topology: watch::Sender::default(),
             load: Load::new(
                 node.workers.len(),

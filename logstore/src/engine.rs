@@ -11,6 +11,7 @@ mod backpressure;
 mod ballast;
 mod commit;
 mod log;
+mod purge;
 mod rewrite;
 mod space;
 
@@ -124,6 +125,7 @@ pub fn open(storage: Arc<dyn Storage>, options: Options) -> Result<Opened, OpenE
         cannot_prepare: false,
         stalls: 0,
         ballast: Ballast::default(),
+        purge_below: 0,
         storage,
         options,
     };

@@ -16,9 +16,11 @@ mod bodies;
 mod inputs;
 mod older;
 mod part;
+mod rewrite;
 
 use crate::{
     engine::Append,
+    erase::InboxFloors,
     key::{Key, Shape},
     plant::is_planted,
     replicas::ReplicaKey,
@@ -30,9 +32,11 @@ use crate::{
         reader::Segment,
     },
 };
-use inputs::{Inputs, Item};
+use inputs::{InputRow, Inputs, Item};
 use older::OlderRuns;
 use part::PartWriter;
+pub(crate) use rewrite::Rewrite;
+use rewrite::Rewriter;
 use std::{io, sync::Arc};
 
 /// The uncompressed bytes that one step processes, unless parts are configured to be smaller.
@@ -47,6 +51,7 @@ pub struct MergeJob {
     /// The handles keep the files of these runs from being unlinked.
     older: Vec<Arc<Segment>>,
     inputs: Vec<Arc<Segment>>,
+    rewrite: Option<Rewrite>,
     /// `None` before the first step.
     progress: Option<Box<Progress>>,
     /// The last field, so that the paths are released only after the files are removed.
@@ -62,6 +67,8 @@ pub(crate) struct MergeTarget {
     pub(crate) path_suffix: Option<u64>,
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) options: SegmentOptions,
+    /// The floors that every replica knows when it executes the plan.
+    pub(crate) floors: Arc<InboxFloors>,
     /// Keeps the shard from starting a second job that writes the same paths.
     pub(crate) _claim: Arc<()>,
 }
@@ -116,6 +123,7 @@ impl MergeJob {
         plan: MergePlan,
         older: &[Arc<Segment>],
         inputs: &[Arc<Segment>],
+        rewrite: Option<Rewrite>,
         target: MergeTarget,
     ) -> Self {
         assert!(target.began_at >= target.output.position);
@@ -123,6 +131,7 @@ impl MergeJob {
             plan,
             older: older.to_vec(),
             inputs: inputs.to_vec(),
+            rewrite,
             progress: None,
             target,
         }
@@ -157,10 +166,7 @@ impl MergeJob {
             None => Box::new(Progress {
                 inputs: Inputs::open(&self.inputs, &self.plan, &target.files)
                     .map_err(MergeError::Input)?,
-                filter: RowFilter {
-                    older: OlderRuns::new(&self.older, &target.files),
-                    expire_ids_before_ms: self.plan.expire_ids_before_ms,
-                },
+                filter: self.filter(),
                 inbox: None,
                 part: None,
                 outputs: Vec::new(),
@@ -181,6 +187,17 @@ impl MergeJob {
         self.progress = Some(progress);
         let job = Box::new(self);
         Ok(MergeStep::More { job, bytes })
+    }
+
+    fn filter(&self) -> RowFilter {
+        let target = &self.target;
+        let files = older::private_files(&target.files);
+        let begin = |it| Rewriter::new(it, target.output.position, &target.floors, &files);
+        RowFilter {
+            rewriter: self.rewrite.as_ref().map(begin),
+            older: OlderRuns::new(&self.older, &files),
+            expire_ids_before_ms: self.plan.expire_ids_before_ms,
+        }
     }
 
     fn finish(self, outputs: Vec<Arc<Segment>>) -> Result<Merged, MergeError> {
@@ -335,16 +352,23 @@ impl Progress {
                 }
             }
             Item::Shadowed => {}
+            Item::Row(InputRow { segment, .. }) | Item::Posting { segment, .. }
+                if target.floors.hides(key.inbox, segment.meta().name.position) => {}
             Item::Row(row) => {
                 if self.filter.keeps(&key, row.value, target)? {
                     let Some(part) = part_with_room(slot, number, target)? else {
                         return Ok(Some(0));
                     };
-                    part.add_row(&key, &row)?;
+                    let redacted = match &self.filter.rewriter {
+                        Some(rewriter) => rewriter.redacted(&key, &row)?,
+                        None => None,
+                    };
+                    let value = redacted.as_deref().unwrap_or(row.value);
+                    part.add_row(&key, &InputRow { value, ..row })?;
                     inbox.is_written = true;
                 }
             }
-            Item::Posting { place } => {
+            Item::Posting { place, .. } => {
                 let Some(part) = part_with_room(slot, number, target)? else {
                     return Ok(Some(0));
                 };
@@ -414,6 +438,7 @@ fn part_with_room<'a>(
 
 /// Decides which rows a merge keeps.
 struct RowFilter {
+    rewriter: Option<Rewriter>,
     older: OlderRuns,
     expire_ids_before_ms: Option<u64>,
 }
@@ -428,6 +453,11 @@ impl RowFilter {
                 return Ok(false);
             }
         }
+        if let Some(rewriter) = &self.rewriter
+            && rewriter.is_replaced(key)?
+        {
+            return Ok(false);
+        }
         if value.first() != Some(&DELETED) {
             return Ok(true);
         }
@@ -436,6 +466,10 @@ impl RowFilter {
             // expired that run yet, and the output must not depend on that.
             return Ok(!self.older.is_empty());
         }
-        Ok(self.older.holds_live_row(key)? && !is_planted!(plant, MergeDropsNeededTombstone))
+        let floor = target.floors.of(key.inbox).unwrap_or(0);
+        Ok(
+            self.older.holds_live_row(key, floor)?
+                && !is_planted!(plant, MergeDropsNeededTombstone),
+        )
     }
 }

@@ -8,6 +8,7 @@
 mod batch;
 
 use crate::{
+    erase::InboxFloors,
     hot::HotRows,
     key::{Key, Row, Shape},
     memtable::{Memtable, Seen},
@@ -57,6 +58,7 @@ pub struct SegmentReader {
     pub(crate) generation: u64,
     /// Layers at or below this position show no append, posting or overlay rows.
     pub(crate) hidden_through: u64,
+    pub(crate) floors: Arc<InboxFloors>,
 }
 
 impl SegmentReader {
@@ -75,6 +77,7 @@ impl SegmentReader {
             segments: &self.segments,
             hot: None,
             hidden_through: self.hidden_through,
+            floors: &self.floors,
         }
     }
 }
@@ -92,6 +95,7 @@ pub struct Rows<'a> {
     pub(crate) hot: Option<&'a RefCell<HotRows>>,
     /// Layers at or below this position show no append or posting rows.
     pub(crate) hidden_through: u64,
+    pub(crate) floors: &'a InboxFloors,
 }
 
 impl<'a> Rows<'a> {
@@ -109,10 +113,15 @@ impl<'a> Rows<'a> {
     /// The layers in which the rows of a key's family are visible.
     fn showing(self, key: &Key) -> Self {
         if key.expires_with_run() {
-            self.unexpired()
+            self.unexpired().of_inbox(key.inbox)
         } else {
-            self
+            self.of_inbox(key.inbox)
         }
+    }
+
+    /// The layers above the floor of an inbox.
+    fn of_inbox(self, inbox: u64) -> Self {
+        self.floors.of(inbox).map_or(self, |it| self.above(it))
     }
 
     /// The layers above the retention floor.
@@ -120,7 +129,14 @@ impl<'a> Rows<'a> {
         if self.hidden_through == 0 {
             return self;
         }
-        let is_hidden = |position| position <= self.hidden_through;
+        Self {
+            hidden_through: 0,
+            ..self.above(self.hidden_through)
+        }
+    }
+
+    fn above(self, floor: u64) -> Self {
+        let is_hidden = |position| position <= floor;
         let frozen = self.frozen.partition_point(|it| is_hidden(it.position));
         let segments = self
             .segments
@@ -128,7 +144,6 @@ impl<'a> Rows<'a> {
         Self {
             frozen: &self.frozen[frozen..],
             segments: &self.segments[segments..],
-            hidden_through: 0,
             ..self
         }
     }
@@ -209,6 +224,8 @@ impl<'a> Rows<'a> {
         let is_one_family = (from.inbox, from.family) == (to.inbox, to.family);
         let layers = if is_one_family {
             self.showing(from)
+        } else if from.inbox == to.inbox {
+            self.of_inbox(from.inbox)
         } else {
             self
         };
@@ -291,7 +308,7 @@ impl<'a> Rows<'a> {
             from.shape() == Shape::Posting && to.family == from.family && to.inbox == from.inbox,
             "only postings of one family of one inbox are counted"
         );
-        let layers = self.unexpired();
+        let layers = self.showing(from);
         let memory = layers
             .memtables()
             .map(|table| table.range(from, to).count() as u64);
@@ -317,7 +334,7 @@ impl<'a> Rows<'a> {
         before: Option<(u64, u64)>,
         limit: usize,
     ) -> Result<Vec<GroupHead>, ReadError> {
-        let layers = self.unexpired();
+        let layers = self.unexpired().of_inbox(inbox);
         let mut lists = Vec::new();
         for family in families.iter().copied() {
             lists.extend(

@@ -12,6 +12,7 @@ mod repair;
 
 use crate::{
     engine::Append,
+    erase::InboxFloors,
     flush::{FlushJob, Flushed},
     hot::HotRows,
     key::{Direction, Key, Row, Write},
@@ -238,6 +239,7 @@ impl Shard {
             segments,
             hot: Some(&self.hot),
             hidden_through: self.sealed.hidden_through,
+            floors: &self.sealed.floors,
         }
     }
 
@@ -252,6 +254,18 @@ impl Shard {
         if position > self.sealed.hidden_through {
             self.sealed.hidden_through = position;
             self.sealed.generation += 1;
+        }
+    }
+
+    /// Deletes the rows that inboxes had at their floors. Reads omit them at once, and merges drop them.
+    ///
+    /// The floors are not stored: set them again after [`open`](Self::open) and
+    /// [`replace`](Self::replace). Set a new floor before anything is flushed after it.
+    pub fn hide_inboxes(&mut self, floors: InboxFloors) {
+        if *self.sealed.floors != floors {
+            self.sealed.floors = Arc::new(floors);
+            self.sealed.generation += 1;
+            self.hot.get_mut().clear();
         }
     }
 
@@ -338,7 +352,11 @@ impl Shard {
         assert_eq!(oldest, Some(flushed.position), "segments of another flush");
         let retired = self.sealed.frozen.remove(0);
         self.flushed = flushed.position;
-        let flushed_row = |key: &Key| retired.table.get(key).map(|seen| seen.row());
+        let floors = &self.sealed.floors;
+        let flushed_row = |key: &Key| {
+            let seen = retired.table.get(key)?;
+            (!floors.hides(key.inbox, retired.position)).then(|| seen.row())
+        };
         self.hot.get_mut().update(flushed_row);
         let known = self.sealed.segments.iter().cloned();
         let segments = known.chain(new).collect();

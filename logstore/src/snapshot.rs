@@ -92,6 +92,7 @@ impl Snapshot {
             segments: &self.segments,
             hot: None,
             hidden_through: 0,
+            floors: crate::erase::InboxFloors::NONE,
         }
     }
 

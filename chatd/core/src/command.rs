@@ -7,6 +7,7 @@ mod account;
 mod backup;
 mod batch;
 mod compaction;
+mod erase;
 mod media;
 mod mls;
 mod operation;
@@ -20,6 +21,7 @@ pub use crate::topology::{
 pub use account::{Account, AccountChange, RevokeDevice};
 pub use backup::{BackupJob, BackupProgress, Backups, Cut, EndBackupJob, JobKind, ShardProgress};
 pub use compaction::{Expire, Merge, RunName};
+pub use erase::{Erase, EraseStep, Erasure, Reopen, Rewrite, RoundReport};
 pub use media::{MediaChange, MediaFile, MediaReservation, MediaState, MediaStep};
 pub use mls::{ClaimKeyPackages, DeviceList, ListedDevice, MlsOp, PutKeyPackages};
 pub use operation::{Action, Block, Operation, OperationCopy, Verb};
@@ -134,6 +136,8 @@ commands! {
     28 Account,
     /// Records a step in the life of a user's file.
     48 MediaChange,
+    /// A step of erasing a user, or of purging deleted data from the disks.
+    64 Erase,
     /// Stores or deletes a key of the server API, in shard 0.
     36 ApiKeyChange,
     /// Stores or deletes a webhook endpoint, in shard 0.
@@ -471,6 +475,9 @@ pub struct SentCopy {
     /// The message's number.
     #[prost(int64, tag = "6")]
     pub msg_id: i64,
+    /// An earlier account of the receiver was erased, so the conversation's name is stored again.
+    #[prost(bool, tag = "60")]
+    pub renews_name: bool,
 }
 
 /// An outbox entry that delivers a group message to the members in the destination shard.

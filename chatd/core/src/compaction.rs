@@ -6,6 +6,7 @@
 
 mod layout;
 mod retention;
+mod rewrites;
 mod steps;
 mod tiers;
 

@@ -11,6 +11,7 @@ pub mod command;
 pub mod compaction;
 pub mod cost;
 mod delivery;
+pub mod erasure;
 pub mod host;
 pub mod level;
 pub mod message;

@@ -77,6 +77,8 @@ mod planted {
         FormatBeforeFinalization,
         /// A merge drops expired rows before the retention floor is flushed.
         PurgesBeforeFlush,
+        /// An erasure deletes the inbox without waiting for the outboxes.
+        DeliveryInFlightSurvivesErase,
         /// A revoked device may attach again.
         ForgetsRevocation,
         /// A channel's member reads entries from before the join.

@@ -4,6 +4,7 @@
 //! is idempotent, and its caller repeats it after a timeout or a leader change.
 
 pub mod address;
+pub mod erasure;
 pub mod lane;
 pub mod media;
 
@@ -48,6 +49,8 @@ pub enum Call {
     Push(PushChange),
     /// At the user's shard. The reply is [`Reply::Media`] with the file, if it still has a row.
     Media(crate::command::MediaChange),
+    /// The reply is [`Reply::Erasure`].
+    Erase(crate::command::Erase),
     /// A linearizable read.
     Read(Query),
     /// A read of the leader's applied state, which needs no round trip and may be stale.
@@ -76,6 +79,8 @@ pub enum Query {
     Endpoints,
     /// The rows of uploaded files.
     Media(media::MediaQuery),
+    /// A read for an erasure or an export. The reply is [`Reply::Erasure`].
+    Erasure(erasure::Query),
     /// The state of all queues.
     Queues,
     /// The events of a queue whose next attempt is due.
@@ -105,6 +110,8 @@ pub enum Reply {
     Count(u64),
     /// The rows of uploaded files.
     Media(media::MediaRows),
+    /// The answer to a step or a read of an erasure.
+    Erasure(Box<erasure::Found>),
     /// API keys, by id.
     ApiKeys(Vec<ApiKey>),
     /// The jobs on the backups.

@@ -10,6 +10,7 @@ pub mod memory;
 
 pub use logstore_types::{
     entry::{HardState, LogEntry},
+    erase::InboxFloors,
     key::{BodyRef, Direction, Key, Row, Value, Write},
     run::{MergePlan, Run, RunId},
 };
@@ -181,6 +182,9 @@ pub trait ShardStore: RaftLog + ReadRows {
 
     /// Hides the events and postings of the runs up to this position from all reads.
     fn hide_through(&mut self, position: u64);
+
+    /// Deletes the rows that inboxes had when these positions were frozen.
+    fn hide_inboxes(&mut self, floors: InboxFloors);
 
     /// Bytes applied since the last freeze.
     fn unflushed_bytes(&self) -> u64;

@@ -83,6 +83,9 @@ pub struct LogWriter {
     /// No file of ballast is made before.
     ballast_after_ms: u64,
     unproven: bool,
+    /// The purge round for which the files are being replaced, and the last one for which they were.
+    purging_round: u64,
+    purged_round: u64,
 }
 
 impl LogWriter {
@@ -112,6 +115,8 @@ impl LogWriter {
             kept_house_ms: 0,
             ballast_after_ms: 0,
             unproven: false,
+            purging_round: 0,
+            purged_round: 0,
         };
         this.publish_room(0);
         this
@@ -196,6 +201,12 @@ impl LogWriter {
                     out.push(FromLog::Remark(remark));
                 }
                 self.log.ballast_filled();
+            }
+            ToLog::Purge(round) => {
+                if round > self.purging_round {
+                    self.purging_round = round;
+                    self.log.begin_purge();
+                }
             }
             ToLog::Stop => return true,
         }
@@ -346,6 +357,12 @@ impl LogWriter {
         self.log.stats()
     }
 
+    /// The last purge round since the start for which all files were replaced.
+    #[must_use]
+    pub const fn purged_round(&self) -> u64 {
+        self.purged_round
+    }
+
     /// The current free WAL space.
     #[must_use]
     pub fn room(&self) -> FreeWalSpace {
@@ -407,6 +424,9 @@ impl LogWriter {
         self.want_flushes(out);
         self.copy_forward(out)?;
         self.log.reclaim()?;
+        if self.purged_round < self.purging_round && self.log.continue_purge()? {
+            self.purged_round = self.purging_round;
+        }
         // The released ballast is meant for the waiting flush.
         if !flush_waits {
             self.fill_ballast(now_ms, out);
@@ -441,6 +461,7 @@ impl LogWriter {
     fn want_flushes(&mut self, out: &mut Vec<FromLog>) {
         self.looked_at_files = self.log.stats().live_files;
         let pins = self.log.pins(self.flush_behind()).into_iter();
+        let pins = pins.chain(self.log.pins_of_purge());
         let flushable = pins.filter(|pin| !self.stuck.contains(&pin.key));
         // Said again until it is done.
         out.extend(flushable.map(|pin| {
@@ -464,6 +485,10 @@ impl LogWriter {
         }
         match self.log.copy_forward(&kept) {
             Ok(copied) => {
+                if copied.records > 0 && self.purged_round < self.purging_round {
+                    // The copies are old entries in a new file.
+                    self.log.begin_purge();
+                }
                 // A whole file was charged to the allowance. A fruitless attempt gets no refund, because it
                 // has read one.
                 if copied.bytes > 0 {

@@ -79,6 +79,8 @@ pub enum ToLog {
     NoLeader(ReplicaKey),
     /// A flush has found the disk full, so ballast should be released.
     RoomForFlush,
+    /// Replaces all WAL files for this purge round, unless that has begun already.
+    Purge(u64),
     /// A file was made, or not.
     Prepared(Prepared),
     /// Sync and end.

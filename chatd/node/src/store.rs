@@ -134,6 +134,10 @@ impl ShardStore for RaftStore {
         self.shard.hide_through(position);
     }
 
+    fn hide_inboxes(&mut self, floors: chat_core::store::InboxFloors) {
+        self.shard.hide_inboxes(floors);
+    }
+
     fn unflushed_bytes(&self) -> u64 {
         self.shard.memtable_bytes()
     }

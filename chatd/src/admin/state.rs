@@ -116,7 +116,7 @@ impl Admin {
         })
     }
 
-    pub(super) fn membership(&self) -> Option<&Arc<Membership>> {
+    pub(crate) fn membership(&self) -> Option<&Arc<Membership>> {
         self.membership.get()
     }
 

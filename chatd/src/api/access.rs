@@ -26,6 +26,8 @@ pub(super) const MESSAGES_READ: usize = 5;
 pub(super) const MESSAGES_WRITE: usize = 6;
 pub(super) const WEBHOOKS_READ: usize = 7;
 pub(super) const WEBHOOKS_WRITE: usize = 8;
+pub(super) const USERS_EXPORT: usize = 9;
+pub(super) const USERS_ERASE: usize = 10;
 
 /// A request whose key belongs to the app in its path and has the scope.
 pub(super) struct Access<const SCOPE: usize>(pub Context);

@@ -23,10 +23,8 @@ use super::{
 use crate::{
     app_json::{Id, Member, Role},
     caller::unexpected,
+    erasure::SERVER_NAME,
 };
-
-/// The name that members see as the author of a change by the server API.
-const SERVER_NAME: &str = "@server";
 
 /// A group or a channel.
 #[derive(Debug, Serialize, ToSchema)]

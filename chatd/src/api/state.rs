@@ -25,6 +25,7 @@ const KEY_FRESH_FOR: Duration = Duration::from_secs(1);
 /// The state of the server API on one node.
 pub(crate) struct Api {
     pub caller: Caller,
+    pub eraser: crate::erasure::Eraser,
     pub limits: Limits,
     pub issuer: Option<Arc<Issuer>>,
     /// Which URLs webhooks may have.

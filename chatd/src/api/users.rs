@@ -273,13 +273,18 @@ async fn change(context: &Context, name: &str, change: AccountChange) -> Result<
 }
 
 async fn read(context: &Context, read: AccountRead) -> Result<Body, Error> {
+    read_inbox(context, Read::Account(read)).await
+}
+
+/// Reads at the shard of the user in the path.
+pub(super) async fn read_inbox(context: &Context, read: Read) -> Result<Body, Error> {
     let (user, caller) = (
         context.user("user", context.name("user")?)?,
         &context.api.caller,
     );
     let shard = router::of_user(&caller.shards.map(), user);
     let answer = caller.frame(|origin| {
-        let read = Read::Account(read.clone());
+        let read = read.clone();
         Ok(ToShard {
             shard,
             request: Request::Read { origin, user, read },
@@ -288,7 +293,7 @@ async fn read(context: &Context, read: AccountRead) -> Result<Body, Error> {
     Ok(answer.await?)
 }
 
-fn user_of(answer: Body) -> Result<User, Error> {
+pub(super) fn user_of(answer: Body) -> Result<User, Error> {
     let Body::ProfilesPage(mut page) = answer else {
         return Err(unexpected().into());
     };

@@ -6,4 +6,5 @@ pub(super) mod failure_detector;
 pub(super) mod fan_out;
 pub(super) mod heartbeat;
 mod partial_partition;
+pub(super) mod purge;
 pub(super) mod replica_segments;

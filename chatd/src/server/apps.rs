@@ -20,6 +20,8 @@ use crate::{
         listeners,
         tls::{self, Certificate, Files},
     },
+    erasure::Eraser,
+    media::Media,
     settings::Settings,
     shards::Shards,
     webhooks::{Dispatcher, Sender, client::Client, web_push::Vapid},
@@ -139,7 +141,13 @@ impl Apps {
     }
 
     /// Spawns the dispatcher and the listener. The listener falls back on the clients' certificate.
-    pub(super) fn serve(self, settings: &Settings, admin: &Admin, shards: &Shards) -> Result<()> {
+    pub(super) fn serve(
+        self,
+        settings: &Settings,
+        admin: &Admin,
+        shards: &Shards,
+        media: &Arc<Media>,
+    ) -> Result<()> {
         let (watchdog, metrics) = (&admin.parts.watchdog, &admin.parts.metrics);
         let caller = Caller::new(Arc::clone(&admin.parts.sessions), shards.clone());
         let policy = Policy {
@@ -160,6 +168,14 @@ impl Apps {
         ));
         tokio::spawn(watchdog.task("webhook dispatcher", dispatcher.run()));
 
+        let eraser = Eraser {
+            caller: caller.clone(),
+            membership: admin.membership().cloned(),
+            media: Some(Arc::clone(media)),
+            deadline: Duration::from_secs(settings.erase.deadline_s),
+        };
+        tokio::spawn(watchdog.task("erasures", eraser.clone().run()));
+
         let Some(listener) = self.listener else {
             return Ok(());
         };
@@ -175,6 +191,7 @@ impl Apps {
             .map(TlsAcceptor::from);
         let router = api::router(Arc::new(Api {
             caller,
+            eraser,
             limits: settings.protocol_limits(),
             issuer: admin.parts.authenticator.issuer(),
             policy,

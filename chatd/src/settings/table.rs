@@ -201,6 +201,13 @@ settings! {{
         upload_timeout_s: u64 = "86400", "s", range(1, 2_592_000);
     }
 
+    /// The removal of erased users and deleted messages from the disks.
+    erase EraseSettings {
+        /// Time within which the data must have left every node's disk. The nodes begin to rewrite
+        /// their data after a quarter of it. Use the same value on every node.
+        deadline_s: u64 = "2592000", "s", range(4, 31_536_000);
+    }
+
     /// The delivery of webhooks.
     webhooks WebhookSettings {
         /// Whether webhooks may use `http://`, loopback and private networks. The default is `true` with

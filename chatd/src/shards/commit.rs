@@ -133,6 +133,8 @@ impl LogThread {
         self.carry();
         self.writer.look_after(now_ms, &mut self.said)?;
         self.carry();
+        let purged = self.writer.purged_round();
+        self.shared.purged_round.store(purged, Ordering::Release);
         let used = self.writer.stats().percent_used();
         self.shared.load.log_percent.store(used, Ordering::Relaxed);
         Ok(stop)

@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::JoinHandle,
     time::Duration,
@@ -58,6 +58,8 @@ pub(super) enum ToThread {
     Leads(ShardId, Sender<bool>),
     /// The runs and pending merges of each replica.
     Storage(Sender<Vec<(ShardId, Layout)>>),
+    /// A purge round, which the thread passes to the WAL thread.
+    PurgeWal(u64),
     /// A change of the topology, for shard 0.
     ChangeTopology(Arc<TopologyChange>, Sender<TopologyOutcome>),
     /// The node's cached topology, for a leader of shard 0 that lacks it.
@@ -105,6 +107,9 @@ pub(super) struct Shared {
     pub(super) corrupt: CorruptSegments,
     pub(super) watchdog: Arc<Watchdog>,
     pub(super) load: Load,
+    pub(super) disk: Arc<dyn logstore::storage::Storage>,
+    /// The last purge round since the start for which the WAL files were replaced.
+    pub(super) purged_round: AtomicU64,
     pub(super) standby: Mutex<Standby>,
     /// The topology that the local replica of shard 0 has applied.
     pub(super) committed_topology: watch::Sender<Arc<Topology>>,

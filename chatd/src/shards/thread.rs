@@ -195,6 +195,9 @@ impl Thread {
                 let layouts = shards.filter_map(|shard| Some((shard, self.worker.layout(shard)?)));
                 drop(answer.try_send(layouts.collect()));
             }
+            ToThread::PurgeWal(round) => {
+                self.shared.send_to_log(&self.log, ToLog::Purge(round));
+            }
             ToThread::ChangeTopology(change, answer) => {
                 drop(answer.try_send(self.worker.host_mut().change_topology(now, &change)));
             }

@@ -50,6 +50,8 @@ pub struct Log {
     /// Files that had to be prepared while a commit waited.
     pub(super) stalls: u64,
     pub(super) ballast: Ballast,
+    /// A purge deletes the files with lower numbers. It is 0 while none runs.
+    pub(super) purge_below: u32,
 }
 
 /// Why a batch was not made durable.

@@ -169,13 +169,13 @@ impl Log {
         Ok(count)
     }
 
-    /// Returns a file to the pool, or removes it if an earlier run made it with another
+    /// Returns a file to the pool, or removes it during a purge or if an earlier run made it with another
     /// `file_bytes`: the pool holds files of one size only. A start repeats a lost removal.
     fn recycle(&mut self, number: u32) -> Result<(), LogError> {
         let path = wal::file_path(number);
         let bytes = self.storage.open(&path).and_then(|file| file.len());
         // A file that cannot be measured now is measured again before it is written.
-        if bytes.is_ok_and(|bytes| bytes != self.options.file_bytes) {
+        if number < self.purge_below || bytes.is_ok_and(|bytes| bytes != self.options.file_bytes) {
             let removed = self.storage.remove(&path);
             return removed.map_err(|error| self.poison(error));
         }
@@ -197,7 +197,8 @@ impl Log {
     /// Whether there are fewer empty files than there should be.
     pub(super) fn wants_pool_file(&self) -> bool {
         self.poisoned.is_none()
-            && self.pool.len() < self.options.pool_files + RESERVE
+            && (self.pool.len() < self.options.pool_files + RESERVE
+                || self.pool.has_below(self.purge_below))
             && self.allowed_files() > 0
     }
 
@@ -230,6 +231,7 @@ impl Log {
     /// Removes spare files. They are kept within the budget while the disk has space for another whole WAL,
     /// because files are freed in bursts and zeroing them again would double the WAL's writes.
     fn shrink_pool(&mut self) -> Result<(), LogError> {
+        self.drop_old_pool_files()?;
         let options = &self.options;
         let plenty = options
             .resume_free_bytes
@@ -256,6 +258,21 @@ impl Log {
         self.storage
             .sync_dir(wal::DIRECTORY)
             .map_err(|error| self.poison(error))
+    }
+
+    /// During a purge, deletes an old empty file once its successor is ready, or first if the budget has no room for
+    /// that.
+    pub(super) fn drop_old_pool_files(&mut self) -> Result<(), LogError> {
+        let blocks_successor = |log: &Self| {
+            log.allowed_files() == 0 && !log.pool.is_preparing() && log.pool.len() > RESERVE
+        };
+        while (self.spare_files() > 0 || blocks_successor(self))
+            && let Some(number) = self.pool.take_below(self.purge_below)
+        {
+            let removed = self.storage.remove(&wal::file_path(number));
+            removed.map_err(|error| self.poison(error))?;
+        }
+        Ok(())
     }
 
     pub(super) fn poison(&mut self, error: io::Error) -> LogError {

@@ -43,7 +43,10 @@ pub(super) enum Item<'a> {
     /// The newest version of a row.
     Row(InputRow<'a>),
     /// The newest version of a posting.
-    Posting { place: u64 },
+    Posting {
+        place: u64,
+        segment: &'a Arc<Segment>,
+    },
     /// An older version of the row or posting before.
     Shadowed,
 }
@@ -95,6 +98,7 @@ impl Inputs {
             _ if self.passed == Some(*key) => Item::Shadowed,
             Kind::Postings => Item::Posting {
                 place: scan.chunk[scan.in_chunk].1,
+                segment: scan.segment(),
             },
             _ => Item::Row(InputRow {
                 key: scan.entry.key(),

@@ -21,11 +21,15 @@ struct OlderRun {
     absent_below: Key,
 }
 
+/// The cache and the descriptors through which a merge reads other runs than its inputs.
+pub(super) fn private_files(files: &SegmentFiles) -> Arc<SegmentFiles> {
+    files.unshared(CACHE_BYTES, MAX_OPEN_FILES)
+}
+
 impl OlderRuns {
-    pub(super) fn new(segments: &[Arc<Segment>], files: &SegmentFiles) -> Self {
-        let files = files.unshared(CACHE_BYTES, MAX_OPEN_FILES);
+    pub(super) fn new(segments: &[Arc<Segment>], files: &Arc<SegmentFiles>) -> Self {
         let run = |parts: &[Arc<Segment>]| OlderRun {
-            parts: parts.iter().map(|part| part.through(&files)).collect(),
+            parts: parts.iter().map(|part| part.through(files)).collect(),
             absent_below: Key::first(0, 0),
         };
         Self(runs::newest_first(segments).map(run).collect())
@@ -35,10 +39,12 @@ impl OlderRuns {
         self.0.is_empty()
     }
 
-    /// Whether the newest version of a state row is live. Merging the older runs does not change
-    /// the answer. The keys of successive calls must not fall.
-    pub(super) fn holds_live_row(&mut self, key: &Key) -> Result<bool, ReadError> {
-        for run in self.0.iter_mut().filter(|run| *key >= run.absent_below) {
+    /// Whether the newest version of a state row above its inbox's floor is live. Merging the older
+    /// runs does not change the answer. The keys of successive calls must not fall.
+    pub(super) fn holds_live_row(&mut self, key: &Key, floor: u64) -> Result<bool, ReadError> {
+        let is_visible = |run: &&mut OlderRun| run.parts[0].meta().name.position > floor;
+        let visible = self.0.iter_mut().take_while(is_visible);
+        for run in visible.filter(|run| *key >= run.absent_below) {
             if let Some(is_live) = run.find(key)? {
                 return Ok(is_live);
             }

@@ -98,7 +98,7 @@ impl Rows<'_> {
         for ranges in sought.chunk_by(|a, b| a.0.key.inbox == b.0.key.inbox) {
             let from = ranges[0].0.key;
             let to = ranges.iter().map(|(_, to, _)| to.key).fold(from, Key::max);
-            for segment in layers.segments(&from, &to) {
+            for segment in layers.of_inbox(from.inbox).segments(&from, &to) {
                 batch::count_many(segment, ranges, &mut totals)?;
             }
         }

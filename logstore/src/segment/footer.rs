@@ -62,7 +62,7 @@ impl Name {
 
     /// Whether its numbers have the bits that [`SegmentMeta::id`] gives them.
     const fn has_id(&self) -> bool {
-        self.position < 1 << 44 && self.level < 16
+        self.position < 1 << 44 && self.level <= crate::run::MAX_REWRITTEN_LEVEL
     }
 
     pub(crate) fn salt(&self) -> Salt {
@@ -188,8 +188,8 @@ impl SegmentMeta {
         self.name.path(replica, self.shipped_with)
     }
 
-    /// The number of the segment within its replica, never used again: 44 bits of
-    /// position, 4 of level, 16 of part.
+    /// The number of the segment within its replica: 44 bits of position, the low 4 of level, 16 of
+    /// part. It returns only after sixteen rewrites of the run.
     #[must_use]
     pub fn id(&self) -> u64 {
         assert!(self.name.has_id(), "a name beyond its bits");
@@ -199,7 +199,7 @@ impl SegmentMeta {
             level,
             ..
         } = self.name;
-        position << 20 | u64::from(level) << 16 | u64::from(part)
+        position << 20 | u64::from(level & 0xf) << 16 | u64::from(part)
     }
 }
 

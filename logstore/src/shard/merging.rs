@@ -9,7 +9,8 @@
 
 use super::{Retired, Shard};
 use crate::{
-    merge::{MergeJob, MergeTarget, Merged},
+    erase::Redact,
+    merge::{MergeJob, MergeTarget, Merged, Rewrite},
     reads::SegmentReader,
     run::{MergePlan, Run, RunId},
     segment::{reader::Segment, runs},
@@ -84,6 +85,25 @@ impl Shard {
     /// and [`replace`](Self::replace).
     #[must_use]
     pub fn merge_job(&self, plan: &MergePlan) -> Option<MergeJob> {
+        self.job(plan, plan.output()?.position, None)
+    }
+
+    /// Like [`merge_job`](Self::merge_job), for a merge that sees all runs up to the position `through`.
+    /// It also drops the rows that those runs have replaced, and applies `redact` to the others.
+    ///
+    /// The output depends on how those runs are divided, so replicas must execute the merges that
+    /// involve them in the same order.
+    #[must_use]
+    pub fn rewrite_job(&self, plan: &MergePlan, through: u64, redact: Redact) -> Option<MergeJob> {
+        let all = &self.sealed.segments;
+        let position = |segment: &Arc<Segment>| segment.meta().name.position;
+        // A repair may have brought a run that ends above the position.
+        let last = all.iter().map(position).find(|it| *it >= through)?;
+        let segments = all[..all.partition_point(|it| position(it) <= last)].to_vec();
+        self.job(plan, last, Some(Rewrite { segments, redact }))
+    }
+
+    fn job(&self, plan: &MergePlan, through: u64, rewrite: Option<Rewrite>) -> Option<MergeJob> {
         let output = plan.output()?;
         let inputs = self.find_runs(&plan.inputs)?;
         let snapshot = Some(self.replaced_at).filter(|position| *position > 0);
@@ -94,10 +114,11 @@ impl Shard {
             path_suffix: self.merges.repair_suffix.or(snapshot),
             files: self.files.clone(),
             options: self.options,
+            floors: Arc::new(self.sealed.floors.below(through)),
             _claim: self.merges.claim(output)?,
         };
         let (older, inputs) = self.sealed.segments[..inputs.end].split_at(inputs.start);
-        Some(MergeJob::new(plan.clone(), older, inputs, target))
+        Some(MergeJob::new(plan.clone(), older, inputs, rewrite, target))
     }
 
     /// Replaces the inputs of a merge with its outputs. Call it after [`Merged::record`] is

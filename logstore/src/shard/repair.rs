@@ -265,6 +265,7 @@ impl Shard {
         self.applied = self.flushed;
         self.hot.get_mut().clear();
         self.sealed.hidden_through = 0;
+        self.sealed.floors = Arc::default();
         self.sealed.generation += 1;
         Retired(SegmentReader {
             frozen,

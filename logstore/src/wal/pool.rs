@@ -5,7 +5,7 @@
 //! name, on a thread of the caller.
 //!
 //! Known limit: a recycled file keeps its old bytes until they are overwritten. The salted checksums keep
-//! recovery from using them.
+//! recovery from using them, and `engine::purge` replaces all files on request.
 
 use crate::{
     plant::{Planted, is_planted},
@@ -57,6 +57,16 @@ impl Pool {
     /// The last one again, to be removed.
     pub(crate) fn give_up(&mut self) -> Option<u32> {
         self.free.pop_back()
+    }
+
+    pub(crate) fn has_below(&self, number: u32) -> bool {
+        self.free.iter().any(|it| *it < number)
+    }
+
+    /// Takes a file with a lower number, to be removed.
+    pub(crate) fn take_below(&mut self, number: u32) -> Option<u32> {
+        let at = self.free.iter().position(|it| *it < number)?;
+        self.free.remove(at)
     }
 
     pub(crate) fn is_preparing(&self) -> bool {

@@ -183,6 +183,13 @@ impl Writer {
         }
     }
 
+    /// Leaves room for the link only, so that the next frame goes to another file.
+    pub(crate) fn end_file(&mut self) {
+        if let Some(active) = &mut self.active {
+            active.len = active.len.min(active.offset + BLOCK as u64);
+        }
+    }
+
     /// Writes a link into the full file, which also records its last frame as durable, and moves to the
     /// next file. Returns the link's lsn.
     fn roll(&mut self, number: u32) -> io::Result<Option<u64>> {

@@ -9,6 +9,7 @@
 mod bounds;
 mod cold;
 mod damage;
+mod erase;
 mod fixture;
 mod merges;
 mod model;

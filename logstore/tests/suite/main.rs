@@ -14,6 +14,7 @@ mod installed;
 mod losses;
 mod machine;
 mod planted;
+mod purge;
 mod reserve;
 mod rewrite;
 mod space;

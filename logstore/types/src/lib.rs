@@ -4,5 +4,6 @@
 //! `logstore` re-exports them all.
 
 pub mod entry;
+pub mod erase;
 pub mod key;
 pub mod run;

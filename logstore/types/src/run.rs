@@ -1,7 +1,11 @@
 //! Runs of segments, and the plans that merge them.
 
-/// The highest level of a run. A segment's number has four bits for the level.
+/// The highest level that compaction and retention give a run. A segment's number has four bits for the
+/// level.
 pub const MAX_LEVEL: u8 = 15;
+
+/// The highest level of any run. Each rewrite adds a level, and the number keeps its low four bits.
+pub const MAX_REWRITTEN_LEVEL: u8 = 254;
 
 /// Identifies a run, which is the output of one flush or one merge. Runs sort from oldest to newest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -39,12 +43,12 @@ pub struct MergePlan {
 impl MergePlan {
     /// The run that the merge writes. It takes the position of the newest input, so it sorts where
     /// the inputs did. `None` means that the plan is invalid: it has no inputs, they are out of
-    /// order, or the newest one is at [`MAX_LEVEL`].
+    /// order, or the newest one is at [`MAX_REWRITTEN_LEVEL`].
     #[must_use]
     pub fn output(&self) -> Option<RunId> {
         let newest = self.inputs.last()?;
         let is_ordered = self.inputs.is_sorted_by(|a, b| a.position < b.position);
-        (is_ordered && newest.level < MAX_LEVEL).then(|| RunId {
+        (is_ordered && newest.level < MAX_REWRITTEN_LEVEL).then(|| RunId {
             position: newest.position,
             level: newest.level + 1,
         })

@@ -108,6 +108,10 @@ fn operations(url: &str) -> Vec<(&'static str, &'static str, &'static str, Value
             json!({}),
         ),
         ("webhooks:write", "DELETE", "/webhooks/{webhook}", none()),
+        ("users:export", "GET", "/users/{user}/export", none()),
+        ("users:erase", "GET", "/erasures", none()),
+        ("users:erase", "GET", "/erasures/{erasure}", none()),
+        ("users:erase", "POST", "/users/{user}/erasures", json!({})),
     ]
 }
 
@@ -149,12 +153,16 @@ fn an_operation_needs_its_scope_and_its_app_and_otherwise_changes_nothing() {
         json!({"name": "team", "owner": "alice", "members": ["bob"]}),
     );
     let group = text(&group["id"]);
+    dev.ok("PUT", "/users/erin", json!({}));
+    let erasure = dev.ok("POST", "/users/erin/erasures", json!({}));
     let fill = |path: &str| {
         let named = path
+            .replace("{user}/erasures", "erin/erasures")
             .replace("{user}", "bob")
             .replace("{webhook}", "hook")
             .replace("{device}", "7");
         named
+            .replace("{erasure}", text(&erasure["id"]))
             .replace("{group}", group)
             .replace("{conversation}", group)
     };
@@ -230,7 +238,9 @@ fn an_operation_needs_its_scope_and_its_app_and_otherwise_changes_nothing() {
     };
     for (_, method, path, body) in &operations {
         if path.contains("{group}")
-            || *method == "GET" && !path.ends_with("messages") && *path != "/webhooks"
+            || *method == "GET"
+                && !path.ends_with("messages")
+                && !["/webhooks", "/erasures"].contains(path)
         {
             assert_eq!(
                 other.error(method, &fill(path), body),
@@ -240,6 +250,7 @@ fn an_operation_needs_its_scope_and_its_app_and_otherwise_changes_nothing() {
         }
     }
     assert_eq!(other.get("/webhooks")["items"], json!([]));
+    assert_eq!(other.get("/erasures")["items"], json!([]));
     assert_eq!(
         other.get(&format!("/users/bob/conversations/{group}/messages"))["items"],
         json!([])

@@ -8,6 +8,8 @@ mod api_access;
 mod backend;
 mod backup;
 mod channels;
+mod disk_search;
+mod erasure;
 mod objects;
 mod operations;
 mod push;

@@ -11,6 +11,9 @@ pub struct Merge {
     /// Adjacent runs, oldest first. Either all of them have expired or none has.
     #[prost(message, repeated, tag = "2")]
     pub inputs: Vec<RunName>,
+    /// If this is not 0, the merge removes what was erased or deleted up to this run's position.
+    #[prost(uint64, tag = "60")]
+    pub rewrite_through: u64,
 }
 
 /// Raises the shard's retention floor.

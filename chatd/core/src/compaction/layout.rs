@@ -5,7 +5,10 @@ use std::ops::Range;
 use super::tiers::{self, Limits};
 use crate::{
     plant::is_planted,
-    shard::compaction::{self, Progress},
+    shard::{
+        compaction::{self, Progress},
+        erasure,
+    },
     store::{MergePlan, ReadRows, Run, RunId, Unreadable},
 };
 
@@ -20,6 +23,10 @@ pub struct Pending {
     pub is_ready: bool,
     /// The inputs have expired, so the merge frees disk space, or precedes one that does.
     pub frees_space: bool,
+    /// The plan's place among the plans of its shard.
+    pub number: u64,
+    /// See [`crate::command::Merge::rewrite_through`].
+    pub rewrite_through: u64,
 }
 
 impl Pending {
@@ -57,6 +64,7 @@ impl Hold {
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
     pub(super) progress: Progress,
+    pub(super) erasure: crate::service::erasure::State,
     pub(super) flushed: u64,
     pub(super) hold: Hold,
     /// The runs on this replica's disk, oldest first.
@@ -76,6 +84,7 @@ impl Layout {
     pub fn read(rows: &impl ReadRows, stored: Vec<Run>, flushed: u64) -> Result<Self, Unreadable> {
         let mut layout = Self {
             progress: compaction::progress(rows)?,
+            erasure: erasure::state(rows)?,
             flushed,
             hold: Hold::default(),
             planned: stored.clone(),
@@ -84,6 +93,7 @@ impl Layout {
             flush_times: compaction::flush_times(rows)?,
         };
         layout.apply_plans(rows)?;
+        layout.order_rewrites();
         Ok(layout)
     }
 
@@ -114,6 +124,8 @@ impl Layout {
                 is_ready: has_flushed && plan.inputs.iter().all(|id| self.is_stored(*id)),
                 frees_space: id.position <= self.progress.expired_through,
                 plan: plan.clone(),
+                number: stored.number,
+                rewrite_through: stored.rewrite_through,
             });
             if plan.expire_ids_before_ms.is_some() {
                 // What survives is unknown until the merge has run, and is usually little.
@@ -123,6 +135,18 @@ impl Layout {
             end += 1;
         }
         Ok(())
+    }
+
+    /// Holds back the plans around a rewrite, whose outputs would depend on the order of execution.
+    fn order_rewrites(&mut self) {
+        if self.pending.iter().all(|it| it.rewrite_through == 0) {
+            return;
+        }
+        for at in 0..self.pending.len() {
+            let later = &self.pending[at];
+            let must_wait = self.pending.iter().any(|it| precedes(it, later));
+            self.pending[at].is_ready &= !must_wait;
+        }
     }
 
     /// The merge that this replica should execute next.
@@ -184,4 +208,11 @@ pub(super) fn merged(id: RunId, inputs: &[Run]) -> Run {
         segments: 1,
         highest_ms: inputs.iter().filter_map(|run| run.highest_ms).max(),
     }
+}
+
+fn precedes(earlier: &Pending, later: &Pending) -> bool {
+    let first = |pending: &Pending| pending.plan.inputs.first().map(|run| run.position);
+    let last = later.plan.inputs.last().map(|run| run.position);
+    let changes_view = first(later) <= Some(earlier.rewrite_through) && last >= first(earlier);
+    earlier.number < later.number && (later.rewrite_through > 0 || changes_view)
 }

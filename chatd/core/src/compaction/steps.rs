@@ -38,11 +38,21 @@ impl Layout {
         if self.flushed < self.progress.planned_through {
             return None;
         }
+        if self.erasure.wants_flush() {
+            return Some(Step::Flush);
+        }
+        if let Some(rewrite) = self.next_rewrite().filter(|it| !self.hold.delays(it)) {
+            return Some(Step::Merge(rewrite));
+        }
         let number = self.progress.number + 1;
         let merge = |window: Range<usize>| {
             let inputs = self.planned[window].iter().map(|run| run.id.into());
             let inputs = inputs.collect();
-            Merge { number, inputs }
+            Merge {
+                number,
+                inputs,
+                rewrite_through: 0,
+            }
         };
         // A purge has a fixed cost, so a leader that is behind lets the next one grow. Only the age
         // limit goes on hiding runs meanwhile.

@@ -161,6 +161,8 @@ fn a_pending_purge_holds_up_the_next_purge_but_not_the_merges_of_younger_runs() 
         bytes: MIB,
         is_ready: true,
         frees_space: true,
+        number: 1,
+        rewrite_through: 0,
     });
     let step = layout.next_step(Limits::default(), Retention::default(), (0, 0));
     assert!(matches!(step, Some(Step::Merge(merge)) if merge.inputs.len() == 8));

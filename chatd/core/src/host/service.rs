@@ -45,6 +45,7 @@ impl<S: ShardStore> Leading<'_, S> {
             Call::Media(change) => change.into(),
             Call::Settle(settle) => settle.into(),
             Call::Replay(replay) => replay.into(),
+            Call::Erase(erase) => erase.into(),
             Call::Purge(purge) => purge.into(),
             Call::Push(change) => change.into(),
             Call::Read(_) => {

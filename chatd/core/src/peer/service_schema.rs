@@ -15,6 +15,7 @@ codec_enum!(Call {
     3 = Settle(settle),
     180 = Media(change),
     4 = Replay(replay),
+    228 = Erase(erase),
     5 = Purge(purge),
     6 = Push(change),
     7 = Read(query),
@@ -26,6 +27,7 @@ codec_enum!(Query {
     1 = ApiKeys(id),
     214 = Backups { with_progress },
     2 = Endpoints,
+    228 = Erasure(query),
     3 = Queues,
     180 = Media(query),
     4 = Due { queue, limit },
@@ -40,9 +42,21 @@ codec_enum!(crate::service::media::MediaQuery {
 
 codec_protobuf!(command::MediaChange, crate::service::media::MediaRows,);
 
+codec_enum!(crate::service::erasure::Query {
+    1 = Open,
+    2 = Erasures { first, limit },
+    3 = Shard,
+    4 = User { user },
+    5 = Groups { user, after },
+    6 = Successor { group, user },
+    7 = Inbox { user, after },
+    8 = Written { group, user, after },
+});
+
 codec_enum!(Reply {
     1 = Done,
     2 = Count(count),
+    228 = Erasure(found),
     3 = ApiKeys(keys),
     214 = Backups(jobs),
     180 = Media(rows),
@@ -59,6 +73,8 @@ codec_protobuf!(
     command::Backups,
     command::EndBackupJob,
     command::Endpoint,
+    command::Erase,
+    crate::service::erasure::Found,
     command::WebhookChange,
     command::Settle,
     command::Replay,

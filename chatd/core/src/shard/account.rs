@@ -46,6 +46,7 @@ pub fn check(change: &AccountChange) -> Result<(), Refusal> {
 pub(crate) fn apply(shard: &View<'_>, account: &Account, changes: &mut Changes) -> Stepped<()> {
     let user = user(account.user)?;
     shard.owns(user.key())?;
+    super::erasure::check_open(shard, user.key())?;
     let Some(change) = &account.change else {
         return refuse(Code::InvalidArgument, "the request changes nothing");
     };

@@ -10,13 +10,16 @@ use chat_wire::{
     ids::UserId,
     limits::BLOCKED_USERS,
 };
-use prost::Message;
 
 use crate::{
     command::{Block, Effect},
     shard::{
         changes::Changes,
         effects::{Answer, Notice},
+        erasure::{
+            self,
+            masks::{self, Named},
+        },
         keys::{self, Conversation, Head},
         outbox::Outboxes,
         view::{Stepped, View, refuse, user},
@@ -28,13 +31,6 @@ use crate::{
 const BLOCKS: u8 = 0;
 /// The first byte of the sub-key if the user has blocked the inbox's owner.
 const BLOCKED_BY: u8 = 1;
-
-#[derive(Clone, PartialEq, Eq, Message)]
-struct Blocked {
-    /// The blocked user's name, if it is known. A mirror row has none.
-    #[prost(string, tag = "1")]
-    name: String,
-}
 
 fn key(owner: UserId, direction: u8, other: UserId) -> Key {
     let mut sub = [direction; 9];
@@ -57,11 +53,16 @@ pub(super) fn commit(shard: &View<'_>, block: &Block, changes: &mut Changes) -> 
         changes.delete(row);
     } else if head.blocks < BLOCKED_USERS {
         head.blocks += 1;
+        let erased = erasure::erased_seen_by(shard, other)?;
         let name = match block.other_name.as_str() {
+            // A rewrite removes the stored names at another time on each replica.
+            "" if erased.hides(0) => String::new(),
             "" => known_name(shard, owner, other)?,
             name => name.to_owned(),
         };
-        changes.put(row, &Blocked { name });
+        let since_id = erased.messages_through + erased.messages_through.signum();
+        let name = name.into();
+        changes.put(row, &Named { name, since_id });
     } else {
         return refuse(
             Code::LimitExceeded,
@@ -114,7 +115,7 @@ pub(super) fn mirror(block: &Block, changes: &mut Changes) {
     let (owner, other) = (UserId(block.other), UserId(block.user));
     let row = key(owner, BLOCKED_BY, other);
     if block.blocked {
-        changes.put(row, &Blocked::default());
+        changes.put(row, &Named::default());
     } else {
         changes.delete(row);
     }
@@ -177,9 +178,13 @@ pub(crate) fn page(
     };
     for (key, row) in found.iter().take(limit) {
         page.next = Bytes::copy_from_slice(&key.sub()[1..]);
+        let (user, mut named) = (key.number(1), keys::decode::<Named>(key, row)?);
+        if masks::of(rows).hides(UserId(user), named.since_id)? {
+            named.name.clear();
+        }
         page.users.push(frame::Member {
-            user: keys::word(key.sub(), 1),
-            name: keys::decode::<Blocked>(key, row)?.name,
+            user,
+            name: String::from_utf8_lossy(&named.name).into_owned(),
             ..frame::Member::default()
         });
     }

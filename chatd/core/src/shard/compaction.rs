@@ -46,6 +46,9 @@ pub struct Progress {
     /// The log index of the last Expire.
     #[prost(uint64, tag = "6")]
     pub expired_at: u64,
+    /// How many users are being erased. Every SEND reads this row, and with 0 it needs no other.
+    #[prost(uint32, tag = "60")]
+    pub closed_users: u32,
 }
 
 /// A planned merge.
@@ -59,6 +62,10 @@ pub(crate) struct StoredPlan {
     /// from before the Expire against segments that lack the rows which those entries read.
     #[prost(uint64, tag = "3")]
     pub(crate) after_flush: u64,
+    #[prost(uint64, tag = "60")]
+    pub(crate) rewrite_through: u64,
+    #[prost(uint64, tag = "61")]
+    pub(crate) number: u64,
 }
 
 impl StoredPlan {
@@ -106,6 +113,8 @@ pub(super) fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> S
     let mut progress = advance(shard, merge.number)?;
     let mut stored = StoredPlan {
         inputs: merge.inputs.clone(),
+        rewrite_through: merge.rewrite_through,
+        number: merge.number,
         ..StoredPlan::default()
     };
     let plan = stored.plan();
@@ -121,7 +130,10 @@ pub(super) fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> S
             "a merge needs 1 to 64 flushed runs in order, all on one side of the retention floor",
         );
     };
-    if output.position <= progress.expired_through {
+    if merge.rewrite_through > 0 {
+        stored.after_flush = merge.rewrite_through;
+        keep_latest_time(shard, &plan.inputs, output, changes)?;
+    } else if output.position <= progress.expired_through {
         stored.expire_ids_before_ms = Some(progress.ids_before_ms);
         stored.after_flush = progress.expired_at;
         progress.purged_through = progress.purged_through.max(output.position);
@@ -169,6 +181,14 @@ pub(super) fn expire(shard: &View<'_>, expire: &Expire, changes: &mut Changes) -
     progress.expired_at = shard.context.position;
     progress.planned_through = progress.planned_through.max(expire.through);
     progress.ids_before_ms = progress.ids_before_ms.max(expire.ids_before_ms);
+    put_progress(&progress, changes);
+    Ok(())
+}
+
+/// Changes the number of users who are being erased.
+pub(super) fn count_closed_users(shard: &View<'_>, by: i32, changes: &mut Changes) -> Stepped<()> {
+    let mut progress = seen_by(shard)?;
+    progress.closed_users = progress.closed_users.saturating_add_signed(by);
     put_progress(&progress, changes);
     Ok(())
 }

@@ -14,6 +14,10 @@ use crate::{
     message::HistoryFrom,
     shard::{
         compaction,
+        erasure::{
+            self,
+            masks::{self, Named},
+        },
         inbox::read::{event, history, read_head, shown},
         keys::{self, Conversation, Head, Mark},
     },
@@ -154,12 +158,13 @@ fn entries(
     } else {
         count_remaining(store, &unread)?
     };
-    let names = names(store, user, &ids, &events)?;
+    let has_erasures = erasure::state(store)?.has_erasures;
+    let names = names(store, (user, has_erasures), &ids, &events)?;
     let mut entries = Vec::with_capacity(ids.len());
     for (at, (last, Conversation { name, encrypted })) in events.into_iter().zip(names).enumerate()
     {
         let last = last.filter(|event| event.inbox_seq >= head.oldest());
-        let last = last.map(|last| newest_shown(store, user, head, last));
+        let last = last.map(|last| newest_shown(store, user, (head, has_erasures), last));
         let shown = last
             .transpose()?
             .flatten()
@@ -215,14 +220,14 @@ fn count_remaining(store: &impl ReadRows, ranges: &[(Key, Key)]) -> Result<Vec<u
 fn newest_shown(
     store: &impl ReadRows,
     user: UserId,
-    head: &Head,
+    (head, has_erasures): (&Head, bool),
     last: Event,
 ) -> Result<Option<Event>, Unreadable> {
     let (conversation, before) = (
         last.header.conversation,
         HistoryFrom::Before(last.header.msg_id),
     );
-    let last = shown(store, user, head, last)?;
+    let last = shown(store, user, (head, has_erasures), last)?;
     if !last.hidden {
         return Ok(Some(last.event));
     }
@@ -308,25 +313,34 @@ fn last_events(
 /// the first own message wrote. A group's name is in the row that every join and rename writes.
 fn names(
     store: &impl ReadRows,
-    user: UserId,
+    (user, has_erasures): (UserId, bool),
     ids: &[ConversationId],
     last_events: &[Option<Event>],
 ) -> Result<Vec<Conversation>, Unreadable> {
     let in_events = ids.iter().zip(last_events).map(|(id, last)| {
         let (header, peer) = (&last.as_ref()?.header, conversation_user(*id));
         let is_named = id.group().is_none() && (header.sender == peer || peer == user);
-        is_named.then(|| header.sender_name.clone())
+        is_named.then(|| Named {
+            name: header.sender_name.clone(),
+            since_id: header.msg_id.0,
+        })
     });
     let in_events: Vec<_> = in_events.collect();
     let keys = ids.iter().zip(&in_events);
     let keys = keys.map(|(id, name)| name.is_none().then(|| keys::conversation(user.key(), *id)));
     let rows = read_each(store, keys, usize::MAX)?;
-    let names = in_events.into_iter().zip(rows).map(|pair| match pair {
-        (_, Some((key, row))) => keys::decode(&key, &row),
-        (name, None) => Ok(Conversation {
-            name: name.unwrap_or_default(),
-            encrypted: false,
-        }),
+    let names = in_events.into_iter().zip(rows).zip(ids).map(|(pair, id)| {
+        let named: Named = match (pair, id.group()) {
+            ((_, Some((key, row))), Some(_)) => return keys::decode(&key, &row),
+            ((_, Some((key, row))), None) => keys::decode(&key, &row)?,
+            ((named, None), _) => named.unwrap_or_default(),
+        };
+        let name = match id.user().filter(|_| has_erasures) {
+            Some(peer) if masks::of(store).hides(peer, named.since_id)? => Bytes::new(),
+            _ => named.name,
+        };
+        let encrypted = false;
+        Ok(Conversation { name, encrypted })
     });
     names.collect()
 }

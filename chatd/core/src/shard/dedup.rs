@@ -11,7 +11,8 @@ use chat_wire::{
 };
 
 use crate::shard::{
-    compaction,
+    compaction::{self, Progress},
+    erasure,
     keys::{self, Answered},
     view::{Stepped, View, client_id, refuse},
 };
@@ -41,9 +42,8 @@ impl Attempt {
     /// A clock that was ahead can leave the shard's floor in the future, and no new id could pass
     /// it. Recent ids are then admitted. Merges drop their rows at different times on each replica,
     /// so such a row counts only while its position shows that it has not expired.
-    fn recall(&self, shard: &View<'_>, id: ClientId) -> Stepped<Recalled> {
+    fn recall(&self, shard: &View<'_>, progress: &Progress, id: ClientId) -> Stepped<Recalled> {
         let (ms, now_ms) = (id.unix_ms(), shard.context.ts_ms);
-        let progress = compaction::seen_by(shard)?;
         let is_below_floor = ms < progress.ids_before_ms;
         let is_admitted = progress.ids_before_ms > now_ms && ms + ID_AHEAD_MS >= now_ms;
         if ms < self.dedup_before_ms || is_below_floor && !is_admitted {
@@ -68,7 +68,8 @@ impl Attempt {
     /// reused.
     pub(crate) fn first_answer(&self, shard: &View<'_>) -> Stepped<Option<Answered>> {
         let ms = self.id.unix_ms();
-        let recalled = self.recall(shard, self.id)?;
+        let progress = compaction::seen_by(shard)?;
+        let recalled = self.recall(shard, &progress, self.id)?;
         if matches!(recalled, Recalled::TooOld) {
             return refuse(
                 Code::TooOld,
@@ -85,6 +86,10 @@ impl Attempt {
                     "this id was already used with different content: use a new id",
                 )
             };
+        }
+        if progress.closed_users > 0 {
+            erasure::check_open(shard, self.sender.key())?;
+            erasure::check_open(shard, self.home)?;
         }
         if ahead(shard, ms) {
             return refuse(
@@ -110,7 +115,10 @@ impl Attempt {
             !shard.has(&keys::dedup(self.home, self.sender, previous))?
         } else {
             !ahead(shard, previous.unix_ms())
-                && matches!(self.recall(shard, previous)?, Recalled::Nothing)
+                && matches!(
+                    self.recall(shard, &compaction::seen_by(shard)?, previous)?,
+                    Recalled::Nothing
+                )
         };
         if is_missing {
             return refuse(

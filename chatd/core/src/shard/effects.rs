@@ -197,6 +197,8 @@ pub(crate) enum Notice {
 pub(crate) enum AccountNotice {
     /// A device was revoked.
     Revoked(DeviceId),
+    /// The user is being erased.
+    Erased,
     /// Tokens that were issued before this time were revoked.
     TokensNotBefore(u64),
     /// A key of the account data changed.

@@ -13,14 +13,15 @@ use chat_wire::{
 };
 
 use crate::{
-    command::{Effect, Send, SentCopy},
+    command::{Effect, Rules, Send, SentCopy},
     plant::is_planted,
     shard::{
         block,
         changes::Changes,
         dedup::{self, Attempt},
         effects::{Answer, NewEvent, Notice},
-        keys::{self, Answered, Conversation, Head},
+        erasure::masks::Named,
+        keys::{self, Answered, Head},
         number,
         outbox::Outboxes,
         overlay::{Log, Overlay, Target},
@@ -119,6 +120,7 @@ pub(crate) fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Step
             conversation: receiver.0,
             conversation_name: receiver_name,
             msg_id: msg_id.0,
+            renews_name: head.dedup_before_ms != 0 && shard.context.rules >= Rules::Three,
         });
         let mut outboxes = Outboxes::read(shard, [copy_to])?;
         changes.effects.outbox.reserve_exact(1);
@@ -219,15 +221,10 @@ pub(crate) fn sent_copy(shard: &View<'_>, copy: &SentCopy, changes: &mut Changes
         return Ok(());
     }
     // A user's name never changes: the id follows from it.
-    if !shard.has(&name_key)? {
+    if copy.renews_name || !shard.has(&name_key)? {
         let name = Bytes::copy_from_slice(copy.conversation_name.as_bytes());
-        changes.put(
-            name_key,
-            &Conversation {
-                name,
-                encrypted: false,
-            },
-        );
+        let since_id = if copy.renews_name { copy.msg_id } else { 0 };
+        changes.put(name_key, &Named { name, since_id });
     }
     let msg_id = MsgId(copy.msg_id);
     let header = Header {

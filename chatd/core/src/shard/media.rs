@@ -93,6 +93,7 @@ fn create(
     reservation: &MediaReservation,
     usage: MediaUsage,
 ) -> Stepped<MediaFile> {
+    super::erasure::check_open(shard, UserId(change.user).key())?;
     let admitted = usage.admits(reservation.size_bytes, reservation.quota_bytes);
     admitted.map_err(Stop::Refused)?;
     let file = MediaFile {

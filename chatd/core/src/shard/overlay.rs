@@ -23,7 +23,7 @@ use crate::{
     store::Key,
 };
 
-pub(crate) use read::{Shown, show};
+pub(crate) use read::{Shown, show, show_masked};
 
 /// A numbered log of events with its overlays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ pub(crate) struct Overlay {
     #[prost(uint64, tag = "2")]
     edit_seq: u64,
     #[prost(bool, tag = "3")]
-    deleted: bool,
+    pub(crate) deleted: bool,
     /// The owner of the inbox has deleted the message for themselves, or had blocked its sender.
     #[prost(bool, tag = "4")]
     pub(crate) hidden: bool,
@@ -123,6 +123,11 @@ impl Overlay {
     /// Whether the content must not be served.
     pub(crate) const fn is_withdrawn(&self) -> bool {
         self.deleted || self.hidden
+    }
+
+    /// Whether the edit with this number is the message's current text.
+    pub(crate) const fn shows_edit(&self, seq: u64) -> bool {
+        self.edit_seq == seq && !self.is_withdrawn()
     }
 
     /// Refuses an action that the message cannot take. Only the committing shard asks.
@@ -167,6 +172,9 @@ impl Overlay {
                     return Ok(false);
                 }
             }
+        }
+        if matches!(action.verb(), Verb::Delete | Verb::Hide) {
+            super::erasure::message_deleted(shard, changes)?;
         }
         self.as_of_seq = seq;
         changes.put(target.key(), self);

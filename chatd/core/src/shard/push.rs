@@ -17,7 +17,7 @@ use super::{
     block,
     changes::Changes,
     effects::Answer,
-    inbox,
+    erasure, inbox,
     keys::{self, Device, Head, Mark, Profile},
     overlay,
     queue::{self, Queue},
@@ -130,6 +130,12 @@ pub(super) fn settled(
         let user = UserId(event.recipient);
         let profile: Profile = shard.read(&keys::profile(user.key()))?.unwrap_or_default();
         let app = String::from_utf8_lossy(&profile.app);
+        // A rewrite may have removed the names from the stored event on some replicas.
+        if erasure::erased_seen_by(shard, UserId(event.sender))?.hides(event.msg_id)
+            || event.msg_id <= erasure::erased_seen_by(shard, user)?.inbox_through
+        {
+            continue;
+        }
         for queue in queue::subscribers(shard, &app, EventKind::PushNeeded) {
             for device in &outcome.native {
                 let target: Option<PushTarget> = shard.read(&key(user, *device))?;
@@ -184,6 +190,7 @@ pub(crate) fn resolve(store: &impl ReadRows, item: &mut Item) -> Result<(), Unre
         }
     }
     if !targets.is_empty()
+        && !erasure::is_closed(store, user)?
         && let Some(preview) = shown(store, &item.event)?
     {
         (item.targets, item.event.preview) = (targets, preview);

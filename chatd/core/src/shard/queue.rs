@@ -4,6 +4,7 @@
 //! event's row stays until it is delivered. A failed attempt adds a retry row, and the last one replaces
 //! that with a dead letter. A full queue drops its oldest events, so it never refuses a message.
 
+pub(crate) mod masks;
 pub(crate) mod read;
 pub(crate) mod rows;
 pub(crate) mod settle;

@@ -57,6 +57,9 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::Backups { with_progress } => super::backup::query(store, with_progress),
         Query::Endpoints => credentials::endpoints(store),
         Query::Media(query) => super::media::query(store, query, now_ms).map(Reply::Media),
+        Query::Erasure(query) => {
+            super::user_data::query(store, query).map(|found| Reply::Erasure(Box::new(found)))
+        }
         Query::Queues => read::queues(store),
         Query::DeadLetters {
             queue,

@@ -7,7 +7,7 @@ use super::{
     changes::Changes,
     compaction,
     effects::Answer,
-    group, inbox, marks, operation, outbox, roster, service, settings, topology,
+    erasure, group, inbox, marks, operation, outbox, roster, service, settings, topology,
     view::{Stepped, Stop, View},
 };
 use crate::{command::Command, store::Unreadable};
@@ -43,14 +43,18 @@ fn attempt(shard: &View<'_>, command: &Command, changes: &mut Changes) -> Steppe
         // The caller has already frozen the memtable before this entry.
         Command::Flush(_) => {
             compaction::flush(shard, changes);
-            Ok(())
+            erasure::flush(shard, changes)
         }
         Command::Cut(cut) => backup::cut(shard, *cut, changes),
         Command::BackupJob(job) => backup::begin(shard, job, changes),
         Command::BackupProgress(report) => backup::advance(shard, report, changes),
         Command::EndBackupJob(end) => backup::end(shard, end, changes),
         Command::Merge(merge) => compaction::merge(shard, merge, changes)
+            .and_then(|()| erasure::planned(shard, merge, changes))
             .and_then(|()| backup::after_merge(shard, merge, changes)),
+        Command::Erase(erase) => shard
+            .ready()
+            .and_then(|()| erasure::apply(shard, erase, changes)),
         Command::Expire(expire) => compaction::expire(shard, expire, changes),
         Command::Floor(floor) => settings::floor(shard, floor, changes),
         Command::Incarnation(incarnation) => outbox::incarnation(shard, incarnation, changes),

@@ -16,8 +16,8 @@ use std::{
 use crate::command::PlacedReplica;
 
 use super::{
-    Direction, GroupHead, HardState, Key, LogEntry, MAX_FROZEN, RaftLog, Range, ReadRows, Row, Run,
-    ShardStore, Unreadable, Write,
+    Direction, GroupHead, HardState, InboxFloors, Key, LogEntry, MAX_FROZEN, RaftLog, Range,
+    ReadRows, Row, Run, ShardStore, Unreadable, Write,
 };
 
 mod cached;
@@ -35,6 +35,7 @@ pub struct MemoryStore {
     synced_hard_state: HardState,
     rows: BTreeMap<Key, Row>,
     applied: u64,
+    last_written: Vec<Key>,
     frozen: VecDeque<(u64, BTreeMap<Key, Row>)>,
     segments: BTreeMap<Key, Row>,
     flushed: u64,
@@ -67,6 +68,7 @@ impl MemoryStore {
             synced_hard_state: HardState::default(),
             rows: BTreeMap::new(),
             applied: 0,
+            last_written: Vec::new(),
             frozen: VecDeque::new(),
             segments: BTreeMap::new(),
             flushed: 0,
@@ -286,6 +288,8 @@ impl ShardStore for MemoryStore {
             "position {position} is applied after {}",
             self.applied
         );
+        self.last_written.clear();
+        self.last_written.extend(writes.iter().map(|it| it.key));
         for Write { key, value } in writes {
             let Some(value) = value else {
                 self.rows.remove(&key);
@@ -337,6 +341,15 @@ impl ShardStore for MemoryStore {
 
     fn hide_through(&mut self, position: u64) {
         assert_eq!(position, 0, "this store has no runs that could expire");
+    }
+
+    /// Only the flush that was just applied can have added a floor, so the rows that it did not write
+    /// are exactly the older ones.
+    fn hide_inboxes(&mut self, floors: InboxFloors) {
+        for (inbox, _) in floors.iter().filter(|(_, at)| at + 1 == self.applied) {
+            let is_kept = |key: &Key| key.inbox != inbox || self.last_written.contains(key);
+            self.rows.retain(|key, _| is_kept(key));
+        }
     }
 
     fn unflushed_bytes(&self) -> u64 {

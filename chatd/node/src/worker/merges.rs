@@ -9,9 +9,11 @@ use chat_core::{
     compaction::{Layout, Pending},
     host::ToHost,
     message::Now,
+    shard::redaction,
     store::ShardStore as _,
 };
 use chat_wire::ids::ShardId;
+use logstore::{merge::MergeJob, shard::Shard};
 
 use super::{
     merge_queue::{Merges, SegmentWrites, Stage},
@@ -21,6 +23,13 @@ use crate::message::{Merge, MergeOutcome, ToFlusher};
 
 /// How soon a merge that found no space, or a corrupt input, is tried again.
 const RETRY_MS: u64 = 1_000;
+
+fn job(shard: &Shard, pending: &Pending) -> Option<MergeJob> {
+    match pending.rewrite_through {
+        0 => shard.merge_job(&pending.plan),
+        through => shard.rewrite_job(&pending.plan, through, redaction::redact),
+    }
+}
 
 impl Worker {
     /// The runs of a shard and its pending merges. `None` if it is not here or cannot be read.
@@ -75,8 +84,7 @@ impl Worker {
             let mut inputs = pending.plan.inputs.iter();
             if store.is_some_and(|store| inputs.any(|run| store.shard().is_run_corrupt(*run))) {
                 retry_ms.insert(shard, now_ms + RETRY_MS);
-            } else if let Some(job) = store.and_then(|store| store.shard().merge_job(&pending.plan))
-            {
+            } else if let Some(job) = store.and_then(|store| job(store.shard(), &pending)) {
                 *stage = Stage::Running;
                 let (job, frees_space) = (Box::new(job), pending.frees_space);
                 return out.push(FromWorker::Merger(Merge { job, frees_space }));

@@ -429,6 +429,12 @@ impl Process {
         }
     }
 
+    /// Asks for the WAL files to be replaced, and returns whether that is done.
+    pub(crate) fn purge_wal(&mut self, round: u64) -> bool {
+        self.give_log(ToLog::Purge(round));
+        (self.running.as_ref()).is_some_and(|it| it.node.log.purged_round() >= round)
+    }
+
     /// What is owed finds a place, and what comes again may find none.
     pub(crate) fn tell_worker(&mut self, shard: ShardId, to: ToWorker) {
         drop(self.give_worker(shard, to));

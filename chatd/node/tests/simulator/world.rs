@@ -58,6 +58,7 @@ mod between;
 mod by_hand;
 mod catch_up;
 mod clients;
+mod erasure;
 mod faults;
 mod fencing;
 mod found;
@@ -117,6 +118,7 @@ pub(crate) struct World {
     administrator: Option<Administrator>,
     backups: backups::Backups,
     webhooks: webhooks::Webhooks,
+    calls: erasure::Calls,
     ledger: Ledger,
     copies: Copies,
     carrier: Carrier,
@@ -254,6 +256,7 @@ impl World {
             administrator: Administrator::of(&scenario),
             backups: backups::Backups::of(&scenario),
             webhooks: webhooks::Webhooks::of(&scenario),
+            calls: erasure::Calls::default(),
             ledger: Ledger::new(&placed, &nodes),
             copies: Copies::default(),
             carrier,

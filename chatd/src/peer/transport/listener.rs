@@ -261,6 +261,7 @@ impl PeerListener {
     async fn answer(&self, stream: TlsStream<TcpStream>) -> Result<()> {
         let of_shards: Router = Router::new()
             .route("/shards/{shard}/segments", get(segments))
+            .route("/purges/{round}", post(purge))
             .route("/summary", get(summary))
             .route("/settings", post(change_settings))
             .route("/topology", post(change_topology))
@@ -307,6 +308,15 @@ async fn segments(State(links): State<Option<Arc<Links>>>, Path(shard): Path<u16
         Ok(held) => Json(held).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
     }
+}
+
+async fn purge(State(links): State<Option<Arc<Links>>>, Path(round): Path<u64>) -> Response {
+    let done = match links {
+        Some(links) => crate::peer::status::purge::here(links.shards(), round).await,
+        None => Err("it is starting".into()),
+    };
+    let done = done.map_err(|why| (StatusCode::SERVICE_UNAVAILABLE, why));
+    done.map(Json).into_response()
 }
 
 async fn reserve(

@@ -1,6 +1,7 @@
 //! Tells a user's attached sessions about changes of the account.
 
 use chat_wire::{
+    error::{Code, Refusal},
     frame::{self, Body},
     ids::UserId,
 };
@@ -23,6 +24,13 @@ impl<S: ShardStore> Leading<'_, S> {
             AccountNotice::Revoked(device) => {
                 if let Some(session) = self.leader.delivery.of_device(user, device) {
                     self.close(shared, session, devices::revoked());
+                }
+                return;
+            }
+            AccountNotice::Erased => {
+                let erased = Refusal::new(Code::BadToken, "this account was erased");
+                for session in self.leader.delivery.of_user(user).to_vec() {
+                    self.close(shared, session, erased.clone());
                 }
                 return;
             }

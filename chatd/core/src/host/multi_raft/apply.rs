@@ -6,10 +6,11 @@ use bytes::Bytes;
 use super::replica_state::ReplicaState;
 use crate::{
     command::{self, Batch, Command, Settings},
-    host::{interface::Effect, shared::Shared},
+    host::{channels::tail_cache::TailCache, interface::Effect, shared::Shared},
     replica::{Committed, Content},
     shard::{
         effects::{Effects, Notice},
+        erasure,
         run::Run,
         settings::placed,
     },
@@ -79,6 +80,12 @@ impl<S: ShardStore> ReplicaState<S> {
             && let Err(refused) = self.replica.reconfigure(placement)
         {
             self.stop(refused.to_string());
+        }
+        if froze && erasure::state(self.replica.store())?.emptied_at == position {
+            self.hide_inboxes()?;
+        }
+        if erases(&batch) {
+            shared.channel_tails = TailCache::default();
         }
         if !froze && changes_runs(&batch) {
             self.compaction_applied(shared)?;
@@ -182,9 +189,15 @@ fn flushes(batch: &Batch) -> bool {
     commands.any(|command| matches!(command, Command::Flush(_) | Command::Cut(_)))
 }
 
+fn erases(batch: &Batch) -> bool {
+    let mut items = batch.items.iter().flatten();
+    items.any(|item| matches!(item.command, Command::Erase(_)))
+}
+
+/// An Erase counts too, because it can ask for a flush and for rewrites.
 fn changes_runs(batch: &Batch) -> bool {
     let mut items = batch.items.iter().flatten();
-    items.any(|item| item.command.changes_runs())
+    items.any(|item| item.command.changes_runs() || matches!(item.command, Command::Erase(_)))
 }
 
 fn take_settings(settings: &mut Option<Settings>, effects: &Effects) {

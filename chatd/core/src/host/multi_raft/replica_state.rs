@@ -7,7 +7,7 @@ use crate::{
     host::{proposals::unsent::Unsent, refusals, storage::flushes::Flushes},
     plant::is_planted,
     replica::{PeerMessage, Replica},
-    shard::{compaction, run::Cache},
+    shard::{compaction, erasure, run::Cache},
     store::{ShardStore, Unreadable},
 };
 
@@ -56,7 +56,7 @@ impl<S: ShardStore> ReplicaState<S> {
             stopped: None,
             has_lost_log: false,
         };
-        if let Err(unreadable) = state.hide_expired() {
+        if let Err(unreadable) = state.hide_expired().and_then(|()| state.hide_inboxes()) {
             state.stop(unreadable.to_string());
         }
         state
@@ -67,6 +67,16 @@ impl<S: ShardStore> ReplicaState<S> {
         let floor = compaction::progress(self.replica.store())?.expired_through;
         if !is_planted!(ShowsExpiredRows) {
             self.replica.store_mut().hide_through(floor);
+        }
+        Ok(())
+    }
+
+    /// Hides the inboxes that erasures have deleted.
+    pub(in crate::host) fn hide_inboxes(&mut self) -> Result<(), Unreadable> {
+        if erasure::state(self.replica.store())?.emptied_at > 0 {
+            let floors = erasure::floors(self.replica.store())?;
+            self.replica.store_mut().hide_inboxes(floors);
+            self.cache = Cache::new(CACHE_SLOTS);
         }
         Ok(())
     }

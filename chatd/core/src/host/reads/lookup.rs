@@ -16,7 +16,7 @@ use crate::{
     message::{GroupRead, Part, PartRead, Read},
     service::{Query, Reply},
     shard::{
-        account, block, conversations,
+        account, block, conversations, erasure,
         group::{channel_read, read as group},
         inbox::read as inbox,
         keys, marks, roster,
@@ -134,6 +134,9 @@ impl Lookup {
                 read,
                 encoding,
             } => {
+                if erasure::is_closed(rows, *user)? {
+                    return Ok(LookedUp::Page(Box::new(Err(erasure::closed()))));
+                }
                 if let Some(part) = parts::redirect(rows, *user, read)? {
                     return Ok(LookedUp::Part(Box::new(part)));
                 }
@@ -189,6 +192,7 @@ impl Lookup {
                 devices,
             } => {
                 inbox::head(rows, *user)?;
+                erasure::erased(rows, *user)?;
                 rows.get(&keys::account::revoked_device(*user, *device))?;
                 roster::channel::of_user(rows, *user)?;
                 rows.range(&keys::all(user.key(), keys::DEVICE, &[], devices + 1))?;

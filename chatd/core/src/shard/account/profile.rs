@@ -10,6 +10,7 @@ use chat_wire::{
 use crate::{
     shard::{
         changes::Changes,
+        erasure,
         keys::{
             self, Profile,
             account::{ProfileFields, profile_fields},
@@ -91,7 +92,8 @@ pub(super) fn owner(
     user: UserId,
 ) -> Result<Option<Profile>, Unreadable> {
     let owner = keys::load::<Profile>(store, &keys::profile(user.key()))?;
-    Ok(owner.filter(|owner| owner.app == app.as_bytes()))
+    let is_closed = erasure::is_closed(store, user)?;
+    Ok(owner.filter(|owner| owner.app == app.as_bytes() && !is_closed))
 }
 
 /// The profiles of those users who exist in this app.

@@ -38,7 +38,11 @@ fn flush_at(world: &mut World, unix_ms: u64) -> RunId {
 
 fn plan(number: u64, inputs: &[RunId]) -> Merge {
     let inputs = inputs.iter().copied().map(RunName::from).collect();
-    Merge { number, inputs }
+    Merge {
+        number,
+        inputs,
+        rewrite_through: 0,
+    }
 }
 
 /// Expires everything so far. The in-memory store has no runs, so the hidden rows are deleted.

@@ -368,7 +368,8 @@ pub(crate) fn announcement(
             // Later entries carry edits and reactions, but a deleted text must not leave the home.
             let is_deleted =
                 shown.body != stored.body && shown.to_frame().is_ok_and(|it| it.deleted);
-            let is_shown = is_deleted || stored.header.is_operation();
+            let is_message = stored.body.scheme == chat_wire::body::SCHEME_MESSAGE;
+            let is_shown = is_deleted || !is_message;
             events.push(if is_shown { shown } else { stored });
         }
         events.reverse();

@@ -283,6 +283,7 @@ fn named<'a>(found: &Asked<'a>) -> Stepped<&'a [frame::Member]> {
     for member in &found.op.members {
         user(member.user)?;
         check_name(&member.name)?;
+        crate::shard::erasure::check_open(found.shard, UserId(member.user).key())?;
         if !names(&found.op.app, &member.name, UserId(member.user)) {
             return refuse(
                 Code::InvalidArgument,

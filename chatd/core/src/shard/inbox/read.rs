@@ -9,7 +9,7 @@ use chat_wire::{
 use crate::{
     message::HistoryFrom,
     shard::{
-        compaction,
+        compaction, erasure,
         keys::{self, Device, Head},
         overlay::{self, Log, Shown},
     },
@@ -78,6 +78,7 @@ pub(crate) fn events(
 ) -> Result<Vec<Event>, Unreadable> {
     let inbox = user.key();
     let head = read_head(store, inbox)?;
+    let has_erasures = erasure::state(store)?.has_erasures;
     let mut next = match after_seq.checked_add(1) {
         Some(next) => next.max(head.oldest()),
         None => return Ok(Vec::new()),
@@ -105,7 +106,7 @@ pub(crate) fn events(
                     inbox.0
                 )));
             }
-            let event = shown(store, user, &head, event(&key, &row)?)?.event;
+            let event = shown(store, user, (&head, has_erasures), event(&key, &row)?)?.event;
             // An edit can be longer or shorter than its message. The row's size also counts, because
             // it has limited the range.
             let stored = row.body.as_ref().map_or(0, bytes::Bytes::len);
@@ -140,16 +141,17 @@ pub(crate) fn event(key: &Key, row: &Row) -> Result<Event, Unreadable> {
 pub(crate) fn shown(
     store: &impl ReadRows,
     user: UserId,
-    head: &Head,
-    event: Event,
+    (head, has_erasures): (&Head, bool),
+    mut event: Event,
 ) -> Result<Shown, Unreadable> {
-    if event.inbox_seq >= head.operation_seq {
+    let is_erased = has_erasures && erasure::masks::of(store).event(&mut event)?;
+    if event.inbox_seq >= head.operation_seq && !is_erased {
         return Ok(Shown {
             event,
             hidden: false,
         });
     }
-    overlay::show(store, Log::Inbox(user.key()), user, event)
+    overlay::show_masked(store, Log::Inbox(user.key()), user, (event, is_erased))
 }
 
 /// A page of history.
@@ -180,6 +182,7 @@ pub(crate) fn history(
 ) -> Result<History, Unreadable> {
     let inbox = user.key();
     let head = read_head(store, inbox)?;
+    let has_erasures = erasure::state(store)?.has_erasures;
     let oldest = head.oldest();
     let mut page = History {
         events: Vec::new(),
@@ -202,7 +205,8 @@ pub(crate) fn history(
                 }
                 let key = keys::event(inbox, seq);
                 let row = rows()?.ok_or_else(|| Unreadable(format!("event {key:?} is missing")))?;
-                let Shown { event, hidden } = shown(store, user, &head, event(&key, &row)?)?;
+                let Shown { event, hidden } =
+                    shown(store, user, (&head, has_erasures), event(&key, &row)?)?;
                 if hidden {
                     page.next = msg_id;
                     continue;

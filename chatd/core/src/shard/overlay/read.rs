@@ -12,7 +12,7 @@ use prost::Message;
 use super::{Log, Overlay, Reactions, Target};
 use crate::{
     plant::is_planted,
-    shard::keys,
+    shard::{erasure, keys},
     store::{Key, ReadRows, Unreadable},
 };
 
@@ -32,14 +32,29 @@ pub(crate) fn show(
     rows: &impl ReadRows,
     log: Log,
     reader: UserId,
-    event: Event,
+    mut event: Event,
+) -> Result<Shown, Unreadable> {
+    let has_erasures = erasure::state(rows)?.has_erasures;
+    let is_erased = has_erasures && erasure::masks::of(rows).event(&mut event)?;
+    show_masked(rows, log, reader, (event, is_erased))
+}
+
+/// The same for an event that is already masked. An erased message is shown as a deleted one.
+///
+/// # Errors
+/// [`Unreadable`] if a row cannot be read or verified.
+pub(crate) fn show_masked(
+    rows: &impl ReadRows,
+    log: Log,
+    reader: UserId,
+    (event, is_erased): (Event, bool),
 ) -> Result<Shown, Unreadable> {
     let shown = if event.header.is_operation() {
         outdated_edit(rows, log, &event)?
     } else if event.header.kind == Kind::GroupChange {
         None
     } else {
-        message(rows, log, reader, &event)?
+        message(rows, log, reader, (&event, is_erased))?
     };
     Ok(Shown {
         hidden: shown.as_ref().is_some_and(|shown| shown.hidden),
@@ -71,7 +86,7 @@ fn outdated_edit(
         Log::Inbox(_) => event.inbox_seq,
         Log::Group(_) => event.header.group_seq,
     };
-    if overlay.edit_seq == seq && !overlay.is_withdrawn() || is_planted!(ServesDeletedEdits) {
+    if overlay.shows_edit(seq) || is_planted!(ServesDeletedEdits) {
         return Ok(None);
     }
     *edited = frame::Edited::default();
@@ -86,7 +101,7 @@ fn message(
     rows: &impl ReadRows,
     log: Log,
     reader: UserId,
-    event: &Event,
+    (event, is_erased): (&Event, bool),
 ) -> Result<Option<frame::Event>, Unreadable> {
     let (conversation, msg_id) = (event.header.conversation, event.header.msg_id);
     let target = Target {
@@ -94,9 +109,11 @@ fn message(
         conversation,
         msg_id,
     };
-    let Some(overlay) = value::<Overlay>(rows, &target.key())? else {
+    let overlay = value::<Overlay>(rows, &target.key())?;
+    let Some(mut overlay) = overlay.or_else(|| is_erased.then(Overlay::default)) else {
         return Ok(None);
     };
+    overlay.deleted |= is_erased;
     let mut message: frame::Message = content(event)?;
     let mut shown = frame::Event {
         as_of_seq: overlay.as_of_seq,

@@ -4,7 +4,7 @@ use super::{backoff_ms, rows};
 use crate::{
     command::Settings,
     service::{Batch, Item, MAX_BATCH, MAX_ENDPOINTS, PUSH_QUEUE, QueueState, QueueStatus, Reply},
-    shard::keys,
+    shard::{erasure::masks, keys},
     store::{ReadRows, Unreadable},
 };
 
@@ -132,10 +132,12 @@ fn item(
     let missing = || Unreadable(format!("event {number} of queue {queue:016x} is missing"));
     let row = store.get(&key)?.ok_or_else(missing)?;
     let failure = failure.map(|family| keys::load(store, &rows::key(family, &[queue, number])));
+    let (mut event, mut body) = (keys::decode(&key, &row)?, row.body.unwrap_or_default());
+    super::masks::mask(&masks::of(store), &mut event, &mut body)?;
     Ok(Item {
         number,
-        event: keys::decode(&key, &row)?,
-        body: row.body.unwrap_or_default(),
+        event,
+        body,
         failure: failure.transpose()?.flatten(),
         targets: Vec::new(),
     })

@@ -3,7 +3,9 @@
 use chat_core::shard::{
     compaction::{self, Progress},
     keys,
+    redaction::redact,
 };
+use logstore::erase::RowSource;
 
 use super::*;
 
@@ -13,6 +15,26 @@ pub(super) struct Before {
     rows: Vec<(Key, Row)>,
     /// The position of each segment, and its number of postings.
     postings: Vec<(u64, u64)>,
+}
+
+/// The family of the rows of erased users.
+const ERASED: u8 = 139;
+
+/// A row and the shard that it is in.
+struct Source<'a>(&'a Shard, &'a Row);
+
+impl RowSource for Source<'_> {
+    fn get(&self, key: &Key) -> Option<Row> {
+        self.0.get(key).ok()?
+    }
+
+    fn body(&self) -> Option<bytes::Bytes> {
+        self.1.body.clone()
+    }
+}
+
+fn has_erasures(rows: &[(Key, Row)]) -> bool {
+    rows.iter().any(|(key, _)| key.family == ERASED)
 }
 
 impl Process {
@@ -43,6 +65,15 @@ impl Before {
         rows.retain(|(key, _)| {
             key.family != keys::DEDUP || keys::word(key.sub(), 8) >> 16 >= floor_ms
         });
+        if has_erasures(&rows) {
+            // A range over all inboxes ignores their floors, and reads mask what a rewrite redacts.
+            rows.retain(|(key, _)| !matches!(store.get(key), Ok(None)));
+            for (key, row) in &mut rows {
+                if let Some(masked) = redact(key, &row.header, &Source(store.shard(), row)) {
+                    *row = masked;
+                }
+            }
+        }
         let segments = store.shard().segments();
         let postings = segments.map(|it| (it.name.position, it.postings)).collect();
         Some(Self {
@@ -62,7 +93,7 @@ impl Before {
             "compaction: a merge has changed what a read finds, shard {shard}"
         );
         let sum = |it: &Self| it.postings.iter().map(|(_, count)| count).sum::<u64>();
-        if sum(&after) == sum(&self) {
+        if sum(&after) == sum(&self) || has_erasures(&self.rows) {
             return;
         }
         happened.once(Event::Purge);

@@ -183,7 +183,7 @@ impl World {
 
     /// A session at a node is told something by a node.
     pub(super) fn tell(&mut self, at: usize, from: NodeId, session: SessionId, message: ToSession) {
-        if self.tell_webhooks(session, &message) {
+        if self.tell_webhooks(session, &message) || self.tell_eraser(session, &message) {
             return;
         }
         self.probes.told(session, &message);

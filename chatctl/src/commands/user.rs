@@ -1,0 +1,138 @@
+//! `chatctl user`: exports and erases a user's data through the server API, and shows the receipts.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::{
+    failure::{FAILED, Failure},
+    options::{Format, Global},
+    output,
+    server_api::{self, Api, encode, items, list, text},
+};
+
+/// How often `--wait` reads the receipt.
+const POLL: Duration = Duration::from_millis(500);
+
+#[derive(Args, Debug)]
+pub(crate) struct Options {
+    #[command(flatten)]
+    api: server_api::Options,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print all data of a user as JSON lines. The last line of a whole export has the type `end`.
+    Export {
+        /// The user's name.
+        name: String,
+    },
+    /// Erase a user's inbox, account and media, and print the receipt. This cannot be undone.
+    Erase {
+        /// The user's name.
+        name: String,
+        /// Also remove the user's messages and name from the conversations of others.
+        #[arg(long)]
+        messages: bool,
+        /// Confirm that the data is to be destroyed.
+        #[arg(long)]
+        yes: bool,
+        /// Wait until the data has left the disks of all nodes.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Show the receipt of an erasure.
+    Receipt {
+        /// The erasure's id.
+        id: u64,
+        /// Wait until the data has left the disks of all nodes.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// List the app's erasures, oldest first.
+    Erasures,
+}
+
+pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
+    let api = Api::new(global, options.api, "");
+    match options.action {
+        Action::Export { name } => export(&api, &name).await,
+        Action::Erase { yes: false, .. } => {
+            Err(Failure::usage("erasing a user cannot be undone").hint("add --yes to confirm it"))
+        }
+        Action::Erase {
+            name,
+            messages,
+            wait,
+            ..
+        } => {
+            let path = format!("/users/{}/erasures", encode(&name));
+            let body = json!({"messages": messages});
+            let receipt = api.call("POST", &path, Some(body)).await?;
+            follow(global, &api, receipt, wait).await
+        }
+        Action::Receipt { id, wait } => {
+            let receipt = api.call("GET", &format!("/erasures/{id}"), None).await?;
+            follow(global, &api, receipt, wait).await
+        }
+        Action::Erasures => {
+            let (mut receipts, mut cursor) = (Vec::new(), Some(String::new()));
+            while let Some(after) = cursor {
+                let path = format!("/erasures?limit=200&cursor={}", encode(&after));
+                let page = api.call("GET", &path, None).await?;
+                cursor = page["next_cursor"].as_str().map(String::from);
+                receipts.extend(items(page));
+            }
+            let columns = ["/id", "/user", "/messages", "/stage", "/overdue"];
+            list(global, &receipts, &columns);
+            Ok(())
+        }
+    }
+}
+
+async fn export(api: &Api, name: &str) -> Result<(), Failure> {
+    let mut cursor = String::new();
+    loop {
+        let path = format!("/users/{}/export?cursor={}", encode(name), encode(&cursor));
+        let page = api.call_for_text("GET", &path, None).await?;
+        let lines: Result<Vec<Value>, _> = page.lines().map(serde_json::from_str).collect();
+        let mut lines = lines.unwrap_or_default();
+        let last = lines.pop().unwrap_or_default();
+        lines.iter().for_each(output::json);
+        match (last["type"].as_str(), last["cursor"].as_str()) {
+            (Some("next"), Some(next)) => next.clone_into(&mut cursor),
+            (Some("end"), _) => break output::json(&last),
+            _ => return Err(Failure::new(FAILED, "the export is truncated").hint("repeat it")),
+        }
+    }
+    Ok(())
+}
+
+/// Prints a receipt, if `wait` is set only once the disks are purged.
+async fn follow(global: &Global, api: &Api, mut receipt: Value, wait: bool) -> Result<(), Failure> {
+    let path = format!("/erasures/{}", encode(&text(&receipt["id"])));
+    while wait && receipt["purged_ms"].is_null() {
+        tokio::time::sleep(POLL).await;
+        receipt = api.call("GET", &path, None).await?;
+    }
+    if global.output == Format::Json {
+        output::json(&receipt);
+        return Ok(());
+    }
+    let fields = ["id", "user", "messages", "stage", "overdue"].into_iter();
+    let mut rows: Vec<_> = fields
+        .map(|field| vec![field.to_owned(), text(&receipt[field])])
+        .collect();
+    for stage in ["requested", "hidden", "removed", "purged", "deadline"] {
+        let time = receipt[format!("{stage}_ms")].as_u64().map(output::time);
+        rows.push(vec![stage.into(), time.unwrap_or_else(|| "not yet".into())]);
+    }
+    for cause in receipt["waiting_for"].as_array().into_iter().flatten() {
+        rows.push(vec!["waiting for".into(), text(cause)]);
+    }
+    output::table(&["field", "value"], rows);
+    Ok(())
+}

@@ -1,0 +1,154 @@
+//! The options and the client of the server API, for the commands that use it.
+
+use std::fmt::Write as _;
+
+use chat_client::admin::{Admin, AdminError};
+use clap::Args;
+use serde_json::Value;
+
+use crate::{
+    connect,
+    failure::{FAILED, Failure, UNREACHABLE},
+    options::{Format, Global},
+    output,
+};
+
+#[derive(Args, Debug)]
+#[group(id = "server-api")]
+pub(crate) struct Options {
+    /// The server API. TLS is used with https://, and for another machine unless the address has http://.
+    #[arg(
+        long,
+        global = true,
+        value_name = "HOST:PORT",
+        env = "CHATCTL_API",
+        default_value = "127.0.0.1:7446"
+    )]
+    api: String,
+    /// An API key. The default works on a server started with --dev.
+    #[arg(
+        long,
+        global = true,
+        value_name = "KEY",
+        env = "CHATCTL_API_KEY",
+        hide_env_values = true,
+        default_value = "chatd_dev"
+    )]
+    api_key: String,
+    /// The app.
+    #[arg(long, global = true, default_value = "default")]
+    app: String,
+}
+
+/// A client of one app's routes.
+pub(crate) struct Api {
+    client: Admin,
+    prefix: String,
+}
+
+impl Api {
+    /// A client whose paths begin with `section`.
+    pub(crate) fn new(global: &Global, options: Options, section: &str) -> Self {
+        Self {
+            client: Admin::new(&options.api, Some(options.api_key))
+                .trusting(connect::trust(global)),
+            prefix: format!("/server/v1/apps/{}{section}", encode(&options.app)),
+        }
+    }
+
+    /// Makes a request whose answer is one JSON value, or empty.
+    pub(crate) async fn call(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Value, Failure> {
+        let text = self.call_for_text(method, path, body).await?;
+        Ok(serde_json::from_str(&text).unwrap_or_default())
+    }
+
+    /// Makes a request, and returns the body of its answer.
+    pub(crate) async fn call_for_text(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<String, Failure> {
+        let (path, body) = (
+            format!("{}{path}", self.prefix),
+            body.map(|body| body.to_string()),
+        );
+        let answer = self
+            .client
+            .request(method, &path, &body.unwrap_or_default())
+            .await;
+        let answer = answer.map_err(|error| match error {
+            AdminError::Unreachable { address, reason } | AdminError::Tls { address, reason } => {
+                Failure::new(UNREACHABLE, format!("no server API at {address}: {reason}"))
+                    .hint("check --api, --ca-file and the node's api.listen")
+            }
+            error => error.into(),
+        })?;
+        if matches!(answer.status, 200 | 204) {
+            return Ok(answer.text);
+        }
+        let value: Value = serde_json::from_str(&answer.text).unwrap_or_default();
+        let message = value["error"]["message"]
+            .as_str()
+            .unwrap_or("this is not the server API: check --api");
+        match answer.status {
+            400 => Err(Failure::usage(output::clean(message))),
+            status => Err(Failure::new(
+                FAILED,
+                format!("HTTP {status}: {}", output::clean(message)),
+            )),
+        }
+    }
+}
+
+/// Percent-encodes a path segment or a query value.
+pub(crate) fn encode(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut encoded, byte| {
+        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            write!(encoded, "%{byte:02X}").expect("writing to a String cannot fail");
+        }
+        encoded
+    })
+}
+
+pub(crate) fn items(page: Value) -> Vec<Value> {
+    let Value::Object(mut page) = page else {
+        return Vec::new();
+    };
+    page.remove("items")
+        .and_then(|items| serde_json::from_value(items).ok())
+        .unwrap_or_default()
+}
+
+pub(crate) fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Array(items) => items.iter().map(text).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
+
+/// Prints the items as JSON lines, or as a table of the fields at these JSON pointers.
+pub(crate) fn list(global: &Global, items: &[Value], columns: &[&str]) {
+    if global.output == Format::Json {
+        return items.iter().for_each(output::json);
+    }
+    let titles: Vec<_> = columns
+        .iter()
+        .filter_map(|it| it.rsplit('/').next())
+        .collect();
+    let row = |item: &Value| {
+        columns
+            .iter()
+            .map(|it| item.pointer(it).map(text).unwrap_or_default())
+            .collect()
+    };
+    output::table(&titles, items.iter().map(row).collect());
+}

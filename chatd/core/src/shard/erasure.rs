@@ -1,0 +1,255 @@
+//! A data shard's part of an erasure: it closes the user, deletes the inbox at a flush, and has its runs
+//! rewritten. The submodules hold shard 0's records and the masks of reads.
+//!
+//! While a user is closed, no command adds anything by or for that user. Every message of the old
+//! account therefore has an id up to the cutoff that reopening stores, wherever it is still in flight.
+
+pub(crate) mod ledger;
+pub(crate) mod masks;
+
+use chat_wire::{
+    error::{Code, Refusal},
+    ids::{InboxKey, MsgId, UserId},
+    limits::AFTER_AHEAD_MS,
+};
+use logstore_types::erase::InboxFloors;
+
+use super::{
+    changes::Changes,
+    compaction,
+    effects::{AccountNotice, Answer, Notice},
+    keys::{
+        self, Head, Last,
+        account::{DataHead, data_head},
+    },
+    view::{Stepped, Stop, View, refuse, user},
+};
+use crate::{
+    command::{Erase, EraseStep, Erasure, Merge, Reopen, Rewrite},
+    service::{
+        Reply,
+        erasure::{Erased, Found, State},
+    },
+    store::{Key, ReadRows, Unreadable},
+};
+
+/// The family of erased users.
+const ERASED: u8 = 139;
+/// The family of the floors that delete inboxes.
+const FLOOR: u8 = 140;
+/// The sub-key of [`State`] in the settings family.
+const STATE: u8 = 0x28;
+
+pub(super) fn state_key() -> Key {
+    Key::new(keys::SHARD.0, keys::SETTINGS, &[STATE])
+}
+
+fn erased_key(inbox: InboxKey) -> Key {
+    Key::append(keys::SHARD.0, ERASED, inbox.0)
+}
+
+/// The state as of the last applied entry.
+pub(crate) fn state(store: &impl ReadRows) -> Result<State, Unreadable> {
+    Ok(keys::load(store, &state_key())?.unwrap_or_default())
+}
+
+fn state_seen_by(shard: &View<'_>) -> Stepped<State> {
+    Ok(shard.read(&state_key())?.unwrap_or_default())
+}
+
+/// The row of a user, if that user was ever erased.
+pub(crate) fn erased(store: &impl ReadRows, user: UserId) -> Result<Option<Erased>, Unreadable> {
+    keys::load(store, &erased_key(user.key()))
+}
+
+/// The same, as a command sees it.
+pub(super) fn erased_seen_by(shard: &View<'_>, user: UserId) -> Stepped<Erased> {
+    Ok(shard.read(&erased_key(user.key()))?.unwrap_or_default())
+}
+
+/// The floors of all deleted inboxes.
+pub(crate) fn floors(store: &impl ReadRows) -> Result<InboxFloors, Unreadable> {
+    let rows = store.range(&keys::all(keys::SHARD, FLOOR, &[], usize::MAX))?;
+    let floors = rows.iter().map(|(key, _)| (key.number(0), key.number(8)));
+    Ok(floors.collect())
+}
+
+/// The error for a request by or for a closed user.
+pub(crate) fn closed() -> Refusal {
+    Refusal::new(Code::NotFound, "no such user here: it is being erased")
+}
+
+/// Whether a user is being erased.
+pub(crate) fn is_closed(store: &impl ReadRows, user: UserId) -> Result<bool, Unreadable> {
+    Ok(compaction::progress(store)?.closed_users > 0
+        && erased(store, user)?.is_some_and(|it| it.is_closed))
+}
+
+/// Refuses a command by or for a user who is being erased.
+pub(crate) fn check_open(shard: &View<'_>, inbox: InboxKey) -> Stepped<()> {
+    if compaction::seen_by(shard)?.closed_users > 0
+        && let Some(erased) = shard.read::<Erased>(&erased_key(inbox))?
+        && erased.is_closed
+    {
+        return Err(Stop::Refused(closed()));
+    }
+    Ok(())
+}
+
+/// Records that a message was deleted, so that the next round rewrites this shard.
+pub(super) fn message_deleted(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+    let mut state = state_seen_by(shard)?;
+    state.count_deletion(shard.context.ts_ms);
+    changes.put(state_key(), &state);
+    Ok(())
+}
+
+/// Records how far the rewrites are planned, if this accepted merge is one.
+pub(super) fn planned(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> Stepped<()> {
+    if let Some(newest) = merge.inputs.last().filter(|_| merge.rewrite_through > 0) {
+        let mut state = state_seen_by(shard)?;
+        // The plan may have been proposed before a flush began the next round.
+        if merge.rewrite_through >= state.rewrite_through {
+            state.planned_through = newest.position;
+            changes.put(state_key(), &state);
+        }
+    }
+    Ok(())
+}
+
+/// Applies an Erase command.
+pub(super) fn apply(shard: &View<'_>, erase: &Erase, changes: &mut Changes) -> Stepped<()> {
+    let mut found = Found::default();
+    match &erase.step {
+        Some(EraseStep::Close(erasure)) => close(shard, erasure, changes)?,
+        Some(EraseStep::Reopen(step)) => reopen(shard, *step, changes)?,
+        Some(EraseStep::Rewrite(step)) => rewrite(shard, *step, changes)?,
+        Some(EraseStep::Request(new)) => found.erasures.push(ledger::request(shard, new, changes)?),
+        Some(EraseStep::Hidden(id)) => found.erasures.push(ledger::hidden(shard, *id, changes)?),
+        Some(EraseStep::Removed(id)) => ledger::removed(shard, *id, changes)?,
+        Some(EraseStep::BeginRound(round)) => ledger::begin_round(shard, *round, changes)?,
+        Some(EraseStep::Report(report)) => ledger::report(shard, report, changes)?,
+        None => return refuse(Code::InvalidArgument, "the request names no step"),
+    }
+    changes.answer(Answer::Service(Reply::Erasure(Box::new(found))));
+    Ok(())
+}
+
+fn close(shard: &View<'_>, erasure: &Erasure, changes: &mut Changes) -> Stepped<()> {
+    let user = user(erasure.user)?;
+    let old = erased_seen_by(shard, user)?;
+    if old.erasure >= erasure.id {
+        return Ok(());
+    }
+    if !old.is_closed {
+        compaction::count_closed_users(shard, 1, changes)?;
+    }
+    let new = Erased {
+        erasure: erasure.id,
+        is_closed: true,
+        closes_messages: old.closes_messages || erasure.messages,
+        tokens_not_before_ms: old.tokens_not_before_ms.max(erasure.requested_ms + 1),
+        ..old
+    };
+    changes.put(erased_key(user.key()), &new);
+    let mut state = state_seen_by(shard)?;
+    state.has_erasures = true;
+    changes.put(state_key(), &state);
+    changes.notice(Notice::Account(user, AccountNotice::Erased));
+    Ok(())
+}
+
+fn reopen(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> {
+    let (user, mut state) = (user(step.user)?, state_seen_by(shard)?);
+    let erased = erased_seen_by(shard, user)?;
+    if erased.erasure != step.erasure || !erased.is_closed {
+        return Ok(());
+    }
+    if shard.owns(user.key()).is_err() {
+        open(shard, step, &mut state, changes)?;
+    } else if state.emptying.get_or_insert(step).erasure != step.erasure {
+        let busy = "the shard is deleting another inbox: try again";
+        return refuse(Code::Unavailable, busy);
+    }
+    // The ids of a new account must be above the cutoff, even if this shard's clock is a little slow.
+    let mut last: Last = shard.read(&keys::last())?.unwrap_or_default();
+    let is_credible = MsgId(step.through_id).unix_ms() <= shard.context.ts_ms + AFTER_AHEAD_MS;
+    if last.msg_id < step.through_id && is_credible {
+        last.msg_id = step.through_id;
+        changes.put(keys::last(), &last);
+    }
+    changes.put(state_key(), &state);
+    Ok(())
+}
+
+/// Stores the cutoffs and admits the user again, unless a later erasure has closed the user meanwhile.
+fn open(shard: &View<'_>, step: Reopen, state: &mut State, changes: &mut Changes) -> Stepped<()> {
+    let user = UserId(step.user);
+    let mut erased = erased_seen_by(shard, user)?;
+    if erased.erasure != step.erasure {
+        return Ok(());
+    }
+    // A cutoff of 0 would stand for none.
+    erased.inbox_through = erased.inbox_through.max(step.through_id).max(1);
+    if erased.closes_messages {
+        erased.messages_through = erased.inbox_through;
+    }
+    (erased.is_closed, erased.closes_messages) = (false, false);
+    changes.put(erased_key(user.key()), &erased);
+    state.count_deletion(shard.context.ts_ms);
+    compaction::count_closed_users(shard, -1, changes)
+}
+
+fn rewrite(shard: &View<'_>, step: Rewrite, changes: &mut Changes) -> Stepped<()> {
+    let (mut state, now_ms) = (state_seen_by(shard)?, shard.context.ts_ms);
+    if step.round <= state.round {
+        return Ok(());
+    }
+    state.round = step.round;
+    if state.deleted_ms != 0 {
+        state.rewrites_next_flush = true;
+        state.queued_before_ms = state.queued_before_ms.max(now_ms + 1);
+        let is_covered = state.deletions == step.deletions;
+        state.deleted_ms = if is_covered { 0 } else { now_ms };
+    }
+    changes.put(state_key(), &state);
+    Ok(())
+}
+
+/// Does what waits for a flush. The caller hides the deleted inbox before it applies the next entry.
+pub(super) fn flush(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+    let (mut state, position) = (state_seen_by(shard)?, shard.context.position);
+    if !state.wants_flush() {
+        return Ok(());
+    }
+    if std::mem::take(&mut state.rewrites_next_flush) {
+        (state.rewrite_through, state.planned_through) = (position - 1, 0);
+    }
+    if let Some(step) = state.emptying.take() {
+        delete_inbox(shard, UserId(step.user), changes)?;
+        open(shard, step, &mut state, changes)?;
+        state.emptied_at = position;
+    }
+    changes.put(state_key(), &state);
+    Ok(())
+}
+
+/// Deletes all rows of an inbox. Only its counters are written again, so that they never restart.
+fn delete_inbox(shard: &View<'_>, user: UserId, changes: &mut Changes) -> Stepped<()> {
+    let inbox = user.key();
+    let floor = Key::posting(keys::SHARD.0, FLOOR, inbox.0, shard.context.position - 1);
+    changes.put(floor, &());
+    let old: Head = shard.read(&keys::head(inbox))?.unwrap_or_default();
+    let head = Head {
+        seq: old.seq,
+        marks_version: old.marks_version,
+        oldest_seq: old.seq.saturating_add(1),
+        dedup_before_ms: shard.context.ts_ms,
+        ..Head::default()
+    };
+    changes.put(keys::head(inbox), &head);
+    if let Some(old) = shard.read::<DataHead>(&data_head(user))? {
+        changes.put(data_head(user), &DataHead { keys: 0, ..old });
+    }
+    Ok(())
+}

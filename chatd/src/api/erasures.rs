@@ -1,0 +1,162 @@
+//! The routes that erase a user and return the receipts.
+
+use axum::{Json, body::Bytes};
+use chat_core::{
+    command::Erasure,
+    erasure::{self, Found, Query},
+};
+use chat_wire::error::{Code, Refusal};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{
+    access::{Access, USERS_ERASE},
+    error::Error,
+    input::{self, Context, Page, PageQuery},
+};
+use crate::{app_json::Id, clock};
+
+/// What to erase beside the user's own data.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewErasure {
+    /// Also removes the user's messages and name from the conversations of others.
+    #[serde(default)]
+    messages: bool,
+}
+
+/// The last stage that an erasure has reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// The request is durable.
+    Requested,
+    /// No read returns the data, and the user's connections are closed.
+    Hidden,
+    /// The user has left all groups, the media files are deleted, and the name is free.
+    Removed,
+    /// Every node has reported that its disk no longer holds the data. A backup still does.
+    Purged,
+    /// Neither a node nor a backup holds the data.
+    Complete,
+}
+
+/// The receipt of an erasure. Times are in ms since 1970, and null until their stage is reached.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct Receipt {
+    id: Id,
+    /// The user's id. The server does not keep the name.
+    user: Id,
+    messages: bool,
+    stage: Stage,
+    requested_ms: u64,
+    /// When the data must have left the disks of the nodes.
+    deadline_ms: u64,
+    hidden_ms: Option<u64>,
+    removed_ms: Option<u64>,
+    purged_ms: Option<u64>,
+    /// The disks were not purged by the deadline.
+    overdue: bool,
+    /// What the next stage waits for, one sentence each.
+    waiting_for: Vec<String>,
+}
+
+/// Erases a user. The data is hidden when the response arrives, and the receipt reports the later stages.
+#[utoipa::path(post, path = "/users/{user}/erasures", tag = "erasures", security(("key" = ["users:erase"])),
+    request_body = Option<NewErasure>, responses((status = OK, description = "The receipt.", body = Receipt)))]
+pub(super) async fn erase_user(
+    Access(context): Access<USERS_ERASE>,
+    body: Bytes,
+) -> Result<Json<Receipt>, Error> {
+    let NewErasure { messages } = input::json(&body)?;
+    let (eraser, requested_ms) = (&context.api.eraser, clock::now().unix_ms);
+    let new = Erasure {
+        app: context.app.clone(),
+        user: context.user("user", context.name("user")?)?.0,
+        messages,
+        requested_ms,
+        deadline_ms: requested_ms + eraser.deadline_ms(),
+        ..Erasure::default()
+    };
+    let id = erasure::request(eraser, new).await?.id;
+    receipt(&context, id).await
+}
+
+/// Returns the receipt of an erasure.
+#[utoipa::path(get, path = "/erasures/{erasure}", tag = "erasures", security(("key" = ["users:erase"])),
+    responses((status = OK, description = "The receipt.", body = Receipt)))]
+pub(super) async fn get_erasure(
+    Access(context): Access<USERS_ERASE>,
+) -> Result<Json<Receipt>, Error> {
+    receipt(&context, context.id("erasure")?).await
+}
+
+/// Lists the receipts of the app's erasures, oldest first. A page can be short or empty before the end.
+#[utoipa::path(get, path = "/erasures", tag = "erasures", security(("key" = ["users:erase"])),
+    params(PageQuery), responses((status = OK, description = "The receipts.", body = Page<Receipt>)))]
+pub(super) async fn list_erasures(
+    Access(context): Access<USERS_ERASE>,
+) -> Result<Json<Page<Receipt>>, Error> {
+    let (limit, after) = context.page(|text| Id::parse(text)?.0.checked_add(1))?;
+    let first = after.unwrap_or(0);
+    let found = erasure::ask(&context.api.eraser, Query::Erasures { first, limit }).await?;
+    let last = found.erasures.get(limit as usize - 1);
+    Ok(Json(Page {
+        next_cursor: last.map(|last| last.id.to_string()),
+        items: receipts(&context, &found).await?,
+    }))
+}
+
+async fn receipt(context: &Context, id: u64) -> Result<Json<Receipt>, Error> {
+    let query = Query::Erasures {
+        first: id,
+        limit: 1,
+    };
+    let found = erasure::ask(&context.api.eraser, query).await?;
+    let receipt = receipts(context, &found).await?.pop();
+    let unknown = || Refusal::new(Code::NotFound, "no such erasure in this app").into();
+    receipt
+        .filter(|it| it.id.0 == id)
+        .map(Json)
+        .ok_or_else(unknown)
+}
+
+/// The receipts of those erasures that belong to the request's app.
+async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Error> {
+    let backups = crate::backup::jobs::read(&context.api.caller).await?;
+    let all = found.erasures.iter().zip(&found.purged_ms);
+    let own = all.filter(|(erasure, _)| erasure.app == context.app);
+    let receipt = |(erasure, &purged_ms): (&Erasure, &u64)| {
+        let waits = |sentence: &str| vec![sentence.to_owned()];
+        let (stage, waiting_for) = if erasure.hidden_ms == 0 {
+            (Stage::Requested, waits("a leader for every shard"))
+        } else if erasure.round == 0 {
+            (Stage::Hidden, waits("the removal of groups and media"))
+        } else if erasure.round > found.ledger.round {
+            (Stage::Removed, waits("the next purge round"))
+        } else if purged_ms == 0 {
+            (Stage::Removed, found.ledger.waiting.clone())
+        } else if (1..=purged_ms).contains(&backups.oldest_backup_ms) {
+            let expiry = "the expiry of the backups that began before the purge";
+            (Stage::Purged, waits(expiry))
+        } else {
+            (Stage::Complete, Vec::new())
+        };
+        let reached = |ms: u64| (ms != 0).then_some(ms);
+        let ended_ms = reached(purged_ms).unwrap_or_else(|| clock::now().unix_ms);
+        Receipt {
+            id: Id(erasure.id),
+            user: Id(erasure.user),
+            messages: erasure.messages,
+            stage,
+            requested_ms: erasure.requested_ms,
+            deadline_ms: erasure.deadline_ms,
+            hidden_ms: reached(erasure.hidden_ms),
+            removed_ms: reached(erasure.removed_ms),
+            purged_ms: reached(purged_ms),
+            overdue: ended_ms > erasure.deadline_ms,
+            waiting_for,
+        }
+    };
+    Ok(own.map(receipt).collect())
+}

@@ -1,0 +1,216 @@
+//! Runs the procedures of `chat_core::erasure` against the real cluster. The node that leads shard 0
+//! finishes erasures and drives the purge rounds.
+
+use std::{sync::Arc, time::Duration};
+
+use chat_core::{
+    command::Erasure,
+    erasure::{self, Cluster, Found, Query},
+    placement::map::SYSTEM,
+    service::{self, Call, Reply},
+    session::Actor,
+};
+use chat_wire::{
+    error::Refusal,
+    frame::Body,
+    ids::{InboxKey, ShardId, UserId},
+    limits::Limits,
+};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    caller::{Caller, unexpected},
+    clock,
+    media::Media,
+    peer::{self, Membership},
+};
+
+/// The name that members see as the author of a change by the server.
+pub(crate) const SERVER_NAME: &str = "@server";
+/// How often shard 0 is read for new erasures.
+const POLL: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(100);
+/// The shards and nodes are asked this many times within the deadline, and at least once a minute.
+const SURVEYS_PER_DEADLINE: u32 = 64;
+const MAX_SURVEY_INTERVAL: Duration = Duration::from_secs(60);
+/// The most calls in flight at once.
+const CONCURRENCY: usize = 64;
+
+/// A handle for erasures. It is cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Eraser {
+    pub caller: Caller,
+    /// It is `None` on a standalone node.
+    pub membership: Option<Arc<Membership>>,
+    /// It is `None` during a restore, which only hides data.
+    pub media: Option<Arc<Media>>,
+    /// The setting `erase.deadline_s`.
+    pub deadline: Duration,
+}
+
+impl Cluster for Eraser {
+    fn shards(&self) -> Vec<ShardId> {
+        self.caller.shards.walk_order().collect()
+    }
+
+    fn home(&self, key: InboxKey) -> ShardId {
+        self.caller.shards.map().shard_of(key)
+    }
+
+    async fn call(&self, calls: Vec<(ShardId, Call)>) -> Result<Vec<Found>, Refusal> {
+        let mut pending = Vec::new();
+        for (shard, call) in calls {
+            pending.push(found(&self.caller, shard, call));
+        }
+        let answers = stream::iter(pending).buffered(CONCURRENCY);
+        answers.try_collect().await
+    }
+
+    async fn change_group(&self, app: &str, mut frame: Body) -> Result<(), Refusal> {
+        let op_id = uuid::Uuid::now_v7().into_bytes().to_vec().into();
+        match &mut frame {
+            Body::GroupRole(role) => role.op_id = op_id,
+            Body::GroupRemove(remove) => remove.op_id = op_id,
+            _ => return Err(unexpected()),
+        }
+        let (map, limits, salt) = (self.caller.shards.map(), Limits::default(), rand::random());
+        let actor = Actor::new(app, SERVER_NAME, &limits, &map);
+        let request = |origin| actor.group_op(frame.clone(), origin, salt);
+        self.caller.frame(request).await.map(drop)
+    }
+
+    async fn delete_media(&self, user: UserId) -> Result<(), Refusal> {
+        self.media()?.delete_all(user).await.map(drop)
+    }
+
+    async fn purge_nodes(&self, round: u64) -> Vec<String> {
+        peer::purge_nodes(self.membership.as_deref(), &self.caller.shards, round).await
+    }
+
+    async fn pause(&self) {
+        sleep(PAUSE).await;
+    }
+}
+
+async fn found(caller: &Caller, shard: ShardId, call: Call) -> Result<Found, Refusal> {
+    match caller.call(shard, call).await? {
+        Reply::Erasure(found) => Ok(*found),
+        _ => Err(unexpected()),
+    }
+}
+
+impl Eraser {
+    pub(crate) fn media(&self) -> Result<&Media, Refusal> {
+        self.media.as_deref().ok_or_else(unexpected)
+    }
+
+    pub(crate) fn deadline_ms(&self) -> u64 {
+        self.deadline.as_secs() * 1_000
+    }
+
+    /// Finishes erasures and drives purge rounds whenever this node leads shard 0.
+    pub(crate) async fn run(self) {
+        let interval = (self.deadline / SURVEYS_PER_DEADLINE).min(MAX_SURVEY_INTERVAL);
+        let mut surveyed = Instant::now();
+        loop {
+            sleep(POLL).await;
+            let is_led_elsewhere = self.caller.shards.peers().leader_elsewhere(SYSTEM);
+            if is_led_elsewhere.is_some() || self.caller.check_finalized().is_err() {
+                continue;
+            }
+            self.remove_open().await;
+            if surveyed.elapsed() >= interval {
+                surveyed = Instant::now();
+                if let Err(refusal) = self.advance_round().await {
+                    tracing::debug!(%refusal, "a purge round cannot advance");
+                }
+            }
+        }
+    }
+
+    async fn remove_open(&self) {
+        let peek = Call::Peek(service::Query::Erasure(Query::Open));
+        let open = found(&self.caller, SYSTEM, peek).await.unwrap_or_default();
+        for erasure in open.erasures {
+            let id = erasure.id;
+            match erasure::remove(self, erasure).await {
+                Ok(()) => tracing::info!(erasure = id, "an erased user's data is removed"),
+                Err(refusal) => {
+                    tracing::warn!(erasure = id, %refusal, "an erasure is delayed, and is retried");
+                }
+            }
+        }
+    }
+
+    async fn advance_round(&self) -> Result<(), Refusal> {
+        let ledger = erasure::ask(self, Query::Open).await?.ledger;
+        let times = (clock::now().unix_ms, self.deadline_ms());
+        // An unfinished round goes on, and records the cause, if a shard does not answer.
+        let is_due = erasure::is_round_due(self, &ledger, times).await;
+        let is_new = is_due.unwrap_or_default();
+        if (is_new || ledger.ended_round < ledger.round)
+            && erasure::purge(self, &ledger, is_new).await?
+        {
+            tracing::info!("all nodes have purged erased users and deleted messages");
+        }
+        Ok(())
+    }
+}
+
+/// An erasure as a backup keeps it. Fields may be added, but never changed.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct Listed {
+    id: u64,
+    app: String,
+    user: u64,
+    messages: bool,
+    requested_ms: u64,
+    deadline_ms: u64,
+}
+
+/// All erasures, oldest first.
+pub(crate) async fn list(caller: &Caller) -> Result<Vec<Listed>, Refusal> {
+    let mut all: Vec<Listed> = Vec::new();
+    loop {
+        let (first, limit) = (all.last().map_or(0, |last| last.id + 1), u32::MAX);
+        let read = Call::Read(service::Query::Erasure(Query::Erasures { first, limit }));
+        let page = found(caller, SYSTEM, read).await?.erasures;
+        if page.is_empty() {
+            return Ok(all);
+        }
+        all.extend(page.into_iter().map(|it| Listed {
+            id: it.id,
+            app: it.app,
+            user: it.user,
+            messages: it.messages,
+            requested_ms: it.requested_ms,
+            deadline_ms: it.deadline_ms,
+        }));
+    }
+}
+
+/// Hides the data of these erasures in a restored cluster, which then finishes them as usual. It skips
+/// those that the restored state has finished, and may be repeated.
+pub(crate) async fn reapply(caller: &Caller, list: Vec<Listed>) -> Result<(), Refusal> {
+    let eraser = Eraser {
+        caller: caller.clone(),
+        membership: None,
+        media: None,
+        deadline: Duration::ZERO,
+    };
+    for listed in list {
+        let erasure = Erasure {
+            id: listed.id,
+            app: listed.app,
+            user: listed.user,
+            messages: listed.messages,
+            requested_ms: listed.requested_ms,
+            deadline_ms: listed.deadline_ms,
+            ..Erasure::default()
+        };
+        erasure::request(&eraser, erasure).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! The part of a merge that removes data on request. A rewrite sees all runs up to a position. It drops
+//! the state rows that a newer run has replaced, and passes the other rows to the caller's redaction.
+
+use super::inputs::InputRow;
+use crate::{
+    erase::{InboxFloors, Redact, RowSource},
+    key::{Key, Row, Shape},
+    reads::SegmentReader,
+    segment::{
+        ReadError, SegmentFiles,
+        builder::{DELETED, INLINE_BODY, NO_BODY},
+        encoding::{Input, put_varint},
+        reader::Segment,
+        runs,
+    },
+};
+use bytes::Bytes;
+use std::{cell::Cell, sync::Arc};
+
+/// A requested rewrite. Its handles keep the files from being unlinked.
+pub(crate) struct Rewrite {
+    /// All runs up to the position that the plan names.
+    pub(crate) segments: Vec<Arc<Segment>>,
+    pub(crate) redact: Redact,
+}
+
+/// A rewrite that has begun.
+pub(super) struct Rewriter {
+    view: SegmentReader,
+    /// The index in the view of the first segment after the inputs.
+    newer: usize,
+    redact: Redact,
+}
+
+impl Rewriter {
+    pub(super) fn new(
+        rewrite: &Rewrite,
+        output_position: u64,
+        floors: &Arc<InboxFloors>,
+        files: &Arc<SegmentFiles>,
+    ) -> Self {
+        let segments = &rewrite.segments;
+        Self {
+            newer: segments.partition_point(|it| it.meta().name.position <= output_position),
+            view: SegmentReader {
+                segments: Arc::new(segments.iter().map(|it| it.through(files)).collect()),
+                floors: Arc::clone(floors),
+                ..SegmentReader::default()
+            },
+            redact: rewrite.redact,
+        }
+    }
+
+    /// Whether a newer run has a version of a state row, or its tombstone.
+    pub(super) fn is_replaced(&self, key: &Key) -> Result<bool, ReadError> {
+        if key.shape() == Shape::State {
+            for segment in runs::overlapping(&self.view.segments[self.newer..], key, key) {
+                if segment.get(key)?.is_some() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// The stored value that replaces a row's, if the redaction changes the row.
+    pub(super) fn redacted(
+        &self,
+        key: &Key,
+        row: &InputRow<'_>,
+    ) -> Result<Option<Vec<u8>>, ReadError> {
+        let mut input = Input(row.value);
+        if input.byte() == Some(DELETED) {
+            return Ok(None);
+        }
+        let header = input.prefixed();
+        let header = header.ok_or_else(|| row.segment.malformed(row.block))?;
+        let source = Source {
+            view: &self.view,
+            row,
+            error: Cell::new(None),
+        };
+        let new = (self.redact)(key, header, &source);
+        match source.error.take() {
+            Some(error) => Err(error),
+            None => Ok(new.as_ref().map(stored)),
+        }
+    }
+}
+
+fn stored(Row { header, body }: &Row) -> Vec<u8> {
+    let mut value = vec![if body.is_some() { INLINE_BODY } else { NO_BODY }];
+    put_varint(&mut value, header.len() as u64);
+    value.extend_from_slice(header);
+    value.extend_from_slice(body.as_deref().unwrap_or_default());
+    value
+}
+
+struct Source<'a> {
+    view: &'a SegmentReader,
+    row: &'a InputRow<'a>,
+    error: Cell<Option<ReadError>>,
+}
+
+impl Source<'_> {
+    fn unless_failed(&self, read: Result<Option<Row>, ReadError>) -> Option<Row> {
+        read.unwrap_or_else(|error| {
+            self.error.set(Some(error));
+            None
+        })
+    }
+}
+
+impl RowSource for Source<'_> {
+    fn get(&self, key: &Key) -> Option<Row> {
+        self.unless_failed(self.view.rows().get(key))
+    }
+
+    fn body(&self) -> Option<Bytes> {
+        let row = self.row;
+        let open = row.segment.open();
+        let read = open.and_then(|open| row.segment.row(&open.summary, row.block, row.value, true));
+        self.unless_failed(read)?.body
+    }
+}
