@@ -118,6 +118,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
     return uuidV7(Date.now() + (this.#state.clockOffsetMs ?? 0));
   }
 
+  /** @internal Sends a frame that gets no answer, and is lost while the client is offline. */
+  signal(body: BodyInit): void {
+    this.command({ type: "signal", body });
+  }
+
   protected command(command: Command): void {
     this.#link.send(command);
   }
@@ -241,6 +246,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
     } else if (body.case === "typing") {
       const { conversation, user, on } = body.value;
       this.emit("typing", { conversation, user, on });
+    } else if (body.case === "floor" || body.case === "voice") {
+      this.emit("voiceFrame", body);
     } else if (body.case === "presence") {
       const { user, state, lastSeenMs } = body.value;
       const lastSeenAt = Number(lastSeenMs) || undefined;

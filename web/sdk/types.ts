@@ -1,6 +1,7 @@
 /** The values that the SDK gives to an application. Ids are 64-bit, and times are milliseconds since 1970. */
 
 import type { ChatError } from "./errors.js";
+import type { Body } from "./frames.js";
 
 /** A user's name, or the id of a user, group or channel. */
 export type Target = string | bigint;
@@ -282,6 +283,8 @@ export interface ChatEvents {
   reaction: ReactionEvent;
   receipt: Receipt;
   typing: Typing;
+  /** @internal A frame for `chatd-client/voice`. */
+  voiceFrame: Extract<Body, { case: "floor" | "voice" }>;
   presence: Presence;
   accountData: AccountDatum;
   queued: PendingMessage;

@@ -1,5 +1,6 @@
 //! Tests push-to-talk across the nodes of a cluster, over QUIC and WebSocket, with real Opus audio.
 
+mod encrypted;
 mod manual;
 
 use std::{f64::consts::TAU, time::Duration};
@@ -341,6 +342,9 @@ async fn one_speaker_is_heard_by_members_on_all_nodes_and_transports() -> Result
     a_speaker_who_vanishes_loses_the_floor(&all, to)
         .await
         .context("a speaker who vanishes")?;
+    Box::pin(encrypted::only_devices_with_the_key_hear(&cluster))
+        .await
+        .context("encryption")?;
     let home = cluster::leads(&cluster.nodes, MsgId(created.msg_id).shard().0)?;
     a_stale_speaker_is_not_heard(&cluster, to, home)
         .await

@@ -7,6 +7,7 @@ import { messageText } from "../format.js";
 import { useModel } from "../model.js";
 import { AttachButton, Transfers, VoiceNote } from "./attach.js";
 import { Icon, IconButton } from "./icon.js";
+import { canTalk, TalkButton } from "./talk.js";
 
 /** What the text in the composer will become, if not a plain message. */
 export interface Intent {
@@ -128,6 +129,9 @@ export function Composer({ target, id, draftKey, title, intent, onIntent, onEdit
           onDrop={(event) => attachAll(event, event.dataTransfer)}
         />
         {mayAttach && <VoiceNote onFile={attach} />}
+        {id !== undefined && canTalk(client.me?.capabilities) && (
+          <TalkButton key={id} conversation={id} onFile={model.has("media") ? attach : undefined} />
+        )}
         <button class="icon-button accent" aria-label={edited ? "Save" : "Send"} disabled={text.trim() === ""}>
           <Icon name={edited ? "sent" : "send"} />
         </button>

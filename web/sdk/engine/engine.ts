@@ -16,7 +16,7 @@ import { SendQueue } from "./send-queue.js";
 import { disconnected, Session } from "./session.js";
 import { Subscriptions } from "./subscriptions.js";
 
-const CAPABILITIES = ["edits", "accounts", "channels", "push", "e2ee"];
+const CAPABILITIES = ["edits", "accounts", "channels", "push", "e2ee", "voice"];
 /** A session that lasted this long resets the backoff. */
 const STABLE_SESSION_MS = 5_000;
 /** A token is not replaced sooner than this unless it would expire, so that short tokens cause no loop. */

@@ -18,9 +18,11 @@ export class Browsers {
   #contexts: BrowserContext[] = [];
   #problems: string[] = [];
 
+  constructor(private readonly args: string[] = []) {}
+
   /** A browser profile of its own, which is one device for each user. */
   async device(options: BrowserContextOptions = {}): Promise<BrowserContext> {
-    const browser = await (this.#browser ??= chromium.launch({ executablePath: CHROMIUM }));
+    const browser = await (this.#browser ??= chromium.launch({ executablePath: CHROMIUM, args: this.args }));
     const context = await browser.newContext({ viewport: { width: 1100, height: 700 }, locale: "en-US", ...options });
     this.#contexts.push(context);
     context.setDefaultTimeout(PATIENCE_MS);
