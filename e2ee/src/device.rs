@@ -1,23 +1,25 @@
 //! A device's handle for encrypted conversations. Every call loads a conversation from the folder and
 //! stores it before the next request, so a dropped future is no worse than a crash.
 
+mod catch_up;
 mod commits;
 mod groups;
+mod opening;
 mod packages;
 mod reading;
 mod sending;
 mod voice;
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use chat_client::Client;
-use chat_wire::{frame::MlsDevice, ids::GroupId};
+use chat_wire::ids::GroupId;
 
 use crate::{
     Error, Leaf,
     conversation::Conversation,
-    keys::{Keys, Secrets},
+    keys::Keys,
     store::{Store, state_name},
 };
 
@@ -41,38 +43,6 @@ impl std::fmt::Debug for Device {
 }
 
 impl Device {
-    /// Opens the folder of the client's device, creates its keys on first use, and publishes key packages.
-    /// Other users can add the device from then on.
-    ///
-    /// # Errors
-    /// [`Error::Storage`] if the folder is in use or unreadable, [`Error::Invalid`] if it belongs to
-    /// another device, or the server's refusal.
-    pub async fn open(client: Client, folder: impl AsRef<Path>) -> Result<Self, Error> {
-        let store = Store::open(folder.as_ref())?;
-        let me = MlsDevice {
-            user: client.user().0,
-            device: client.device().0,
-        };
-        let secrets = match store.read::<Secrets>(KEYS_FILE)? {
-            Some(secrets) if secrets.me.id() == me => secrets,
-            Some(_) => {
-                return Err(Error::Invalid(format!(
-                    "{} holds the keys of another user or device: give each device its own folder",
-                    folder.as_ref().display()
-                )));
-            }
-            None => Secrets::generate(me)?,
-        };
-        let mut device = Self {
-            client,
-            store,
-            keys: Keys::new(secrets),
-            patience: Duration::from_secs(30),
-        };
-        device.publish_key_packages().await?;
-        Ok(device)
-    }
-
     /// The client, for everything that needs no keys, such as leaving a group or deleting a message.
     #[must_use]
     pub const fn client(&self) -> &Client {

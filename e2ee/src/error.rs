@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use chat_client::{Code, RequestError, SendError};
+use chat_client::{Code, RequestError, SendError, media::MediaError};
 
 /// Why an operation on an encrypted conversation failed.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +17,9 @@ pub enum Error {
     /// The floor of push-to-talk was not granted.
     #[error(transparent)]
     Floor(chat_client::voice::FloorError),
+    /// An upload or a download failed.
+    #[error(transparent)]
+    Media(#[from] MediaError),
     /// A file of the device cannot be read or written.
     #[error("{}: {source}", path.display())]
     Storage {
@@ -59,6 +62,7 @@ impl Error {
         match self {
             Self::Request(error) => error.code(),
             Self::Send(error) => error.code(),
+            Self::Media(error) => error.code(),
             Self::NoKeyPackage(_) => Some(Code::NoKeyPackage),
             _ => None,
         }

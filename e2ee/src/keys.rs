@@ -167,10 +167,14 @@ impl Keys {
         Ok(message.to_bytes()?.into())
     }
 
-    /// Deletes the private keys of the packages that a welcome names, except for a last resort.
+    /// Deletes the private keys of the packages that a welcome names, except for a last resort. If it
+    /// names none, the server may hold used ones, as it does after a restore, so all are due for renewal.
     pub(crate) fn forget_used(&mut self, welcome: &[u8]) {
         if let Ok(welcome) = MlsMessage::from_bytes(welcome) {
             let packages = &mut self.secrets.packages;
+            if !packages.iter().any(|it| is_named(&welcome, it)) {
+                self.secrets.renewed_s = 0;
+            }
             packages.retain(|it| it.is_last_resort || !is_named(&welcome, it));
         }
     }

@@ -30,6 +30,7 @@
 //! crash or a dropped future, the next call for that group sends the same bytes under the same id. These
 //! writes block the calling thread. Never copy or restore the folder: two copies would reuse keys.
 
+mod attachment;
 mod conversation;
 mod device;
 mod entry;
@@ -38,6 +39,7 @@ mod keys;
 mod plaintext;
 mod store;
 
+pub use attachment::ATTACHMENT_BYTES;
 pub use device::Device;
 pub use entry::{Entry, Leaf, safety_number};
 pub use error::Error;

@@ -174,8 +174,8 @@ impl Conversation {
     }
 
     fn join(&mut self, keys: &Keys, change: &MlsChange, sender: MlsDevice) -> Result<Group, Error> {
-        let (mls, sender_index) = keys.join(&change.welcome)?;
         self.welcomes.push(change.welcome.clone());
+        let (mls, sender_index) = keys.join(&change.welcome)?;
         let base = self.state.epoch.checked_sub(mls.current_epoch());
         let base = base.filter(|base| mls.group_id() == mls_id(self.group, *base));
         let base =

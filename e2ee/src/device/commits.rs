@@ -80,6 +80,7 @@ impl Device {
         conversation: &mut Conversation,
         deadline: Instant,
     ) -> Result<frame::MlsDevicesPage, Error> {
+        let mut has_asked = false;
         loop {
             self.submit(conversation, deadline).await?;
             let page = self.listed_devices(conversation.group).await?;
@@ -88,7 +89,13 @@ impl Device {
                 if conversation.is_joined() && !page.to_remove.contains(&self.keys.me()) {
                     return Ok(page);
                 }
-                self.ask_to_join(conversation).await?;
+                if !has_asked {
+                    self.ask_to_join(conversation).await?;
+                    has_asked = true;
+                } else if !page.to_add.contains(&self.keys.me()) {
+                    // The device was skipped, for example because the group is full.
+                    return Err(Error::NotJoined);
+                }
                 let has_changed = |it: &Conversation| it.state.epoch != page.epoch;
                 if !self.wait_for(conversation, deadline, has_changed).await? {
                     return Err(Error::NotJoined);

@@ -1,18 +1,15 @@
-//! Brings a conversation up to date, and reads its decrypted log.
-//!
-//! A conversation keeps its own cursor and reads HISTORY from there. It therefore depends neither on the
-//! inbox cursor nor on the application passing on every event.
+//! Takes events from the application, and gives it the decrypted log of a conversation.
 
 use std::{mem::take, time::Duration};
 
-use chat_client::{Code, HistoryFrom};
+use chat_client::Code;
 use chat_wire::{
-    frame::{self, Body, content, event::What, operation},
+    frame::{self, content, event::What, operation},
     ids::{ConversationId, GroupId},
 };
 use tokio::time::Instant;
 
-use super::{Device, KEYS_FILE};
+use super::Device;
 use crate::{
     Entry, Error,
     conversation::Conversation,
@@ -26,8 +23,6 @@ const MAX_AUTOMATIC_JOINS: u32 = 3;
 /// How long `sync` waits for a group's newest event to reach the inbox. The event never appears if it has
 /// expired, or if the user has deleted it for themselves.
 const INBOX_LAG: Duration = Duration::from_secs(5);
-const FIRST_PAUSE: Duration = Duration::from_millis(2);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 fn is_encrypted(event: &frame::Event) -> bool {
     match &event.what {
@@ -78,18 +73,18 @@ impl Device {
     pub async fn sync(&mut self, group: GroupId) -> Result<(), Error> {
         let mut conversation = self.load(group)?;
         let before = conversation.state.msg_id;
-        match self.client.group(group).await {
-            Ok(state) if state.epoch == 0 => {
-                return Err(Error::invalid("the group is not encrypted"));
-            }
+        let state = self.client.group(group).await;
+        if state.as_ref().is_ok_and(|state| state.epoch == 0) {
+            return Err(Error::invalid("the group is not encrypted"));
+        }
+        self.catch_up(&mut conversation).await?;
+        match state {
             Ok(state) => {
                 let deadline = Instant::now() + INBOX_LAG;
                 let has_all = |it: &Conversation| it.state.group_seq >= state.group_seq;
                 self.wait_for(&mut conversation, deadline, has_all).await?;
             }
-            Err(error) if error.code() == Some(Code::NotMember) => {
-                self.catch_up(&mut conversation).await?;
-            }
+            Err(error) if error.code() == Some(Code::NotMember) => {}
             Err(error) => return Err(error.into()),
         }
         self.respond(&mut conversation, before).await?;
@@ -120,7 +115,7 @@ impl Device {
     ///
     /// # Errors
     /// [`Error::Storage`].
-    pub fn history(&self, group: GroupId) -> Result<Vec<Entry>, Error> {
+    pub fn transcript(&self, group: GroupId) -> Result<Vec<Entry>, Error> {
         let log = self.load(group)?.state.log;
         let entries = self.store.entries(group, &log, (0, log.bytes))?;
         Ok(entry::fold(entries, self.client.user()))
@@ -168,74 +163,5 @@ impl Device {
             Err(error) if error.code() == Some(Code::NotMember) => Ok(()),
             other => other,
         }
-    }
-
-    /// Asks the other devices to add this one, at most once in an epoch.
-    pub(super) async fn ask_to_join(&self, conversation: &mut Conversation) -> Result<(), Error> {
-        let state = &mut conversation.state;
-        if state.asked > 0 && state.asked_epoch == state.epoch {
-            return Ok(());
-        }
-        let join = frame::MlsJoin {
-            op_id: self.new_op(),
-            group: conversation.group.0,
-            epoch: state.epoch,
-        };
-        self.client.request(Body::MlsJoin(join)).await?;
-        (state.asked_epoch, state.asked) = (state.epoch, state.asked.saturating_add(1));
-        self.save(conversation)
-    }
-
-    pub(super) async fn catch_up(&mut self, conversation: &mut Conversation) -> Result<(), Error> {
-        loop {
-            let before = conversation.state.msg_id;
-            let (group, from) = (conversation.group.into(), HistoryFrom::After(before));
-            let page = self.client.history(group, from, 0).await?;
-            for event in page.events {
-                conversation.process(&self.keys, event);
-            }
-            if page.more {
-                // A page omits the messages that the user has deleted for themselves.
-                conversation.state.msg_id = conversation.state.msg_id.max(page.next);
-            }
-            if conversation.state.msg_id != before {
-                self.keep(conversation).await?;
-            }
-            if !page.more {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Reads events until the condition holds or the deadline passes. Returns whether it holds.
-    pub(super) async fn wait_for(
-        &mut self,
-        conversation: &mut Conversation,
-        deadline: Instant,
-        is_done: impl Fn(&Conversation) -> bool,
-    ) -> Result<bool, Error> {
-        let mut pause = FIRST_PAUSE;
-        while !is_done(conversation) {
-            self.catch_up(conversation).await?;
-            if is_done(conversation) || Instant::now() >= deadline {
-                break;
-            }
-            tokio::time::sleep(pause).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
-        }
-        Ok(is_done(conversation))
-    }
-
-    /// Stores processed events, and only then deletes and replaces the key packages that they used.
-    async fn keep(&mut self, conversation: &mut Conversation) -> Result<(), Error> {
-        self.save(conversation)?;
-        if conversation.welcomes.is_empty() {
-            return Ok(());
-        }
-        for welcome in take(&mut conversation.welcomes) {
-            self.keys.forget_used(&welcome);
-        }
-        self.store.write(KEYS_FILE, &self.keys.secrets)?;
-        self.publish_key_packages().await
     }
 }

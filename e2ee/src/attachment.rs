@@ -1,0 +1,111 @@
+//! Encrypts files before they are uploaded. Each file has its own AES-128-GCM key, which travels inside the
+//! encrypted message together with the file's name and type.
+
+use bytes::Bytes;
+use chat_client::{Content, media::Upload};
+use chat_wire::frame::{AttachmentKey, MediaReference, content::Kind, event::What};
+use mls_rs::CipherSuiteProvider as _;
+use sha2::{Digest as _, Sha256};
+
+use crate::{Device, Entry, Error, Plaintext, keys::suite};
+
+/// The largest encrypted file, in bytes. A file is encrypted and decrypted in memory.
+pub const ATTACHMENT_BYTES: u64 = 100 * 1024 * 1024;
+const KEY_BYTES: usize = 16;
+const NONCE_BYTES: usize = 12;
+const TAG_BYTES: u64 = 16;
+
+fn check_size(bytes: u64) -> Result<(), Error> {
+    if !(1..=ATTACHMENT_BYTES).contains(&bytes) {
+        let size = format!("the file has {bytes} bytes; an encrypted one has 1 byte to 100 MiB");
+        return Err(Error::Invalid(size));
+    }
+    Ok(())
+}
+
+fn seal(file: &[u8]) -> Result<(Vec<u8>, AttachmentKey), Error> {
+    check_size(file.len() as u64)?;
+    let suite = suite();
+    let key = suite.random_bytes_vec(KEY_BYTES).map_err(Error::invalid)?;
+    let nonce = suite
+        .random_bytes_vec(NONCE_BYTES)
+        .map_err(Error::invalid)?;
+    let sealed = (suite.aead_seal(&key, file, None, &nonce)).map_err(Error::invalid)?;
+    let secrets = AttachmentKey {
+        key: key.into(),
+        nonce: nonce.into(),
+        sha256: Sha256::digest(&sealed).to_vec().into(),
+    };
+    Ok((sealed, secrets))
+}
+
+fn open(sealed: &[u8], secrets: &AttachmentKey) -> Result<Vec<u8>, Error> {
+    let altered = || Error::invalid("the file is not the one that the sender encrypted");
+    if secrets.nonce.len() != NONCE_BYTES || Sha256::digest(sealed)[..] != secrets.sha256[..] {
+        return Err(altered());
+    }
+    let opened = suite().aead_open(&secrets.key, sealed, None, &secrets.nonce);
+    Ok(std::mem::take(&mut *opened.map_err(|_| altered())?))
+}
+
+impl Device {
+    /// Encrypts and uploads a file, and returns the message to send. `about` has its name, type and caption,
+    /// which the server does not learn.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] for a file that is empty or over [`ATTACHMENT_BYTES`], or [`Error::Media`].
+    pub async fn upload(&self, file: &[u8], about: MediaReference) -> Result<Plaintext, Error> {
+        let (sealed, secrets) = seal(file)?;
+        let upload = Upload::bytes(sealed, "application/octet-stream");
+        let mut plaintext = Plaintext::new(Content::Media(MediaReference {
+            url: self.client().upload(upload).await?.url,
+            size_bytes: file.len() as u64,
+            blake3: Bytes::new(),
+            ..about
+        }));
+        plaintext.0.attachment = Some(secrets);
+        Ok(plaintext)
+    }
+
+    /// Downloads, verifies and decrypts the file of a message.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the message has no encrypted file or the file was altered, or [`Error::Media`].
+    pub async fn download(&self, entry: &Entry) -> Result<Vec<u8>, Error> {
+        let content = match &entry.event.what {
+            Some(What::Message(message)) => message.content.as_ref(),
+            _ => None,
+        };
+        let kind = content.and_then(|content| content.kind.as_ref());
+        let (Some(Kind::Media(media)), Some(secrets)) = (kind, &entry.attachment) else {
+            return Err(Error::invalid("the message has no encrypted file"));
+        };
+        check_size(media.size_bytes)?;
+        let stored = MediaReference {
+            url: media.url.clone(),
+            size_bytes: media.size_bytes + TAG_BYTES,
+            ..MediaReference::default()
+        };
+        open(&self.client().download(&stored).await?, secrets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_altered_file_or_a_malformed_key_is_refused() {
+        let (mut sealed, mut secrets) = seal(b"a file").unwrap();
+        assert_eq!(open(&sealed, &secrets).unwrap(), b"a file");
+        let short = AttachmentKey {
+            nonce: secrets.nonce.slice(1..),
+            ..secrets.clone()
+        };
+        assert!(open(&sealed, &short).is_err());
+        sealed[0] ^= 1;
+        assert!(open(&sealed, &secrets).is_err());
+        secrets.sha256 = Sha256::digest(&sealed).to_vec().into();
+        assert!(open(&sealed, &secrets).is_err());
+    }
+}

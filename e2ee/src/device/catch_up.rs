@@ -1,0 +1,87 @@
+//! Brings a conversation up to date.
+//!
+//! A conversation keeps its own cursor and reads HISTORY from there. It therefore depends neither on the
+//! inbox cursor nor on the application passing on every event.
+
+use std::{mem::take, time::Duration};
+
+use chat_client::HistoryFrom;
+use chat_wire::frame::{self, Body};
+use tokio::time::Instant;
+
+use super::{Device, KEYS_FILE};
+use crate::{Error, conversation::Conversation};
+
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+impl Device {
+    /// Asks the other devices to add this one, at most once in an epoch.
+    pub(super) async fn ask_to_join(&self, conversation: &mut Conversation) -> Result<(), Error> {
+        let state = &mut conversation.state;
+        if state.asked > 0 && state.asked_epoch == state.epoch {
+            return Ok(());
+        }
+        let join = frame::MlsJoin {
+            op_id: self.new_op(),
+            group: conversation.group.0,
+            epoch: state.epoch,
+        };
+        self.client.request(Body::MlsJoin(join)).await?;
+        (state.asked_epoch, state.asked) = (state.epoch, state.asked.saturating_add(1));
+        self.save(conversation)
+    }
+
+    pub(super) async fn catch_up(&mut self, conversation: &mut Conversation) -> Result<(), Error> {
+        loop {
+            let before = conversation.state.msg_id;
+            let (group, from) = (conversation.group.into(), HistoryFrom::After(before));
+            let page = self.client.history(group, from, 0).await?;
+            for event in page.events {
+                conversation.process(&self.keys, event);
+            }
+            if page.more {
+                // A page omits the messages that the user has deleted for themselves.
+                conversation.state.msg_id = conversation.state.msg_id.max(page.next);
+            }
+            if conversation.state.msg_id != before {
+                self.keep(conversation).await?;
+            }
+            if !page.more {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reads events until the condition holds or the deadline passes. Returns whether it holds.
+    pub(super) async fn wait_for(
+        &mut self,
+        conversation: &mut Conversation,
+        deadline: Instant,
+        is_done: impl Fn(&Conversation) -> bool,
+    ) -> Result<bool, Error> {
+        let mut pause = FIRST_PAUSE;
+        while !is_done(conversation) {
+            self.catch_up(conversation).await?;
+            if is_done(conversation) || Instant::now() >= deadline {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        }
+        Ok(is_done(conversation))
+    }
+
+    /// Stores processed events, and only then deletes and replaces the key packages that they used.
+    pub(super) async fn keep(&mut self, conversation: &mut Conversation) -> Result<(), Error> {
+        self.save(conversation)?;
+        if conversation.welcomes.is_empty() {
+            return Ok(());
+        }
+        for welcome in take(&mut conversation.welcomes) {
+            self.keys.forget_used(&welcome);
+        }
+        self.store.write(KEYS_FILE, &self.keys.secrets)?;
+        self.publish_key_packages().await
+    }
+}

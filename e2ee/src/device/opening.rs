@@ -1,0 +1,47 @@
+//! Opens a device's folder, and creates its keys on first use.
+
+use std::{path::Path, time::Duration};
+
+use chat_client::Client;
+use chat_wire::frame::MlsDevice;
+
+use super::{Device, KEYS_FILE};
+use crate::{
+    Error,
+    keys::{Keys, Secrets},
+    store::Store,
+};
+
+impl Device {
+    /// Opens the folder of the client's device, creates its keys on first use, and publishes key packages.
+    /// Other users can add the device from then on.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the folder is in use or unreadable, [`Error::Invalid`] if it belongs to
+    /// another device, or the server's refusal.
+    pub async fn open(client: Client, folder: impl AsRef<Path>) -> Result<Self, Error> {
+        let store = Store::open(folder.as_ref())?;
+        let me = MlsDevice {
+            user: client.user().0,
+            device: client.device().0,
+        };
+        let secrets = match store.read::<Secrets>(KEYS_FILE)? {
+            Some(secrets) if secrets.me.id() == me => secrets,
+            Some(_) => {
+                return Err(Error::Invalid(format!(
+                    "{} holds the keys of another user or device: give each device its own folder",
+                    folder.as_ref().display()
+                )));
+            }
+            None => Secrets::generate(me)?,
+        };
+        let mut device = Self {
+            client,
+            store,
+            keys: Keys::new(secrets),
+            patience: Duration::from_secs(30),
+        };
+        device.publish_key_packages().await?;
+        Ok(device)
+    }
+}
