@@ -11,6 +11,7 @@ pub(crate) mod cluster;
 pub(crate) mod conversations;
 pub(crate) mod device;
 pub(crate) mod doctor;
+pub(crate) mod e2ee;
 pub(crate) mod group;
 pub(crate) mod history;
 pub(crate) mod inspect;
@@ -77,6 +78,9 @@ pub(crate) enum Command {
     /// Create and change groups and channels.
     #[command(subcommand)]
     Group(group::Options),
+    /// Send and read end-to-end encrypted messages, and manage encrypted groups.
+    #[command(subcommand)]
+    E2ee(e2ee::Options),
     /// List and revoke your devices.
     #[command(subcommand)]
     Device(device::Options),
@@ -137,6 +141,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::History(options) => history::run(global, options).await,
         Command::Conversations(options) => conversations::run(global, options).await,
         Command::Group(options) => group::run(global, options).await,
+        Command::E2ee(options) => Box::pin(e2ee::run(global, options)).await,
         Command::Device(options) => device::run(global, options).await,
         Command::Profile(options) => profile::run(global, options).await,
         Command::AccountData(options) => account_data::run(global, options).await,

@@ -5,6 +5,7 @@
 //! <state>/<server>/<person>/<device>.json    id and cursor
 //!                           <device>.lock    held while a command uses the device
 //!                           <device>.queue   unsent messages of `chat` (see chat-client)
+//! <state>/<server>/+keys/<device id>/         keys and decrypted messages (see chat-e2ee)
 //! ```
 //! Only the owner can access the directories and files, and symbolic links below the state directory
 //! are not followed. One-shot commands borrow one of [`SPARE`] separate devices, so that they never
@@ -49,13 +50,27 @@ struct Saved {
 impl Device {
     /// The device that `--device-name` names.
     pub(crate) fn named(global: &Global, person: &str) -> Result<Self, Failure> {
+        Self::with_suffix(global, person, "")
+    }
+
+    /// The encrypting device that `--device-name` names, and the folder for its keys. No escaped name
+    /// contains `+`.
+    pub(crate) fn encrypting(global: &Global, person: &str) -> Result<(Self, PathBuf), Failure> {
+        let device = Self::with_suffix(global, person, "+e2ee")?;
+        let keys = folder(global, person)?.with_file_name("+keys");
+        own(&keys)?;
+        let keys = keys.join(device.id().to_string());
+        Ok((device, keys))
+    }
+
+    fn with_suffix(global: &Global, person: &str, suffix: &str) -> Result<Self, Failure> {
         let name = &global.device_name;
         if name.is_empty() || name.starts_with("command-") || file_name(name) != *name {
             return Err(Failure::usage(format!(
                 "`{name}` is not a valid device name: use letters, digits, `-` and `_`"
             )));
         }
-        match Self::open(&folder(global, person)?, name)? {
+        match Self::open(&folder(global, person)?, &format!("{name}{suffix}"))? {
             Some(device) => Ok(device),
             None => Err(Failure::new(
                 FAILED,

@@ -201,7 +201,13 @@ pub(crate) fn what(event: &Event) -> String {
                 Change::Role => change.members.first().map_or_else(String::new, |member| {
                     format!("* made {names} {}", role(member.role()))
                 }),
-                Change::Unspecified => "* changed the group".to_owned(),
+                Change::Unspecified => match &change.mls {
+                    Some(mls) if mls.commit.is_empty() => "* asked for the keys for a device",
+                    Some(mls) if mls.reset => "* reset the encryption",
+                    Some(_) => "* changed the keys",
+                    None => "* changed the group",
+                }
+                .to_owned(),
             }
         }
         None => "[something newer than this chatctl]".to_owned(),

@@ -1,6 +1,6 @@
 //! `chatctl media`: sends, downloads, lists and deletes files.
 
-mod file_type;
+pub(super) mod file_type;
 mod picture;
 
 use std::{
@@ -111,7 +111,7 @@ fn in_memory(name: &str, mime_type: &str, bytes: bytes::Bytes) -> io::Result<Upl
 }
 
 /// Reads a file as a picture, if it starts like one.
-fn picture(path: &Path) -> Result<Option<Picture>, String> {
+pub(super) fn picture(path: &Path) -> Result<Option<Picture>, String> {
     let mut file = File::open(path).map_err(|error| error.to_string())?;
     let mut bytes = Vec::new();
     let read = (&mut file).take(16).read_to_end(&mut bytes);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 /// The type of a common extension, or `application/octet-stream`.
-pub(super) fn of(path: &Path) -> &'static str {
+pub(crate) fn of(path: &Path) -> &'static str {
     let extension = path.extension().unwrap_or_default().to_string_lossy();
     match &*extension.to_ascii_lowercase() {
         "aac" => "audio/aac",

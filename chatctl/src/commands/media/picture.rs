@@ -12,12 +12,12 @@ use img_parts::{
 };
 
 /// The largest picture that is read into memory.
-pub(super) const MAX_BYTES: u64 = 256 << 20;
+pub(crate) const MAX_BYTES: u64 = 256 << 20;
 /// The longer side of a thumbnail. A picture that is no larger gets none.
 const THUMBNAIL_PIXELS: u32 = 480;
 
 /// A picture that is ready to upload.
-pub(super) struct Picture {
+pub(crate) struct Picture {
     pub bytes: Bytes,
     pub mime_type: &'static str,
     /// The size at which it is shown, after its rotation.
@@ -27,7 +27,7 @@ pub(super) struct Picture {
 }
 
 /// Whether a file that starts with these bytes has one of the three formats.
-pub(super) fn is_picture(start: &[u8]) -> bool {
+pub(crate) fn is_picture(start: &[u8]) -> bool {
     let is_webp = start.starts_with(b"RIFF") && start.get(8..12) == Some(b"WEBP");
     is_webp || start.starts_with(b"\xff\xd8\xff") || start.starts_with(b"\x89PNG\r\n")
 }
@@ -76,7 +76,7 @@ fn thumbnail(picture: &DynamicImage) -> Option<(&'static str, Bytes)> {
 
 impl Picture {
     /// Fails if the metadata cannot be removed. A picture that cannot be decoded only lacks a thumbnail.
-    pub(super) fn new(original: Bytes) -> Result<Self, String> {
+    pub(crate) fn new(original: Bytes) -> Result<Self, String> {
         let parsed = DynImage::from_bytes(original).ok().flatten();
         let parsed = parsed.ok_or("the picture is malformed, so its metadata cannot be removed")?;
         let orientation = parsed
