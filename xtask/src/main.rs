@@ -10,6 +10,7 @@ mod generate;
 mod histories;
 mod image;
 mod membership;
+mod mls;
 mod native;
 mod npm;
 mod package;
@@ -50,6 +51,8 @@ enum Command {
     Upgrade(upgrade::Arguments),
     /// Bootstraps thirty nodes, then scales a cluster and replaces its members while nodes crash.
     Membership(membership::Arguments),
+    /// Races 1,000 MLS commits on three nodes while leaders are killed, and fails on a fork.
+    Mls,
     /// Writes ten times a small volume's size with retention on, and fails if the disk fills. Needs root.
     Soak(soak::Arguments),
     /// Packages the workspace, installs chatd and chatctl from the packages and from git, and runs the tour.
@@ -76,6 +79,7 @@ fn main() -> ExitCode {
         Command::ApiFuzz(arguments) => api_fuzz::run(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Membership(arguments) => membership::run(&arguments),
+        Command::Mls => mls::run(),
         Command::Soak(arguments) => soak::run(&arguments),
         Command::Package(arguments) => package::run(&arguments),
         Command::Image(arguments) => image::run(&arguments),

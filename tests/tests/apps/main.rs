@@ -9,6 +9,7 @@ mod backend;
 mod backup;
 mod channels;
 mod disk_search;
+mod encryption;
 mod erasure;
 mod objects;
 mod operations;

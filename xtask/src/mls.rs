@@ -1,0 +1,14 @@
+//! `cargo xtask mls`: the race of MLS commits that is too long for the default suite.
+
+use std::process::ExitCode;
+
+use crate::steps::{campaign, step};
+
+pub(crate) fn run() -> anyhow::Result<ExitCode> {
+    let name = "encryption::race::a_thousand_racing_commits_with_leader_kills_cause_no_fork";
+    Ok(if step("racing commits", &mut campaign("apps", name))? {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
