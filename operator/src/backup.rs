@@ -22,8 +22,7 @@ use crate::{
     crd::{Backup, BackupStatus, CompletedBackup, FailedBackup},
     object::BACKUP_DESTINATION,
     observed::Observed,
-    status::{Verdict, shorten},
-    validate::Finding,
+    validate::{Finding, Verdict, shorten},
 };
 
 /// The pause after a failure, until the operator tries again to take a scheduled backup.

@@ -3,5 +3,6 @@
 pub(crate) mod apps;
 pub(crate) mod buckets;
 pub(crate) mod config;
+pub(crate) mod key_file;
 pub(crate) mod network;
 pub(crate) mod pods;

@@ -14,14 +14,8 @@ use crate::{
     observed::{Observed, requested_size},
     plan::{Operation, Progress, Step, spec_problem},
     quantity,
-    validate::{self, Finding},
+    validate::{self, Finding, Verdict, shorten},
 };
-
-/// The API server refuses an event note above 1 KiB, and events repeat these messages.
-const MAX_MESSAGE_BYTES: usize = 1000;
-
-/// The status of a condition, where `None` is `Unknown`, with its reason and message.
-pub(crate) type Verdict = (Option<bool>, Finding);
 
 /// `progress` is that of the `step`, unless one of its actions failed.
 pub(crate) fn status(
@@ -378,10 +372,4 @@ fn condition(
         last_transition_time: unchanged
             .map_or(Time(observed.now), |it| it.last_transition_time.clone()),
     }
-}
-
-pub(crate) fn shorten(message: &str) -> String {
-    message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]
-        .trim_end()
-        .to_owned()
 }

@@ -29,6 +29,19 @@ impl Finding {
     }
 }
 
+/// The API server refuses an event note above 1 KiB, and events repeat these messages.
+const MAX_MESSAGE_BYTES: usize = 1000;
+
+/// The status of a condition, where `None` is `Unknown`, with its reason and message.
+pub(crate) type Verdict = (Option<bool>, Finding);
+
+/// Cuts a message to the length that a status may hold.
+pub(crate) fn shorten(message: &str) -> String {
+    message[..message.floor_char_boundary(MAX_MESSAGE_BYTES)]
+        .trim_end()
+        .to_owned()
+}
+
 /// An object that the operator would overwrite although somebody else created it.
 pub(crate) fn name_conflict<'a>(
     cluster: &Cluster,

@@ -3,22 +3,11 @@
 
 use serde_json::{Value, json};
 
-use super::buckets;
+use super::{buckets, key_file::KeyFile};
 use crate::{
     cluster::{API_PORT, Cluster, KEY_ENTRY},
     crd::SecretKey,
 };
-
-/// An entry of a Secret that the nodes read as a file.
-pub(crate) struct KeyFile {
-    pub(crate) volume: String,
-    /// The name of the one file in the volume.
-    pub(crate) name: &'static str,
-    pub(super) setting: String,
-    pub(crate) entry: SecretKey,
-    /// The spec field that names the Secret. It is `None` for a Secret of the operator.
-    pub(crate) field: Option<&'static str>,
-}
 
 /// The files that the spec asks for.
 pub(crate) fn key_files(cluster: &Cluster) -> Vec<KeyFile> {

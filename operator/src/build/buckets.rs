@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::apps::KeyFile;
+use super::key_file::KeyFile;
 use crate::{
     cluster::Cluster,
     crd::{Bucket, SecretKey},
