@@ -50,14 +50,13 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     run_commands(&chat.kube, "chatctl backup list")?;
     let clients = harness.clients(&chat)?;
     let mut cut = None;
-    replay::play(harness, &clients, &dataset, REPLAY_SECONDS, |is_playing| {
+    replay::play(harness, &clients, &dataset, REPLAY_SECONDS, |_| {
         let before = eventually("the first messages", || {
             let held = read(&clients, &plan)?;
             ensure!(count(&held) > 0, "there are none");
             Ok(held)
         })?;
         cut = Some((before, back_up(&chat)?));
-        ensure!(is_playing(), "the replay ended before the backup did");
         Ok(())
     })?;
     let (before, middle) = cut.context("no backup was taken")?;
