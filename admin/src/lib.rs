@@ -15,6 +15,7 @@ mod error;
 mod finalize;
 mod node;
 mod placement;
+mod ranking;
 mod refusals;
 mod registry;
 mod retention;
@@ -38,6 +39,7 @@ pub use placement::{
     AddNodeRequest, DecommissionRequest, Move, MoveStep, Moves, Placement, PlacementChange,
     PlacementNode, PlacementRequest, RebalanceRequest, ShardPlacement,
 };
+pub use ranking::{AppRanking, Ranking, RankingDeletion, RankingMode, RankingRequest};
 pub use refusals::{CertificateReport, CertificateState, RefusalReport, Refusals};
 pub use registry::{PlannedReplica, RegisteredNode, Registry};
 pub use retention::{Retention, RetentionChange, RetentionRequest, RetentionStatus};

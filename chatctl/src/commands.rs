@@ -21,6 +21,7 @@ pub(crate) mod operations;
 pub(crate) mod presence;
 pub(crate) mod profile;
 pub(crate) mod push;
+pub(crate) mod ranking;
 pub(crate) mod send;
 pub(crate) mod status;
 pub(crate) mod token;
@@ -100,6 +101,9 @@ pub(crate) enum Command {
     ApiKey(api_key::Options),
     /// Export or erase a user's data, through the server API.
     User(user::Options),
+    /// Switch the ranking of conversations for an app, and compare it with recency, at the admin port.
+    #[command(subcommand)]
+    Ranking(ranking::Options),
     /// Manage an app's webhook endpoints and dead letters, through the server API.
     Webhook(webhook::Options),
     /// Show the status of a node and its shards, from its admin port.
@@ -149,6 +153,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Push(options) => push::run(global, options).await,
         Command::ApiKey(options) => api_key::run(global, options).await,
         Command::User(options) => user::run(global, options).await,
+        Command::Ranking(options) => ranking::run(global, options).await,
         Command::Webhook(options) => webhook::run(global, options).await,
         Command::Status(options) => status::run(global, options).await,
         Command::Cluster(options) => cluster::run(global, options).await,

@@ -23,6 +23,7 @@ mod overload;
 mod peer;
 mod planted;
 mod private_dir;
+mod ranking;
 mod refusals;
 pub mod server;
 pub mod settings;

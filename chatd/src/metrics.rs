@@ -9,6 +9,7 @@ mod backups;
 mod catalog;
 pub(crate) mod media;
 mod moves;
+mod ranking;
 pub(crate) mod replication;
 pub(crate) mod scrub;
 mod storage;
@@ -63,6 +64,8 @@ pub struct Metrics {
     /// Push-to-talk.
     pub(crate) voice: voice::VoiceMetrics,
     pub(crate) media: media::MediaMetrics,
+    /// The quality of the ranking models.
+    pub(crate) ranking: ranking::RankingMetrics,
     /// Of the segment scrub and of repairs.
     pub(crate) scrub: scrub::ScrubMetrics,
     /// Clients that were asked to reconnect to a node with fewer clients.
@@ -269,6 +272,7 @@ impl Metrics {
             apps: apps::AppMetrics::default(),
             voice: voice::VoiceMetrics::default(),
             media: media::MediaMetrics::default(),
+            ranking: ranking::RankingMetrics::default(),
             scrub: scrub::ScrubMetrics::default(),
             clients_redirected: Counter::default(),
             snapshots_installed: Counter::default(),
@@ -440,6 +444,7 @@ impl Metrics {
         self.apps.register(catalog);
         self.voice.register(catalog);
         self.media.register(catalog);
+        self.ranking.register(catalog);
         self.scrub.register(catalog);
         self.backups.register(catalog);
         self.moves.register(catalog);

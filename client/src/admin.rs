@@ -6,6 +6,7 @@
 mod api_keys;
 mod backups;
 mod placement;
+mod ranking;
 mod typed;
 
 use std::{error::Error, fmt::Display, time::Duration};

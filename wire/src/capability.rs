@@ -11,6 +11,8 @@ pub enum Capability {
     Channels,
     /// Uploads and stored files.
     Media,
+    /// A ranked first page of conversations.
+    Ranking,
     /// Push notifications.
     Push,
     /// Push-to-talk.
@@ -21,11 +23,12 @@ pub enum Capability {
 
 impl Capability {
     /// Every capability of this version.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Edits,
         Self::Accounts,
         Self::Channels,
         Self::Media,
+        Self::Ranking,
         Self::Push,
         Self::Voice,
         Self::E2ee,
@@ -40,6 +43,7 @@ impl Capability {
             Self::Channels => "channels",
             Self::E2ee => "e2ee",
             Self::Media => "media",
+            Self::Ranking => "ranking",
             Self::Push => "push",
             Self::Voice => "voice",
         }
@@ -83,6 +87,6 @@ mod tests {
     fn a_set_has_the_known_names_and_ignores_others() {
         let set = Capabilities::from_names(&["push", "teleport", "edits"].map(String::from));
         let has = Capability::ALL.map(|capability| set.has(capability));
-        assert_eq!(has, [true, false, false, false, true, false, false]);
+        assert_eq!(has, [true, false, false, false, false, true, false, false]);
     }
 }

@@ -1,4 +1,4 @@
-//! `chatctl conversations`: lists the user's conversations, newest first.
+//! `chatctl conversations`: lists the user's conversations, newest first or ranked.
 
 use bytes::Bytes;
 use chat_client::{Client, Start, ids::MsgId};
@@ -17,7 +17,13 @@ pub(crate) struct Options {
     /// The maximum number of conversations to list.
     #[arg(long, short = 'n', default_value_t = 50, value_parser = crate::options::count::<usize>)]
     limit: usize,
+    /// Order the 20 newest by the app's ranking model, if `chatctl ranking set on` has enabled it.
+    #[arg(long)]
+    ranked: bool,
 }
+
+/// The conversations that the model orders. A smaller page would leave some of them out.
+const RANKED: u32 = 20;
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
     connect::one_shot(global, Start::Fresh, async |session| {
@@ -31,7 +37,17 @@ async fn list(global: &Global, options: Options, client: &Client) -> Result<(), 
     let mut cursor = Bytes::new();
     while found.len() < options.limit {
         let missing = u32::try_from(options.limit - found.len()).unwrap_or(u32::MAX);
-        let page = client.conversations(cursor, missing.min(200)).await?;
+        let page = if options.ranked && cursor.is_empty() {
+            let page = client
+                .ranked_conversations(missing.clamp(RANKED, 200))
+                .await?;
+            if !page.ranked {
+                output::remark("ranking is not on for this app, so the newest come first");
+            }
+            page
+        } else {
+            client.conversations(cursor, missing.min(200)).await?
+        };
         found.extend(page.conversations);
         if !page.more {
             break;

@@ -11,6 +11,7 @@ mod erase;
 mod media;
 mod mls;
 mod operation;
+mod ranking;
 mod rules;
 mod service;
 mod settings;
@@ -25,6 +26,7 @@ pub use erase::{Erase, EraseStep, Erasure, Reopen, Rewrite, RoundReport};
 pub use media::{MediaChange, MediaFile, MediaReservation, MediaState, MediaStep};
 pub use mls::{ClaimKeyPackages, DeviceList, ListedDevice, MlsOp, PutKeyPackages};
 pub use operation::{Action, Block, Operation, OperationCopy, Verb};
+pub use ranking::{RankSums, RankingChange, RankingMode, RankingModel};
 pub use rules::Rules;
 #[cfg(test)]
 pub(crate) use rules::in_format;
@@ -142,6 +144,8 @@ commands! {
     36 ApiKeyChange,
     /// Stores or deletes a webhook endpoint, in shard 0.
     37 WebhookChange,
+    /// Replaces or deletes an app's ranking model, in shard 0.
+    58 RankingChange,
     /// Records the results of attempts to deliver webhooks or notifications.
     38 Settle,
     /// Queues dead letters again, or deletes them.

@@ -11,6 +11,7 @@
 //! | GROUP_CREATE, GROUP_ADD, GROUP_REMOVE, GROUP_ROLE, GROUP_LEAVE | 100 + 40 a member named + 1 for each 2 bytes of their names beyond 16 each + 5 a member of the group |
 //! | GROUP_UPDATE | 100 + 5 a member of the group |
 //! | HISTORY, CONVERSATIONS, MEMBERS, MARKS, GROUP_GET | 50 + 5 an entry, 10 of CONVERSATIONS, + 1 for each 256 bytes of the page |
+//! | CONVERSATIONS that is ranked | 200 more |
 //! | PRESENCE_SUBSCRIBE | 50 + 2 a user |
 //! | TYPING | 20 to a user; to a group 20 + 5 a member |
 //! | VOICE_LISTEN, FLOOR_RELEASE | 50 |
@@ -67,6 +68,8 @@ const DELIVERY: u32 = 5;
 const ROW: u32 = 5;
 /// The most bytes that a page is charged in advance. A phone requests many pages at once when it opens.
 const UNREAD_PAGE_BYTES: usize = 32 * 1024;
+/// The rows that a ranked page is charged beyond its entries.
+pub(crate) const RANKED_ROWS: usize = 40;
 const SUBSCRIPTION: u32 = 2;
 /// The fixed cost of a catch-up page.
 const PAGE_OF_EVENTS: usize = 8;
@@ -216,6 +219,9 @@ pub fn at_once(request: &Request) -> u32 {
             Read::Account(AccountRead::Data { limit, .. }) => page_asked(*limit),
             Read::Account(_) => 2 * READ,
 
+            Read::Ranked { limit } => {
+                page_asked(limit.saturating_mul(2).saturating_add(count(RANKED_ROWS)))
+            }
             Read::Conversations { limit, .. } => page_asked(limit.saturating_mul(2)),
         },
         Request::ReadGroup { read, .. } => match read {

@@ -30,6 +30,7 @@ mod rate_limit;
 mod reads;
 mod refusals;
 mod requests;
+mod sampler;
 mod service;
 mod settings;
 mod shared;

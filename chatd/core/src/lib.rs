@@ -20,6 +20,7 @@ pub mod peer;
 pub mod placement;
 pub mod plant;
 mod presence;
+pub mod ranking;
 mod replica;
 pub mod resend;
 pub mod router;

@@ -393,6 +393,11 @@ pub enum Read {
         /// Entries at most.
         limit: u32,
     },
+    /// CONVERSATIONS with `ranked`: the first page, in the order of the app's model.
+    Ranked {
+        /// Entries at most.
+        limit: u32,
+    },
     /// CONVERSATIONS: a page of them, the one with the newest event first.
     Conversations {
         /// Opaque; empty for the first page.

@@ -135,7 +135,7 @@ impl ToNode {
                     Request::Operation { .. }
                     | Request::Block { .. }
                     | Request::Read {
-                        read: Read::Blocked { .. },
+                        read: Read::Blocked { .. } | Read::Ranked { .. },
                         ..
                     },
                 ..

@@ -12,8 +12,10 @@ use bytes::Bytes;
 use chat_wire::frame;
 
 use crate::command::{
-    ApiKey, ApiKeyChange, Endpoint, EventKind, Purge, PushChange, Replay, Settle, WebhookChange,
+    ApiKey, ApiKeyChange, Endpoint, EventKind, Purge, PushChange, RankingChange, RankingModel,
+    Replay, Settle, WebhookChange,
 };
+use crate::ranking::{Policy, Sample};
 
 /// The queue of messages that may need a push notification. Webhook queues have higher ids.
 pub const PUSH_QUEUE: u64 = 1;
@@ -39,6 +41,11 @@ pub enum Call {
     EndBackupJob(crate::command::EndBackupJob),
     /// At shard 0. The reply is [`Reply::Endpoints`] with the stored endpoint, if any.
     Webhook(WebhookChange),
+    /// At shard 0. The reply is [`Reply::Models`] with the app's model afterwards, if it has one.
+    Ranking(RankingChange),
+    /// Sets the leader's ranking policies, and takes some of its samples. The reply is
+    /// [`Reply::Samples`]. The samples of a lost reply are lost.
+    Sample(Vec<Policy>),
     /// The reply is [`Reply::Count`] of the new dead letters.
     Settle(Settle),
     /// The reply is [`Reply::Count`] of the dead letters that were found.
@@ -81,6 +88,8 @@ pub enum Query {
     Media(media::MediaQuery),
     /// A read for an erasure or an export. The reply is [`Reply::Erasure`].
     Erasure(erasure::Query),
+    /// All ranking models, at shard 0.
+    Models,
     /// The state of all queues.
     Queues,
     /// The events of a queue whose next attempt is due.
@@ -116,6 +125,17 @@ pub enum Reply {
     ApiKeys(Vec<ApiKey>),
     /// The jobs on the backups.
     Backups(Box<crate::command::Backups>),
+    /// Ranking models.
+    Models(Vec<RankingModel>),
+    /// Training samples for ranking.
+    Samples {
+        /// Oldest first.
+        samples: Vec<Sample>,
+        /// The sends that wait for a further call.
+        waiting: u64,
+        /// The sends that found the leader's queue full since the last call.
+        dropped: u64,
+    },
     /// Webhook endpoints.
     Endpoints {
         /// The revision of the subscriptions that includes them.

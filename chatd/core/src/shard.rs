@@ -3,6 +3,7 @@
 //! over the same log and get the same writes. Only the leader's answers and deliveries leave the node.
 
 pub mod account;
+pub mod activity;
 pub mod backup;
 pub(crate) mod block;
 pub mod compaction;
@@ -39,6 +40,7 @@ mod operation;
 mod profile;
 mod push;
 mod user_data;
+mod ranking;
 mod view;
 mod webhooks;
 

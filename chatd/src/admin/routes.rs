@@ -14,6 +14,7 @@ mod maintenance;
 mod node;
 mod placement;
 mod probes;
+mod ranking;
 mod retention;
 mod settings;
 
@@ -78,6 +79,11 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
         .routes(routes!(backups::verify_backup))
         .routes(routes!(backups::delete_backup))
         .routes(routes!(settings::settings, settings::set_settings))
+        .routes(routes!(
+            ranking::ranking,
+            ranking::set_ranking,
+            ranking::delete_ranking
+        ))
         .routes(routes!(api_keys::list_api_keys, api_keys::create_api_key))
         .routes(routes!(api_keys::revoke_api_key))
         .routes(routes!(openapi_document))

@@ -22,6 +22,7 @@ use crate::{
     },
     erasure::Eraser,
     media::Media,
+    ranking::Trainer,
     settings::Settings,
     shards::Shards,
     webhooks::{Dispatcher, Sender, client::Client, web_push::Vapid},
@@ -161,6 +162,8 @@ impl Apps {
             self.vapid.map(|vapid| (push, vapid)),
             Arc::clone(metrics),
         );
+        let trainer = Trainer::new(caller.clone(), Arc::clone(metrics));
+        tokio::spawn(watchdog.task("ranking trainer", trainer.run()));
         let dispatcher = Dispatcher::new(caller.clone(), sender);
         tokio::spawn(watchdog.task(
             "webhook endpoints",

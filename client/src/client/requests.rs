@@ -91,7 +91,40 @@ impl Client {
         cursor: Bytes,
         limit: u32,
     ) -> Result<frame::ConversationsPage, RequestError> {
-        let get = frame::ConversationsGet { cursor, limit };
+        let ranked = false;
+        self.conversations_page(frame::ConversationsGet {
+            cursor,
+            limit,
+            ranked,
+        })
+        .await
+    }
+
+    /// The first page of conversations, ordered by the app's ranking model. It has the entries and the
+    /// cursor of the unranked page, so [`Self::conversations`] continues from its `next`. The model
+    /// orders the 20 newest conversations, or fewer if `limit` is lower.
+    ///
+    /// If ranking is not on for the app, the page is newest first and its `ranked` is false.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn ranked_conversations(
+        &self,
+        limit: u32,
+    ) -> Result<frame::ConversationsPage, RequestError> {
+        let (cursor, ranked) = (Bytes::new(), true);
+        self.conversations_page(frame::ConversationsGet {
+            cursor,
+            limit,
+            ranked,
+        })
+        .await
+    }
+
+    async fn conversations_page(
+        &self,
+        get: frame::ConversationsGet,
+    ) -> Result<frame::ConversationsPage, RequestError> {
         match self.request(Body::Conversations(get)).await? {
             Body::ConversationsPage(page) => Ok(page),
             _ => Err(RequestError::UnexpectedAnswer),

@@ -14,6 +14,7 @@ mod erasure;
 mod objects;
 mod operations;
 mod push;
+mod ranking;
 mod server_api;
 mod signed_in;
 mod voice;

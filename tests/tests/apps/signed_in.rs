@@ -19,8 +19,12 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start() -> Result<Self> {
+        Self::start_with(&Options::default())
+    }
+
+    pub(crate) fn start_with(options: &Options) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let nodes = cluster::start(folder.path(), 3, &Options::default())?;
+        let nodes = cluster::start(folder.path(), 3, options)?;
         Ok(Self { nodes, folder })
     }
 

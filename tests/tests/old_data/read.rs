@@ -109,7 +109,11 @@ fn everything_of(node: &Node, name: &str) -> Everything {
     let mut conversations = Vec::new();
     let mut cursor = bytes::Bytes::new();
     loop {
-        let get = ConversationsGet { cursor, limit: 0 };
+        let get = ConversationsGet {
+            cursor,
+            limit: 0,
+            ranked: false,
+        };
         let Body::ConversationsPage(page) = device.ask(Body::Conversations(get)) else {
             panic!("no conversations of {name}");
         };

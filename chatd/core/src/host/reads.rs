@@ -5,6 +5,7 @@ pub(super) mod cold_reads;
 mod linearizable;
 pub(super) mod lookup;
 mod parts;
+mod ranking;
 mod read_index;
 pub(super) mod sent_copies;
 mod serve;

@@ -43,6 +43,8 @@ impl<S: ShardStore> Leading<'_, S> {
             Call::EndBackupJob(end) => end.into(),
             Call::Webhook(change) => change.into(),
             Call::Media(change) => change.into(),
+            Call::Ranking(change) => change.into(),
+            Call::Sample(policies) => return self.sample(shared, origin, policies),
             Call::Settle(settle) => settle.into(),
             Call::Replay(replay) => replay.into(),
             Call::Erase(erase) => erase.into(),

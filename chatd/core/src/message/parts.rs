@@ -32,7 +32,7 @@ pub struct ChannelList {
 /// A page of conversations from one shard.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SortedPage {
-    /// The entries, newest first.
+    /// The entries, newest first unless the page is ranked.
     pub page: frame::ConversationsPage,
     /// The message id by which each entry is sorted.
     pub orders: Vec<u64>,

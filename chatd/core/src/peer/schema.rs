@@ -124,6 +124,7 @@ codec_enum!(Request {
 codec_enum!(Read {
     1 = History { conversation, from, limit },
     2 = Conversations { cursor, limit },
+    208 = Ranked { limit },
     130 = Blocked { cursor, limit },
     140 = Account(read),
 });

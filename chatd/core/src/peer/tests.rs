@@ -399,6 +399,11 @@ fn operations_and_blocks_need_protocol_7_and_survive_encoding() {
             op,
             body: "body".into(),
         },
+        Request::Read {
+            origin,
+            user: UserId(6),
+            read: Read::Ranked { limit: 5 },
+        },
         Request::Block { origin, block },
         Request::Read {
             origin,

@@ -338,7 +338,9 @@ impl Shown {
         let entries = match body {
             Body::HistoryPage(page) => page.events.len(),
             // A head and its newest event.
-            Body::ConversationsPage(page) => page.conversations.len() * 2,
+            Body::ConversationsPage(page) => {
+                page.conversations.len() * 2 + usize::from(page.ranked) * cost::RANKED_ROWS
+            }
             Body::MembersPage(page) => page.members.len(),
             Body::MarksPage(page) => page.marks.len(),
             Body::BlockedPage(page) => page.users.len(),

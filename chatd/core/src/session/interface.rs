@@ -137,7 +137,7 @@ impl SessionSettings {
             resume_key,
             capabilities: [
                 "groups", "marks", "presence", "typing", "edits", "accounts", "channels", "e2ee",
-                "voice",
+                "voice", "ranking",
             ]
             .map(String::from)
             .to_vec(),

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     message::{Part, SortedPage},
+    ranking::permute,
     shard::keys::word,
 };
 
@@ -69,7 +70,12 @@ fn merge_pages(
 ) -> frame::ConversationsPage {
     let mut merged = frame::ConversationsPage::default();
     let (mut entries, mut end) = (Vec::new(), None);
+    let mut ranked = Vec::new();
     for SortedPage { page, orders } in pages {
+        if page.ranked {
+            merged.ranked = true;
+            ranked.extend(page.conversations.iter().map(|it| it.conversation));
+        }
         merged.inbox_head = merged.inbox_head.max(page.inbox_head);
         merged.marks_version = merged.marks_version.max(page.marks_version);
         end = end.max(
@@ -94,6 +100,10 @@ fn merge_pages(
         merged.conversations.push(entry);
         last = Some(place);
     }
+    // Recency has chosen the entries. Channels keep their places, and the others take the inbox's order.
+    permute(&mut merged.conversations, |entry| {
+        ranked.iter().position(|id| *id == entry.conversation)
+    });
     merged.more = end.is_some();
     if let Some((order, conversation)) = end.or(last) {
         merged.next = Bytes::from([order.to_be_bytes(), conversation.to_be_bytes()].concat());

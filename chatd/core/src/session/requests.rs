@@ -488,6 +488,9 @@ pub(super) fn read(
             })
         }
         Body::History(get) => own(history(get, limits)),
+        Body::Conversations(get) if get.ranked && get.cursor.is_empty() => own(Ok(Read::Ranked {
+            limit: check::page(get.limit, limits),
+        })),
         Body::Conversations(get) => own(paged(&get.cursor).map(|cursor| Read::Conversations {
             cursor,
             limit: check::page(get.limit, limits),

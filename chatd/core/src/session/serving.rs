@@ -131,6 +131,11 @@ impl Session {
             Body::Voice(_) => unreachable!("audio has its own rate limit, and is served before"),
             Body::PresenceSubscribe(subscribe) => self.presence(now, req, user, &subscribe, out),
             Body::Hello(_) => self.unexpected("HELLO comes once", out),
+            // No app has a model before finalization, and an older leader could not read the request.
+            Body::Conversations(mut get) if get.ranked && !self.is_finalized() => {
+                get.ranked = false;
+                self.read(now, req, &Body::Conversations(get), out);
+            }
             Body::History(_)
             | Body::Conversations(_)
             | Body::GroupGet(_)

@@ -41,6 +41,7 @@
 //! | 125 backups, 138 | 0 | `20`, `21`; shard u16 | the rows of [`super::backup`] |
 //! | 126 last | 0 | – | [`Last`] |
 //! | 127 incarnation | 0 | – | [`Incarnation`] |
+//! | 137 ranking model | 0 | hash of the app u64 | `command::RankingModel` |
 //! | 128 to 134 | 0 | | webhook and push queues, API keys and endpoints: see `queue` and `credentials` |
 //!
 //! All numbers in keys are big-endian. Values are protobuf, so that fields can be

@@ -4,6 +4,7 @@ use super::{
     changes::Changes,
     credentials, mention, push,
     queue::{read, settle},
+    ranking,
     view::{Stepped, View},
     webhooks,
 };
@@ -19,6 +20,7 @@ pub(super) fn apply(shard: &View<'_>, command: &Command, changes: &mut Changes) 
     match command {
         Command::ApiKeyChange(change) => credentials::api_key(shard, change, changes),
         Command::WebhookChange(change) => credentials::webhook(shard, change, changes),
+        Command::RankingChange(change) => ranking::change(shard, change, changes),
         Command::PushChange(change) => push::change(shard, change, changes),
         Command::Replay(replay) => settle::replay(shard, replay, changes),
         Command::Purge(purge) => settle::purge(shard, *purge, changes),
@@ -60,6 +62,7 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
         Query::Erasure(query) => {
             super::user_data::query(store, query).map(|found| Reply::Erasure(Box::new(found)))
         }
+        Query::Models => ranking::models(store),
         Query::Queues => read::queues(store),
         Query::DeadLetters {
             queue,

@@ -87,6 +87,7 @@ fn attempt(shard: &View<'_>, command: &Command, changes: &mut Changes) -> Steppe
             .and_then(|()| roster::deliver(shard, deliver, changes)),
         Command::ApiKeyChange(_)
         | Command::WebhookChange(_)
+        | Command::RankingChange(_)
         | Command::Settle(_)
         | Command::Replay(_)
         | Command::Purge(_)

@@ -390,6 +390,7 @@ fn messages_from_clients() -> Vec<(&'static str, Frame)> {
                 Body::Conversations(ConversationsGet {
                     cursor: Bytes::from_static(b"next"),
                     limit: 20,
+                    ranked: false,
                 }),
             ),
         ),
@@ -481,6 +482,7 @@ fn messages_from_servers() -> Vec<(&'static str, Frame)> {
                     more: true,
                     inbox_head: 42,
                     marks_version: 9,
+                    ranked: false,
                 }),
             ),
         ),

@@ -79,6 +79,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 let (now_ms, busy) = (shared.now.mono_ms, shared.too_busy_for(body.content.len()));
                 let delivery = &mut self.leader.delivery;
                 delivery.event(now_ms, busy, user, seq, &event.header, &body);
+                self.leader.sampler.observe(user, &event.header);
                 if event.header.kind == Kind::Message
                     && event.header.group_seq == 0
                     && !event.header.is_operation()

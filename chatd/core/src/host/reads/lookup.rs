@@ -11,7 +11,10 @@ use chat_wire::{
 };
 use prost::Message as _;
 
-use super::parts;
+use super::{
+    parts,
+    ranking::{Noted, Ranker},
+};
 use crate::{
     message::{GroupRead, Part, PartRead, Read},
     service::{Query, Reply},
@@ -38,7 +41,11 @@ pub enum Lookup {
         read: Read,
         /// The client's encoding, by which the page's size is limited.
         encoding: Encoding,
+        /// What orders the page of a [`Read::Ranked`].
+        ranker: Option<Ranker>,
     },
+    /// The training samples of some sends.
+    Samples(Noted),
     /// A page of a group, at its home.
     Group {
         /// The requesting user.
@@ -133,6 +140,7 @@ impl Lookup {
                 user,
                 read,
                 encoding,
+                ranker,
             } => {
                 if erasure::is_closed(rows, *user)? {
                     return Ok(LookedUp::Page(Box::new(Err(erasure::closed()))));
@@ -141,13 +149,22 @@ impl Lookup {
                     return Ok(LookedUp::Part(Box::new(part)));
                 }
                 let mut page = inbox_page(rows, *user, read, *encoding)?;
-                if let Ok(Body::ConversationsPage(page)) = &mut page
-                    && let Some(part) = parts::without_channels(rows, *user, read, page)?
-                {
-                    return Ok(LookedUp::Part(Box::new(part)));
+                if let Ok(Body::ConversationsPage(page)) = &mut page {
+                    let mut part = parts::without_channels(rows, *user, read, page)?;
+                    match (ranker, &mut part) {
+                        (None, _) => {}
+                        (Some(ranker), Some(Part::Inbox { page, .. })) => {
+                            ranker.rank_part(rows, *user, page)?
+                        }
+                        (Some(ranker), _) => ranker.rank(rows, *user, page)?,
+                    }
+                    if let Some(part) = part {
+                        return Ok(LookedUp::Part(Box::new(part)));
+                    }
                 }
                 page
             }
+            Self::Samples(noted) => return Ok(LookedUp::Service(Box::new(noted.samples(rows)?))),
             Self::Part { user, app, read } => {
                 let part = parts::read(rows, (*user, app), read)?;
                 return Ok(LookedUp::Part(Box::new(part)));
@@ -234,6 +251,10 @@ fn inbox_page(rows: &impl ReadRows, user: UserId, read: &Read, encoding: Encodin
             Ok(block::page(rows, user, cursor, *limit as usize)?.map(Body::BlockedPage))
         }
         Read::Account(read) => account::read(rows, user, read),
+        Read::Ranked { limit } => {
+            let (cursor, limit) = (bytes::Bytes::new(), *limit);
+            inbox_page(rows, user, &Read::Conversations { cursor, limit }, encoding)
+        }
         Read::Conversations { cursor, limit } => {
             let limit = *limit as usize;
             let page = conversations::conversations(

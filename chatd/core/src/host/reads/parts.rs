@@ -59,8 +59,10 @@ pub(super) fn without_channels(
     read: &Read,
     page: &mut frame::ConversationsPage,
 ) -> Result<Option<Part>, Unreadable> {
-    let Read::Conversations { cursor, limit } = read else {
-        return Ok(None);
+    let (cursor, limit) = match read {
+        Read::Conversations { cursor, limit } => (cursor, limit),
+        Read::Ranked { limit } => (&bytes::Bytes::new(), limit),
+        _ => return Ok(None),
     };
     for entry in &mut page.conversations {
         let last = entry.last_event.as_ref().and_then(|it| it.what.as_ref());

@@ -11,12 +11,14 @@ use chat_wire::{
 use super::{
     cold_reads::{Purpose, Warming},
     lookup::{LookedUp, Lookup},
+    ranking::{Noted, Ranker},
 };
 use crate::{
     cost,
     delivery::Wanted,
     host::{interface::Effect, leader::Leading, refusals::too_many_reads, shared::Shared},
     message::{Attach, GroupRead, Origin, PartRead, Read, ToSession},
+    ranking::Policy,
     service::Query,
     store::{CachedRead as _, ShardStore, Unreadable},
 };
@@ -41,12 +43,36 @@ impl<S: ShardStore> Leading<'_, S> {
     pub(super) fn read(&mut self, shared: &mut Shared, origin: Origin, user: UserId, read: Read) {
         let feed = self.leader.delivery.feed(origin.session);
         let encoding = feed.map_or(Encoding::Proto, |feed| feed.encoding);
+        let ranker = matches!(read, Read::Ranked { .. }).then(|| Ranker {
+            policies: self.leader.sampler.policies(),
+            now_ms: shared.now.unix_ms,
+        });
         let lookup = Lookup::Inbox {
             user,
             read,
             encoding,
+            ranker,
         };
         self.look_up(shared, lookup, Purpose::Answer(origin));
+    }
+
+    /// Takes the ranking policies from the node's trainer, and answers with samples.
+    pub(in crate::host) fn sample(
+        &mut self,
+        shared: &mut Shared,
+        origin: Origin,
+        policies: Vec<Policy>,
+    ) {
+        let sampler = &mut self.leader.sampler;
+        sampler.set_policies(policies);
+        let (sends, waiting, dropped) = sampler.take();
+        let noted = Noted {
+            policies: sampler.policies(),
+            sends,
+            waiting,
+            dropped,
+        };
+        self.look_up(shared, Lookup::Samples(noted), Purpose::Answer(origin));
     }
 
     pub(super) fn read_part(

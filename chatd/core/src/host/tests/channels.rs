@@ -145,7 +145,11 @@ impl Channel {
     fn list(&mut self, session: SessionId, limit: u32) -> Vec<frame::Conversation> {
         let (mut all, mut cursor) = (Vec::new(), Bytes::new());
         loop {
-            let get = Body::Conversations(frame::ConversationsGet { cursor, limit });
+            let get = Body::Conversations(frame::ConversationsGet {
+                cursor,
+                limit,
+                ranked: false,
+            });
             let Ok(Body::ConversationsPage(page)) = ask(&mut self.node, session, get) else {
                 panic!("no page");
             };

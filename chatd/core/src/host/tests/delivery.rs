@@ -578,7 +578,11 @@ fn a_page_of_conversations_in_json_is_cut_by_what_it_takes_in_json() {
     node.run_until(1_000, |node| node.welcome(bobs).is_some());
     let (mut found, mut cursor) = (0, bytes::Bytes::new());
     for req in 1..=4 {
-        let get = frame::ConversationsGet { cursor, limit: 0 };
+        let get = frame::ConversationsGet {
+            cursor,
+            limit: 0,
+            ranked: false,
+        };
         node.frame(bobs, req, Body::Conversations(get));
         let answer = node.wait(bobs, req);
         let encoded = chat_wire::codec::encode(Encoding::Json, &answer.clone().into());
