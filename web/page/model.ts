@@ -12,6 +12,7 @@ const TYPING_SHOWN_MS = 6_000;
 const ALERT_SHOWN_MS = 8_000;
 /** The page follows the presence of the peers of this many recent conversations. */
 const WATCHED_PEERS = 200;
+const RANKING_KEY = "chatd-ranked";
 
 export class Model {
   readonly list: ConversationList;
@@ -21,6 +22,7 @@ export class Model {
   /** The names of blocked users. */
   blocked = new Map<bigint, string>();
   alert: string | undefined;
+  wantsRanking = localStorage.getItem(RANKING_KEY) === "true";
   onChange = (): void => undefined;
   /** A profile is undefined while it is being fetched, or if the user has none. */
   readonly #profiles = new Map<bigint, Profile | undefined>();
@@ -32,7 +34,7 @@ export class Model {
   #alertTimer: ReturnType<typeof setTimeout> | undefined;
 
   constructor(readonly client: ChatClient) {
-    this.list = client.conversations();
+    this.list = client.conversations({ ranked: this.wantsRanking });
     this.uploads = new Uploads(client, () => this.onChange());
     this.list.on("change", () => {
       this.#watchPeers();
@@ -60,7 +62,7 @@ export class Model {
     client.on("error", (error) => this.report(error));
   }
 
-  has(capability: "edits" | "accounts" | "channels" | "media" | "e2ee"): boolean {
+  has(capability: "edits" | "accounts" | "channels" | "media" | "e2ee" | "ranking"): boolean {
     return this.client.me?.capabilities.includes(capability) ?? false;
   }
 
@@ -89,6 +91,11 @@ export class Model {
 
   typists(conversation: bigint): bigint[] {
     return [...(this.#typing.get(conversation)?.keys() ?? [])].filter((user) => !this.blocked.has(user));
+  }
+
+  async setRanking(isWanted: boolean): Promise<void> {
+    localStorage.setItem(RANKING_KEY, String(isWanted));
+    await this.list.setRanked((this.wantsRanking = isWanted));
   }
 
   async setBlocked(user: bigint, isBlocked: boolean): Promise<void> {

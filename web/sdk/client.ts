@@ -82,8 +82,8 @@ export class ChatClient extends Connection {
   }
 
   /** A live view of the user's conversations. Close it when it is no longer shown. */
-  conversations(): ConversationList {
-    return new ConversationList(this, () => this.#accountData.having("pinned"));
+  conversations({ ranked = false } = {}): ConversationList {
+    return new ConversationList(this, () => this.#accountData.having("pinned"), ranked);
   }
 
   // Receipts, typing and presence

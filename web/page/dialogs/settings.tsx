@@ -17,6 +17,7 @@ export function Settings({ onClose }: { onClose: () => void }): VNode {
     <Dialog title="Settings" work={work} onClose={onClose}>
       {client.me && model.has("accounts") && <ProfileForm me={client.me} work={work} />}
       <Notifications work={work} />
+      {model.has("ranking") && <Ranking work={work} />}
       {model.has("accounts") && <Devices work={work} />}
       {model.blocked.size > 0 && <h3>Blocked users</h3>}
       <ul class="items">
@@ -98,6 +99,26 @@ function Notifications({ work }: { work: Work }): VNode {
           onChange={(wanted) => work.run(() => change(wanted))}
         />
       )}
+    </>
+  );
+}
+
+function Ranking({ work }: { work: Work }): VNode {
+  const model = useModel();
+  const isRefused = model.wantsRanking && !model.list.isRanked;
+  return (
+    <>
+      <h3>Conversations</h3>
+      <Switch
+        label="Suggested order"
+        hint={
+          isRefused
+            ? "The server is not ranking conversations, so the newest come first"
+            : "Puts the conversations first that you are likely to write to"
+        }
+        isOn={model.wantsRanking}
+        onChange={(wanted) => work.run(() => model.setRanking(wanted))}
+      />
     </>
   );
 }

@@ -17,6 +17,8 @@ type Writable<T> = { -readonly [Key in keyof T]: T[Key] };
 interface Row extends Writable<Omit<Conversation, keyof Flags>> {
   /** The `inboxSeq`, or in a channel the `groupSeq`, up to which the row includes every entry. */
   asOf: bigint;
+  /** On a ranked page, the id that sorts the row to its place. The next message removes it. */
+  place?: bigint | undefined;
   /** The newest message from others, if it is known. */
   newestIncoming: bigint | undefined;
 }
@@ -24,6 +26,8 @@ interface Row extends Writable<Omit<Conversation, keyof Flags>> {
 export class ConversationList extends View {
   /** Whether `loadMore` can add more. */
   hasMore = false;
+  /** Whether the app's ranking model has ordered the list. */
+  isRanked = false;
   #rows = new Map<bigint, Row>();
   #items: readonly Conversation[] | undefined;
   #wanted = PAGE_ENTRIES;
@@ -36,6 +40,7 @@ export class ConversationList extends View {
   constructor(
     client: ViewSource,
     private readonly pinned: () => bigint[],
+    private ranked: boolean,
   ) {
     super(client);
     this.follow("message", (message) => this.#apply(() => this.#entry(message)));
@@ -55,19 +60,26 @@ export class ConversationList extends View {
     void this.#refresh();
   }
 
-  /** Pinned conversations first, and otherwise the most recently active first. Archived ones are included. */
+  /** Pinned conversations first, and otherwise the most recent or highest ranked. Archived ones are included. */
   get items(): readonly Conversation[] {
     return (this.#items ??= [...this.#rows.values()]
+      .sort((a, b) => Number((b.place ?? b.last?.id ?? 0n) - (a.place ?? a.last?.id ?? 0n)))
       .map(({ id, kind, encrypted, name, last, unread, seenUpTo, peerDeliveredUpTo, peerSeenUpTo }) => {
         const marks = { seenUpTo, peerDeliveredUpTo, peerSeenUpTo };
         return { id, kind, encrypted, name, last, unread, ...marks, ...this.client.flags(id) };
       })
-      .sort((a, b) => Number(b.pinned) - Number(a.pinned) || Number((b.last?.id ?? 0n) - (a.last?.id ?? 0n))));
+      .sort((a, b) => Number(b.pinned) - Number(a.pinned)));
   }
 
   /** Loads 100 more conversations. It never rejects, and sets `error` instead. */
   loadMore(): Promise<void> {
     this.#wanted = this.#rows.size + PAGE_ENTRIES;
+    return this.#refresh();
+  }
+
+  /** Reads the list again, ranked or newest first. It never rejects, and sets `error` instead. */
+  setRanked(ranked: boolean): Promise<void> {
+    this.ranked = ranked;
     return this.#refresh();
   }
 
@@ -110,9 +122,14 @@ export class ConversationList extends View {
     const rows = new Map<bigint, Row>();
     let cursor: Uint8Array | undefined;
     do {
-      const value = { cursor, limit: PAGE_ENTRIES };
+      const value = { cursor, limit: PAGE_ENTRIES, ranked: this.ranked };
       const page = await this.client.request({ case: "conversations", value }, "conversationsPage");
       for (const it of page.conversations) rows.set(it.conversation, this.#toRow(it, page.inboxHead));
+      if (!cursor && (this.isRanked = page.ranked)) {
+        // The rows swap the ids by which they are sorted, so later pages and new messages still fit in.
+        const ids = [...rows.values()].map((row) => row.last?.id ?? 0n).sort((a, b) => Number(b - a));
+        for (const row of rows.values()) row.place = ids.shift();
+      }
       cursor = page.next;
       this.hasMore = page.more;
     } while (this.hasMore && (rows.size < this.#wanted || this.pinned().some((id) => !rows.has(id))));
@@ -138,7 +155,7 @@ export class ConversationList extends View {
     const sequence = row.kind === "channel" ? entry.groupSeq : entry.inboxSeq;
     if (sequence <= row.asOf) return;
     row.asOf = sequence;
-    if (entry.id > (row.last?.id ?? 0n)) row.last = entry;
+    if (entry.id > (row.last?.id ?? 0n)) [row.last, row.place] = [entry, undefined];
     if (entry.kind === "notice") {
       row.name = entry.name || row.name;
     } else if (!entry.mine) {
