@@ -108,6 +108,8 @@ enum Suite {
     Revocation(rows::revocation::Plan),
     /// Push-to-talk on three nodes: grants, forwarding, and text delivery during bursts.
     Voice(rows::voice::Plan),
+    /// The latency that ranking adds to the first page of conversations.
+    Ranking(rows::ranking::Plan),
     /// The bytes logged per message in a large channel, against one of 100 members.
     ChannelBytes(channels::BytesPlan),
     /// The CPU of a delivery in a large channel. With the feature `compare` it needs PostgreSQL.
@@ -250,6 +252,7 @@ fn main() -> Result<()> {
         Suite::GroupResends(plan) => runtime.block_on(rows::resends::run(&plan)),
         Suite::Revocation(plan) => runtime.block_on(rows::revocation::run(&plan)),
         Suite::Voice(plan) => runtime.block_on(rows::voice::run(&plan)),
+        Suite::Ranking(plan) => runtime.block_on(rows::ranking::run(&plan)),
         Suite::ChannelBytes(plan) => runtime.block_on(channels::bytes(&plan)),
         Suite::ChannelDelivery(plan) => runtime.block_on(channels::delivery(&plan)),
         Suite::Webhooks(plan) => runtime.block_on(rows::webhooks::run(&plan)),

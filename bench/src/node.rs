@@ -23,7 +23,7 @@ pub(crate) use bootstrap::SHARDS;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 /// The admin token of the nodes that need one. The others ignore it.
-const TOKEN: &str = "the admin token of a benchmark";
+pub(crate) const TOKEN: &str = "the admin token of a benchmark";
 
 /// Limits that stand in the way of no load.
 const WIDE: &[&str] = &[

@@ -12,6 +12,7 @@ pub(crate) mod membership;
 pub(crate) mod nats;
 pub(crate) mod pages;
 pub(crate) mod planner;
+pub(crate) mod ranking;
 pub(crate) mod resends;
 pub(crate) mod restart;
 pub(crate) mod revocation;
