@@ -39,8 +39,8 @@ mod mention;
 mod operation;
 mod profile;
 mod push;
-mod user_data;
 mod ranking;
+mod user_data;
 mod view;
 mod webhooks;
 
