@@ -5,6 +5,7 @@
 //! changes before the row does: a file is `Stored` only once it is whole, and its row is deleted only
 //! once its bytes are gone.
 
+mod backend;
 mod bucket;
 mod folder;
 mod headers;
@@ -33,7 +34,10 @@ use chat_wire::{
 };
 use tokio::sync::Semaphore;
 
-use self::store::{Store, StoreError};
+use self::{
+    backend::{StoreError, base_url},
+    store::Store,
+};
 use crate::{
     caller::{Caller, unexpected},
     metrics::Metrics,
@@ -82,7 +86,7 @@ impl Media {
             caller,
             metrics: Arc::clone(metrics),
             store,
-            public_url: store::base_url("media.public_url", own.public_url.as_deref())?,
+            public_url: base_url("media.public_url", own.public_url.as_deref())?,
             file_bytes: own.file_bytes,
             quota_bytes: own.quota_bytes,
             upload_timeout_ms: own.upload_timeout_s * 1_000,

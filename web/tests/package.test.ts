@@ -62,6 +62,11 @@ test("the example of encryption on the SDK's page works, also with the keys of i
   assert.equal(await shell("node secret.mjs"), printed);
 });
 
+test("the example on the media page uploads and downloads a file", async () => {
+  writeFileSync(join(project, "media.mjs"), blocks("media.md", "js")[0] ?? "");
+  assert.equal(await shell("node media.mjs"), "Lunch is at noon.\n");
+});
+
 test("the guide issues a token, creates a group and receives webhooks", async (t) => {
   const [backendCode = "", frontendCode = ""] = blocks("add-chat.md", "js");
   writeFileSync(join(project, "backend.mjs"), backendCode);

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use chat_client::{Client, Content, Message, Start, frame::MediaReference, media::Upload};
+use chat_client::{Client, Content, Message, Start, Target, frame::MediaReference, media::Upload};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -73,6 +73,15 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         match options {
             Options::Send { to, file, caption } => {
                 let to = names::target(client, &to).await?;
+                // The server would refuse the message, but only after it had stored the plain file.
+                if let Target::Group(group) = to
+                    && client.group(group).await?.epoch > 0
+                {
+                    return Err(Failure::new(
+                        FAILED,
+                        "the group is end-to-end encrypted, and this command does not encrypt",
+                    ));
+                }
                 let media = MediaReference {
                     caption,
                     ..upload(global, client, &file).await?

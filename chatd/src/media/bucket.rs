@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use chat_core::command::MediaFile;
 use chat_objects::{ErrorKind, Location, Objects, S3Options};
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use hyper::{Request, StatusCode, header::CONTENT_LENGTH};
+use hyper::{Request, StatusCode};
 use object_store::{
     Attribute, Attributes, ObjectStoreExt as _, PutMultipartOptions,
     aws::AmazonS3,
@@ -22,9 +22,9 @@ use serde::Deserialize;
 use url::Position;
 
 use super::{
+    backend::{Chunks, StoreError, base_url},
     headers::FileHeaders,
     parts::{self, Part},
-    store::{Chunks, StoreError, base_url},
 };
 use crate::settings::Settings;
 
@@ -136,17 +136,17 @@ impl Bucket {
         created.map_err(|error| self.explain(&error))
     }
 
+    /// `object_store` cannot sign `Content-Length`, so the bucket accepts a part of any size. One of the
+    /// wrong size counts as missing, and is removed with its upload.
     pub(super) async fn part_url(
         &self,
         file: &MediaFile,
         part: Part,
     ) -> Result<String, StoreError> {
-        let options = SignedUrlOptions::new()
-            .with_query([
-                ("partNumber", part.number.to_string()),
-                ("uploadId", file.multipart_id.clone()),
-            ])
-            .with_signed_header(CONTENT_LENGTH, part.size_bytes.into());
+        let options = SignedUrlOptions::new().with_query([
+            ("partNumber", part.number.to_string()),
+            ("uploadId", file.multipart_id.clone()),
+        ]);
         let path = self.path(file);
         let url = s3(&self.public)
             .signed_url_opts(Method::PUT, &path, self.lifetime, &options)
@@ -166,7 +166,7 @@ impl Bucket {
         })
     }
 
-    /// Lists the parts after a number. The page is empty if the bucket does not know the upload.
+    /// Lists the parts after a number. Returns `None` if the bucket does not know the upload.
     async fn list_page(
         &self,
         file: &MediaFile,
@@ -234,16 +234,15 @@ impl Bucket {
                 Err(error) => return Err(error),
             }
         }
-        // A server may keep an earlier attempt at a part, which it lists first.
-        listed.reverse();
-        listed.sort_by_key(|part| part.part_number);
-        listed.dedup_by_key(|part| part.part_number);
         listed.retain(|part| {
             let at = (part.part_number as usize).wrapping_sub(1);
             expected
                 .get(at)
                 .is_some_and(|it| u64::from(it.size_bytes) == part.size)
         });
+        // SeaweedFS lists every attempt at a part.
+        listed.sort_by_key(|part| part.part_number);
+        listed.dedup_by_key(|part| part.part_number);
         Ok(Some(listed))
     }
 

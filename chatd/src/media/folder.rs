@@ -28,8 +28,8 @@ use futures_util::{StreamExt as _, stream};
 use tokio::{sync::OnceCell, task::spawn_blocking};
 
 use super::{
+    backend::{Chunks, StoreError},
     parts::{self, Part},
-    store::{Chunks, StoreError},
 };
 use crate::clock;
 

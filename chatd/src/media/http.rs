@@ -60,7 +60,11 @@ const MAX_REDIRECT_AGE_S: u64 = 300;
 const ALWAYS: [(&str, &str); 6] = [
     ("access-control-allow-origin", "*"),
     ("access-control-expose-headers", "Content-Range"),
-    ("content-security-policy", "sandbox; default-src 'none'"),
+    // A browser shows a picture or a recording in a document of its own making, which needs these sources.
+    (
+        "content-security-policy",
+        "sandbox; default-src 'none'; style-src 'unsafe-inline'; img-src 'self'; media-src 'self'",
+    ),
     ("cross-origin-resource-policy", "cross-origin"),
     ("referrer-policy", "no-referrer"),
     ("x-content-type-options", "nosniff"),

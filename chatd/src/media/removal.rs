@@ -17,7 +17,7 @@ use chat_wire::{
 };
 use futures_util::future::try_join_all;
 
-use super::{Media, not_found, store::Chunks};
+use super::{Media, backend::Chunks, not_found};
 
 /// The longest pause between two searches for files that are due.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);

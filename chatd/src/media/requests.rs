@@ -14,9 +14,10 @@ use chat_wire::{
 };
 
 use super::{
-    Media, not_found,
+    Media,
+    backend::StoreError,
+    not_found,
     parts::{self, Part},
-    store::StoreError,
 };
 use crate::{caller::unexpected, mailboxes::Sessions};
 

@@ -1,36 +1,19 @@
 //! Opens the folder or the bucket that the settings name, and gives both one interface.
 
-use std::{collections::BTreeSet, io, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
-use bytes::Bytes;
+use anyhow::{Context as _, Result};
 use chat_core::command::MediaFile;
 use chat_objects::Location;
-use futures_util::stream::BoxStream;
 use url::Url;
 
 use super::{
+    backend::{Chunks, StoreError, base_url},
     bucket::Bucket,
     folder::Folder,
     parts::{self, Part},
 };
 use crate::settings::Settings;
-
-/// The bytes of a file, in order.
-pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
-
-/// Why a call to the store failed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum StoreError {
-    #[error("the store has no such upload or file")]
-    Gone,
-    #[error("{0}")]
-    Full(String),
-    #[error("{0}")]
-    Unreachable(String),
-    #[error("{0}")]
-    Other(String),
-}
 
 /// The place of the files. Both kinds keep a finished file under `files/<address>`.
 pub(super) enum Store {
@@ -42,23 +25,6 @@ pub(super) enum Store {
 pub(crate) fn check(settings: &Settings) -> Result<()> {
     base_url("media.public_url", settings.media.public_url.as_deref())?;
     Store::open(settings, false).map(drop)
-}
-
-/// Checks a URL to which paths are appended, and returns it without its last slash, or empty.
-pub(super) fn base_url(setting: &str, text: Option<&str>) -> Result<String> {
-    let Some(text) = text else {
-        return Ok(String::new());
-    };
-    let url = Url::parse(text).with_context(|| format!("{setting} is not a URL"))?;
-    let is_plain = url.query().is_none()
-        && url.fragment().is_none()
-        && url.username().is_empty()
-        && url.password().is_none();
-    ensure!(
-        is_plain && matches!(url.scheme(), "http" | "https"),
-        "{setting} must begin with http:// or https://, and have no user, query or fragment"
-    );
-    Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
 impl Store {
@@ -112,7 +78,7 @@ impl Store {
         Ok(all.filter(|part| !arrived.contains(&part.number)).collect())
     }
 
-    /// A signed URL that takes exactly this part.
+    /// A signed URL to which this part is sent.
     pub(super) async fn part_url(
         &self,
         file: &MediaFile,

@@ -11,6 +11,7 @@ mod channels;
 mod disk_search;
 mod encryption;
 mod erasure;
+mod media;
 mod objects;
 mod operations;
 mod push;

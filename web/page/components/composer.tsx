@@ -113,7 +113,6 @@ export function Composer({ target, id, draftKey, title, intent, onIntent, onEdit
         </div>
       )}
       <div class="entry">
-        {mayAttach && <AttachButton onFile={attach} />}
         <textarea
           id="composer"
           ref={field}
@@ -128,6 +127,7 @@ export function Composer({ target, id, draftKey, title, intent, onIntent, onEdit
           onPaste={(event) => attachAll(event, event.clipboardData)}
           onDrop={(event) => attachAll(event, event.dataTransfer)}
         />
+        {mayAttach && <AttachButton onFile={attach} />}
         {mayAttach && <VoiceNote onFile={attach} />}
         {id !== undefined && canTalk(client.me?.capabilities) && (
           <TalkButton key={id} conversation={id} onFile={model.has("media") ? attach : undefined} />
