@@ -98,6 +98,8 @@ enum Suite {
     Compacting(rows::compacting::Plan),
     /// Scales a loaded cluster from 3 to 5 to 3 nodes, replaces a node, and times the planner.
     Membership(rows::membership::Plan),
+    /// Backs up three loaded nodes, backs them up again, and restores them.
+    Backup(rows::backup::Plan),
     /// Times the placement planner for 100 nodes and 1,024 shards.
     Planner,
     /// Measures unit costs, and computes the cluster for a large workload: see docs/capacity.md.
@@ -247,6 +249,7 @@ fn main() -> Result<()> {
         Suite::Growth(plan) => runtime.block_on(growth::run(&plan)),
         Suite::Compacting(plan) => runtime.block_on(rows::compacting::run(&plan)),
         Suite::Membership(plan) => runtime.block_on(rows::membership::run(&plan)),
+        Suite::Backup(plan) => runtime.block_on(rows::backup::run(&plan)),
         Suite::Planner => rows::planner::run(),
         Suite::Capacity(plan) => runtime.block_on(capacity::run(&plan)),
         Suite::GroupResends(plan) => runtime.block_on(rows::resends::run(&plan)),

@@ -1,5 +1,6 @@
 //! The rows of docs/benchmarks.md, one file each.
 
+pub(crate) mod backup;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod compacting;

@@ -25,6 +25,8 @@ pub(crate) struct Members {
     shards: u16,
     /// The number of nodes that were started, which names the next data directory.
     started: usize,
+    /// Further settings of the nodes, as `name=value`.
+    pub(crate) settings: Vec<String>,
 }
 
 impl Members {
@@ -39,6 +41,7 @@ impl Members {
             first_port: free_port()?,
             shards,
             started: 0,
+            settings: Vec::new(),
         })
     }
 
@@ -68,7 +71,8 @@ impl Members {
             "peer.certificate={folder}/peer.pem",
             "peer.key={folder}/peer-key.pem",
         ];
-        let settings = [WIDE, &files, &own.each_ref().map(String::as_str)].concat();
+        let mut settings = [WIDE, &files, &own.each_ref().map(String::as_str)].concat();
+        settings.extend(self.settings.iter().map(String::as_str));
         self.started += 1;
         let data = self.folder.path().join(format!("node-{}", self.started));
         let ports = [at(self.port(index)), at(self.port(index) + 1)];

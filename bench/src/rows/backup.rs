@@ -1,0 +1,185 @@
+//! Measures backups of three filled nodes to a folder: the delivery latency during one, the size of an
+//! incremental one, and the time of a restore against a plain copy of the same bytes.
+
+use std::{
+    fs::{self, File},
+    io,
+    ops::Range,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use chat_admin::{BackupJob, BackupJobState, BackupRequest};
+use tokio::time::sleep;
+
+use super::clients::endpoints;
+use crate::{
+    link::Transport,
+    loads::numbered::{Load, quantile_ms},
+    node::{Node, members::Members},
+    report::{Bar, Better, tell},
+    stored,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The load runs this long before anything is measured.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// The flags of `bench backup`.
+#[derive(clap::Args)]
+pub(crate) struct Plan {
+    /// Messages that are stored before the first backup.
+    #[arg(long, value_name = "SIZE", value_parser = stored::parse_size, default_value = "5M")]
+    stored: u64,
+    /// Sends per second during the first backup.
+    #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(u32).range(2..))]
+    rate: u32,
+    /// Seconds of load before the backup, with which the latency is compared.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
+    idle_seconds: u64,
+    /// The number of shards.
+    #[arg(long, default_value_t = 64)]
+    shards: u16,
+}
+
+/// Prints each target.
+///
+/// # Errors
+/// If a backup or the restore fails, or a send is never answered.
+pub(crate) async fn run(plan: &Plan) -> Result<()> {
+    let folder = tempfile::tempdir().context("a folder for the backups")?;
+    let backups = folder.path().join("backups");
+    let mut members = Members::new(plan.shards)?;
+    members.settings = vec![format!("backup.url={}", backups.display())];
+    let mut nodes = members.bootstrap().await?;
+    stored::fill(&nodes, plan.stored).await?;
+    for node in &nodes {
+        stored::wait_for_compaction(node).await?;
+    }
+    tell("messages stored", "", &[plan.stored as f64]);
+    latency(plan, &nodes).await?;
+    fs::remove_dir_all(&backups)?;
+    incremental(plan, &mut nodes).await?;
+    drop((nodes, members));
+    restore(plan, &backups).await
+}
+
+async fn back_up(node: &Node) -> Result<BackupJob> {
+    let admin = node.admin();
+    let mut job = admin.create_backup(&BackupRequest::default()).await?;
+    while job.state == BackupJobState::Running {
+        sleep(POLL_INTERVAL).await;
+        job = admin.backup_status().await?.job.context("the job")?;
+    }
+    ensure!(job.error.is_none(), "the backup has failed: {job:?}");
+    Ok(job)
+}
+
+fn at_most(name: &str, unit: &'static str, bar: f64, value: f64) {
+    let bar = Bar {
+        name: name.to_owned(),
+        unit,
+        better: Better::Lower,
+        bar,
+        goal: bar,
+    };
+    bar.print(&[value]);
+}
+
+/// A full backup at the default pace, under load.
+async fn latency(plan: &Plan, nodes: &[Node]) -> Result<()> {
+    let load = Load::begin(&endpoints(nodes, Transport::WebSocket)?, plan.rate).await?;
+    sleep(SETTLE).await;
+    let idle = Instant::now();
+    sleep(Duration::from_secs(plan.idle_seconds)).await;
+    let began = Instant::now();
+    let job = back_up(&nodes[0]).await?;
+    let ended = Instant::now();
+    let outcome = load.finish().await?;
+    let p99 = |during: Range<Instant>| {
+        let all = outcome.deliveries.iter();
+        quantile_ms(all.filter(|(sent, _)| during.contains(sent)), 99)
+    };
+    let (idle, busy) = (p99(idle..began), p99(began..ended));
+    tell("size of the backup", "MB", &[job.total_bytes as f64 / 1e6]);
+    tell("time of the backup", "s", &[(ended - began).as_secs_f64()]);
+    tell("idle: delivery p99", "ms", &[idle]);
+    tell("during the backup: delivery p99", "ms", &[busy]);
+    at_most(
+        "delivery p99 during a backup against idle",
+        "×",
+        1.5,
+        busy / idle,
+    );
+    let wrong = outcome.lost + outcome.duplicated;
+    at_most("messages lost or duplicated", "", 0.0, wrong as f64);
+    Ok(())
+}
+
+/// Two backups into an empty folder, with 1 % more messages and no merge between them.
+async fn incremental(plan: &Plan, nodes: &mut [Node]) -> Result<()> {
+    let settings = ["compaction.bytes_per_second=0", "backup.bytes_per_second=0"];
+    Node::restart_all_with(nodes, &settings).await?;
+    let first = back_up(&nodes[0]).await?.uploaded_bytes as f64;
+    stored::fill(nodes, plan.stored / 100).await?;
+    let second = back_up(&nodes[0]).await?.uploaded_bytes as f64;
+    tell("uploaded by the first backup", "MB", &[first / 1e6]);
+    tell("uploaded by the second backup", "MB", &[second / 1e6]);
+    at_most(
+        "second backup against the first",
+        "%",
+        5.0,
+        100.0 * second / first,
+    );
+    Ok(())
+}
+
+/// Each of three nodes holds every shard, so the plain copy is made three times at once, and synced.
+async fn restore(plan: &Plan, backups: &Path) -> Result<()> {
+    let sync = || anyhow::Ok(rustix::fs::syncfs(File::open(backups)?)?);
+    let copies = tempfile::tempdir().context("a folder for the copies")?;
+    sync()?;
+    let began = Instant::now();
+    let copy_to = |name| {
+        let (from, to) = (backups.to_owned(), copies.path().join(name));
+        tokio::task::spawn_blocking(move || copy(&from, &to))
+    };
+    for copied in ["1", "2", "3"].map(copy_to) {
+        copied.await??;
+    }
+    sync()?;
+    let copying = began.elapsed().as_secs_f64();
+    drop(copies);
+
+    let mut members = Members::new(plan.shards)?;
+    members.settings = vec![format!("restore.url={}", backups.display())];
+    let mut nodes = Vec::new();
+    for index in 0..3 {
+        nodes.push(members.waiting(index).await?);
+    }
+    sync()?;
+    let (addresses, began) = ([0, 1, 2].map(|it| members.peer_address(it)), Instant::now());
+    nodes[0].admin().found(&addresses).await?;
+    for node in &mut nodes {
+        node.wait_ready().await?;
+    }
+    let restoring = began.elapsed().as_secs_f64();
+    tell("copy of the same bytes", "s", &[copying]);
+    tell("restore until ready", "s", &[restoring]);
+    at_most("restore against the copy", "×", 2.0, restoring / copying);
+    Ok(())
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            copy(&entry.path(), &to.join(entry.file_name()))?;
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
