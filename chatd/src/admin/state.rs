@@ -143,7 +143,7 @@ impl Admin {
             ),
             None => (
                 Phase::Starting,
-                "the data directory is being opened and its WAL read",
+                "the data directory is being opened and its WAL read, or a backup is being restored",
             ),
         }
     }
