@@ -7,6 +7,7 @@
 mod cleanup;
 pub(crate) mod destination;
 pub(crate) mod download;
+mod erasures;
 pub(crate) mod jobs;
 pub(crate) mod manifest;
 pub(crate) mod repository;

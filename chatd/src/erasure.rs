@@ -162,7 +162,7 @@ impl Eraser {
 /// An erasure as a backup keeps it. Fields may be added, but never changed.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Listed {
-    id: u64,
+    pub id: u64,
     app: String,
     user: u64,
     messages: bool,
@@ -170,11 +170,11 @@ pub(crate) struct Listed {
     deadline_ms: u64,
 }
 
-/// All erasures, oldest first.
-pub(crate) async fn list(caller: &Caller) -> Result<Vec<Listed>, Refusal> {
+/// The erasures with an id of at least `from`, oldest first.
+pub(crate) async fn list(caller: &Caller, from: u64) -> Result<Vec<Listed>, Refusal> {
     let mut all: Vec<Listed> = Vec::new();
     loop {
-        let (first, limit) = (all.last().map_or(0, |last| last.id + 1), u32::MAX);
+        let (first, limit) = (all.last().map_or(from, |last| last.id + 1), u32::MAX);
         let read = Call::Read(service::Query::Erasure(Query::Erasures { first, limit }));
         let page = found(caller, SYSTEM, read).await?.erasures;
         if page.is_empty() {

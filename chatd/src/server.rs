@@ -17,6 +17,7 @@ mod cluster;
 pub(crate) mod crash_report;
 pub(crate) mod data;
 pub mod dev_cluster;
+mod erasure_list;
 mod process;
 mod restore;
 mod volume;
@@ -298,12 +299,16 @@ async fn open_shards(
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
     let finished = tokio::select! {
         biased;
-        finished = restore::finish(data) => finished.map(|()| true),
+        finished = restore::finish(settings, data, &caller) => finished.map(|()| true),
         _ = stop.next() => Ok(false),
     };
     if !matches!(finished, Ok(true)) {
         tokio::task::spawn_blocking(move || join.stop()).await?;
         return finished.map(|_| None);
+    }
+    if let Some(destination) = admin.backups.get().cloned() {
+        let follow = erasure_list::follow(destination, caller.clone());
+        tokio::spawn(watchdog.task("erasure list", follow));
     }
     backup::runner::start(admin.backups.get().cloned(), caller, metrics, watchdog)?;
     admin.opened(shards.clone(), topology);

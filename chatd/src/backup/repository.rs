@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! <cluster>/backups/<id>.json                              the manifest
+//! <cluster>/erasures/<hash>                                users who were erased
 //! <cluster>/lists/<hash>                                   the segments of one shard
 //! <cluster>/segments/<shard>/<name>-<digest>-<size>.<n>    a piece of a segment
 //! ```

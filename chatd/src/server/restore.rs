@@ -9,9 +9,10 @@ use chat_core::command::{Bootstrap, LEVEL};
 use chat_wire::ids::mix64;
 use serde::{Deserialize, Serialize};
 
-use super::{cluster, data::Data};
+use super::{cluster, data::Data, erasure_list};
 use crate::{
     backup::{destination::Source, download::Download, manifest::LATEST},
+    caller::Caller,
     peer::ClusterConfig,
     settings::Settings,
 };
@@ -37,9 +38,21 @@ struct Progress {
     backup: String,
     /// The ID of the new cluster.
     cluster: u64,
+    /// The ID of the cluster that made the backup. It is known after the download.
+    #[serde(default)]
+    origin: u64,
 }
 
 impl Progress {
+    const fn new(stage: Stage, backup: String, cluster: u64) -> Self {
+        Self {
+            stage,
+            backup,
+            cluster,
+            origin: 0,
+        }
+    }
+
     fn read(data: &Data) -> Result<Option<Self>> {
         let bytes = data.folder().read(FILE, FILE_BYTES)?;
         let read = bytes
@@ -72,11 +85,7 @@ pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
         None if is_member || cluster::has_log(data) => "data".to_owned(),
         None if settings.cluster.join.is_empty() => return Ok(()),
         None => {
-            let mut joining = Progress {
-                stage: Stage::Joining,
-                backup: String::new(),
-                cluster: 0,
-            };
+            let mut joining = Progress::new(Stage::Joining, String::new(), 0);
             return joining.write(data, Stage::Joining);
         }
     };
@@ -109,27 +118,13 @@ pub(super) async fn download(
                 return Ok(());
             };
             let cluster = record.cluster;
-            (
-                Progress {
-                    stage,
-                    backup,
-                    cluster,
-                },
-                None,
-            )
+            (Progress::new(stage, backup, cluster), None)
         }
         (None, None, Some(source)) => {
             let chosen = Download::choose(&source).await;
             let chosen = chosen.context("the backup cannot be restored")?;
             let (backup, cluster) = (chosen.manifest.id.clone(), rand::random());
-            (
-                Progress {
-                    stage,
-                    backup,
-                    cluster,
-                },
-                Some(chosen),
-            )
+            (Progress::new(stage, backup, cluster), Some(chosen))
         }
         _ => return Ok(()),
     };
@@ -145,10 +140,12 @@ pub(super) async fn download(
         let alone = || standalone(progress.cluster, settings.cluster.shards);
         let cluster = record.map_or_else(alone, ClusterConfig::bootstrap);
         let config = cluster::node_config(&settings, data, record, Vec::new())?;
-        download.run(config, cluster).await
+        download.run(config, cluster).await?;
+        anyhow::Ok(download.cluster)
     };
     let downloaded = downloaded.await;
-    downloaded.with_context(|| format!("backup {} cannot be restored", progress.backup))?;
+    let failed = || format!("backup {} cannot be restored", progress.backup);
+    progress.origin = downloaded.with_context(failed)?;
     progress.write(data, Stage::Erasing)
 }
 
@@ -162,11 +159,13 @@ fn standalone(cluster: u64, shards: u16) -> Bootstrap {
     }
 }
 
-/// Completes a restore once the shards run, and before any client is served.
-pub(super) async fn finish(data: &Data) -> Result<()> {
+/// Applies the later erasures once the shards run, and before any client is served.
+pub(super) async fn finish(settings: &Settings, data: &Data, caller: &Caller) -> Result<()> {
     let Some(mut progress) = Progress::read(data)?.filter(|it| it.stage == Stage::Erasing) else {
         return Ok(());
     };
+    let source = source(settings, &progress.backup)?;
+    erasure_list::reapply(&source, progress.origin, caller).await?;
     tracing::info!(backup = progress.backup, "the restore is complete");
     progress.write(data, Stage::Done)
 }

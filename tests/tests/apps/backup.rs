@@ -1,6 +1,7 @@
 //! Tests online backups and restores with real nodes, in a folder and on a real S3 server. The settings
 //! and commands come from `docs/backup.md`.
 
+mod erasures;
 mod fixture;
 mod manual;
 mod talk;
