@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use chat_client::{Client, Config, Token};
+use chat_client::{Client, Config, Incoming, Token};
 use chat_tests::node::{Node, binary, workspace};
 use serde_json::{Value, json};
 
@@ -154,7 +154,16 @@ fn an_erased_user_and_a_deleted_message_leave_every_file_of_three_nodes() {
         let error = api.error("GET", &format!("/users/{NAME}{path}"), &Value::Null);
         assert_eq!(error, (404, "NOT_FOUND".into()), "{path}");
     }
-    let closed = async { while incoming.recv().await.is_some() {} };
+    // The client goes on retrying its token during the purge, which must not log its name again.
+    let closed = async {
+        loop {
+            if let Incoming::Disconnected { reason, .. } = incoming.recv().await.unwrap()
+                && reason.contains("BAD_TOKEN")
+            {
+                return;
+            }
+        }
+    };
     let closed = runtime.block_on(async { tokio::time::timeout(PATIENCE, closed).await });
     closed.expect("the erased user's connection ends");
 

@@ -44,13 +44,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
     if has_accounts {
         devices::admit(shard, attach, changes)?;
         let erased = erasure::erased_seen_by(shard, user)?;
-        // An erased account's tokens are refused, so that its devices do not create it again.
-        devices::check_issued(attach.issued_ms, erased.tokens_not_before_ms)
-            .map_err(Stop::Refused)?;
-        if erased.is_closed {
-            let busy = "an earlier account with this name is being erased: try again";
-            return refuse(Code::Unavailable, busy);
-        }
+        devices::check_erased(attach.issued_ms, &erased).map_err(Stop::Refused)?;
     }
     let head: Head = shard.read(&keys::head(inbox))?.unwrap_or_default();
     let known: Option<Device> = shard.read(&keys::device(inbox, device))?;

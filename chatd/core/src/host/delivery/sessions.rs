@@ -20,8 +20,9 @@ use crate::{
     },
     message::{Attach, Attached, HighestId, Resume, Resumed, ToSession},
     shard::{
+        account::devices,
         effects::{Answer, Context},
-        marks,
+        erasure, marks,
         run::Run,
     },
     store::{ShardStore, Unreadable},
@@ -41,6 +42,13 @@ impl<S: ShardStore> Leading<'_, S> {
         attach: Attach,
         cursor: Option<u64>,
     ) {
+        // The devices of an erased user keep trying, and each proposal would put the name into the WAL
+        // again. The command repeats the check, and meets the error if the row is unreadable.
+        if let Ok(Some(erased)) = erasure::erased(self.state.replica.store(), attach.identity.user)
+            && let Err(refusal) = devices::check_erased(attach.identity.issued_ms, &erased)
+        {
+            return shared.tell(attach.session, ToSession::Close(refusal));
+        }
         // An unknown device has no stored cursor, and a client holds about one batch unacknowledged.
         // Scanning the whole inbox on such a device's claim would let it keep the shard busy.
         let said = attach.resume.map_or(0, |resume| resume.inbox_seq);

@@ -11,6 +11,7 @@ use chat_wire::{
 use crate::{
     command::{Attach, RevokeDevice},
     plant::is_planted,
+    service::erasure::Erased,
     shard::{
         changes::Changes,
         effects::{AccountNotice, Notice},
@@ -38,6 +39,17 @@ pub(crate) fn check_issued(issued_ms: Option<u64>, not_before_ms: u64) -> Result
         None => "this user's older tokens were revoked, so a token needs the claim iat",
     };
     Err(Refusal::new(Code::BadToken, why))
+}
+
+/// Refuses an erased account's tokens, so that its devices do not create it again, and any token while
+/// the erasure is under way.
+pub(crate) fn check_erased(issued_ms: Option<u64>, erased: &Erased) -> Result<(), Refusal> {
+    check_issued(issued_ms, erased.tokens_not_before_ms)?;
+    if erased.is_closed {
+        let busy = "an earlier account with this name is being erased: try again";
+        return Err(Refusal::new(Code::Unavailable, busy));
+    }
+    Ok(())
 }
 
 /// Refuses a revoked device or token, and stores the device's name.
