@@ -1,18 +1,22 @@
 /** Push-to-talk: the SDK's floor and listener, the jitter buffer, and the web chat with a fake microphone. */
 
 import assert from "node:assert/strict";
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { execFile, type PromiseWithChild } from "node:child_process";
+import { readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
 import { after, afterEach, test } from "node:test";
+import { promisify } from "node:util";
 import type { Page } from "playwright-core";
+import { createEncryptedGroup, downloadEncrypted } from "../sdk/e2ee.js";
 import { download } from "../sdk/media.js";
 import { ErrorCode } from "../sdk/node.js";
-import { FloorBusyError, listen, requestFloor, type Listener } from "../sdk/voice.js";
+import { FloorBusyError, listen, requestFloor, toOggOpus, type Listener } from "../sdk/voice.js";
 import { JitterBuffer } from "../sdk/voice/jitter-buffer.js";
 import { Browsers, button, withoutChromium } from "./support/browser.js";
+import { device } from "./support/encrypted.js";
 import { followsMelody, melodyFile, notesOf } from "./support/melody.js";
-import { Server, temporaryDirectory } from "./support/server.js";
-import { collect, eventually, until } from "./support/waiting.js";
+import { CHATD, Server, temporaryDirectory } from "./support/server.js";
+import { collect, eventually, PATIENCE_MS, until } from "./support/waiting.js";
 
 const microphone = join(temporaryDirectory(), "microphone.wav");
 writeFileSync(microphone, melodyFile());
@@ -72,6 +76,40 @@ test("the SDK grants one floor, listens again after a restart, and stops for a r
   await (await requestFloor(ann, id)).release();
   await ann.removeMembers(id, [ben.id]);
   await eventually(() => heard.events, ["ann", "lost", "ann", "released", `closed ${ErrorCode.NOT_MEMBER}`]);
+});
+
+test("chatctl and the SDK hear each other in an encrypted group", async () => {
+  const cwd = temporaryDirectory();
+  const flags = ["--server", `ws://${server.address}`, "--state", cwd, "--as", "rusty", "e2ee"];
+  const run = promisify(execFile);
+  const rust = (...words: string[]): PromiseWithChild<unknown> =>
+    run(join(dirname(CHATD), "chatctl"), [...flags, ...words], { cwd, timeout: PATIENCE_MS });
+  await rust("init");
+  const tess = await device(server, "tess");
+  const { id } = await createEncryptedGroup(tess, "secret", ["rusty"]);
+  const [heard, messages] = [record(await listen(tess, id)), collect(tess, "message")];
+  const frames = collect(tess, "voiceFrame");
+  const packets = Array.from({ length: 15 }, (_, at) => Buffer.from(`\xf8 said in secret ${at}.`, "latin1"));
+  const isSent = (packet: Buffer): boolean => packets.some((it) => it.equals(packet));
+
+  writeFileSync(join(cwd, "said.opus"), Buffer.from(await toOggOpus(packets).arrayBuffer()));
+  await rust("voice", "talk", String(id), "said.opus");
+  await eventually(() => heard.events, ["rusty", "released"]);
+  assert.ok(heard.packets.length > 0 && heard.packets.every(isSent));
+  assert.ok(frames.every((frame) => frame.case !== "voice" || !Buffer.from(frame.value.data).includes("secret")));
+  const { content } = await until("the voice message arrives", () => messages[0]);
+  assert.ok(content.type === "media");
+  assert.ok(Buffer.from(await (await downloadEncrypted(tess, content)).arrayBuffer()).includes(Buffer.concat(packets)));
+
+  const listening = rust("voice", "listen", String(id), "heard.opus");
+  let remarks = "";
+  listening.child.stderr?.on("data", (text) => (remarks += String(text)));
+  await until("chatctl listens", () => remarks.includes("(listening)"));
+  const floor = await requestFloor(tess, id);
+  for (const packet of packets) floor.send(packet);
+  await floor.release();
+  await listening;
+  assert.ok(readFileSync(join(cwd, "heard.opus")).includes("said in secret"));
 });
 
 /** Keeps every piece of audio that the page schedules for its speakers, with its start in samples. */

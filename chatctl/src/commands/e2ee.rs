@@ -97,6 +97,9 @@ pub(crate) enum Options {
         /// Where to write the file. It must not exist.
         file: PathBuf,
     },
+    /// Push-to-talk: talk from a file, or listen into one.
+    #[command(subcommand)]
+    Voice(super::voice::Options),
     /// Show the devices that can read a conversation, and its safety number.
     Devices {
         /// A user's name, `group:NAME` or a group id.
@@ -211,6 +214,10 @@ async fn command(global: &Global, options: Options, device: &mut Device) -> Resu
                 .map_err(|error| Failure::new(FAILED, format!("{}: {error}", file.display())))?;
             let line = format!("wrote {} bytes to {}", bytes.len(), file.display());
             report(global, &line, &json!({"bytes": bytes.len()}));
+        }
+        Options::Voice(options) => {
+            let group = find(device, options.conversation()).await?;
+            Box::pin(super::voice::run_encrypted(global, options, device, group)).await?;
         }
         Options::Devices { with } => {
             let group = find(device, &with).await?;

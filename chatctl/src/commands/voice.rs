@@ -11,9 +11,11 @@ use std::{
 use chat_client::{
     Client, Content, Start,
     frame::{MediaReference, Sent, floor::End},
+    ids::GroupId,
     media::Upload,
-    voice::{Floor, FloorError, Heard},
+    voice::{Floor, FloorError, Heard, Listener},
 };
+use chat_e2ee::Device;
 use chat_voice::{Capture, MIME_TYPE, PACKET_MS, Recording};
 use chat_wire::limits::{FLOOR_MS, VOICE_BYTES_A_SECOND};
 use clap::{Args, Subcommand};
@@ -67,9 +69,55 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         }
         Options::Listen(options) => {
             connect::one_shot(global, Start::Fresh, async |session| {
-                listen(global, &session.client, &options).await
+                let conversation = names::conversation(&session.client, &options.to).await?;
+                let listener = session.client.listen_to_voice(conversation).await?;
+                // The server closes a session that takes no events while it waits for a speaker.
+                let discard = async {
+                    while session.events.recv().await.is_some() {}
+                    std::future::pending().await
+                };
+                tokio::select! {
+                    heard = listen(global, listener, None, &options.file) => heard,
+                    never = discard => never,
+                }
             })
             .await
+        }
+    }
+}
+
+impl Options {
+    pub(super) const fn conversation(&self) -> &Typed {
+        match self {
+            Self::Talk(Talk { to, .. }) | Self::Listen(Listen { to, .. }) => to,
+        }
+    }
+}
+
+/// `chatctl e2ee voice`: the same commands in an encrypted group.
+pub(super) async fn run_encrypted(
+    global: &Global,
+    options: Options,
+    device: &mut Device,
+    group: GroupId,
+) -> Result<(), Failure> {
+    match options {
+        Options::Talk(options) => {
+            let recording = read(&options.file)?;
+            let played = play(device.request_floor(group).await?, &recording).await;
+            let about = MediaReference {
+                name: FILE_NAME.into(),
+                mime_type: MIME_TYPE.into(),
+                duration_ms: recording.duration_ms(),
+                ..MediaReference::default()
+            };
+            let message = device.upload(&recording.to_ogg(), about).await;
+            let sending = device.send(group, message.map_err(not_stored)?);
+            report(global, &recording, played, Box::pin(sending)).await
+        }
+        Options::Listen(options) => {
+            let listener = device.listen_to_voice(group).await?;
+            listen(global, listener, Some((device, group)), &options.file).await
         }
     }
 }
@@ -173,11 +221,14 @@ async fn play(mut floor: Floor, recording: &Recording) -> u32 {
     played
 }
 
-async fn listen(global: &Global, client: &Client, options: &Listen) -> Result<(), Failure> {
-    let path = &options.file;
+/// Writes the next burst to a file. In an encrypted group, `keys` has the device that decrypts it.
+async fn listen(
+    global: &Global,
+    mut listener: Listener,
+    mut keys: Option<(&mut Device, GroupId)>,
+    path: &Path,
+) -> Result<(), Failure> {
     let unwritable = |error| Failure::new(FAILED, format!("{}: {error}", path.display()));
-    let conversation = names::conversation(client, &options.to).await?;
-    let mut listener = client.listen_to_voice(conversation).await?;
     // A path that cannot be written must fail now, and an existing file must survive an interruption.
     let opened = File::options().append(true).create(true).open(path);
     opened.map_err(unwritable)?;
@@ -194,6 +245,12 @@ async fn listen(global: &Global, client: &Client, options: &Listen) -> Result<()
         match heard {
             Heard::Started(floor) => {
                 output::remark(&format!("({} is speaking)", floor.speaker_name));
+                if let Some((device, group)) = &mut keys {
+                    Box::pin(device.decrypt_burst(*group, &mut listener, &floor)).await?;
+                } else if !floor.salt.is_empty() {
+                    let encrypted = Failure::new(FAILED, "the group is end-to-end encrypted");
+                    return Err(encrypted.hint("use `chatctl e2ee voice listen`"));
+                }
                 speaker = floor.speaker_name;
             }
             Heard::Packet { seq, data } => capture.add(seq, data),

@@ -31,6 +31,7 @@ mod scatter;
 mod serving;
 mod state;
 mod voice;
+mod voice_requests;
 mod voice_state;
 mod vouching;
 mod window;

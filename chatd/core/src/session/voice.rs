@@ -1,7 +1,7 @@
 //! Serves the frames of push-to-talk: it validates requests about the floor, limits the rate of a
 //! speaker's audio, and drops a listener's stale and late audio.
 //!
-//! After a leader change the session renews its listening by itself. A grant does not survive one.
+//! A grant does not survive a leader change.
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use super::{
 use crate::{
     bucket::{Bucket, Rate},
     cost,
-    message::{Now, Origin, Packet, Request, ToShard, VoiceCall, VoiceVerb},
+    message::{Now, Packet, Request, ToShard, VoiceVerb},
     router,
 };
 
@@ -105,7 +105,7 @@ impl Session {
             }
         };
         match self
-            .to_home(req, conversation, verb)
+            .voice_request(req, conversation, verb)
             .filter(|_| concerns_home)
         {
             Some(to) => self.ask(now, req, Pending::new(charged, Waiting::Other), to, out),
@@ -154,22 +154,6 @@ impl Session {
             _ => unreachable!("the caller passes only frames about the floor"),
         };
         Ok((check::conversation(conversation)?, verb))
-    }
-
-    fn to_home(&self, req: u32, conversation: ConversationId, verb: VoiceVerb) -> Option<ToShard> {
-        let identity = self.identity.as_ref()?;
-        let session = self.id;
-        let request = Request::Voice {
-            origin: Origin { session, req },
-            user: identity.user,
-            call: Box::new(VoiceCall {
-                app: identity.app.clone(),
-                conversation,
-                verb,
-            }),
-        };
-        let shard = router::of_floor(&self.map, identity.user, conversation);
-        Some(ToShard { shard, request })
     }
 
     /// Forwards a packet of the client's audio, if it holds the floor and keeps to the rate limit.
@@ -329,16 +313,6 @@ impl Session {
             ..frame::Floor::default()
         };
         self.write(0, Body::Floor(floor), out);
-    }
-
-    /// Renews the listening at one home, or at all. No request of the client awaits the answers.
-    pub(super) fn listen_again(&self, home: Option<ShardId>, out: &mut Vec<Output>) {
-        let all = self.voice().into_iter().flat_map(|it| &it.listening);
-        let renewals = all
-            .filter(|(_, listening)| !listening.is_stopping)
-            .filter_map(|(conversation, _)| self.to_home(0, *conversation, VoiceVerb::Listen))
-            .filter(|to| home.is_none_or(|home| home == to.shard));
-        out.extend(renewals.map(Output::Submit));
     }
 }
 
