@@ -398,6 +398,60 @@ impl<S: ShardStore> Replica<S> {
         self.counts
     }
 
+    /// Reports `begins_at` to the leader. This is safe under any leader, because every future leader
+    /// has the committed entries.
+    fn say_where_it_begins(&mut self) {
+        if let (Some(position), Some(leader)) = (self.begins_at, self.leader()) {
+            // The same holds for entries that all voters have, and the leader may have compacted
+            // everything before them.
+            let position = position.max(self.heard.everywhere.min(self.positions().0));
+            let mut message = Message::default();
+            message.set_msg_type(MessageType::MsgAppendResponse);
+            (message.from, message.to) = (self.id.0, leader.0);
+            (message.term, message.index) = (self.term(), position);
+            let message = PeerMessage::new(message, self.aside());
+            self.waiting.push_back((self.sent_to_disk, vec![message]));
+        }
+    }
+
+    /// Works around raft-rs #557. A stale rejection makes Raft go back to an entry that the follower
+    /// has acknowledged. If that entry is compacted, replication stalls for ever. Raft has already
+    /// queued the wrong append, so it is replaced.
+    fn fix_next(&mut self, other: ReplicaId) {
+        let raft = &mut self.raft.raft;
+        if raft.state == StateRole::Leader
+            && let Some(progress) = raft.mut_prs().get_mut(other.0)
+            && progress.next_idx <= progress.matched
+            && !is_planted!(BelievesLateRefusals)
+        {
+            let matched = progress.matched;
+            progress.become_probe();
+            raft.msgs.retain(|it| {
+                it.to != other.0 || it.msg_type != MessageType::MsgAppend || it.index >= matched
+            });
+            raft.send_append(other.0);
+        }
+    }
+
+    /// The form of [`Self::everywhere`] that is sent. Followers acknowledge entries up to it unchecked,
+    /// so it must stay below the entry that adds a member.
+    fn known_everywhere(&self) -> u64 {
+        if is_planted!(SoleVoterIgnoresLearners) && self.is_sole_voter() {
+            return u64::MAX;
+        }
+        let known = if self.is_leader() {
+            let members = self.raft.raft.prs().iter();
+            members.map(|(_, progress)| progress.matched).min()
+        } else {
+            None
+        };
+        let mut known = known.unwrap_or(0);
+        if self.has_pending_change() {
+            known = known.min(self.raft.raft.raft_log.applied);
+        }
+        known.max(self.heard.everywhere)
+    }
+
     /// Dissolves the replica and returns its store.
     pub(crate) fn into_store(self) -> S {
         self.raft.raft.r.raft_log.store.0

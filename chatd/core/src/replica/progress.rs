@@ -1,13 +1,9 @@
 //! How much of the log each member has, and how a follower resumes after a snapshot.
 
 use chat_wire::ids::ReplicaId;
-use raft::{
-    StateRole,
-    eraftpb::{Message, MessageType},
-};
 
-use super::{PeerMessage, Replica};
-use crate::{plant::is_planted, store::ShardStore};
+use super::Replica;
+use crate::store::ShardStore;
 
 impl<S: ShardStore> Replica<S> {
     /// On the leader, the number of entries that each follower is not known to have.
@@ -31,22 +27,6 @@ impl<S: ShardStore> Replica<S> {
     /// which would otherwise keep searching for this log's end in a compacted part of its own log.
     pub(crate) fn has_up_to(&mut self, position: u64) {
         self.begins_at = Some(self.positions().1.max(position));
-    }
-
-    /// Reports `begins_at` to the leader. This is safe under any leader, because every future leader
-    /// has the committed entries.
-    pub(super) fn say_where_it_begins(&mut self) {
-        if let (Some(position), Some(leader)) = (self.begins_at, self.leader()) {
-            // The same holds for entries that all voters have, and the leader may have compacted
-            // everything before them.
-            let position = position.max(self.heard.everywhere.min(self.positions().0));
-            let mut message = Message::default();
-            message.set_msg_type(MessageType::MsgAppendResponse);
-            (message.from, message.to) = (self.id.0, leader.0);
-            (message.term, message.index) = (self.term(), position);
-            let message = PeerMessage::new(message, self.aside());
-            self.waiting.push_back((self.sent_to_disk, vec![message]));
-        }
     }
 
     /// The active followers that need a snapshot, because this log no longer has their next entry.
@@ -77,49 +57,11 @@ impl<S: ShardStore> Replica<S> {
         }
     }
 
-    /// Works around raft-rs #557. A stale rejection makes Raft go back to an entry that the follower
-    /// has acknowledged. If that entry is compacted, replication stalls for ever. Raft has already
-    /// queued the wrong append, so it is replaced.
-    pub(super) fn fix_next(&mut self, other: ReplicaId) {
-        let raft = &mut self.raft.raft;
-        if raft.state == StateRole::Leader
-            && let Some(progress) = raft.mut_prs().get_mut(other.0)
-            && progress.next_idx <= progress.matched
-            && !is_planted!(BelievesLateRefusals)
-        {
-            let matched = progress.matched;
-            progress.become_probe();
-            raft.msgs.retain(|it| {
-                it.to != other.0 || it.msg_type != MessageType::MsgAppend || it.index >= matched
-            });
-            raft.send_append(other.0);
-        }
-    }
-
     /// The highest log index that all members have, so that no replica will ask for it again.
     pub(crate) fn everywhere(&self) -> u64 {
         if self.is_alone() {
             return u64::MAX;
         }
         self.known_everywhere()
-    }
-
-    /// The form of [`Self::everywhere`] that is sent. Followers acknowledge entries up to it unchecked,
-    /// so it must stay below the entry that adds a member.
-    pub(super) fn known_everywhere(&self) -> u64 {
-        if is_planted!(SoleVoterIgnoresLearners) && self.is_sole_voter() {
-            return u64::MAX;
-        }
-        let known = if self.is_leader() {
-            let members = self.raft.raft.prs().iter();
-            members.map(|(_, progress)| progress.matched).min()
-        } else {
-            None
-        };
-        let mut known = known.unwrap_or(0);
-        if self.has_pending_change() {
-            known = known.min(self.raft.raft.raft_log.applied);
-        }
-        known.max(self.heard.everywhere)
     }
 }
