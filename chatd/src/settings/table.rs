@@ -182,7 +182,7 @@ settings! {{
         s3_access_key_file: Option<PathBuf> = "", "", words("a path");
         /// File with the secret access key. The default is `AWS_SECRET_ACCESS_KEY`.
         s3_secret_key_file: Option<PathBuf> = "", "", words("a path");
-        /// CA certificates (PEM) to trust for the S3 server, in addition to the system's.
+        /// CA certificates (PEM) to trust for the S3 server, instead of the system's.
         s3_ca_file: Option<PathBuf> = "", "", words("a path");
         /// Whether to ask the cloud's metadata service for keys if none are set.
         s3_instance_credentials: bool = "false", "", words("true or false");
@@ -471,7 +471,7 @@ settings! {{
         s3_access_key_file: Option<PathBuf> = "", "", words("a path");
         /// File with the secret access key. Unset: `AWS_SECRET_ACCESS_KEY`.
         s3_secret_key_file: Option<PathBuf> = "", "", words("a path");
-        /// CA certificates (PEM) to trust for the S3 service, besides the system's.
+        /// CA certificates (PEM) to trust for the S3 service, instead of the system's.
         s3_ca_file: Option<PathBuf> = "", "", words("a path");
         /// Pace of this node's uploads and verifications. 0 is no limit.
         bytes_per_second: u64 = "33554432", "bytes", range(0, 1_000_000_000_000);
