@@ -112,6 +112,8 @@ enum Suite {
     Voice(rows::voice::Plan),
     /// The latency that ranking adds to the first page of conversations.
     Ranking(rows::ranking::Plan),
+    /// The nodes' extra memory during a large upload that resumes after a node is killed.
+    Media(rows::media::Plan),
     /// The bytes logged per message in a large channel, against one of 100 members.
     ChannelBytes(channels::BytesPlan),
     /// The CPU of a delivery in a large channel. With the feature `compare` it needs PostgreSQL.
@@ -253,6 +255,7 @@ fn main() -> Result<()> {
         Suite::Planner => rows::planner::run(),
         Suite::Capacity(plan) => runtime.block_on(capacity::run(&plan)),
         Suite::GroupResends(plan) => runtime.block_on(rows::resends::run(&plan)),
+        Suite::Media(plan) => runtime.block_on(rows::media::run(&plan)),
         Suite::Revocation(plan) => runtime.block_on(rows::revocation::run(&plan)),
         Suite::Voice(plan) => runtime.block_on(rows::voice::run(&plan)),
         Suite::Ranking(plan) => runtime.block_on(rows::ranking::run(&plan)),

@@ -8,6 +8,7 @@ pub(crate) mod delivery;
 pub(crate) mod failover;
 pub(crate) mod groups;
 pub(crate) mod idle;
+pub(crate) mod media;
 pub(crate) mod membership;
 #[cfg(feature = "compare")]
 pub(crate) mod nats;
