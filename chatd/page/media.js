@@ -1,0 +1,2 @@
+/*! Generated from web/page. */
+import"./app.js";import{n,r}from"./transfer.js";async function e(e,t,i={}){let{name:a=t.name,signal:o}=i,{blob:s,dimensions:c,thumbnail:l}=await r(t),u={...await n(e,s,{...i,name:a}),...c&&{dimensions:c}};return l?{...u,thumbnailUrl:(await n(e,l,{name:`thumbnail`,signal:o})).url}:u}export{e as uploadFile};
