@@ -12,6 +12,7 @@ use super::*;
 /// A replica just before a merge may be installed.
 pub(super) struct Before {
     shard: ShardId,
+    flushed: u64,
     rows: Vec<(Key, Row)>,
     /// The position of each segment, and its number of postings.
     postings: Vec<(u64, u64)>,
@@ -78,6 +79,7 @@ impl Before {
         let postings = segments.map(|it| (it.name.position, it.postings)).collect();
         Some(Self {
             shard,
+            flushed: store.shard().flushed(),
             rows,
             postings,
         })
@@ -85,7 +87,8 @@ impl Before {
 
     pub(super) fn compare(self, worker: &Worker, happened: &mut Happened) {
         let shard = self.shard;
-        let Some(after) = Self::read(worker, shard) else {
+        // A repair may install a peer's newer segments, which changes rows. A merge keeps the position.
+        let Some(after) = Self::read(worker, shard).filter(|it| it.flushed == self.flushed) else {
             return;
         };
         assert!(
