@@ -218,14 +218,8 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let Some(bound) = when_named(entered.as_ref(), &admin, stop, (bound, bind)).await? else {
         return Ok(None);
     };
-    let opened = open_shards(
-        settings,
-        &data,
-        entered,
-        &admin,
-        crash_reporter.down(),
-        stop,
-    );
+    let panicked = crash_reporter.down();
+    let opened = open_shards(settings, &data, entered, &admin, panicked, stop);
     let Some((shards, join)) = Box::pin(opened).await? else {
         return Ok(None);
     };

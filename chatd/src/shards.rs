@@ -485,7 +485,7 @@ impl Parts {
         let (queues, receivers): (Vec<_>, Vec<_>) = (0..node.workers.len())
             .map(|_| bounded(node.queues.worker))
             .unzip();
-        let bounds = node.queues;
+        let (bounds, log_began_at) = (node.queues, node.log.stats().next_lsn.saturating_sub(2));
         let shared = Arc::new(Shared {
             node: config.host.node,
             sessions,
@@ -507,10 +507,7 @@ impl Parts {
             disk: Arc::clone(&config.storage),
             purged_round: 0.into(),
             committed_topology: watch::Sender::default(),
-            load: Load::new(
-                node.workers.len(),
-                node.log.stats().next_lsn.saturating_sub(2),
-            ),
+            load: Load::new(node.workers.len(), log_began_at),
         });
 
         // Droppable messages fill at most half of a queue. In inline mode the WAL thread would

@@ -98,9 +98,11 @@ pub(crate) fn fold(log: Vec<Entry>, reader: UserId) -> Vec<Entry> {
             }
             (Some(Kind::Reacted(reacted)), Some(What::Message(_))) => {
                 let key = (operation.target, reacted.emoji.clone(), sender);
-                if reacted.removed && reactions.remove(&key) {
-                    count(&mut target.reactions, reacted, sender == reader.0);
-                } else if !reacted.removed && fits(target, &reacted) && reactions.insert(key) {
+                let is_change = match reacted.removed {
+                    true => reactions.remove(&key),
+                    false => fits(target, &reacted) && reactions.insert(key),
+                };
+                if is_change {
                     count(&mut target.reactions, reacted, sender == reader.0);
                 }
             }

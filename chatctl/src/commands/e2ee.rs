@@ -194,13 +194,8 @@ async fn command(global: &Global, options: Options, device: &mut Device) -> Resu
         } => {
             let group = find(device, &with).await?;
             entry(device, group, msg_id)?;
-            send(
-                global,
-                device,
-                group,
-                Plaintext::reaction(msg_id, emoji, remove),
-            )
-            .await?;
+            let reaction = Plaintext::reaction(msg_id, emoji, remove);
+            send(global, device, group, reaction).await?;
         }
         Options::History { with } => {
             let group = find(device, &with).await?;

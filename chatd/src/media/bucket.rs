@@ -3,12 +3,11 @@
 //! Even a small file is a multipart upload. The node then sets the object's headers, and the URLs of the
 //! parts stop working at completion, so a finished file cannot be replaced.
 
-use std::{collections::BTreeSet, io, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result};
 use chat_core::command::MediaFile;
 use chat_objects::{ErrorKind, Location, Objects, S3Options};
-use futures_util::{StreamExt as _, TryStreamExt as _};
 use hyper::{Request, StatusCode};
 use object_store::{
     Attribute, Attributes, ObjectStoreExt as _, PutMultipartOptions,
@@ -22,7 +21,7 @@ use serde::Deserialize;
 use url::Position;
 
 use super::{
-    backend::{Chunks, StoreError, base_url},
+    backend::{StoreError, base_url},
     headers::FileHeaders,
     parts::{self, Part},
 };
@@ -284,15 +283,6 @@ impl Bucket {
             (Err(_), Err(error)) => Err(self.explain(&error)),
             (Err(error), Ok(_)) => Err(error),
         }
-    }
-
-    pub(super) async fn read(&self, file: &MediaFile) -> Result<Chunks, StoreError> {
-        let found = self.objects.store().get(&relative_path(file)).await;
-        let chunks = found.map_err(|error| self.explain(&error))?.into_stream();
-        let objects = self.objects.clone();
-        Ok(chunks
-            .map_err(move |error| io::Error::other(objects.explain(&error)))
-            .boxed())
     }
 
     pub(super) async fn remove(&self, file: &MediaFile) -> Result<(), StoreError> {

@@ -1,5 +1,5 @@
 //! Removes files: one at its user's request, all of a user, and those that are due in the shards that
-//! this node leads. It also lists and reads a user's files for an export.
+//! this node leads. It also lists a user's files for an export.
 
 use std::{sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use chat_wire::{
 };
 use futures_util::future::try_join_all;
 
-use super::{Media, backend::Chunks, not_found};
+use super::Media;
 
 /// The longest pause between two searches for files that are due.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -102,18 +102,6 @@ impl Media {
             .iter()
             .filter(|file| file.state() != MediaState::Deleting);
         Ok(kept.map(|file| self.shown(file)).collect())
-    }
-
-    /// The bytes of a user's finished file.
-    pub(crate) async fn read(&self, user: UserId, id: u64) -> Result<Chunks, Refusal> {
-        let file = self.rows(user.0, id).await?.files.pop();
-        let file = file
-            .filter(|file| file.state() == MediaState::Stored)
-            .ok_or_else(not_found)?;
-        self.store()?
-            .read(&file)
-            .await
-            .map_err(|error| self.failed(error))
     }
 
     /// Deletes all files of a user, and returns their number. All become unreachable before the store is

@@ -8,7 +8,7 @@ use chat_objects::Location;
 use url::Url;
 
 use super::{
-    backend::{Chunks, StoreError, base_url},
+    backend::{StoreError, base_url},
     bucket::Bucket,
     folder::Folder,
     parts::{self, Part},
@@ -103,14 +103,6 @@ impl Store {
         match self {
             Self::Folder(folder) => folder.download_url(file.address()).await,
             Self::Bucket(bucket) => bucket.download_url(file).await,
-        }
-    }
-
-    /// The bytes of a stored file.
-    pub(super) async fn read(&self, file: &MediaFile) -> Result<Chunks, StoreError> {
-        match self {
-            Self::Folder(folder) => folder.read(file.address(), 0..file.size_bytes).await,
-            Self::Bucket(bucket) => bucket.read(file).await,
         }
     }
 

@@ -122,9 +122,7 @@ fn messages_keep_a_quarter_of_the_size_limit_when_other_state_fills_it() {
 #[test]
 fn a_backup_holds_its_runs_until_the_disk_is_full() {
     let step = |layout: &Layout, through, is_disk_full| {
-        let held = layout
-            .clone()
-            .holding(super::Hold::new(through, is_disk_full));
+        let held = layout.clone().holding(Hold::new(through, is_disk_full));
         held.next_step(Limits::default(), Retention::default(), (0, 0))
     };
     let mut layout = layout(&[1; 10]);

@@ -188,14 +188,16 @@ impl Session {
                     self.tidy();
                 }
             }
-            ToSession::Replaced => {
-                self.write(0, Body::Replaced(frame::Replaced {}), out);
-                self.over(out);
-                let newer = "a newer session of this device took over";
-                out.push(Output::Close(Some(Refusal::new(Code::Replaced, newer))));
-            }
+            ToSession::Replaced => self.replaced(out),
             ToSession::Close(refusal) => self.end(refusal, out),
         }
+    }
+
+    fn replaced(&mut self, out: &mut Vec<Output>) {
+        self.write(0, Body::Replaced(frame::Replaced {}), out);
+        self.over(out);
+        let newer = "a newer session of this device took over";
+        out.push(Output::Close(Some(Refusal::new(Code::Replaced, newer))));
     }
 
     fn reattached(&mut self, now: Now, attached: &Attached, out: &mut Vec<Output>) {

@@ -81,6 +81,7 @@ impl Session {
         self.refuse(req, Refusal::new(Code::Unsupported, unknown), out);
     }
 
+    #[expect(clippy::too_many_lines, reason = "the match names every frame")]
     fn serve(&mut self, now: Now, req: u32, body: Option<Body>, out: &mut Vec<Output>) {
         let Some(user) = self.user() else { return };
         let Some(body) = body else {

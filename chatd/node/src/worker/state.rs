@@ -43,6 +43,7 @@ pub(super) struct Installing {
 }
 
 /// An output of a worker. Outputs must be delivered in order.
+#[expect(clippy::large_enum_variant, reason = "most outputs are the largest")]
 pub enum FromWorker {
     /// To a session; if it is gone, it needs nothing any more.
     Session(SessionId, ToSession),

@@ -80,7 +80,7 @@ fn step(journal: &Path, seeds: Range<u64>, goes_on: impl Fn(&u64) -> bool + Send
     reason = "the length of a step; no run sees it"
 )]
 fn seeds() {
-    let (seeds, began) = (range(FIRST_SEED, SEEDS), Instant::now());
+    let (seeds, began) = (range(FIRST_SEED, 2 * SEEDS), Instant::now());
     let (journal, count) = (journal(&format!("{seeds:?}")), seeds.end - seeds.start);
     println!(
         "seeds {seeds:?}, noted in {} until all have run",

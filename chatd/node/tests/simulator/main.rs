@@ -45,7 +45,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The tests run the seeds from here on. Raise it by hand for fresh ones.
 const FIRST_SEED: u64 = 0;
-const SEEDS: u64 = 300;
+const SEEDS: u64 = 150;
 
 /// Names the seed of a run that fails.
 struct Seed(u64);

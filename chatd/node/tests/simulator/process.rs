@@ -123,6 +123,7 @@ fn cut_at_flush(worker: &mut Worker) {
 }
 
 /// A worker's output for a recipient other than the node's own state machines.
+#[expect(clippy::large_enum_variant, reason = "most outputs are the largest")]
 pub(crate) enum Outward {
     Session(SessionId, ToSession),
     Shard(Box<ShardMessage>),
