@@ -5,7 +5,7 @@
 
 use std::{
     env, fs,
-    io::{Read as _, Write as _},
+    io::{BufRead as _, BufReader, Write as _},
     net::{Ipv4Addr, TcpStream},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
@@ -272,9 +272,10 @@ impl S3Server {
         filer.set_read_timeout(Some(PATIENCE))?;
         let request = format!("POST /buckets/{BUCKET}/ HTTP/1.0\r\nContent-Length: 0\r\n\r\n");
         filer.write_all(request.as_bytes())?;
-        let mut response = String::new();
-        filer.read_to_string(&mut response)?;
-        ensure!(response.starts_with("HTTP/1.0 201"), "{response}");
+        // SeaweedFS sometimes leaves the connection open after a response.
+        let mut status = String::new();
+        BufReader::new(filer).read_line(&mut status)?;
+        ensure!(status.starts_with("HTTP/1.0 201"), "{status}");
         Ok(())
     }
 

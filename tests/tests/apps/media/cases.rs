@@ -63,8 +63,11 @@ pub(super) async fn an_upload_resumes_after_a_node_is_killed(store: &Store) -> R
         .await?;
     let bob = connect(&[&nodes[2]], "bob").await?;
     ensure!(bob.download(&media).await? == bytes);
+    // Without `media.public_url`, the URL may name the dead node. Every node serves its path.
+    let path = &media.url[media.url.find("/v1/media/").context("a path")?..];
+    let stable = format!("http://{}{path}", nodes[2].address());
     let across_parts = format!("Range: bytes={}-{}\r\n", PART_BYTES - 2, PART_BYTES + 1);
-    let range = http("GET", &signed_url(&media.url)?, &across_parts, b"")?;
+    let range = http("GET", &signed_url(&stable)?, &across_parts, b"")?;
     ensure!(range.status == 206 && range.body == bytes[PART_BYTES - 2..PART_BYTES + 2]);
     let altered = MediaReference {
         blake3: vec![0; 32].into(),
@@ -98,7 +101,7 @@ pub(super) async fn an_upload_resumes_after_a_node_is_killed(store: &Store) -> R
     // An id names a file only for its own user.
     bob.media_delete(7).await?;
     ensure!(bob.media_list(0).await?.files.is_empty());
-    signed_url(&media.url)?;
+    signed_url(&stable)?;
     let address = media.url.rsplit('/').next().context("an address")?;
     let is_kept = async || {
         anyhow::Ok(

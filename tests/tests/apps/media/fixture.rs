@@ -2,7 +2,7 @@
 
 use std::{
     fmt::Debug,
-    io::{Read as _, Write as _},
+    io::{BufRead, BufReader, Write as _},
     net::TcpStream,
     time::Duration,
 };
@@ -170,19 +170,28 @@ pub(super) fn http(method: &str, url: &str, headers: &str, body: &[u8]) -> Resul
         "{method} /{path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {length}\r\n{headers}\r\n"
     );
     stream.write_all(&[head.as_bytes(), body].concat())?;
-    let mut all = Vec::new();
-    stream.read_to_end(&mut all)?;
-    let end = all
-        .windows(4)
-        .position(|it| it == b"\r\n\r\n")
-        .context("the end of the head")?;
-    let head = String::from_utf8(all[..end].to_vec())?;
-    let status = head.split(' ').nth(1).context("a status")?.parse()?;
-    Ok(Response {
-        status,
+    read_response(BufReader::new(stream)).with_context(|| format!("the response to {method} {url}"))
+}
+
+/// Stops at `Content-Length`, because SeaweedFS sometimes leaves the connection open after a response.
+fn read_response(mut stream: impl BufRead) -> Result<Response> {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        ensure!(stream.read_line(&mut head)? > 0, "the head is cut: {head}");
+    }
+    let mut response = Response {
+        status: head.split(' ').nth(1).context("a status")?.parse()?,
         head,
-        body: all.split_off(end + 4),
-    })
+        body: Vec::new(),
+    };
+    let length = response.header("content-length");
+    if length.is_empty() {
+        stream.read_to_end(&mut response.body)?;
+    } else {
+        response.body = vec![0; length.parse()?];
+        stream.read_exact(&mut response.body)?;
+    }
+    Ok(response)
 }
 
 /// The signed URL to which a stable address redirects.
