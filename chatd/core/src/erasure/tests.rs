@@ -1,6 +1,8 @@
 //! Runs the procedures against shards in memory. Outboxes deliver and shards flush only while a
 //! procedure pauses, so a step that does not wait for them is caught.
 
+mod rare_paths;
+
 use std::{
     cell::{RefCell, RefMut},
     pin::pin,

@@ -263,3 +263,6 @@ pub fn open_cut(store: &impl ReadRows) -> Result<Option<CutRow>, Unreadable> {
     let ended = settings::current(store)?.map_or(0, |it| it.backup_ended);
     Ok(Some(last_cut(store)?).filter(|cut| cut.number > ended))
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,7 @@
 //! Tests the MLS delivery service on shards in memory. The MLS data is opaque to it, so none is real.
 
+mod rare_paths;
+
 use bytes::Bytes;
 use chat_wire::{
     error::Code,

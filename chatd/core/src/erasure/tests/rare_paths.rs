@@ -1,0 +1,139 @@
+//! Tests erasures that overlap, stop halfway, or cover more than one page.
+
+use super::*;
+use crate::command::{MediaChange, MediaReservation, MediaStep};
+
+fn is_closed(shards: &Shards, shard: ShardId, who: &Person) -> bool {
+    shard::erasure::is_closed(&shards.world().stores[&shard], who.user()).unwrap()
+}
+
+fn is_member(shards: &Shards, group: GroupId, who: &Person) -> bool {
+    let key = keys::member(group, who.user().key());
+    shards.world().row(&key, group.key()).is_some()
+}
+
+fn reopen(shards: &Shards, shard: ShardId, erasure: &Erasure) -> Result<Found, Refusal> {
+    let call = step(EraseStep::Reopen(Reopen {
+        erasure: erasure.id,
+        user: erasure.user,
+        through_id: 1,
+    }));
+    run(async { Ok(at(shards, shard, call).await) })
+}
+
+fn flush(shards: &Shards) {
+    run(async {
+        shards.pause().await;
+        Ok(())
+    });
+}
+
+/// Four shards, and Alice with an inbox.
+fn with_alice() -> (Shards, Person, ShardId) {
+    let (shards, alice) = (Shards::new(), person("alice"));
+    shards.world().attach(&alice, 1, None);
+    let home = shards.home(alice.user().key());
+    (shards, alice, home)
+}
+
+#[test]
+fn a_user_leaves_more_groups_than_one_page_lists() {
+    let (shards, alice, _) = with_alice();
+    let create = |_| shards.world().create(&person("bob"), &[&alice]);
+    let groups: Vec<_> = (0..201).map(create).collect();
+    shards.erase(&alice, false);
+    assert!(!groups.iter().any(|it| is_member(&shards, *it, &alice)));
+}
+
+#[test]
+fn a_shard_deletes_one_inbox_at_a_time() {
+    let (shards, alice, home) = with_alice();
+    let mut people = (0..).map(|n| person(&format!("user{n}")));
+    let other = people.find(|it| shards.home(it.user().key()) == home);
+    let other = other.unwrap();
+    shards.world().attach(&other, 1, None);
+    let [first, second] = [&alice, &other].map(|who| shards.request(who, false));
+    reopen(&shards, home, &first).unwrap();
+    let busy = reopen(&shards, home, &second).unwrap_err();
+    assert_eq!(busy.code, Code::Unavailable);
+    flush(&shards);
+    assert!(!is_closed(&shards, home, &alice) && is_closed(&shards, home, &other));
+}
+
+#[test]
+fn the_flush_of_an_earlier_erasure_leaves_a_later_one_closed() {
+    let (shards, alice, home) = with_alice();
+    let first = shards.request(&alice, false);
+    reopen(&shards, home, &first).unwrap();
+    shards.request(&alice, true);
+    flush(&shards);
+    assert!(is_closed(&shards, home, &alice));
+}
+
+#[test]
+fn a_restore_that_applies_two_erasures_keeps_the_wider_one() {
+    let (shards, alice, _) = with_alice();
+    shards.world().send(&alice, &person("bob"), "secret");
+    let [wide, narrow] = [(1, true), (2, false)].map(|(id, messages)| {
+        let listed = Erasure {
+            id,
+            app: alice.app.into(),
+            user: alice.user().0,
+            messages,
+            ..Erasure::default()
+        };
+        run(request(&shards, listed))
+    });
+    run(remove(&shards, narrow));
+    run(remove(&shards, wide));
+    assert!(!shards.keeps("secret"));
+}
+
+#[test]
+fn a_round_that_began_before_the_removal_does_not_count_for_an_erasure() {
+    let (shards, alice, _) = with_alice();
+    let purge_once = || {
+        let ledger = run(ask(&shards, Query::Open)).ledger;
+        assert!(run(purge(&shards, &ledger, true)));
+    };
+    let query = Query::Erasures { first: 0, limit: 1 };
+    let is_purged = || run(ask(&shards, query)).purged_ms != [0];
+    let erasure = shards.request(&alice, false);
+    purge_once();
+    run(remove(&shards, erasure));
+    assert!(!is_purged());
+    purge_once();
+    assert!(is_purged());
+}
+
+#[test]
+fn a_deletion_during_the_drain_needs_another_round() {
+    let (shards, alice, _) = with_alice();
+    let bob = person("bob");
+    let home = shards.home(bob.user().key());
+    let state = || run(at(&shards, home, read(Query::Shard))).state;
+    let delete = || {
+        let target = shards.world().send(&alice, &bob, "secret").msg_id;
+        shards.operate((&alice, &bob), target, None);
+    };
+    delete();
+    let (round, deletions) = (1, state().deletions);
+    delete();
+    let rewrite = step(EraseStep::Rewrite(Rewrite { round, deletions }));
+    run(at(&shards, home, rewrite));
+    assert_ne!(state().deleted_ms, 0);
+}
+
+#[test]
+fn a_closed_user_cannot_begin_an_upload() {
+    let (shards, alice, home) = with_alice();
+    shards.request(&alice, false);
+    let create = MediaChange {
+        user: alice.user().0,
+        id: 1,
+        secret: vec![7; 16].into(),
+        step: Some(MediaStep::Create(MediaReservation::default())),
+    };
+    let effects = shards.world().apply(home, create, &Bytes::new());
+    assert_eq!(refused(&effects), Code::NotFound);
+}

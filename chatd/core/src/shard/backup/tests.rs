@@ -1,0 +1,60 @@
+//! Tests the cut of one shard in memory, and what a restore makes of it.
+
+use bytes::Bytes;
+use chat_wire::ids::ShardId;
+
+use super::*;
+use crate::{
+    command::{Bootstrap, Command, RunName},
+    fixtures::world::World,
+    shard::restore,
+};
+
+const SHARD: ShardId = ShardId(1);
+
+fn apply(world: &mut World, command: impl Into<Command>) {
+    world.apply(SHARD, command, &Bytes::new());
+}
+
+/// A shard that has begun a backup, and its cut.
+fn with_cut() -> (World, CutRow) {
+    let mut world = World::new(1);
+    apply(&mut world, BackupJob::default());
+    let jobs = state(&world.stores[&SHARD]).unwrap();
+    let number = jobs.running().unwrap().number;
+    apply(&mut world, Cut { number });
+    let cut = open_cut(&world.stores[&SHARD]).unwrap().unwrap();
+    (world, cut)
+}
+
+#[test]
+fn a_repeated_cut_stays_where_it_was() {
+    let (mut world, cut) = with_cut();
+    apply(&mut world, Cut { number: cut.number });
+    assert_eq!(open_cut(&world.stores[&SHARD]), Ok(Some(cut)));
+}
+
+#[test]
+fn a_merge_of_the_last_run_of_a_cut_overwrites_it() {
+    let (mut world, cut) = with_cut();
+    for (number, position, overwrites) in [(1, cut.position + 1, false), (2, cut.position, true)] {
+        let merge = Merge {
+            number,
+            inputs: vec![RunName { position, level: 0 }],
+            rewrite_through: position,
+        };
+        apply(&mut world, merge);
+        let cut = last_cut(&world.stores[&SHARD]).unwrap();
+        assert_eq!(cut.is_overwritten, overwrites);
+    }
+}
+
+#[test]
+fn a_restored_shard_has_no_backup_under_way() {
+    let (mut world, cut) = with_cut();
+    let writes = restore::writes(&world.stores[&SHARD], &Bootstrap::default());
+    world.write(SHARD, writes.unwrap());
+    // A new leader would cut the shard again, if the backup had not ended.
+    apply(&mut world, Cut { number: cut.number });
+    assert_eq!(open_cut(&world.stores[&SHARD]), Ok(None));
+}
