@@ -124,13 +124,20 @@ pub async fn hide(cluster: &impl Cluster, erasure: Erasure) -> Result<Erasure, R
 /// Takes a recorded erasure to the point at which it only awaits a purge round.
 ///
 /// # Errors
-/// A shard's refusal, or UNAVAILABLE if a shard makes no progress.
+/// A shard's refusal, or UNAVAILABLE if a shard makes no progress or a later erasure of the user is
+/// under way.
 pub async fn remove(cluster: &impl Cluster, erasure: Erasure) -> Result<(), Refusal> {
     let erasure = hide(cluster, erasure).await?;
     let (id, user) = (erasure.id, UserId(erasure.user));
     let is_closed =
         |found: Found| (found.erased).is_some_and(|it| it.erasure == id && it.is_closed);
-    if is_closed(ask(cluster, Query::User { user }).await?) {
+    let found = ask(cluster, Query::User { user }).await?;
+    if (found.erased).is_some_and(|it| it.erasure > id && it.is_closed) {
+        // That erasure removes the data, so this one must not report it as removed before.
+        let later = "a later erasure of the same user is under way";
+        return Err(Refusal::new(Code::Unavailable, later));
+    }
+    if is_closed(found) {
         // An addition to a group may still be on its way to the inbox that lists the groups.
         drain(cluster).await?;
         leave_groups(cluster, &erasure.app, user).await?;

@@ -137,3 +137,14 @@ fn a_closed_user_cannot_begin_an_upload() {
     let effects = shards.world().apply(home, create, &Bytes::new());
     assert_eq!(refused(&effects), Code::NotFound);
 }
+
+#[test]
+fn an_erasure_is_not_removed_before_the_one_that_took_over() {
+    let (shards, alice, _) = with_alice();
+    let [first, second] = [false, true].map(|messages| shards.request(&alice, messages));
+    let early = run(async { Ok(remove(&shards, first.clone()).await) });
+    assert_eq!(early.unwrap_err().code, Code::Unavailable);
+    run(remove(&shards, second));
+    run(remove(&shards, first));
+    assert_eq!(run(ask(&shards, Query::Open)).erasures, []);
+}
