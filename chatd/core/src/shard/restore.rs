@@ -46,6 +46,8 @@ pub fn writes(store: &impl ReadRows, cluster: &Bootstrap) -> Result<Vec<Write>, 
         let ancestors = old.ancestors.into_iter().chain([old.cluster]);
         let jobs = Backups {
             ancestors: ancestors.skip(forgotten).collect(),
+            // The old cluster's backups still hold the users whom this one erases.
+            oldest_backup_ms: old.oldest_backup_ms,
             ..Backups::default()
         };
         changes.put(backup::jobs_key(), &jobs);

@@ -58,3 +58,13 @@ fn a_restored_shard_has_no_backup_under_way() {
     apply(&mut world, Cut { number: cut.number });
     assert_eq!(open_cut(&world.stores[&SHARD]), Ok(None));
 }
+
+#[test]
+fn a_restored_cluster_remembers_the_oldest_backup() {
+    let (mut world, _) = with_cut();
+    apply(&mut world, Bootstrap::default());
+    let writes = restore::writes(&world.stores[&SHARD], &Bootstrap::default());
+    world.write(SHARD, writes.unwrap());
+    let jobs = state(&world.stores[&SHARD]).unwrap();
+    assert_eq!((jobs.job, jobs.oldest_backup_ms), (None, world.ts_ms));
+}
