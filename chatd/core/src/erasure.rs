@@ -129,35 +129,55 @@ pub async fn hide(cluster: &impl Cluster, erasure: Erasure) -> Result<Erasure, R
 pub async fn remove(cluster: &impl Cluster, erasure: Erasure) -> Result<(), Refusal> {
     let erasure = hide(cluster, erasure).await?;
     let (id, user) = (erasure.id, UserId(erasure.user));
-    let is_closed =
-        |found: Found| (found.erased).is_some_and(|it| it.erasure == id && it.is_closed);
-    let found = ask(cluster, Query::User { user }).await?;
-    if (found.erased).is_some_and(|it| it.erasure > id && it.is_closed) {
-        // That erasure removes the data, so this one must not report it as removed before.
-        let later = "a later erasure of the same user is under way";
-        return Err(Refusal::new(Code::Unavailable, later));
-    }
-    if is_closed(found) {
+    if has_old_inbox(cluster, &erasure).await? {
         // An addition to a group may still be on its way to the inbox that lists the groups.
         drain(cluster).await?;
         leave_groups(cluster, &erasure.app, user).await?;
         cluster.delete_media(user).await?;
     }
     let states = drain(cluster).await?;
-    let reopen = step(EraseStep::Reopen(Reopen {
+    let reopen = Reopen {
         erasure: id,
         user: user.0,
         through_id: states.iter().map(|it| it.highest_id).max().unwrap_or(0),
-    }));
+    };
+    // No shard reopens before this, because the deletion would take half of a new group membership.
+    delete_inbox(cluster, &erasure, reopen).await?;
     // The user can connect again once the home has reopened, so it goes last.
-    let home = cluster.home(user.key());
+    let (home, reopen) = (cluster.home(user.key()), step(EraseStep::Reopen(reopen)));
     let others = cluster.shards().into_iter().filter(|it| *it != home);
     let others: Vec<_> = others.map(|it| (it, reopen.clone())).collect();
     cluster.call(others).await?;
     at(cluster, home, reopen).await?;
+    // This fails if a later erasure has taken over, in which case the shards did not reopen.
+    has_old_inbox(cluster, &erasure).await?;
+    at(cluster, SYSTEM, step(EraseStep::Removed(id))).await?;
+    Ok(())
+}
+
+/// Whether an erasure has yet to delete the inbox. It fails while a later erasure is under way.
+async fn has_old_inbox(cluster: &impl Cluster, erasure: &Erasure) -> Result<bool, Refusal> {
+    let (id, user) = (erasure.id, UserId(erasure.user));
+    let found = ask(cluster, Query::User { user }).await?;
+    let erased = found.erased.unwrap_or_default();
+    if erased.is_closed && erased.erasure > id {
+        // That erasure removes the data, so this one must not report it as removed before.
+        let later = "a later erasure of the same user is under way";
+        return Err(Refusal::new(Code::Unavailable, later));
+    }
+    Ok(erased.is_closed && erased.erasure == id && erased.emptied != id)
+}
+
+/// Has the user's home delete the inbox, and waits for the flush that does so.
+async fn delete_inbox(
+    cluster: &impl Cluster,
+    erasure: &Erasure,
+    reopen: Reopen,
+) -> Result<(), Refusal> {
+    let home = cluster.home(UserId(erasure.user).key());
+    at(cluster, home, step(EraseStep::Empty(reopen))).await?;
     for _ in 0..PAUSES {
-        if !is_closed(ask(cluster, Query::User { user }).await?) {
-            at(cluster, SYSTEM, step(EraseStep::Removed(id))).await?;
+        if !has_old_inbox(cluster, erasure).await? {
             return Ok(());
         }
         cluster.pause().await;

@@ -36,7 +36,7 @@ pub struct Erasure {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Erase {
     /// The step.
-    #[prost(oneof = "EraseStep", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "EraseStep", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub step: Option<EraseStep>,
 }
 
@@ -52,8 +52,8 @@ pub enum EraseStep {
     /// In shard 0, records that the erasure with this id is hidden everywhere.
     #[prost(uint64, tag = "3")]
     Hidden(u64),
-    /// In every data shard, makes the erasure final and frees the name. The user's own shard does so at
-    /// its next flush, which also deletes the inbox.
+    /// In every data shard, makes the erasure final and frees the name. The user's own shard does so only
+    /// after it has deleted the inbox.
     #[prost(message, tag = "4")]
     Reopen(Reopen),
     /// In shard 0, records that the erasure with this id only awaits a purge.
@@ -68,9 +68,12 @@ pub enum EraseStep {
     /// In shard 0, records what a round still waits for.
     #[prost(message, tag = "8")]
     Report(RoundReport),
+    /// In the user's own shard, has the next flush delete the inbox. The user stays closed.
+    #[prost(message, tag = "9")]
+    Empty(Reopen),
 }
 
-/// See [`EraseStep::Reopen`].
+/// See [`EraseStep::Empty`] and [`EraseStep::Reopen`].
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Reopen {
     /// The erasure's id.

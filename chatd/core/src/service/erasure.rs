@@ -172,6 +172,9 @@ pub struct Erased {
     /// The user's messages and name are erased up to this id.
     #[prost(int64, tag = "6")]
     pub messages_through: i64,
+    /// In the user's own shard, the id of the latest erasure that has deleted the inbox.
+    #[prost(uint64, tag = "7")]
+    pub emptied: u64,
 }
 
 /// How far a shard has got with erasures and purges.

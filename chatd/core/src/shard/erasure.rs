@@ -122,6 +122,7 @@ pub(super) fn apply(shard: &View<'_>, erase: &Erase, changes: &mut Changes) -> S
     let mut found = Found::default();
     match &erase.step {
         Some(EraseStep::Close(erasure)) => close(shard, erasure, changes)?,
+        Some(EraseStep::Empty(step)) => empty(shard, *step, changes)?,
         Some(EraseStep::Reopen(step)) => reopen(shard, *step, changes)?,
         Some(EraseStep::Rewrite(step)) => rewrite(shard, *step, changes)?,
         Some(EraseStep::Request(new)) => found.erasures.push(ledger::request(shard, new, changes)?),
@@ -159,17 +160,37 @@ fn close(shard: &View<'_>, erasure: &Erasure, changes: &mut Changes) -> Stepped<
     Ok(())
 }
 
+/// Has the next flush delete the inbox, unless that is done or a later erasure has taken over.
+fn empty(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> {
+    let (user, mut state) = (user(step.user)?, state_seen_by(shard)?);
+    shard.owns(user.key())?;
+    let erased = erased_seen_by(shard, user)?;
+    if erased.erasure != step.erasure || !erased.is_closed || erased.emptied == step.erasure {
+        return Ok(());
+    }
+    match state.emptying {
+        None => {
+            state.emptying = Some(step);
+            changes.put(state_key(), &state);
+            Ok(())
+        }
+        Some(waiting) if waiting.erasure == step.erasure => Ok(()),
+        Some(_) => {
+            let busy = "the shard is deleting another inbox: try again";
+            refuse(Code::Unavailable, busy)
+        }
+    }
+}
+
+/// Stores the cutoffs and admits the user again, unless a later erasure has closed the user meanwhile.
 fn reopen(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> {
     let (user, mut state) = (user(step.user)?, state_seen_by(shard)?);
-    let erased = erased_seen_by(shard, user)?;
+    let mut erased = erased_seen_by(shard, user)?;
     if erased.erasure != step.erasure || !erased.is_closed {
         return Ok(());
     }
-    if shard.owns(user.key()).is_err() {
-        open(shard, step, &mut state, changes)?;
-    } else if state.emptying.get_or_insert(step).erasure != step.erasure {
-        let busy = "the shard is deleting another inbox: try again";
-        return refuse(Code::Unavailable, busy);
+    if shard.owns(user.key()).is_ok() && erased.emptied != step.erasure {
+        return refuse(Code::Unavailable, "the inbox is not deleted yet: try again");
     }
     // The ids of a new account must be above the cutoff, even if this shard's clock is a little slow.
     let mut last: Last = shard.read(&keys::last())?.unwrap_or_default();
@@ -177,17 +198,6 @@ fn reopen(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> 
     if last.msg_id < step.through_id && is_credible {
         last.msg_id = step.through_id;
         changes.put(keys::last(), &last);
-    }
-    changes.put(state_key(), &state);
-    Ok(())
-}
-
-/// Stores the cutoffs and admits the user again, unless a later erasure has closed the user meanwhile.
-fn open(shard: &View<'_>, step: Reopen, state: &mut State, changes: &mut Changes) -> Stepped<()> {
-    let user = UserId(step.user);
-    let mut erased = erased_seen_by(shard, user)?;
-    if erased.erasure != step.erasure {
-        return Ok(());
     }
     // A cutoff of 0 would stand for none.
     erased.inbox_through = erased.inbox_through.max(step.through_id).max(1);
@@ -197,6 +207,7 @@ fn open(shard: &View<'_>, step: Reopen, state: &mut State, changes: &mut Changes
     (erased.is_closed, erased.closes_messages) = (false, false);
     changes.put(erased_key(user.key()), &erased);
     state.count_deletion(shard.context.ts_ms);
+    changes.put(state_key(), &state);
     compaction::count_closed_users(shard, -1, changes)
 }
 
@@ -226,8 +237,11 @@ pub(super) fn flush(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
         (state.rewrite_through, state.planned_through) = (position - 1, 0);
     }
     if let Some(step) = state.emptying.take() {
-        delete_inbox(shard, UserId(step.user), changes)?;
-        open(shard, step, &mut state, changes)?;
+        let user = UserId(step.user);
+        delete_inbox(shard, user, changes)?;
+        let mut erased = erased_seen_by(shard, user)?;
+        erased.emptied = step.erasure;
+        changes.put(erased_key(user.key()), &erased);
         state.emptied_at = position;
     }
     changes.put(state_key(), &state);

@@ -12,8 +12,13 @@ fn is_member(shards: &Shards, group: GroupId, who: &Person) -> bool {
     shards.world().row(&key, group.key()).is_some()
 }
 
-fn reopen(shards: &Shards, shard: ShardId, erasure: &Erasure) -> Result<Found, Refusal> {
-    let call = step(EraseStep::Reopen(Reopen {
+fn apply(
+    shards: &Shards,
+    shard: ShardId,
+    kind: fn(Reopen) -> EraseStep,
+    erasure: &Erasure,
+) -> Result<Found, Refusal> {
+    let call = step(kind(Reopen {
         erasure: erasure.id,
         user: erasure.user,
         through_id: 1,
@@ -36,6 +41,15 @@ fn with_alice() -> (Shards, Person, ShardId) {
     (shards, alice, home)
 }
 
+/// Another user with an inbox in this shard.
+fn neighbor(shards: &Shards, home: ShardId) -> Person {
+    let mut people = (0..).map(|n| person(&format!("user{n}")));
+    let other = people.find(|it| shards.home(it.user().key()) == home);
+    let other = other.unwrap();
+    shards.world().attach(&other, 1, None);
+    other
+}
+
 #[test]
 fn a_user_leaves_more_groups_than_one_page_lists() {
     let (shards, alice, _) = with_alice();
@@ -48,15 +62,14 @@ fn a_user_leaves_more_groups_than_one_page_lists() {
 #[test]
 fn a_shard_deletes_one_inbox_at_a_time() {
     let (shards, alice, home) = with_alice();
-    let mut people = (0..).map(|n| person(&format!("user{n}")));
-    let other = people.find(|it| shards.home(it.user().key()) == home);
-    let other = other.unwrap();
-    shards.world().attach(&other, 1, None);
+    let other = neighbor(&shards, home);
     let [first, second] = [&alice, &other].map(|who| shards.request(who, false));
-    reopen(&shards, home, &first).unwrap();
-    let busy = reopen(&shards, home, &second).unwrap_err();
+    apply(&shards, home, EraseStep::Empty, &first).unwrap();
+    let busy = apply(&shards, home, EraseStep::Empty, &second).unwrap_err();
     assert_eq!(busy.code, Code::Unavailable);
     flush(&shards);
+    apply(&shards, home, EraseStep::Reopen, &first).unwrap();
+    apply(&shards, home, EraseStep::Reopen, &second).unwrap_err();
     assert!(!is_closed(&shards, home, &alice) && is_closed(&shards, home, &other));
 }
 
@@ -64,9 +77,10 @@ fn a_shard_deletes_one_inbox_at_a_time() {
 fn the_flush_of_an_earlier_erasure_leaves_a_later_one_closed() {
     let (shards, alice, home) = with_alice();
     let first = shards.request(&alice, false);
-    reopen(&shards, home, &first).unwrap();
+    apply(&shards, home, EraseStep::Empty, &first).unwrap();
     shards.request(&alice, true);
     flush(&shards);
+    apply(&shards, home, EraseStep::Reopen, &first).unwrap();
     assert!(is_closed(&shards, home, &alice));
 }
 
@@ -147,4 +161,32 @@ fn an_erasure_is_not_removed_before_the_one_that_took_over() {
     run(remove(&shards, second));
     run(remove(&shards, first));
     assert_eq!(run(ask(&shards, Query::Open)).erasures, []);
+}
+
+#[test]
+fn a_group_that_adds_the_user_during_the_last_step_is_left_at_the_next_erasure() {
+    let (shards, alice, home) = with_alice();
+    let bob = person("bob");
+    let mut groups = std::iter::repeat_with(|| shards.world().create(&bob, &[]));
+    let group = groups.find(|it| shards.home(it.key()) != home).unwrap();
+    let add = || shards.world().op(&bob, group, Kind::Added, &[&alice]);
+    let other = neighbor(&shards, home);
+    let [first, second] = [&alice, &other].map(|who| shards.request(who, false));
+    // The home is busy, so the first attempt stops before the inbox is deleted.
+    shards.world().settle();
+    apply(&shards, home, EraseStep::Empty, &second).unwrap();
+    run(async { Ok(remove(&shards, first.clone()).await) }).unwrap_err();
+    assert_eq!(refused(&add()), Code::NotFound);
+
+    // The next attempt stops after the group's shard has reopened.
+    flush(&shards);
+    apply(&shards, home, EraseStep::Empty, &first).unwrap();
+    flush(&shards);
+    apply(&shards, shards.home(group.key()), EraseStep::Reopen, &first).unwrap();
+    add();
+    shards.world().settle();
+    run(remove(&shards, first));
+    assert!(is_member(&shards, group, &alice));
+    shards.erase(&alice, true);
+    assert!(!is_member(&shards, group, &alice));
 }
