@@ -15,6 +15,7 @@ use chat_wire::{
 use logstore_types::erase::InboxFloors;
 
 use super::{
+    block,
     changes::Changes,
     compaction,
     effects::{AccountNotice, Answer, Notice},
@@ -172,7 +173,7 @@ fn empty(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> {
         None => {
             state.emptying = Some(step);
             changes.put(state_key(), &state);
-            Ok(())
+            block::withdraw(shard, user, changes)
         }
         Some(waiting) if waiting.erasure == step.erasure => Ok(()),
         Some(_) => {
@@ -248,7 +249,8 @@ pub(super) fn flush(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     Ok(())
 }
 
-/// Deletes all rows of an inbox. Only its counters are written again, so that they never restart.
+/// Deletes all rows of an inbox. Its counters are written again, so that they never restart, and so
+/// are the mirror rows of other users' blocks.
 fn delete_inbox(shard: &View<'_>, user: UserId, changes: &mut Changes) -> Stepped<()> {
     let inbox = user.key();
     let floor = Key::posting(keys::SHARD.0, FLOOR, inbox.0, shard.context.position - 1);
@@ -265,5 +267,5 @@ fn delete_inbox(shard: &View<'_>, user: UserId, changes: &mut Changes) -> Steppe
     if let Some(old) = shard.read::<DataHead>(&data_head(user))? {
         changes.put(data_head(user), &DataHead { keys: 0, ..old });
     }
-    Ok(())
+    block::keep_mirrors(shard, user, changes)
 }

@@ -1,7 +1,7 @@
 //! Tests erasures that overlap, stop halfway, or cover more than one page.
 
 use super::*;
-use crate::command::{MediaChange, MediaReservation, MediaStep};
+use crate::command::{Block, MediaChange, MediaReservation, MediaStep};
 
 fn is_closed(shards: &Shards, shard: ShardId, who: &Person) -> bool {
     shard::erasure::is_closed(&shards.world().stores[&shard], who.user()).unwrap()
@@ -189,4 +189,39 @@ fn a_group_that_adds_the_user_during_the_last_step_is_left_at_the_next_erasure()
     assert!(is_member(&shards, group, &alice));
     shards.erase(&alice, true);
     assert!(!is_member(&shards, group, &alice));
+}
+
+#[test]
+fn an_erasure_ends_the_blocks_of_the_user_and_keeps_those_of_others() {
+    let (shards, alice, home) = with_alice();
+    let block = |owner: UserId, other: UserId| {
+        let block = Block {
+            user: owner.0,
+            other: other.0,
+            blocked: true,
+            ..Block::default()
+        };
+        let shard = shards.home(owner.key());
+        shards.world().apply(shard, block, &Bytes::new())
+    };
+    let separates = |owner: UserId, other: UserId| {
+        shard::block::separates(shards.world().store_of(owner), owner, other).unwrap()
+    };
+    // Each direction has more rows than one read returns.
+    let users = |name| (0..300).map(move |n| person(&format!("{name}{n}")).user());
+    let erased = alice.user();
+    for (by, of) in users("blocker").zip(users("blocked")) {
+        block(by, erased);
+        block(erased, of);
+    }
+    shards.world().settle();
+    assert!(users("blocked").all(|it| separates(it, erased)));
+    let erasure = shards.request(&alice, true);
+    apply(&shards, home, EraseStep::Empty, &erasure).unwrap();
+    let late = person("late").user();
+    assert_eq!(refused(&block(erased, late)), Code::NotFound);
+    run(remove(&shards, erasure));
+    shards.world().settle();
+    assert!(users("blocker").all(|it| separates(it, erased) && separates(erased, it)));
+    assert!(!users("blocked").any(|it| separates(it, erased) || separates(erased, it)));
 }
