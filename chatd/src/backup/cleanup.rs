@@ -1,7 +1,8 @@
 //! Expires and deletes backups, and removes the objects that no backup needs.
 //!
-//! It runs only as the last step of a job, so no upload is under way. A manifest goes before its
-//! objects, and nothing is removed from a cluster's folder while one of its manifests is unreadable.
+//! It runs only as the last step of a job, so no upload of this cluster is under way. In this cluster's
+//! folder a manifest goes before its objects. No object is removed from a cluster's folder while one of
+//! its manifests is unreadable.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +14,15 @@ use object_store::path::Path;
 
 use super::{
     jobs,
-    repository::{self, REQUESTS, Repository},
+    manifest::Manifest,
+    repository::{self, Found, REQUESTS, Repository},
 };
 use crate::caller::Caller;
 
 /// The objects that are deleted before the job is confirmed again.
 const BATCH: usize = 64;
+
+const OBJECTS_REMAIN: &str = "the backup is deleted, but its objects remain";
 
 /// The last step of a job.
 pub(super) struct Cleanup<'a> {
@@ -55,21 +59,44 @@ impl Cleanup<'_> {
             }
         }
         self.remove(&expired).await?;
-        self.sweep(cluster).await
+        self.sweep().await
     }
 
     /// Deletes the job's backup. It may belong to a cluster from which this one was restored.
     pub(super) async fn delete(&self) -> Result<()> {
         let all = self.repository.backups_of(&self.lineage()).await?;
-        let found = all.iter().find(|it| it.id == self.job.backup);
-        // Without a manifest, the backup has failed or this job is resumed.
-        for cluster in found.map_or_else(|| self.lineage(), |it| vec![it.cluster]) {
-            let manifest = repository::manifest_path(cluster, &self.job.backup);
-            self.remove(&[manifest]).await?;
-            let swept = self.sweep(cluster).await;
-            swept.context("the backup is deleted, but its objects remain")?;
+        let cluster = self.jobs.cluster;
+        let found = all.into_iter().find(|it| it.id == self.job.backup);
+        if let Some(found) = found.filter(|it| it.cluster != cluster) {
+            return self.delete_of_ancestor(found).await;
         }
-        Ok(())
+        // Without a manifest, the backup has failed or this job is resumed.
+        let manifest = repository::manifest_path(cluster, &self.job.backup);
+        self.remove(&[manifest]).await?;
+        self.sweep().await.context(OBJECTS_REMAIN)
+    }
+
+    /// Deletes only objects that the backup names, because the ancestor may be uploading others. The
+    /// segments go first, so that a resumed job can still find them.
+    async fn delete_of_ancestor(&self, found: Found) -> Result<()> {
+        let cluster = found.cluster;
+        let manifest = [repository::manifest_path(cluster, &found.id)];
+        let named = async { self.objects_of(cluster, &found.manifest?).await };
+        let mut unneeded = match named.await {
+            Ok(named) => named,
+            Err(error) => {
+                self.remove(&manifest).await?;
+                return Err(error.context(OBJECTS_REMAIN));
+            }
+        };
+        self.spare_needed(cluster, Some(&self.job.backup), &mut unneeded)
+            .await?;
+        let folder = repository::folder(cluster, "lists");
+        let is_list = |path: &Path| path.prefix_matches(&folder);
+        let (lists, pieces): (Vec<_>, Vec<_>) = unneeded.into_iter().partition(is_list);
+        self.remove(&pieces).await?;
+        self.remove(&manifest).await?;
+        self.remove(&lists).await
     }
 
     /// When the oldest backup of this cluster or of its ancestors started, or 0 without any. It is
@@ -83,27 +110,50 @@ impl Cleanup<'_> {
         Ok(times.map(|times| times.into_iter().min().unwrap_or(0)))
     }
 
-    /// Removes the lists and segments that no manifest of the cluster names.
-    async fn sweep(&self, cluster: u64) -> Result<()> {
+    /// Removes the lists and segments that no manifest of this cluster names.
+    async fn sweep(&self) -> Result<()> {
+        let cluster = self.jobs.cluster;
         // Objects are listed first, so that none is judged by manifests older than itself.
         let mut unneeded = BTreeSet::new();
         for name in ["lists", "segments"] {
             let folder = repository::folder(cluster, name);
             unneeded.extend(self.repository.sizes(&folder).await?.into_keys());
         }
+        self.spare_needed(cluster, None, &mut unneeded).await?;
+        self.remove(&Vec::from_iter(unneeded)).await
+    }
+
+    /// Takes out of `unneeded` what the backups of a cluster name, apart from the backup `except`.
+    async fn spare_needed(
+        &self,
+        cluster: u64,
+        except: Option<&str>,
+        unneeded: &mut BTreeSet<Path>,
+    ) -> Result<()> {
         for found in self.repository.backups_of(&[cluster]).await? {
             let id = found.id;
+            if except == Some(id.as_str()) {
+                continue;
+            }
             let blocked = |error| anyhow!("{error:#}; delete backup {id} to free the space");
             let manifest = found.manifest.map_err(blocked)?;
-            let lists = self.repository.lists(cluster, &manifest).await;
-            for (shard, list) in manifest.shards.iter().zip(lists.map_err(blocked)?) {
-                unneeded.remove(&repository::list_path(cluster, &shard.list));
-                for piece in repository::all_pieces(cluster, &list) {
-                    unneeded.remove(&piece.path);
-                }
+            for path in self.objects_of(cluster, &manifest).await.map_err(blocked)? {
+                unneeded.remove(&path);
             }
         }
-        self.remove(&Vec::from_iter(unneeded)).await
+        Ok(())
+    }
+
+    /// The lists and the pieces of segments that a backup consists of.
+    async fn objects_of(&self, cluster: u64, manifest: &Manifest) -> Result<BTreeSet<Path>> {
+        let mut paths = BTreeSet::new();
+        let lists = self.repository.lists(cluster, manifest).await?;
+        for (shard, list) in manifest.shards.iter().zip(lists) {
+            paths.insert(repository::list_path(cluster, &shard.list));
+            let pieces = repository::all_pieces(cluster, &list);
+            paths.extend(pieces.into_iter().map(|it| it.path));
+        }
+        Ok(paths)
     }
 
     /// Deletes objects while the job runs. A later backup may rely on those that are left.
