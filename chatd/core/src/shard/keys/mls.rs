@@ -72,6 +72,9 @@ pub struct KeyPackageHead {
     /// whose rows stay for retries.
     #[prost(fixed64, repeated, tag = "5")]
     pub claims: Vec<u64>,
+    /// The cluster's generation in which the packages were stored.
+    #[prost(uint32, tag = "6")]
+    pub generation: u32,
 }
 
 /// A key package.

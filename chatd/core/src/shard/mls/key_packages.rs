@@ -70,7 +70,7 @@ pub(crate) fn put(
     };
     let is_same_key = list.devices.contains(&listed);
     let head_key = key_package_head(user, device);
-    let mut head: KeyPackageHead = shard.read(&head_key)?.unwrap_or_default();
+    let mut head = current_head(shard, user, device, changes)?;
     let only_asks = put.packages.is_empty() && put.last_resort.is_empty();
     if only_asks && !is_same_key {
         return Ok(frame::KeyPackagesStored::default());
@@ -83,6 +83,7 @@ pub(crate) fn put(
         head = KeyPackageHead {
             first: head.next,
             next: head.next,
+            generation: head.generation,
             ..KeyPackageHead::default()
         };
     }
@@ -112,6 +113,31 @@ pub(crate) fn put(
         directory::added(shard, user, &list, changes)?;
     }
     Ok(stored(&head))
+}
+
+/// Reads a device's head row, and discards the single-use packages of an earlier generation. A restore
+/// brings back packages that were used after the backup, whose private keys the device has deleted.
+fn current_head(
+    shard: &View<'_>,
+    user: UserId,
+    device: DeviceId,
+    changes: &mut Changes,
+) -> Stepped<KeyPackageHead> {
+    let mut current = KeyPackageHead {
+        generation: shard.settings().map_or(0, |it| it.generation),
+        ..KeyPackageHead::default()
+    };
+    match shard.read::<KeyPackageHead>(&key_package_head(user, device))? {
+        Some(head) if head.generation == current.generation => return Ok(head),
+        Some(old) => {
+            delete_packages(user, device, &old, changes);
+            (current.first, current.next) = (old.next, old.next);
+            current.last_resort = old.last_resort;
+            changes.put(key_package_head(user, device), &current);
+        }
+        None => {}
+    }
+    Ok(current)
 }
 
 fn stored(head: &KeyPackageHead) -> frame::KeyPackagesStored {
@@ -153,7 +179,7 @@ fn take(
     changes: &mut Changes,
 ) -> Stepped<Option<frame::KeyPackage>> {
     let head_key = key_package_head(user, device);
-    let mut head: KeyPackageHead = shard.read(&head_key)?.unwrap_or_default();
+    let mut head = current_head(shard, user, device, changes)?;
     let package = |data, last_resort| frame::KeyPackage {
         device: device.0,
         data,

@@ -61,3 +61,24 @@ fn a_new_key_discards_the_packages_of_the_old_one() {
     change(&mut world, &bob, AccountChange::PutKeyPackages(put));
     assert_eq!(claim(&mut world, &bob, 1), Ok("new".into()));
 }
+
+#[test]
+fn a_restored_cluster_hands_out_no_single_use_package_of_its_backup() {
+    let (mut world, bob) = (World::new(1), person("bob"));
+    world.attach(&bob, 1, None);
+    let put = PutKeyPackages {
+        last_resort: "last".into(),
+        ..packages(1, 2, 1)
+    };
+    change(&mut world, &bob, AccountChange::PutKeyPackages(put));
+    let restored = crate::command::Settings {
+        version: 2,
+        generation: 10,
+        ..world.settings.clone()
+    };
+    world.apply(world.home(bob.user().key()), restored, &Bytes::new());
+    assert_eq!(claim(&mut world, &bob, 1), Ok("last".into()));
+    let refill = packages(1, 1, 2);
+    change(&mut world, &bob, AccountChange::PutKeyPackages(refill));
+    assert_eq!(claim(&mut world, &bob, 2), Ok("0".into()));
+}
