@@ -27,6 +27,9 @@ process.on("exit", () => {
 });
 process.on("SIGTERM", () => process.exit(1));
 
+/** A port is not bound until its server starts, so it could be drawn twice. */
+const drawnPorts = new Set<number>();
+
 /** A free port below the range from which the kernel assigns them, so that it stays free during a restart. */
 export async function freePort(): Promise<number> {
   for (;;) {
@@ -38,6 +41,8 @@ export async function freePort(): Promise<number> {
     }
     const { port } = server.address() as AddressInfo;
     await once(server.close(), "close");
+    if (drawnPorts.has(port)) continue;
+    drawnPorts.add(port);
     return port;
   }
 }
