@@ -20,25 +20,15 @@ use crate::{
             self,
             masks::{self, Named},
         },
-        keys::{self, Conversation, Head},
+        keys::{
+            self, Conversation, Head,
+            block::{BLOCKED_BY, BLOCKS, key},
+        },
         outbox::Outboxes,
         view::{Stepped, View, refuse, user},
     },
-    store::{Key, Range, ReadRows, Unreadable},
+    store::{Range, ReadRows, Unreadable},
 };
-
-/// The first byte of the sub-key if the inbox's owner has blocked the user.
-const BLOCKS: u8 = 0;
-/// The first byte of the sub-key if the user has blocked the inbox's owner.
-const BLOCKED_BY: u8 = 1;
-/// The rows that an erasure reads at once.
-const PAGE: usize = 256;
-
-fn key(owner: UserId, direction: u8, other: UserId) -> Key {
-    let mut sub = [direction; 9];
-    sub[1..].copy_from_slice(&other.0.to_be_bytes());
-    Key::new(owner.key().0, keys::BLOCK, &sub)
-}
 
 /// Applies a Block command. Repeating it changes nothing.
 pub(super) fn commit(shard: &View<'_>, block: &Block, changes: &mut Changes) -> Stepped<()> {
@@ -123,52 +113,6 @@ pub(super) fn mirror(block: &Block, changes: &mut Changes) {
         changes.delete(row);
     }
     changes.notice(Notice::Block { owner, other });
-}
-
-/// Shows `visit` the other user of each row that `owner` has in one direction.
-fn each(
-    shard: &View<'_>,
-    owner: UserId,
-    direction: u8,
-    mut visit: impl FnMut(UserId),
-) -> Stepped<()> {
-    let mut range = keys::all(owner.key(), keys::BLOCK, &[direction], PAGE);
-    loop {
-        let rows = shard.range(&range)?;
-        let Some((last, _)) = rows.last() else {
-            return Ok(());
-        };
-        range.from = keys::behind(last);
-        for (key, _) in &rows {
-            visit(UserId(key.number(1)));
-        }
-    }
-}
-
-/// Removes the mirror rows of the blocks of a user whose inbox is about to be deleted.
-pub(super) fn withdraw(shard: &View<'_>, owner: UserId, changes: &mut Changes) -> Stepped<()> {
-    let mut others = Vec::new();
-    each(shard, owner, BLOCKS, |other| others.push(other))?;
-    let home = |other: &UserId| shard.shard_of(other.key());
-    let mut outboxes = Outboxes::read(shard, others.iter().map(home))?.without_limit();
-    for other in &others {
-        let unblock = Effect::Block(Block {
-            user: owner.0,
-            other: other.0,
-            blocked: false,
-            ..Block::default()
-        });
-        outboxes.push(shard.context.shard, home(other), unblock, None, changes)?;
-    }
-    outboxes.finish(changes);
-    Ok(())
-}
-
-/// Writes the mirror rows of an inbox again while it is deleted, because the blocks of others stay.
-pub(super) fn keep_mirrors(shard: &View<'_>, owner: UserId, changes: &mut Changes) -> Stepped<()> {
-    each(shard, owner, BLOCKED_BY, |other| {
-        changes.put(key(owner, BLOCKED_BY, other), &Named::default());
-    })
 }
 
 /// Whether `owner`, whose head row is `head`, has blocked `other`. Most users block nobody, and for

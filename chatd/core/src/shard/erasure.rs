@@ -4,6 +4,7 @@
 //! While a user is closed, no command adds anything by or for that user. Every message of the old
 //! account therefore has an id up to the cutoff that reopening stores, wherever it is still in flight.
 
+mod blocks;
 pub(crate) mod ledger;
 pub(crate) mod masks;
 
@@ -15,7 +16,6 @@ use chat_wire::{
 use logstore_types::erase::InboxFloors;
 
 use super::{
-    block,
     changes::Changes,
     compaction,
     effects::{AccountNotice, Answer, Notice},
@@ -173,7 +173,7 @@ fn empty(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> {
         None => {
             state.emptying = Some(step);
             changes.put(state_key(), &state);
-            block::withdraw(shard, user, changes)
+            blocks::withdraw(shard, user, changes)
         }
         Some(waiting) if waiting.erasure == step.erasure => Ok(()),
         Some(_) => {
@@ -267,5 +267,5 @@ fn delete_inbox(shard: &View<'_>, user: UserId, changes: &mut Changes) -> Steppe
     if let Some(old) = shard.read::<DataHead>(&data_head(user))? {
         changes.put(data_head(user), &DataHead { keys: 0, ..old });
     }
-    block::keep_mirrors(shard, user, changes)
+    blocks::keep_mirrors(shard, user, changes)
 }

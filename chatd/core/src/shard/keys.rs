@@ -54,6 +54,7 @@ use chat_wire::ids::{
 use prost::Message;
 
 pub mod account;
+pub(crate) mod block;
 pub mod channel;
 pub mod mls;
 mod values;
