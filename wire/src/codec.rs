@@ -136,6 +136,7 @@ fn with_known_names(mut frame: Frame) -> Frame {
         Some(Body::MembersPage(page)) => members(&mut page.members),
         Some(Body::BlockedPage(page)) => members(&mut page.users),
         Some(Body::Presence(presence)) => known::<frame::PresenceState>(&mut presence.state),
+        Some(Body::Floor(floor)) => known::<frame::floor::End>(&mut floor.end),
         Some(Body::Event(batch)) => batch.events.iter_mut().for_each(event),
         Some(Body::GroupHead(head)) => head.events.iter_mut().for_each(event),
         Some(Body::HistoryPage(page)) => page.events.iter_mut().for_each(event),

@@ -20,8 +20,8 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const LIMIT: usize = limits::FRAME_BYTES as usize;
 /// Bytes allocated for a byte of the frame limit, at worst. A text in an EVENT is
 /// copied once, a vector is copied while it grows, an element of FRAME_FIELDS takes
-/// some 390 bytes.
-const FACTOR: usize = 13;
+/// some 460 bytes.
+const FACTOR: usize = 15;
 
 /// Allocated bytes, and whether it was a frame.
 fn cost(encoding: Encoding, bytes: Vec<u8>) -> (usize, Result<(), Code>) {

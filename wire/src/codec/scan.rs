@@ -206,8 +206,8 @@ mod tests {
                 .max()
                 .unwrap_or(0)
         }
-        // In JSON a repeated field is one level more, and no message holds two.
-        assert!(2 * deepest(FRAME) <= limits::FRAME_DEPTH);
+        // In JSON an element of a list is one level deeper. A frame and its body are in no list.
+        assert!(2 * deepest(FRAME) - 2 <= limits::FRAME_DEPTH);
     }
 
     #[test]
