@@ -716,6 +716,12 @@ impl<S: ShardStore> Host<S> {
             .map(|shard| shard.status(self.shared.now))
             .collect()
     }
+
+    /// As [`Self::status`], but reads no rows and no segment list: `segment_bytes` and `ids_ahead_ms` are 0.
+    pub fn brief_status(&self) -> impl Iterator<Item = ShardStatus> {
+        let shards = self.shards.values();
+        shards.map(|shard| shard.brief_status(self.shared.now))
+    }
 }
 
 #[cfg(test)]

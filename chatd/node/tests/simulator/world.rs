@@ -441,7 +441,8 @@ impl World {
         let Some(running) = &process.running else {
             return;
         };
-        for status in running.node.workers[worker].host().status() {
+        let statuses: Vec<_> = running.node.workers[worker].host().brief_status().collect();
+        for status in statuses {
             if !self.copies.knows(at, process, &status) {
                 self.ledger.compare(at, process, &status);
                 if let Some(upgrade) = &mut self.upgrade {

@@ -583,6 +583,19 @@ impl<S: ShardStore> Shard<S> {
     }
 
     pub(in crate::host) fn status(&self, now: Now) -> ShardStatus {
+        let store = self.state.replica.store();
+        ShardStatus {
+            segment_bytes: store.runs().iter().map(|run| run.bytes).sum(),
+            // A row that cannot be read stops the shard when a command needs it.
+            ids_ahead_ms: crate::shard::number::highest(store)
+                .ok()
+                .filter(|id| id.0 > 0)
+                .map_or(0, |id| id.unix_ms().saturating_sub(now.unix_ms)),
+            ..self.brief_status(now)
+        }
+    }
+
+    pub(in crate::host) fn brief_status(&self, now: Now) -> ShardStatus {
         let ReplicaState {
             id,
             replica,
@@ -624,12 +637,8 @@ impl<S: ShardStore> Shard<S> {
             outbox_age_ms: age(outbox_since),
             inbox_lag_ms: age(behind_since),
             no_room_ms: leader.map_or(0, |leader| leader.no_room.for_ms(now.mono_ms)),
-            // A row that cannot be read stops the shard when a command needs it.
-            segment_bytes: replica.store().runs().iter().map(|run| run.bytes).sum(),
-            ids_ahead_ms: crate::shard::number::highest(replica.store())
-                .ok()
-                .filter(|id| id.0 > 0)
-                .map_or(0, |id| id.unix_ms().saturating_sub(now.unix_ms)),
+            segment_bytes: 0,
+            ids_ahead_ms: 0,
             generation: settings.as_ref().map_or(0, |settings| settings.generation),
             level: settings.as_ref().map_or(0, |settings| settings.level),
             stopped: stopped.as_ref().map(|stopped| stopped.reason.clone()),
