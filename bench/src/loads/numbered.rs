@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeSet,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -16,13 +17,16 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::watch,
     task::JoinHandle,
-    time::{MissedTickBehavior, interval, timeout},
+    time::{interval, timeout},
 };
 
 use super::{pairs::WITHIN, text::Text};
 use crate::service::TEXT_BYTES;
 
 const PAIRS: u32 = 64;
+
+/// The number of the next pair. Each load has users of its own, whose inboxes are empty.
+static NEXT_PAIR: AtomicU32 = AtomicU32::new(0);
 
 /// When a message was sent, and how long something took from then on.
 pub(crate) type Timing = (Instant, Duration);
@@ -61,7 +65,8 @@ impl Load {
         let (stop, origin) = (watch::Sender::new(false), Instant::now());
         let period = Duration::from_secs(1) * PAIRS / rate;
         let mut pairs = Vec::new();
-        for pair in 0..PAIRS {
+        let first = NEXT_PAIR.fetch_add(PAIRS, Relaxed);
+        for pair in first..first + PAIRS {
             let connect = async |name: &str, first: u32| {
                 let mut all = endpoints.to_vec();
                 all.rotate_left(first as usize % endpoints.len());
@@ -125,8 +130,8 @@ async fn write(
     (origin, period): (Instant, Duration),
     stop: watch::Receiver<bool>,
 ) -> Result<Vec<Timing>> {
+    // Late ticks are made up for, so the rate holds on a busy machine.
     let mut pace = interval(period);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut sends, mut waits) = (0_u64, Vec::new());
     let mut unanswered = FuturesUnordered::new();
     while !*stop.borrow() || !unanswered.is_empty() {

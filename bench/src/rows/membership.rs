@@ -41,9 +41,11 @@ pub(crate) struct Plan {
     /// Seconds of load before the first change, with which the latency is compared.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     idle_seconds: u64,
-    /// The bandwidth limit of moves, in MiB per second and receiving node.
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..65_536))]
-    move_mib: u64,
+    /// The bandwidth limit of moves, in MiB per second and receiving node. A list repeats the changes
+    /// for each limit, on the same data.
+    #[arg(long, default_value = "64", value_delimiter = ',')]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..65_536))]
+    move_mib: Vec<u64>,
     /// The number of shards.
     #[arg(long, default_value_t = 64)]
     shards: u16,
@@ -73,12 +75,27 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         stored::wait_for_compaction(node).await?;
     }
     tell("messages stored", "", &[plan.stored as f64]);
+    for &mib in &plan.move_mib {
+        tell("bandwidth limit of moves", "MiB/s", &[mib as f64]);
+        measure(plan, &mut members, &mut nodes, mib << 20).await?;
+    }
+    drop(nodes);
+    planner::run()
+}
+
+/// Makes the three changes under load with one bandwidth limit, and prints their targets.
+async fn measure(
+    plan: &Plan,
+    members: &mut Members,
+    nodes: &mut Vec<Node>,
+    bytes_per_second: u64,
+) -> Result<()> {
     let limit = ClusterSettings {
-        move_bytes_per_second: Some(plan.move_mib << 20),
+        move_bytes_per_second: Some(bytes_per_second),
         ..ClusterSettings::default()
     };
     nodes[0].admin().set_settings(&limit).await?;
-    let load = Load::begin(&endpoints(&nodes, Transport::WebSocket)?, plan.rate).await?;
+    let load = Load::begin(&endpoints(nodes, Transport::WebSocket)?, plan.rate).await?;
     sleep(SETTLE).await;
     let began = Instant::now();
     sleep(Duration::from_secs(plan.idle_seconds)).await;
@@ -88,27 +105,26 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         eprintln!("{name}");
         let began = Instant::now();
         let moved = match changes.len() {
-            0 => scale_out(&mut members, &mut nodes).await,
-            1 => scale_in(&mut nodes).await,
-            _ => replace(&mut members, &mut nodes).await,
+            0 => scale_out(members, nodes).await,
+            1 => scale_in(nodes).await,
+            _ => replace(members, nodes).await,
         };
         changes.push((name, began..Instant::now(), moved.context(name)?));
         sleep(SETTLE).await;
     }
     let outcome = load.finish().await?;
-    drop(nodes);
     let idle_p99 = quantile_ms(within(&outcome.deliveries, &idle), 99);
     tell("idle: delivery p99", "ms", &[idle_p99]);
     for (name, during, moved) in &changes {
         print_clients(name, during, &outcome, idle_p99);
-        print_moves(name, moved, plan.move_mib << 20);
+        print_moves(name, moved, bytes_per_second);
     }
     tell("messages sent", "", &[outcome.waits.len() as f64]);
     at_most("messages lost", "", 0.0, outcome.lost as f64);
     at_most("messages duplicated", "", 0.0, outcome.duplicated as f64);
     let longest = quantile_ms(&outcome.waits, 100);
     at_most("longest wait for SENT", "ms", 1_000.0, longest);
-    planner::run()
+    Ok(())
 }
 
 async fn admit(admin: &Admin, address: String, replaces: Option<String>) -> Result<()> {
