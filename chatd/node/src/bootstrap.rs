@@ -1,6 +1,8 @@
 //! Decides which nodes a bootstrap request names, whether they can form a cluster, and which of them
 //! coordinates. The daemon discovers the nodes and carries out the decision.
 
+pub mod reservation;
+
 use std::collections::BTreeMap;
 
 /// The longest name of a zone.

@@ -10,6 +10,7 @@
     reason = "what cannot be ends the run, which names its seed"
 )]
 
+mod bootstrap;
 mod campaign;
 mod carrier;
 mod chance;

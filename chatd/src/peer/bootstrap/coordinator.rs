@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use chat_admin::BootstrapRequest;
 use chat_core::{command::LEVEL, placement::desired::plan};
-use chat_node::bootstrap::{Candidate, decide, is_called};
+use chat_node::bootstrap::{
+    Candidate, decide, is_called,
+    reservation::{Progress, Step},
+};
 use futures_util::future::{join_all, try_join_all};
 use hyper::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -180,12 +183,12 @@ impl Membership {
             self.own.address.clone(),
         );
         let reservation = serde_json::to_vec(&reservation).expect("names and numbers");
-        // Reservations are taken in order. Of two coordinators, the one that gets the first shared
-        // node wins.
-        for place in &places {
-            let asked = (Method::PUT, "/promise");
-            self.tell(*place, asked, reservation.clone(), RESERVATION_TIMEOUT)
+        let mut progress = Progress::new(places.len());
+        while let Step::Reserve(member) = progress.step() {
+            let (place, asked) = (places[member], (Method::PUT, "/promise"));
+            self.tell(place, asked, reservation.clone(), RESERVATION_TIMEOUT)
                 .await?;
+            progress.granted(member);
         }
         self.take(record)?;
         let record = self.record().expect("it was taken");

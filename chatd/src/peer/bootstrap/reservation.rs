@@ -1,13 +1,9 @@
-//! Bootstrap reservations. A node reserves itself for one bootstrap at a time, durably, in the file
-//! PROMISE. A coordinator reserves the nodes in the order of their IDs, and writes the configuration
-//! only when it has all of them. Of two bootstraps that share a node, at most one therefore succeeds.
-//!
-//! A reservation never expires. It is released when its coordinator reports that it neither belongs
-//! to that cluster nor is still bootstrapping it. That is the case after a refusal or a crash, and is
-//! final.
+//! Stores a node's bootstrap reservation in the file PROMISE, and asks its coordinator whether it is still
+//! in force. `chat_node::bootstrap::reservation` has the rules.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use chat_node::bootstrap::reservation::{Kept, Report, may_replace};
 use serde::{Deserialize, Serialize};
 
 use super::discovery::Discovery;
@@ -106,25 +102,24 @@ impl Reservations {
                 ..
             } = &old;
             let there = discovery.at(address).await;
-            let Some((_, node_info)) = there
-                .iter()
-                .find(|(_, node_info)| node_info.node == *founder)
-            else {
-                return Err(format!(
+            let mut there = there.iter().map(|(_, node_info)| node_info);
+            let coordinator = there.find(|node_info| node_info.node == *founder);
+            let report = coordinator.map(|it| Report {
+                cluster: it.cluster.as_ref(),
+                coordinates: it.founds.as_ref(),
+            });
+            may_replace(cluster, &new.cluster, report).map_err(|kept| match kept {
+                Kept::CoordinatorSilent => format!(
                     "it is reserved for cluster {cluster}, whose bootstrap coordinator \
                      {founder} does not answer at {address}: \
                      start that node, or {remove}"
-                ));
-            };
-            if old != *new
-                && [&node_info.founds, &node_info.cluster].contains(&&Some(cluster.clone()))
-            {
-                return Err(format!(
+                ),
+                Kept::InForce => format!(
                     "it is reserved for cluster {cluster}, which {} bootstraps: run `chatctl cluster \
                      nodes` against that node",
-                    node_info.name
-                ));
-            }
+                    coordinator.map_or(founder, |it| &it.name)
+                ),
+            })?;
         }
         let bytes = serde_json::to_vec(new).expect("names and numbers");
         folder
