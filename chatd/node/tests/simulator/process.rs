@@ -158,7 +158,7 @@ pub(crate) struct Process {
     carrier: Carrier,
     ends: Ends,
     /// An effect on the disk fails, or has failed: then the process ends, and says nothing.
-    fails: bool,
+    pub(crate) fails: bool,
     /// The disk is bad: shards may stop.
     pub(crate) rots: bool,
     /// Segments were corrupted: shards may stop until they are repaired.

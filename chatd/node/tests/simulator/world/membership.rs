@@ -417,7 +417,8 @@ impl World {
                     "moves: n{at} does not run the replicas that it should"
                 ));
             }
-            let file = process.stray_file()?;
+            // A node ignores an I/O error of a removal, and deletes the file at its next start.
+            let file = process.stray_file().filter(|_| !process.fails)?;
             Some(format!(
                 "moves: n{at} keeps a file of a retired replica\n{file}"
             ))
