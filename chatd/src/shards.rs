@@ -56,6 +56,7 @@ mod inline_commit;
 mod load;
 mod merger;
 mod moves;
+mod priority;
 mod purge;
 mod readers;
 mod segments;
@@ -146,7 +147,10 @@ impl Shards {
         let lent: Vec<_> = threads.iter().map(Arc::downgrade).collect();
         let log_thread = shared.spawn(Role::Log, Arc::default(), move || log_thread.run(&lent))?;
         let flush_thread = shared.spawn(Role::Flush, Arc::default(), move || flusher.run())?;
-        let transfer_thread = shared.spawn(Role::Transfer, Arc::default(), || transfers.run())?;
+        let transfer_thread = shared.spawn(Role::Transfer, Arc::default(), || {
+            priority::lower(priority::TRANSFER);
+            transfers.run();
+        })?;
         let merge_thread = shared.spawn(Role::Merge, Arc::default(), move || merger.run())?;
         let (pool_log, pool_shared) = (log.clone(), Arc::clone(&shared));
         let prepare = move || commit::prepare_files(&pool_queue, &pool_log, &pool_shared);

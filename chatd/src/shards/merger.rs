@@ -11,11 +11,8 @@ use chat_node::{
 };
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
-use super::{flusher, shared::Shared};
+use super::{flusher, priority, shared::Shared};
 use crate::{clock, watchdog};
-
-/// The thread yields to requests, but keeps about a third of a normal thread's share of the CPU.
-const NICENESS: i32 = 5;
 
 /// The state of the compaction thread.
 pub(super) struct MergeThread {
@@ -29,7 +26,7 @@ impl MergeThread {
     /// Runs until the shard threads have ended or a write fails. An unfinished merge is dropped,
     /// and starts again after the next start.
     pub(super) fn run(mut self) {
-        lower_priority();
+        priority::lower(priority::COMPACTION);
         let mut said = Vec::new();
         loop {
             let asked = match self.merger.deadline_ms() {
@@ -52,14 +49,5 @@ impl MergeThread {
                 return;
             }
         }
-    }
-}
-
-/// Only Linux gives each thread a priority of its own.
-fn lower_priority() {
-    if cfg!(target_os = "linux")
-        && let Err(error) = rustix::process::nice(NICENESS)
-    {
-        tracing::debug!(%error, "the compaction thread keeps its priority");
     }
 }

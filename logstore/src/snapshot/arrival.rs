@@ -19,7 +19,7 @@ use crate::{
 use std::{collections::BTreeMap, io, sync::Arc};
 
 /// A file is synced after this many bytes. One sync of a whole large file would delay the WAL's syncs.
-const SYNC_BYTES: u64 = 8 << 20;
+const SYNC_BYTES: u64 = 1 << 20;
 
 /// An incoming snapshot whose files are still being received.
 pub struct Arrival {
