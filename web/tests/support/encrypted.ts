@@ -25,8 +25,15 @@ export function reads(client: ChatClient, group: bigint, expected: readonly stri
 
 /** The files under a directory that contain this text. */
 export function filesWith(directory: string, text: string): string[] {
-  return readdirSync(directory, { recursive: true, withFileTypes: true })
-    .filter((entry) => entry.isFile())
-    .map((entry) => join(entry.parentPath, entry.name))
-    .filter((path) => readFileSync(path).includes(text));
+  for (;;) {
+    const paths = readdirSync(directory, { recursive: true, withFileTypes: true })
+      .filter((entry) => entry.isFile())
+      .map((entry) => join(entry.parentPath, entry.name));
+    try {
+      return paths.filter((path) => readFileSync(path).includes(text));
+    } catch (error) {
+      // A running node renames files. The search starts again, so that it reads them under their new names.
+      if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
+    }
+  }
 }
