@@ -78,6 +78,19 @@ impl Socket {
     /// A session of somebody on a `--dev` node, and its WELCOME.
     #[must_use]
     pub fn attach(node: &Node, encoding: Encoding, name: &str, hello: Hello) -> (Self, Welcome) {
+        Self::try_attach(node, encoding, name, hello).expect("a WELCOME")
+    }
+
+    /// As [`Self::attach`], for a node that may refuse the session.
+    ///
+    /// # Errors
+    /// The node's refusal.
+    pub fn try_attach(
+        node: &Node,
+        encoding: Encoding,
+        name: &str,
+        hello: Hello,
+    ) -> Result<(Self, Welcome), frame::Error> {
         let mut socket = Self::connect(node, encoding);
         let hello = Hello {
             min_version: 1,
@@ -85,9 +98,15 @@ impl Socket {
             token: format!("dev:{name}"),
             ..hello
         };
-        match socket.ask(1, Body::Hello(hello)) {
-            Body::Welcome(welcome) => (socket, welcome),
-            other => panic!("no WELCOME: {other:?}"),
+        socket.queue(&Frame::new(1, Body::Hello(hello)));
+        socket.flush();
+        socket.round_trips += 1;
+        loop {
+            match socket.next().body {
+                Some(Body::Welcome(welcome)) => return Ok((socket, welcome)),
+                Some(Body::Error(error)) => return Err(error),
+                _ => {}
+            }
         }
     }
 

@@ -93,17 +93,21 @@ struct Writer {
 
 impl Writer {
     fn new(node: &Node) -> Self {
-        Self::spreading(node, RECEIVERS)
+        Self::spreading(node, RECEIVERS).expect("a session")
     }
 
     /// The writer is `r0`, so with one receiver it writes notes, which need no outbox.
-    fn spreading(node: &Node, receivers: u32) -> Self {
-        let socket = attach(node, ("r0", 2), None);
-        Self {
+    fn spreading(node: &Node, receivers: u32) -> Result<Self, frame::Error> {
+        let hello = Hello {
+            device: 2,
+            ..Hello::default()
+        };
+        let (socket, _) = Socket::try_attach(node, Encoding::Proto, "r0", hello)?;
+        Ok(Self {
             socket,
             req: 1,
             receivers,
-        }
+        })
     }
 
     /// Sends about this many incompressible bytes to `r0`, `r1` and so on, or stops at a refusal.
@@ -132,6 +136,11 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+/// Writes in a new session. A node whose disk is full may refuse the session itself.
+fn write(node: &Node, receivers: u32, bytes: u64) -> Result<(), frame::Error> {
+    Writer::spreading(node, receivers)?.write(bytes)
 }
 
 /// Writes 1 MiB and returns how often it had to wait. The writer is as fast as the node lets it be,
@@ -176,7 +185,7 @@ fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<(
     old.client_msg_id = id.to_be_bytes().to_vec().into();
     let send_old = |node: &Node| attach(node, ("ann", 1), None).ask(2, Body::Send(old.clone()));
     assert!(matches!(send_old(&node), Body::Sent(_)));
-    assert_eq!(Writer::spreading(&node, 1).write(6 * MIB), Ok(()));
+    assert_eq!(write(&node, 1, 6 * MIB), Ok(()));
     let stored = |node: &Node| folder_bytes(node.data());
     node.wait_until(READY_WITHIN, |node| Ok(stored(node) > 4 * MIB))?;
 
@@ -208,7 +217,7 @@ fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<(
         bail!("the device got no GAP");
     };
     assert!(gap.oldest > 1);
-    assert_eq!(Writer::spreading(&node, 1).write(1), Ok(()));
+    assert_eq!(write(&node, 1, 1), Ok(()));
     let Some(Body::Event(batch)) = reader.next().body else {
         bail!("the device got no event");
     };
@@ -254,14 +263,14 @@ fn a_disk_that_messages_filled_recovers_once_retention_is_set() -> Result<()> {
     let node = on_disk(&disk, folder.path())?;
     let full = u32::from(Code::DiskFull.number());
     let began = Instant::now();
-    while Writer::new(&node).write(256 * MIB).map_err(|it| it.code) != Err(full) {
+    while write(&node, RECEIVERS, 256 * MIB).map_err(|it| it.code) != Err(full) {
         std::thread::sleep(Duration::from_millis(100));
         ensure!(began.elapsed() < 4 * READY_WITHIN, "{}", node.log());
     }
     let used = used_mib(&disk)?;
     expect(&node, folder.path(), "--size 16Mi --yes", (0, "changed"))?;
     node.wait_until(READY_WITHIN, |_| Ok(used_mib(&disk)? + 30 < used))?;
-    node.wait_until(READY_WITHIN, |node| Ok(Writer::new(node).write(1).is_ok()))?;
+    node.wait_until(READY_WITHIN, |node| Ok(write(node, RECEIVERS, 1).is_ok()))?;
     let mut writer = Writer::new(&node);
     (0..8).try_for_each(|_| write_patiently(&node, &mut writer).map(drop))
 }
