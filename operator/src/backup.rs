@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use chat_admin::{BackupJob, BackupJobState, BackupRequest};
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, TimeZone as _, Utc};
 use croner::{
-    Cron,
+    Cron, YEAR_UPPER_LIMIT,
     parser::{CronParser, Seconds, Year},
 };
 use k8s_openapi::{
@@ -27,6 +27,8 @@ use crate::{
 
 /// The pause after a failure, until the operator tries again to take a scheduled backup.
 const RETRY_AFTER: SignedDuration = SignedDuration::from_mins(10);
+/// Within a century, every date falls on every weekday in this many years.
+const CALENDAR_CYCLE_YEARS: i32 = 28;
 
 struct Schedule(Cron);
 
@@ -41,10 +43,15 @@ impl Schedule {
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed);
         let cron = parser.build().parse(text).map_err(|it| it.to_string())?;
-        let schedule = Self(cron);
-        match schedule.after(Timestamp::UNIX_EPOCH) {
-            Some(_) => Ok(schedule),
-            None => Err("no date matches it".to_owned()),
+        // The search for a date that does not exist runs until the library's last year. It starts
+        // shortly before that year, because every reconciliation repeats it.
+        let start = Utc
+            .with_ymd_and_hms(YEAR_UPPER_LIMIT - CALENDAR_CYCLE_YEARS, 1, 1, 0, 0, 0)
+            .single()
+            .expect("the first of January exists");
+        match cron.find_next_occurrence(&start, true) {
+            Ok(_) => Ok(Self(cron)),
+            Err(_) => Err("no date matches it".to_owned()),
         }
     }
 

@@ -165,6 +165,18 @@ async fn a_bad_schedule_is_named_and_blocks_nothing_else() {
 }
 
 #[tokio::test]
+async fn a_schedule_that_matches_once_in_decades_is_valid() {
+    let mut rig = daily(json!({})).await;
+    for weekday in 0..7 {
+        // Only a 29 February is the fifth such weekday of its month.
+        let schedule = format!("0 0 * 2 {weekday}#5");
+        rig.change(json!({"backup": {"schedule": schedule}})).await;
+        let condition = rig.condition("SpecValid");
+        assert!(condition.starts_with("True"), "{schedule}: {condition}");
+    }
+}
+
+#[tokio::test]
 async fn a_long_restore_is_no_failure_and_keeps_its_source() {
     let mut rig = with_keys(json!({"reconcile": "Paused"})).await;
     rig.fake.world().is_restoring = true;
