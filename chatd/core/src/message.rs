@@ -14,16 +14,18 @@ use chat_wire::{
 };
 
 use crate::{
-    command::{self, RemoteMark},
+    command,
     service::{Call, Reply},
 };
 
 mod account;
+mod between_shards;
 mod channel;
 mod parts;
 mod voice;
 
 pub use account::AccountRead;
+pub use between_shards::{OutboxApplied, OutboxItem, Says, ShardMessage};
 pub use channel::{ChannelFrom, ChannelHead};
 pub use parts::{ChannelList, Part, PartRead, SortedPage};
 pub use voice::{Audio, Packet, VoiceCall, VoiceVerb};
@@ -603,99 +605,6 @@ pub enum Resumed {
 /// The capacity that a reused message buffer keeps. Anything beyond it is released, so that a burst
 /// does not hold memory after it has ended.
 pub const LIST_KEEPS: usize = 1024;
-
-/// A message from one shard's leader to another's, or to itself. It may be lost, because outboxes and
-/// pending marks are durable and are resent until they are confirmed.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ShardMessage {
-    /// The source shard.
-    pub from: ShardId,
-    /// The destination shard.
-    pub to: ShardId,
-    /// The content.
-    pub says: Says,
-}
-
-/// The content of a message between shards.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Says {
-    /// Entries of an outbox, in order.
-    Outbox(Vec<OutboxItem>),
-    /// How far an outbox of the destination is applied.
-    OutboxApplied(OutboxApplied),
-    /// Marks for inboxes or groups of the destination.
-    Marks(Vec<RemoteMark>),
-    /// Confirms that these marks are applied.
-    MarksApplied(Vec<RemoteMark>),
-    /// A session of the source shard watches these users, instead of those that it watched here before.
-    /// The subscription limit bounds the list.
-    Watch {
-        /// The watching session.
-        watcher: SessionId,
-        /// The watched users.
-        users: Vec<UserId>,
-    },
-    /// A session of the source shard watches one more user.
-    WatchAlso {
-        /// The watching session.
-        watcher: SessionId,
-        /// The watched user.
-        user: UserId,
-    },
-    /// The presence of watched users: of all of them after a new watch, and later of those who changed.
-    Presences {
-        /// The watching session.
-        watcher: SessionId,
-        /// Of each user.
-        presences: Vec<frame::Presence>,
-    },
-    /// A user types to a user of the destination, or in a group whose home or members are there.
-    Typing {
-        /// The user who types. Only users who share the conversation are shown it.
-        sender: UserId,
-        /// As the receiver sees it: the sender, or a group.
-        conversation: ConversationId,
-        /// The receiver; none for a group.
-        to: Option<UserId>,
-        /// Begins or ends.
-        on: bool,
-    },
-    /// A channel's head, from its home.
-    ChannelHead(ChannelHead),
-    /// Asks a home for the heads of channels, unless they are at these sequence numbers.
-    ChannelHeadsWanted(Vec<(GroupId, u64)>),
-    /// The cluster's settings, from shard 0.
-    Settings(command::Settings),
-    /// A message that its source sent after the backup's cut with this number.
-    AfterCut(u64, Box<Says>),
-    /// A follower asks the shard's leader for a flush. It sends this with the shard as the source.
-    FlushWanted,
-    /// A leader reports its shard's committed placement to shard 0.
-    Placed(command::Placement),
-    /// A node asks the shard's leader to remove the replica with this id, which can never run again.
-    /// It sends this with the shard as the source.
-    Rebuild(u64),
-}
-
-/// A destination's report that an outbox is applied up to `number`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutboxApplied {
-    /// Of this incarnation.
-    pub incarnation: u64,
-    /// Up to here.
-    pub number: u64,
-    /// Set if the incarnation is new to the destination: the last applied number of the previous one.
-    pub previous: Option<u64>,
-}
-
-/// An outbox entry in transit.
-#[derive(Clone, Debug, PartialEq)]
-pub struct OutboxItem {
-    /// The command for the destination's log.
-    pub deliver: command::Deliver,
-    /// The stored body; empty if there is none.
-    pub body: Bytes,
-}
 
 /// The key that decides which shard owns a conversation: that of the peer's inbox or of the group.
 #[must_use]
