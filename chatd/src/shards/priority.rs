@@ -14,20 +14,3 @@ pub(super) fn lower(niceness: i32) {
         tracing::debug!(%error, "a background thread keeps its priority");
     }
 }
-
-#[cfg(all(test, target_os = "linux"))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_calling_thread_gets_a_lower_priority() {
-        let niceness = || rustix::process::nice(0).unwrap();
-        let before = niceness();
-        let thread = std::thread::spawn(move || {
-            lower(TRANSFER);
-            niceness()
-        });
-        assert_eq!(thread.join().unwrap(), (before + TRANSFER).min(19));
-        assert_eq!(niceness(), before);
-    }
-}

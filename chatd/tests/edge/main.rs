@@ -13,6 +13,8 @@ mod newer;
 mod node;
 mod page;
 mod panics;
+#[cfg(target_os = "linux")]
+mod priority;
 mod quic;
 mod refusals;
 mod requests;
