@@ -3,6 +3,9 @@
 //! A test that cannot run here prints `SKIPPED: name: why`. Libtest counts it as passed, but this module
 //! counts it as skipped. A failed job that is not a test, such as a lint, counts as one failure.
 
+/// The number of a failed job's last lines that the summary repeats.
+const EXCERPT_LINES: usize = 60;
+
 /// The counts of passed, failed and skipped tests.
 #[derive(Default)]
 pub(super) struct Tally {
@@ -11,6 +14,8 @@ pub(super) struct Tally {
     skipped: u64,
     skips: Vec<String>,
     failures: Vec<String>,
+    /// The output of failed jobs. The summary repeats it, because a CI log may keep only its end.
+    excerpts: Vec<String>,
 }
 
 impl Tally {
@@ -23,7 +28,7 @@ impl Tally {
     ) -> Vec<&'a str> {
         let before = self.failed;
         let mut reader = Reader::default();
-        let shown = output
+        let shown: Vec<_> = output
             .lines()
             .filter(|line| reader.take(line, self))
             .collect();
@@ -32,6 +37,9 @@ impl Tally {
             self.failed += 1;
             self.failures.push(job.to_owned());
         }
+        if self.failed > before {
+            self.excerpts.push(excerpt(job, &shown));
+        }
         shown
     }
 
@@ -39,6 +47,9 @@ impl Tally {
     pub(super) fn conclude(&self) -> bool {
         for reason in &self.skips {
             println!("skipped: {reason}");
+        }
+        for excerpt in &self.excerpts {
+            println!("{excerpt}");
         }
         for name in &self.failures {
             println!("failed: {name}");
@@ -58,6 +69,15 @@ impl Tally {
             self.passed, self.failed, self.skipped
         )
     }
+}
+
+/// The end of a job's output, without successful tests and the standard library's stack frames.
+fn excerpt(job: &str, lines: &[&str]) -> String {
+    let noise = [" ... ok", "at /rustc/", ": core::", ": std::"];
+    let is_useful = |line: &&str| !line.is_empty() && !noise.iter().any(|it| line.contains(it));
+    let useful: Vec<_> = lines.iter().copied().filter(is_useful).collect();
+    let end = &useful[useful.len().saturating_sub(EXCERPT_LINES)..];
+    format!("--- {job} failed:\n    {}", end.join("\n    "))
 }
 
 /// Reads libtest's output.
@@ -140,6 +160,17 @@ mod unit {
         assert_eq!(tally.failures, ["b"]);
         assert_eq!(tally.skips, ["c: no ptrace here"]);
         assert!(shown.contains(&"boom") && !shown.contains(&"---- c stdout ----"));
+    }
+
+    #[test]
+    fn the_summary_keeps_the_cause_of_a_failure_that_many_tests_followed() {
+        let later = "test b ... ok\n".repeat(2 * EXCERPT_LINES);
+        let output = format!("test a ... FAILED\nENOENT\n{later}120 passed, 1 failed, 0 skipped\n");
+        let mut tally = Tally::default();
+        tally.count("fine", true, &later);
+        tally.count("web", false, &output);
+        let expected = "--- web failed:\n    test a ... FAILED\n    ENOENT";
+        assert_eq!(tally.excerpts, [expected]);
     }
 
     #[test]
