@@ -15,6 +15,7 @@ pub mod port;
 pub mod python;
 pub mod replay;
 pub mod s3;
+pub mod size;
 pub mod skip;
 pub mod socket;
 pub mod token;

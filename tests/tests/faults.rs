@@ -18,7 +18,7 @@ use chat_tests::{
     disk::Disk,
     network::Network,
     node::{Node, Options, READY_WITHIN, binary, signal},
-    skip,
+    size, skip,
     socket::{self, Socket},
 };
 use chat_wire::{
@@ -54,6 +54,11 @@ macro_rules! with_three_and_five_nodes {
 
             #[tokio::test(flavor = "multi_thread")]
             async fn of_five() -> anyhow::Result<()> {
+                if !super::size::is_long() {
+                    let test = concat!(stringify!($scenario), "::of_five");
+                    super::skip::skipped(test, "cargo xtask test --long");
+                    return Ok(());
+                }
                 super::$scenario(5).await
             }
         })*

@@ -1,4 +1,4 @@
-//! A dataset replay that is small enough for every test run. It plays 200 conversations while servers and
+//! A dataset replay that is small enough for every test run. It plays up to 200 conversations while servers and
 //! clients are killed. `cargo xtask replay` plays the whole dataset.
 
 use std::{path::PathBuf, sync::atomic::Ordering, time::Duration};
@@ -10,6 +10,7 @@ use chat_tests::{
         run::{self, Settings},
         stage::Stage,
     },
+    size,
 };
 
 fn settings(options: plan::Options) -> Settings {
@@ -56,9 +57,9 @@ fn play(settings: &Settings) {
 
 /// Each leads a third of the shards and has a third of the devices.
 #[test]
-fn two_hundred_conversations_among_three_nodes_survive_the_death_of_leaders() {
+fn conversations_among_three_nodes_survive_the_death_of_leaders() {
     let options = plan::Options {
-        conversations: Some(200),
+        conversations: Some(if size::is_long() { 200 } else { 50 }),
         seed: 3,
         ..plan::Options::default()
     };
@@ -83,9 +84,9 @@ fn two_hundred_conversations_of_two_survive_a_kill_of_the_server() {
 }
 
 #[test]
-fn two_hundred_conversations_and_groups_survive_kills_of_the_server_and_of_a_client() {
+fn conversations_and_groups_survive_kills_of_the_server_and_of_a_client() {
     let options = plan::Options {
-        conversations: Some(200),
+        conversations: Some(if size::is_long() { 200 } else { 50 }),
         seed: 2,
         ..plan::Options::default()
     };

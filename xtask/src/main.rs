@@ -36,7 +36,11 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     /// Runs all checks and tests. The last line is `N passed, N failed, N skipped`.
-    Test,
+    Test {
+        /// Runs the tests at their full size: more seeds, crash points, nodes and conversations.
+        #[arg(long)]
+        long: bool,
+    },
     /// Runs a local cluster and injects faults into it: `cluster 3`, then for example `cluster kill 2`.
     Cluster(cluster::Arguments),
     /// Replays real conversations through a real node and verifies what every device received.
@@ -71,7 +75,7 @@ enum Command {
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().command {
-        Command::Test => tests::run(),
+        Command::Test { long } => tests::run(long),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Sim(arguments) => sim::run(&arguments),

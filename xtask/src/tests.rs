@@ -40,9 +40,10 @@ const WITHOUT_CLOCK: &[&str] = &[
 const CHECKS: &[&str] = &[
     "fmt --all --check",
     "clippy --workspace --all-targets --features=bench/compare --locked --quiet -- -D warnings",
-    "doc --workspace --no-deps --locked --quiet",
     "test --workspace --doc --locked --no-fail-fast",
 ];
+/// This check compiles the metadata of most crates once more, so only the long run has it.
+const LONG_CHECK: &str = "doc --workspace --no-deps --locked --quiet";
 
 struct Job {
     name: String,
@@ -50,12 +51,13 @@ struct Job {
     has_timeouts: bool,
 }
 
-pub(crate) fn run() -> anyhow::Result<ExitCode> {
+pub(crate) fn run(is_long: bool) -> anyhow::Result<ExitCode> {
     let start = Instant::now();
     native::ensure();
     seaweedfs::ensure();
     let mut tally = Tally::default();
     let mut jobs: Vec<_> = CHECKS.iter().copied().map(check).collect();
+    jobs.extend(is_long.then(|| check(LONG_CHECK)));
     match native::cargo_deny()? {
         Some(program) => jobs.push(deny(&program)),
         None => tally
@@ -71,13 +73,16 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
     let chart_tools = kubernetes::chart_tools();
     for mut job in tests {
         job.command.envs(chart_tools.iter().cloned());
+        job.command
+            .envs(is_long.then_some(("CHAT_TESTS_LONG", "1")));
         jobs.push(job);
     }
     if is_built {
-        jobs.extend(kubernetes::scenarios(&mut tally)?);
+        jobs.extend(kubernetes::scenarios(&mut tally, is_long)?);
         jobs.extend(web::jobs(&mut tally));
     }
-    println!("--- built after {:.0} s", start.elapsed().as_secs_f32());
+    let minutes = || start.elapsed().as_secs_f32() / 60.0;
+    let build_minutes = minutes();
     let (waiting, computing) = jobs.into_iter().partition(|job| job.has_timeouts);
     let tally = Mutex::new(tally);
     let run_all = |jobs: Vec<Job>| jobs.into_iter().for_each(|job| job.run(&tally));
@@ -85,7 +90,10 @@ pub(crate) fn run() -> anyhow::Result<ExitCode> {
         scope.spawn(|| run_all(waiting));
         run_all(computing);
     });
-    println!("--- {:.1} minutes", start.elapsed().as_secs_f32() / 60.0);
+    println!(
+        "--- {:.1} minutes, {build_minutes:.1} of them for the build",
+        minutes()
+    );
     let passed = tally.into_inner().expect("no job has panicked").conclude();
     Ok(if passed {
         ExitCode::SUCCESS

@@ -55,9 +55,9 @@ fn nothing_acknowledged_is_lost_when_any_effect_fails() {
 
 #[test]
 fn a_recovery_that_crashes_twice_ends_where_one_recovery_does() {
-    // Every 7th effect of the script, every effect of each recovery: all of them take two
-    // minutes.
-    for effect in (1..=effects()).step_by(7) {
+    // The test samples the effects of the script, and tries every effect of each recovery.
+    let is_long = std::env::var_os("CHAT_TESTS_LONG").is_some();
+    for effect in (1..=effects()).step_by(if is_long { 7 } else { 29 }) {
         let ended = run(&[(effect, Fault::PowerOff)], None);
         ended.disk.crash(effect);
         for first in 1.. {

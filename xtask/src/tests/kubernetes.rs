@@ -7,8 +7,10 @@ use anyhow::Result;
 use super::{Job, tally::Tally};
 use crate::e2e::local;
 
-/// Install, chat and one rolling restart.
-const SCENARIOS: [&str; 2] = ["quick-start", "rollout-restart"];
+/// The scenarios of every run: installation and a first chat.
+const SCENARIOS: &[&str] = &["quick-start"];
+/// The long run adds a rolling restart.
+const LONG_SCENARIOS: &[&str] = &["quick-start", "rollout-restart"];
 
 /// The variables that tell the chart tests where helm and promtool are. Those that the user has
 /// set stay. Without an installation, the tests search the PATH and otherwise skip themselves.
@@ -32,9 +34,10 @@ pub(super) fn chart_tools() -> Vec<(&'static str, OsString)> {
 
 /// Runs scenarios on a cluster of its own with the binaries of the test build. The job takes its
 /// turn among the tests with timeouts, so it never competes with them for a processor.
-pub(super) fn scenarios(tally: &mut Tally) -> Result<Option<Job>> {
+pub(super) fn scenarios(tally: &mut Tally, is_long: bool) -> Result<Option<Job>> {
+    let scenarios = if is_long { LONG_SCENARIOS } else { SCENARIOS };
     if let Some(obstacle) = local::obstacle() {
-        for scenario in SCENARIOS {
+        for scenario in scenarios {
             tally.skip(&format!("{scenario}: {obstacle}"));
         }
         return Ok(None);
@@ -42,7 +45,7 @@ pub(super) fn scenarios(tally: &mut Tally) -> Result<Option<Job>> {
     let mut command = Command::new(env::current_exe()?);
     command
         .args(["e2e", "--profile=dev", "--no-build"])
-        .args(SCENARIOS)
+        .args(scenarios)
         .env("CHAT_E2E_CLUSTER", "test");
     Ok(Some(Job {
         name: "Kubernetes scenarios".to_owned(),

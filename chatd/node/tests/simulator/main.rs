@@ -46,7 +46,10 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The tests run the seeds from here on. Raise it by hand for fresh ones.
 const FIRST_SEED: u64 = 0;
+/// The number of seeds in `cargo xtask test --long`.
 const SEEDS: u64 = 150;
+/// The number of seeds in every other test run.
+const SHORT_SEEDS: u64 = 50;
 
 /// Names the seed of a run that fails.
 struct Seed(u64);
@@ -61,7 +64,9 @@ impl Drop for Seed {
 
 #[test]
 fn whatever_is_cut_off_nothing_acknowledged_is_lost_doubled_reordered_or_shown_to_a_stranger() {
-    let runs = in_parallel(FIRST_SEED..FIRST_SEED + SEEDS, |seed| Run::of(seed, None));
+    let is_long = std::env::var_os("CHAT_TESTS_LONG").is_some();
+    let count = if is_long { SEEDS } else { SHORT_SEEDS };
+    let runs = in_parallel(FIRST_SEED..FIRST_SEED + count, Run::shared);
     let summary = Summary(&runs);
     println!("{summary}");
     assert!(runs.iter().all(Run::is_ok));
@@ -72,7 +77,7 @@ fn whatever_is_cut_off_nothing_acknowledged_is_lost_doubled_reordered_or_shown_t
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let hashes = in_parallel(FIRST_SEED..FIRST_SEED + 10, |seed| {
-        let [first, second] = [0, 1].map(|_| Run::of(seed, None).hash);
+        let (first, second) = (Run::shared(seed).hash, Run::of(seed, None).hash);
         assert_eq!(first, second, "seed {seed}");
         first
     });

@@ -135,9 +135,7 @@ impl Planted {
         let mut runs = seeds
             .filter(may_find)
             .map(|seed| Run::of(seed, Some(self.bug)));
-        runs.find(|run| {
-            matches!(run.verdict, Verdict::Failed(_)) && Run::of(run.seed, None).is_ok()
-        })
+        runs.find(|run| matches!(run.verdict, Verdict::Failed(_)) && Run::shared(run.seed).is_ok())
     }
 }
 

@@ -2,9 +2,10 @@
 
 use std::{
     any::Any,
+    collections::BTreeMap,
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::Mutex,
+    sync::{Arc, Mutex, OnceLock},
     thread,
 };
 
@@ -26,7 +27,7 @@ pub(crate) enum Verdict {
 }
 
 /// The result of one seed's run.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) seed: u64,
     pub(crate) verdict: Verdict,
@@ -57,6 +58,13 @@ impl Run {
             simulated_ms,
             cpu_ms: cpu_ms() - began_ms,
         }
+    }
+
+    /// The run without an injected bug. Many tests need the same seeds, so each is simulated once.
+    pub(crate) fn shared(seed: u64) -> Self {
+        static RUNS: Mutex<BTreeMap<u64, Arc<OnceLock<Run>>>> = Mutex::new(BTreeMap::new());
+        let run = Arc::clone(RUNS.lock().unwrap().entry(seed).or_default());
+        run.get_or_init(|| Self::of(seed, None)).clone()
     }
 
     pub(crate) fn is_ok(&self) -> bool {

@@ -38,7 +38,7 @@ const RECORDED: &[(u64, &str)] = &[
 #[test]
 fn recorded_seeds_pass() {
     in_parallel(RECORDED.iter(), |(seed, was_wrong)| {
-        let run = Run::of(*seed, None);
+        let run = Run::shared(*seed);
         assert!(run.is_ok(), "{run}; once {was_wrong}");
     });
 }
