@@ -12,6 +12,7 @@ mod web;
 
 use std::{
     collections::BTreeMap,
+    env,
     ffi::OsString,
     io,
     path::{Path, PathBuf},
@@ -35,6 +36,7 @@ use tally::Tally;
 const BUILD_FIRST: &str = "build --bin=chatd --bin=chatctl --bin=chat-operator --bin=chat-e2e \
     --examples --test=system --test=old_data --test=protocol_rules";
 const BUILD_REST: &str = "test --no-run";
+const UNOPTIMISED_UNIT_TESTS: &str = "xtask/unoptimised-unit-tests.sh";
 /// Jobs that compute at once. The second one uses the core that a job's last test or crate leaves idle.
 const COMPUTING_JOBS: usize = 2;
 /// What cargo checks besides. `compare` is code that nothing else compiles.
@@ -100,7 +102,10 @@ pub(crate) fn run(is_long: bool) -> Result<ExitCode> {
         });
         // An early return must close the channel, or the other thread would wait for ever.
         let sender = sender;
-        let cargo = low_priority(cargo(&[]).get_program().as_ref());
+        let mut cargo = low_priority(cargo(&[]).get_program().as_ref());
+        if env::var_os("RUSTC_WRAPPER").is_none() {
+            cargo.env("RUSTC_WRAPPER", root().join(UNOPTIMISED_UNIT_TESTS));
+        }
         let mut rest = suite.build("building the other tests", cargo, BUILD_REST)?;
         rest.retain(|source, _| !first.contains_key(source));
         let (with_timeouts, without) = split(test_jobs(&rest, &variables)?);
