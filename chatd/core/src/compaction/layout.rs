@@ -181,14 +181,8 @@ impl Layout {
     /// The bytes that merges still have to read: those that are planned, and those that are due.
     #[must_use]
     pub fn backlog_bytes(&self, limits: Limits) -> u64 {
-        let mut backlog = self.pending.iter().map(|pending| pending.bytes).sum();
-        let mut runs = self.planned[self.visible()].to_vec();
-        while let Some(window) = tiers::choose(&runs, limits, |_| true) {
-            let output = merged(runs[window.end - 1].id, &runs[window.clone()]);
-            backlog += output.bytes;
-            runs.splice(window, [output]);
-        }
-        backlog
+        let planned: u64 = self.pending.iter().map(|pending| pending.bytes).sum();
+        planned + tiers::due_bytes(&self.planned[self.visible()], limits)
     }
 
     pub(super) fn is_stored(&self, id: RunId) -> bool {

@@ -56,7 +56,12 @@ fn a_growing_shard_keeps_few_runs_and_rewrites_each_byte_about_three_times() {
         let bytes = MIB / 2 + chat_wire::ids::mix64(position) % MIB;
         runs.push(run(position, bytes));
         flushed += bytes;
-        written += settle(&mut runs);
+        let (due, now_written) = (
+            tiers::due_bytes(&runs, Limits::default()),
+            settle(&mut runs),
+        );
+        assert_eq!(due == 0, now_written == 0, "after {position} flushes");
+        written += now_written;
         let small = runs.iter().filter(|run| run.bytes < 64 * MIB).count();
         assert!(small <= 24, "{small} small runs after {position} flushes");
     }
@@ -70,6 +75,13 @@ fn a_backlog_of_thousands_of_runs_is_worked_off_in_wide_merges() {
     let written = settle(&mut runs);
     assert!(runs.len() <= 16, "{} runs", runs.len());
     assert!(written <= 2 * 3_000 * MIB);
+}
+
+/// Choosing each merge in turn would take hours for so many runs.
+#[test]
+fn the_backlog_counts_each_run_once() {
+    let backlog = layout(&vec![1; 640_000]).backlog_bytes(Limits::default());
+    assert_eq!(backlog, 640_000 * MIB);
 }
 
 #[test]

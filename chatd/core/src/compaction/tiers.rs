@@ -39,26 +39,41 @@ pub(super) fn choose(
 ) -> Option<Range<usize>> {
     let mut best: Option<(u64, Range<usize>)> = None;
     for start in 0..runs.len() {
-        let (mut total, mut largest) = (0, 0);
-        for (end, run) in (start + 1..).zip(&runs[start..]).take(MAX_INPUTS) {
-            (total, largest) = (total + run.bytes, largest.max(run.bytes));
-            if total > limits.max_run_bytes {
-                break;
-            }
-            // Growth bounds how often a byte is rewritten. Three quarters of the fan-in are enough,
-            // because flushes differ in size.
-            let grows = 4 * total >= 3 * limits.fan_in as u64 * largest;
-            if end - start < limits.fan_in || !grows || run.id.level >= LEVELS {
-                continue;
-            }
-            let cost = total / (end - start - 1) as u64;
+        for (count, total) in merges_at_start(&runs[start..], limits) {
+            let cost = total / (count - 1) as u64;
             if best.as_ref().is_none_or(|(lowest, _)| cost < *lowest) {
-                if !allows(start..end) {
+                if !allows(start..start + count) {
                     break;
                 }
-                best = Some((cost, start..end));
+                best = Some((cost, start..start + count));
             }
         }
     }
     best.map(|(_, window)| window)
+}
+
+/// An estimate of the bytes that the merges which are due now read. It is 0 only if [`choose`] finds
+/// none, and leaves out the merges of their outputs.
+pub(super) fn due_bytes(mut runs: &[Run], limits: Limits) -> u64 {
+    let mut due = 0;
+    while !runs.is_empty() {
+        let (count, total) = merges_at_start(runs, limits).last().unwrap_or((1, 0));
+        due += total;
+        runs = &runs[count..];
+    }
+    due
+}
+
+/// The number and the size of the inputs of each possible merge that begins with the first run.
+fn merges_at_start(runs: &[Run], limits: Limits) -> impl Iterator<Item = (usize, u64)> {
+    let (mut total, mut largest) = (0, 0);
+    let windows = (1..=MAX_INPUTS).zip(runs).map_while(move |(count, run)| {
+        (total, largest) = (total + run.bytes, largest.max(run.bytes));
+        // Growth bounds how often a byte is rewritten. Three quarters of the fan-in are enough,
+        // because flushes differ in size.
+        let grows = 4 * total >= 3 * limits.fan_in as u64 * largest;
+        let is_possible = count >= limits.fan_in && grows && run.id.level < LEVELS;
+        (total <= limits.max_run_bytes).then_some(is_possible.then_some((count, total)))
+    });
+    windows.flatten()
 }
