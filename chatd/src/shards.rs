@@ -346,7 +346,14 @@ impl Shards {
     #[must_use]
     pub fn status(&self) -> NodeStatus {
         let ask = |thread| self.shared.ask(thread, ToThread::Status);
-        let threads = (0..self.threads()).map(ask).collect();
+        let threads: Vec<Option<Vec<_>>> = (0..self.threads()).map(ask).collect();
+        let is_paused = threads
+            .iter()
+            .flatten()
+            .flatten()
+            .any(|it| it.retention_paused);
+        let storage = &self.shared.metrics.storage;
+        storage.retention_paused.set(is_paused.into());
         let down = self.shared.down();
         let status = NodeStatus::new(
             self.shared.node,

@@ -16,6 +16,8 @@ metrics! {
         segment_bytes: Gauge => "segment_bytes", "Size of the segment files on this node";
         backlog_bytes: Gauge => "compaction_backlog_bytes",
             "Bytes that planned and due merges still have to read";
+        pub(crate) retention_paused: Gauge => "retention_paused",
+            "1 while retention is paused, as it is from a restore or a recovery until it is resumed";
         merges: Counter => "compactions", "Completed merges";
         merged_bytes: Counter => "compaction_written_bytes", "Bytes of segments that merges wrote";
         flushed_bytes: Counter => "flush_written_bytes", "Bytes of segments that flushes wrote";

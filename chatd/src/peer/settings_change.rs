@@ -35,6 +35,9 @@ pub(crate) struct ClusterSettings {
 pub(super) struct Request {
     retention_age_ms: Option<u64>,
     retention_bytes: Option<u64>,
+    /// A leader of an older version refuses a request that has this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retention_paused: Option<bool>,
     group_members: Option<u32>,
     devices: Option<u32>,
     content_bytes: Option<u32>,
@@ -73,6 +76,7 @@ pub(crate) async fn change_settings(
     let request = Request {
         retention_age_ms: change.retention_age_ms,
         retention_bytes: change.retention_bytes,
+        retention_paused: change.retention_paused,
         group_members: change.group_members,
         devices: change.devices,
         content_bytes: change.content_bytes,
@@ -115,6 +119,7 @@ pub(super) async fn here(shards: &Shards, request: Request) -> Reply {
     let change = SettingsChange {
         retention_age_ms: request.retention_age_ms,
         retention_bytes: request.retention_bytes,
+        retention_paused: request.retention_paused,
         group_members: request.group_members,
         devices: request.devices,
         content_bytes: request.content_bytes,

@@ -7,11 +7,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
-use chatd_core::{
-    command::settings::{RETENTION_PAUSED, SettingsChange},
-    level::Feature,
-    placement::map::SYSTEM,
-};
+use chatd_core::{command::settings::SettingsChange, level::Feature, placement::map::SYSTEM};
 use logstore::{loss, storage::disk::Disk};
 use tokio::time::sleep;
 
@@ -53,17 +49,15 @@ pub(super) async fn pause_retention(data: &Path, membership: Option<&Membership>
     if !marker.exists() {
         return;
     }
-    let pause = async || {
-        let old = peer::change_settings(membership, shards, SettingsChange::default()).await?;
-        let paused = SettingsChange {
-            retention_age_ms: Some(old.retention_age_ms | RETENTION_PAUSED),
-            retention_bytes: Some(old.retention_bytes | RETENTION_PAUSED),
-            ..SettingsChange::default()
-        };
-        peer::change_settings(membership, shards, paused).await
+    let pause = SettingsChange {
+        retention_paused: Some(true),
+        ..SettingsChange::default()
     };
     if shards.peers().level().has(Feature::ClusterSettings) {
-        while pause().await.is_err() {
+        while peer::change_settings(membership, shards, pause)
+            .await
+            .is_err()
+        {
             sleep(RETRY).await;
         }
         tracing::info!("retention is paused until you run `chatctl cluster retention --resume`");

@@ -10,7 +10,7 @@ use crate::{
     topology::{placement::Placement, registry::Registry},
 };
 
-/// The bit that pauses a retention limit in [`Settings`] and [`SettingsChange`].
+/// The bit that pauses a retention limit in [`Settings`].
 ///
 /// A version that does not know it reads a limit that is never reached. The pause therefore needs no
 /// feature level, and holds after a rollback.
@@ -107,10 +107,12 @@ pub struct Settings {
 /// An administrator's change of the settings. A field that is `None` keeps its value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SettingsChange {
-    /// The new [`Settings::retention_age_ms`].
+    /// The new [`Settings::retention_age_ms`], without [`RETENTION_PAUSED`].
     pub retention_age_ms: Option<u64>,
-    /// The new [`Settings::retention_bytes`].
+    /// The new [`Settings::retention_bytes`], without [`RETENTION_PAUSED`].
     pub retention_bytes: Option<u64>,
+    /// Pauses or resumes retention.
+    pub retention_paused: Option<bool>,
     /// The new [`Settings::group_members`].
     pub group_members: Option<u32>,
     /// The new [`Settings::devices`].
@@ -130,6 +132,10 @@ impl Settings {
     #[must_use]
     pub const fn level(&self) -> Level {
         Level(self.level)
+    }
+
+    pub(crate) const fn is_retention_paused(&self) -> bool {
+        (self.retention_age_ms | self.retention_bytes) & RETENTION_PAUSED != 0
     }
 
     /// The settings after `new` is applied, or `None` if it changes nothing.
@@ -175,9 +181,16 @@ impl Settings {
 
     /// The settings after an administrator's change, or `None` if they already have its values.
     pub(crate) fn changed(&self, change: SettingsChange, unix_ms: u64) -> Option<Self> {
+        let is_paused = change
+            .retention_paused
+            .unwrap_or(self.is_retention_paused());
+        let pause = if is_paused { RETENTION_PAUSED } else { 0 };
+        let limit = |new: Option<u64>, old: u64| {
+            new.map_or(old & !RETENTION_PAUSED, |new| new.min(!RETENTION_PAUSED)) | pause
+        };
         let changed = Self {
-            retention_age_ms: change.retention_age_ms.unwrap_or(self.retention_age_ms),
-            retention_bytes: change.retention_bytes.unwrap_or(self.retention_bytes),
+            retention_age_ms: limit(change.retention_age_ms, self.retention_age_ms),
+            retention_bytes: limit(change.retention_bytes, self.retention_bytes),
             group_members: change.group_members.unwrap_or(self.group_members),
             devices: change.devices.unwrap_or(self.devices),
             content_bytes: change.content_bytes.unwrap_or(self.content_bytes),

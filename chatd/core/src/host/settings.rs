@@ -173,11 +173,16 @@ impl<S: ShardStore> Leading<'_, S> {
     pub(super) fn change_settings(
         &mut self,
         shared: &Shared,
-        change: SettingsChange,
+        mut change: SettingsChange,
     ) -> ChangeOutcome {
         let Some(settings) = self.state.settings.clone() else {
             return ChangeOutcome::Pending;
         };
+        // Any change lets the shards expire again, so the first one carries the pause that they await.
+        // Revision 0 has no limits.
+        if (1..shared.settings.expiry_needs_revision).contains(&settings.revision) {
+            change.retention_paused.get_or_insert(true);
+        }
         let Some(changed) = settings.changed(change, shared.now.unix_ms) else {
             return ChangeOutcome::Committed(settings);
         };

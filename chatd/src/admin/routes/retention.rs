@@ -59,14 +59,12 @@ pub(super) async fn set_retention(
                     `chatctl cluster finalize`";
         return Err(conflict(text.to_owned()));
     }
-    // A change keeps the pause, so that a tool which applies its configuration does not end it.
-    let pause = if is_paused { RETENTION_PAUSED } else { 0 };
-    let stored = |limit: u64| limit.min(!RETENTION_PAUSED) | pause;
-    let limits = Retention {
-        age_ms: stored(retention.age_ms),
-        size_bytes: stored(retention.size_bytes),
+    let enforced = if is_paused {
+        Retention::default()
+    } else {
+        retention
     };
-    let (stored_bytes, deleted_bytes) = estimate(&admin, limits).await?;
+    let (stored_bytes, deleted_bytes) = estimate(&admin, enforced).await?;
     let mut change = RetentionChange {
         previous,
         retention,
@@ -84,10 +82,11 @@ pub(super) async fn set_retention(
             change.deleted_share()
         )));
     }
-    // A limit that the request does not name keeps a value that another request set meanwhile.
+    // A limit that the request does not name keeps a value that another request set meanwhile. The pause
+    // stays too, so that a tool which applies its configuration does not end it.
     let wanted = SettingsChange {
-        retention_age_ms: request.age.map(|_| limits.age_ms),
-        retention_bytes: request.size.map(|_| limits.size_bytes),
+        retention_age_ms: request.age.map(|_| retention.age_ms),
+        retention_bytes: request.size.map(|_| retention.size_bytes),
         ..SettingsChange::default()
     };
     (change.retention, _) = commit(&admin, wanted).await?;
@@ -124,8 +123,7 @@ pub(super) async fn resume_retention(
     let Json(mut pause) = retention_pause(State(Arc::clone(&admin))).await?;
     if pause.paused {
         let resumed = SettingsChange {
-            retention_age_ms: Some(pause.retention.age_ms),
-            retention_bytes: Some(pause.retention.size_bytes),
+            retention_paused: Some(false),
             ..SettingsChange::default()
         };
         (pause.retention, pause.paused) = commit(&admin, resumed).await?;

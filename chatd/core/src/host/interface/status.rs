@@ -98,6 +98,8 @@ pub struct ShardStatus {
     pub segment_bytes: u64,
     /// The cluster's generation as the shard knows it; 0 before it does.
     pub generation: u32,
+    /// Whether the shard's settings pause retention.
+    pub retention_paused: bool,
     /// The feature level that the shard has applied. A follower may report 0 instead.
     pub level: Level,
     /// Why it stopped, if it did.

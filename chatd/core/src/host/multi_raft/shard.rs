@@ -649,6 +649,7 @@ impl<S: ShardStore> Shard<S> {
             segment_bytes: 0,
             ids_ahead_ms: 0,
             generation: settings.as_ref().map_or(0, |settings| settings.generation),
+            retention_paused: settings.as_ref().is_some_and(|it| it.is_retention_paused()),
             level: self.state.level(),
             stopped: stopped.as_ref().map(|stopped| stopped.reason.clone()),
             transfer: None,

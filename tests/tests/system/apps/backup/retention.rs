@@ -8,6 +8,8 @@ use chat_tests::{
 
 use super::manual::Manual;
 
+const PAUSED: &str = "\nchatd_retention_paused 1\n";
+
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_stays_paused_through_changes_and_restarts_until_it_is_resumed() -> Result<()> {
     let members = Members::new(1, 1)?;
@@ -27,16 +29,19 @@ async fn retention_stays_paused_through_changes_and_restarts_until_it_is_resumed
     manual.fails(&node, "chatctl cluster retention --resume", 2, "--yes")?;
     let status = "chatctl cluster status";
     ensure_contains!(manual.run(&node, status)?, "retention is paused");
+    ensure_contains!(admin(&node).metrics().await?.text, PAUSED);
 
     let output = manual.run(&node, &manual.commands("Resume retention"))?;
     ensure_contains!(output, "would delete", "(age 1d, size 1.0 GiB) is resumed");
     ensure!(!manual.run(&node, status)?.contains("paused"));
+    ensure!(!admin(&node).metrics().await?.text.contains(PAUSED));
 
     node.kill();
     node.mark_restored()?;
     node.restart()?;
+    // The node pauses by itself, and no request of an administrator is needed.
     eventually(&node, "the pause after a disk snapshot", async |admin| {
-        Ok(admin.retention_pause().await?.paused.then_some(()))
+        Ok(admin.metrics().await?.text.contains(PAUSED).then_some(()))
     })
     .await?;
     Ok(())
