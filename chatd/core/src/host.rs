@@ -628,10 +628,10 @@ impl<S: ShardStore> Host<S> {
             return false;
         };
         // A shard serves nothing without settings. The caller retries once shard 0 has sent them.
-        let Some(settings) = to.state.settings.clone() else {
+        let Some(settings) = &to.state.settings else {
             return false;
         };
-        settings::generation_bump(settings, now, generation, incarnation)
+        settings::generation_bump(shard, settings, now, generation, incarnation)
             .into_iter()
             .all(|command| self.propose(now, shard, command))
     }

@@ -2,17 +2,19 @@
 //! commits changes to them, and sends them to all other shards.
 
 use bytes::Bytes;
-use chat_wire::ids::ReplicaId;
+use chat_wire::ids::{ReplicaId, ShardId};
 
 use super::{leader::Leading, shared::Shared};
 use crate::{
     command::{
         Command,
+        backup::EndBackupJob,
         outbox::Incarnation,
         settings::{Bootstrap, Settings, SettingsChange},
     },
     level::{Feature, Level},
     message::{Now, ShardPayload},
+    placement::map::SYSTEM,
     shard::settings,
     store::{ShardStore, Unreadable},
     topology::placement::PlacedReplica,
@@ -20,7 +22,8 @@ use crate::{
 
 /// The commands that a shard must propose after an accepted data loss.
 pub(super) fn generation_bump(
-    settings: Settings,
+    shard: ShardId,
+    settings: &Settings,
     now: Now,
     generation: u32,
     incarnation: Option<u64>,
@@ -32,11 +35,34 @@ pub(super) fn generation_bump(
             // makes each loss newer than all earlier ones.
             version: (settings.version + 1).max(now.unix_ms),
             generation,
-            ..settings
+            ..settings.clone()
         }));
     }
     commands.extend(incarnation.map(|incarnation| Incarnation { incarnation }.into()));
+    if shard == SYSTEM && settings.level().has(Feature::Backups) {
+        commands.extend(supersede_lost_changes(settings, now));
+    }
     commands
+}
+
+/// Other shards may have applied a backup's start or a change of the webhooks that shard 0 has lost. The
+/// numbers of both follow the clock, so the current time supersedes them. A running backup fails, because
+/// its cuts would be from both sides of the loss.
+fn supersede_lost_changes(settings: &Settings, now: Now) -> impl Iterator<Item = Command> {
+    let end = (settings.backup_begun > settings.backup_ended).then(|| EndBackupJob {
+        number: settings.backup_begun,
+        error: Some("the cluster was restored or recovered meanwhile: take another backup".into()),
+        ..EndBackupJob::default()
+    });
+    let backup = settings.backup_begun.max(now.unix_ms);
+    let newer = Settings {
+        backup_begun: backup,
+        backup_ended: backup,
+        webhooks_revision: settings.webhooks_revision.max(now.unix_ms),
+        ..settings.clone()
+    };
+    // The end of a job sets `backup_ended` to its number, so it goes first.
+    end.map(Command::from).into_iter().chain([newer.into()])
 }
 
 /// The state of a [`SettingsChange`].

@@ -54,16 +54,18 @@ pub(in crate::host) struct Queued {
 impl Queued {
     /// Whether a shard needs this command before it serves. There are a few small ones at each start,
     /// and they may use the WAL reserve.
-    pub(super) const fn begins(&self) -> bool {
-        matches!(
-            self.command,
+    pub(super) fn begins(&self) -> bool {
+        match &self.command {
             Command::Bootstrap(_)
-                | Command::Placement(_)
-                | Command::TopologyChange(_)
-                | Command::Report(_)
-                | Command::Settings(_)
-                | Command::Incarnation(_)
-        )
+            | Command::Placement(_)
+            | Command::TopologyChange(_)
+            | Command::Report(_)
+            | Command::Settings(_)
+            | Command::Incarnation(_) => true,
+            // A generation bump fails the running backup, and its settings must not overtake that.
+            Command::EndBackupJob(end) => end.error.is_some() && self.waiter.session().is_none(),
+            _ => false,
+        }
     }
 
     /// Whether the command goes before background commands.
