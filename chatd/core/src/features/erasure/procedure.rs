@@ -285,11 +285,25 @@ pub async fn is_round_due(
 /// # Errors
 /// Shard 0's refusal. Whatever else delays the round is recorded in the ledger.
 pub async fn purge(cluster: &impl Cluster, ledger: &Ledger, is_new: bool) -> Result<bool, Refusal> {
-    let round = ledger.round + u64::from(is_new);
+    let mut round = ledger.round + u64::from(is_new);
     if is_new {
         at(cluster, SYSTEM, step(EraseStep::BeginRound(round))).await?;
     }
-    let mut waiting = match rewrite(cluster, round).await {
+    let rewritten = async {
+        let states = everywhere(cluster, read(Query::Shard)).await?;
+        let joined = || states.iter().map(|it| it.state.round);
+        // After a recovery, a shard may have done a round with this number that shard 0 has lost.
+        if let Some(lost) = joined().max().filter(|it| *it > ledger.round) {
+            round = lost + 1;
+            at(cluster, SYSTEM, step(EraseStep::BeginRound(round))).await?;
+        }
+        if joined().any(|it| it < round) {
+            rewrite(cluster, round).await?;
+        }
+        Ok::<_, Refusal>(())
+    };
+    let rewritten = rewritten.await;
+    let mut waiting = match rewritten {
         Ok(()) => cluster.purge_nodes(round).await,
         Err(refusal) => vec![refusal.message],
     };
@@ -307,10 +321,6 @@ pub async fn purge(cluster: &impl Cluster, ledger: &Ledger, is_new: bool) -> Res
 
 /// Has every shard join a round, once no outbox holds a message that was deleted before it.
 async fn rewrite(cluster: &impl Cluster, round: u64) -> Result<(), Refusal> {
-    let states = everywhere(cluster, read(Query::Shard)).await?;
-    if states.iter().all(|it| it.state.round >= round) {
-        return Ok(());
-    }
     let mut calls = Vec::new();
     for (shard, found) in cluster.shards().into_iter().zip(drain(cluster).await?) {
         let deletions = found.state.deletions;
