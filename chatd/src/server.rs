@@ -293,6 +293,7 @@ async fn open_shards(
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
     let erased = async {
         restore::finish(settings, data, &caller).await?;
+        recovery::repeat_erasures(data, record.as_deref(), &caller).await;
         snapshot::apply_erasures(admin.backups.get(), data, &caller).await
     };
     let finished = tokio::select! {

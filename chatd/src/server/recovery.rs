@@ -3,14 +3,21 @@
 //! The command exits instead of serving, so a flag that is left in a service definition cannot remove
 //! the members again at a later restart without being noticed.
 
-use std::{io::Write, sync::Arc};
+use std::{io::Write, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_node::recovery::Survivor;
-use chatd_core::{level::Feature, recovery::Recovery};
+use chatd_core::{
+    level::Feature,
+    recovery::{Recovery, is_recovered},
+};
+use tokio::time::sleep;
 
-use super::{cluster, data::Data};
-use crate::{clock, peer::ClusterConfig, settings::Settings};
+use super::{cluster, data::Data, snapshot::ERASURES_DUE};
+use crate::{caller::Caller, clock, erasure, peer::ClusterConfig, settings::Settings};
+
+/// The pause after a shard has not answered.
+const RETRY: Duration = Duration::from_millis(500);
 
 /// Writes to `out` what a recovery would lose, and carries it out if it is confirmed.
 ///
@@ -65,7 +72,8 @@ pub fn run(settings: &Settings, is_confirmed: bool, out: &mut impl Write) -> Res
     writeln!(
         out,
         "Every write that this disk has not received is lost, even if it was acknowledged. That \
-         includes messages, erasures, blocks and revoked devices or API keys."
+         includes messages, erasures, blocks and revoked devices or API keys. A recent deletion, block \
+         or change of a group's members may be lost for some users only."
     )?;
     if !is_confirmed {
         bail!(
@@ -79,4 +87,19 @@ pub fn run(settings: &Settings, is_confirmed: bool, out: &mut impl Write) -> Res
     survivor.commit(&recovery).with_context(failed)?;
     let done = "Done. Start the node without --force-new-cluster, and then add nodes with `chatctl cluster add --replication 3`.";
     Ok(writeln!(out, "{done}")?)
+}
+
+/// Applies the unfinished erasures again at the first start after a recovery, before any client is served.
+/// Shard 0 may record steps that the survivor's replicas of other shards had not received.
+pub(super) async fn repeat_erasures(data: &Data, record: Option<&ClusterConfig>, caller: &Caller) {
+    let topology = record.map(ClusterConfig::topology);
+    let is_survivor = topology.is_some_and(|it| is_recovered(&it) && it.members.len() == 1);
+    if !is_survivor || !data.path().join(ERASURES_DUE).exists() {
+        return;
+    }
+    let repeat = async || erasure::reapply(caller, erasure::list(caller, 0).await?).await;
+    while let Err(refusal) = repeat().await {
+        tracing::info!(%refusal, "the recovered node waits to apply its erasures again");
+        sleep(RETRY).await;
+    }
 }

@@ -20,7 +20,7 @@ use crate::{
     shards::Shards,
 };
 
-const ERASURES_DUE: &str = "ERASURES_DUE";
+pub(super) const ERASURES_DUE: &str = "ERASURES_DUE";
 const PAUSE_DUE: &str = "PAUSE_DUE";
 /// The pause after shard 0 has not answered.
 const RETRY: Duration = Duration::from_millis(500);

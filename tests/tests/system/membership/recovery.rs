@@ -2,12 +2,13 @@
 
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chat_admin::Health;
 use chat_client::{Client, Config, Start, Token};
 use chat_tests::{
     members::{Members, admin, eventually, settled},
     node::{Node, READY_WITHIN, all_ready, binary},
+    port::own_port,
     programs::{blocks, copy_directory, exits, output},
 };
 
@@ -43,6 +44,19 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     let (alice, _events) = old[0].connect("alice").await?;
     send_text(&alice, "bob", "kept").await?;
     alice.close().await;
+    old[0].kill();
+    let api = format!("127.0.0.1:{}", own_port()?);
+    let with_api = |index| members.member(index).set(&[&format!("api.listen={api}")]);
+    *old[0].options_mut() = with_api(0);
+    old[0].restart()?;
+    let hidden_ms = |node: &Node, command: &str| {
+        let script = format!("chatctl -o json user {command} --api {api}");
+        let output = shell(&members, node, &script, &[])?;
+        ensure!(output.status.success(), "{output:?}");
+        let receipt: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+        receipt["hidden_ms"].as_u64().context("it is not hidden")
+    };
+    let first_hidden_ms = hidden_ms(&old[0], "erase alice --yes")?;
     eventually(&old[0], "a survivor without lag", async |admin| {
         let groups = admin.overview().await?.groups;
         // A shard whose leader does not answer reports no lag.
@@ -95,9 +109,11 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     )?;
 
     // The disk runs at an address that the old members do not know.
-    *survivor.options_mut() = members.member(3);
+    *survivor.options_mut() = with_api(3);
     survivor.restart()?;
     ensure!(admin(&survivor).overview().await?.local.generation != generation);
+    // A replica may have missed the erasure, so the survivor applies it again.
+    ensure!(hidden_ms(&survivor, "erasures")? > first_hidden_ms);
     for (node, index) in old.iter_mut().zip(1..) {
         let join = format!("cluster.join={}", members.address(0));
         *node.options_mut() = members.member(index).set(&[&join]);
