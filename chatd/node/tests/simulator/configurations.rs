@@ -59,6 +59,12 @@ impl Configurations {
         self.latest().members().any(|it| it.replica == replica)
     }
 
+    /// Takes the entry of a forced recovery, which replaces all later ones.
+    pub(crate) fn force(&mut self, position: u64, alone: Placement) {
+        self.all.retain(|earlier, _| *earlier < position);
+        self.all.insert(position, alone);
+    }
+
     /// Takes a committed membership entry. The voters on `lost` nodes may leave without a successor.
     pub(crate) fn change(
         &mut self,

@@ -14,7 +14,7 @@ use chat_wire::latest::{
 };
 use chatd_core::{
     host::{DurableReply, ShardStatus},
-    topology::placement::PlacedReplica,
+    topology::{Topology, placement::PlacedReplica},
 };
 use logstore::log_index::{LogEntry, LogIndex};
 
@@ -124,6 +124,8 @@ pub(crate) struct Ledger {
     books: Vec<Book>,
     /// The nodes whose disks are lost or corrupt.
     pub(crate) lost: BTreeSet<usize>,
+    /// The nodes that a forced recovery has removed. Their logs belong to another history.
+    pub(crate) former: BTreeSet<usize>,
     /// The number of committed membership changes, and the node that first applied the last one.
     pub(crate) changes: u64,
     pub(crate) last_changed_at: usize,
@@ -146,6 +148,7 @@ impl Ledger {
         Self {
             books: (0..placed.len()).map(book).collect(),
             lost: BTreeSet::new(),
+            former: BTreeSet::new(),
             changes: 0,
             last_changed_at: 0,
             happened: Happened::default(),
@@ -171,6 +174,9 @@ impl Ledger {
     /// A node has started: it has its votes, and all that is committed of what was durable. What it has found beyond
     /// that counts as durable from now on.
     pub(crate) fn starts(&mut self, at: usize, process: &Process) {
+        if self.former.contains(&at) {
+            return;
+        }
         for (shard, found) in process.found() {
             let book = &mut self.books[usize::from(shard.0)];
             book.compared.remove(&at);
@@ -202,6 +208,24 @@ impl Ledger {
                     last.position
                 );
             }
+        }
+    }
+
+    /// The survivor of a forced recovery has started. The history continues from its logs.
+    pub(crate) fn recovers(&mut self, survivor: &Process, alone: &Topology) {
+        self.former = alone.removed.iter().map(|it| index(NodeId(*it))).collect();
+        for ((shard, book), placed) in (0..).zip(&mut self.books).zip(&alone.shards) {
+            let log = survivor.store(ShardId(shard)).unwrap().log();
+            let positions = log.first_position()..=log.last_position();
+            let entries = positions.filter_map(|it| Some((it, log.entry(it)?)));
+            let mut configurations = std::mem::take(&mut book.configurations);
+            configurations.force(log.last_position(), placed.reported.clone());
+            *book = Book {
+                disks: std::mem::take(&mut book.disks),
+                configurations,
+                committed: entries.collect(),
+                ..Book::default()
+            };
         }
     }
 

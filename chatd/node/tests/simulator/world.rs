@@ -432,6 +432,9 @@ impl World {
 
     /// Before anything leaves that a worker has said in a step.
     fn check(&mut self, at: usize, worker: usize, outward: &[Outward]) {
+        if self.ledger.former.contains(&at) {
+            return;
+        }
         let process = &mut self.nodes[at];
         for shard in std::mem::take(&mut process.retired) {
             self.ledger.retires(at, shard);

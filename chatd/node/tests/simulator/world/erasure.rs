@@ -16,16 +16,17 @@ use super::{driven::Driven, *};
 /// The faults end after this time, so that the procedures can finish.
 const FAULTS_MS: u64 = 8_000;
 /// No four bytes repeat in it, so compression leaves its first occurrence in a block as it is.
-const SECRET: &str = "Zq7-xW3kJ9vB";
+pub(super) const SECRET: &str = "Zq7-xW3kJ9vB";
 
 impl World {
-    fn holds(&self, at: usize, text: &str) -> bool {
+    pub(super) fn holds(&self, at: usize, text: &str) -> bool {
         let mut files = self.nodes[at].files();
         files.any(|(_, bytes)| String::from_utf8_lossy(&bytes).contains(text))
     }
 }
 
-async fn send_secret(cluster: &Driven<'_>, from: &str, to: To) {
+/// Returns the message's id.
+pub(super) async fn send_secret(cluster: &Driven<'_>, from: &str, to: To) -> i64 {
     let send = frame::Send {
         client_msg_id: cluster.id(),
         to: Some(frame::Target { to: Some(to) }),
@@ -34,8 +35,10 @@ async fn send_secret(cluster: &Driven<'_>, from: &str, to: To) {
         }),
         ..frame::Send::default()
     };
-    let sent = cluster.act("default", from, Body::Send(send));
-    sent.await.unwrap();
+    match cluster.act("default", from, Body::Send(send)).await {
+        Ok(Body::Sent(sent)) => sent.msg_id,
+        other => panic!("{other:?}"),
+    }
 }
 
 async fn write_and_erase(cluster: &Driven<'_>) {

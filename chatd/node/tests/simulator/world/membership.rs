@@ -19,6 +19,8 @@ use chatd_core::{
 use super::*;
 use crate::{configurations::REPLICATION, scenario::Changes};
 
+mod recovery;
+
 /// How often the administrator repeats a request.
 const ATTEMPT_INTERVAL_MS: u64 = 50;
 /// Of a thousand membership changes, so many are followed at once by a crash or a partition.

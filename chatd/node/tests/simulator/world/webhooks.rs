@@ -85,6 +85,12 @@ impl Webhooks {
         }
     }
 
+    /// Starts the dispatchers anew after a forced recovery. A lost message is owed no event.
+    pub(super) fn recover(&mut self, scenario: &Scenario, is_kept: impl Fn(&i64) -> bool) {
+        self.drivers = Self::of(scenario).drivers;
+        self.owed.retain(is_kept);
+    }
+
     /// Records a request of a session.
     pub(super) fn asked(&mut self, request: &Request) {
         match request {
