@@ -4,10 +4,11 @@ use anyhow::{Result, ensure};
 use chat_tests::{
     chatter::Chatter,
     members::{Members, advises, eventually, settled},
-    node::{Node, all_ready},
+    node::{Node, READY_WITHIN, all_ready},
+    programs::copy_directory,
 };
 
-use super::runbooks::follow;
+use super::runbooks::{follow, shell};
 
 /// Waits until the topology of the first node has each node at the address with this index.
 async fn are_stored(members: &Members, nodes: &[Node], indexes: [usize; 3]) -> Result<()> {
@@ -45,12 +46,24 @@ async fn one_member_and_then_all_of_them_change_their_addresses() -> Result<()> 
     are_stored(&members, &nodes, [0, 1, 2]).await?;
 
     nodes[2].kill();
+    let mut copy = Node::prepare(members.member(4))?;
+    copy_directory(nodes[2].data(), copy.data())?;
     *nodes[2].options_mut() = members.member(3);
     nodes[2].restart()?;
     are_stored(&members, &nodes, [0, 1, 3]).await?;
     let printed = follow(&members, &nodes[0], "Change a peer address", &[]).await?;
     ensure_contains!(printed, &members.address(3));
     chatter.await_progress().await?;
+
+    // A process on a copy of the data directory announces itself, and the peers stay with the original.
+    copy.launch()?;
+    copy.wait_until(READY_WITHIN, |it| {
+        Ok(it.log().contains("is not stored yet"))
+    })?;
+    let doctor = shell(&members, &nodes[0], "chatctl doctor", &[])?;
+    let doctor = String::from_utf8(doctor.stdout)?;
+    ensure!(!doctor.contains("its peer.advertise"), "{doctor}");
+    copy.kill();
 
     // No quorum is left at its stored addresses, and two members swap theirs.
     nodes.iter_mut().for_each(Node::kill);
