@@ -271,7 +271,8 @@ async fn ports(global: &Global, report: &mut Report) {
         Ok(Err(error)) => report.bad(
             "TCP port",
             format!("{host}:{port}: {error}"),
-            "check that chatd is running, and that --server matches its --listen",
+            "check that chatd is running, and that --server matches its --listen. The port is closed \
+             while the node starts or waits for its cluster, and after its removal",
         ),
         Err(_) => report.bad(
             "TCP port",

@@ -45,8 +45,9 @@ pub(super) async fn diagnose(
         let trouble = statuses.get(&member.node)?.as_ref().err()?;
         Some(unlinked(membership, member, trouble))
     });
-    let mut findings = join_all(silent).await;
-    findings.extend(quorum::lost(&topology, statuses));
+    let (silent, unresolved) = tokio::join!(join_all(silent), unresolved(membership, &members));
+    let mut findings = Vec::from_iter(quorum::lost(&topology, statuses));
+    findings.extend(silent.into_iter().chain(unresolved));
     let summary = |member: &Member| statuses.get(&member.node)?.as_ref().ok();
     for (member, reported) in members.iter().filter_map(|it| Some((it, summary(it)?))) {
         let node = (&*member.node, &*member.address);
@@ -77,6 +78,25 @@ fn fenced(node: &str, address: &str) -> Finding {
     finding(Cause::Fenced, node, found, advice)
 }
 
+/// Reports the members whose names this node cannot look up, which their last known addresses can hide.
+async fn unresolved(membership: &Membership, members: &[Member]) -> Option<Finding> {
+    let lookups = members.iter().map(|member| async move {
+        let why = membership.discovery().lookup_failure(&member.address).await;
+        Some((member, why?))
+    });
+    let failed: Vec<_> = join_all(lookups).await.into_iter().flatten().collect();
+    let (first, why) = failed.first()?;
+    let found = format!(
+        "this node cannot look up the names of {} of {} members, such as {}: {why}",
+        failed.len(),
+        members.len(),
+        first.address
+    );
+    let advice = "repair the DNS records, or the resolver of this node's machine. Until then the node \
+        uses the last known addresses, and cannot find a member that has moved";
+    Some(finding(Cause::LookupFailed, &first.node, found, advice))
+}
+
 /// Asks what runs at the address of a member that has reported no status.
 async fn unlinked(membership: &Membership, member: &Member, trouble: &str) -> Finding {
     let Member { node, address, .. } = member;
@@ -100,8 +120,8 @@ async fn unlinked(membership: &Membership, member: &Member, trouble: &str) -> Fi
         None => {
             let found = format!("{address} is down or unreachable: {trouble}");
             let advice = format!(
-                "start that node, or repair the network or DNS. If its disk is lost, start an empty \
-                 node there and run `chatctl cluster replace {node}`"
+                "start that node, or repair the network or DNS. If its disk is lost and the other \
+                 nodes have a quorum, start an empty node there and run `chatctl cluster replace {node}`"
             );
             finding(Cause::NodeDown, node, found, advice)
         }
@@ -135,7 +155,8 @@ fn local((node, name): (&str, &str), summary: &Summary, is_replicated: bool) -> 
         add(Cause::CorruptSegment, report.clone(), advice);
     } else if let Some(down) = &summary.down {
         let corrupt = if is_replicated {
-            "leave the node running, and the other replicas rebuild it in a finalized cluster"
+            "leave the node running and bring back any node that is down: a quorum of the other \
+             replicas rebuilds it in a finalized cluster"
         } else {
             "restore a backup, or stop the node, copy its directory and run `chatctl inspect DIR \
              --accept-loss SHARD --yes`"

@@ -51,6 +51,8 @@ pub enum Cause {
     NodeDown,
     /// A running member has no link to another one.
     NoLink,
+    /// The node cannot look up the name of a member.
+    LookupFailed,
     /// A member's data directory was rejected as stale.
     Fenced,
     /// A node with an empty data directory runs at a member's address.

@@ -74,6 +74,14 @@ impl Resolver {
         Err(io::Error::new(io::ErrorKind::NotFound, text))
     }
 
+    /// Why the lookup of a name fails. It repeats a lookup that has failed, and starts no other.
+    pub async fn failure(&self, name: &str) -> Option<String> {
+        let entry = self.names().get(name)?.clone();
+        entry.borrow().error.as_ref()?;
+        drop(self.resolve(name, REFRESH_WAIT).await);
+        entry.borrow().error.clone()
+    }
+
     /// The last known addresses of each name.
     pub fn known(&self) -> BTreeMap<String, Vec<SocketAddr>> {
         let names = self.names();

@@ -61,6 +61,7 @@ const fn name(cause: Cause) -> &'static str {
         Cause::LostQuorum => "lost quorum",
         Cause::NodeDown => "node down",
         Cause::NoLink => "network partition",
+        Cause::LookupFailed => "DNS",
         Cause::Fenced => "fenced node",
         Cause::LostData => "lost data",
         Cause::AddressChanged => "peer address",

@@ -178,6 +178,11 @@ impl Discovery {
         Ok(found)
     }
 
+    /// Why the lookup of a name fails, if it does.
+    pub(crate) async fn lookup_failure(&self, name: &str) -> Option<String> {
+        self.resolver.failure(name).await
+    }
+
     /// The addresses at which a member is dialled: those of its announced name, or of its registered one.
     pub(in crate::peer) async fn locate(&self, member: &Member) -> io::Result<Vec<SocketAddr>> {
         let announced = lock(&self.announced).get(&member.node).cloned();

@@ -62,5 +62,6 @@ fn a_restarted_node_rejoins_while_dns_is_slow_or_down() -> anyhow::Result<()> {
     let down = ("DNS_IS_DOWN".into(), "1".into());
     node.options_mut().environment.push(down);
     node.restart()?;
-    logs(node, "the last known addresses are used")
+    logs(node, "the last known addresses are used")?;
+    chat_tests::members::advises(node, &["cannot look up the names of", "repair the DNS"])
 }

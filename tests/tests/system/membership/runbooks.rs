@@ -134,6 +134,11 @@ async fn a_lost_quorum_is_recovered_and_the_lost_node_replaced() -> Result<()> {
         "has lost its data",
     ];
     advises(&nodes[0], &causes)?;
+    // The advice for single nodes does not apply before the quorum is back.
+    let findings = admin(&nodes[0]).diagnosis().await?.findings;
+    ensure!(findings[0].found.contains(causes[0]), "{findings:?}");
+    // Nodes without a zone do not share one.
+    ensure!(!findings.iter().any(|it| it.found.contains("zone")));
     advises(&nodes[2], &["mount its original volume"])?;
     let (replace, lost) = (script("Replace a node")?, [("LOST_NODE", 2)]);
     // On a busy machine the waiting node can miss the query's timeout, which is another refusal.
