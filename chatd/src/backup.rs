@@ -18,4 +18,5 @@ pub(crate) mod repository;
 pub(crate) mod runner;
 pub(crate) mod selection;
 mod upload;
+mod vanished;
 mod verify;

@@ -1,7 +1,10 @@
 //! The places that the `backup` and `restore` settings name.
 
+use std::fs;
+
 use anyhow::{Context as _, Result};
 use chat_objects::{Location, Objects, S3Options};
+use chatd_core::shard::keys;
 
 use super::repository::Repository;
 use crate::{media::store::Place, settings::Settings};
@@ -39,6 +42,16 @@ fn options(settings: &Settings) -> S3Options {
     }
 }
 
+/// Opens a location from which backups are read. A missing folder is a mistake, and is not created.
+fn open_existing(location: &Location, options: &S3Options) -> Result<Repository> {
+    if let Location::Folder(path) = location {
+        fs::read_dir(path).with_context(|| {
+            format!("the folder {location} cannot be read: check its name, and that it is mounted")
+        })?;
+    }
+    Ok(Repository::new(Objects::open(location, options)?))
+}
+
 impl Destination {
     /// The destination, or `None` without `backup.url`.
     pub(crate) fn of(settings: &Settings) -> Result<Option<Self>> {
@@ -60,6 +73,24 @@ impl Destination {
     pub(crate) fn open(&self) -> Result<Repository> {
         let objects = Objects::open(&self.location, &self.options);
         Ok(Repository::new(objects.context("backup.url")?))
+    }
+
+    /// Like [`Self::open`], but refuses a missing folder.
+    pub(super) fn open_existing(&self) -> Result<Repository> {
+        open_existing(&self.location, &self.options).context("backup.url")
+    }
+
+    /// Checks the settings and the keys of a bucket. It sends no request and creates no folder.
+    pub(crate) fn check(settings: &Settings) -> Result<()> {
+        let bucket = Self::of(settings)?.filter(|it| matches!(it.location, Location::S3 { .. }));
+        bucket.map_or(Ok(()), |it| it.open().map(drop))
+    }
+
+    /// The number by which a job records this location.
+    pub(crate) fn digest(&self) -> u64 {
+        let url = self.location.to_string();
+        let hash = blake3::hash(url.trim_end_matches('/').as_bytes());
+        keys::word(hash.as_bytes(), 0)
     }
 }
 
@@ -86,7 +117,6 @@ impl Source {
 
     /// Reads the keys. It sends no request.
     pub(crate) fn open(&self) -> Result<Repository> {
-        let objects = Objects::open(&self.location, &self.options);
-        Ok(Repository::new(objects.context("restore.url")?))
+        open_existing(&self.location, &self.options).context("restore.url")
     }
 }

@@ -18,7 +18,7 @@ fn open(settings: &Settings) -> Result<Repository> {
         return source.open();
     }
     let unset = "name the place of the backups, as in --set restore.url=/mnt/backups";
-    Destination::of(settings)?.context(unset)?.open()
+    Destination::of(settings)?.context(unset)?.open_existing()
 }
 
 /// A table of the backups in `restore.url`, or else in `backup.url`.

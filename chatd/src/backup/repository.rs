@@ -295,18 +295,25 @@ impl Repository {
         Ok(ids.collect())
     }
 
-    /// The backups of these clusters, oldest first. Those that cannot be read sort by their ID.
-    pub(crate) async fn backups_of(&self, clusters: &[u64]) -> Result<Vec<Found>> {
-        let mut reads = Vec::new();
+    /// The cluster and the ID of each backup of these clusters.
+    pub(super) async fn ids(&self, clusters: &[u64]) -> Result<Vec<(u64, String)>> {
+        let mut ids = Vec::new();
         for cluster in clusters {
             let is_manifest = |name: &str| name.strip_suffix(".json").is_some_and(manifest::is_id);
             let folder = folder(*cluster, "backups");
             for path in self.objects.sizes(&folder, is_manifest).await?.keys() {
                 if let Some(id) = path.filename().and_then(|it| it.strip_suffix(".json")) {
-                    reads.push(self.read(*cluster, id.to_owned()));
+                    ids.push((*cluster, id.to_owned()));
                 }
             }
         }
+        Ok(ids)
+    }
+
+    /// The backups of these clusters, oldest first. Those that cannot be read sort by their ID.
+    pub(crate) async fn backups_of(&self, clusters: &[u64]) -> Result<Vec<Found>> {
+        let ids = self.ids(clusters).await?.into_iter();
+        let reads: Vec<_> = ids.map(|(cluster, id)| self.read(cluster, id)).collect();
         let found: Vec<_> = stream::iter(reads).buffered(REQUESTS).try_collect().await?;
         let mut found: Vec<_> = found.into_iter().flatten().collect();
         // An ID has whole seconds only.

@@ -93,34 +93,6 @@ async fn refuse_jobs(caller: Caller) {
     }
 }
 
-/// Fails if the destination has lost all backups that the cluster knows to be there, as happens when
-/// a share is not mounted. A new backup there would hide that loss.
-async fn check_not_vanished(
-    repository: &Repository,
-    jobs: &Backups,
-    job: &BackupJob,
-) -> Result<()> {
-    let Some(last) = &jobs.last_success else {
-        return Ok(());
-    };
-    let is_expected = last.destination == job.destination
-        && (1..=last.started_ms).contains(&jobs.oldest_backup_ms);
-    let lineage = [&jobs.ancestors[..], &[jobs.cluster]].concat();
-    if !is_expected || !repository.backups_of(&lineage).await?.is_empty() {
-        return Ok(());
-    }
-    let (location, last) = (repository.location(), &last.backup);
-    // Before feature level 4 a job does not record its destination, which may have changed.
-    if job.destination == 0 {
-        tracing::warn!(%location, "the destination holds none of this cluster's earlier backups");
-        return Ok(());
-    }
-    bail!(
-        "the backups of this cluster have vanished from {location}: check that the storage is \
-         mounted on every node. If they are lost, run `chatctl backup delete {last}` to start anew"
-    )
-}
-
 impl Runner {
     async fn run(self) {
         loop {
@@ -178,7 +150,7 @@ impl Runner {
         let repository = self.destination.open()?;
         if job.kind() == JobKind::Create {
             repository.check().await?;
-            check_not_vanished(&repository, jobs, job).await?;
+            repository.check_not_vanished(jobs, job.destination).await?;
         }
         tokio::select! {
             error = self.upload(&repository, job) => Err(error),
@@ -249,6 +221,9 @@ impl Runner {
         };
         match job.kind() {
             JobKind::Verify => {
+                if (jobs.last_success.as_ref()).is_some_and(|it| it.backup == job.backup) {
+                    repository.check_not_vanished(jobs, job.destination).await?;
+                }
                 self.complete_erasures(repository, jobs).await?;
                 let pace = Pace::new(self.destination.bytes_per_second);
                 verify::run(caller, repository, job, pace).await?;

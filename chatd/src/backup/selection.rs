@@ -1,6 +1,6 @@
 //! Finds the backup that an ID or `latest` names, in a location that several clusters may share.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use anyhow::{Result, bail, ensure};
 
@@ -35,12 +35,12 @@ impl Repository {
             NoSuchBackup(format!("{location} holds no backup"))
         );
         if id == LATEST && !is_one_history(&all) {
-            let newest: BTreeMap<_, _> = all.iter().map(|it| (it.cluster, &it.id)).collect();
-            let choices = newest.iter();
-            let choices = choices.map(|(cluster, id)| format!("{id} of cluster {cluster:016x}"));
+            let mut seen = BTreeSet::new();
+            let newest = all.iter().rev().filter(|it| seen.insert(it.cluster));
+            let choices = newest.map(|it| format!("{} of cluster {:016x}", it.id, it.cluster));
             bail!(
                 "{location} holds the backups of several clusters, so `latest` is ambiguous: name \
-                 a backup by its ID. The newest are {}",
+                 a backup by its ID, for a restore in `restore.backup`. The newest are {}",
                 choices.collect::<Vec<_>>().join(", ")
             );
         }

@@ -14,7 +14,7 @@ use crate::{
     settings::Settings,
 };
 
-/// The reasons why a node with these settings would not start, one line each.
+/// The reasons why a node with these settings would not start or could not back up, one line each.
 #[must_use]
 pub fn problems(settings: &Settings) -> Vec<String> {
     let (tls, admin) = (&settings.tls, &settings.admin);
@@ -26,7 +26,8 @@ pub fn problems(settings: &Settings) -> Vec<String> {
             .context("admin.certificate and admin.key"),
         admin_port::tokens(settings).map(drop),
         authentication::keys(settings).map(drop),
-        crate::backup::destination::Destination::of(settings).map(drop),
+        crate::backup::destination::Destination::check(settings),
+        // The keys of a restore may be gone once it is complete.
         crate::backup::destination::Source::of(settings).map(drop),
         crate::media::store::check(settings),
         super::apps::issuer(settings).map(drop),

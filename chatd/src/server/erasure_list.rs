@@ -63,6 +63,8 @@ async fn synchronize(destination: &Destination, caller: &Caller) -> Result<u64> 
         tracing::warn!("the cluster has forgotten stored erasures, and applies them again");
         erasure::reapply(caller, in_order(forgotten)).await?;
     }
+    let digest = destination.digest();
+    repository.check_not_vanished(&jobs, digest).await?;
     Ok(known.last().map_or(0, |last| last.id + 1))
 }
 
@@ -72,7 +74,10 @@ async fn upload(destination: &Destination, caller: &Caller, next_id: u64) -> Res
         return Ok(next_id);
     };
     let jobs = jobs::read(caller).await?;
-    destination.open()?.add_erasures(&jobs, &new).await?;
+    let (repository, digest) = (destination.open()?, destination.digest());
+    repository.add_erasures(&jobs, &new).await?;
+    // The erasures are stored again until the share is back.
+    repository.check_not_vanished(&jobs, digest).await?;
     Ok(last.id + 1)
 }
 

@@ -4,7 +4,7 @@
 //! resumes an interrupted restore, and keeps a node with half of a backup from serving. In a cluster
 //! the bootstrap chooses the backup, and nodes that are added later get their data from the members.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use chat_wire::ids::mix64;
 use chatd_core::{
     command::settings::Bootstrap,
@@ -177,7 +177,16 @@ pub(super) async fn finish(settings: &Settings, data: &Data, caller: &Caller) ->
         return Ok(());
     };
     let source = source(settings, &progress.backup)?;
-    erasure_list::reapply(&source.open()?, progress.origin, caller).await?;
+    let repository = source.open()?;
+    // After a restart, a share that is not mounted would look like a source without erasures.
+    ensure!(
+        repository.clusters().await?.contains(&progress.origin),
+        "the restore must apply later erasures, but {} no longer holds backup {}: check that the \
+         storage is mounted",
+        source.location,
+        progress.backup
+    );
+    erasure_list::reapply(&repository, progress.origin, caller).await?;
     tracing::info!(
         backup = progress.backup,
         "the restore is complete; `chatctl cluster retention --resume` lets retention delete again"

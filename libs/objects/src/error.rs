@@ -21,7 +21,7 @@ pub enum OpenError {
     /// Neither the options nor the environment contain keys.
     #[error(
         "there are no S3 credentials: set the access key file and the secret key file, or \
-         AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+         AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give the node an IAM role"
     )]
     NoCredentials,
     /// A key file or the CA file is unusable.

@@ -7,6 +7,9 @@ use super::{Report, Verdict};
 use crate::output;
 
 const CHECK: &str = "backups";
+/// A job can fail for many reasons, and each has its own remedy.
+const REMOVE_CAUSE: &str =
+    "remove the cause (see \"When a job fails\" in docs/operations/backup.md)";
 
 pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report) {
     // Shard 0 stores the jobs, and the request would wait for its leader.
@@ -36,7 +39,7 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
                 "the last backup failed: {}; {newest}",
                 job.error.unwrap_or_default()
             ),
-            "make sure that every node can write to `backup.url`, then run `chatctl backup create`",
+            &format!("{REMOVE_CAUSE}, then run `chatctl backup create`"),
         ),
         Some(_) => report.good(CHECK, newest),
         None => {}
@@ -49,13 +52,15 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
         BackupJobKind::Verify => report.bad(
             CHECK,
             format!("backup {backup} failed its verification: {error}"),
-            "check the destination, then run `chatctl backup create` and `chatctl backup verify latest`",
+            &format!(
+                "{REMOVE_CAUSE}, then run `chatctl backup create` and `chatctl backup verify`"
+            ),
         ),
         BackupJobKind::Delete => report.add(
             CHECK,
             Verdict::Odd,
             format!("backup {backup} was not deleted: {error}"),
-            "check the permissions on the destination, then repeat `chatctl backup delete`",
+            &format!("{REMOVE_CAUSE}, then run `chatctl backup delete {backup}`"),
         ),
         _ => {}
     }

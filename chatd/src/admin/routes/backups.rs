@@ -16,7 +16,6 @@ use chat_wire::latest::error::{Code, Refusal};
 use chatd_core::{
     command::backup::{self, EndBackupJob, JobKind},
     level::Feature,
-    shard::keys,
 };
 
 use crate::{
@@ -107,9 +106,18 @@ pub(super) async fn verify_backup(
     Path(id): Path<String>,
 ) -> Result<Json<BackupJob>, ApiError> {
     let destination = destination(&admin)?;
-    let cluster = jobs::read(&caller(&admin)?).await.map_err(refused)?.cluster;
-    let found = read(async { destination.open()?.find_for(cluster, &id).await }).await?;
-    begin(&admin, job(JobKind::Verify, found.id)).await
+    let jobs = jobs::read(&caller(&admin)?).await.map_err(refused)?;
+    let chosen = async {
+        let repository = destination.open()?;
+        // The job fails for a backup that has vanished, so that the status shows the loss.
+        let vanished = repository.vanished(&jobs, destination.digest()).await?;
+        match vanished.filter(|last| id == manifest::LATEST || id == *last) {
+            Some(last) => Ok(last),
+            None => Ok(repository.find_for(jobs.cluster, &id).await?.id),
+        }
+    };
+    let backup = read(chosen).await?;
+    begin(&admin, job(JobKind::Verify, backup)).await
 }
 
 /// Starts to delete a backup, and returns at once. If the backup is being created or verified, that
@@ -178,7 +186,7 @@ pub(super) async fn forget_earlier_backups(
         .check_feature(Feature::Privacy)
         .map_err(|_| conflict(early.into()))?;
     let end = EndBackupJob {
-        only_destination: Some(admin.backups.get().map_or(0, digest)),
+        only_destination: Some(admin.backups.get().map_or(0, Destination::digest)),
         ..EndBackupJob::default()
     };
     jobs::end(&caller, end).await.map_err(refused)?;
@@ -204,18 +212,10 @@ fn job(kind: JobKind, backup: String) -> backup::BackupJob {
 async fn begin(admin: &Admin, mut job: backup::BackupJob) -> Result<Json<BackupJob>, ApiError> {
     let caller = caller(admin)?;
     if caller.check_feature(Feature::Privacy).is_ok() {
-        job.destination = digest(destination(admin)?);
+        job.destination = destination(admin)?.digest();
     }
     let job = jobs::begin(&caller, job).await.map_err(refused)?;
     Ok(Json(shown_job(job)))
-}
-
-fn digest(destination: &Destination) -> u64 {
-    let url = destination.location.to_string();
-    keys::word(
-        blake3::hash(url.trim_end_matches('/').as_bytes()).as_bytes(),
-        0,
-    )
 }
 
 fn conflict(text: String) -> ApiError {

@@ -187,6 +187,7 @@ async fn backups_are_incremental_and_expire_and_damage_is_named() -> Result<()> 
     let manual = Manual::new(&members);
     let mut node = Node::start_with(manual.backing_up(&members))?;
     let restore = manual.restoring(&members);
+    fs::create_dir_all(manual.folder())?;
     refuses_to_start(restore.clone(), "holds no backup")?;
     let load = Load::begin(std::slice::from_ref(&node)).await?;
     let acknowledged = load.advances().await?;

@@ -32,6 +32,8 @@ async fn objects_are_stored_and_each_failure_names_its_cause() {
     upload.finish().await.unwrap();
     store.copy(&path, &"copy".into()).await.unwrap();
     store.put(&"empty".into(), "".into()).await.unwrap();
+    let listed = objects.sizes(&Path::default(), |it| it == "empty").await;
+    assert_eq!(listed.unwrap(), [("empty".into(), 0)].into());
     let key = objects.full_path(&"copy".into());
     assert_eq!(key.as_ref(), "a/b/copy");
     let copy = objects.s3().unwrap().get(&key).await.unwrap();

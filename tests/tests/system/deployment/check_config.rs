@@ -45,6 +45,7 @@ cluster: {{join: '127.0.0.1:{port}'}}
 fn check(folder: &Path, settings: &[&str]) -> Result<(Option<i32>, String)> {
     let output = Command::new(binary("chatd")?)
         .current_dir(folder)
+        .env_clear()
         .args(["--check-config", "--config", "chatd.yaml"])
         .args(settings.iter().flat_map(|setting| ["--set", setting]))
         .output()?;
@@ -59,6 +60,8 @@ fn good_settings_pass_silently_while_their_ports_are_taken() -> Result<()> {
     assert_eq!(check(folder.path(), &[])?, (Some(0), String::new()));
     let dev = check(folder.path(), &["dev=true", "tls.certificate=", "tls.key="])?;
     assert_eq!(dev, (Some(0), String::new()));
+    let unread = check(folder.path(), &["backup.url=data", "restore.url=s3://chat"])?;
+    assert_eq!(unread, (Some(0), String::new()));
     Ok(())
 }
 
@@ -77,6 +80,10 @@ fn each_mistake_is_one_plain_line_that_names_the_setting() -> Result<()> {
         ("admin.token_file=short", "admin.token_file"),
         ("auth.jwks_file=token", "auth.jwks_file"),
         ("peer.ca=token", "peer.ca"),
+        (
+            "backup.url=s3://chat",
+            "backup.url: there are no S3 credentials",
+        ),
         ("log.volume_bytes=1000000", "at least 256 MiB"),
         ("log.file_bytes=5000000", "multiple of 4096"),
         ("cluster.shards=4095", "set `log.file_bytes` to"),

@@ -29,6 +29,13 @@ fn list_with(destination: &Path, user: &Value) -> Option<PathBuf> {
     complete.find(|it| fs::read_to_string(it).is_ok_and(|it| it.contains(text(user))))
 }
 
+/// Checks that a verification without a node finds a corrupt list.
+fn finds_corrupt_list(setting: &str) {
+    let mut verify = Command::new(binary("chatd").unwrap());
+    let verified = output(verify.args(["--verify-backup", "--set", setting]));
+    exits(verified.unwrap(), 5, &["corrupt list of erasures"]).unwrap();
+}
+
 #[test]
 fn a_disk_snapshot_revives_nobody_and_a_corrupt_list_is_reported_and_written_again() {
     let folder = tempfile::tempdir().unwrap();
@@ -68,9 +75,7 @@ fn a_disk_snapshot_revives_nobody_and_a_corrupt_list_is_reported_and_written_aga
             fs::rename(&unmounted, &destination).unwrap();
 
             corrupt(&list).unwrap();
-            let mut verify = Command::new(binary("chatd").unwrap());
-            let verified = output(verify.args(["--verify-backup", "--set", &backup]));
-            exits(verified.unwrap(), 5, &["corrupt list of erasures"]).unwrap();
+            finds_corrupt_list(&backup);
             assert!(node.restart().is_err());
             assert!(node.log().contains("corrupt list of erasures"));
             fs::write(&list, &intact).unwrap();
@@ -81,6 +86,13 @@ fn a_disk_snapshot_revives_nobody_and_a_corrupt_list_is_reported_and_written_aga
         until("the erasure is applied", is_hidden);
         assert_eq!(fs::read(&list).unwrap(), intact);
     }
+
+    // An erasure that is written below a share that is not mounted does not count as stored.
+    fs::rename(&destination, folder.join("unmounted")).unwrap();
+    api.chatctl(&node, &["user", "erase", "bob", "--yes"]);
+    until("the node misses its backups", || {
+        node.log().contains("have vanished")
+    });
 }
 
 #[test]
@@ -97,10 +109,20 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
     });
     api.chatctl(&node, &["backup", "create"]);
 
+    let (unrelated, its_api) = one_node(folder, &[&backup]);
+    its_api.put("/users/dan", json!({}));
+    its_api.chatctl(&unrelated, &["user", "erase", "dan", "--messages", "--yes"]);
+    until("the erasure of an unrelated cluster is stored", || {
+        list_with(&destination, &ids[2]).is_some()
+    });
+    drop(unrelated);
+
+    let mut list = None;
     for (erased, name) in (1..).zip(&people[..2]) {
         api.chatctl(&node, &["user", "erase", name, "--messages", "--yes"]);
         until("the erasure is stored with the backups", || {
-            list_with(&destination, &ids[erased - 1]).is_some()
+            list = list_with(&destination, &ids[erased - 1]);
+            list.is_some()
         });
         node.kill();
         (node, api) = one_node(folder, &[&backup, &restore]);
@@ -110,4 +132,20 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
         }
         assert_eq!(api.all("/erasures").len(), erased);
     }
+    node.kill();
+
+    // Without an intact list, nothing shows that the second cluster descends from the first.
+    for path in files_below(list.unwrap().parent().unwrap()).unwrap() {
+        fs::write(path, "corrupt").unwrap();
+    }
+    finds_corrupt_list(&restore);
+
+    // The node was stopped before it applied the erasures, and starts while the share is not mounted.
+    let progress = node.data().join("RESTORE");
+    let text = fs::read_to_string(&progress).unwrap();
+    fs::write(&progress, text.replace("done", "erasing")).unwrap();
+    fs::remove_dir_all(&destination).unwrap();
+    fs::create_dir(&destination).unwrap();
+    assert!(node.restart().is_err());
+    assert!(node.log().contains("must apply later erasures"));
 }

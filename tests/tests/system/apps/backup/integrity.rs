@@ -8,7 +8,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use chat_tests::{disk::files_below, members::Members, node::Node};
+use chat_tests::{
+    disk::files_below,
+    members::{Members, advises},
+    node::Node,
+};
 
 use super::{
     last_success,
@@ -43,13 +47,17 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
     let acknowledged = load.advances().await?;
     load.end().await?;
     manual.run(&node, "chatctl backup create")?;
-    let pieces = pieces(&manual)?;
-    pieces.iter().try_for_each(|it| corrupt(it))?;
-    let all = format!("{} objects are unusable", pieces.len());
-    manual.fails(&node, &manual.commands(OFFLINE), 5, &all)?;
-    manual.fails(&node, "chatctl backup verify", 5, &all)?;
+    let first = last_success(&node).await?.backup;
+    manual.run(&node, "chatctl backup create")?;
+    let corrupted = pieces(&manual)?;
+    corrupted.iter().try_for_each(|it| corrupt(it))?;
+    manual.fails(&node, &manual.commands(OFFLINE), 5, "objects are unusable")?;
+    manual.fails(&node, "chatctl backup verify", 5, "objects are unusable")?;
+    advises(&node, &["failed its verification", "chatctl backup create"])?;
+    // The marks of corruption outlast a deletion, and go when their pieces are replaced.
+    manual.run(&node, &format!("chatctl backup delete {first}"))?;
 
-    let cluster = pieces[0].ancestors().nth(3).context("no cluster")?;
+    let cluster = corrupted[0].ancestors().nth(3).context("no cluster")?;
     let mut strays = Vec::new();
     for folder in ["..", "backups", "erasures", "lists", "segments/0001"] {
         fs::create_dir_all(cluster.join(folder).join("@eaDir"))?;
@@ -60,6 +68,8 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
     let script = "chatctl backup create --keep-last 1; chatctl backup verify";
     manual.run(&node, script)?;
     ensure!(strays.iter().all(|it| it.exists()));
+    let is_mark = |path: &PathBuf| path.extension().is_some_and(|it| it == "corrupt");
+    ensure!(!pieces(&manual)?.iter().any(is_mark));
     let restored = Node::start_with(manual.restoring(&members))?;
     load::is_restored(&restored, &acknowledged).await?;
 
@@ -68,6 +78,7 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
         "chatctl backup delete {}",
         last_success(&node).await?.backup
     );
+    manual.fails(&node, "chatctl backup verify", 5, &accept)?;
     for _ in 0..2 {
         manual.fails(&node, "chatctl backup create", 1, &accept)?;
     }
@@ -76,6 +87,15 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
     node.kill();
     let output = manual.run(&node, &manual.commands(OFFLINE))?;
     ensure_contains!(output, &format!("\n{backup} "), "is intact");
+    let typo = manual.folder().join("typo");
+    for section in ["backup", "restore"] {
+        let list = format!(
+            "chatd --set {section}.url={} --list-backups",
+            typo.display()
+        );
+        manual.fails(&node, &list, 1, "check its name")?;
+    }
+    ensure!(!typo.exists());
 
     node.restart()?;
     manual.run(&node, "chatctl backup create")?;
@@ -83,6 +103,27 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
     let delete = format!("chatctl backup delete {newest}");
     manual.run(&node, &delete)?;
     manual.fails(&node, &delete, 1, "holds no backup")?;
+
+    corrupt(&cluster.join(format!("backups/{backup}.json")))?;
+    manual.run(&node, "chatctl backup create")?;
+    let newest = last_success(&node).await?.backup;
+    let delete = format!("chatctl backup delete {newest}");
+    manual.fails(&node, &delete, 1, &format!("delete backup {backup}"))?;
+    advises(&node, &["was not deleted", &delete])?;
+    manual.run(&node, &format!("chatctl backup delete {backup}"))?;
+    ensure!(
+        !manual
+            .run(&node, "chatctl cluster status")?
+            .contains("cause")
+    );
+
+    // Nothing has vanished from a new destination.
+    manual.run(&node, "chatctl backup create")?;
+    node.kill();
+    let moved = format!("--set=backup.url={}", typo.display());
+    node.options_mut().arguments.push(moved.into());
+    node.restart()?;
+    manual.run(&node, "chatctl backup create")?;
     Ok(())
 }
 
@@ -113,6 +154,13 @@ async fn latest_follows_a_restored_cluster_and_never_chooses_between_two() -> Re
         manual.run(node, "chatctl backup create")?;
         refuses_to_start(manual.restoring(&members), "`latest` is ambiguous")?;
     }
+
+    // A manifest without ancestors, as an older version writes it, replaces no other cluster's.
+    let other = Node::start_with(manual.backing_up(&members))?;
+    manual.run(&other, "chatctl backup create")?;
+    let newest = last_success(&other).await?.backup;
+    let choice = format!("`restore.backup`. The newest are {newest}");
+    manual.fails(&other, &manual.commands(OFFLINE), 5, &choice)?;
     Ok(())
 }
 

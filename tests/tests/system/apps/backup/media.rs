@@ -11,7 +11,7 @@ use super::{
     last_success,
     manual::{Manual, with_settings},
 };
-use crate::apps::backend::one_node;
+use crate::apps::backend::{one_node, until};
 
 /// Uploads a file as a user.
 fn upload(manual: &Manual, node: &Node, user: &str, name: &str, content: &[u8]) -> Result<()> {
@@ -93,6 +93,12 @@ async fn a_restored_bucket_has_the_headers_and_no_file_of_a_user_who_was_erased_
         one_node(folder.path(), &settings.each_ref().map(String::as_str))
     };
     let (node, api) = start("old", "backup");
+    // An earlier account had the name of bob, whose file must be restored.
+    api.put("/users/bob", serde_json::json!({}));
+    api.chatctl(&node, &["user", "erase", "bob", "--yes"]);
+    until("the name is free", || {
+        api.all("/erasures")[0]["stage"] == "removed"
+    });
     for user in ["ann", "bob"] {
         let path = folder.path().join(format!("{user}.txt"));
         fs::write(&path, user)?;
