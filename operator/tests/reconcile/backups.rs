@@ -112,13 +112,9 @@ async fn a_request_starts_one_backup_wherever_the_operator_stops() {
     let mut first = daily(json!({})).await;
     end_backup(&mut first, None).await;
     first.set(&json!({"backup": {"requestedAt": "now", "retention": {"count": 2}}}));
-    first.restart_operator("chatd:1");
-    let start = first.world().clone();
-    first.settle().await;
-    for point in 2 * start.writes.len()..2 * first.writes() {
-        let mut rig = Rig::new(start.clone());
-        rig.now = first.now;
-        rig.world().stop_at = Some(point);
+    let stops = first.settle_and_collect_stops().await;
+    assert!(stops.len() > 2);
+    for (point, mut rig) in stops.into_iter().enumerate() {
         rig.settle().await;
         assert_eq!(labels(&rig)[1..], ["requested now"], "stop {point}");
     }

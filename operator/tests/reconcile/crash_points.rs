@@ -1,11 +1,12 @@
 //! Stops the operator before and after each call of each operation, starts a new one, and compares
 //! the end state with that of an uninterrupted run.
 //!
-//! Stops that leave the same state are tried once. A read or an event changes nothing that the
-//! operator observes, and within a reconciliation a stop before a write equals a stop after the
-//! previous one. The stops are therefore placed before the first write of each reconciliation and
-//! after every write, to Kubernetes and to the nodes.
+//! Stops that leave the same state are tried once. A run also ends when it reaches a state from which
+//! an earlier run came to the right end, so the work grows in proportion to the number of calls.
 
+use std::collections::HashSet;
+
+use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use crate::{
@@ -60,32 +61,59 @@ fn end_state(rig: &Rig) -> Value {
     })
 }
 
+/// Removes resource versions, and replaces each time by the whole minutes since `start`. A stop
+/// delays an operation by a few seconds, which no decision of these operations depends on.
+fn normalize(value: &mut Value, start: Timestamp) {
+    match value {
+        Value::Object(fields) => {
+            fields.remove("resourceVersion");
+            fields.values_mut().for_each(|it| normalize(it, start));
+        }
+        Value::Array(items) => items.iter_mut().for_each(|it| normalize(it, start)),
+        Value::String(text) if text.ends_with('Z') => {
+            if let Ok(time) = text.parse::<Timestamp>() {
+                *value = time.duration_since(start).as_mins().into();
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Everything in the world that decides how a run continues.
+fn state(rig: &Rig, start: Timestamp) -> String {
+    let mut world = rig.world().clone();
+    (world.changes, world.writes, world.now) = (Vec::new(), Vec::new(), start);
+    let objects = std::mem::take(&mut world.objects).into_iter();
+    let objects = objects.filter(|(key, _)| key.0 != "events");
+    let mut objects = objects.map(|(_, object)| object).collect();
+    normalize(&mut objects, start);
+    format!("{objects} {world:?}")
+}
+
 /// `rig` has just received the change that starts the operation. It ends with `progressing`.
 async fn stop_at_every_call(mut rig: Rig, progressing: &str) {
-    let start = rig.world().clone();
-    let (now, first_write) = (rig.now, start.writes.len());
-    rig.restart_operator("chatd:1");
-    rig.settle().await;
+    let (start, first_write) = (rig.now, rig.writes());
+    let stops = rig.settle_and_collect_stops().await;
     assert_eq!(rig.condition("Progressing"), progressing);
+    assert!(rig.writes() > first_write + 5, "the operation did nothing");
     let expected = end_state(&rig);
-    let writes = rig.world().writes.clone();
-    assert!(writes.len() > first_write + 5, "the operation did nothing");
-    let is_distinct = |point: &usize| match (point / 2, point % 2) {
-        (write, 0) => rig.first_writes.contains(&write),
-        (write, _) => !writes[write].contains(" events"),
-    };
-    for point in (2 * first_write..2 * writes.len()).filter(is_distinct) {
-        let mut rig = Rig::new(start.clone());
-        rig.now = now;
-        rig.world().stop_at = Some(point);
-        rig.settle().await;
-        let place = format!("{} {}", ["before", "after"][point % 2], writes[point / 2]);
-        assert_eq!(
-            rig.world().stop_at,
-            None,
-            "the operator did not stop {place}"
-        );
-        assert_eq!(end_state(&rig), expected, "after a stop {place}");
+    let (mut tried, mut proven) = (HashSet::new(), HashSet::new());
+    for mut rig in stops {
+        if !tried.insert(state(&rig, start)) {
+            continue;
+        }
+        let last_write = rig.world().writes.last().cloned();
+        let mut states = Vec::new();
+        let is_proven = |rig: &Rig| {
+            let state = state(rig, start);
+            let is_proven = proven.contains(&state);
+            states.push(state);
+            is_proven
+        };
+        if rig.settle_unless(is_proven).await {
+            assert_eq!(end_state(&rig), expected, "a stop after {last_write:?}");
+        }
+        proven.extend(states);
     }
 }
 

@@ -26,11 +26,13 @@ pub(crate) type Key = (String, String, String);
 /// The name of a write, and what somebody else does just before it arrives.
 type Race = (&'static str, fn(&mut World));
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct World {
     pub(crate) objects: BTreeMap<Key, Value>,
     /// Every change in order, for watches. The resource version is the position, from 1.
-    changes: Vec<(Key, &'static str, Value)>,
+    pub(crate) changes: Vec<(Key, &'static str, Value)>,
+    /// The number of objects that were created, without events. It numbers their UIDs.
+    created: u32,
     /// By the UID of the claim.
     pub(crate) volumes: BTreeMap<String, chatd::Volume>,
     /// The members and shards, by the ID of the cluster.
@@ -78,9 +80,8 @@ pub(crate) struct World {
     pub(crate) refuses_expansion: bool,
     /// The operator's calls that change something, in order.
     pub(crate) writes: Vec<String>,
-    /// The operator stops at this many half writes: before a write if even, after it if odd.
-    pub(crate) stop_at: Option<usize>,
-    pub(crate) is_stopped: bool,
+    /// While it is set, it collects a copy of the world after each write that is no event.
+    pub(crate) copies: Option<Vec<Self>>,
     /// The zones of each bootstrap.
     pub(crate) bootstraps: Vec<Vec<String>>,
     /// Running pods that the operator deleted.
@@ -168,12 +169,13 @@ impl World {
             .and_then(|old| old["metadata"]["generation"].as_u64())
             .unwrap_or(0);
         let is_new_spec = old.is_none_or(|old| old["spec"] != object["spec"]);
+        self.created += u32::from(old.is_none() && key.0 != "events");
         let metadata = &mut object["metadata"];
         metadata["name"] = key.2.as_str().into();
         metadata["namespace"] = key.1.as_str().into();
         metadata["resourceVersion"] = version.to_string().into();
         metadata["uid"] = old.map_or_else(
-            || format!("uid-{version}").into(),
+            || format!("uid-{}", self.created).into(),
             |old| old["metadata"]["uid"].clone(),
         );
         if matches!(&*key.0, "chatclusters" | "statefulsets") {
@@ -199,21 +201,24 @@ impl World {
             .collect()
     }
 
-    /// Carries out one call of the operator. `None` if the operator has stopped and gets no answer.
-    fn call<T>(&mut self, write: Option<String>, effect: impl FnOnce(&mut Self) -> T) -> Option<T> {
-        let half_writes = 2 * self.writes.len();
-        let stops_at =
-            |world: &Self, offset| write.is_some() && world.stop_at == Some(half_writes + offset);
-        self.is_stopped |= stops_at(self, 0);
-        if self.is_stopped {
-            return None;
-        }
+    /// Carries out one call of the operator.
+    fn call<T>(&mut self, write: Option<String>, effect: impl FnOnce(&mut Self) -> T) -> T {
         if let Some((_, rival)) = self.race.take_if(|it| write.as_deref() == Some(it.0)) {
             rival(self);
         }
         let result = effect(self);
-        self.is_stopped |= stops_at(self, 1);
+        let is_observable = write.as_ref().is_some_and(|it| !it.contains(" events"));
         self.writes.extend(write);
-        (!self.is_stopped).then_some(result)
+        if is_observable {
+            self.keep_copy();
+        }
+        result
+    }
+
+    pub(crate) fn keep_copy(&mut self) {
+        if let Some(mut copies) = self.copies.take() {
+            copies.push(self.clone());
+            self.copies = Some(copies);
+        }
     }
 }

@@ -1,6 +1,9 @@
 //! Runs the operator for one cluster, `chat`, in turns with the fake Kubernetes.
 
-use std::sync::{Arc, MutexGuard};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+};
 
 use chat_operator::reconcile::{Options, Reconciler};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
@@ -8,16 +11,12 @@ use serde_json::{Value, json};
 
 use crate::fake::{Fake, Key, World, api, chatd::Fault, key, text};
 
-/// The world is settled when this many turns in a row change nothing. Catching up takes fewer.
-const QUIET_ROUNDS: usize = 4;
 const MAX_ROUNDS: usize = 100;
 
 pub(crate) struct Rig {
     pub(crate) fake: Fake,
     pub(crate) now: Timestamp,
     operator: Reconciler,
-    /// For each reconciliation, the number of writes before it.
-    pub(crate) first_writes: Vec<usize>,
 }
 
 pub(crate) fn named(plural: &str, name: &str) -> Key {
@@ -36,20 +35,25 @@ fn operator(fake: &Fake, default_image: &str) -> Reconciler {
 
 impl Rig {
     pub(crate) fn new(world: World) -> Self {
+        let start = Timestamp::from_second(1_800_000_000).expect("a valid time");
+        let now = start.max(world.now);
         let fake = Fake::new(world);
-        let now = Timestamp::from_second(1_800_000_000).expect("a valid time");
         Self {
             operator: operator(&fake, "chatd:1"),
             fake,
             now,
-            first_writes: Vec::new(),
         }
     }
 
-    /// A settled cluster with this spec.
+    /// A settled cluster with this spec. Tests that start from the same spec get copies of one.
     pub(crate) async fn with(spec: Value) -> Self {
-        let mut rig = Self::new(World::new());
+        static SETTLED: Mutex<BTreeMap<String, World>> = Mutex::new(BTreeMap::new());
+        let settled = || SETTLED.lock().expect("no holder has panicked");
+        let name = spec.to_string();
+        let world = settled().get(&name).cloned();
+        let mut rig = Self::new(world.unwrap_or_else(World::new));
         rig.change(spec).await;
+        settled().entry(name).or_insert_with(|| rig.world().clone());
         rig
     }
 
@@ -86,35 +90,54 @@ impl Rig {
     pub(crate) async fn reconcile(&mut self) {
         self.now += SignedDuration::from_secs(1);
         self.world().now = self.now;
-        self.first_writes.push(self.writes());
+        self.world().keep_copy();
         let result = Box::pin(self.operator.reconcile("apps", "chat", self.now)).await;
-        if std::mem::take(&mut self.world().is_stopped) {
-            self.world().stop_at = None;
-            self.restart_operator("chatd:1");
-        } else if !self.world().refuses_expansion {
+        if !self.world().refuses_expansion {
             result.expect("the reconciliation succeeds");
         }
     }
 
-    /// Takes turns until the operator writes nothing, and checks that it did no harm.
+    /// Takes turns until one changes nothing, and checks that the operator did no harm.
     pub(crate) async fn settle(&mut self) {
-        let mut quiet = 0;
+        self.settle_unless(|_| false).await;
+    }
+
+    /// As `settle`, but returns false as soon as `is_enough` holds after a turn.
+    pub(crate) async fn settle_unless(&mut self, mut is_enough: impl FnMut(&Self) -> bool) -> bool {
+        let progress = |world: &World| {
+            let counts = (world.writes.len(), world.changes.len());
+            (counts, world.processes.clone(), world.clusters.clone())
+        };
         for _ in 0..MAX_ROUNDS {
-            let before = self.writes();
+            let before = progress(&self.world());
             self.turn().await;
-            quiet = if self.writes() == before {
-                quiet + 1
-            } else {
-                0
-            };
-            if quiet == QUIET_ROUNDS {
-                return assert_eq!(self.world().violations, [""; 0]);
+            if progress(&self.world()) == before {
+                assert_eq!(self.world().violations, [""; 0]);
+                return true;
+            }
+            if is_enough(self) {
+                return false;
             }
         }
         panic!(
             "the operator keeps writing: {:?}",
             self.world().writes.last()
         );
+    }
+
+    /// Settles with a new operator. Returns a rig for each point at which that operator could have
+    /// stopped: before each reconciliation and after each write, to Kubernetes or to a node. A read
+    /// or an event changes nothing that its successor observes.
+    pub(crate) async fn settle_and_collect_stops(&mut self) -> Vec<Self> {
+        self.restart_operator("chatd:1");
+        self.world().copies = Some(Vec::new());
+        self.settle().await;
+        let copies = self.world().copies.take().unwrap_or_default();
+        let stopped = |mut world: World| {
+            world.tick();
+            Self::new(world)
+        };
+        copies.into_iter().map(stopped).collect()
     }
 
     pub(crate) async fn until_a_drain_begins(&mut self) {

@@ -83,8 +83,9 @@ async fn handle(
             .check(&key, &body["metadata"])
             .map(|_| world.patch(&key, &body)),
     });
-    match outcome.unwrap_or(Err((StatusCode::INTERNAL_SERVER_ERROR, "OperatorStopped"))) {
-        Ok(object) => Json(object).into_response(),
+    match outcome {
+        // Unlike `Json`, this runs code of serde_json that was compiled with optimisation.
+        Ok(object) => ([(CONTENT_TYPE, "application/json")], object.to_string()).into_response(),
         Err((code, reason)) => failure(code, reason),
     }
 }

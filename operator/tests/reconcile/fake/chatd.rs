@@ -17,14 +17,14 @@ pub(super) const SHARDS: usize = 65;
 pub(super) const LEVEL: u32 = 3;
 const STORED_BYTES: u64 = 4 << 30;
 
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Volume {
     /// The ID of the cluster whose data it holds.
     pub(crate) cluster: Option<String>,
     pub(crate) level: u32,
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Fault {
     /// The admin port answers neither the operator nor the kubelet, but the node still votes.
     AdminPortHangs,
@@ -38,7 +38,7 @@ pub(crate) enum Fault {
     Corrupt,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Process {
     pub(crate) pod: Key,
     pub(super) volume: String,
@@ -63,7 +63,7 @@ impl Process {
     }
 
     pub(super) fn advance(&mut self, is_member: bool) {
-        self.age += u32::from(is_member);
+        self.age = CATCH_UP_TICKS.min(self.age + u32::from(is_member));
         self.leaders = if self.draining && self.fault != Some(Fault::KeepsLeaderships) {
             self.leaders.saturating_sub(1)
         } else {
@@ -274,9 +274,7 @@ impl Fake {
                 .then(|| answer(world, &process))
         });
         Box::pin(std::future::ready(
-            answer
-                .flatten()
-                .ok_or_else(|| "connection refused".to_owned()),
+            answer.ok_or_else(|| "connection refused".to_owned()),
         ))
     }
 }

@@ -208,9 +208,9 @@ impl World {
 
     /// Starts or advances the chatd process of a pod, and returns its address.
     fn run_process(&mut self, pod_key: &Key, pod: &Value) -> String {
-        let [.., high, middle, low] = self.changes.len().to_be_bytes();
-        let fresh = format!("127.{}.{middle}.{low}", 100 + high);
-        let ip = pod["status"]["podIP"].as_str().map_or(fresh, str::to_owned);
+        let number = text(&pod["metadata"]["uid"]).trim_start_matches("uid-");
+        let [high, low] = number.parse::<u16>().expect("a number").to_be_bytes();
+        let ip = format!("127.100.{high}.{low}");
         let claim = &self.objects[&key(
             "persistentvolumeclaims",
             &pod_key.1,
