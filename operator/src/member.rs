@@ -2,7 +2,7 @@
 
 use chat_admin::{CanStop, Phase, Status};
 use k8s_openapi::{
-    api::core::v1::{ContainerStatus, Pod},
+    api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod, PodCondition},
     jiff::Timestamp,
 };
 
@@ -10,6 +10,8 @@ use crate::object::{DRAIN_STARTED, annotation};
 
 /// The reason of a condition that quotes why Kubernetes does not create a pod.
 pub(crate) const POD_REFUSED: &str = "PodRefused";
+/// The exit code of chatd for a configuration that it refuses.
+pub(crate) const INVALID_CONFIG: i32 = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Member {
@@ -25,6 +27,8 @@ pub(crate) struct Member {
     /// Why Kubernetes would refuse the next pod of this name. It is asked only while the pod is
     /// missing or may be deleted.
     pub(crate) refusal: Option<String>,
+    /// Why the kubelet has not started the pod's containers, from the newest event of the pod.
+    pub(crate) warning: Option<String>,
     /// Since when every reconciliation has found the node unhealthy.
     pub(crate) unhealthy_since: Option<Timestamp>,
     /// The node's recent failure to use the media bucket.
@@ -99,28 +103,36 @@ impl Member {
         Some(ready.last_transition_time.as_ref()?.0)
     }
 
-    /// Whether chatd does not run because of its image, its configuration, its memory limit or an
-    /// init container.
-    pub(crate) fn fails_on_any_volume(&self) -> bool {
-        if self.address().is_none() && self.pod.as_ref().and_then(init_failure).is_some() {
-            return true;
-        }
-        let Some(container) = self.pod.as_ref().and_then(container) else {
+    /// Whether the pod fails in a way that says nothing against its Kubernetes node or against the
+    /// PersistentVolume named `volume`. A pod that does not start needs evidence against one of them.
+    pub(crate) fn fails_on_any_volume(&self, volume: Option<&str>) -> bool {
+        // A pod that stays terminating is on a dead Kubernetes node, and its status is out of date.
+        let Some(pod) = self.pod.as_ref().filter(|_| !self.is_terminating()) else {
             return false;
         };
-        let mut states = container.state.iter().chain(&container.last_state);
-        self.address().is_none()
-            && states.any(|state| {
-                let waiting = state.waiting.as_ref().and_then(|it| it.reason.as_deref());
-                let exit = state
-                    .terminated
-                    .as_ref()
-                    .and_then(|it| it.reason.as_deref());
-                exit == Some("OOMKilled")
-                    || waiting.is_some_and(|it| {
-                        IMAGE_FAILURES.contains(&it) || START_FAILURES.contains(&it)
-                    })
-            })
+        if let Some(why) = scheduling_failure(pod) {
+            // The claim of the data is bound, so a complaint about a claim concerns another one.
+            let why = why.to_lowercase().replace("persistentvolumeclaim", "");
+            return !why.contains("volume") && !why.contains("pv(s)");
+        }
+        if is_being_created(pod) {
+            let mut evidence = self.warning.iter().zip(volume);
+            return !evidence.any(|(warning, volume)| warning.contains(&format!("\"{volume}\"")));
+        }
+        if init_failure(pod).is_some() {
+            return true;
+        }
+        if self.address().is_some() {
+            return sidecar_failure(pod).is_some();
+        }
+        let container = container(pod).into_iter();
+        let mut states = container.flat_map(|it| it.state.iter().chain(&it.last_state));
+        states.any(|state| {
+            let waiting = state.waiting.as_ref().and_then(|it| it.reason.as_deref());
+            state.terminated.as_ref().is_some_and(exits_on_any_volume)
+                || waiting
+                    .is_some_and(|it| IMAGE_FAILURES.contains(&it) || START_FAILURES.contains(&it))
+        })
     }
 
     pub(crate) fn is_draining(&self) -> bool {
@@ -166,7 +178,9 @@ impl Member {
             (None, None) if self.address().is_some() => {
                 "cannot be asked until the operator has recreated its credentials".to_owned()
             }
-            (None, None) => self.failure().unwrap_or_else(|| "is starting".to_owned()),
+            (None, None) => (self.failure())
+                .or_else(|| Some(format!("cannot start: {}", self.warning.as_ref()?)))
+                .unwrap_or_else(|| "is starting".to_owned()),
         };
         format!("Pod {} {}.", self.name, why.trim_end_matches('.'))
     }
@@ -197,14 +211,43 @@ const START_FAILURES: &[&str] = &[
     "RunContainerError",
 ];
 
+/// Whether chatd was not started, lacked memory, or refused a setting or a mounted file.
+fn exits_on_any_volume(exit: &ContainerStateTerminated) -> bool {
+    let error = exit.message.as_deref().and_then(|it| it.lines().last());
+    matches!(exit.reason.as_deref(), Some("OOMKilled" | "StartError"))
+        || exit.exit_code == INVALID_CONFIG
+        || error.is_some_and(|it| it.contains("/etc/chatd/"))
+}
+
+fn false_condition<'a>(pod: &'a Pod, name: &str) -> Option<&'a PodCondition> {
+    let mut conditions = pod.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|it| it.type_ == name && it.status == "False")
+}
+
+fn scheduling_failure(pod: &Pod) -> Option<&str> {
+    false_condition(pod, "PodScheduled").map(|it| it.message.as_deref().unwrap_or_default())
+}
+
+/// Whether the kubelet has yet to mount the volumes, set up the network or finish the init
+/// containers. After a reboot only the condition shows that, and the container is still terminated.
+pub(crate) fn is_being_created(pod: &Pod) -> bool {
+    let reason = || {
+        container(pod)?
+            .state
+            .as_ref()?
+            .waiting
+            .as_ref()?
+            .reason
+            .as_deref()
+    };
+    matches!(reason(), Some("ContainerCreating" | "PodInitializing"))
+        || false_condition(pod, "PodReadyToStartContainers").is_some()
+}
+
 /// Why a pod does not run, as the end of a sentence about it. `None` while it starts normally.
 pub(crate) fn pod_failure(pod: &Pod) -> Option<String> {
-    let conditions = pod.status.as_ref()?.conditions.iter().flatten();
-    for condition in conditions {
-        if condition.type_ == "PodScheduled" && condition.status == "False" {
-            let why = condition.message.as_deref().unwrap_or_default();
-            return Some(format!("cannot be scheduled: {why}"));
-        }
+    if let Some(why) = scheduling_failure(pod) {
+        return Some(format!("cannot be scheduled: {why}"));
     }
     (container(pod).and_then(container_failure))
         .or_else(|| init_failure(pod))

@@ -14,6 +14,7 @@ use crate::{
     nodes::MembershipChange,
     object::{AWAITS_SHARDS, CLUSTER_ID, NODE_ID, REMOVED, annotation},
     observed::Observed,
+    validate,
 };
 
 /// Whether a node is leaving, and neither holds a replica nor is meant to get one.
@@ -85,10 +86,37 @@ impl Observed {
                 || removed.any(|id| ids.contains(&Some(id.as_str()))))
     }
 
+    /// Why the pod would probably fail on an empty volume too.
+    pub(crate) fn failure_on_any_volume(
+        &self,
+        cluster: &Cluster,
+        member: &Member,
+    ) -> Option<String> {
+        let claim = self.claim_of(&member.name);
+        let volume = claim.and_then(|it| it.spec.as_ref()?.volume_name.as_deref());
+        let problem = validate::blocker(cluster, self).map(|it| it.message);
+        problem.or_else(|| {
+            member
+                .fails_on_any_volume(volume)
+                .then(|| member.describe())
+        })
+    }
+
+    /// The start of `failover.replaceAfter`. A failure that no replacement would cure does not count,
+    /// or else the volume would be deleted at the moment of the repair, before the node has started.
+    pub(crate) fn down_since(&self, cluster: &Cluster, member: &Member) -> Option<Timestamp> {
+        let since = self.unreachable_since(cluster, member)?;
+        (self.failure_on_any_volume(cluster, member).is_none()).then_some(since)
+    }
+
     /// Since when neither the operator nor the other nodes have reached the pod's member. Time
     /// counts only while all shards have a quorum, so a pod that is the last to return from an
     /// outage of the whole cluster gets the full `failover.replaceAfter`.
-    pub(crate) fn down_since(&self, cluster: &Cluster, member: &Member) -> Option<Timestamp> {
+    pub(crate) fn unreachable_since(
+        &self,
+        cluster: &Cluster,
+        member: &Member,
+    ) -> Option<Timestamp> {
         let mut statuses = cluster.status.members.iter();
         let recorded = statuses.find(|it| it.name == member.name);
         let recorded = recorded.and_then(|it| Some(it.down_since.as_ref()?.0));

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use chat_admin::Phase;
 use futures_util::future::{join_all, join3, try_join_all};
 use k8s_openapi::{
-    api::core::v1::{Node, Pod},
-    jiff::Timestamp,
+    api::core::v1::{Event, Node, Pod},
+    jiff::{SignedDuration, Timestamp},
 };
 use kube::{Api, Client, ResourceExt as _, api::ListParams};
 
@@ -17,7 +17,7 @@ use crate::{
     admission,
     build::apps,
     cluster::{CONFIG_CHECK, Cluster, claim_name, split_image},
-    member::Member,
+    member::{Member, is_being_created},
     membership::is_emptied,
     nodes::{Nodes, Target},
     object::{self, Kind},
@@ -27,6 +27,8 @@ use crate::{
 
 /// A failure of the media bucket counts for this long, as it does for `chatctl doctor`.
 const RECENT_MEDIA_ERROR_MS: u64 = 15 * 60 * 1000;
+/// A warning about a younger pod is often transient, as when its volume is still attached elsewhere.
+const WARNING_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
 /// A resource without a status also gets its default image here, from the objects that it adopts.
 pub(crate) async fn observe(
@@ -48,6 +50,16 @@ pub(crate) async fn observe(
     let cluster = &*cluster;
     admission::observe(client, cluster, &mut observed).await?;
     read_zones(client, cluster, &mut observed.members).await?;
+    for member in &mut observed.members {
+        if let Some(pod) = &member.pod {
+            member.warning = read_warning(client, pod, now).await;
+        }
+    }
+    for pod in &observed.check_pods {
+        if let Some(warning) = read_warning(client, pod, now).await {
+            observed.check_warnings.insert(pod.name_any(), warning);
+        }
+    }
     let needs_class = |pod: String| {
         let claim = observed.claim(&claim_name(&pod));
         claim.is_none_or(|claim| !is_bound(claim) || is_too_small(claim, cluster))
@@ -284,4 +296,17 @@ async fn read_zones(
         member.zone = zone.filter(|zone| !zone.is_empty()).map(str::to_owned);
     }
     Ok(())
+}
+
+/// The newest event of a pod whose containers have not started, if it is a warning. The status of a
+/// pod does not say which volume cannot be mounted. A role without events costs only this detail.
+async fn read_warning(client: &Client, pod: &Pod, now: Timestamp) -> Option<String> {
+    if !is_being_created(pod) || now < pod.creation_timestamp()?.0 + WARNING_DELAY {
+        return None;
+    }
+    let events: Api<Event> = Api::namespaced(client.clone(), &pod.namespace()?);
+    let of_pod = ListParams::default().fields(&format!("involvedObject.uid={}", pod.uid()?));
+    let events = events.list(&of_pod).await.ok()?.into_iter();
+    let newest = events.max_by_key(|it| it.last_timestamp.as_ref().map(|at| at.0))?;
+    (newest.message).filter(|_| newest.type_.as_deref() == Some("Warning"))
 }

@@ -43,6 +43,8 @@ pub(crate) struct Observed {
     /// The pods with a higher ordinal, which the StatefulSet controller is deleting.
     pub(crate) departing: Vec<Member>,
     pub(crate) check_pods: Vec<Pod>,
+    /// Why the kubelet has not started the containers of a check pod, by the name of the pod.
+    pub(crate) check_warnings: BTreeMap<String, String>,
     /// Why Kubernetes would refuse the variants of the check pod, up to the first that it admits.
     pub(crate) check_refusals: Vec<String>,
     /// Why Kubernetes would refuse a pod of the spec, while the StatefulSet has another template.

@@ -58,6 +58,10 @@ rules:
   - apiGroups: [cert-manager.io]
     resources: [certificates]
     verbs: [get, create, patch, delete]
+  # Only the events of a pod say which of its volumes cannot be mounted.
+  - apiGroups: [""]
+    resources: [events]
+    verbs: [list]
   # It records what it does as events on the ChatCluster.
   - apiGroups: [events.k8s.io]
     resources: [events]

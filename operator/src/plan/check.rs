@@ -11,14 +11,13 @@ use super::action::{Action, Progress, Step};
 use crate::{
     build::pods,
     cluster::Cluster,
-    member::{POD_REFUSED, container, has_waiting_container, pod_failure, sidecar_failure},
+    member::{
+        INVALID_CONFIG, POD_REFUSED, container, has_waiting_container, pod_failure, sidecar_failure,
+    },
     object::{CHECKED, Kind, hash},
     observed::Observed,
     validate::Finding,
 };
-
-/// The exit code of `chatd --check-config` for a configuration that it refuses.
-const INVALID_CONFIG: i32 = 2;
 
 /// The next step of the check, or `None` when the spec has passed it.
 pub(super) fn plan(
@@ -95,7 +94,8 @@ fn run_pod(
     let failure = if has_passed {
         sidecar_failure(pod)
     } else {
-        pod_failure(pod)
+        let warning = observed.check_warnings.get(&name);
+        pod_failure(pod).or_else(|| Some(format!("cannot start: {}", warning?)))
     };
     let finding = match (exit, failure) {
         (Some(exit), _)

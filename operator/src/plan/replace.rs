@@ -19,7 +19,7 @@ use crate::{
     nodes::MembershipChange,
     object::{AWAITS_SHARDS, CLUSTER_ID, Kind, NODE_ID, REVISION},
     observed::{Observed, is_bound},
-    validate::{self, Finding},
+    validate::Finding,
 };
 
 const REPLACING: &str = "ReplacingMember";
@@ -134,10 +134,11 @@ fn is_overdue(cluster: &Cluster, observed: &Observed, member: &Member) -> bool {
         && member
             .created_at()
             .is_some_and(|at| observed.now < at + STARTUP_TIMEOUT);
+    // A failure on any volume has no time of its own. It becomes overdue only to be reported.
+    let unhealthy = || (observed.unreachable_since(cluster, member)).and(member.unhealthy_since);
+    let since = observed.down_since(cluster, member).or_else(unhealthy);
     // Without an overview, the recorded time stays but nothing confirms it.
-    let since = observed
-        .down_since(cluster, member)
-        .filter(|_| observed.overview.is_some());
+    let since = since.filter(|_| observed.overview.is_some());
     !is_starting
         && since
             .zip(limit)
@@ -190,13 +191,13 @@ fn refuse_futile_replacement(
             .members
             .iter()
             .any(|it| it.is_healthy() && has_same_spec(it));
-    let cause = match validate::blocker(cluster, observed) {
-        Some(finding) => finding.message,
-        None if is_unproven || member.fails_on_any_volume() => member.describe(),
+    let cause = match observed.failure_on_any_volume(cluster, member) {
+        Some(cause) => cause,
+        None if is_unproven => member.describe(),
         None => return roll::refuse(member),
     };
     let message = format!(
-        "Pod {} keeps its volume, because the spec is the likely cause of its failure. {cause}",
+        "Pod {} keeps its volume, because it would probably fail on an empty one too. {cause}",
         member.name
     );
     Some(Step::blocked("SpecSuspected", message))

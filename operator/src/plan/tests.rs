@@ -140,14 +140,14 @@ impl Case {
     }
 
     fn down(&mut self, ordinal: usize, minutes: i64) {
+        let since = Timestamp::from_second(3600 - 60 * minutes).unwrap();
         self.observed.members[ordinal].status = None;
+        self.observed.members[ordinal].unhealthy_since = Some(since);
         self.overview().nodes[ordinal].answers = false;
         if let Some(replica) = self.overview().groups[0].replicas.get_mut(ordinal) {
             replica.state = ReplicaState::Unreachable;
         }
-        let since = Timestamp::from_second(3600 - 60 * minutes)
-            .unwrap()
-            .to_string();
+        let since = since.to_string();
         let status =
             json!({"name": format!("chat-{ordinal}"), "state": "Down", "downSince": since});
         self.cluster

@@ -58,6 +58,7 @@ fn the_operator_has_no_wildcards_and_cannot_list_secrets() {
     let objects = helm.render(OPERATOR, &json!({}));
     let grants = grants(&objects);
     assert!(grants.contains(&("*", "secrets", "get")));
+    assert!(grants.contains(&("*", "events", "list")));
     for (scope, resource, verb) in grants {
         assert!(resource != "*" && verb != "*");
         assert!(resource != "secrets" || !["list", "watch"].contains(&verb));

@@ -1,11 +1,11 @@
 //! Replacement of members. The fake reports a claim that is deleted, or a member that is replaced,
 //! while a shard needs it.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
-    fake::{chatd::Fault, merge},
-    rig::Rig,
+    fake::{chatd::Fault, merge, text},
+    rig::{Rig, named},
 };
 
 fn nodes(rig: &Rig) -> [String; 3] {
@@ -26,7 +26,7 @@ fn assert_replaced(rig: &Rig, before: &[String; 3]) {
     assert!(rig.has_event("MemberReplaced", &before[1]));
 }
 
-async fn with_a_dead_node(spec: serde_json::Value) -> (Rig, [String; 3]) {
+async fn with_a_dead_node(spec: Value) -> (Rig, [String; 3]) {
     let mut whole = json!({"failover": {"replaceAfter": "10m"}});
     merge(&mut whole, &spec);
     let mut rig = Rig::with(whole).await;
@@ -131,17 +131,118 @@ async fn a_pod_that_crashes_on_a_new_image_keeps_its_volume() {
 }
 
 #[tokio::test]
-async fn a_pod_whose_init_container_fails_keeps_its_volume() {
+async fn a_missing_config_map_is_named_and_costs_no_volume() {
     let mut rig = Rig::with_failover().await;
     let before = nodes(&rig);
-    rig.world().failing_init = Some("chat-1");
+    let volumes = json!([{"name": "extra", "configMap": {"name": "extra"}}]);
+    rig.change(json!({"podTemplate": {"spec": {"volumes": volumes}}}))
+        .await;
+    rig.after_minutes(1).await;
+    let cause = r#"configmap "extra" not found"#;
+    rig.assert_condition("SpecValid", "False CheckFailed", cause);
+    rig.put("configmaps", "extra", json!({}));
+    rig.settle().await;
+    assert_eq!(rig.restarts().len(), 3);
+
+    rig.remove("configmaps", "extra");
     rig.remove("pods", "chat-1");
     rig.settle().await;
     rig.after_minutes(60).await;
-    rig.assert_condition("ReplacementBlocked", "True SpecSuspected", "container mesh");
-    rig.world().failing_init = None;
+    rig.assert_condition("ReplacementBlocked", "True SpecSuspected", cause);
+    rig.put("configmaps", "extra", json!({}));
     rig.settle().await;
+    assert_eq!(rig.condition("Degraded"), "False Healthy");
     assert_eq!(nodes(&rig), before);
+}
+
+/// Stops the node of chat-1, and gives its pod this status until the pod is deleted.
+fn freeze(rig: &Rig, status: &Value) -> Value {
+    let mut pod = rig.get("pods", "chat-1");
+    pod["status"] = status.clone();
+    let mut world = rig.world();
+    world
+        .frozen
+        .insert(text(&pod["metadata"]["uid"]).to_owned());
+    let pod = world.put(&named("pods", "chat-1"), pod);
+    world.tick();
+    pod
+}
+
+fn chatd_is(state: &Value) -> Value {
+    json!({"containerStatuses": [{"name": "chatd", "state": state}]})
+}
+
+/// The container runs, and the node answers nobody.
+fn silent() -> Value {
+    let mut status = chatd_is(&json!({"running": {}}));
+    status["podIP"] = "127.0.0.9".into();
+    status
+}
+
+#[tokio::test]
+async fn a_volume_is_replaced_only_for_a_failure_that_points_to_it_or_its_node() {
+    let waits = |reason: &str| chatd_is(&json!({"waiting": {"reason": reason}}));
+    let exited = |code: i32, reason: &str, message: &str| {
+        chatd_is(&json!({"terminated": {"exitCode": code, "reason": reason, "message": message}}))
+    };
+    let pending = |why: &str| json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": why}]});
+    let mesh = json!({"name": "mesh", "state": {"waiting": {"reason": "ErrImagePull"}}});
+    let [mut rebooted, mut failed_init] = [(); 2].map(|()| exited(255, "Unknown", ""));
+    rebooted["conditions"] = json!([{"type": "PodReadyToStartContainers", "status": "False"}]);
+    failed_init["initContainerStatuses"] = json!([mesh]);
+    let mut failed_sidecar = silent();
+    failed_sidecar["containerStatuses"] = json!([silent()["containerStatuses"][0], mesh]);
+    let data = ("Warning", r#"Attach failed for volume "pv-chat-1""#);
+    let secret = ("Warning", r#"secret "extra" not found"#);
+    // The status of the pod, its events in order, and whether the member is replaced.
+    #[rustfmt::skip]
+    let rows: &[(Value, &[(&str, &str)], bool)] = &[
+        (waits("ContainerCreating"), &[], false),
+        (waits("ContainerCreating"), &[data, secret], false),
+        (waits("ContainerCreating"), &[secret, data], true),
+        (waits("PodInitializing"), &[data, ("Normal", r#"Attached "pv-chat-1""#)], false),
+        (rebooted, &[secret], false),
+        (failed_init, &[], false),
+        (failed_sidecar, &[], false),
+        (exited(2, "Error", "edge.workers is no number"), &[], false),
+        (exited(1, "Error", "starting\n/etc/chatd/tls/tls.crt is empty\n"), &[], false),
+        (exited(1, "Error", "read /etc/chatd/tls/tls.crt\nthe log is corrupt\n"), &[], true),
+        (pending("3 Insufficient cpu"), &[], false),
+        (pending(r#"persistentvolumeclaim "extra" not found"#), &[], false),
+        (pending("2 node(s) didn't match PersistentVolume's node affinity"), &[], true),
+    ];
+    for (status, events, is_replaced) in rows {
+        let mut rig = Rig::with_failover().await;
+        let before = nodes(&rig);
+        let pod = freeze(&rig, status);
+        for (type_, message) in *events {
+            rig.turn().await;
+            rig.world().report(&pod, type_, message);
+        }
+        rig.after_minutes(1).await;
+        rig.after_minutes(10).await;
+        assert_eq!(nodes(&rig) != before, *is_replaced, "{status} {events:?}");
+        let is_reported = rig.condition("ReplacementBlocked") == "True SpecSuspected";
+        assert_ne!(is_reported, *is_replaced, "{status} {events:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_repaired_pod_gets_the_full_time_to_start() {
+    let mut rig = Rig::with_failover().await;
+    let before = nodes(&rig);
+    freeze(
+        &rig,
+        &chatd_is(&json!({"waiting": {"reason": "ErrImagePull"}})),
+    );
+    rig.settle().await;
+    rig.after_minutes(60).await;
+    freeze(&rig, &silent());
+    rig.settle().await;
+    rig.after_minutes(9).await;
+    assert_eq!(nodes(&rig), before);
+    rig.after_minutes(1).await;
+    assert_replaced(&rig, &before);
 }
 
 #[tokio::test]

@@ -72,8 +72,8 @@ pub(crate) struct World {
     pub(crate) memory_quota: Option<u64>,
     /// The Kubernetes nodes of pods that the scheduler does not spread, by the name of the pod.
     pub(crate) hosts: BTreeMap<String, String>,
-    /// The pod whose injected init container cannot be pulled.
-    pub(crate) failing_init: Option<&'static str>,
+    /// The UIDs of the pods whose status a test has set, and that the kubelet leaves alone.
+    pub(crate) frozen: BTreeSet<String>,
     /// What each pod has refused its clients, by its name.
     pub(crate) refusals: BTreeMap<String, chat_admin::Refusals>,
     /// A quota refuses every larger claim.

@@ -64,13 +64,19 @@ async fn handle(
     let write =
         (method != Method::GET && !is_dry_run).then(|| format!("{method} {}", path.join("/")));
     let outcome = fake.world().call(write, |world| match method {
-        Method::GET if name.is_empty() => Ok(world.list(&key, &selector)),
+        Method::GET if name.is_empty() => {
+            Ok(world.list(&key, &selector, query.get("fieldSelector")))
+        }
         Method::GET => world.objects.get(&key).cloned().map_or(NOT_FOUND, Ok),
         Method::POST if world.objects.contains_key(&key) => {
             Err((StatusCode::CONFLICT, "AlreadyExists"))
         }
         Method::POST if is_dry_run => Ok(body.clone()),
-        Method::POST => Ok(world.put(&key, body.clone())),
+        Method::POST => {
+            let mut object = body.clone();
+            object["metadata"]["creationTimestamp"] = world.now.to_string().into();
+            Ok(world.put(&key, object))
+        }
         Method::DELETE => world.delete(&key, &body),
         _ if world.refuses_expansion
             && key.0 == "persistentvolumeclaims"
@@ -125,14 +131,17 @@ fn watch(fake: Fake, wanted: Key, selector: String, from: usize) -> Response {
 }
 
 impl World {
-    fn list(&self, wanted: &Key, selector: &str) -> Value {
+    fn list(&self, wanted: &Key, selector: &str, fields: Option<&String>) -> Value {
+        let about = fields.and_then(|it| it.strip_prefix("involvedObject.uid="));
         let objects = self
             .objects
             .range(wanted.clone()..)
             .take_while(|(key, _)| key.0 == wanted.0);
         let selected =
             objects.filter(|(key, object)| is_selected(wanted, selector, key, &object["metadata"]));
-        let items: Vec<_> = selected.map(|(_, object)| object).collect();
+        let items: Vec<_> = (selected.map(|(_, object)| object))
+            .filter(|it| about.is_none_or(|uid| it["involvedObject"]["uid"] == uid))
+            .collect();
         json!({"metadata": {"resourceVersion": self.changes.len().to_string()}, "items": items})
     }
 

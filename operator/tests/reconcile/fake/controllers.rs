@@ -22,7 +22,9 @@ impl World {
         self.move_shards();
         for (key, pod) in self.all("pods") {
             // An evicted pod never runs again.
-            if pod["status"]["reason"] != "Evicted" {
+            if pod["status"]["reason"] != "Evicted"
+                && !self.frozen.contains(text(&pod["metadata"]["uid"]))
+            {
                 self.run_pod(&key, &pod);
             }
         }
@@ -117,6 +119,7 @@ impl World {
                 claim["metadata"]["labels"] = spec["selector"]["matchLabels"].clone();
                 claim["metadata"]["creationTimestamp"] = self.now.to_string().into();
                 claim["spec"]["storageClassName"] = "standard".into();
+                claim["spec"]["volumeName"] = format!("pv-{name}").into();
                 claim["status"] = json!({"phase": "Bound"});
                 if self.refusal(&claim_key, &claim).is_some() {
                     continue;
@@ -137,6 +140,34 @@ impl World {
                 }
             }
         }
+    }
+
+    /// Records an event about a pod, unless it has one with this message.
+    pub(crate) fn report(&mut self, pod: &Value, type_: &str, message: &str) {
+        let uid = text(&pod["metadata"]["uid"]);
+        let namespace = text(&pod["metadata"]["namespace"]);
+        let key = key("events", namespace, &format!("{uid} {message}"));
+        if !self.objects.contains_key(&key) {
+            let event = json!({"involvedObject": {"uid": uid}, "type": type_, "message": message, "lastTimestamp": self.now.to_string()});
+            self.put(&key, event);
+        }
+    }
+
+    /// A pod that runs already keeps the files of a deleted ConfigMap.
+    fn mount_failure(&self, pod_key: &Key, pod: &Value) -> Option<String> {
+        let volumes = pod["spec"]["volumes"].as_array();
+        let volumes = volumes.filter(|_| pod["status"]["podIP"].is_null())?;
+        let mut names = volumes
+            .iter()
+            .filter_map(|it| it["configMap"]["name"].as_str());
+        let name = names.find(|it| {
+            !self
+                .objects
+                .contains_key(&key("configmaps", &pod_key.1, it))
+        })?;
+        Some(format!(
+            "MountVolume.SetUp failed: configmap {name:?} not found"
+        ))
     }
 
     fn run_pod(&mut self, pod_key: &Key, pod: &Value) {
@@ -160,11 +191,9 @@ impl World {
             status
         } else if self.unschedulable.contains(&pod_key.2) {
             json!({"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/3 nodes are available"}]})
-        } else if self.failing_init == Some(&pod_key.2) {
-            let mut status = container(json!({"waiting": {"reason": "PodInitializing"}}));
-            let state = json!({"waiting": {"reason": "ErrImagePull"}});
-            status["initContainerStatuses"] = json!([{"name": "mesh", "state": state}]);
-            status
+        } else if let Some(warning) = self.mount_failure(pod_key, pod) {
+            self.report(pod, "Warning", &warning);
+            container(json!({"waiting": {"reason": "ContainerCreating"}}))
         } else if image.ends_with(":missing") {
             container(json!({"waiting": {"reason": "ErrImagePull"}}))
         } else if image.ends_with(":old")
