@@ -9,7 +9,7 @@ use kube::ResourceExt as _;
 use crate::{
     build::{apps, config, pods},
     cluster::{Cluster, claim_name},
-    crd::TlsMode,
+    crd::{PodPart, TlsMode},
     layout::Layout,
     object::{Kind, Object, RESTORES, annotation},
     observed::{Observed, belongs_to, is_bound, is_too_small},
@@ -74,6 +74,7 @@ pub(crate) fn blocker(cluster: &Cluster, observed: &Observed) -> Option<Finding>
     managed
         .or_else(|| variables.find_map(|it| config::variable_refusal(it.0.get("name")?.as_str()?)))
         .or_else(|| hidden_data(cluster))
+        .or_else(|| reserved_name(cluster))
         .map(|message| Finding::new("InvalidSettings", message))
         .or_else(|| too_little_memory(cluster))
         .or_else(|| missing_secret(cluster, observed))
@@ -90,6 +91,22 @@ fn hidden_data(cluster: &Cluster) -> Option<String> {
         "A mount at {path} would hide the data volume. Choose a path outside {} in spec.podTemplate.spec.volumeMounts.",
         pods::DATA_MOUNT
     ))
+}
+
+/// Kubernetes would refuse such a pod too, but with the index of a list that the user has not written.
+fn reserved_name(cluster: &Cluster) -> Option<String> {
+    let pod = &cluster.spec.pod_template.spec;
+    let find = |field: &str, parts: &[PodPart], is_reserved: &dyn Fn(&str) -> bool| {
+        let mut names = parts.iter().filter_map(|it| it.0.get("name")?.as_str());
+        let name = names.find(|it| is_reserved(it))?;
+        Some(format!(
+            "The name {name} in spec.podTemplate.spec.{field} is reserved for the operator. Choose another one."
+        ))
+    };
+    find("volumes", &pod.volumes, &|it| pods::has_volume(cluster, it))
+        .or_else(|| find("volumeMounts", &pod.volume_mounts, &|it| it == "data"))
+        .or_else(|| find("containers", &pod.containers, &|it| it == "chatd"))
+        .or_else(|| find("initContainers", &pod.init_containers, &|it| it == "chatd"))
 }
 
 /// The API server refuses this too, but not in a resource that is older than that rule.

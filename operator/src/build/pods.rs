@@ -29,14 +29,13 @@ pub(crate) fn check_key(cluster: &Cluster) -> String {
     hash(&json!({
         "pod": {
             "serviceAccountName": pod.service_account_name,
-            // As text, because an empty security context differs from none.
-            "securityContext": pod.security_context.as_ref().map(|it| json!(it).to_string()),
-            "containerSecurityContext": pod.container_security_context,
-            "env": pod.env,
-            "volumeMounts": pod.volume_mounts,
-            "volumes": pod.volumes,
-            "containers": pod.containers,
-            "initContainers": pod.init_containers,
+            "securityContext": as_text(&pod.security_context),
+            "containerSecurityContext": as_text(&pod.container_security_context),
+            "env": as_text(&pod.env),
+            "volumeMounts": as_text(&pod.volume_mounts),
+            "volumes": as_text(&pod.volumes),
+            "containers": as_text(&pod.containers),
+            "initContainers": as_text(&pod.init_containers),
         },
         "image": cluster.image(),
         "settings": config::user_settings(cluster),
@@ -46,6 +45,16 @@ pub(crate) fn check_key(cluster: &Cluster) -> String {
         "ingress": spec.listeners.ingress.is_some(),
         "drainTimeout": cluster.drain_timeout().as_secs_f64(),
     }))
+}
+
+/// A hash ignores empty fields, but in a pod `drop: []` or `securityContext: {}` differs from none.
+fn as_text<'a>(parts: impl IntoIterator<Item = &'a PodPart>) -> Vec<String> {
+    let text = |part| {
+        let mut part = json!(part);
+        part.sort_all_objects();
+        part.to_string()
+    };
+    parts.into_iter().map(text).collect()
 }
 
 /// A hash of the spec fields whose change restarts the pods. It covers what the user wrote and not
@@ -323,6 +332,11 @@ pub(crate) fn extend(list: &mut Value, items: impl IntoIterator<Item = impl serd
     if let Some(list) = list.as_array_mut() {
         list.extend(items.into_iter().map(|it| json!(it)));
     }
+}
+
+/// Whether the operator gives the pods a volume of this name.
+pub(crate) fn has_volume(cluster: &Cluster, name: &str) -> bool {
+    name == "data" || volumes(cluster, "").iter().any(|it| it["name"] == name)
 }
 
 /// Each volume is mounted at `/etc/chatd/<name>`.

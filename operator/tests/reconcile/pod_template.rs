@@ -43,10 +43,35 @@ async fn the_user_ids_can_be_left_to_the_platform_or_set() {
 }
 
 #[tokio::test]
-async fn an_empty_security_context_is_a_change() {
+async fn an_empty_object_or_list_is_a_change() {
     let mut rig = Rig::with(json!({"replicas": 1})).await;
-    rig.change(template(&json!({"securityContext": {}}))).await;
-    assert_eq!(rig.restarts(), ["chat-0"]);
+    for spec in [
+        json!({"securityContext": {}}),
+        json!({"containerSecurityContext": {"capabilities": {"drop": []}}}),
+    ] {
+        rig.world().restarts.clear();
+        rig.change(template(&spec)).await;
+        assert_eq!(rig.restarts(), ["chat-0"], "{spec}");
+    }
+}
+
+#[tokio::test]
+async fn the_names_of_the_operator_are_refused_with_their_field() {
+    let mut rig = Rig::with(json!({"replicas": 1})).await;
+    for (field, name) in [
+        ("volumeMounts", "data"),
+        ("volumes", "data"),
+        ("volumes", "tls"),
+        ("containers", "chatd"),
+        ("initContainers", "chatd"),
+    ] {
+        rig.change(template(&json!({field: [{"name": name}]})))
+            .await;
+        let message = format!("{name} in spec.podTemplate.spec.{field} is reserved");
+        rig.assert_condition("SpecValid", "False InvalidSettings", &message);
+        rig.set(&json!({"podTemplate": null}));
+    }
+    assert!(rig.restarts().is_empty());
 }
 
 #[tokio::test]
