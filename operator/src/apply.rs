@@ -6,6 +6,7 @@ use kube::{
     Client, ResourceExt as _,
     api::{DeleteParams, DynamicObject, Patch, PatchParams, PostParams, Preconditions},
 };
+use serde_json::json;
 
 use crate::{
     cluster::Cluster,
@@ -153,11 +154,7 @@ impl Applier<'_> {
             let metadata = &live.metadata;
             let version = metadata.generation.map(|it| it.to_string());
             let version = version.or_else(|| metadata.resource_version.clone());
-            hash(&serde_json::json!([
-                manifest.to_string(),
-                metadata.uid,
-                version
-            ]))
+            hash(&json!([manifest.to_string(), metadata.uid, version]))
         };
         if let Some(live) = self.observed.get(*kind, name)
             && (live.metadata.deletion_timestamp.is_some()
@@ -165,36 +162,61 @@ impl Applier<'_> {
         {
             return Ok(());
         }
-        let api = kind.api(self.client, &self.cluster.namespace);
-        let params = PatchParams::apply(OPERATOR).force();
-        let result = api.patch(name, &params, &Patch::Apply(manifest)).await;
-        let mut live = result.map_err(|error| match error {
-            kube::Error::Api(status) if status.code == 404 && *kind == Kind::Certificate => ApplyError::Kubernetes {
-                kind: *kind,
-                name: name.clone(),
-                cause: "cert-manager is not installed. Install it, or choose another spec.tls.mode.".into(),
-            },
-            error => failure(*kind, name, error),
-        })?;
-        let before = self.observed.get(*kind, name);
         let is_owned = |it: &DynamicObject| {
-            it.owner_references()
-                .iter()
-                .any(|it| it.uid == self.cluster.uid)
+            let mut owners = it.owner_references().iter();
+            owners.any(|it| it.uid == self.cluster.uid)
         };
-        if before.is_some_and(|it| !is_owned(it)) {
-            // The tool that restored an adopted object also manages its fields, so an apply could
-            // never remove one of them.
-            let managers = live.managed_fields().iter();
-            let own: Vec<_> = managers
-                .filter(|it| it.manager.as_deref() == Some(OPERATOR))
-                .collect();
-            let patch = Patch::Merge(serde_json::json!({"metadata": {"managedFields": own}}));
-            let patched = api.patch(name, &PatchParams::default(), &patch).await;
-            live = patched.map_err(|error| failure(*kind, name, error))?;
+        if self
+            .observed
+            .get(*kind, name)
+            .is_some_and(|it| !is_owned(it))
+        {
+            self.take_over_fields(object).await?;
         }
+        let live = self.server_side_apply(object).await?;
         applied.insert(key, fingerprint(&live));
         Ok(())
+    }
+
+    /// The tool that restored an object also manages its fields, so an apply could never remove one
+    /// of them. The object gets no owner here, so that an interrupted adoption is repeated.
+    async fn take_over_fields(&self, object: &Object) -> Result<(), ApplyError> {
+        let mut unowned = object.clone();
+        unowned.manifest["metadata"]["ownerReferences"] = json!([]);
+        let live = self.server_side_apply(&unowned).await?;
+        let managers = live.managed_fields().iter();
+        let own: Vec<_> = managers
+            .filter(|it| it.manager.as_deref() == Some(OPERATOR))
+            .collect();
+        let patch = Patch::Merge(json!({"metadata": {"managedFields": own}}));
+        let api = object.kind.api(self.client, &self.cluster.namespace);
+        let patched = api
+            .patch(&object.name, &PatchParams::default(), &patch)
+            .await;
+        patched
+            .map(drop)
+            .map_err(|error| failure(object.kind, &object.name, error))
+    }
+
+    async fn server_side_apply(&self, object: &Object) -> Result<DynamicObject, ApplyError> {
+        let (kind, name) = (object.kind, &object.name);
+        let api = kind.api(self.client, &self.cluster.namespace);
+        let params = PatchParams::apply(OPERATOR).force();
+        let result = api
+            .patch(name, &params, &Patch::Apply(&object.manifest))
+            .await;
+        result.map_err(|error| match error {
+            kube::Error::Api(status) if status.code == 404 && kind == Kind::Certificate => {
+                let cause =
+                    "cert-manager is not installed. Install it, or choose another spec.tls.mode.";
+                ApplyError::Kubernetes {
+                    kind,
+                    name: name.clone(),
+                    cause: cause.into(),
+                }
+            }
+            error => failure(kind, name, error),
+        })
     }
 
     async fn delete(&self, kind: Kind, name: &str, params: DeleteParams) -> Result<(), ApplyError> {

@@ -7,16 +7,7 @@ use crate::rig::Rig;
 #[tokio::test]
 async fn a_restored_namespace_is_adopted_without_a_restart_or_an_upgrade() {
     let mut rig = Rig::running().await;
-    let objects = rig.world().objects.clone();
-    let is_owned =
-        |it: &serde_json::Value| it["metadata"]["ownerReferences"][0]["kind"] == "ChatCluster";
-    let owned: Vec<_> = objects.iter().filter(|it| is_owned(it.1)).collect();
-    let restored =
-        json!({"metadata": {"ownerReferences": null, "managedFields": [{"manager": "kubectl"}]}});
-    for (key, _) in &owned {
-        rig.world().patch(key, &restored);
-    }
-    rig.remove("chatclusters", "chat");
+    let owned = rig.restore_from_manifests();
     rig.restart_operator("chatd:2");
     rig.change(json!({})).await;
 
@@ -24,7 +15,7 @@ async fn a_restored_namespace_is_adopted_without_a_restart_or_an_upgrade() {
     assert_eq!(rig.images(), ["chatd:1"; 3]);
     assert!(rig.restarts().is_empty());
     let uid = rig.get("chatclusters", "chat")["metadata"]["uid"].take();
-    for (key, _) in owned {
+    for key in owned {
         let metadata = rig.get(&key.0, &key.2)["metadata"].take();
         assert_eq!(metadata["ownerReferences"][0]["uid"], uid, "{key:?}");
     }

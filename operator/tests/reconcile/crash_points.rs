@@ -31,6 +31,7 @@ fn end_state(rig: &Rig) -> Value {
                 "spec": object["spec"],
                 "data": keys(&object["data"]),
                 "annotations": keys(&metadata["annotations"]),
+                "managers": metadata["managedFields"],
                 "owner": text(&metadata["ownerReferences"][0]["kind"]),
             });
             (format!("{}/{}", key.0, key.2), summary)
@@ -174,6 +175,14 @@ async fn repair_of_deleted_objects() {
 async fn adoption() {
     let mut rig = Rig::running().await;
     rig.delete_cluster().await;
+    rig.set(&json!({}));
+    stop_at_every_call(rig, "False Complete").await;
+}
+
+#[tokio::test]
+async fn adoption_of_a_restored_namespace() {
+    let rig = Rig::running().await;
+    rig.restore_from_manifests();
     rig.set(&json!({}));
     stop_at_every_call(rig, "False Complete").await;
 }

@@ -303,6 +303,22 @@ impl Rig {
             .collect()
     }
 
+    /// Removes the resource and every owner reference, as a restore with kubectl does. Returns the
+    /// objects that the resource owned.
+    pub(crate) fn restore_from_manifests(&self) -> Vec<Key> {
+        let restored = json!({"ownerReferences": null, "managedFields": [{"manager": "kubectl"}]});
+        self.remove("chatclusters", "chat");
+        let mut world = self.world();
+        let mut owned = Vec::new();
+        for (key, object) in world.objects.clone() {
+            if object["metadata"]["ownerReferences"][0]["kind"] == "ChatCluster" {
+                owned.push(key.clone());
+            }
+            world.patch(&key, &json!({"metadata": restored}));
+        }
+        owned
+    }
+
     /// Deletes the resource and waits for the garbage collector.
     pub(crate) async fn delete_cluster(&mut self) {
         self.remove("chatclusters", "chat");
