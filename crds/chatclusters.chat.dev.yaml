@@ -1836,7 +1836,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+                description: The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -186,7 +186,7 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
                 "False",
                 _,
             )
-            | ("ReplacementBlocked", "True", _)
+            | ("ReplacementBlocked" | "RetentionPaused", "True", _)
             | (_, _, "CertificateExpired" | "VolumeLost") => EventType::Warning,
             _ => continue,
         };

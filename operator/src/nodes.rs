@@ -80,6 +80,8 @@ pub trait Nodes: Send + Sync {
     fn finalize<'a>(&'a self, node: &'a Target) -> Reply<'a, ()>;
     /// Asks for the retention limits. A node that is too old for them counts as not finalized.
     fn retention<'a>(&'a self, node: &'a Target) -> Reply<'a, RetentionStatus>;
+    /// Asks whether retention is paused, as it is after a restore.
+    fn is_retention_paused<'a>(&'a self, node: &'a Target) -> Reply<'a, bool>;
     /// Changes the retention limits, or asks what a change would delete.
     fn set_retention<'a>(
         &'a self,
@@ -204,6 +206,11 @@ impl Nodes for HttpNodes {
                 answer => answer,
             }
         };
+        within(REQUEST_TIMEOUT, ask).boxed()
+    }
+
+    fn is_retention_paused<'a>(&'a self, node: &'a Target) -> Reply<'a, bool> {
+        let ask = async { Ok(admin(node).retention_pause().await?.paused) };
         within(REQUEST_TIMEOUT, ask).boxed()
     }
 

@@ -26,6 +26,8 @@ pub(crate) struct ObservedRetention {
     /// The member that was asked.
     pub(crate) ordinal: usize,
     pub(crate) status: RetentionStatus,
+    /// `None` if the node did not answer this question.
+    pub(crate) is_paused: Option<bool>,
     /// The result of a dry run of the spec, if the spec can be applied and differs from the limits.
     pub(crate) pending: Option<RetentionChange>,
 }

@@ -6,7 +6,7 @@ use crate::{
     cluster::Cluster,
     nodes::{Nodes, Target},
     observed::{Observed, ObservedRetention},
-    validate::Finding,
+    validate::{Finding, Verdict},
 };
 
 /// The request that makes the cluster follow the spec. Editing the spec is the confirmation.
@@ -41,6 +41,7 @@ pub(crate) async fn observe(
     Some(ObservedRetention {
         ordinal,
         status,
+        is_paused: nodes.is_retention_paused(target).await.ok(),
         pending,
     })
 }
@@ -61,4 +62,19 @@ pub(crate) fn problem(cluster: &Cluster, observed: &Observed) -> Option<Finding>
                        and the upgrade is finalized. See spec.version and spec.update.finalize.";
         Finding::new("RetentionNeedsFinalize", message)
     })
+}
+
+/// The condition `RetentionPaused`, or `None` if no node has answered.
+pub(crate) fn pause(cluster: &Cluster, observed: &Observed) -> Option<Verdict> {
+    let is_paused = observed.retention?.is_paused?;
+    let finding = if is_paused {
+        let message = format!(
+            "A restore has paused retention, so spec.retention deletes nothing and the volumes can fill up. Run kubectl exec {} -- chatctl cluster retention --resume --dry-run to see what it would delete, and then with --yes instead of --dry-run.",
+            cluster.pod_name(0)
+        );
+        Finding::new("PausedByRestore", message)
+    } else {
+        Finding::new("NotPaused", "Retention is not paused.")
+    };
+    Some((Some(is_paused), finding))
 }

@@ -14,7 +14,7 @@ use crate::{
     object::REVISION,
     observed::{Observed, requested_size},
     plan::{Operation, Progress, Step, spec_problem},
-    quantity,
+    quantity, retention,
     validate::{self, Finding, Verdict, shorten},
 };
 
@@ -177,19 +177,25 @@ fn conditions(
         .chain(backup)
         .chain(media)
         .map(|(name, verdict)| condition(cluster, observed, name, verdict))
-        .chain(quorum_spread(cluster, observed))
+        .chain(lasting_conditions(cluster, observed))
         .collect()
 }
 
-/// The last verdict stays while a pod restarts or shards move.
-fn quorum_spread(cluster: &Cluster, observed: &Observed) -> Option<Condition> {
-    if let Some(verdict) = spread::verdict(cluster, observed) {
-        return Some(condition(cluster, observed, spread::CONDITION, verdict));
-    }
-    let mut previous = cluster.status.conditions.iter();
-    Some(Condition {
-        observed_generation: cluster.generation,
-        ..previous.find(|it| it.type_ == spread::CONDITION)?.clone()
+/// These keep their last verdict while it is unknown, as when a pod restarts or shards move.
+fn lasting_conditions(cluster: &Cluster, observed: &Observed) -> impl Iterator<Item = Condition> {
+    let verdicts = [
+        ("QuorumSpread", spread::verdict(cluster, observed)),
+        ("RetentionPaused", retention::pause(cluster, observed)),
+    ];
+    verdicts.into_iter().filter_map(move |(name, verdict)| {
+        if let Some(verdict) = verdict {
+            return Some(condition(cluster, observed, name, verdict));
+        }
+        let mut previous = cluster.status.conditions.iter();
+        Some(Condition {
+            observed_generation: cluster.generation,
+            ..previous.find(|it| it.type_ == name)?.clone()
+        })
     })
 }
 

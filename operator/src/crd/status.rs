@@ -60,7 +60,7 @@ pub struct ChatClusterStatus {
     /// The state of the backups. It is absent without `spec.backup`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+    /// The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -11,8 +11,6 @@ use crate::{
     validate::{Finding, Verdict},
 };
 
-pub(super) const CONDITION: &str = "QuorumSpread";
-
 /// `None` with one replica of each shard, and while it is not known where the replicas will run.
 pub(super) fn verdict(cluster: &Cluster, observed: &Observed) -> Option<Verdict> {
     let placement = observed.placement.as_ref()?;

@@ -58,6 +58,7 @@ pub(crate) struct World {
     pub(crate) refuses_to_stop: bool,
     /// The retention limits of the cluster.
     pub(crate) retention: chat_admin::Retention,
+    pub(crate) is_retention_paused: bool,
     /// The nodes cannot apply retention limits, as before an upgrade is finalized.
     pub(crate) lacks_retention: bool,
     /// The newest backup jobs of the cluster.

@@ -2,7 +2,10 @@
 
 use serde_json::json;
 
-use crate::{fake::text, rig::Rig};
+use crate::{
+    fake::{chatd::Fault, text},
+    rig::Rig,
+};
 
 fn limits(rig: &Rig) -> String {
     rig.world().retention.to_string()
@@ -74,4 +77,20 @@ async fn limits_wait_for_a_cluster_that_supports_them() {
     rig.world().lacks_retention = false;
     rig.settle().await;
     assert_eq!(limits(&rig), "size 1.0 GiB");
+}
+
+#[tokio::test]
+async fn a_pause_is_a_condition_until_a_node_reports_its_end() {
+    let mut rig = Rig::with(json!({"replicas": 1})).await;
+    rig.world().is_retention_paused = true;
+    rig.settle().await;
+    let command = "kubectl exec chat-0 -- chatctl cluster retention --resume";
+    assert!(rig.has_event("PausedByRestore", command));
+    rig.set_fault("chat-0", Some(Fault::Busy));
+    rig.world().is_retention_paused = false;
+    rig.settle().await;
+    rig.assert_condition("RetentionPaused", "True PausedByRestore", command);
+    rig.set_fault("chat-0", None);
+    rig.settle().await;
+    assert_eq!(rig.condition("RetentionPaused"), "False NotPaused");
 }

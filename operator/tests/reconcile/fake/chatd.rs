@@ -344,6 +344,10 @@ impl Nodes for Fake {
         })
     }
 
+    fn is_retention_paused<'a>(&'a self, node: &'a Target) -> Reply<'a, bool> {
+        self.ask(node, None, |world, _| world.is_retention_paused)
+    }
+
     fn set_retention<'a>(
         &'a self,
         node: &'a Target,
