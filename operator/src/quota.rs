@@ -52,3 +52,39 @@ fn usage(pod: &Pod, resource: &str) -> u128 {
     let running = spec.containers.iter().chain(sidecars).filter_map(of).sum();
     init.into_iter().filter_map(of).fold(running, Ord::max)
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::fits_without;
+
+    #[test]
+    fn a_deleted_pod_frees_exactly_what_the_quota_charges_for_it() {
+        let container = |cpu: &str, policy: Option<&str>| json!({"name": "a", "restartPolicy": policy, "resources": {"requests": {"cpu": cpu}}});
+        let pod = |init: Value, phase: &str| {
+            let containers = [container("100m", None), container("200m", None)];
+            json!({"spec": {"containers": containers, "initContainers": init}, "status": {"phase": phase}})
+        };
+        let sidecar = container("50m", Some("Always"));
+        for (pod, freed) in [
+            (pod(json!([container("250m", None)]), "Running"), 300),
+            (pod(json!([container("400m", None)]), "Running"), 400),
+            (pod(json!([sidecar]), "Running"), 350),
+            (pod(json!([]), "Succeeded"), 0),
+        ] {
+            let pod = from_value(pod).unwrap();
+            let fits = |requested: u32| {
+                let refusal = format!(
+                    "exceeded quota: team, requested: pods=0,requests.cpu={requested}m, used: pods=3,requests.cpu=1, limited: pods=3,requests.cpu=1"
+                );
+                fits_without(&refusal, 1, &[&pod])
+            };
+            assert_eq!(
+                [fits(freed), fits(freed + 1)],
+                [Some(true), Some(false)],
+                "{pod:?}"
+            );
+        }
+    }
+}

@@ -11,7 +11,7 @@ fn memory(limit: &str) -> Value {
 #[tokio::test]
 async fn a_quota_is_quoted_and_costs_no_pod() {
     let mut rig = Rig::new(World::new());
-    rig.world().memory_quota = Some(1700);
+    rig.world().memory_quota = Some(1680);
     rig.change(json!({})).await;
     rig.assert_condition("Ready", "False PodRefused", "must specify limits.memory");
     rig.change(memory("512Mi")).await;
@@ -25,7 +25,9 @@ async fn a_quota_is_quoted_and_costs_no_pod() {
     assert_eq!(rig.condition("Degraded"), "False Healthy");
     assert!(rig.restarts().is_empty());
 
-    // The quota has no room for a fourth pod, but each successor fits in place of its pod.
+    // The quota has no room for a fourth pod, but each successor fits in place of its pod. The three
+    // fill the quota, so they fit only once the check pod has gone.
+    rig.set(&json!({"version": "2"}));
     rig.change(memory("560Mi")).await;
     assert_eq!(rig.restarts().len(), 3);
 
@@ -57,6 +59,26 @@ async fn a_new_policy_stops_a_restart_and_a_replacement_and_explains_a_missing_p
     rig.settle().await;
     let message = r#"Pod chat-1 cannot be created: pods "chat-1" is forbidden: the image"#;
     rig.assert_condition("Degraded", "True NodesUnhealthy", message);
+}
+
+#[tokio::test]
+async fn a_refused_successor_also_keeps_a_pod_that_is_down_or_whose_claim_was_deleted() {
+    let policy: fn(&Value) -> Option<&'static str> = |_| Some("the image is not signed");
+    let mut rig = Rig::running().await;
+    rig.world().policy = Some(policy);
+    rig.delete_claim_of("chat-1");
+    rig.settle().await;
+    rig.assert_condition("ReplacementBlocked", "True PodRefused", "not signed");
+    assert!(rig.restarts().is_empty());
+
+    let mut rig = Rig::running().await;
+    rig.world().policy = Some(policy);
+    rig.world().unschedulable.insert("chat-1".into());
+    let annotations = json!({"kubectl.kubernetes.io/restartedAt": "now"});
+    let restart = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+    rig.patch("statefulsets", "chat", &restart);
+    rig.settle().await;
+    rig.assert_condition("UpgradeBlocked", "True PodRefused", "Pod chat-1 stays");
 }
 
 #[tokio::test]

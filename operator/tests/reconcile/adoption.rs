@@ -23,6 +23,18 @@ async fn a_restored_namespace_is_adopted_without_a_restart_or_an_upgrade() {
     assert_eq!(set["metadata"]["managedFields"], json!([]));
 }
 
+/// Velero restores the pods before the ChatCluster, and the StatefulSet after it.
+#[tokio::test]
+async fn restored_pods_keep_their_image_without_their_stateful_set() {
+    let mut rig = Rig::running().await;
+    rig.restore_from_manifests();
+    rig.remove("statefulsets", "chat");
+    rig.restart_operator("chatd:2");
+    rig.change(json!({})).await;
+    assert_eq!(rig.condition("Progressing"), "False Complete");
+    assert_eq!(rig.images(), ["chatd:1"; 3]);
+}
+
 #[tokio::test]
 async fn claims_and_keys_are_protected_from_pruning_also_in_an_existing_cluster() {
     let mut rig =
@@ -35,17 +47,19 @@ async fn claims_and_keys_are_protected_from_pruning_also_in_an_existing_cluster(
         ("configmaps", "chat-jwks"),
     ];
     let argo = "argocd.argoproj.io/sync-options";
+    let chosen = "argocd.argoproj.io/compare-options";
     for (plural, name) in kept {
         rig.patch(
             plural,
             name,
-            &json!({"metadata": {"annotations": {argo: null}}}),
+            &json!({"metadata": {"annotations": {argo: null, chosen: "ServerSideDiff=true"}}}),
         );
     }
     rig.settle().await;
     for (plural, name) in kept {
         let annotations = &rig.get(plural, name)["metadata"]["annotations"];
         assert_eq!(annotations[argo], "Prune=false,Delete=false", "{name}");
+        assert_eq!(annotations[chosen], "ServerSideDiff=true", "{name}");
         assert_eq!(annotations["kustomize.toolkit.fluxcd.io/prune"], "disabled");
     }
     assert!(rig.restarts().is_empty());

@@ -83,7 +83,7 @@ async fn additions_reach_the_pod_unless_they_cannot_work() {
         "volumeMounts": [{"name": "scratch", "mountPath": "/scratch"}],
         "volumes": [{"name": "scratch", "emptyDir": {}}],
         "containers": [{"name": "proxy", "image": "proxy:1"}],
-        "initContainers": [{"name": "prepare", "image": "prepare:1"}],
+        "initContainers": [{"name": "prepare", "image": "prepare:1", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}],
     });
     let mut rig = Rig::with(template(&added)).await;
     let pod = rig.get("pods", "chat-0");

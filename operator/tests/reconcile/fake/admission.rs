@@ -10,6 +10,20 @@ fn memory_limit(pod: &Value) -> Option<u64> {
     limit.strip_suffix("Mi")?.parse().ok()
 }
 
+/// Why a mount is invalid. Only the StatefulSet controller adds the volume `data` by itself.
+fn unknown_volume(pod: &Value) -> Option<String> {
+    let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
+    let (spec, owner) = (&pod["spec"], &pod["metadata"]["ownerReferences"][0]["kind"]);
+    let exists = |name: &Value| {
+        (name == "data" && owner == "StatefulSet")
+            || items(&spec["volumes"]).iter().any(|it| it["name"] == *name)
+    };
+    let containers = [items(&spec["containers"]), items(&spec["initContainers"])].concat();
+    let mut mounts = containers.iter().flat_map(|it| items(&it["volumeMounts"]));
+    let mount = mounts.find(|it| !exists(&it["name"]))?;
+    Some(format!("volumeMounts.name: Not found: {}", mount["name"]))
+}
+
 impl World {
     /// Why the object may not be created.
     pub(super) fn refusal(&self, key: &Key, object: &Value) -> Option<String> {
@@ -17,7 +31,7 @@ impl World {
             return None;
         }
         let policy = self.policy.and_then(|policy| policy(object));
-        let cause = policy.map(str::to_owned).or_else(|| {
+        let cause = unknown_volume(object).or(policy.map(str::to_owned)).or_else(|| {
             let quota = self.memory_quota.filter(|_| key.0 == "pods")?;
             let Some(requested) = memory_limit(object) else {
                 return Some("failed quota: team: must specify limits.memory for: chatd".into());
