@@ -397,7 +397,12 @@ impl Nodes for Fake {
     }
 
     fn set_draining<'a>(&'a self, node: &'a Target, draining: bool) -> Reply<'a, ()> {
-        self.ask(node, Some("drain"), |world, _| {
+        self.ask(node, Some("drain"), |world, process| {
+            let annotations = &world.objects[&process.pod]["metadata"]["annotations"];
+            if draining && annotations["chat.dev/drain-started"].is_null() {
+                let harm = "a drain began that a new operator would take for a person's";
+                world.violations.push(harm.into());
+            }
             world
                 .processes
                 .get_mut(&node.ip)
