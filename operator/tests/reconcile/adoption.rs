@@ -7,16 +7,7 @@ use crate::rig::Rig;
 #[tokio::test]
 async fn a_restored_namespace_is_adopted_without_a_restart_or_an_upgrade() {
     let mut rig = Rig::running().await;
-    let objects = rig.world().objects.clone();
-    let is_owned =
-        |it: &serde_json::Value| it["metadata"]["ownerReferences"][0]["kind"] == "ChatCluster";
-    let owned: Vec<_> = objects.iter().filter(|it| is_owned(it.1)).collect();
-    let restored =
-        json!({"metadata": {"ownerReferences": null, "managedFields": [{"manager": "kubectl"}]}});
-    for (key, _) in &owned {
-        rig.world().patch(key, &restored);
-    }
-    rig.remove("chatclusters", "chat");
+    let owned = rig.restore_from_manifests();
     rig.restart_operator("chatd:2");
     rig.change(json!({})).await;
 
@@ -24,12 +15,24 @@ async fn a_restored_namespace_is_adopted_without_a_restart_or_an_upgrade() {
     assert_eq!(rig.images(), ["chatd:1"; 3]);
     assert!(rig.restarts().is_empty());
     let uid = rig.get("chatclusters", "chat")["metadata"]["uid"].take();
-    for (key, _) in owned {
+    for key in owned {
         let metadata = rig.get(&key.0, &key.2)["metadata"].take();
         assert_eq!(metadata["ownerReferences"][0]["uid"], uid, "{key:?}");
     }
     let set = rig.get("statefulsets", "chat");
     assert_eq!(set["metadata"]["managedFields"], json!([]));
+}
+
+/// Velero restores the pods before the ChatCluster, and the StatefulSet after it.
+#[tokio::test]
+async fn restored_pods_keep_their_image_without_their_stateful_set() {
+    let mut rig = Rig::running().await;
+    rig.restore_from_manifests();
+    rig.remove("statefulsets", "chat");
+    rig.restart_operator("chatd:2");
+    rig.change(json!({})).await;
+    assert_eq!(rig.condition("Progressing"), "False Complete");
+    assert_eq!(rig.images(), ["chatd:1"; 3]);
 }
 
 #[tokio::test]
@@ -44,17 +47,19 @@ async fn claims_and_keys_are_protected_from_pruning_also_in_an_existing_cluster(
         ("configmaps", "chat-jwks"),
     ];
     let argo = "argocd.argoproj.io/sync-options";
+    let chosen = "argocd.argoproj.io/compare-options";
     for (plural, name) in kept {
         rig.patch(
             plural,
             name,
-            &json!({"metadata": {"annotations": {argo: null}}}),
+            &json!({"metadata": {"annotations": {argo: null, chosen: "ServerSideDiff=true"}}}),
         );
     }
     rig.settle().await;
     for (plural, name) in kept {
         let annotations = &rig.get(plural, name)["metadata"]["annotations"];
         assert_eq!(annotations[argo], "Prune=false,Delete=false", "{name}");
+        assert_eq!(annotations[chosen], "ServerSideDiff=true", "{name}");
         assert_eq!(annotations["kustomize.toolkit.fluxcd.io/prune"], "disabled");
     }
     assert!(rig.restarts().is_empty());
