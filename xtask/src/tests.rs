@@ -14,12 +14,12 @@ use std::{
     collections::BTreeMap,
     env,
     ffi::OsString,
-    io,
+    io::{self, BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
     sync::{Mutex, MutexGuard, mpsc},
     thread,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result};
@@ -48,6 +48,9 @@ const CHECKS: &[&str] = &[
 const DOC_TESTS: &str = "test --workspace --doc --locked --no-fail-fast";
 /// This check compiles the metadata of most crates once more, so only the long run has it.
 const LONG_CHECK: &str = "doc --workspace --no-deps --locked --quiet";
+
+/// How long the errors of a job that has ended may take to arrive.
+const LAST_ERROR_WAIT: Duration = Duration::from_secs(1);
 
 const ACTIONLINT: &str = "1.7.12";
 
@@ -290,14 +293,14 @@ impl Suite {
             "--locked",
             "--message-format=json-render-diagnostics",
         ]);
-        let (succeeded, output) = self.timed(name, || output_of(cargo)).context("cargo")?;
+        let (succeeded, output, errors) = self.timed(name, || output_of(cargo)).context("cargo")?;
         let mut programs = Programs::new();
         if succeeded {
             for message in serde_json::Deserializer::from_str(&output).into_iter() {
                 programs.extend(test_program(&message.context("a message of cargo")?));
             }
         }
-        self.tally().count(name, !programs.is_empty(), "");
+        self.tally().count(name, !programs.is_empty(), &errors);
         Ok(programs)
     }
 
@@ -315,17 +318,36 @@ impl Suite {
     /// Runs a job, and shows its output in one piece when it has ended.
     fn run(&self, Job { name, command, .. }: Job) {
         println!("--- {name}");
-        let (succeeded, output) = (self.timed(&name, || output_of(command)))
-            .unwrap_or_else(|error| (false, format!("it cannot be run: {error}")));
+        let (succeeded, output, errors) = (self.timed(&name, || output_of(command)))
+            .unwrap_or_else(|error| (false, format!("it cannot be run: {error}"), String::new()));
+        // A compiler or a linter reports only to its standard error.
+        let output = if output.is_empty() && !succeeded {
+            errors
+        } else {
+            output
+        };
         let shown = self.tally().count(&name, succeeded, &output).join("\n");
         let verdict = if succeeded { "ok" } else { "FAILED" };
         println!("{shown}\n--- {name}: {verdict}");
     }
 }
 
-/// Whether it succeeded, and its standard output. Errors are passed on as they come.
-fn output_of(mut command: Command) -> io::Result<(bool, String)> {
-    let output = command.stderr(Stdio::inherit()).output()?;
+/// Whether it succeeded, its standard output, and its errors, which are also passed on as they come.
+fn output_of(mut command: Command) -> io::Result<(bool, String, String)> {
+    let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
+    let mut child = command.stderr(Stdio::piped()).spawn()?;
+    let lines = BufReader::new(child.stderr.take().expect("it is piped")).split(b'\n');
+    let (sender, errors) = mpsc::channel();
+    // Nothing waits for this thread, because a daemon that the job has started may keep the pipe open.
+    thread::spawn(move || {
+        for line in lines.map_while(Result::ok) {
+            let line = String::from_utf8_lossy(&line).into_owned();
+            eprintln!("{line}");
+            drop(sender.send(line + "\n"));
+        }
+    });
+    let output = child.wait_with_output()?;
+    let errors = std::iter::from_fn(|| errors.recv_timeout(LAST_ERROR_WAIT).ok());
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    Ok((output.status.success(), text))
+    Ok((output.status.success(), text, errors.collect()))
 }
