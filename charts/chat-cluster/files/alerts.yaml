@@ -95,6 +95,14 @@ rules:
     annotations:
       summary: A cluster has no recent backup.
       description: The cluster {{ $labels.namespace }}/{{ $labels.chat_cluster }} has no backup from the last BACKUP_HOURS hours.
+  - alert: ChatdRetentionPaused
+    expr: max by (namespace, chat_cluster) (chatd_retention_paused{SELECTOR}) == 1
+    for: 1h
+    labels:
+      severity: warning
+    annotations:
+      summary: Retention is paused.
+      description: Nothing expires in {{ $labels.namespace }}/{{ $labels.chat_cluster }}, so its volumes can fill up.
   - alert: ChatdDeliverySlow
     expr: histogram_quantile(0.99, sum by (namespace, chat_cluster, le) (rate(chatd_delivery_seconds_bucket{SELECTOR}[5m]))) > 1
     for: 10m

@@ -70,6 +70,22 @@ tests:
               description: In team/blue, 2 shards have no leader.
               runbook_url: docs/kubernetes/monitoring.md#chatdshardswithoutleader
 
+  - name: Retention may stay paused for an hour.
+    interval: 5m
+    input_series:
+      - {series: 'chatd_retention_paused{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x14 0+0x2}
+    alert_rule_test:
+      - {alertname: ChatdRetentionPaused, eval_time: 50m, exp_alerts: []}
+      - alertname: ChatdRetentionPaused
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: team, chat_cluster: blue}
+            exp_annotations:
+              summary: Retention is paused.
+              description: Nothing expires in team/blue, so its volumes can fill up.
+              runbook_url: docs/kubernetes/monitoring.md#chatdretentionpaused
+      - {alertname: ChatdRetentionPaused, eval_time: 80m, exp_alerts: []}
+
   - name: The age of the newest backup counts, whatever a node that is behind reports.
     interval: 5m
     input_series:
