@@ -72,8 +72,8 @@ pub fn run(settings: &Settings, is_confirmed: bool, out: &mut impl Write) -> Res
     writeln!(
         out,
         "Every write that this disk has not received is lost, even if it was acknowledged. That \
-         includes messages, erasures, blocks and revoked devices or API keys. A recent deletion, block \
-         or change of a group's members may be lost for some users only."
+         includes messages, erasures, blocks and revoked devices or API keys. A recent deletion or block \
+         may be lost for some users only, and before feature level 4 so may a change of a group's members."
     )?;
     if !is_confirmed {
         bail!(

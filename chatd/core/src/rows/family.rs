@@ -106,11 +106,11 @@ families! {
     97 MEMBER: Group, None, Never, [WithMembership], Omitted;
     /// `member's inbox key u64`. delivered and seen.
     98 MEMBER_MARK: Group, None, Never, [Keeps("the inbox key and the marks")], Omitted;
-    /// No sub-key. The seq and msg_id of the newest entry.
+    /// No sub-key. The seq and msg_id of the newest entry, and the generation of the rosters.
     99 GROUP_HEAD: Group, None, Never, [NotPersonal], Internal;
     /// `shard u16`. The group_seq of the channel's last join or leave in that shard.
     100 MEMBERS_SENT: Group, Some(Channels), Never, [NotPersonal], Internal;
-    /// `group u64`. The group_seq of the channel's last join or leave that this shard has applied.
+    /// `group u64`. The group_seq of the channel's last join or leave that this shard has applied, and has_diverged.
     101 MEMBERS_APPLIED: Shard, Some(Channels), Never, [NotPersonal], Internal;
     /// `member's inbox key u64`. user and is_listed, and of each device its key digest, joined_epoch,
     /// to_remove and to_add.

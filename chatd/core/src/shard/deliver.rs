@@ -16,7 +16,10 @@ use crate::{
     command::outbox::{Deliver, Effect},
     features::{
         blocks, channels, erasure,
-        groups::apply::roster::{fan_out, group_change, members_here},
+        groups::apply::{
+            reconcile,
+            roster::{fan_out, group_change, members_here},
+        },
         messages, mls,
         operations::{self, command::Verb},
         queues,
@@ -98,7 +101,10 @@ pub(crate) fn apply(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) 
         Some(Effect::GroupChange(change)) if change.channel => {
             channels::apply::membership::change(shard, change, changes)
         }
-        Some(Effect::GroupChange(change)) => group_change(shard, change, changes),
+        Some(Effect::GroupChange(change)) => match change.is_complete_for {
+            Some(keys) => reconcile::list_arrives(shard, (change, keys), changes),
+            None => group_change(shard, change, changes),
+        },
         Some(Effect::Operation(copy)) if copy.group().is_none() => {
             operations::apply::to_author(shard, copy, changes)
         }

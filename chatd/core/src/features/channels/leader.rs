@@ -2,7 +2,7 @@
 //! the newest events from the tail cache.
 //!
 //! A member's shard learns of a removal later than the home. It therefore hands out events only up
-//! to a head whose `members_seq` it has applied, and sends every other reader to the home.
+//! to a head whose `members_seq` is the last that it has applied, and sends every other reader to the home.
 
 use std::collections::BTreeMap;
 
@@ -156,8 +156,7 @@ impl Channels {
         } else if head.seq > followed.seq {
             cx.shared.channel_tails.remove(head.group);
         }
-        let applied_seq = read::applied_seq(cx.store(), head.group)?;
-        let is_checked = applied_seq >= head.members_seq || is_planted!(TrustsStaleMembers);
+        let is_checked = read::has_members_of(cx.store(), head)? || is_planted!(TrustsStaleMembers);
         if is_checked {
             followed.checked_seq = followed.checked_seq.max(head.seq);
         }

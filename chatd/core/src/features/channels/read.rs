@@ -40,10 +40,13 @@ pub(crate) fn of_user(
         .collect()
 }
 
-/// The last membership change of a channel that this shard has applied in full.
-pub(crate) fn applied_seq(store: &impl ReadRows, group: GroupId) -> Result<u64, Unreadable> {
-    let applied = store.load::<MembersSeq>(&members_applied(group))?;
-    Ok(applied.map_or(0, |applied| applied.seq))
+/// Whether this shard has applied exactly the membership changes that the home had sent it at a head.
+pub(crate) fn has_members_of(
+    store: &impl ReadRows,
+    head: &ChannelHead,
+) -> Result<bool, Unreadable> {
+    let applied: MembersSeq = (store.load(&members_applied(head.group))?).unwrap_or_default();
+    Ok(applied.seq == head.members_seq && !applied.has_diverged)
 }
 
 /// The bytes after which one home adds no entry to its part of a conversation list. All homes

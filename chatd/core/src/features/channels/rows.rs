@@ -84,4 +84,7 @@ pub struct MembersSeq {
     /// The change's `group_seq`.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
+    /// At a member's shard: this shard or the home has lost a change, so only the home knows who may read.
+    #[prost(bool, tag = "2")]
+    pub has_diverged: bool,
 }

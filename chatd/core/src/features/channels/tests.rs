@@ -281,6 +281,41 @@ fn a_shard_that_has_missed_a_removal_hands_out_no_later_message() {
 }
 
 #[test]
+fn a_shard_whose_join_the_home_has_lost_hands_out_no_later_message() {
+    let mut channel = Channel::with(&[]);
+    let name = channel.name_elsewhere();
+    let of_bob = channel.node.shard_of(&name);
+    let neighbours = (0..).map(|number| format!("cat-{number}"));
+    let neighbours = neighbours.filter(|it| channel.node.shard_of(it) == of_bob);
+    let neighbours: Vec<_> = neighbours.take(2).collect();
+    channel.add(&neighbours[0]);
+    let home = router::of_group(&channel.node.settings.map, GroupId(channel.group));
+    let earlier = channel.node.host.store(home).unwrap().clone();
+    channel.add(&name);
+    let lose = |shard, store| {
+        if shard == home {
+            earlier.clone()
+        } else {
+            store
+        }
+    };
+    (channel.node).crash_and(|shard, store| lose(shard, store).restarted());
+    channel.node.run(1_000);
+    assert!(channel.node.host.renew(channel.node.now, home, 77, Some(5)));
+    channel.node.run(1_000);
+    channel.ann = channel.connect("ann");
+    let bob = channel.connect(&name);
+    channel.say("secret");
+    channel.add(&neighbours[1]);
+    let cat = channel.connect(&neighbours[1]);
+    channel.say("later");
+    assert_eq!(channel.heads(bob).pop().unwrap().group_seq, 5);
+    assert_eq!(channel.pushed(bob), [""; 0]);
+    assert_eq!(channel.texts(bob, From::AfterSeq(3)), Err(Code::NotMember));
+    assert_eq!(channel.texts(cat, From::AfterSeq(4)).unwrap(), ["later"]);
+}
+
+#[test]
 fn a_long_message_is_read_from_the_tail_cache_until_it_is_deleted() {
     let mut channel = Channel::with(&[]);
     let name = channel.name_elsewhere();

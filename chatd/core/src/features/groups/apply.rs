@@ -9,6 +9,7 @@
 
 pub(crate) mod departures;
 pub(crate) mod message;
+pub(crate) mod reconcile;
 pub(crate) mod roster;
 pub(crate) mod rules;
 
@@ -129,6 +130,14 @@ fn apply(
         msg_id = next(shard, &mut head, 0, changes)?;
         let before = shards_of(&plan.row)?;
         let after = count(shard, &before, &plan)?;
+        let mut outboxes = Outboxes::read(shard, before.keys().chain(after.keys()).copied())?;
+        reconcile::once_per_generation(shard, (&plan.row, &mut head), &mut outboxes, changes)?;
+        if head.seq > 1 && !plan.row.channel && shard.context.rules.reconciles_members() {
+            for new in after.keys().filter(|it| !before.contains_key(it)) {
+                let nobody = (*new, Vec::new());
+                reconcile::send_list(shard, &plan.row, nobody, &mut outboxes, changes)?;
+            }
+        }
         store_shards(&mut plan.row, &after);
         let has_privacy = shard.context.rules.has_privacy();
         if has_privacy && plan.row.is_encrypted() {
@@ -143,14 +152,6 @@ fn apply(
         if shard.context.rules.records_departures() && !plan.row.channel {
             departures::record(shard, (group, head.seq), &plan.left, changes)?;
         }
-        let mut outboxes = Outboxes::read(
-            shard,
-            before
-                .keys()
-                .chain(after.keys())
-                .copied()
-                .collect::<Vec<_>>(),
-        )?;
         let event = GroupMessage {
             group: group.0,
             group_seq: head.seq,
@@ -219,10 +220,7 @@ pub(crate) fn next(
     let newest = MsgId(head.msg_id);
     let conversation = number::Conversation::Group { newest };
     let msg_id = number::next(shard, conversation, MsgId(after), changes)?;
-    *head = GroupHead {
-        seq,
-        msg_id: msg_id.0,
-    };
+    (head.seq, head.msg_id) = (seq, msg_id.0);
     Ok(msg_id)
 }
 
@@ -284,14 +282,16 @@ fn tell(
             joined,
             left,
             group: found.group.0,
-            channel: false,
-            is_continued: false,
             encrypted: plan.row.is_encrypted(),
+            ..GroupChanged::default()
         })
     };
     for (destination, (joined, left)) in parts {
         if plan.row.channel {
+            let previous = shard.load(&members_sent(found.group, destination))?;
+            let previous: MembersSeq = previous.unwrap_or_default();
             let change = GroupChanged {
+                previous_seq: (shard.context.rules.reconciles_members()).then_some(previous.seq),
                 event: Some(event.clone()),
                 app: found.op.app.clone(),
                 name: name.clone(),
@@ -353,7 +353,11 @@ fn tell_of_channel(
         });
         outboxes.push(source, destination, part, Some(body), changes)?;
     }
-    changes.put(members_sent(found.group, destination), &MembersSeq { seq });
+    let sent = MembersSeq {
+        seq,
+        has_diverged: false,
+    };
+    changes.put(members_sent(found.group, destination), &sent);
     Ok(())
 }
 

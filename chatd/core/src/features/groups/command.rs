@@ -107,6 +107,24 @@ pub struct GroupChanged {
     /// Whether the group is encrypted.
     #[prost(bool, tag = "44")]
     pub encrypted: bool,
+    /// If present, `joined` lists all members with these inbox keys, and there is no event.
+    #[prost(message, optional, tag = "60")]
+    pub is_complete_for: Option<InboxKeys>,
+    /// In a channel, the `group_seq` of the previous change for this destination. It is absent before
+    /// feature level 4.
+    #[prost(uint64, optional, tag = "61")]
+    pub previous_seq: Option<u64>,
+}
+
+/// An inclusive range of inbox keys.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct InboxKeys {
+    /// The lowest key.
+    #[prost(fixed64, tag = "1")]
+    pub first: u64,
+    /// The highest key.
+    #[prost(fixed64, tag = "2")]
+    pub last: u64,
 }
 
 impl GroupOp {

@@ -106,6 +106,10 @@ pub struct GroupHead {
     /// Its message id.
     #[prost(int64, tag = "2")]
     pub msg_id: i64,
+    /// The generation in which the rosters last got the list of members. It is 0 in a channel, and
+    /// before feature level 4.
+    #[prost(uint32, tag = "60")]
+    pub generation: u32,
 }
 
 /// A member, at the group's home.

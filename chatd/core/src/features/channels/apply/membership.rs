@@ -71,8 +71,10 @@ pub(crate) fn change(
         }
     }
     if !change.is_continued {
-        let seq = event.group_seq;
-        changes.put(members_applied(group), &MembersSeq { seq });
+        let mut applied: MembersSeq = shard.load(&members_applied(group))?.unwrap_or_default();
+        applied.has_diverged |= change.previous_seq.is_some_and(|it| it != applied.seq);
+        applied.seq = event.group_seq;
+        changes.put(members_applied(group), &applied);
     }
     Ok(())
 }

@@ -66,6 +66,7 @@ pub(crate) fn send(
     let destinations = || shards.keys().copied().filter(|_| !row.channel);
     let mut outboxes = Outboxes::read(shard, destinations())?;
     let mut head: GroupHead = shard.load(&rows::group_head(group))?.unwrap_or_default();
+    apply::reconcile::once_per_generation(shard, (&row, &mut head), &mut outboxes, changes)?;
     let msg_id = apply::next(shard, &mut head, send.after, changes)?;
     let body = shard.body(group.0, msg_id);
     let header = Header {

@@ -18,7 +18,7 @@ use crate::{
         channels, erasure,
         groups::{
             self,
-            apply::departures,
+            apply::{departures, reconcile},
             rows::{Group, GroupHead},
         },
         mls,
@@ -204,6 +204,11 @@ fn fan_out(
     let entries: Vec<_> = to_members.chain(to_former).collect();
     let body = Some(shard.body(copy.conversation, MsgId(copy.msg_id)));
     let mut outboxes = Outboxes::read(shard, entries.iter().map(|(to, _)| *to))?;
+    let group = GroupId(row.group);
+    let mut head: GroupHead = (shard.load(&groups::rows::group_head(group))?).unwrap_or_default();
+    if reconcile::once_per_generation(shard, (row, &mut head), &mut outboxes, changes)? {
+        changes.put(groups::rows::group_head(group), &head);
+    }
     for (to, former) in entries {
         let effect = Effect::Operation(OperationCopy {
             former: former.to_vec(),
