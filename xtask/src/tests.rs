@@ -320,12 +320,8 @@ impl Suite {
         println!("--- {name}");
         let (succeeded, output, errors) = (self.timed(&name, || output_of(command)))
             .unwrap_or_else(|error| (false, format!("it cannot be run: {error}"), String::new()));
-        // A compiler or a linter reports only to its standard error.
-        let output = if output.is_empty() && !succeeded {
-            errors
-        } else {
-            output
-        };
+        // A linter or a crash reports only to the standard error.
+        let output = if succeeded { output } else { errors + &output };
         let shown = self.tally().count(&name, succeeded, &output).join("\n");
         let verdict = if succeeded { "ok" } else { "FAILED" };
         println!("{shown}\n--- {name}: {verdict}");
