@@ -106,7 +106,7 @@ families! {
     97 MEMBER: Group, None, Never, [WithMembership], Omitted;
     /// `member's inbox key u64`. delivered and seen.
     98 MEMBER_MARK: Group, None, Never, [Keeps("the inbox key and the marks")], Omitted;
-    /// No sub-key. The seq and msg_id of the newest entry, and the generation of the rosters.
+    /// No sub-key. The seq and msg_id of the newest entry, and the generation in which the members were last sent.
     99 GROUP_HEAD: Group, None, Never, [NotPersonal], Internal;
     /// `shard u16`. The group_seq of the channel's last join or leave in that shard.
     100 MEMBERS_SENT: Group, Some(Channels), Never, [NotPersonal], Internal;

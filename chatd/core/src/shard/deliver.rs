@@ -101,8 +101,8 @@ pub(crate) fn apply(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) 
         Some(Effect::GroupChange(change)) if change.channel => {
             channels::apply::membership::change(shard, change, changes)
         }
-        Some(Effect::GroupChange(change)) => match change.is_complete_for {
-            Some(keys) => reconcile::list_arrives(shard, (change, keys), changes),
+        Some(Effect::GroupChange(change)) => match &change.list {
+            Some(list) => reconcile::list_arrives(shard, (change, list), changes),
             None => group_change(shard, change, changes),
         },
         Some(Effect::Operation(copy)) if copy.group().is_none() => {

@@ -93,8 +93,13 @@ impl Outboxes {
 
     /// Lifts the byte limit, for small entries that must not be refused.
     pub(crate) const fn without_limit(mut self) -> Self {
-        self.limit_bytes = u64::MAX;
+        self.lift_limit();
         self
+    }
+
+    /// Lifts the byte limit for the remaining entries of the command.
+    pub(crate) const fn lift_limit(&mut self) {
+        self.limit_bytes = u64::MAX;
     }
 
     /// Adds an entry.

@@ -134,8 +134,7 @@ fn apply(
         reconcile::once_per_generation(shard, (&plan.row, &mut head), &mut outboxes, changes)?;
         if head.seq > 1 && !plan.row.channel && shard.context.rules.reconciles_members() {
             for new in after.keys().filter(|it| !before.contains_key(it)) {
-                let nobody = (*new, Vec::new());
-                reconcile::send_list(shard, &plan.row, nobody, &mut outboxes, changes)?;
+                reconcile::send_list(shard, &plan.row, (*new, &[]), &mut outboxes, changes)?;
             }
         }
         store_shards(&mut plan.row, &after);

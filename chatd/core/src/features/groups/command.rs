@@ -107,24 +107,27 @@ pub struct GroupChanged {
     /// Whether the group is encrypted.
     #[prost(bool, tag = "44")]
     pub encrypted: bool,
-    /// If present, `joined` lists all members with these inbox keys, and there is no event.
+    /// If present, `joined` lists all members in a range of inbox keys, and there is no event.
     #[prost(message, optional, tag = "60")]
-    pub is_complete_for: Option<InboxKeys>,
+    pub list: Option<CompleteList>,
     /// In a channel, the `group_seq` of the previous change for this destination. It is absent before
     /// feature level 4.
     #[prost(uint64, optional, tag = "61")]
     pub previous_seq: Option<u64>,
 }
 
-/// An inclusive range of inbox keys.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct InboxKeys {
-    /// The lowest key.
+/// What makes the `joined` of a [`GroupChanged`] a complete list of members.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct CompleteList {
+    /// The lowest inbox key that the list covers.
     #[prost(fixed64, tag = "1")]
     pub first: u64,
-    /// The highest key.
+    /// The highest inbox key that the list covers.
     #[prost(fixed64, tag = "2")]
     pub last: u64,
+    /// The id of each member's join, which tells an erased account from a later one with its name.
+    #[prost(int64, repeated, tag = "3")]
+    pub joined_ids: Vec<i64>,
 }
 
 impl GroupOp {

@@ -8,21 +8,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_wire::latest::{
     frame,
-    ids::{GroupId, ShardId, UserId},
+    ids::{GroupId, InboxKey, ShardId, UserId},
 };
 
-use super::{
-    in_parts,
-    roster::{group_change, members_here},
-    shards_of,
-};
+use super::{roster::group_change, shards_of};
 use crate::{
+    access::masks,
     command::outbox::Effect,
     features::{
         erasure::rows::erased,
         groups::{
-            command::{GroupChanged, InboxKeys},
-            rows::{Group, GroupHead, Member},
+            command::{CompleteList, GroupChanged},
+            read::{roster_page, roster_user},
+            rows::{self, Group, GroupHead, Member},
         },
     },
     rows::family,
@@ -32,7 +30,11 @@ use crate::{
         outbox::Outboxes,
         view::{Stepped, View},
     },
+    store::Range,
 };
+
+/// So many members with the longest names fit into one outbox entry.
+const MEMBERS_PER_ENTRY: usize = 16;
 
 /// Sends the members to their shards, unless that was done in this generation. Returns whether `head`
 /// has changed.
@@ -47,17 +49,20 @@ pub(crate) fn once_per_generation(
         return Ok(false);
     }
     head.generation = generation;
+    // A refusal would be repeated for ever if the list alone exceeds the limit.
+    outboxes.lift_limit();
+    let mut row = row.clone();
+    masks::of(shard).group(&mut row)?;
     let mut members: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
     let all = keys::all(GroupId(row.group).key(), family::MEMBER, &[], usize::MAX);
     for (key, stored) in shard.range(&all)? {
-        let Member { user, name, .. } = keys::decode(&key, &stored)?;
-        let (name, role) = (String::from_utf8_lossy(&name).into_owned(), 0);
-        let here = members.entry(shard.shard_of(UserId(user).key()));
-        here.or_default().push(frame::Member { user, name, role });
+        let member: Member = keys::decode(&key, &stored)?;
+        let here = members.entry(shard.shard_of(UserId(member.user).key()));
+        here.or_default().push(member);
     }
-    for destination in shards_of(row)?.into_keys() {
+    for destination in shards_of(&row)?.into_keys() {
         let members = members.remove(&destination).unwrap_or_default();
-        send_list(shard, row, (destination, members), outboxes, changes)?;
+        send_list(shard, &row, (destination, &members), outboxes, changes)?;
     }
     Ok(true)
 }
@@ -66,24 +71,33 @@ pub(crate) fn once_per_generation(
 pub(super) fn send_list(
     shard: &View<'_>,
     row: &Group,
-    (destination, members): (ShardId, Vec<frame::Member>),
+    (destination, members): (ShardId, &[Member]),
     outboxes: &mut Outboxes,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let mut parts = in_parts(members).into_iter().peekable();
+    let mut parts = members.chunks(MEMBERS_PER_ENTRY).peekable();
     let mut first = 0;
     loop {
-        let joined = parts.next().unwrap_or_default();
+        let listed = parts.next().unwrap_or_default();
+        let named = |it: &Member| frame::Member {
+            user: it.user,
+            name: String::from_utf8_lossy(&it.name).into_owned(),
+            role: it.role,
+        };
         let next = parts.peek().and_then(|it| it.first());
         let next = next.map(|it| UserId(it.user).key().0);
         let last = next.map_or(u64::MAX, |it| it - 1);
         let part = Effect::GroupChange(GroupChanged {
             app: String::from_utf8_lossy(&row.app).into_owned(),
             name: String::from_utf8_lossy(&row.name).into_owned(),
-            joined,
+            joined: listed.iter().map(named).collect(),
             group: row.group,
             encrypted: row.is_encrypted(),
-            is_complete_for: Some(InboxKeys { first, last }),
+            list: Some(CompleteList {
+                first,
+                last,
+                joined_ids: listed.iter().map(|it| it.joined_id).collect(),
+            }),
             ..GroupChanged::default()
         });
         outboxes.push(shard.context.shard, destination, part, None, changes)?;
@@ -97,16 +111,26 @@ pub(super) fn send_list(
 /// Makes this shard's roster equal to a list, within a range of keys.
 pub(crate) fn list_arrives(
     shard: &View<'_>,
-    (list, keys): (&GroupChanged, InboxKeys),
+    (change, list): (&GroupChanged, &CompleteList),
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let here = members_here(shard, GroupId(list.group))?.into_iter();
-    let here = here.filter(|it| (keys.first..=keys.last).contains(&it.key().0));
-    let mut unlisted: BTreeSet<_> = here.map(|it| it.0).collect();
+    let group = GroupId(change.group);
+    let here = Range {
+        from: rows::roster(group, InboxKey(list.first)),
+        to: rows::roster(group, InboxKey(list.last)),
+        limit: usize::MAX,
+        ..roster_page(group, None)
+    };
+    let mut unlisted = BTreeSet::new();
+    for (key, row) in shard.range(&here)? {
+        unlisted.insert(roster_user(&key, &row)?.0);
+    }
     let mut joined = Vec::new();
-    for member in &list.joined {
-        // The home may have lost the removal of an erased user, who must not get an inbox again.
-        if !unlisted.remove(&member.user) && erased(shard, UserId(member.user))?.is_none() {
+    for (member, joined_id) in change.joined.iter().zip(&list.joined_ids) {
+        // The home may have lost the removal of an erased account, which must not return.
+        if !unlisted.remove(&member.user)
+            && !erased(shard, UserId(member.user))?.is_some_and(|it| it.covers(*joined_id))
+        {
             joined.push(member.clone());
         }
     }
@@ -116,7 +140,7 @@ pub(crate) fn list_arrives(
     let difference = GroupChanged {
         joined,
         left: unlisted.into_iter().collect(),
-        ..list.clone()
+        ..change.clone()
     };
     group_change(shard, &difference, changes)
 }

@@ -48,6 +48,9 @@ fn lose(world: &mut World, who: &Person, act: impl FnOnce(&mut World)) {
     let settings = Settings {
         version: 2,
         generation: 77,
+        // A list of 400 members is larger.
+        outbox_bytes: 4096,
+        revision: 1,
         ..world.settings.clone()
     };
     for shard in [1, 2].map(ShardId) {
@@ -92,22 +95,28 @@ fn a_shard_that_has_lost_the_removal_of_its_last_member_forgets_them_at_the_next
 }
 
 #[test]
-fn a_list_gives_an_erased_user_no_inbox() {
-    let (mut world, group, alice, people) = group(1);
-    let inbox = people[0].user().key();
-    lose(&mut world, &people[0], |world| {
-        world.op(&alice, group, Change::Added, &[&people[0]]);
-    });
-    let erased = Erased {
-        erasure: 1,
-        ..Erased::default()
-    };
-    let header = prost::Message::encode_to_vec(&erased).into();
-    let (key, value) = (erased_key(inbox), Some(Value { header, body: None }));
-    world.write(world.home(inbox), vec![Write { key, value }]);
-    world.send_group(&alice, group, "secret");
-    world.settle();
-    assert!(world.row(&keys::profile(inbox), inbox).is_none());
+fn a_list_gives_an_erased_account_no_inbox_but_admits_a_later_one() {
+    for (inbox_through, is_admitted) in [(i64::MAX, false), (1, true)] {
+        let (mut world, group, alice, people) = group(1);
+        let inbox = people[0].user().key();
+        lose(&mut world, &people[0], |world| {
+            world.op(&alice, group, Change::Added, &[&people[0]]);
+        });
+        let erased = Erased {
+            erasure: 1,
+            inbox_through,
+            ..Erased::default()
+        };
+        let header = prost::Message::encode_to_vec(&erased).into();
+        let (key, value) = (erased_key(inbox), Some(Value { header, body: None }));
+        world.write(world.home(inbox), vec![Write { key, value }]);
+        world.send_group(&alice, group, "secret");
+        world.settle();
+        assert_eq!(
+            world.row(&keys::profile(inbox), inbox).is_some(),
+            is_admitted
+        );
+    }
 }
 
 #[test]
