@@ -321,7 +321,11 @@ impl Suite {
         let (succeeded, output, errors) = (self.timed(&name, || output_of(command)))
             .unwrap_or_else(|error| (false, format!("it cannot be run: {error}"), String::new()));
         // A linter or a crash reports only to the standard error.
-        let output = if succeeded { output } else { errors + &output };
+        let output = if succeeded || output.contains("test result: FAILED") {
+            output
+        } else {
+            output + &errors
+        };
         let shown = self.tally().count(&name, succeeded, &output).join("\n");
         let verdict = if succeeded { "ok" } else { "FAILED" };
         println!("{shown}\n--- {name}: {verdict}");
