@@ -7,7 +7,8 @@
 //! deduplication.
 //!
 //! Each destination may have `outbox_bytes` of unconfirmed entries, each counted with its body and
-//! [`ROW_BYTES`]. A command that would exceed this gets OVERLOADED and writes nothing.
+//! [`ROW_BYTES`]. A command that would exceed this gets OVERLOADED and writes nothing. Lists of devices
+//! and of members are exempt.
 
 use bytes::Bytes;
 use chat_wire::latest::{error::Code, ids::ShardId};

@@ -49,8 +49,6 @@ pub(crate) fn once_per_generation(
         return Ok(false);
     }
     head.generation = generation;
-    // A refusal would be repeated for ever if the list alone exceeds the limit.
-    outboxes.lift_limit();
     let mut row = row.clone();
     masks::of(shard).group(&mut row)?;
     let mut members: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
@@ -61,6 +59,8 @@ pub(crate) fn once_per_generation(
         here.or_default().push(member);
     }
     for destination in shards_of(&row)?.into_keys() {
+        // A refusal would be repeated for ever if the list alone exceeds the limit.
+        outboxes.lift_limit();
         let members = members.remove(&destination).unwrap_or_default();
         send_list(shard, &row, (destination, &members), outboxes, changes)?;
     }
@@ -127,7 +127,8 @@ pub(crate) fn list_arrives(
     }
     let mut joined = Vec::new();
     for (member, joined_id) in change.joined.iter().zip(&list.joined_ids) {
-        // The home may have lost the removal of an erased account, which must not return.
+        // The home may have lost the removal of an erased account, which must not return. A join from
+        // before feature level 4 has no id, and counts as that of the erased account.
         if !unlisted.remove(&member.user)
             && !erased(shard, UserId(member.user))?.is_some_and(|it| it.covers(*joined_id))
         {

@@ -1,17 +1,23 @@
 use bytes::Bytes;
-use chat_wire::latest::frame::{Body, group_change::Kind as Change};
+use chat_wire::latest::{
+    error::Code,
+    frame::{Body, group_change::Kind as Change},
+};
 
 use super::*;
 use crate::{
     command::{rules::Rules, settings::Settings},
-    features::erasure::rows::{Erased, erased_key},
+    features::{
+        erasure::rows::{Erased, erased_key},
+        groups::command::GroupOp,
+    },
     fixtures::{
         simulated::{
             Node,
             requests::group_of,
             users::{Op, User, described},
         },
-        world::{Person, World, person},
+        world::{Person, World, person, refused},
     },
     placement::map::SYSTEM,
     store::{Value, Write},
@@ -117,6 +123,20 @@ fn a_list_gives_an_erased_account_no_inbox_but_admits_a_later_one() {
             is_admitted
         );
     }
+}
+
+#[test]
+fn a_creation_sends_no_list_and_keeps_the_limit_of_the_outbox() {
+    let mut world = World::with(Settings {
+        outbox_bytes: 1,
+        ..World::new(2).settings
+    });
+    let (alice, id) = (person("alice"), world.id());
+    let op = GroupOp {
+        name: "g".into(),
+        ..world.op_command(&alice, GroupId::of(alice.user(), id), id, Change::Created)
+    };
+    assert_eq!(refused(&world.commit_op(&op)), Code::Overloaded);
 }
 
 #[test]
