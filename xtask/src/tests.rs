@@ -51,6 +51,8 @@ const LONG_CHECK: &str = "doc --workspace --no-deps --locked --quiet";
 
 /// How long the errors of a job that has ended may take to arrive.
 const LAST_ERROR_WAIT: Duration = Duration::from_secs(1);
+/// So many lines of a job's errors are repeated if it fails.
+const KEPT_ERROR_LINES: usize = 10_000;
 
 const ACTIONLINT: &str = "1.7.12";
 
@@ -337,13 +339,13 @@ fn output_of(mut command: Command) -> io::Result<(bool, String, String)> {
     let command = command.stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn()?;
     let lines = BufReader::new(child.stderr.take().expect("it is piped")).split(b'\n');
-    let (sender, errors) = mpsc::channel();
+    let (sender, errors) = mpsc::sync_channel(KEPT_ERROR_LINES);
     // Nothing waits for this thread, because a daemon that the job has started may keep the pipe open.
     thread::spawn(move || {
         for line in lines.map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line).into_owned();
             eprintln!("{line}");
-            drop(sender.send(line + "\n"));
+            drop(sender.try_send(line + "\n"));
         }
     });
     let output = child.wait_with_output()?;
