@@ -196,7 +196,7 @@ async fn a_volume_is_replaced_only_for_a_failure_that_points_to_it_or_its_node()
     let secret = ("Warning", r#"secret "extra" not found"#);
     // The status of the pod, its events in order, and whether the member is replaced.
     #[rustfmt::skip]
-    let rows: &[(Value, &[(&str, &str)], bool)] = &[
+    let rows: &[(Value, &[_], bool)] = &[
         (waits("ContainerCreating"), &[], false),
         (waits("ContainerCreating"), &[data, secret], false),
         (waits("ContainerCreating"), &[secret, data], true),

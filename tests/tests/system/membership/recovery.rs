@@ -80,16 +80,7 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     let (carol, _events) = old[0].connect("carol").await?;
     send_text(&carol, "bob", "lost").await?;
     carol.close().await;
-    for limit in [5, 6] {
-        let change = format!("chatctl cluster settings moves_per_node={limit}");
-        eventually(&old[0], "a change of the topology", async |_| {
-            Ok(shell(&members, &old[0], &change, &[])?
-                .status
-                .success()
-                .then_some(()))
-        })
-        .await?;
-    }
+    change_the_topology_twice(&members, &old[0]).await?;
     old.iter_mut().for_each(Node::kill);
 
     let mut second = Node::prepare(members.member(5))?;
@@ -144,6 +135,10 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     all_ready(&mut new)?;
     survivor.kill();
     are_led(&new[0], 2).await?;
+    holds_only_what_the_survivor_had(&new).await
+}
+
+async fn holds_only_what_the_survivor_had(new: &[Node]) -> Result<()> {
     let from_start = async |name, device| {
         let mut config = Config::new(new[0].websocket().parse()?, Token::dev(name), device);
         config.start = Start::From(0);
@@ -156,4 +151,18 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     send_text(&carol, "bob", "afterwards").await?;
     receive_text(&mut events, "afterwards").await?;
     receive_text(&mut copies, "afterwards").await
+}
+
+async fn change_the_topology_twice(members: &Members, node: &Node) -> Result<()> {
+    for limit in [5, 6] {
+        let change = format!("chatctl cluster settings moves_per_node={limit}");
+        eventually(node, "a change of the topology", async |_| {
+            Ok(shell(members, node, &change, &[])?
+                .status
+                .success()
+                .then_some(()))
+        })
+        .await?;
+    }
+    Ok(())
 }
