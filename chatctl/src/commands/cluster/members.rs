@@ -87,14 +87,13 @@ pub(super) async fn add(global: &Global, options: AddOptions) -> Result<(), Fail
         dry_run,
     };
     let requests: Vec<_> = options.addresses.into_iter().map(request).collect();
-    let (mut added, mut last) = (Vec::new(), None);
+    let mut last = None;
     for request in &requests {
         let change = admin.add_node(request).await.map_err(failure)?;
         let node = output::clean(change.node.as_deref().unwrap_or_default());
         let verb = if dry_run { "would become" } else { "is" };
         let address = output::clean(&request.address);
         output::remark(&format!("node {node} at {address} {verb} a member"));
-        added.extend(change.node.clone());
         last = Some(change);
     }
     let mut change = last.expect("an address is required");
@@ -117,26 +116,30 @@ pub(super) async fn add(global: &Global, options: AddOptions) -> Result<(), Fail
             Err(error) => return Err(failure(error)),
         }
     } else if !options.no_rebalance {
-        await_start(global, &admin, &added).await;
         let request = RebalanceRequest {
             replication: options.replication,
             dry_run,
         };
-        change = admin.rebalance(&request).await.map_err(failure)?;
+        change = rebalance_when_linked(global, &admin, &request).await?;
     }
     follow(global, &admin, change, options.pace).await
 }
 
-/// Waits until new members answer, or until the timeout. A rebalance names those that do not.
-async fn await_start(global: &Global, admin: &Admin, nodes: &[String]) {
+/// Repeats a rebalance while a target does not answer, until the timeout. Waiting for one answer is not
+/// enough, because a new member's link can close again, for example when its feature level rises.
+async fn rebalance_when_linked(
+    global: &Global,
+    admin: &Admin,
+    request: &RebalanceRequest,
+) -> Result<PlacementChange, Failure> {
     let deadline = Instant::now() + Duration::from_secs(global.timeout);
-    while Instant::now() < deadline {
-        let overview = admin.overview().await.unwrap_or_default();
-        let answers = |node: &String| overview.member(node).is_some_and(|it| it.answers);
-        if nodes.iter().all(answers) {
-            return;
+    loop {
+        match admin.rebalance(request).await {
+            Err(AdminError::Refused { status: 502, .. }) if Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await;
+            }
+            result => return result.map_err(failure),
         }
-        sleep(POLL_INTERVAL).await;
     }
 }
 
