@@ -4,10 +4,8 @@
 //! cache is split into separately locked parts, and a block larger than a quarter of a part is not cached.
 
 use bytes::Bytes;
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use foldhash::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The number of separately locked parts, which keeps shard threads from contending.
 const PARTS: usize = 8;
@@ -86,13 +84,11 @@ impl BlockCache {
     }
 
     /// Frees the blocks of a segment that was replaced, so that they do not fill the cache.
-    pub(crate) fn remove_segment(&self, segment: u64) {
-        for part in &self.parts {
-            let mut part = lock(part);
-            for at in (0..part.slots.len()).rev() {
-                if part.slots[at].id.0 == segment {
-                    part.remove(at);
-                }
+    pub(crate) fn remove_segment(&self, segment: u64, blocks: u32) {
+        for id in (0..blocks).map(|block| (segment, block)) {
+            let mut part = self.part(id);
+            if let Some(at) = part.places.get(&id).copied() {
+                part.remove(at);
             }
         }
     }

@@ -128,6 +128,7 @@ impl FlushJob {
             table,
             position,
             term,
+            ..
         } = &*self.frozen;
         let rows: Vec<_> = table.rows().collect();
         let mut segments: Vec<SegmentMeta> = Vec::new();
@@ -200,7 +201,8 @@ impl FlushJob {
             },
         };
         let file = storage::create_replacing(storage, &unfinished).map_err(disk)?;
-        let built = builder::build(rows, name, &self.options, heads, file.clone());
+        let options = (&self.options, self.frozen.format);
+        let built = builder::build(rows, name, options, heads, file.clone());
         let built = built.map_err(|error| match error {
             BuildError::Disk(error) => disk(error),
             BuildError::Read(error) => FlushError::Older(error),

@@ -26,7 +26,7 @@ use crate::{
     replicas::ReplicaKey,
     run::{MergePlan, RunId},
     segment::{
-        Name, ReadError, SEGMENT_DIR, SegmentFiles, SegmentMeta, SegmentOptions,
+        Format, Name, ReadError, SEGMENT_DIR, SegmentFiles, SegmentMeta, SegmentOptions,
         builder::{BuildError, DELETED},
         inbox::Head,
         reader::Segment,
@@ -67,6 +67,7 @@ pub(crate) struct MergeTarget {
     pub(crate) path_suffix: Option<u64>,
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) options: SegmentOptions,
+    pub(crate) format: Format,
     /// The floors that every replica knows when it executes the plan.
     pub(crate) floors: Arc<InboxFloors>,
     /// Keeps the shard from starting a second job that writes the same paths.
@@ -137,6 +138,17 @@ impl MergeJob {
         }
     }
 
+    /// Chooses another format than [`Format::V1`] for the output. All replicas must choose the same.
+    ///
+    /// # Panics
+    /// If the merge has begun.
+    #[must_use]
+    pub fn in_format(mut self, format: Format) -> Self {
+        assert!(self.progress.is_none(), "the merge has begun");
+        self.target.format = format;
+        self
+    }
+
     /// The replica whose runs are merged.
     #[must_use]
     pub fn key(&self) -> ReplicaKey {
@@ -164,7 +176,7 @@ impl MergeJob {
         let mut progress = match self.progress.take() {
             Some(progress) => progress,
             None => Box::new(Progress {
-                inputs: Inputs::open(&self.inputs, &self.plan, &target.files)
+                inputs: Inputs::open(&self.inputs, &self.plan, target)
                     .map_err(MergeError::Input)?,
                 filter: self.filter(),
                 inbox: None,

@@ -16,7 +16,7 @@
 )]
 
 use crate::storage::{Map, Sealed, Use};
-use memmap2::Mmap;
+use memmap2::{Advice, Mmap};
 use rustix::param::page_size;
 use std::{
     fs, io, mem,
@@ -32,7 +32,7 @@ use std::{
 pub(crate) const FAULTS: &str = "faults";
 
 /// Maps whose faults are noted.
-const WATCHED: usize = 8192;
+pub(crate) const WATCHED: usize = 49_152;
 
 /// The longest path that is recorded, in words of eight bytes. A segment's path has at most 73 bytes.
 const PATH_WORDS: usize = 12;
@@ -56,6 +56,8 @@ pub(crate) fn map(sealed: Sealed, path: &str, faults: &Arc<fs::File>) -> io::Res
     // file of the data directory keeps other processes of ours out. So the bytes under the
     // map do not change and the file does not shrink while the map is read.
     let map = unsafe { Mmap::map(file)? };
+    // A read needs one block, and readahead around it would only evict other pages.
+    drop(map.advise(Advice::Random));
     let watched = Watched::enter(&map, path, faults);
     Ok(Arc::new(View {
         _watched: watched,
@@ -119,6 +121,8 @@ impl Map for View {
                 return true;
             }
             if pages[..count].iter().any(|state| state & 1 == 0) {
+                // The range is read next. One request is faster than a fault for each page.
+                drop(map.advise_range(Advice::WillNeed, at, end - at));
                 return false;
             }
             at += count * page;
@@ -149,13 +153,16 @@ impl WatchedRange {
         Self {
             start: AtomicUsize::new(0),
             len: AtomicUsize::new(0),
-            faults: AtomicI32::new(-1),
+            faults: AtomicI32::new(0),
             path: [const { AtomicU64::new(0) }; PATH_WORDS],
         }
     }
 }
 
 static TABLE: [WatchedRange; WATCHED] = [const { WatchedRange::free() }; WATCHED];
+
+/// The number of maps so far.
+static ENTERED: AtomicUsize = AtomicUsize::new(0);
 
 /// What SIGBUS did before: the standard library's own handler, as a rule.
 static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
@@ -173,7 +180,9 @@ impl Watched {
         if path.len() > PATH_WORDS * 8 {
             return None;
         }
-        let place = TABLE.iter().find(free)?;
+        // A search from the first slot would make mapping all files take quadratic time.
+        let (passed, ahead) = TABLE.split_at(ENTERED.fetch_add(1, Ordering::Relaxed) % WATCHED);
+        let place = ahead.iter().chain(passed).find(free)?;
         let mut bytes = [0; PATH_WORDS * 8];
         bytes[..path.len()].copy_from_slice(path.as_bytes());
         for (word, bytes) in place.path.iter().zip(bytes.as_chunks::<8>().0) {

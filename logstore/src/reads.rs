@@ -13,6 +13,7 @@ use crate::{
     key::{Key, Row, Shape},
     memtable::{Memtable, Seen},
     segment::{
+        Format,
         cursor::{GroupCursor, Missing, RowCursor, Share},
         reader::Segment,
         runs,
@@ -44,6 +45,19 @@ pub(crate) struct Frozen {
     /// The highest position whose writes may be in it, and its term.
     pub(crate) position: u64,
     pub(crate) term: u64,
+    pub(crate) format: Format,
+}
+
+impl Frozen {
+    /// A memtable that is dropped instead of being flushed.
+    pub(crate) fn discarded(table: Memtable, position: u64) -> Arc<Self> {
+        Arc::new(Self {
+            table,
+            position,
+            term: 0,
+            format: Format::V1,
+        })
+    }
 }
 
 /// The immutable layers of a shard at one moment. Cheap to clone and to send to
@@ -91,7 +105,7 @@ pub struct Rows<'a> {
     pub(crate) active: Option<&'a Memtable>,
     pub(crate) frozen: &'a [Arc<Frozen>],
     pub(crate) segments: &'a [Arc<Segment>],
-    /// Rows of segments that were read lately.
+    /// Rows that were read or written lately.
     pub(crate) hot: Option<&'a RefCell<HotRows>>,
     /// Layers at or below this position show no append or posting rows.
     pub(crate) hidden_through: u64,
@@ -157,21 +171,16 @@ impl<'a> Rows<'a> {
     }
 
     fn get_visible(self, key: &Key) -> Result<Option<Row>, ReadError> {
-        if let Some(row) = self.recent(key) {
-            return Ok(row);
-        }
-        // A cached row would stay visible after its run has expired.
-        let is_cached =
-            key.shape() == Shape::State && !key.expires_with_run() && !self.segments.is_empty();
-        let Some(hot) = self.hot.filter(|_| is_cached) else {
-            return self.flushed(key);
-        };
-        let mut hot = hot.borrow_mut();
-        if let Some(row) = hot.get(key) {
+        let hot = self.hot.filter(|_| HotRows::covers(key));
+        let mut hot = hot.map(RefCell::borrow_mut);
+        let cached = hot.as_mut().and_then(|hot| hot.get(key));
+        if let Some(row) = cached.or_else(|| self.recent(key)) {
             return Ok(row);
         }
         let row = self.flushed(key)?;
-        hot.insert(*key, row.clone());
+        if let Some(mut hot) = hot {
+            hot.insert(*key, row.as_ref());
+        }
         Ok(row)
     }
 

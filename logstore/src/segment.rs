@@ -7,7 +7,8 @@
 //! | `runs` | Finds the segments of a shard that may hold a key. |
 //! | `reader`, `cursor` | Read a key, a range or an inbox. |
 //! | `batch` | Reads many keys or ranges in one pass. |
-//! | `files` | Keeps a bounded number of files open and mapped. |
+//! | `files`, `maps` | Open files, and keep a bounded number of them mapped. |
+//! | `format` | Defines the formats, and the bounds in a summary. |
 //! | `footer` | Encodes the header, the footer, the summary and the WAL's segment descriptor. |
 //! | `table` | Stores sorted entries in indexed blocks: rows, postings, groups and inboxes. |
 //! | `postings`, `inbox`, `filter` | Encode postings, inbox records and Bloom filters. |
@@ -26,7 +27,9 @@ pub(crate) mod encoding;
 pub(crate) mod files;
 pub(crate) mod filter;
 pub(crate) mod footer;
+pub(crate) mod format;
 pub(crate) mod inbox;
+mod maps;
 pub(crate) mod postings;
 mod prefixes;
 pub(crate) mod reader;
@@ -39,4 +42,5 @@ pub use block::{Compression, Kind};
 pub use builder::SegmentOptions;
 pub use files::{MapLimits, Part, ReadError, SegmentFiles};
 pub use footer::{Name, SEGMENT_DIR, SegmentMeta};
+pub use format::{Format, SubjectOf};
 pub use repair::Unrepairable;

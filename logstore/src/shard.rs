@@ -21,7 +21,7 @@ use crate::{
     plant::is_planted,
     reads::{Frozen, ReadError, Rows, SegmentReader},
     replicas::{ReplicaKey, SegmentRef},
-    segment::{SegmentFiles, SegmentMeta, SegmentOptions, reader::Segment},
+    segment::{Format, SegmentFiles, SegmentMeta, SegmentOptions, reader::Segment},
     snapshot::{Arrival, ArrivalError, Arrived, SegmentList, Snapshot},
 };
 use std::{
@@ -109,7 +109,7 @@ impl Shard {
             active: Memtable::default(),
             sealed: SegmentReader::default(),
             at_hand: Vec::new(),
-            hot: RefCell::default(),
+            hot: RefCell::new(HotRows::new(files.row_budget.clone())),
             applied: flushed,
             flushed,
             replaced_at: 0,
@@ -190,6 +190,8 @@ impl Shard {
         );
         self.applied = position;
         if !writes.is_empty() {
+            let hot = self.hot.get_mut();
+            writes.iter().for_each(|write| hot.write(write));
             self.active
                 .apply(writes, |position| self.log.payload(position));
         }
@@ -291,6 +293,14 @@ impl Shard {
     /// # Panics
     /// If `position` or a later one was applied.
     pub fn freeze(&mut self, position: u64) -> bool {
+        self.freeze_in(position, Format::V1)
+    }
+
+    /// Like [`freeze`](Self::freeze), for segments of a given format. All replicas must choose the same.
+    ///
+    /// # Panics
+    /// If `position` or a later one was applied.
+    pub fn freeze_in(&mut self, position: u64, format: Format) -> bool {
         assert!(
             position > self.applied,
             "freezing at {position} after {}",
@@ -309,6 +319,7 @@ impl Shard {
             table,
             position,
             term,
+            format,
         }));
         self.sealed.generation += 1;
         true
@@ -352,12 +363,6 @@ impl Shard {
         assert_eq!(oldest, Some(flushed.position), "segments of another flush");
         let retired = self.sealed.frozen.remove(0);
         self.flushed = flushed.position;
-        let floors = &self.sealed.floors;
-        let flushed_row = |key: &Key| {
-            let seen = retired.table.get(key)?;
-            (!floors.hides(key.inbox, retired.position)).then(|| seen.row())
-        };
-        self.hot.get_mut().update(flushed_row);
         let known = self.sealed.segments.iter().cloned();
         let segments = known.chain(new).collect();
         self.set_segments(segments);
@@ -455,11 +460,8 @@ impl Shard {
         assert_eq!(arrived.key, self.key, "a snapshot for another replica");
         let (position, term) = (arrived.position, arrived.term);
         let mut retired = mem::take(&mut self.sealed);
-        retired.frozen.push(Arc::new(Frozen {
-            table: mem::take(&mut self.active),
-            position: self.applied,
-            term: 0,
-        }));
+        let table = mem::take(&mut self.active);
+        retired.frozen.push(Frozen::discarded(table, self.applied));
         self.sealed.generation = retired.generation;
         // Some may be in both.
         retired
@@ -489,11 +491,8 @@ impl Shard {
     #[must_use]
     pub fn retire(mut self) -> Retired {
         let mut retired = mem::take(&mut self.sealed);
-        retired.frozen.push(Arc::new(Frozen {
-            table: mem::take(&mut self.active),
-            position: self.applied,
-            term: 0,
-        }));
+        let table = mem::take(&mut self.active);
+        retired.frozen.push(Frozen::discarded(table, self.applied));
         let outputs = mem::take(&mut self.merges).into_discarded();
         Arc::make_mut(&mut retired.segments).extend(outputs);
         (retired.segments.iter()).for_each(|segment| segment.set_named(false));

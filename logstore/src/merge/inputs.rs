@@ -1,10 +1,11 @@
 //! Reads the inputs of a merge as one stream in key order.
 
+use super::MergeTarget;
 use crate::{
     key::Key,
     run::MergePlan,
     segment::{
-        Kind, ReadError, SegmentFiles,
+        Kind, ReadError,
         inbox::{Head, Record},
         postings,
         reader::Segment,
@@ -63,17 +64,21 @@ impl Inputs {
     pub(super) fn open(
         segments: &[Arc<Segment>],
         plan: &MergePlan,
-        files: &SegmentFiles,
+        target: &MergeTarget,
     ) -> Result<Self, ReadError> {
-        let files = files.unshared(0, MAX_OPEN_FILES);
-        let kinds: &[Kind] = match plan.expire_ids_before_ms {
-            None => &[Kind::Inboxes, Kind::Rows, Kind::Postings],
-            Some(_) => &[Kind::Inboxes, Kind::Rows],
-        };
+        let files = target.files.unshared(0, MAX_OPEN_FILES);
+        // Inbox records are read only for their chain heads.
+        let mut kinds = Vec::from_iter(target.format.has_chains().then_some(Kind::Inboxes));
+        kinds.push(Kind::Rows);
+        kinds.extend(
+            plan.expire_ids_before_ms
+                .is_none()
+                .then_some(Kind::Postings),
+        );
         let (mut scans, mut heap) = (Vec::new(), BinaryHeap::new());
         for (age, run) in runs::newest_first(segments).enumerate() {
             let parts: Vec<_> = run.iter().rev().map(|it| it.through(&files)).collect();
-            for kind in kinds {
+            for kind in &kinds {
                 let mut scan = Scan::new(segments.len() - age, *kind, parts.clone());
                 heap.extend(scan.next()?.map(|key| Reverse((key, scans.len()))));
                 scans.push(scan);

@@ -9,8 +9,9 @@ use std::sync::Arc;
 /// Further files are reopened on demand.
 pub(super) const MAX_OPEN_FILES: usize = 48;
 
-/// A private cache for the filter pages and index blocks of the older runs.
-const CACHE_BYTES: usize = 4 << 20;
+/// A private cache for the filter pages and index blocks of the other runs. A merge moves through the keys in
+/// order, so it needs those of one part of each run.
+const CACHE_BYTES: usize = 16 << 20;
 
 /// The runs before the inputs of a merge, newest first.
 pub(super) struct OlderRuns(Vec<OlderRun>);

@@ -9,10 +9,11 @@ use crate::{
     key::{Key, Shape},
     segment::{
         Kind, Name, SegmentMeta,
-        builder::{BuildError, SHARED_BODY},
+        builder::{BuildError, DELETED, SHARED_BODY},
         encoding::{Input, put_varint},
         filter,
         footer::{Section, Summary},
+        format::{Bounds, Format},
         inbox::{CHAINED_FAMILY, Head, NO_BLOCK, Record},
         postings,
         reader::Segment,
@@ -55,7 +56,7 @@ pub(super) struct PartWriter {
     /// The lowest and the highest key.
     keys: Option<(Key, Key)>,
     highest_client_ms: Option<u64>,
-    highest_order: u64,
+    bounds: Bounds,
     bytes: u64,
     value: Vec<u8>,
 }
@@ -77,21 +78,26 @@ impl PartWriter {
             storage,
             name,
             temporary_path,
-            sink: Sink::new(file.clone(), &name, target.options.compression),
+            sink: Sink::new(
+                file.clone(),
+                &name,
+                target.format,
+                target.options.compression,
+            ),
             file,
             synced_bytes: 0,
             table: Table::new(Kind::Rows),
             sections: Vec::new(),
             bodies: SharedBodies::default(),
             body_blocks: (0, 0),
-            postings: PostingTables::default(),
-            inboxes: DeferredTable::default(),
+            postings: PostingTables::new(target.format),
+            inboxes: DeferredTable::new(target.format),
             record: None,
             inbox_hashes: Vec::new(),
             key_hashes: Vec::new(),
             keys: None,
             highest_client_ms: None,
-            highest_order: 0,
+            bounds: Bounds::default(),
             bytes: 0,
             value: Vec::new(),
         })
@@ -118,6 +124,10 @@ impl PartWriter {
             }
             Shape::State | Shape::Posting => self.key_hashes.push(filter::hash(row.key)),
         }
+        let mut input = Input(row.value);
+        let is_live = input.byte().is_some_and(|kind| kind != DELETED);
+        let header = input.prefixed().filter(|_| is_live);
+        self.bounds.add(self.sink.format, key, header);
         let mut value = row.value;
         if value.first() == Some(&SHARED_BODY) {
             let malformed = || row.segment.malformed(row.block);
@@ -138,7 +148,7 @@ impl PartWriter {
     pub(super) fn add_posting(&mut self, key: &Key, place: u64) {
         self.record_of(key).postings += 1;
         self.bytes += POSTING_BYTES;
-        self.highest_order = self.highest_order.max(key.number(8));
+        self.bounds.add(self.sink.format, key, None);
         self.postings.add(key, place);
     }
 
@@ -239,6 +249,7 @@ impl PartWriter {
             min,
             max,
             highest_client_ms: self.highest_client_ms,
+            bounds: self.bounds.stored_in(target.format),
         };
         let meta = SegmentMeta {
             shipped_with: target.path_suffix,
@@ -250,7 +261,7 @@ impl PartWriter {
             .rename(&self.temporary_path, &meta.path(replica))?;
         let segment = Segment::new(meta, replica, target.files.clone());
         segment.set_named(false);
-        segment.set_highest_order(self.highest_order);
+        segment.set_highest_order(self.bounds.highest_order);
         Ok(segment)
     }
 
@@ -273,7 +284,6 @@ fn split_shared(value: &[u8]) -> Option<(&[u8], u64, usize)> {
 }
 
 /// Builds the table of postings and the table of groups.
-#[derive(Default)]
 struct PostingTables {
     chunks: DeferredTable,
     groups: DeferredTable,
@@ -288,6 +298,18 @@ struct PostingTables {
 }
 
 impl PostingTables {
+    fn new(format: Format) -> Self {
+        Self {
+            chunks: DeferredTable::new(format),
+            groups: DeferredTable::new(format),
+            list: (0, 0),
+            list_groups: Vec::new(),
+            chunk: Vec::new(),
+            key: Vec::new(),
+            value: Vec::new(),
+        }
+    }
+
     fn add(&mut self, key: &Key, place: u64) {
         let (group, order) = (key.number(0), key.number(8));
         if self.list != (key.inbox, key.family) {

@@ -4,8 +4,9 @@
 use super::inputs::InputRow;
 use crate::{
     erase::{InboxFloors, Redact, RowSource},
+    hot::HotRows,
     key::{Direction, Key, Row, Shape},
-    reads::SegmentReader,
+    reads::{Rows, SegmentReader},
     segment::{
         ReadError, SegmentFiles,
         builder::{DELETED, INLINE_BODY, NO_BODY},
@@ -15,7 +16,12 @@ use crate::{
     },
 };
 use bytes::Bytes;
-use std::{cell::Cell, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
+
+const ROW_CACHE_BYTES: usize = 8 << 20;
 
 /// A requested rewrite. Its handles keep the files from being unlinked.
 pub(crate) struct Rewrite {
@@ -29,6 +35,8 @@ pub(super) struct Rewriter {
     view: SegmentReader,
     /// The index in the view of the first segment after the inputs.
     newer: usize,
+    /// Every event asks for the same few state rows, such as those of erased users.
+    hot: RefCell<HotRows>,
     redact: Redact,
 }
 
@@ -47,6 +55,7 @@ impl Rewriter {
                 floors: Arc::clone(floors),
                 ..SegmentReader::default()
             },
+            hot: RefCell::new(HotRows::new(Arc::new(ROW_CACHE_BYTES.into()))),
             redact: rewrite.redact,
         }
     }
@@ -76,7 +85,10 @@ impl Rewriter {
         let header = input.prefixed();
         let header = header.ok_or_else(|| row.segment.malformed(row.block))?;
         let source = Source {
-            view: &self.view,
+            rows: Rows {
+                hot: Some(&self.hot),
+                ..self.view.rows()
+            },
             row,
             error: Cell::new(None),
         };
@@ -97,7 +109,7 @@ fn stored(Row { header, body }: &Row) -> Vec<u8> {
 }
 
 struct Source<'a> {
-    view: &'a SegmentReader,
+    rows: Rows<'a>,
     row: &'a InputRow<'a>,
     error: Cell<Option<ReadError>>,
 }
@@ -113,13 +125,12 @@ impl Source<'_> {
 
 impl RowSource for Source<'_> {
     fn get(&self, key: &Key) -> Option<Row> {
-        self.unless_failed(self.view.rows().get(key))
+        self.unless_failed(self.rows.get(key))
     }
 
     fn range(&self, from: &Key, to: &Key, limit: usize) -> Option<Vec<(Key, Row)>> {
         self.unless_failed(
-            self.view
-                .rows()
+            self.rows
                 .range(from, to, Direction::Rising, limit)
                 .map(Some),
         )

@@ -6,7 +6,7 @@ use super::{
     footer::Section,
     postings,
     reader::{Segment, posting_row},
-    table::{Entry, MAX_KEY, View},
+    table::{Entry, KeyBytes, View, encode_key},
 };
 use crate::key::{Key, Row, Shape};
 use bytes::Bytes;
@@ -17,13 +17,12 @@ const MAX_LINEAR_STEPS: usize = 16;
 /// A key together with its encoding, which is made once for all segments.
 pub(crate) struct LookupKey {
     pub(crate) key: Key,
-    bytes: Vec<u8>,
+    bytes: KeyBytes,
 }
 
 impl LookupKey {
     pub(crate) fn new(key: Key) -> Self {
-        let mut bytes = Vec::with_capacity(MAX_KEY);
-        key.write(&mut bytes);
+        let bytes = encode_key(&key);
         Self { key, bytes }
     }
 }
@@ -71,7 +70,7 @@ pub(crate) fn get_many(
             Some(_) if is_posting => cursor
                 .place_of(&sought.key)?
                 .map(|it| Some(posting_row(it))),
-            Some(entry) if entry.key() == sought.bytes => {
+            Some(entry) if entry.key() == &sought.bytes[..] => {
                 let value = &cursor.content[entry.value.clone()];
                 Some(segment.row(summary, cursor.block, value, true)?)
             }
@@ -220,7 +219,9 @@ impl<'a> ForwardCursor<'a> {
         self.seek(&from.bytes)?;
         if self.floor.is_none() {
             let first = self.section.tops.first();
-            return Ok(first.is_none_or(|first| *first > to.bytes).then_some(0));
+            return Ok(first
+                .is_none_or(|first| first[..] > to.bytes[..])
+                .then_some(0));
         }
         let mut count = self.count_in_chunk(&from.key, &to.key)?;
         let reaches =

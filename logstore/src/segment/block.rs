@@ -1,7 +1,7 @@
 //! The envelope of a block, which lets a reader verify the block's content and its place in its segment.
 //!
 //! ```text
-//!  0  kind u8 · codec u8 (0 none, 1 LZ4) · cipher u8 (0 none) · 0
+//!  0  kind u8 · codec u8 (0 none, 1 LZ4, 2 zstd) · cipher u8 (0 none) · 0
 //!  4  key id u32 (0)
 //!  8  number of the block in its segment u32
 //! 12  length of the stored bytes u32
@@ -14,7 +14,18 @@
 //! replicas that compress differently can be compared. The CRC also covers the salt and the block number,
 //! which detects a block that the disk wrote to the wrong place.
 
+use std::cell::RefCell;
+use zstd::zstd_safe::{self, CCtx, DCtx};
+
 pub(crate) const HEADER_BYTES: usize = 40;
+
+/// Higher levels gain little on blocks this small.
+const ZSTD_LEVEL: i32 = 1;
+
+thread_local! {
+    static COMPRESSOR: RefCell<CCtx<'static>> = RefCell::new(CCtx::create());
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
 
 /// A larger content length counts as corruption, before any memory is allocated for it. The largest block
 /// holds one row with its header and inline body.
@@ -30,9 +41,43 @@ pub(crate) type Salt = [u8; 16];
 pub enum Compression {
     /// As they are.
     None,
-    /// LZ4, where it makes a block smaller.
+    /// LZ4, where it makes a block smaller. The rows of merged runs of format 2 use zstd instead.
     #[default]
     Lz4,
+}
+
+/// How one block is compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Codec {
+    None = 0,
+    Lz4 = 1,
+    Zstd = 2,
+}
+
+impl Codec {
+    /// Appends the compressed content. Returns false, and appends nothing, if that is not smaller.
+    fn compress(self, content: &[u8], out: &mut Vec<u8>) -> bool {
+        let start = out.len();
+        let stored = match self {
+            Self::None => None,
+            Self::Lz4 => {
+                out.resize(
+                    start + lz4_flex::block::get_maximum_output_size(content.len()),
+                    0,
+                );
+                lz4_flex::block::compress_into(content, &mut out[start..]).ok()
+            }
+            Self::Zstd => COMPRESSOR.with_borrow_mut(|context| {
+                out.resize(start + zstd_safe::compress_bound(content.len()), 0);
+                context
+                    .compress(&mut out[start..], content, ZSTD_LEVEL)
+                    .ok()
+            }),
+        };
+        let stored = stored.filter(|stored| *stored < content.len());
+        out.truncate(start + stored.unwrap_or(0));
+        stored.is_some()
+    }
 }
 
 /// The type of a block's content.
@@ -81,7 +126,7 @@ pub(crate) fn seal(
     salt: &Salt,
     number: u32,
     content: &[u8],
-    compression: Compression,
+    codec: Codec,
     out: &mut Vec<u8>,
 ) -> Digest {
     assert!(
@@ -91,16 +136,8 @@ pub(crate) fn seal(
     );
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
-    let mut codec = 0;
-    if compression == Compression::Lz4 && kind != Kind::Filter {
-        let most = lz4_flex::block::get_maximum_output_size(content.len());
-        let body = out.len();
-        out.resize(body + most, 0);
-        let stored = lz4_flex::block::compress_into(content, &mut out[body..]).unwrap_or(most);
-        codec = u8::from(stored < content.len());
-        out.truncate(body + if codec == 1 { stored } else { 0 });
-    }
-    if codec == 0 {
+    let is_compressed = codec.compress(content, out);
+    if !is_compressed {
         out.extend_from_slice(content);
     }
     let length = |len: usize| u32::try_from(len).expect("bounded above").to_le_bytes();
@@ -108,7 +145,7 @@ pub(crate) fn seal(
     let digest = digest(content);
     let header = &mut out[start..start + HEADER_BYTES];
     header[0] = kind as u8;
-    header[1] = codec;
+    header[1] = if is_compressed { codec as u8 } else { 0 };
     header[8..12].copy_from_slice(&number.to_le_bytes());
     header[12..16].copy_from_slice(&stored);
     header[16..20].copy_from_slice(&length(content.len()));
@@ -154,6 +191,12 @@ pub(crate) fn open(salt: &Salt, number: u32, block: &[u8]) -> Result<Opened, &'s
     let content = match header[1] {
         0 => stored.to_vec(),
         1 => lz4_flex::block::decompress(stored, len).map_err(|_| "LZ4 cannot be decoded")?,
+        2 => {
+            let mut content = Vec::with_capacity(len);
+            let decoded = DECOMPRESSOR.with_borrow_mut(|it| it.decompress(&mut content, stored));
+            decoded.map_err(|_| "zstd cannot be decoded")?;
+            content
+        }
         _ => return Err("unknown compression: a newer version wrote it"),
     };
     let digest = digest(&content);
@@ -181,16 +224,16 @@ mod tests {
 
     const SALT: Salt = [7; 16];
 
-    fn sealed(content: &[u8], compression: Compression) -> Vec<u8> {
+    fn sealed(content: &[u8], codec: Codec) -> Vec<u8> {
         let mut out = Vec::new();
-        seal(Kind::Rows, &SALT, 3, content, compression, &mut out);
+        seal(Kind::Rows, &SALT, 3, content, codec, &mut out);
         out
     }
 
     #[test]
     fn every_flipped_bit_and_every_truncation_is_noticed() {
-        for compression in [Compression::None, Compression::Lz4] {
-            let block = sealed(&b"the same words again and again ".repeat(6), compression);
+        for codec in [Codec::None, Codec::Lz4, Codec::Zstd] {
+            let block = sealed(&b"the same words again and again ".repeat(6), codec);
             for at in 0..block.len() {
                 for bit in 0..8 {
                     let mut flipped = block.clone();
@@ -204,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_block_of_another_place_or_segment_is_refused() {
-        let block = sealed(b"content", Compression::None);
+        let block = sealed(b"content", Codec::None);
         assert_eq!(open(&SALT, 3, &block).unwrap().content, b"content");
         assert!(open(&SALT, 4, &block).is_err());
         assert!(open(&[8; 16], 3, &block).is_err());
@@ -213,33 +256,21 @@ mod tests {
     #[test]
     fn compression_changes_the_bytes_and_not_the_digest() {
         let content = b"abcd".repeat(1000);
-        let (mut plain, mut packed) = (Vec::new(), Vec::new());
-        let first = seal(
-            Kind::Rows,
-            &SALT,
-            0,
-            &content,
-            Compression::None,
-            &mut plain,
-        );
-        let second = seal(
-            Kind::Rows,
-            &SALT,
-            0,
-            &content,
-            Compression::Lz4,
-            &mut packed,
-        );
-        assert_eq!(first, second);
-        assert!(packed.len() < plain.len() / 10);
-        assert_eq!(open(&SALT, 0, &packed).unwrap().content, content);
+        for codec in [Codec::Lz4, Codec::Zstd] {
+            let (mut plain, mut packed) = (Vec::new(), Vec::new());
+            let first = seal(Kind::Rows, &SALT, 0, &content, Codec::None, &mut plain);
+            let second = seal(Kind::Rows, &SALT, 0, &content, codec, &mut packed);
+            assert_eq!(first, second);
+            assert!(packed.len() < plain.len() / 10 && packed[1] == codec as u8);
+            assert_eq!(open(&SALT, 0, &packed).unwrap().content, content);
+        }
     }
 
     #[test]
     fn what_does_not_shrink_is_stored_as_it_is() {
         let content: Vec<u8> = (0..=255).collect();
         assert_eq!(
-            sealed(&content, Compression::Lz4).len(),
+            sealed(&content, Codec::Lz4).len(),
             content.len() + HEADER_BYTES
         );
     }

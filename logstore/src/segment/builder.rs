@@ -13,6 +13,7 @@ use super::{
     files::ReadError,
     filter,
     footer::{Name, Section, SegmentMeta, Summary},
+    format::{Bounds, Format},
     inbox::{self, NO_BLOCK, Record},
     postings,
     sink::{Sink, Table},
@@ -117,14 +118,14 @@ pub(crate) fn parts(rows: &Rows<'_>, target_bytes: u64) -> Vec<Range<usize>> {
 pub(crate) fn build(
     rows: &Rows<'_>,
     name: Name,
-    options: &SegmentOptions,
+    (options, format): (&SegmentOptions, Format),
     heads: &mut Heads<'_>,
     file: Arc<dyn File>,
 ) -> Result<(SegmentMeta, Option<(u64, inbox::Head)>), BuildError> {
     let (Some((min, _)), Some((max, _))) = (rows.first(), rows.last()) else {
         unreachable!("a part of a flush has at least one row");
     };
-    let mut sink = Sink::new(file, &name, options.compression);
+    let mut sink = Sink::new(file, &name, format, options.compression);
     let (bodies, places) = write_bodies(&mut sink, rows)?;
     let mut inboxes = BTreeMap::new();
     let row_section = write_rows(&mut sink, rows, &places, &mut inboxes, heads)?;
@@ -150,7 +151,12 @@ pub(crate) fn build(
     let inbox_filter = sink.filter(&hashes)?;
     let key_filter = sink.filter(&point_hashes(rows))?;
     let dedup = rows.iter().filter(|(key, _)| key.shape() == Shape::Dedup);
+    let mut bounds = Bounds::default();
+    for (key, seen) in rows {
+        bounds.add(format, key, seen.header());
+    }
     let summary = Summary {
+        bounds: bounds.stored_in(format),
         rows: row_section,
         postings: posting_section,
         groups: group_section,
@@ -269,6 +275,7 @@ fn write_rows(
         if key.shape() == Shape::Append {
             record.span(key.family, key.number(0));
             if key.family == inbox::CHAINED_FAMILY
+                && sink.format.has_chains()
                 && let Some(header) = seen.header()
             {
                 if record.head.is_none() {

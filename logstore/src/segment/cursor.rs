@@ -288,13 +288,10 @@ impl RowCursor {
         to: &Key,
         direction: Direction,
     ) -> Result<Self, ReadError> {
-        let mut bytes = Vec::with_capacity(table::MAX_KEY);
-        if direction == Direction::Rising {
-            from
-        } else {
-            to
-        }
-        .write(&mut bytes);
+        let bytes = table::encode_key(match direction {
+            Direction::Rising => from,
+            Direction::Falling => to,
+        });
         let cursor = Cursor::seek(segment, section, &bytes, direction)?;
         let (from, to) = (*from, *to);
         let mut this = Self {

@@ -1,25 +1,25 @@
-//! Opens and maps a node's segment files on first use, and bounds how many are mapped.
-//!
-//! At the bound, the least recently used map is evicted. A reader keeps an evicted map alive until its copy
-//! is done. A closed segment takes only the memory of its [`SegmentMeta`].
+//! Opens a node's segment files on first use, and reads verified blocks from them. A closed segment takes
+//! only the memory of its [`SegmentMeta`](super::SegmentMeta).
 
 use super::{
     block::{self, Kind, Salt},
     corruption::Corruption,
     encoding::Input,
     footer::{FOOTER_BYTES, Footer, HEADER_BYTES, Name, PLACE_BYTES, SEGMENT_DIR, Summary, header},
+    maps::{Handle, Maps, lock},
 };
 use crate::{
     cache::BlockCache,
-    mmap::FAULTS,
+    hot::RowBudget,
+    mmap::{FAULTS, WATCHED},
     plant::Planted,
     storage::{Map, Storage},
 };
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::BTreeSet,
     io,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -88,21 +88,30 @@ impl std::fmt::Display for Part {
 pub struct MapLimits {
     /// Files at once. Default: 4,096.
     pub maps: usize,
-    /// Bytes at once; a file that is larger is mapped alone. Default: 64 GiB of
-    /// address space.
+    /// Bytes at once; a file that is larger is mapped alone. Default: no limit.
     pub bytes: u64,
 }
 
 impl MapLimits {
     /// The limit on open files that are read with system calls, each of which takes a file descriptor.
     pub const DESCRIPTORS: usize = 512;
+
+    /// The limits for a process that may have this many memory maps (`vm.max_map_count`). A quarter of them
+    /// is left for its memory and threads.
+    #[must_use]
+    pub fn for_map_count(count: usize) -> Self {
+        Self {
+            maps: (count - count / 4).min(WATCHED),
+            ..Self::default()
+        }
+    }
 }
 
 impl Default for MapLimits {
     fn default() -> Self {
         Self {
             maps: 4096,
-            bytes: 64 << 30,
+            bytes: u64::MAX,
         }
     }
 }
@@ -113,9 +122,11 @@ pub struct SegmentFiles {
     pub(crate) cache: BlockCache,
     pub(crate) plant: Planted,
     pub(crate) corruption: Corruption,
+    pub(crate) row_budget: RowBudget,
     limits: MapLimits,
     maps: Mutex<Maps>,
     next_id: AtomicU64,
+    pub(crate) decoded_blocks: AtomicU64,
     /// Files that are not to be opened.
     fenced: BTreeSet<String>,
     access: Access,
@@ -128,13 +139,6 @@ pub(crate) enum Access {
     Map,
     /// With system calls, for scrubs and inspection. A bad sector is an error.
     Read,
-}
-
-#[derive(Default)]
-struct Maps {
-    open: HashMap<u64, (Arc<Open>, u64)>,
-    bytes: u64,
-    uses: u64,
 }
 
 /// An open segment file whose footer and summary have been verified.
@@ -202,9 +206,11 @@ impl SegmentFiles {
             cache,
             plant: Planted::default(),
             corruption: Corruption::default(),
+            row_budget: RowBudget::default(),
             limits: MapLimits::default(),
             maps: Mutex::default(),
             next_id: AtomicU64::new(0),
+            decoded_blocks: AtomicU64::new(0),
             fenced: BTreeSet::new(),
             access: Access::Read,
         }
@@ -213,8 +219,19 @@ impl SegmentFiles {
     /// Maps that are open now, and their bytes.
     #[must_use]
     pub fn mapped(&self) -> (usize, u64) {
-        let maps = self.maps();
-        (maps.open.len(), maps.bytes)
+        lock(&self.maps).size()
+    }
+
+    /// Sets the memory that the shards share for caching small state rows. Each keeps up to 1,024 rows
+    /// regardless.
+    pub fn set_row_cache_bytes(&self, bytes: usize) {
+        self.row_budget.store(bytes, Ordering::Relaxed);
+    }
+
+    /// The number of blocks that reads have decompressed and verified, because the cache lacked them.
+    #[must_use]
+    pub fn decoded_blocks(&self) -> u64 {
+        self.decoded_blocks.load(Ordering::Relaxed)
     }
 
     /// The cache of decompressed blocks.
@@ -228,73 +245,33 @@ impl SegmentFiles {
         self.fenced.contains(path)
     }
 
-    /// A number for a new handle.
-    pub(crate) fn handle(&self) -> u64 {
-        self.next_id.fetch_add(1, Ordering::Relaxed)
+    /// A handle for a segment whose file is not open yet.
+    pub(crate) fn handle(&self) -> Arc<Handle> {
+        Handle::new(self.next_id.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// A file that is open already.
-    pub(crate) fn opened(&self, id: u64) -> Option<Arc<Open>> {
-        let mut maps = self.maps();
-        maps.uses += 1;
-        let uses = maps.uses;
-        let (open, used) = maps.open.get_mut(&id)?;
-        *used = uses;
-        Some(open.clone())
-    }
-
-    pub(crate) fn open(&self, id: u64, path: &str, name: Name) -> Result<Arc<Open>, ReadError> {
-        if let Some(open) = self.opened(id) {
-            return Ok(open);
-        }
+    pub(crate) fn open(
+        &self,
+        handle: &Arc<Handle>,
+        path: &str,
+        name: Name,
+    ) -> Result<Arc<Open>, ReadError> {
         if self.fenced.contains(path) {
             return Err(ReadError::Fenced {
                 segment: path.to_owned(),
             });
         }
-        let open = Arc::new(Open::new(&*self.storage, path, Some(name), self.access)?);
-        let mut maps = self.maps();
-        let uses = maps.uses;
-        if let Some((open, _)) = maps.open.get(&id) {
-            return Ok(open.clone());
+        let open = Open::new(&*self.storage, path, Some(name), self.access)?;
+        let mut limits = self.limits;
+        if open.map.has_descriptor() {
+            limits.maps = limits.maps.min(MapLimits::DESCRIPTORS);
         }
-        let bytes = open.map.len();
-        let most = if open.map.has_descriptor() {
-            self.limits.maps.min(MapLimits::DESCRIPTORS)
-        } else {
-            self.limits.maps
-        };
-        while !maps.open.is_empty()
-            && (maps.open.len() >= most || maps.bytes + bytes > self.limits.bytes)
-        {
-            let oldest = maps
-                .open
-                .iter()
-                .min_by_key(|(_, (_, used))| *used)
-                .map(|(id, _)| *id);
-            maps.close(oldest.expect("it is not empty"));
-        }
-        maps.bytes += bytes;
-        maps.open.insert(id, (open.clone(), uses));
-        Ok(open)
+        Ok(lock(&self.maps).enter(handle, open, limits))
     }
 
-    /// Unmaps a segment that nobody will read again.
-    pub(crate) fn close(&self, id: u64) {
-        self.maps().close(id);
-    }
-
-    /// Ignores lock poisoning, because a panic can at worst leave a map missing from the list.
-    fn maps(&self) -> MutexGuard<'_, Maps> {
-        self.maps.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Maps {
-    fn close(&mut self, id: u64) {
-        if let Some((open, _)) = self.open.remove(&id) {
-            self.bytes -= open.map.len();
-        }
+    /// Closes a segment's file, and returns it if it was open.
+    pub(crate) fn close(&self, handle: &Handle) -> Option<Arc<Open>> {
+        lock(&self.maps).close(handle)
     }
 }
 
@@ -334,7 +311,7 @@ impl Open {
             return Err(damaged(Part::Footer, "it belongs to another file"));
         }
         let mut bytes = [0; HEADER_BYTES];
-        if !map.copy(&mut bytes, 0) || bytes != header(&footer.name) {
+        if !map.copy(&mut bytes, 0) || bytes != header(&footer.name, footer.version) {
             return Err(damaged(Part::Header, "it does not match the footer"));
         }
         let salt = footer.name.salt();

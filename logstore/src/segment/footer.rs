@@ -4,7 +4,7 @@
 //! ```text
 //! header, 32 bytes, at 0           footer, 96 bytes, at the end
 //!  0  "LGSTSEG\0"                   0  "LGSTFOOT"
-//!  8  version u32 (1)               8  version u32 (1)
+//!  8  version u32 (1 or 2)          8  version u32 (1 or 2)
 //! 12  shard u16 · part u16         12  number of blocks u32
 //! 16  position u64                 16  shard u16 · part u16
 //! 24  0 u32                        20  level u8 · 0 · masks u16 (0)
@@ -22,10 +22,10 @@
 use super::{
     block::{Digest, Kind, Salt},
     encoding::{Input, put_varint},
+    format::Bounds,
 };
 use crate::{key::Key, replicas::SegmentRef};
 
-pub(crate) const VERSION: u32 = 1;
 pub(crate) const HEADER_BYTES: usize = 32;
 pub(crate) const FOOTER_BYTES: usize = 96;
 pub(crate) const PLACE_BYTES: usize = 12;
@@ -242,9 +242,16 @@ pub(crate) struct Summary {
     pub(crate) min: Key,
     pub(crate) max: Key,
     pub(crate) highest_client_ms: Option<u64>,
+    /// Only format 2 has them.
+    pub(crate) bounds: Option<Bounds>,
 }
 
 impl Summary {
+    /// The [version](super::Format::version) of the segment that has this summary.
+    pub(crate) const fn version(&self) -> u32 {
+        if self.bounds.is_some() { 2 } else { 1 }
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for section in [&self.rows, &self.postings, &self.groups, &self.inboxes] {
@@ -266,6 +273,9 @@ impl Summary {
         put_varint(&mut out, self.highest_client_ms.map_or(0, |ms| ms + 1));
         put_key(&mut out, &self.min);
         put_key(&mut out, &self.max);
+        if let Some(bounds) = &self.bounds {
+            bounds.encode(&mut out);
+        }
         out
     }
 
@@ -300,6 +310,10 @@ impl Summary {
         let highest_client_ms = input.varint()?.checked_sub(1);
         let min = Key::read(input.prefixed()?)?;
         let max = Key::read(input.prefixed()?)?;
+        let bounds = match input.0 {
+            [] => None,
+            _ => Some(Bounds::decode(&mut input)?),
+        };
         input.0.is_empty().then_some(Self {
             rows,
             postings,
@@ -311,6 +325,7 @@ impl Summary {
             min,
             max,
             highest_client_ms,
+            bounds,
         })
     }
 }
@@ -318,6 +333,7 @@ impl Summary {
 /// The footer of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Footer {
+    pub(crate) version: u32,
     pub(crate) name: Name,
     pub(crate) blocks: u32,
     pub(crate) places: u64,
@@ -330,7 +346,7 @@ impl Footer {
     pub(crate) fn encode(&self) -> [u8; FOOTER_BYTES] {
         let mut out = [0; FOOTER_BYTES];
         out[..8].copy_from_slice(FOOTER_MAGIC);
-        out[8..12].copy_from_slice(&VERSION.to_le_bytes());
+        out[8..12].copy_from_slice(&self.version.to_le_bytes());
         out[12..16].copy_from_slice(&self.blocks.to_le_bytes());
         out[16..18].copy_from_slice(&self.name.shard.to_le_bytes());
         out[18..20].copy_from_slice(&self.name.part.to_le_bytes());
@@ -357,7 +373,8 @@ impl Footer {
     }
 
     fn fields(mut input: Input<'_>) -> Option<Result<Self, &'static str>> {
-        if input.u32()? != VERSION {
+        let version = input.u32()?;
+        if !(1..=2).contains(&version) {
             return Some(Err("unknown format: a newer version wrote it"));
         }
         let blocks = input.u32()?;
@@ -374,6 +391,7 @@ impl Footer {
         let (places, places_crc, _) = (input.u64()?, input.u32()?, input.u32()?);
         let (file_bytes, digest) = (input.u64()?, input.array()?);
         Some(Ok(Self {
+            version,
             name,
             blocks,
             places,
@@ -385,10 +403,10 @@ impl Footer {
 }
 
 /// The first bytes of the file.
-pub(crate) fn header(name: &Name) -> [u8; HEADER_BYTES] {
+pub(crate) fn header(name: &Name, version: u32) -> [u8; HEADER_BYTES] {
     let mut out = [0; HEADER_BYTES];
     out[..8].copy_from_slice(HEADER_MAGIC);
-    out[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    out[8..12].copy_from_slice(&version.to_le_bytes());
     out[12..14].copy_from_slice(&name.shard.to_le_bytes());
     out[14..16].copy_from_slice(&name.part.to_le_bytes());
     out[16..24].copy_from_slice(&name.position.to_le_bytes());
@@ -445,6 +463,7 @@ mod tests {
     #[test]
     fn every_flipped_byte_of_a_footer_is_noticed() {
         let footer = Footer {
+            version: 2,
             name: meta().name,
             blocks: 3,
             places: 77,

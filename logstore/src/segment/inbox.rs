@@ -1,5 +1,5 @@
 //! A segment's record of each inbox: where its rows begin, their number, the sequence ranges of its append
-//! families, and the head of its hash chain.
+//! families, and in format 1 the head of its hash chain.
 //!
 //! The chain is head = BLAKE3(previous head · header · commitment) over the rows of family 32 in order,
 //! starting from 32 zero bytes. The commitment is bytes 24 to 55 of the stored body. If the body is shorter

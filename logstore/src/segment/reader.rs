@@ -13,6 +13,7 @@ use super::{
     filter,
     footer::{FilterPlace, Section, SegmentMeta, Summary},
     inbox::Record,
+    maps::Handle,
     postings,
     prefixes::Prefixes,
     table,
@@ -25,6 +26,7 @@ use crate::{
 use bytes::Bytes;
 use std::{
     io,
+    ops::RangeInclusive,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -42,7 +44,7 @@ pub(crate) struct Segment {
 }
 
 struct Sealed {
-    id: u64,
+    handle: Arc<Handle>,
     path: String,
     meta: SegmentMeta,
     files: Arc<SegmentFiles>,
@@ -54,9 +56,10 @@ struct Sealed {
 
 impl Drop for Sealed {
     fn drop(&mut self) {
-        self.files.close(self.id);
+        let open = self.files.close(&self.handle);
+        let blocks = open.map_or(0, |open| open.footer.blocks);
         if *self.is_unnamed.get_mut() {
-            self.files.cache.remove_segment(self.id);
+            self.files.cache.remove_segment(self.handle.id, blocks);
             // What cannot be removed now is swept at the next start.
             drop(self.files.storage.remove(&self.path));
             self.files.corruption.forget(&self.path);
@@ -72,9 +75,8 @@ impl Segment {
 
     /// The same at a path of its own.
     pub(crate) fn at(path: String, meta: SegmentMeta, files: Arc<SegmentFiles>) -> Arc<Self> {
-        let id = files.handle();
         let file = Arc::new(Sealed {
-            id,
+            handle: files.handle(),
             path,
             meta,
             files,
@@ -123,7 +125,7 @@ impl Segment {
     /// The file at the path has passed a verification. It may be another file than the mapped one.
     pub(crate) fn forget_corruption(&self) {
         if !self.files().is_fenced(self.path()) {
-            self.files().close(self.file.id);
+            self.files().close(&self.file.handle);
             self.files().corruption.forget(self.path());
         }
     }
@@ -147,6 +149,9 @@ impl Segment {
                 Part::Footer,
                 "the file does not match its descriptor in the WAL",
             ));
+        }
+        if let Some(bounds) = open.summary.bounds {
+            self.set_highest_order(bounds.highest_order);
         }
         Ok(())
     }
@@ -186,15 +191,14 @@ impl Segment {
         if key.shape() == Shape::Posting {
             return Ok(self.posting(&open.summary, key)?.map(Some));
         }
-        let mut bytes = Vec::with_capacity(table::MAX_KEY);
-        key.write(&mut bytes);
+        let bytes = table::encode_key(key);
         let Some((number, _)) = self.locate(&open.summary.rows, &bytes)? else {
             return Ok(None);
         };
         let content = self.block(number, Kind::Rows)?;
         let found = table::View::new(&content).and_then(|view| view.floor(&bytes));
         match found.ok_or_else(|| self.malformed(number))? {
-            Some(entry) if entry.key() == bytes => self
+            Some(entry) if entry.key() == &bytes[..] => self
                 .row(&open.summary, number, &content[entry.value], true)
                 .map(Some),
             _ => Ok(None),
@@ -221,6 +225,12 @@ impl Segment {
                 }
                 self.in_key_filter(key)
             }
+            Shape::State if key.expires_with_run() => {
+                let open = self.open()?;
+                let bounds = open.summary.bounds.as_ref();
+                let is_within = bounds.is_none_or(|it| it.overlays.contains(key.number(8)));
+                Ok(is_within && self.in_key_filter(key)?)
+            }
             Shape::State => self.in_key_filter(key),
             Shape::Append => {
                 let record = self.record(key.inbox)?;
@@ -236,8 +246,7 @@ impl Segment {
     }
 
     fn in_key_filter(&self, key: &Key) -> Result<bool, ReadError> {
-        let mut bytes = Vec::with_capacity(table::MAX_KEY);
-        key.write(&mut bytes);
+        let bytes = table::encode_key(key);
         let open = self.open()?;
         self.in_filter(open.summary.key_filter, filter::hash(&bytes))
     }
@@ -348,6 +357,12 @@ impl Segment {
         )))
     }
 
+    /// Whether a row may have a subject in one of the ranges.
+    pub(crate) fn may_be_about(&self, subjects: &[RangeInclusive<u64>]) -> bool {
+        let bounds = self.open().ok().and_then(|open| open.summary.bounds);
+        bounds.is_none_or(|it| subjects.iter().any(|range| it.subjects.overlaps(range)))
+    }
+
     /// An upper bound of the orders of all postings, if it is known without a read.
     pub(crate) fn known_highest_order(&self) -> Option<u64> {
         self.file.highest_order.get().copied()
@@ -359,7 +374,10 @@ impl Segment {
     }
 
     fn read_highest_order(&self) -> Result<u64, ReadError> {
-        let groups = &self.open()?.summary.groups;
+        let Summary { groups, bounds, .. } = &self.open()?.summary;
+        if let Some(bounds) = bounds {
+            return Ok(bounds.highest_order);
+        }
         if groups.blocks > ORDER_BLOCKS {
             return Ok(u64::MAX);
         }
@@ -379,8 +397,7 @@ impl Segment {
     /// How many postings stand below a key, or at it if it is included: one block of
     /// the index and one of postings, however many there are.
     fn rank(&self, summary: &Summary, key: &Key, included: bool) -> Result<u64, ReadError> {
-        let mut bytes = Vec::with_capacity(table::MAX_KEY);
-        key.write(&mut bytes);
+        let bytes = table::encode_key(key);
         let Some((number, before)) = self.locate(&summary.postings, &bytes)? else {
             return Ok(0);
         };
@@ -448,8 +465,7 @@ impl Segment {
     }
 
     fn posting(&self, summary: &Summary, key: &Key) -> Result<Option<Row>, ReadError> {
-        let mut bytes = Vec::with_capacity(table::MAX_KEY);
-        key.write(&mut bytes);
+        let bytes = table::encode_key(key);
         let Some((number, _)) = self.locate(&summary.postings, &bytes)? else {
             return Ok(None);
         };
@@ -537,7 +553,7 @@ impl Segment {
 
     /// The content of a block, verified, from the cache or the map.
     pub(crate) fn block(&self, number: u32, kind: Kind) -> Result<Bytes, ReadError> {
-        let id = (self.file.id, number);
+        let id = (self.file.handle.id, number);
         if let Some(content) = self.file.files.cache.get(id) {
             return Ok(content);
         }
@@ -545,6 +561,7 @@ impl Segment {
         if !self.waits && !open.is_at_hand(number) {
             return Err(ReadError::Cold);
         }
+        self.files().decoded_blocks.fetch_add(1, Ordering::Relaxed);
         let content = open.read(number, kind);
         let content = content.map_err(|reason| self.damaged(Part::Block(number), reason))?;
         let content = Bytes::from(content);
@@ -553,18 +570,14 @@ impl Segment {
     }
 
     pub(crate) fn open(&self) -> Result<Arc<Open>, ReadError> {
-        let Sealed {
-            id,
-            path,
-            meta,
-            files,
-            ..
-        } = &*self.file;
-        if self.waits {
-            let open = files.open(*id, path, meta.name);
-            open.map_err(|error| self.reported(error))
-        } else {
-            files.opened(*id).ok_or(ReadError::Cold)
+        let file = &*self.file;
+        match file.handle.opened() {
+            Some(open) => Ok(open),
+            None if self.waits => {
+                let open = file.files.open(&file.handle, &file.path, file.meta.name);
+                open.map_err(|error| self.reported(error))
+            }
+            None => Err(ReadError::Cold),
         }
     }
 

@@ -8,7 +8,9 @@
 use super::{
     block::{self, Kind},
     files::Part,
-    footer::{FOOTER_BYTES, Footer, HEADER_BYTES, PLACE_BYTES, SEGMENT_DIR, SegmentMeta, header},
+    footer::{
+        FOOTER_BYTES, Footer, HEADER_BYTES, PLACE_BYTES, SEGMENT_DIR, SegmentMeta, Summary, header,
+    },
 };
 use crate::storage::{self, File, Storage};
 use std::io;
@@ -59,7 +61,7 @@ pub(crate) fn prove(
     let mut digests = blake3::Hasher::new();
     let mut at = HEADER_BYTES as u64;
     let mut number: u32 = 0;
-    loop {
+    let version = loop {
         let part = Part::Block(number);
         let damaged = |reason| Unrepairable::Damaged { part, reason };
         let bytes = read_block(&*file, at, len).ok_or_else(|| damaged("its beginning"))?;
@@ -71,9 +73,10 @@ pub(crate) fn prove(
         at += u64::from(stored);
         number += 1;
         if opened.kind == Kind::Summary {
-            break;
+            let summary = Summary::decode(&opened.content);
+            break summary.ok_or_else(|| damaged("its fields"))?.version();
         }
-    }
+    };
     let (end, blocks) = (at, number);
     let digest = digests.finalize();
     let file_bytes = end + (places.len() + FOOTER_BYTES) as u64;
@@ -85,6 +88,7 @@ pub(crate) fn prove(
     }
     debug_assert_eq!(places.len(), blocks as usize * PLACE_BYTES);
     let footer = Footer {
+        version,
         name: meta.name,
         blocks,
         places: end,
@@ -94,7 +98,7 @@ pub(crate) fn prove(
     };
     let mut tail = places;
     tail.extend_from_slice(&footer.encode());
-    let header = header(&meta.name);
+    let header = header(&meta.name, version);
     let mut found = vec![0; HEADER_BYTES + tail.len()];
     let (head, rest) = found.split_at_mut(HEADER_BYTES);
     let read = file.read_at(head, 0)? + file.read_at(rest, end)?;

@@ -1,10 +1,11 @@
 //! Writes the blocks, tables and footer of a segment file, for flushes and merges.
 
 use super::{
-    block::{self, Compression, Kind, Salt},
+    block::{self, Codec, Compression, Kind, Salt},
     encoding::put_varint,
     filter,
     footer::{self, FilterPlace, Footer, Name, Section, SegmentMeta, Summary},
+    format::Format,
     table::Page,
 };
 use crate::storage::File;
@@ -42,7 +43,7 @@ impl Table {
     ) -> io::Result<()> {
         self.page.add(key, value);
         self.weight += weight;
-        if self.page.is_full() {
+        if self.page.is_full(sink.format.block_bytes()) {
             self.cut(sink)
         } else {
             Ok(())
@@ -78,7 +79,7 @@ impl Table {
             put_varint(&mut value, u64::from(*number));
             put_varint(&mut value, *weight);
             self.page.add(key, &value);
-            if self.page.is_full() || at + 1 == self.index.len() {
+            if self.page.is_full(sink.format.block_bytes()) || at + 1 == self.index.len() {
                 self.page
                     .finish(|content| sink.block(Kind::Index, content))?;
                 tops.push(self.page.first.clone());
@@ -99,8 +100,8 @@ impl Table {
 
 /// A table that is built in memory while another table is being written, because the blocks of a
 /// table must have consecutive numbers.
-#[derive(Default)]
 pub(crate) struct DeferredTable {
+    block_bytes: usize,
     page: Page,
     page_weight: u64,
     blocks: VecDeque<DeferredBlock>,
@@ -114,10 +115,19 @@ pub(crate) struct DeferredBlock {
 }
 
 impl DeferredTable {
+    pub(crate) fn new(format: Format) -> Self {
+        Self {
+            block_bytes: format.block_bytes(),
+            page: Page::default(),
+            page_weight: 0,
+            blocks: VecDeque::new(),
+        }
+    }
+
     pub(crate) fn add(&mut self, key: &[u8], value: &[u8], weight: u64) {
         self.page.add(key, value);
         self.page_weight += weight;
-        if self.page.is_full() {
+        if self.page.is_full(self.block_bytes) {
             self.cut();
         }
     }
@@ -143,7 +153,9 @@ impl DeferredTable {
 pub(crate) struct Sink {
     file: Arc<dyn File>,
     salt: Salt,
+    pub(crate) format: Format,
     compression: Compression,
+    is_merged: bool,
     buffer: Vec<u8>,
     written: u64,
     places: Vec<u8>,
@@ -152,12 +164,19 @@ pub(crate) struct Sink {
 }
 
 impl Sink {
-    pub(crate) fn new(file: Arc<dyn File>, name: &Name, compression: Compression) -> Self {
+    pub(crate) fn new(
+        file: Arc<dyn File>,
+        name: &Name,
+        format: Format,
+        compression: Compression,
+    ) -> Self {
         Self {
             file,
             salt: name.salt(),
+            format,
             compression,
-            buffer: footer::header(name).to_vec(),
+            is_merged: name.level > 0,
+            buffer: footer::header(name, format.version()).to_vec(),
             written: 0,
             places: Vec::new(),
             blocks: 0,
@@ -178,7 +197,7 @@ impl Sink {
             &self.salt,
             number,
             content,
-            self.compression,
+            self.codec(kind),
             &mut self.buffer,
         );
         self.digests.update(&digest);
@@ -191,6 +210,16 @@ impl Sink {
             self.write_out()?;
         }
         Ok(number)
+    }
+
+    /// Flushed runs are soon merged, and the other tables are mostly random ids, so zstd would not repay
+    /// its CPU there.
+    fn codec(&self, kind: Kind) -> Codec {
+        match (self.compression, self.format, kind) {
+            (Compression::None, ..) | (.., Kind::Filter) => Codec::None,
+            (_, Format::V2(_), Kind::Rows | Kind::Bodies) if self.is_merged => Codec::Zstd,
+            _ => Codec::Lz4,
+        }
     }
 
     /// Writes a Bloom filter over the given hashes.
@@ -222,6 +251,7 @@ impl Sink {
         self.buffer.extend_from_slice(&self.places);
         let hash = self.digests.finalize();
         let footer = Footer {
+            version: summary.version(),
             name,
             blocks: self.blocks,
             places,

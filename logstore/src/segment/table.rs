@@ -13,15 +13,28 @@
 //! before that block. Weights count the items in the values, so a range can be counted from its two ends.
 
 use super::encoding::{Input, put_varint};
+use crate::key::Key;
+use smallvec::SmallVec;
 use std::ops::Range;
 
-/// Blocks are cut when their content has reached this.
+/// Blocks of shared bodies, and all blocks of format 1, are cut when their content has reached this.
 pub(crate) const BLOCK_BYTES: usize = 16 << 10;
 
 const RESTART_ENTRIES: u32 = 16;
 
 /// The longest key of any table: that of a row.
 pub(crate) const MAX_KEY: usize = 9 + crate::key::MAX_SUB;
+
+/// The bytes of [`Key::write`].
+pub(crate) type KeyBytes = SmallVec<[u8; 64]>;
+
+/// Encodes a key without allocating.
+pub(crate) fn encode_key(key: &Key) -> KeyBytes {
+    let mut bytes = KeyBytes::from_slice(&key.inbox.to_be_bytes());
+    bytes.push(key.family);
+    bytes.extend_from_slice(key.sub());
+    bytes
+}
 
 /// Builds the content of a block from entries.
 #[derive(Default)]
@@ -40,8 +53,8 @@ impl Page {
     }
 
     /// Whether it is time to cut.
-    pub(crate) fn is_full(&self) -> bool {
-        self.content.len() >= BLOCK_BYTES
+    pub(crate) fn is_full(&self, block_bytes: usize) -> bool {
+        self.content.len() >= block_bytes
     }
 
     /// Adds an entry behind the last one.

@@ -13,11 +13,11 @@ use crate::{
     merge::{MergeJob, MergeTarget, Merged, Rewrite},
     reads::SegmentReader,
     run::{MergePlan, Run, RunId},
-    segment::{reader::Segment, runs},
+    segment::{Format, reader::Segment, runs},
 };
 use std::{
     cell::{Cell, RefCell},
-    ops::Range,
+    ops::{Range, RangeInclusive},
     sync::{Arc, Weak},
 };
 
@@ -78,6 +78,17 @@ impl Shard {
         all
     }
 
+    /// The runs that may have a row whose [subject](crate::segment::SubjectOf) is in one of the ranges, oldest
+    /// first. A segment of format 1 may have any, and so may one that cannot be read.
+    #[must_use]
+    pub fn runs_about(&self, subjects: &[RangeInclusive<u64>]) -> Vec<RunId> {
+        let segments = self.sealed.segments.iter();
+        let matching = segments.filter(|segment| segment.may_be_about(subjects));
+        let mut ids: Vec<_> = matching.map(|it| runs::id_of(it.meta())).collect();
+        ids.dedup();
+        ids
+    }
+
     /// The work of a merge, for another thread. The job touches no file before its first step.
     ///
     /// Returns `None` if the plan is invalid, if its inputs are not present and adjacent, while an
@@ -114,6 +125,7 @@ impl Shard {
             path_suffix: self.merges.repair_suffix.or(snapshot),
             files: self.files.clone(),
             options: self.options,
+            format: Format::V1,
             floors: Arc::new(self.sealed.floors.below(through)),
             _claim: self.merges.claim(output)?,
         };

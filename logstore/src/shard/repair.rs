@@ -264,11 +264,7 @@ impl Shard {
     /// may be under way.
     pub fn rewind(&mut self) -> Retired {
         let mut frozen = mem::take(&mut self.sealed.frozen);
-        frozen.push(Arc::new(Frozen {
-            table: mem::take(&mut self.active),
-            position: self.applied,
-            term: 0,
-        }));
+        frozen.push(Frozen::discarded(mem::take(&mut self.active), self.applied));
         self.applied = self.flushed;
         self.hot.get_mut().clear();
         self.sealed.hidden_through = 0;

@@ -10,7 +10,7 @@ use logstore::{
     plant::Plant,
     replicas::{ReplicaKey, SegmentRef},
     run::MergePlan,
-    segment::{MapLimits, SegmentFiles, SegmentOptions},
+    segment::{Format, MapLimits, SegmentFiles, SegmentOptions},
     shard::Shard,
     storage::{Storage, simulated::SimulatedDisk},
 };
@@ -21,6 +21,9 @@ pub(crate) const KEY: ReplicaKey = ReplicaKey {
     replica: 3,
 };
 
+/// Format 2, in which an event is about its sequence number.
+pub(crate) const V2: Format = Format::V2(|key, _| (key.family == 32).then(|| key.number(0)));
+
 /// A row to write: a key, a header, and bytes of a body.
 pub(crate) type Put = (Key, Vec<u8>, Option<Vec<u8>>);
 
@@ -28,6 +31,7 @@ pub(crate) struct Rig {
     pub(crate) disk: SimulatedDisk,
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) options: SegmentOptions,
+    pub(crate) format: Format,
     pub(crate) shard: Shard,
     pub(crate) position: u64,
     /// What the log would know.
@@ -77,6 +81,7 @@ impl Rig {
             disk,
             files,
             options,
+            format: Format::V1,
             shard,
             position: 0,
             segments,
@@ -139,7 +144,7 @@ impl Rig {
     /// A flush entry.
     pub(crate) fn freeze(&mut self) -> bool {
         self.append(Bytes::new());
-        self.shard.freeze(self.position)
+        self.shard.freeze_in(self.position, self.format)
     }
 
     /// Writes the oldest frozen memtable, if there is one.
@@ -167,7 +172,8 @@ impl Rig {
 
     /// Executes, commits and installs a merge.
     pub(crate) fn merge(&mut self, plan: &MergePlan) {
-        let merged = run_merge(self.shard.merge_job(plan).unwrap()).unwrap();
+        let job = self.shard.merge_job(plan).unwrap().in_format(self.format);
+        let merged = run_merge(job).unwrap();
         let Append::Segments { added, removed, .. } = merged.record() else {
             panic!("a merge commits a record of segments");
         };

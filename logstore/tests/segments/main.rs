@@ -11,6 +11,7 @@ mod cold;
 mod damage;
 mod erase;
 mod fixture;
+mod format_2;
 mod merges;
 mod model;
 mod pages;

@@ -32,6 +32,8 @@ enum Step {
     Freeze,
     Flush,
     Restart,
+    /// Writes format 2 from now on.
+    Upgrade,
     /// Freezes and flushes, so that there are runs to merge.
     NewRun,
     /// Merges runs: the first one modulo their number, and how many at most.
@@ -52,6 +54,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         3 => Just(Step::Freeze),
         3 => Just(Step::Flush),
         1 => Just(Step::Restart),
+        1 => Just(Step::Upgrade),
         6 => Just(Step::NewRun),
         4 => (0..8_usize, 1..6_usize).prop_map(|(first, runs)| Step::Merge(first, runs)),
         1 => (0..8_usize).prop_map(Step::Hide),
@@ -190,6 +193,7 @@ impl Pair {
             }
             Step::Flush => self.rig.flush(),
             Step::Restart => self.restart(),
+            Step::Upgrade => self.rig.format = crate::fixture::V2,
             Step::NewRun => [Step::Freeze, Step::Flush]
                 .into_iter()
                 .for_each(|it| self.step(it)),
@@ -285,7 +289,9 @@ impl Pair {
             let inboxes = inspect::inboxes(&storage, &path).unwrap();
             chains.extend(inboxes.iter().filter_map(|it| Some((it.inbox, it.chain?))));
         }
-        assert_eq!(chains, self.chains, "chain heads");
+        if matches!(self.rig.format, logstore::segment::Format::V1) {
+            assert_eq!(chains, self.chains, "chain heads");
+        }
     }
 
     fn check(&self, probes: &[(Key, Key, usize)]) {

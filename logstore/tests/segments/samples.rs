@@ -1,13 +1,13 @@
 //! Tests that the segment files of earlier versions stay readable, and that the bytes which this version
 //! writes for the same rows do not change unnoticed.
 
-use crate::fixture::{KEY, Put, Rig, files};
+use crate::fixture::{KEY, Put, Rig, V2, files};
 use logstore::{
     inspect,
     key::{Direction, Key, Row},
     log_index::LogIndex,
     replicas::SegmentRef,
-    segment::{Compression, SegmentMeta, SegmentOptions},
+    segment::{Compression, Format, SegmentMeta, SegmentOptions},
     shard::Shard,
     snapshot::SegmentList,
     storage::{Storage as _, simulated::SimulatedDisk},
@@ -65,11 +65,16 @@ fn entries() -> Vec<Vec<Put>> {
 }
 
 fn build() -> (Rig, BTreeMap<Key, Row>) {
+    build_in(Format::V1)
+}
+
+fn build_in(format: Format) -> (Rig, BTreeMap<Key, Row>) {
     let options = SegmentOptions {
         compression: Compression::Lz4,
         ..SegmentOptions::default()
     };
     let mut rig = Rig::new(options);
+    rig.format = format;
     let mut model = BTreeMap::new();
     for rows in entries() {
         for (key, header, body) in &rows {
@@ -114,14 +119,33 @@ fn this_version_writes_the_bytes_of_the_sample() {
     assert_eq!(rig.segments[0].meta, meta);
 }
 
+/// The bytes of zstd may change with its version, but replicas compare only the digests.
 #[test]
-fn a_segment_of_version_1_is_read() {
-    let meta = std::fs::read(sample("segment-v1.meta")).unwrap();
+fn this_version_writes_the_digest_of_the_merged_sample_of_format_2() {
+    let (mut rig, _) = build_in(V2);
+    rig.merge(&rig.plan(0..1, None));
+    if std::env::var_os("WRITE_SAMPLES").is_some() {
+        let written = rig.disk.bytes(&rig.disk.files()[0]).unwrap();
+        std::fs::write(sample("merged-format-2.seg"), written).unwrap();
+        std::fs::write(sample("merged-format-2.meta"), &rig.segments[0].meta).unwrap();
+    }
+    let kept = std::fs::read(sample("merged-format-2.meta")).unwrap();
+    let digest = |meta| SegmentMeta::decode(meta).unwrap().digest;
+    assert_eq!(digest(&rig.segments[0].meta), digest(&kept));
+}
+
+#[test]
+fn a_segment_of_each_format_is_read() {
+    ["segment-v1", "merged-format-2"].into_iter().for_each(read);
+}
+
+fn read(name: &str) {
+    let meta = std::fs::read(sample(&format!("{name}.meta"))).unwrap();
     let decoded = SegmentMeta::decode(&meta).unwrap();
     let disk = SimulatedDisk::new();
     let files = files(&disk, 0, 4);
     let path = decoded.path(KEY.replica);
-    let sample_bytes = std::fs::read(sample("segment-v1.seg")).unwrap();
+    let sample_bytes = std::fs::read(sample(&format!("{name}.seg"))).unwrap();
     let file = disk.create(&path).unwrap();
     file.write_at(&sample_bytes, 0).unwrap();
     // While it is open for writing it cannot be mapped.
