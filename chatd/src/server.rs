@@ -18,6 +18,7 @@ pub(crate) mod crash_report;
 pub(crate) mod data;
 pub mod dev_cluster;
 mod erasure_list;
+mod memory;
 mod process;
 pub mod recovery;
 mod restore;
@@ -416,18 +417,18 @@ fn count_task_panics(metrics: &Arc<Metrics>) {
     });
 }
 
-/// The number of connections that the file descriptor limit leaves after the node's own needs.
-fn connections(settings: &Settings, workers: usize) -> Result<usize> {
-    let (limit, wanted) = (
-        file_descriptors::raise_limit(),
-        settings.edge.max_connections,
-    );
+/// The number of connections, and of those over TCP. The latter get the file descriptors that the node does
+/// not need itself.
+fn connections(settings: &Settings, workers: usize) -> Result<(usize, usize)> {
+    let limit = file_descriptors::raise_limit();
+    let wanted = memory::sizes(settings).connections;
     let log = volume::log_options(settings, settings.cluster.shards)?;
     let needs = Needs {
         // The WAL's budget and pool, plus the files for control records, one being created, and the
         // manifest.
         log_files: log.budget_bytes / log.file_bytes + log.pool_files as u64 + 4,
-        segments: (MapLimits::DESCRIPTORS + logstore::merge::MAX_OPEN_FILES) as u64 + FLUSH_FILES,
+        segments: (MapLimits::DESCRIPTORS + 2 * logstore::merge::MAX_OPEN_FILES) as u64
+            + FLUSH_FILES,
         listeners: (settings.listen.len() * (workers + 1) + 1) as u64,
         admin: (port::CONNECTIONS
             + 1
@@ -438,15 +439,20 @@ fn connections(settings: &Settings, workers: usize) -> Result<usize> {
     };
     let connections = needs.connections(limit, wanted)?;
     file_descriptors::refill();
-    if connections < wanted {
+    // A limit that only memory would allow is no reason for a warning.
+    let expected = settings
+        .edge
+        .max_connections
+        .unwrap_or(memory::MIN_CONNECTIONS);
+    if connections < expected {
         tracing::warn!(
             limit,
             connections,
             "edge.max_connections is {wanted}, but the file descriptor limit allows only \
-             {connections} connections: raise it (`ulimit -n`, LimitNOFILE)"
+             {connections} connections over TCP: raise it (`ulimit -n`, LimitNOFILE)"
         );
     }
-    Ok(connections)
+    Ok((wanted, connections))
 }
 
 fn bounds(settings: &Settings) -> Bounds {
@@ -457,11 +463,12 @@ fn bounds(settings: &Settings) -> Bounds {
     }
 }
 
-fn caps(settings: &Settings, connections: usize) -> Caps {
+fn caps(settings: &Settings, (connections, tcp): (usize, usize)) -> Caps {
     Caps {
         connections,
+        tcp,
         unauthenticated: settings.edge.handshakes_at_once,
-        reserved: settings.reserved_of(connections),
+        reserved: settings.reserved_of(tcp),
         unauthenticated_per_address: settings.edge.handshakes_per_address,
         per_address_per_second: settings.edge.connects_per_second,
         per_address_burst: settings.edge.connects_burst,

@@ -68,6 +68,7 @@ mod moves;
 mod priority;
 mod purge;
 mod readers;
+mod scrub_positions;
 mod segments;
 mod shared;
 mod standby;
@@ -481,8 +482,7 @@ impl Parts {
             applies: planted::apply,
         };
         let mut node = startup::open(&config, clock::now(), hooks)?;
-        let scrub_rate = scrub_bytes_per_second.div_ceil(node.workers.len() as u64);
-        (node.workers.iter_mut()).for_each(|worker| worker.set_scrub_rate(scrub_rate));
+        scrub_positions::resume(&mut node.workers, scrub_bytes_per_second, &*config.storage);
         if let files @ 1.. = node.removed.len() {
             tracing::info!(
                 files,
@@ -495,6 +495,7 @@ impl Parts {
             .unzip();
         let (bounds, log_began_at) = (node.queues, node.log.stats().next_lsn.saturating_sub(2));
         let shared = Arc::new(Shared {
+            scrub_positions: scrub_positions::ScrubPositions::default(),
             node: config.host.node,
             sessions,
             peers,

@@ -8,6 +8,9 @@
 //! content and sets [`FLAG_ERASED`]; the commitment stays, so that a chain of
 //! hashes over an inbox still verifies. `content` is a protobuf `Message` or
 //! `GroupChange`, encoded by the server from what it decoded.
+//!
+//! The short form has neither salt nor commitment. It is one byte, 128 + 16 · flags + scheme, and then the
+//! content. A long form never begins with such a byte, because schemes are small numbers.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -26,7 +29,10 @@ pub const SCHEME_OVERLAID: u16 = 3;
 /// Salt and content were erased.
 pub const FLAG_ERASED: u16 = 1;
 
-/// A parsed body, which shares the stored bytes.
+/// The bit of the first byte that marks the short form.
+const SHORT: u8 = 0x80;
+
+/// A parsed body, which shares the stored bytes. The salt and the commitment of a short form are zeros.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Body {
     /// What the content is: `SCHEME_…`.
@@ -62,11 +68,55 @@ pub fn seal(scheme: u16, salt: [u8; 16], content: &[u8]) -> Bytes {
     out.freeze()
 }
 
+/// Builds the short form of `content`. Servers write it from feature level 4 on.
+///
+/// # Panics
+/// If the scheme is above 15.
+#[must_use]
+pub fn seal_short(scheme: u16, content: &[u8]) -> Bytes {
+    short(scheme, 0, content)
+}
+
+fn short(scheme: u16, flags: u16, content: &[u8]) -> Bytes {
+    assert!(scheme < 16 && flags < 8, "scheme {scheme}, flags {flags}");
+    let [_, first] = (flags << 4 | scheme).to_be_bytes();
+    [&[SHORT | first], content].concat().into()
+}
+
+impl Body {
+    /// The inverse of [`open`]. It keeps the commitment, which [`seal`] would compute anew.
+    #[must_use]
+    pub fn stored(&self) -> Bytes {
+        if self.commitment == [0; 32] && self.scheme < 16 && self.flags < 8 {
+            return short(self.scheme, self.flags, &self.content);
+        }
+        let length = u32::try_from(self.content.len()).expect("contents are bounded by a frame");
+        let parts: [&[u8]; 6] = [
+            &self.scheme.to_be_bytes(),
+            &self.flags.to_be_bytes(),
+            &length.to_be_bytes(),
+            &self.salt,
+            &self.commitment,
+            &self.content,
+        ];
+        parts.concat().into()
+    }
+}
+
 /// Parses a stored body.
 ///
 /// # Errors
 /// [`BodyError`] if the lengths do not fit.
 pub fn open(stored: &Bytes) -> Result<Body, BodyError> {
+    if let Some(first) = stored.first().filter(|first| **first & SHORT != 0) {
+        return Ok(Body {
+            scheme: (first & 0xf).into(),
+            flags: (first >> 4 & 7).into(),
+            salt: [0; 16],
+            commitment: [0; 32],
+            content: stored.slice(1..),
+        });
+    }
     let header: &[u8; HEADER_BYTES] = stored
         .get(..HEADER_BYTES)
         .and_then(|h| h.try_into().ok())
@@ -91,6 +141,19 @@ pub fn open(stored: &Bytes) -> Result<Body, BodyError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_forms_are_stored_as_they_were_opened_and_keep_their_flags() {
+        let short = seal_short(SCHEME_OPERATION, b"hello");
+        assert_eq!(short, b"\x82hello"[..]);
+        for stored in [short, seal(SCHEME_OPERATION, [9; 16], b"hello")] {
+            let mut body = open(&stored).unwrap();
+            assert_eq!((body.scheme, &body.content[..]), (2, &b"hello"[..]));
+            assert_eq!(body.stored(), stored);
+            body.flags = FLAG_ERASED;
+            assert_eq!(open(&body.stored()), Ok(body));
+        }
+    }
 
     #[test]
     fn a_sealed_body_opens_to_the_same_and_no_cut_of_it_opens() {

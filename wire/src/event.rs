@@ -71,6 +71,12 @@ pub enum EventError {
 }
 
 impl Header {
+    /// The message id in a stored header, without decoding the rest.
+    #[must_use]
+    pub fn stored_msg_id(stored: &[u8]) -> Option<MsgId> {
+        Some(MsgId(i64::from_be_bytes(*stored.get(3..)?.first_chunk()?)))
+    }
+
     /// The stored form.
     ///
     /// # Panics

@@ -79,6 +79,8 @@ pub enum Feature {
     Encryption,
     /// Erasing users and purging disks.
     Erasure,
+    /// Stored last-seen times.
+    LastSeen,
     /// Uploaded files.
     Media,
     /// Changes of the members and the placement.
@@ -91,6 +93,8 @@ pub enum Feature {
     Ranking,
     /// The server API, and the calls that carry its requests to shards.
     ServerApi,
+    /// Bodies without a salt and a commitment.
+    ShortBodies,
     /// Push-to-talk.
     Voice,
     /// A session vouches for the `after` of its messages.
@@ -121,7 +125,7 @@ impl Feature {
             | Self::Voice
             | Self::Vouching
             | Self::Webhooks => Level(3),
-            Self::AddressChange | Self::Privacy => Level(4),
+            Self::AddressChange | Self::LastSeen | Self::Privacy | Self::ShortBodies => Level(4),
         }
     }
 

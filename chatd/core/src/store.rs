@@ -1,8 +1,11 @@
 //! The storage interface of a host: one shard's Raft log and rows. `chat-node` implements it with
 //! `logstore`, and tests with in-memory maps.
 
+use std::ops::RangeInclusive;
+
 use chat_wire::ids::InboxKey;
 
+pub use crate::command::rules::Rules;
 use crate::topology::placement::PlacedReplica;
 
 #[cfg(any(test, feature = "memory-store"))]
@@ -175,7 +178,11 @@ pub trait ShardStore: RaftLog + ReadRows {
 
     /// Freezes the memtable up to `position - 1`, to be written as segments. Repeating an earlier
     /// freeze changes nothing and returns true. Returns false if two frozen memtables already wait.
-    fn freeze(&mut self, position: u64) -> bool;
+    /// `rules` are those of the entry at `position`, and decide the format.
+    fn freeze(&mut self, position: u64, rules: Rules) -> bool;
+
+    /// The runs that may hold a row about a message with an id in one of the ranges, oldest first.
+    fn runs_about(&self, ids: &[RangeInclusive<u64>]) -> Vec<RunId>;
 
     /// The runs that hold the flushed state, oldest first.
     fn runs(&self) -> Vec<Run>;

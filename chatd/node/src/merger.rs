@@ -1,4 +1,4 @@
-//! Executes a node's merges, one at a time and at a set pace.
+//! Executes a node's merges at a set pace. The first merge of each [`Lane`] runs, and the two take turns.
 //!
 //! A merge advances in small steps. Whoever drives the merger calls [`Merger::step`] at
 //! [`Merger::deadline_ms`], so it can stop between any two of them.
@@ -13,7 +13,7 @@ use logstore::{
 
 use crate::{
     flusher::FromFlusher,
-    message::{Merge, MergeOutcome, ToLog, ToWorker},
+    message::{Lane, Merge, MergeOutcome, ToLog, ToWorker},
 };
 
 /// The queue of merges and their pace.
@@ -22,13 +22,20 @@ pub struct Merger {
     /// An ordinary merge starts only if this much space stays free.
     reserve_bytes: u64,
     bytes_per_second: u64,
-    queue: VecDeque<Merge>,
-    /// The first merge of the queue has begun.
-    is_running: bool,
+    queues: [Queue; 2],
+    /// The lane that took the last step.
+    last: Lane,
     /// The time of the next step, in microseconds so that small steps add up.
     next_us: u64,
     /// The lack of space has been logged, and no merge has finished since.
     has_warned: bool,
+}
+
+#[derive(Default)]
+struct Queue {
+    merges: VecDeque<Merge>,
+    /// The size of the first merge's inputs, once it has begun.
+    running_bytes: Option<u64>,
 }
 
 impl Merger {
@@ -41,8 +48,8 @@ impl Merger {
             storage,
             reserve_bytes,
             bytes_per_second,
-            queue: VecDeque::new(),
-            is_running: false,
+            queues: Default::default(),
+            last: Lane::Large,
             next_us: 0,
             has_warned: false,
         }
@@ -50,29 +57,37 @@ impl Merger {
 
     /// Queues a merge.
     pub fn take(&mut self, merge: Merge) {
-        self.queue.push_back(merge);
+        self.queues[merge.lane as usize].merges.push_back(merge);
     }
 
     /// When the next step is due, if there is work.
     #[must_use]
     pub fn deadline_ms(&self) -> Option<u64> {
-        (!self.queue.is_empty()).then_some(self.next_us / 1_000)
+        let has_work = self.queues.iter().any(|queue| !queue.merges.is_empty());
+        has_work.then_some(self.next_us / 1_000)
     }
 
-    /// Advances the first merge by one step, if that is due.
+    /// Advances a merge by one step, if that is due.
     pub fn step(&mut self, now_ms: u64, out: &mut Vec<FromFlusher>) {
-        let is_due = now_ms >= self.next_us / 1_000;
-        let Some(Merge { job, frees_space }) = self.queue.pop_front_if(|_| is_due) else {
+        let waiting = |lane: &Lane| !self.queues[*lane as usize].merges.is_empty();
+        let lanes = Lane::ALL.into_iter().filter(waiting);
+        let next = lanes.min_by_key(|lane| *lane == self.last);
+        let Some(lane) = next.filter(|_| now_ms >= self.next_us / 1_000) else {
             return;
         };
+        self.last = lane;
+        let queue = &mut self.queues[lane as usize];
+        let merge = queue.merges.pop_front().expect("the lane has a merge");
+        let (job, frees_space) = (merge.job, merge.frees_space);
         let shard = ShardId(job.key().shard);
-        let may_start = std::mem::take(&mut self.is_running) || frees_space || self.fits(&job);
+        let may_start = queue.running_bytes.take().is_some() || frees_space || self.fits(&job);
         let outcome = match may_start.then(|| job.step()) {
             Some(Ok(MergeStep::More { job, bytes })) => {
                 let took_us = bytes * 1_000_000 / self.bytes_per_second.max(1);
                 self.next_us = self.next_us.max(now_ms * 1_000) + took_us;
-                self.is_running = true;
-                return self.queue.push_front(Merge { job, frees_space });
+                let queue = &mut self.queues[lane as usize];
+                queue.running_bytes = Some(job.input_bytes());
+                return queue.merges.push_front(Merge { job, ..merge });
             }
             Some(Ok(MergeStep::Done(merged))) => {
                 self.has_warned = false;
@@ -96,11 +111,16 @@ impl Merger {
                 return out.push(FromFlusher::Failed(reason));
             }
         };
-        out.push(FromFlusher::Worker(shard, ToWorker::Merge(shard, outcome)));
+        out.push(FromFlusher::Worker(
+            shard,
+            ToWorker::Merge(shard, lane, outcome),
+        ));
     }
 
+    /// Whether the disk has space for a merge, and for the one that is running in the other lane.
     fn fits(&self, job: &MergeJob) -> bool {
-        let needed = job.input_bytes().saturating_add(self.reserve_bytes);
+        let running: u64 = self.queues.iter().filter_map(|it| it.running_bytes).sum();
+        let needed = (job.input_bytes() + running).saturating_add(self.reserve_bytes);
         self.storage.free_bytes().is_ok_and(|free| free >= needed)
     }
 }
@@ -122,13 +142,10 @@ mod tests {
 
     const RESERVE_BYTES: u64 = 1 << 20;
 
-    fn shard_with_one_run(disk: &SimulatedDisk) -> Shard {
+    fn shard_with_one_run(disk: &SimulatedDisk, shard: u16, rows: u64) -> Shard {
         let (storage, cache) = (Arc::new(disk.clone()), BlockCache::new(0));
         let files = SegmentFiles::new(storage, cache, MapLimits::default()).unwrap();
-        let key = ReplicaKey {
-            shard: 1,
-            replica: 1,
-        };
+        let key = ReplicaKey { shard, replica: 1 };
         let options = SegmentOptions::default();
         let mut shard = Shard::open(key, LogIndex::new(), 0, &[], &files, options).unwrap();
         let entries = [1, 2].map(|position| LogEntry {
@@ -138,14 +155,14 @@ mod tests {
             payload: "entry".into(),
         });
         shard.log_mut().append(entries).unwrap();
-        let row = Write {
-            key: Key::new(1, 0, &[]),
+        let row = |inbox| Write {
+            key: Key::new(inbox, 0, &[]),
             value: Some(Value {
                 header: "row".into(),
                 body: None,
             }),
         };
-        shard.apply(1, vec![row]);
+        shard.apply(1, (1..=rows).map(row).collect());
         assert!(shard.freeze(2));
         let flushed = shard.flush_job().unwrap().run().unwrap();
         drop(shard.install(flushed));
@@ -153,9 +170,55 @@ mod tests {
     }
 
     #[test]
+    fn a_small_merge_overtakes_a_large_one_but_does_not_take_its_disk_space() {
+        let disk = SimulatedDisk::new();
+        let [small, large] = [(1, 1), (2, 200_000)].map(|it| shard_with_one_run(&disk, it.0, it.1));
+        let merge = |shard: &Shard, lane| {
+            let plan = MergePlan {
+                inputs: vec![shard.runs()[0].id],
+                expire_ids_before_ms: None,
+            };
+            let (job, frees_space) = (Box::new(shard.merge_job(&plan).unwrap()), false);
+            Merge {
+                lane,
+                job,
+                frees_space,
+            }
+        };
+        let outcomes = |free_bytes| {
+            disk.set_capacity(Some(disk.used() + free_bytes));
+            let (mut merger, mut out) = (
+                Merger::new(Arc::new(disk.clone()), RESERVE_BYTES, 1),
+                Vec::new(),
+            );
+            merger.take(merge(&large, Lane::Large));
+            merger.step(0, &mut out);
+            merger.take(merge(&small, Lane::Small));
+            while let Some(due_ms) = merger.deadline_ms() {
+                merger.step(due_ms, &mut out);
+            }
+            Vec::from_iter(out.into_iter().filter_map(|output| match output {
+                FromFlusher::Worker(_, ToWorker::Merge(_, lane, outcome)) => {
+                    Some((lane, matches!(outcome, MergeOutcome::Written(_))))
+                }
+                _ => None,
+            }))
+        };
+        assert_eq!(
+            outcomes(1 << 30),
+            [(Lane::Small, true), (Lane::Large, true)]
+        );
+        let for_one = RESERVE_BYTES + large.runs()[0].bytes;
+        assert_eq!(
+            outcomes(for_one),
+            [(Lane::Small, false), (Lane::Large, true)]
+        );
+    }
+
+    #[test]
     fn only_a_merge_that_frees_space_may_use_the_reserve() {
         let disk = SimulatedDisk::new();
-        let shard = shard_with_one_run(&disk);
+        let shard = shard_with_one_run(&disk, 1, 1);
         let run = shard.runs()[0];
         let plan = MergePlan {
             inputs: vec![run.id],
@@ -165,12 +228,17 @@ mod tests {
             disk.set_capacity(Some(disk.used() + free_bytes));
             let mut merger = Merger::new(Arc::new(disk.clone()), RESERVE_BYTES, 1 << 20);
             let job = Box::new(shard.merge_job(&plan).unwrap());
-            merger.take(Merge { job, frees_space });
+            let lane = Lane::Small;
+            merger.take(Merge {
+                lane,
+                job,
+                frees_space,
+            });
             let mut out = Vec::new();
             while let Some(due_ms) = merger.deadline_ms() {
                 merger.step(due_ms, &mut out);
             }
-            let Some(FromFlusher::Worker(_, ToWorker::Merge(_, outcome))) = out.pop() else {
+            let Some(FromFlusher::Worker(_, ToWorker::Merge(.., outcome))) = out.pop() else {
                 panic!("the merge has no outcome");
             };
             matches!(outcome, MergeOutcome::Written(_))

@@ -40,7 +40,7 @@ pub enum ToWorker {
     /// By the flusher: a piece of what arrives for this shard is written.
     Written(ShardId, Written),
     /// By the merger: a merge of this shard has ended.
-    Merge(ShardId, MergeOutcome),
+    Merge(ShardId, Lane, MergeOutcome),
     /// The node's cached topology, at start-up and after each change. It must be durable here.
     Topology(Arc<Topology>),
     /// From the WAL writer: the replica of a [`ToLog::Create`] is durable.
@@ -124,8 +124,32 @@ impl ToFlusher {
     }
 }
 
-/// A merge that a worker asks for. Each worker has at most one outstanding.
+/// One merge of each lane can run at a time, so that the flushes of all shards do not pile up behind a
+/// merge that takes minutes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lane {
+    /// Merges that take a few seconds at most.
+    Small = 0,
+    /// All other merges.
+    Large = 1,
+}
+
+impl Lane {
+    pub(crate) const ALL: [Self; 2] = [Self::Small, Self::Large];
+
+    /// The lane of a merge that reads this many bytes at the node's pace.
+    pub(crate) const fn of(bytes: u64, bytes_per_second: u64) -> Self {
+        if bytes / 2 > bytes_per_second {
+            Self::Large
+        } else {
+            Self::Small
+        }
+    }
+}
+
+/// A merge that a worker asks for. Each worker has at most one outstanding in each lane.
 pub struct Merge {
+    pub(crate) lane: Lane,
     pub(crate) job: Box<MergeJob>,
     /// Retention needs it, so it may use the space that is reserved for a full disk.
     pub(crate) frees_space: bool,

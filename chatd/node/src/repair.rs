@@ -22,7 +22,7 @@ mod scrub;
 mod source;
 
 pub use disk::{DiskDone, DiskJob};
-pub use report::{Corrupt, Notice, Outlook, STANDALONE_ADVICE, ScrubProgress};
+pub use report::{Corrupt, Notice, Outlook, STANDALONE_ADVICE, ScrubPosition, ScrubProgress};
 
 use disk::Done;
 pub(crate) use replica::Replica;
@@ -55,7 +55,7 @@ impl Repairs {
     pub(crate) fn add(&mut self, shard: ShardId, peers: Vec<NodeId>, nonce: u64) {
         self.replicas
             .insert(shard, Replica::new(shard, peers, nonce));
-        self.scrub.add(shard, nonce);
+        self.scrub.add(shard);
     }
 
     /// Whether a replica can be [removed](Self::remove): no job or record of it is in flight.

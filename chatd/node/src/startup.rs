@@ -49,6 +49,10 @@ pub struct Config {
     pub segments: SegmentOptions,
     /// Bytes of decompressed blocks that are kept.
     pub cache_bytes: usize,
+    /// Bytes of small rows that are kept, such as the heads of inboxes.
+    pub row_cache_bytes: usize,
+    /// How many segments may be mapped.
+    pub maps: MapLimits,
     /// How many workers share the shards.
     pub workers: usize,
     /// How many ranges the map has: taken at the first start only.
@@ -457,9 +461,10 @@ pub(crate) fn segment_files(config: &Config) -> Result<Arc<SegmentFiles>, OpenEr
     SegmentFiles::planted(
         Arc::clone(&config.storage),
         BlockCache::new(config.cache_bytes),
-        MapLimits::default(),
+        config.maps,
         config.engine.plant,
     )
+    .inspect(|files| files.set_row_cache_bytes(config.row_cache_bytes))
     .map_err(|source| OpenError::Io {
         what: "the directory of segments cannot be created",
         source,

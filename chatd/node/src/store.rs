@@ -3,17 +3,29 @@
 //! Entries are readable after `append`, but not yet durable. The host reports them to Raft as persisted
 //! only after the WAL thread has synced them.
 
+use std::ops::RangeInclusive;
+
 use chat_wire::ids::{InboxKey, ShardId};
 use chatd_core::{
+    shard::redaction,
     store::{
-        GroupHead, HardState, Key, LogEntry, RaftLog, Range, ReadRows, Row, Run, ShardStore,
-        Unreadable, Write,
+        GroupHead, HardState, Key, LogEntry, RaftLog, Range, ReadRows, Row, Rules, Run, RunId,
+        ShardStore, Unreadable, Write,
     },
     topology::placement::PlacedReplica,
 };
-use logstore::{log_index::LogIndex, shard::Shard};
+use logstore::{log_index::LogIndex, segment::Format, shard::Shard};
 
 use crate::rows::Rows;
+
+/// The format that a flush or a merge writes, as its log entry has decided.
+pub(crate) fn segment_format(is_format_2: bool) -> Format {
+    if is_format_2 {
+        Format::V2(redaction::subject)
+    } else {
+        Format::V1
+    }
+}
 
 /// The log and state of one local replica, with the shard's initial voters.
 pub struct RaftStore {
@@ -122,8 +134,13 @@ impl ShardStore for RaftStore {
         self.shard.flushed()
     }
 
-    fn freeze(&mut self, position: u64) -> bool {
-        self.shard.freeze(position)
+    fn freeze(&mut self, position: u64, rules: Rules) -> bool {
+        let format = segment_format(rules.writes_segment_format_2());
+        self.shard.freeze_in(position, format)
+    }
+
+    fn runs_about(&self, ids: &[RangeInclusive<u64>]) -> Vec<RunId> {
+        self.shard.runs_about(ids)
     }
 
     fn runs(&self) -> Vec<Run> {

@@ -187,7 +187,9 @@ impl Worker {
                 self.flushing.remove(&shard);
                 self.flush(shard, out);
             }
-            ToWorker::Merge(shard, outcome) => self.merge_ended(now.mono_ms, shard, outcome),
+            ToWorker::Merge(shard, lane, outcome) => {
+                self.merge_ended(now.mono_ms, (shard, lane), outcome);
+            }
             ToWorker::FlushBlocked(shard, error) => self.flush_blocked(now, shard, &error, out),
             ToWorker::Repair(shard, done) => self.repairs.job_done(now.mono_ms, shard, *done),
             ToWorker::Topology(topology) => self.adopt_topology(&topology),

@@ -10,6 +10,7 @@ use chat_wire::latest::{
 };
 use chatd_core::{
     features::messages::message::HistoryFrom,
+    level::Feature,
     message::{Part, ToSession},
     request::{GroupRead, Read, Request, ToShard},
     router,
@@ -273,7 +274,9 @@ async fn send(
         after: after.0,
         ..frame::Send::default()
     };
-    let (api, salt) = (&context.api, rand::random());
+    let api = &context.api;
+    let level = api.caller.shards.peers().level();
+    let salt = (!level.has(Feature::ShortBodies)).then(rand::random);
     let map = api.caller.shards.map();
     let actor = Actor::new(&context.app, &message.from, &api.limits, &map);
     let answer = api

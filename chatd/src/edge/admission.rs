@@ -46,6 +46,8 @@ const CLAIMED: usize = 8;
 pub(crate) struct Caps {
     /// The maximum number of connections, including unauthenticated ones.
     pub connections: usize,
+    /// The maximum number of those that use TCP, and so a file descriptor. It is at most `connections`.
+    pub tcp: usize,
     /// The maximum number of unauthenticated connections.
     pub unauthenticated: usize,
     /// The number of slots that are reserved for authenticated clients.
@@ -63,7 +65,7 @@ pub(crate) struct Caps {
 impl Caps {
     /// The effective limit on unauthenticated connections, which excludes the reserved slots.
     fn unauthenticated(&self) -> usize {
-        let open = self.connections.saturating_sub(self.reserved);
+        let open = self.tcp.saturating_sub(self.reserved);
         self.unauthenticated.min(open).max(1)
     }
 }
@@ -112,6 +114,7 @@ enum Limit {
     Draining,
     Overloaded,
     Connections,
+    TcpConnections,
     Handshakes,
     AddressHandshakes,
     AddressRate,
@@ -134,6 +137,11 @@ impl Limit {
                 NoSlot::Connections,
                 &causes::MAX_CONNECTIONS,
                 format!("the limit of {} connections is reached", caps.connections),
+            ),
+            Self::TcpConnections => (
+                NoSlot::Connections,
+                &causes::MAX_CONNECTIONS,
+                format!("the limit of {} connections over TCP is reached", caps.tcp),
             ),
             Self::Handshakes => (
                 NoSlot::Handshakes,
@@ -164,6 +172,8 @@ impl Limit {
 pub(crate) struct Admission {
     caps: Caps,
     connections: AtomicUsize,
+    /// An evicted connection counts here until its socket is closed.
+    tcp: AtomicUsize,
     draining: AtomicBool,
     overloaded: AtomicBool,
     state: Mutex<AdmissionState>,
@@ -183,6 +193,7 @@ impl Admission {
         Self {
             caps,
             connections: AtomicUsize::new(0),
+            tcp: AtomicUsize::new(0),
             draining: AtomicBool::new(false),
             overloaded: AtomicBool::new(false),
             state: Mutex::default(),
@@ -190,7 +201,17 @@ impl Admission {
         }
     }
 
-    /// Gives a new connection a slot, or returns why there is none.
+    /// Gives a new TCP connection a slot, like [`Self::admit`].
+    pub(crate) fn admit_tcp(
+        self: &Arc<Self>,
+        ip: IpAddr,
+        now_ms: u64,
+    ) -> Result<ConnectionSlot, NoSlot> {
+        let admitted = self.try_admit(Source::Proven(ip), true, now_ms);
+        admitted.map_err(|limit| self.refuse(limit, ip))
+    }
+
+    /// Gives a new QUIC connection a slot, or returns why there is none.
     ///
     /// # Errors
     /// [`NoSlot`]. The refusal is counted.
@@ -200,7 +221,7 @@ impl Admission {
         now_ms: u64,
     ) -> Result<ConnectionSlot, NoSlot> {
         let (Source::Proven(ip) | Source::Claimed(ip)) = source;
-        self.try_admit(ip, source == Source::Proven(ip), now_ms)
+        self.try_admit(source, false, now_ms)
             .map_err(|limit| self.refuse(limit, ip))
     }
 
@@ -221,10 +242,12 @@ impl Admission {
 
     fn try_admit(
         self: &Arc<Self>,
-        ip: IpAddr,
-        proven: bool,
+        source: Source,
+        is_tcp: bool,
         now_ms: u64,
     ) -> Result<ConnectionSlot, Limit> {
+        let (Source::Proven(ip) | Source::Claimed(ip)) = source;
+        let proven = source == Source::Proven(ip);
         if self.draining.load(Ordering::Relaxed) {
             return Err(Limit::Draining);
         }
@@ -235,18 +258,26 @@ impl Admission {
         if proven {
             self.charge(&mut state, ip, now_ms)?;
         }
+        let lacks_descriptor = is_tcp && self.tcp.load(Ordering::Relaxed) >= self.caps.tcp;
         let reached = if self.connections() >= self.caps.connections {
             Some(Limit::Connections)
+        } else if lacks_descriptor {
+            Some(Limit::TcpConnections)
         } else {
             (state.unauthenticated.count() >= self.caps.unauthenticated())
                 .then_some(Limit::Handshakes)
         };
         let ousted = match reached {
-            Some(limit) => Some((limit, self.oust(&mut state, now_ms).ok_or(limit)?)),
+            Some(limit) => Some((
+                limit,
+                self.oust(&mut state, now_ms, lacks_descriptor)
+                    .ok_or(limit)?,
+            )),
             None => None,
         };
         self.connections.fetch_add(1, Ordering::Relaxed);
-        let seat = state.unauthenticated.enter(ip, proven, now_ms);
+        self.tcp.fetch_add(is_tcp.into(), Ordering::Relaxed);
+        let seat = state.unauthenticated.enter(ip, (proven, is_tcp), now_ms);
         drop(state);
         if let Some((limit, ousted)) = ousted {
             ousted.wake();
@@ -257,6 +288,7 @@ impl Admission {
         Ok(ConnectionSlot {
             admission: Arc::clone(self),
             seat: Some(Box::new(seat)),
+            is_tcp,
         })
     }
 
@@ -275,8 +307,15 @@ impl Admission {
     }
 
     /// Evicts the connection that has waited longest without sending HELLO.
-    fn oust(&self, state: &mut AdmissionState, now_ms: u64) -> Option<Arc<Eviction>> {
-        let ousted = state.unauthenticated.oust(now_ms.checked_sub(GRACE_MS)?)?;
+    fn oust(
+        &self,
+        state: &mut AdmissionState,
+        now_ms: u64,
+        only_tcp: bool,
+    ) -> Option<Arc<Eviction>> {
+        let ousted = state
+            .unauthenticated
+            .oust(now_ms.checked_sub(GRACE_MS)?, only_tcp)?;
         self.connections.fetch_sub(1, Ordering::Relaxed);
         self.count("ousted");
         Some(ousted)
@@ -335,6 +374,7 @@ pub(crate) struct ConnectionSlot {
     admission: Arc<Admission>,
     /// Present until the connection has authenticated.
     seat: Option<Box<Seat>>,
+    is_tcp: bool,
 }
 
 impl ConnectionSlot {
@@ -421,6 +461,7 @@ impl SlotWatch {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
+        (self.admission.tcp).fetch_sub(self.is_tcp.into(), Ordering::Relaxed);
         let left = self
             .seat
             .take()

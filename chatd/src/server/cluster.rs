@@ -308,8 +308,13 @@ pub(super) fn node_config(
         Compression::None
     };
     let shards = record.map_or(settings.cluster.shards, |record| record.shards);
-    let engine = volume::log_options(settings, shards)?;
+    let (engine, sizes) = (
+        volume::log_options(settings, shards)?,
+        super::memory::sizes(settings),
+    );
     tracing::info!(
+        cache_bytes = sizes.block_cache_bytes,
+        row_cache_bytes = sizes.row_cache_bytes,
         file_bytes = engine.file_bytes,
         budget_bytes = engine.budget_bytes,
         stop_free_bytes = engine.stop_free_bytes,
@@ -323,7 +328,9 @@ pub(super) fn node_config(
             compression,
             ..SegmentOptions::default()
         },
-        cache_bytes: log.cache_bytes,
+        cache_bytes: sizes.block_cache_bytes,
+        row_cache_bytes: sizes.row_cache_bytes,
+        maps: super::memory::map_limits(),
         workers: match own.threads {
             // Sockets need cores too: see docs/decisions/0008.
             0 => std::thread::available_parallelism().map_or(1, |cores| (cores.get() / 2).max(1)),

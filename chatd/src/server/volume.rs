@@ -30,12 +30,14 @@ pub(super) fn log_options(settings: &Settings, shards: u16) -> Result<Options> {
     derive(settings, file_system_bytes(settings)?, shards)
 }
 
-/// The limits of merges. By default a run fits into the space that is reserved for a full disk.
+/// The limits of merges. By default a merge needs at most a 64th of the volume as free space.
 pub(super) fn compaction_limits(settings: &Settings) -> Result<compaction::Limits> {
     let volume_bytes = volume_bytes(settings, file_system_bytes(settings)?)?;
-    let default = (volume_bytes / 64).min(compaction::Limits::default().max_run_bytes);
     Ok(compaction::Limits {
-        max_run_bytes: settings.compaction.max_run_bytes.unwrap_or(default),
+        max_run_bytes: settings
+            .compaction
+            .max_run_bytes
+            .unwrap_or(volume_bytes / 64),
         bytes_per_second: settings.compaction.bytes_per_second,
         ..compaction::Limits::default()
     })

@@ -144,11 +144,8 @@ pub(super) fn together(settings: &Settings, problems: &mut Vec<Problem>) {
     if settings.edge.connects_burst < settings.edge.connects_per_second {
         wrong("`edge.connects_burst` must be at least `edge.connects_per_second`");
     }
-    if settings
-        .edge
-        .reserved
-        .is_some_and(|places| places >= settings.edge.max_connections)
-    {
+    let slots = settings.edge.reserved.zip(settings.edge.max_connections);
+    if slots.is_some_and(|(reserved, all)| reserved >= all) {
         wrong(
             "`edge.reserved` must be below `edge.max_connections`: every client needs an unreserved \
              slot until it has authenticated",

@@ -286,9 +286,10 @@ settings! {{
     edge Edge {
         /// Threads for sockets; 0 is one per core.
         workers: usize = "0", "", range(0, 1_024);
-        /// Maximum client connections, capped by the file descriptor limit. Beyond it, WebSocket
-        /// gets HTTP 503 and QUIC is refused.
-        max_connections: usize = "10000", "", range(1, 10_000_000);
+        /// Maximum client connections. Beyond it, WebSocket gets HTTP 503 and QUIC is refused. The file
+        /// descriptor limit also caps those over TCP. Unset: one for each 96 KiB of `edge.memory_bytes`,
+        /// and at least 10000.
+        max_connections: Option<usize> = "", "", range(1, 10_000_000);
         /// Maximum unauthenticated connections. At the limit, the oldest one without a HELLO is
         /// evicted. Above half of it, QUIC clients must validate their address.
         handshakes_at_once: usize = "4096", "", range(1, 1_000_000);
@@ -444,8 +445,12 @@ settings! {{
         ballast_bytes: Option<u64> = "", "bytes", range(0, 1_099_511_627_776);
         /// Whether segments are compressed.
         compression: bool = "true", "", words("true or false");
-        /// Size of the cache of decompressed blocks.
-        cache_bytes: usize = "67108864", "bytes", range(0, 1_099_511_627_776);
+        /// Size of the cache of decompressed blocks. Unset: 1/16 of `edge.memory_bytes`, from 8 MiB to
+        /// 4 GiB.
+        cache_bytes: Option<usize> = "", "bytes", range(0, 1_099_511_627_776);
+        /// Size of the cache of small rows, such as profiles and the heads of inboxes. Unset: the same
+        /// as for `log.cache_bytes`.
+        row_cache_bytes: Option<usize> = "", "bytes", range(0, 1_099_511_627_776);
         /// For measurements: a file that gets the size of every write of the log.
         trace_writes: Option<PathBuf> = "", "", words("a path");
     }
@@ -455,7 +460,7 @@ settings! {{
         /// Pace of this node's merges. 0 pauses them, and then retention frees no disk space.
         bytes_per_second: u64 = "67108864", "bytes", range(0, 1_000_000_000_000);
         /// Maximum size of the output of a merge that this node plans. Unset: a 64th of the
-        /// volume, and at most 512 MiB.
+        /// volume.
         max_run_bytes: Option<u64> = "", "bytes", range(1_048_576, 1_000_000_000_000);
     }
 

@@ -42,7 +42,7 @@ fn every_default_is_a_value_of_its_setting() {
     assert_eq!(settings.admin.listen, "127.0.0.1:7444".parse().unwrap());
     assert_eq!(
         (settings.cluster.shards, settings.edge.max_connections),
-        (64, 10_000)
+        (64, None)
     );
     assert_eq!(settings.tls.certificate, None);
 }
@@ -114,7 +114,7 @@ fn flags_win_over_variables_and_variables_over_the_file() {
     };
     assert_eq!(unknown_variables(&sources), ["CHATD_PORT"]);
     let settings = load(&sources).unwrap();
-    assert_eq!(settings.edge.max_connections, 3);
+    assert_eq!(settings.edge.max_connections, Some(3));
     assert_eq!(settings.edge.connects_burst, 502);
     assert_eq!(settings.limits.sends_burst, 201);
 }
@@ -363,7 +363,7 @@ fn numbers_sizes_and_durations_are_read_as_helm_and_kubernetes_write_them() {
                 memory_bytes: 1.5Gi\n  drain_timeout_ms: 1m30s\n  quic_moves: Off\n";
     let flags = [("dev", "true"), ("auth.jwks_every_s", "1h30m")];
     let Settings { edge, auth, .. } = with_file(text, &flags).unwrap();
-    assert_eq!(edge.max_connections, 1_000_000);
+    assert_eq!(edge.max_connections, Some(1_000_000));
     assert_eq!(edge.outbound_total_bytes, 1 << 20);
     assert_eq!(edge.memory_bytes, 3 << 29);
     assert_eq!(edge.drain_timeout_ms, Some(90_000));

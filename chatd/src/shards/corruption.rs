@@ -11,6 +11,7 @@ use chat_node::{
     worker::Worker,
 };
 
+use super::scrub_positions::ScrubPositions;
 use crate::metrics::{Thread, scrub::ScrubMetrics};
 
 /// Readiness names this many corrupt segments, and counts the rest.
@@ -86,12 +87,18 @@ pub(super) fn record(notice: Notice, metrics: &ScrubMetrics, down: &Mutex<Vec<Do
     }
 }
 
-/// Copies the progress of a thread's scrub into the metrics.
-pub(super) fn count_scrub(thread: usize, worker: &mut Worker, metrics: &ScrubMetrics) {
+/// Copies the progress of a thread's scrub into the metrics, and notes its position.
+pub(super) fn count_scrub(
+    thread: usize,
+    worker: &mut Worker,
+    metrics: &ScrubMetrics,
+    positions: &ScrubPositions,
+) {
     let progress = worker.take_scrub_progress();
     if progress.bytes == 0 && progress.passes == 0 {
         return;
     }
+    positions.set(thread, progress.position);
     let thread = u32::try_from(thread).unwrap_or(u32::MAX);
     let label = Thread { thread };
     let remaining = i64::try_from(progress.remaining_bytes).unwrap_or(i64::MAX);

@@ -70,6 +70,8 @@ impl FlushThread {
     /// Runs one job and any retries that are due. Returns false if the thread must exit.
     pub(super) fn step(&mut self, now_ms: u64, asked: Option<ToFlusher>) -> bool {
         self.flusher.due(now_ms, &mut self.outputs);
+        let disk = &*self.shared.disk;
+        self.shared.scrub_positions.save(disk, now_ms);
         match asked {
             // A flush that is skipped during shutdown runs after the next start.
             Some(ToFlusher::Flush(job)) if !self.shared.stopping.load(Ordering::Acquire) => {

@@ -107,6 +107,7 @@ pub(super) struct Shared {
     pub(super) corrupt: CorruptSegments,
     pub(super) watchdog: Arc<Watchdog>,
     pub(super) load: Load,
+    pub(super) scrub_positions: super::scrub_positions::ScrubPositions,
     pub(super) disk: Arc<dyn logstore::storage::Storage>,
     /// The last purge round since the start for which the WAL files were replaced.
     pub(super) purged_round: AtomicU64,

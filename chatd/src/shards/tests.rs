@@ -88,6 +88,8 @@ fn config(storage: Arc<dyn Storage>, flush_bytes: u64) -> Config {
             engine: engine_options(),
             segments: SegmentOptions::default(),
             cache_bytes: 1 << 20,
+            row_cache_bytes: 0,
+            maps: logstore::segment::MapLimits::default(),
             workers: 2,
             shards: 4,
             host: HostSettings {

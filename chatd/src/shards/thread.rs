@@ -339,7 +339,8 @@ impl Thread {
         metrics.moves.membership_changes.inc_by(changes);
         self.counted.clone_from(now);
         metrics.storage.count(self.worker.take_segment_writes());
-        corruption::count_scrub(self.index, &mut self.worker, &metrics.scrub);
+        let positions = &self.shared.scrub_positions;
+        corruption::count_scrub(self.index, &mut self.worker, &metrics.scrub, positions);
         if let installed @ 1.. = self.worker.take_installed() {
             metrics.snapshots_installed.inc_by(installed);
         }

@@ -248,17 +248,3 @@ pub(crate) fn redacted(old: &Body, content: Vec<u8>) -> Body {
         ..*old
     }
 }
-
-/// The stored form of a body that keeps its commitment, which [`body::seal`] would compute anew.
-pub(crate) fn stored(body: &Body) -> Bytes {
-    let length = u32::try_from(body.content.len()).expect("contents are bounded by a frame");
-    let parts: [&[u8]; 6] = [
-        &body.scheme.to_be_bytes(),
-        &body.flags.to_be_bytes(),
-        &length.to_be_bytes(),
-        &body.salt,
-        &body.commitment,
-        &body.content,
-    ];
-    parts.concat().into()
-}

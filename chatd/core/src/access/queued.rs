@@ -8,7 +8,7 @@ use chat_wire::{
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
 
-use super::masks::{Masks, redacted, stored, without_edit};
+use super::masks::{Masks, redacted, without_edit};
 use crate::{
     features::{
         erasure,
@@ -107,7 +107,7 @@ pub(crate) fn mask(
         if let Some(old) = opened.filter(|it| it.scheme == body::SCHEME_GROUP_CHANGE)
             && let Some(content) = masks.without_names(&old, MsgId(event.msg_id))?
         {
-            *sealed = stored(&redacted(&old, content));
+            *sealed = redacted(&old, content).stored();
         }
     }
     if loses_text {

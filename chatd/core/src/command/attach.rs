@@ -30,4 +30,7 @@ pub struct Attach {
     /// The device's name, or empty to keep it. It is empty until the cluster is finalized.
     #[prost(string, tag = "26")]
     pub device_name: String,
+    /// The session counts for presence. It is false before feature level 4.
+    #[prost(bool, tag = "40")]
+    pub foreground: bool,
 }

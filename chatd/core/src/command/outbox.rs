@@ -106,6 +106,25 @@ pub enum Effect {
     TokenLost(TokenOwner),
 }
 
+impl Effect {
+    /// The id of the message or operation whose text the entry carries.
+    pub(crate) const fn subject(&self) -> Option<i64> {
+        match self {
+            Self::SentCopy(copy) => Some(copy.msg_id),
+            Self::GroupMessage(message) => Some(message.msg_id),
+            Self::Operation(copy) => Some(copy.msg_id),
+            Self::GroupChange(_)
+            | Self::Block(_)
+            | Self::Mention(_)
+            | Self::DeviceList(_)
+            | Self::NameTaken(_)
+            | Self::TokenClaim(_)
+            | Self::TokenRelease(_)
+            | Self::TokenLost(_) => None,
+        }
+    }
+}
+
 /// The command that deletes the outbox entries which a destination has applied.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct OutboxConfirm {

@@ -26,6 +26,8 @@ pub struct Pending {
     pub number: u64,
     /// See [`crate::command::Merge::rewrite_through`].
     pub rewrite_through: u64,
+    /// Whether the output has segment format 2.
+    pub is_format_2: bool,
 }
 
 impl Pending {
@@ -66,6 +68,8 @@ pub struct Layout {
     pub(super) erasure: erasure::rows::State,
     pub(super) flushed: u64,
     pub(super) hold: Hold,
+    /// The stored runs that the purge round has to rewrite, oldest first. `None` stands for all.
+    pub(super) to_rewrite: Option<Vec<RunId>>,
     /// The runs on this replica's disk, oldest first.
     pub(super) stored: Vec<Run>,
     /// The runs after all pending merges, oldest first.
@@ -83,6 +87,7 @@ impl Layout {
             erasure: erasure::rows::state(rows)?,
             flushed,
             hold: Hold::default(),
+            to_rewrite: None,
             planned: Vec::with_capacity(stored.len()),
             stored,
             pending: Vec::new(),
@@ -128,6 +133,7 @@ impl Layout {
                     plan,
                     number: stored.number,
                     rewrite_through: stored.rewrite_through,
+                    is_format_2: stored.is_format_2,
                 });
                 self.planned.splice(start.., [output]);
                 first = id;

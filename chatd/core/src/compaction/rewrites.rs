@@ -1,26 +1,43 @@
 //! Plans and orders the rewrites of a purge round, which take deleted data off the disk.
 //!
-//! Each run is rewritten by itself, oldest first, so retention keeps its granularity and the disk needs
+//! Each run that may hold such data is rewritten by itself, oldest first, so retention keeps its granularity and the disk needs
 //! room for one run only. A rewrite reads the newer runs too, so its place among the merges is fixed.
 
-use logstore_types::run::MAX_REWRITTEN_LEVEL;
-
-use super::layout::Layout;
-use crate::command::compaction::Merge;
-
-/// A run at this level is rewritten together with newer ones, which leaves levels for retention.
-const LAST_LEVEL: u8 = MAX_REWRITTEN_LEVEL - 14;
+use super::{layout::Layout, tiers::LAST_LEVEL};
+use crate::{
+    command::compaction::Merge,
+    features::erasure::removed,
+    store::{ShardStore, Unreadable},
+};
 
 impl Layout {
-    /// The next rewrite that the leader has to plan.
+    /// The same layout, in which a purge round skips the runs that hold nothing of what was removed.
+    pub(crate) fn skipping_clean_runs(
+        mut self,
+        store: &impl ShardStore,
+    ) -> Result<Self, Unreadable> {
+        if self.erasure.has_unplanned_rewrites() {
+            self.to_rewrite = removed::of_round(store)?.map(|ids| store.runs_about(&ids));
+        }
+        Ok(self)
+    }
+
+    /// The next rewrite that the leader has to plan. The round's last run is always rewritten, because
+    /// that plan records that the round is complete.
     pub(super) fn next_rewrite(&self) -> Option<Merge> {
         let erasure = &self.erasure;
         if !erasure.has_unplanned_rewrites() {
             return None;
         }
-        let runs = &self.planned[self.count_through(erasure.planned_through)..];
+        let mut runs = &self.planned[self.count_through(erasure.planned_through)..];
         let mut positions = runs.iter().map(|run| run.id.position);
         let through = positions.find(|it| *it >= erasure.rewrite_through)?;
+        if let Some(to_rewrite) = &self.to_rewrite {
+            let mut positions = to_rewrite.iter().map(|run| run.position);
+            let next = positions.find(|it| *it > erasure.planned_through);
+            let next = next.unwrap_or(through).min(through);
+            runs = &runs[runs.partition_point(|run| run.id.position < next)..];
+        }
         let has_expired = |position| position <= self.progress.expired_through;
         let side = runs
             .chunk_by(|a, b| has_expired(a.id.position) == has_expired(b.id.position))

@@ -66,7 +66,47 @@ fn a_growing_shard_keeps_few_runs_and_rewrites_each_byte_about_three_times() {
         assert!(small <= 24, "{small} small runs after {position} flushes");
     }
     assert!(written <= 3 * flushed, "{written} of {flushed}");
-    assert!(runs.iter().all(|run| run.bytes <= 512 * MIB));
+}
+
+/// A node with 2 TB has 32 GB in each of 64 shards.
+#[test]
+fn a_shard_of_a_node_with_2_tb_has_fewer_than_30_runs() {
+    let (mut runs, mut flushed, mut written, mut most) = (Vec::new(), 0, 0, 0);
+    for position in (1..).take_while(|position| position * MIB / 2 < 32 << 30) {
+        let bytes = MIB / 4 + chat_wire::ids::mix64(position) % (MIB / 2);
+        runs.push(run(position, bytes));
+        flushed += bytes;
+        written += settle(&mut runs);
+        most = most.max(runs.len());
+    }
+    println!("{most} runs at most, {written} bytes merged of {flushed}");
+    assert!(most < 30 && written <= 7 * flushed);
+}
+
+#[test]
+fn runs_that_purge_rounds_have_rewritten_many_times_are_still_merged() {
+    let mut runs: Vec<_> = (1..=8).map(|at| run(at, MIB)).collect();
+    runs.iter_mut().for_each(|run| run.id.level = 200);
+    settle(&mut runs);
+    assert_eq!(runs.len(), 1);
+}
+
+#[test]
+fn a_round_rewrites_the_runs_that_hold_removed_texts_and_its_last_one() {
+    let rewritten = |to_rewrite: Option<&[u64]>| {
+        let mut layout = layout(&[1; 7]);
+        // The stored runs 3 and 4 are about to be merged.
+        layout.planned.remove(2);
+        layout.erasure.rewrite_through = 6;
+        layout.to_rewrite = to_rewrite.map(|all| all.iter().map(|at| run(*at, 0).id).collect());
+        Vec::from_iter(std::iter::from_fn(|| {
+            layout.erasure.planned_through = layout.next_rewrite()?.inputs[0].position;
+            Some(layout.erasure.planned_through)
+        }))
+    };
+    assert_eq!(rewritten(None), [1, 2, 4, 5, 6]);
+    assert_eq!(rewritten(Some(&[])), [6]);
+    assert_eq!(rewritten(Some(&[1, 3, 7])), [1, 4, 6]);
 }
 
 #[test]
@@ -192,6 +232,7 @@ fn a_pending_purge_holds_up_the_next_purge_but_not_the_merges_of_younger_runs() 
         frees_space: true,
         number: 1,
         rewrite_through: 0,
+        is_format_2: true,
     });
     let step = layout.next_step(Limits::default(), Retention::default(), (0, 0));
     assert!(matches!(step, Some(Step::Merge(merge)) if merge.inputs.len() == 8));
@@ -219,6 +260,7 @@ fn a_purge_of_an_older_run_waits_for_the_rewrite_that_reads_it_and_lends_it_the_
         frees_space: run == 0,
         number,
         rewrite_through,
+        is_format_2: true,
     });
     layout.pending = pending.collect();
     layout.order_rewrites();

@@ -5,6 +5,7 @@ pub mod command;
 pub mod message;
 pub mod procedure;
 pub(crate) mod read;
+pub(crate) mod removed;
 pub mod rows;
 
 #[cfg(test)]

@@ -144,16 +144,20 @@ impl<S: ShardStore> Leading<'_, S> {
                     session: watcher,
                     shard: from,
                 };
+                let recalled = features.presence.recall(cx.store(), &users);
                 let sent = features.presence.watch(cx.shared.now, watcher, users);
                 cx.send_all_to_shards(sent);
+                self.stop_unless(recalled);
             }
             ShardPayload::WatchAlso { watcher, user } => {
                 let watcher = Watcher {
                     session: watcher,
                     shard: from,
                 };
+                let recalled = features.presence.recall(cx.store(), &[user]);
                 let sent = features.presence.watch_also(cx.shared.now, watcher, user);
                 cx.send_all_to_shards(sent);
+                self.stop_unless(recalled);
             }
             ShardPayload::Presences { watcher, presences } => {
                 for presence in presences {

@@ -48,12 +48,13 @@ impl<'a> Actor<'a> {
         }
     }
 
-    /// The request for a SEND, whose `after` must be 0 or an id that the server has assigned.
+    /// The request for a SEND, whose `after` must be 0 or an id that the server has assigned. The body is short
+    /// without a salt, which needs [`Feature::ShortBodies`](crate::level::Feature::ShortBodies).
     pub fn send(
         &self,
         send: frame::Send,
         origin: Origin,
-        salt: [u8; 16],
+        salt: Option<[u8; 16]>,
     ) -> Result<ToShard, Refusal> {
         let vouching = Vouching::of(MsgId(send.after));
         let checked = messages::request::check_send(send, &self.identity, self.limits, &vouching)?;

@@ -168,6 +168,11 @@ impl Session {
         self.capabilities.has(capability)
     }
 
+    /// The salt for the body of a message or an operation, unless the cluster has short bodies.
+    pub(crate) fn salt(&mut self) -> Option<[u8; 16]> {
+        (!self.has(Feature::ShortBodies)).then(|| self.salts.draw())
+    }
+
     /// Whether the cluster had a feature when the session last attached.
     pub(crate) const fn has(&self, feature: Feature) -> bool {
         self.progress.level.has(feature)

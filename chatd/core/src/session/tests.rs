@@ -574,7 +574,7 @@ fn a_command_has_the_digest_of_its_frame_however_long_the_content_is() {
             &messages::vouching::Vouching::default(),
         );
         let origin = crate::message::Origin { session, req: 1 };
-        let request = messages::request::build_send(checked.unwrap(), &ann, None, origin, [0; 16]);
+        let request = messages::request::build_send(checked.unwrap(), &ann, None, origin, None);
         let Request::Send { send, .. } = request else {
             panic!("{request:?}");
         };

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     access::{Actor, Connect, authorize},
     command::attach::Attach,
-    features::{accounts, erasure},
+    features::{accounts, erasure, presence},
     rows::family,
 };
 
@@ -87,6 +87,9 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
             seen_ms: shard.context.ts_ms,
         },
     );
+    if attach.foreground {
+        presence::last_seen::arrives(shard, user, changes);
+    }
     erasure::apply::names::open(shard, user, changes)?;
     let last: keys::Last = shard.load(&keys::last())?.unwrap_or_default();
     changes.answer(

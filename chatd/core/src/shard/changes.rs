@@ -15,7 +15,7 @@ use super::{
 use crate::{
     access::permit::Permit,
     service::Reply,
-    store::{BodyRef, Key, Value, Write},
+    store::{BodyRef, Key, Unreadable, Value, Write},
 };
 
 /// Bytes of a buffer that values share.
@@ -78,6 +78,16 @@ impl Changes {
             key,
             value: Some(Value { header, body }),
         });
+    }
+
+    /// The value that the command has written to a row, which its view does not show.
+    pub(crate) fn written<M: Message + Default>(&self, key: &Key) -> Result<Option<M>, Unreadable> {
+        let write = self.writes.iter().rfind(|it| it.key == *key);
+        let value = write.and_then(|it| it.value.as_ref());
+        let decoded = value.map(|value| M::decode(&value.header[..]));
+        decoded
+            .transpose()
+            .map_err(|error| keys::no_value(key, &error))
     }
 
     /// Deletes a row.

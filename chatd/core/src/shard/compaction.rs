@@ -44,6 +44,8 @@ pub(crate) struct StoredPlan {
     pub(crate) rewrite_through: u64,
     #[prost(uint64, tag = "61")]
     pub(crate) number: u64,
+    #[prost(bool, tag = "62")]
+    pub(crate) is_format_2: bool,
 }
 
 impl StoredPlan {
@@ -89,6 +91,7 @@ pub(crate) fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> S
         inputs: merge.inputs.clone(),
         rewrite_through: merge.rewrite_through,
         number: merge.number,
+        is_format_2: shard.context.rules.writes_segment_format_2(),
         ..StoredPlan::default()
     };
     let plan = stored.plan();

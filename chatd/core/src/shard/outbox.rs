@@ -82,12 +82,8 @@ impl Outboxes {
     /// Continues after the entries that the command has already added, which its view does not show.
     pub(crate) fn after(mut self, changes: &Changes) -> Stepped<Self> {
         for (destination, state) in &mut self.states {
-            let key = keys::outbox_state(*destination);
-            let written = changes.writes.iter().rfind(|it| it.key == key);
-            if let Some(value) = written.and_then(|it| it.value.as_ref()) {
-                let decoded = OutboxState::decode(&value.header[..]);
-                *state = decoded.map_err(|error| keys::no_value(&key, &error))?;
-            }
+            let written = changes.written(&keys::outbox_state(*destination))?;
+            *state = written.unwrap_or(*state);
         }
         Ok(self)
     }

@@ -12,11 +12,11 @@ use chat_wire::latest::{
 use logstore_types::erase::RowSource;
 use prost::Message;
 
-use super::keys::{self, Answered, Conversation, Values, values::Named};
+use super::keys::{self, Answered, Conversation, OutboxRow, Values, values::Named};
 use crate::{
     access::{
         digests::{self, Subject},
-        masks::{self, Masks, redacted, stored, without_edit},
+        masks::{self, Masks, redacted, without_edit},
         queued,
         reactions::{are_erased, recount},
     },
@@ -69,7 +69,7 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
             };
             Some(Row {
                 header: header.encode(),
-                body: Some(stored(&new)),
+                body: Some(new.stored()),
             })
         }
         Mask::Name(offset) => match ConversationId(key.number(offset)).user() {
@@ -111,6 +111,24 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
             })
         }
     }
+}
+
+/// The id of the message or operation of which a row may hold a text or a digest. A purge round rewrites only
+/// the runs that have a subject in its [ranges](crate::features::erasure::removed). An erasure makes it
+/// rewrite all runs, so rows that hold only names have no subject.
+#[must_use]
+pub fn subject(key: &Key, header: &[u8]) -> Option<u64> {
+    let msg_id = match family::of(key.family)?.mask() {
+        Some(Mask::InboxEvent | Mask::GroupEvent) => Header::stored_msg_id(header)?.0,
+        Some(Mask::Digest) => Answered::decode(header).ok()?.msg_id,
+        Some(Mask::QueuedEvent) => QueuedEvent::decode(header).ok()?.msg_id,
+        Some(Mask::Name(_) | Mask::GroupName | Mask::Counts | Mask::Reactions) => return None,
+        None if key.family == family::OUTBOX => {
+            OutboxRow::decode(header).ok()?.effect?.effect?.subject()?
+        }
+        None => return None,
+    };
+    (msg_id > 0).then_some(msg_id.cast_unsigned())
 }
 
 /// The row with the value that `mask` makes of it, if that differs.

@@ -89,7 +89,7 @@ pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) 
                 && merged.level().has(Feature::Privacy)
             {
                 // The runs may hold texts that only the new level purges.
-                erasure::apply::text_removed(shard, changes)?;
+                erasure::apply::text_removed(shard, [erasure::removed::ALL_IDS], changes)?;
                 changes.notice(Notice::PrivacyBegins);
             }
             changes.put(keys::settings(), &merged);

@@ -315,7 +315,7 @@ impl ShardStore for MemoryStore {
         self.flushed
     }
 
-    fn freeze(&mut self, position: u64) -> bool {
+    fn freeze(&mut self, position: u64, _: super::Rules) -> bool {
         let frozen = self.frozen.back().map_or(self.flushed + 1, |last| last.0);
         if position <= frozen {
             return true;
@@ -329,6 +329,10 @@ impl ShardStore for MemoryStore {
     }
 
     fn runs(&self) -> Vec<Run> {
+        Vec::new()
+    }
+
+    fn runs_about(&self, _: &[std::ops::RangeInclusive<u64>]) -> Vec<super::RunId> {
         Vec::new()
     }
 

@@ -77,6 +77,9 @@ pub enum Notice {
     Resumed(ShardId),
 }
 
+/// A shard and the id of one of its segments.
+pub type ScrubPosition = (ShardId, u64);
+
 /// How far a worker's scrub has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScrubProgress {
@@ -86,6 +89,8 @@ pub struct ScrubProgress {
     pub passes: u64,
     /// Bytes that the current pass has yet to read.
     pub remaining_bytes: u64,
+    /// The segment that the pass has reached.
+    pub position: ScrubPosition,
 }
 
 /// The messages and reports that the worker has to pass on.

@@ -1,12 +1,12 @@
 //! Paces the verification of a worker's segments.
 //!
 //! A pass covers the segments that each replica had flushed when the pass began, so it ends even if
-//! data arrives faster than the scrub reads. The position is not stored. Instead, the order of the
-//! shards differs from start to start, so that a node that restarts often still covers them all.
+//! data arrives faster than the scrub reads. Each pass begins where the previous process had stopped, so a
+//! node that restarts often still covers all segments.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chat_wire::ids::{ShardId, mix64};
+use chat_wire::ids::ShardId;
 use logstore::{
     scrub::{Verification, Verified},
     shard::Shard,
@@ -14,7 +14,7 @@ use logstore::{
 
 use super::{
     disk::{DiskJob, Work},
-    report::ScrubProgress,
+    report::{ScrubPosition, ScrubProgress},
 };
 
 /// The shortest time between the starts of two passes. A node with little data mostly rests.
@@ -36,8 +36,9 @@ struct Remaining {
 pub(crate) struct Scrub {
     /// 0 turns the passes off. Suspect segments are still verified.
     bytes_per_second: u64,
-    /// The shards, in the order of a pass.
-    order: BTreeMap<u64, ShardId>,
+    shards: BTreeSet<ShardId>,
+    /// Where each pass begins and ends.
+    origin: ScrubPosition,
     pass: VecDeque<Remaining>,
     next_pass_ms: u64,
     /// When the next step may begin, in microseconds.
@@ -60,12 +61,18 @@ impl Scrub {
         self.bytes_per_second = bytes_per_second;
     }
 
-    pub(super) fn add(&mut self, shard: ShardId, nonce: u64) {
-        self.order.insert(mix64(nonce ^ u64::from(shard.0)), shard);
+    pub(super) fn add(&mut self, shard: ShardId) {
+        self.shards.insert(shard);
+    }
+
+    /// Continues at the first of the saved positions that is in one of this scrub's shards.
+    pub(crate) fn resume(&mut self, saved: &[ScrubPosition]) {
+        let own = saved.iter().find(|(shard, _)| self.shards.contains(shard));
+        self.origin = own.copied().unwrap_or_default();
     }
 
     pub(super) fn remove(&mut self, shard: ShardId) {
-        self.order.retain(|_, other| *other != shard);
+        self.shards.remove(&shard);
         self.pass.retain(|it| it.shard != shard);
         self.current.take_if(|(of, _)| *of == shard);
         self.urgent.take_if(|(of, _)| *of == shard);
@@ -132,19 +139,27 @@ impl Scrub {
     ) -> Option<(ShardId, Box<Verification>)> {
         if self.pass.is_empty() {
             self.next_pass_ms = now_ms + MIN_PASS_INTERVAL_MS;
-            for &shard in self.order.values() {
-                let mut last = None;
+            let mut wrapped = Vec::new();
+            for &shard in &self.shards {
+                let mut ids = Vec::new();
                 for meta in local(shard).into_iter().flat_map(Shard::segments) {
                     self.progress.remaining_bytes += meta.file_bytes;
-                    last = Some(meta.id());
+                    ids.push(meta.id());
                 }
-                let first = 0;
-                self.pass
-                    .extend(last.map(|last| Remaining { shard, first, last }));
+                let (before, after) =
+                    ids.split_at(ids.partition_point(|id| (shard, *id) < self.origin));
+                let remaining = |ids: &[u64]| {
+                    let (first, last) = (*ids.first()?, *ids.last()?);
+                    Some(Remaining { shard, first, last })
+                };
+                self.pass.extend(remaining(after));
+                wrapped.extend(remaining(before));
             }
+            self.pass.extend(wrapped);
         }
         while let Some(Remaining { shard, first, last }) = self.pass.front_mut() {
             if let Some(next) = local(*shard).and_then(|it| it.verification(*first..=*last)) {
+                self.progress.position = (*shard, next.segment().id());
                 *first = next.segment().id() + 1;
                 return Some((*shard, next));
             }

@@ -23,6 +23,8 @@ fn config(disk: &SimulatedDisk) -> Config {
         },
         segments: SegmentOptions::default(),
         cache_bytes: 1 << 20,
+        row_cache_bytes: 0,
+        maps: MapLimits::default(),
         workers: 1,
         shards: SHARDS,
         host: HostSettings {

@@ -15,6 +15,7 @@ use logstore::{
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
+use chatd_core::store::Rules;
 
 mod lazy;
 
@@ -136,7 +137,10 @@ impl Both {
     fn freeze(&mut self) {
         // The flush is an entry, and applied after the freeze.
         let position = self.position + 1;
-        assert_eq!(self.disk.freeze(position), self.memory.freeze(position));
+        assert_eq!(
+            self.disk.freeze(position, Rules::Four),
+            self.memory.freeze(position, Rules::Four)
+        );
         self.write(&[]);
     }
 

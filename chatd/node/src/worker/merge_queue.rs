@@ -17,7 +17,7 @@ pub struct SegmentWrites {
     pub merges: u64,
 }
 
-/// Where the current merge is.
+/// Where the current merge of a lane is.
 #[derive(Default)]
 pub(super) enum Stage {
     #[default]
@@ -28,10 +28,10 @@ pub(super) enum Stage {
     Committing(Box<Merged>, usize),
 }
 
-/// The merges that a worker's shards owe. One of them is under way at most.
+/// The merges that a worker's shards owe. At most one of each lane is under way.
 #[derive(Default)]
 pub(super) struct Merges {
-    pub(super) stage: Stage,
+    pub(super) stages: [Stage; 2],
     /// Shards whose runs or plans have changed since `ready` was computed.
     pub(super) changed: BTreeSet<ShardId>,
     pub(super) ready: BTreeMap<ShardId, Pending>,
@@ -45,16 +45,27 @@ impl Merges {
         self.changed.insert(shard);
     }
 
-    /// Whether the record of a shard's merge is on its way to the WAL. Nothing else may replace
+    /// Whether the merger has a job of this worker.
+    pub(super) fn is_running(&self) -> bool {
+        self.stages.iter().any(|it| matches!(it, Stage::Running))
+    }
+
+    /// Whether the record of a shard's merge is on its way to the WAL. No snapshot or repair may replace
     /// that shard's runs meanwhile.
     pub(super) fn is_committing(&self, shard: ShardId) -> bool {
-        matches!(&self.stage, Stage::Committing(merged, _) if merged.key().shard == shard.0)
+        self.stages.iter().any(|stage| stage.commits(shard))
     }
 
     /// The WAL drops the records of a shard whose log is corrupt, so the inputs must stay.
     pub(super) fn abandon(&mut self, shard: ShardId) {
-        if self.is_committing(shard) {
-            self.stage = Stage::Idle;
+        for stage in self.stages.iter_mut().filter(|it| it.commits(shard)) {
+            *stage = Stage::Idle;
         }
+    }
+}
+
+impl Stage {
+    fn commits(&self, shard: ShardId) -> bool {
+        matches!(self, Self::Committing(merged, _) if merged.key().shard == shard.0)
     }
 }

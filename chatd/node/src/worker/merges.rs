@@ -19,16 +19,20 @@ use super::{
     merge_queue::{Merges, SegmentWrites, Stage},
     state::{FromWorker, Worker},
 };
-use crate::message::{Merge, MergeOutcome, ToFlusher};
+use crate::{
+    message::{Lane, Merge, MergeOutcome, ToFlusher},
+    store::segment_format,
+};
 
 /// How soon a merge that found no space, or a corrupt input, is tried again.
 const RETRY_MS: u64 = 1_000;
 
 fn job(shard: &Shard, pending: &Pending) -> Option<MergeJob> {
-    match pending.rewrite_through {
+    let job = match pending.rewrite_through {
         0 => shard.merge_job(&pending.plan),
         through => shard.rewrite_job(&pending.plan, through, redaction::redact),
-    }
+    };
+    Some(job?.in_format(segment_format(pending.is_format_2)))
 }
 
 impl Worker {
@@ -44,13 +48,18 @@ impl Worker {
         std::mem::take(&mut self.segment_writes)
     }
 
-    /// Starts the next merge, unless one is under way. Small merges go first, because they remove
+    /// Starts the next merge of each idle lane. Small merges go first, because they remove
     /// the most runs for their cost.
     pub(super) fn start_merge(&mut self, now_ms: u64, out: &mut Vec<FromWorker>) {
-        let is_paused = self.host.compaction_limits().bytes_per_second == 0;
-        if is_paused || !matches!(self.merges.stage, Stage::Idle) {
-            return;
+        for lane in Lane::ALL {
+            let pace = self.host.compaction_limits().bytes_per_second;
+            if pace > 0 && matches!(self.merges.stages[lane as usize], Stage::Idle) {
+                self.start_in(now_ms, (lane, pace), out);
+            }
         }
+    }
+
+    fn start_in(&mut self, now_ms: u64, (lane, pace): (Lane, u64), out: &mut Vec<FromWorker>) {
         let due = self.merges.retry_ms.extract_if(.., |_, ms| *ms <= now_ms);
         self.merges.changed.extend(due.map(|(shard, _)| shard));
         while let Some(shard) = self.merges.changed.pop_first() {
@@ -60,7 +69,9 @@ impl Worker {
                 None => self.merges.ready.remove(&shard),
             };
         }
-        let ready = self.merges.ready.keys().copied();
+        let is_in_lane = |(_, it): &(&ShardId, &Pending)| Lane::of(it.bytes, pace) == lane;
+        let ready = self.merges.ready.iter().filter(is_in_lane);
+        let ready = ready.map(|(shard, _)| *shard);
         let delayed: Vec<_> = ready.filter(|it| self.delays_merge(now_ms, *it)).collect();
         for shard in delayed {
             self.merges.ready.remove(&shard);
@@ -68,12 +79,13 @@ impl Worker {
         }
         let Merges {
             ready,
-            stage,
+            stages,
             retry_ms,
             ..
         } = &mut self.merges;
         let cheapest = |ready: &BTreeMap<ShardId, Pending>| {
-            let first = ready.iter().min_by_key(|(_, pending)| pending.priority());
+            let ready = ready.iter().filter(is_in_lane);
+            let first = ready.min_by_key(|(_, pending)| pending.priority());
             first.map(|(shard, _)| *shard)
         };
         while let Some((shard, pending)) = cheapest(ready).and_then(|it| ready.remove_entry(&it)) {
@@ -85,9 +97,13 @@ impl Worker {
             if store.is_some_and(|store| inputs.any(|run| store.shard().is_run_corrupt(*run))) {
                 retry_ms.insert(shard, now_ms + RETRY_MS);
             } else if let Some(job) = store.and_then(|store| job(store.shard(), &pending)) {
-                *stage = Stage::Running;
+                stages[lane as usize] = Stage::Running;
                 let (job, frees_space) = (Box::new(job), pending.frees_space);
-                return out.push(FromWorker::Merger(Merge { job, frees_space }));
+                return out.push(FromWorker::Merger(Merge {
+                    lane,
+                    job,
+                    frees_space,
+                }));
             }
         }
     }
@@ -101,12 +117,17 @@ impl Worker {
     }
 
     /// The merger has finished a job.
-    pub(super) fn merge_ended(&mut self, now_ms: u64, shard: ShardId, outcome: MergeOutcome) {
+    pub(super) fn merge_ended(
+        &mut self,
+        now_ms: u64,
+        (shard, lane): (ShardId, Lane),
+        outcome: MergeOutcome,
+    ) {
+        let stage = std::mem::take(&mut self.merges.stages[lane as usize]);
         assert!(
-            matches!(self.merges.stage, Stage::Running),
+            matches!(stage, Stage::Running),
             "a merge ended that was not started"
         );
-        self.merges.stage = Stage::Idle;
         // The shard may have been retired meanwhile, and even created again.
         let key = self.host.store(shard).map(|store| store.shard().key());
         match outcome {
@@ -119,7 +140,8 @@ impl Worker {
                 // No ready has the number 0: it only asks to be told that the commit is durable.
                 self.commit.readies.push((shard, 0));
                 self.commit.appends.push(merged.record());
-                self.merges.stage = Stage::Committing(merged, self.commits_sent + 1);
+                self.merges.stages[lane as usize] =
+                    Stage::Committing(merged, self.commits_sent + 1);
                 return;
             }
             MergeOutcome::Unreadable(error) => {
@@ -134,9 +156,16 @@ impl Worker {
 
     /// Replaces the inputs by the output once the record is durable.
     pub(super) fn install_merge(&mut self, now: Now, out: &mut Vec<FromWorker>) {
-        let merged = match std::mem::take(&mut self.merges.stage) {
+        for lane in Lane::ALL {
+            self.install_in(now, lane, out);
+        }
+    }
+
+    fn install_in(&mut self, now: Now, lane: Lane, out: &mut Vec<FromWorker>) {
+        let stage = &mut self.merges.stages[lane as usize];
+        let merged = match std::mem::take(stage) {
             Stage::Committing(merged, commit) if commit <= self.commits_done => merged,
-            other => return self.merges.stage = other,
+            other => return *stage = other,
         };
         let shard = ShardId(merged.key().shard);
         let store = self.host.store_mut(shard);

@@ -7,13 +7,18 @@ use logstore::reads::ReadError;
 use super::state::{FromWorker, Worker};
 use crate::{
     message::{ToFlusher, ToLog},
-    repair::{Corrupt, Notice, Replica, ScrubProgress},
+    repair::{Corrupt, Notice, Replica, ScrubPosition, ScrubProgress},
 };
 
 impl Worker {
     /// Sets how fast this worker's segments are verified. The scrub is off until then, and at 0.
     pub const fn set_scrub_rate(&mut self, bytes_per_second: u64) {
         self.repairs.scrub.set_rate(bytes_per_second);
+    }
+
+    /// Makes the scrub continue where an earlier process had stopped.
+    pub fn resume_scrub(&mut self, saved: &[ScrubPosition]) {
+        self.repairs.scrub.resume(saved);
     }
 
     /// What the scrub has done since the last call.

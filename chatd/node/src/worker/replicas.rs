@@ -15,7 +15,6 @@ use chatd_core::{
 use logstore::{log_index::LogIndex, replicas::ReplicaKey, shard::Shard};
 
 use super::{
-    merge_queue::Stage,
     replica_set::{ReplicaChange, Transition},
     state::{FromWorker, Worker},
 };
@@ -156,8 +155,7 @@ impl Worker {
 
     fn is_drained(&self, shard: ShardId) -> bool {
         // The files of a corrupt replica are deleted by name, which a running merge would not survive.
-        let may_merge =
-            self.replicas.corrupt.contains(&shard) && matches!(self.merges.stage, Stage::Running);
+        let may_merge = self.replicas.corrupt.contains(&shard) && self.merges.is_running();
         self.host.has_stopped(shard)
             && !may_merge
             && !self.flushing.contains(&shard)

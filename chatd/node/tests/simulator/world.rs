@@ -176,6 +176,8 @@ fn config(
             ..SegmentOptions::default()
         },
         cache_bytes: 1 << 20,
+        row_cache_bytes: 0,
+        maps: logstore::segment::MapLimits::default(),
         workers: WORKERS,
         shards: scenario.shards,
         host: HostSettings {

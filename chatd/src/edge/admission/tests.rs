@@ -5,6 +5,7 @@ const LOCAL: Source = Source::Proven(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST));
 fn caps(connections: usize, unauthenticated: usize) -> Caps {
     Caps {
         connections,
+        tcp: connections,
         unauthenticated,
         reserved: 0,
         unauthenticated_per_address: 1_000,
@@ -260,4 +261,20 @@ fn who_proved_an_address_and_lost_the_place_is_not_counted_there_any_more() {
     assert!(is_ousted(&silent));
     drop(other);
     assert!(admission.admit(proven(address), 200_000).is_ok());
+}
+
+#[test]
+fn quic_connections_need_no_file_descriptors_and_free_none() {
+    let admission = with(Caps {
+        tcp: 2,
+        ..caps(4, 4)
+    });
+    let tcp = |now_ms| admission.admit_tcp(std::net::Ipv4Addr::LOCALHOST.into(), now_ms);
+    let mut open = [tcp(0).unwrap(), tcp(0).unwrap()];
+    open.iter_mut().for_each(ConnectionSlot::token_is_valid);
+    assert_eq!(tcp(0).err(), Some(NoSlot::Connections));
+    let _silent = admission.admit(LOCAL, 0).unwrap();
+    assert_eq!(tcp(GRACE_MS).err(), Some(NoSlot::Connections));
+    drop(open);
+    assert!(tcp(GRACE_MS).is_ok());
 }

@@ -30,6 +30,7 @@ pub(super) struct Unauthenticated {
 
 struct Owing {
     since_ms: u64,
+    is_tcp: bool,
     key: u128,
     proven: bool,
     ousted: Arc<Eviction>,
@@ -73,7 +74,12 @@ impl Unauthenticated {
         self.addresses.get(&key).map_or(0, |of| of.claimed)
     }
 
-    pub(super) fn enter(&mut self, ip: IpAddr, proven: bool, now_ms: u64) -> Seat {
+    pub(super) fn enter(
+        &mut self,
+        ip: IpAddr,
+        (proven, is_tcp): (bool, bool),
+        now_ms: u64,
+    ) -> Seat {
         let key = key(ip);
         self.entered += 1;
         self.count += 1;
@@ -81,6 +87,7 @@ impl Unauthenticated {
         let ousted = Arc::default();
         let owing = Owing {
             since_ms: now_ms,
+            is_tcp,
             key,
             proven,
             ousted: Arc::clone(&ousted),
@@ -138,12 +145,13 @@ impl Unauthenticated {
 
     /// Evicts the oldest connection without HELLO, if it arrived at or before `before_ms`. The caller
     /// wakes it after releasing the lock.
-    pub(super) fn oust(&mut self, before_ms: u64) -> Option<Arc<Eviction>> {
-        let oldest = self.owing.first_entry()?;
-        if oldest.get().since_ms > before_ms {
-            return None;
-        }
-        let owing = oldest.remove();
+    pub(super) fn oust(&mut self, before_ms: u64, only_tcp: bool) -> Option<Arc<Eviction>> {
+        let mut old = self
+            .owing
+            .iter()
+            .take_while(|(_, it)| it.since_ms <= before_ms);
+        let (&number, _) = old.find(|(_, it)| it.is_tcp || !only_tcp)?;
+        let owing = self.owing.remove(&number)?;
         self.count -= 1;
         self.forget(owing.key, owing.proven);
         owing.ousted.ousted.store(true, Ordering::Release);

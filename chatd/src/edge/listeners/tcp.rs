@@ -13,7 +13,7 @@ use super::Edge;
 use crate::{
     clock,
     edge::{
-        admission::{ConnectionSlot, NoSlot, Source},
+        admission::{ConnectionSlot, NoSlot},
         connection::Connection,
         meter::{Meter, Metered},
         proxy, tls,
@@ -54,7 +54,7 @@ pub(super) async fn accept(edge: Arc<Edge>, listener: TcpListener, refusals: Arc
             }
         };
         let (ip, now_ms) = (source.ip(), clock::mono_ms());
-        match edge.admission.admit(Source::Proven(ip), now_ms) {
+        match edge.admission.admit_tcp(ip, now_ms) {
             Ok(place) => {
                 let edge = Arc::clone(&edge);
                 // The handshake has its own task, so that the connection's task stays small.

@@ -71,6 +71,8 @@ fn config_of(disk: &SimulatedDisk, engine: engine::Options, flush_bytes: u64) ->
             ..SegmentOptions::default()
         },
         cache_bytes: 1 << 20,
+        row_cache_bytes: 0,
+        maps: logstore::segment::MapLimits::default(),
         workers: 2,
         shards: SHARDS,
         host: HostSettings {

@@ -7,6 +7,8 @@
 pub(crate) mod ledger;
 pub(crate) mod names;
 
+use std::ops::RangeInclusive;
+
 use chat_wire::latest::{
     error::Code,
     ids::{MsgId, UserId},
@@ -16,6 +18,7 @@ use chat_wire::latest::{
 use super::{
     command::{Erase, EraseStep, Erasure, Reopen, Rewrite},
     message::Found,
+    removed::{self, ALL_IDS},
     rows::{self, Erased, erased_key, state_key},
 };
 use crate::{
@@ -36,9 +39,15 @@ use crate::{
     store::Key,
 };
 
-/// Records that a text was deleted or replaced, so that the next round rewrites this shard.
-pub(crate) fn text_removed(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+/// Records that the texts with these ids were deleted or replaced, so that the next round rewrites the runs
+/// that hold them.
+pub(crate) fn text_removed(
+    shard: &View<'_>,
+    ids: impl IntoIterator<Item = RangeInclusive<i64>>,
+    changes: &mut Changes,
+) -> Stepped<()> {
     let mut state = rows::state(shard)?;
+    removed::record((shard, &state), ids, changes)?;
     state.count_deletion(shard.context.ts_ms);
     changes.put(state_key(), &state);
     Ok(())
@@ -60,7 +69,7 @@ pub(crate) fn planned(shard: &View<'_>, merge: &Merge, changes: &mut Changes) ->
     } else if shard.context.rules.has_privacy() {
         let progress = compaction::progress(shard)?;
         if (progress.purged_through + 1..=progress.expired_through).contains(&newest.position) {
-            text_removed(shard, changes)?;
+            text_removed(shard, [ALL_IDS], changes)?;
         }
     }
     Ok(())
@@ -135,7 +144,7 @@ fn empty(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> {
 
 /// Stores the cutoffs and admits the user again, unless a later erasure has closed the user meanwhile.
 fn reopen(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> {
-    let (user, mut state) = (user(step.user)?, rows::state(shard)?);
+    let user = user(step.user)?;
     let mut erased = rows::erased(shard, user)?.unwrap_or_default();
     if erased.erasure != step.erasure || !erased.is_closed {
         return Ok(());
@@ -162,8 +171,7 @@ fn reopen(shard: &View<'_>, step: Reopen, changes: &mut Changes) -> Stepped<()> 
         erased.free_ms = erased.free_ms.max(free_ms);
     }
     changes.put(erased_key(user.key()), &erased);
-    state.count_deletion(shard.context.ts_ms);
-    changes.put(state_key(), &state);
+    text_removed(shard, [ALL_IDS], changes)?;
     compaction::count_closed_users(shard, -1, changes)
 }
 
@@ -174,6 +182,7 @@ fn rewrite(shard: &View<'_>, step: Rewrite, changes: &mut Changes) -> Stepped<()
     }
     state.round = step.round;
     if state.deleted_ms != 0 {
+        removed::begin_round((shard, &state), step.deletions, changes)?;
         state.rewrites_next_flush = true;
         state.rewrites_with_privacy = shard.context.rules.has_privacy();
         state.queued_before_ms = state.queued_before_ms.max(now_ms + 1);

@@ -136,7 +136,7 @@ pub(crate) fn build_send(
     identity: &Identity,
     previous: Option<ClientId>,
     origin: Origin,
-    salt: [u8; 16],
+    salt: Option<[u8; 16]>,
 ) -> Request {
     let CheckedSend {
         id,
@@ -180,13 +180,21 @@ pub(crate) fn build_send(
         epoch,
     };
     let body = match exceeded_limit {
-        None => body::seal(body::SCHEME_MESSAGE, salt, &encoded),
+        None => seal(body::SCHEME_MESSAGE, salt, &encoded),
         Some(_) => Bytes::new(),
     };
     Request::Send {
         origin,
         send: Box::new(command),
         body,
+    }
+}
+
+/// The stored form of a content, which is the short one without a salt.
+pub(crate) fn seal(scheme: u16, salt: Option<[u8; 16]>, content: &[u8]) -> Bytes {
+    match salt {
+        Some(salt) => body::seal(scheme, salt, content),
+        None => body::seal_short(scheme, content),
     }
 }
 
@@ -243,7 +251,7 @@ fn submit(ex: &mut Exchange<'_>, claimed: Option<ClientId>, send: frame::Send) -
     let mut pending = pending(ex, to.group(), bytes, waiting);
     pending.inboxes = checked.to_name.is_some().into();
     pending.most += if to.group().is_none() { cost::INBOX } else { 0 };
-    let salt = ex.session.salts.draw();
+    let salt = ex.session.salt();
     let request = build_send(checked, ex.identity(), previous, ex.origin(), salt);
     let shard = router::of_conversation(&ex.session.map, to);
     ex.ask(pending, ToShard { shard, request });

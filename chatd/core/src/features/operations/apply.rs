@@ -95,7 +95,8 @@ pub(crate) fn commit(shard: &View<'_>, op: &Operation, changes: &mut Changes) ->
     };
     // The outbox holds the text of an edit even if no inbox of this shard takes it.
     if shard.context.rules.has_privacy() && op.action.verb() == Verb::Edit {
-        erasure::apply::text_removed(shard, changes)?;
+        let ids = [op.action.target, committed.msg_id.0].map(|id| id..=id);
+        erasure::apply::text_removed(shard, ids, changes)?;
     }
     let answered = Answered {
         seq: committed.group_seq,

@@ -13,6 +13,7 @@ use prost::Message as _;
 use super::command::{self, Action, Verb};
 use crate::{
     features::messages,
+    features::messages::request::seal,
     level::Feature,
     message::Identity,
     request::{Request, ToShard},
@@ -34,7 +35,7 @@ pub(crate) fn serve(ex: &mut Exchange<'_>, frame: Body) {
 }
 
 fn submit(ex: &mut Exchange<'_>, conversation: u64, operation: &frame::Operation) -> Served {
-    let salt = ex.session.salts.draw();
+    let salt = ex.session.salt();
     ex.begin(Feature::Edits)?;
     let (id, op, body) = build(conversation, operation, ex.identity(), ex.limits(), salt)?;
     ex.admit()?;
@@ -101,7 +102,7 @@ fn build(
     operation: &frame::Operation,
     identity: &Identity,
     limits: &Limits,
-    salt: [u8; 16],
+    salt: Option<[u8; 16]>,
 ) -> Result<(ClientId, command::Operation, Bytes), Refusal> {
     let id = check::client_id("opId", &operation.op_id)?;
     check::conversation(conversation)?;
@@ -140,11 +141,7 @@ fn build(
         },
         digest: u64::from_be_bytes(digest),
     };
-    Ok((
-        id,
-        command,
-        body::seal(body::SCHEME_OPERATION, salt, &encoded),
-    ))
+    Ok((id, command, seal(body::SCHEME_OPERATION, salt, &encoded)))
 }
 
 fn check_edit(edited: &frame::Edited, limits: &Limits) -> Result<(), Refusal> {

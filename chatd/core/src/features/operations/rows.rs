@@ -4,6 +4,8 @@
 //! An overlay is written after its message and expires with its own run, so it outlives the message.
 //! It points to the event of the latest edit, because a row's value holds only 4 KiB.
 
+use std::ops::RangeInclusive;
+
 use chat_wire::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId};
 use prost::Message;
 
@@ -153,6 +155,19 @@ impl Overlay {
     /// Whether the author has deleted or replaced the message's first text.
     pub(crate) const fn is_superseded(&self) -> bool {
         self.deleted || self.is_edited() || self.dropped_edit_id != 0
+    }
+
+    /// The ids of the message and of the edits that are not purged yet because they are current. The id of
+    /// an edit from before feature level 4 is not known.
+    pub(crate) fn texts(
+        &self,
+        target: &Target,
+    ) -> impl Iterator<Item = RangeInclusive<i64>> + use<> {
+        let id = target.msg_id.0;
+        let has_unknown_edit = self.edit_id == 0 && self.edit_seq != 0;
+        let edits = [self.edit_id, self.dropped_edit_id].into_iter();
+        let edits = edits.filter(|id| *id != 0).map(|id| id..=id);
+        edits.chain([id..=if has_unknown_edit { i64::MAX } else { id }])
     }
 
     /// Whether the edit with this number is the message's current text.

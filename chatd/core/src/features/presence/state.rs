@@ -1,5 +1,5 @@
-//! Presence: which users are online, and which sessions watch them. It is soft state that never reaches
-//! the disk, and sessions and watchers register again after a failover.
+//! Presence: which users are online, and which sessions watch them. It is soft state, and sessions and
+//! watchers register again after a failover. Only [last-seen times](super::last_seen) are stored.
 //!
 //! The *subscriber's* shard keeps the subscriptions of its sessions, and asks the shards of those users
 //! to watch them. The *watched* user's shard notifies the watchers, and coalesces changes within a
@@ -9,7 +9,7 @@
 //! Bounds: the session's limit bounds its subscriptions. A user has at most [`MAX_WATCHERS`] watchers,
 //! and a shard at most [`MAX_WATCHES`] watches. At the shard's limit, sessions that watch more users
 //! are evicted for those that watch fewer, and a watch that does not fit is retried at the next
-//! refresh. Beyond [`MAX_LAST_SEEN`] offline users, the oldest last-seen times are forgotten.
+//! refresh. Beyond [`MAX_LAST_SEEN`] offline users, the oldest last-seen times leave the memory.
 //!
 //! Changes are sent as a [`Pace`] allows, ordered by their time plus 1 ms for each watcher. A user with
 //! thousands of watchers, who can change state for the cost of one HELLO, thus goes after the others
@@ -107,6 +107,17 @@ impl Present {
             return;
         }
         self.online.remove(&user);
+        self.remember(user, unix_ms);
+        self.change(user, tell_ms);
+    }
+
+    /// Whether the user is online, or has a last-seen time in memory.
+    pub(crate) fn knows(&self, user: UserId) -> bool {
+        self.is_here(user) || self.last_seen.contains_key(&user)
+    }
+
+    /// Keeps the last-seen time of a user who is not [known](Self::knows).
+    pub(crate) fn remember(&mut self, user: UserId, unix_ms: u64) {
         self.last_seen.insert(user, unix_ms);
         self.gone.insert((unix_ms, user));
         if self.gone.len() > MAX_LAST_SEEN
@@ -114,7 +125,6 @@ impl Present {
         {
             self.last_seen.remove(&longest_gone);
         }
-        self.change(user, tell_ms);
     }
 
     fn change(&mut self, user: UserId, tell_ms: u64) {

@@ -9,12 +9,17 @@ use chat_wire::latest::{
     ids::{SessionId, ShardId, UserId},
 };
 
-use super::state::{Present, REFRESH_PART_MS, Subscriptions, Watcher};
+use super::{
+    last_seen,
+    state::{Present, REFRESH_PART_MS, Subscriptions, Watcher},
+};
 use crate::{
     message::{Now, ShardPayload},
     pace::Pace,
     placement::map::ShardMap,
     router,
+    shard::keys::Values,
+    store::Unreadable,
 };
 
 /// Messages for other shards.
@@ -98,6 +103,22 @@ impl PresenceTracker {
         }
         let watch = |(shard, users)| (shard, ShardPayload::Watch { watcher, users });
         by_shard.into_iter().map(watch).collect()
+    }
+
+    /// Reads the stored last-seen times of users who are about to be watched.
+    pub(crate) fn recall(
+        &mut self,
+        rows: &impl Values,
+        users: &[UserId],
+    ) -> Result<(), Unreadable> {
+        for &user in users {
+            if !self.present.knows(user)
+                && let Some(unix_ms) = last_seen::read(rows, user)?
+            {
+                self.present.remember(user, unix_ms);
+            }
+        }
+        Ok(())
     }
 
     /// A session of another shard watches users of this one.

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     access::relations,
+    features::presence::last_seen,
     features::{channels, erasure, groups},
     rows::family,
     shard::{
@@ -154,6 +155,9 @@ impl<'a> Book<'a> {
 /// What devices of this shard have acknowledged and seen. An item beyond its inbox's
 /// head, or of a device that is not known, is passed over.
 pub(crate) fn acks(shard: &View<'_>, acks: &command::Acks, changes: &mut Changes) -> Stepped<()> {
+    for departure in &acks.departures {
+        last_seen::departs(shard, *departure, changes)?;
+    }
     let mut book = Book::new(shard, changes);
     let mut devices: BTreeMap<_, Device> = BTreeMap::new();
     for ack in &acks.devices {

@@ -1,11 +1,16 @@
 //! The commands that move cursors and marks.
 
+use crate::features::presence::last_seen::Departure;
+
 /// The command that stores a batch of device cursors and the marks that follow from them.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Acks {
     /// One item per device, or per user for a SEEN mark.
     #[prost(message, repeated, tag = "1")]
     pub devices: Vec<DeviceAck>,
+    /// The users whose foreground sessions have ended. It is empty before feature level 4.
+    #[prost(message, repeated, tag = "2")]
+    pub departures: Vec<Departure>,
 }
 
 /// One device's acknowledgements since the previous batch.

@@ -155,6 +155,7 @@ fn devices_of_one_command_are_merged() {
         }],
     };
     let acks = command::Acks {
+        departures: Vec::new(),
         devices: vec![
             ack(1, 1, ids[0], ids[0]),
             ack(2, 3, ids[2], ids[1]),

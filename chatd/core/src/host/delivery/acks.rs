@@ -1,6 +1,6 @@
 //! Batches the ACKs and MARKs of devices, and turns them into commands at most every 200 ms by default.
 //! Delivered marks are computed when the command is built, from the events between a device's old
-//! cursor and its ACK.
+//! cursor and its ACK. The times at which users go offline travel in the same commands.
 //!
 //! Bounds: each device has one entry, with at most [`MAX_MARKS`] conversations. One more MARK closes
 //! the session as OVERLOADED, and the client repeats it when it resumes.
@@ -10,11 +10,15 @@ use std::collections::BTreeMap;
 use chat_wire::ids::{ConversationId, DeviceId, MsgId, UserId};
 
 use crate::{
-    features::receipts::{
-        self,
-        command::{ConversationMark, DeviceAck},
+    features::{
+        presence::{last_seen::Departure, state::MAX_LAST_SEEN},
+        receipts::{
+            self,
+            command::{ConversationMark, DeviceAck},
+        },
     },
     host::interface::HostSettings,
+    message::Now,
     store::Unreadable,
 };
 
@@ -41,6 +45,8 @@ struct Collected {
 #[derive(Debug, Default)]
 pub(in crate::host) struct Acks {
     devices: BTreeMap<(UserId, DeviceId), Collected>,
+    /// At most [`MAX_LAST_SEEN`] users, with their times. Further departures are not stored.
+    departures: BTreeMap<UserId, u64>,
     /// The device that was served last in the round robin.
     last: (UserId, DeviceId),
     since_ms: u64,
@@ -93,8 +99,20 @@ impl Acks {
         true
     }
 
+    /// A foreground session of a user has ended.
+    pub(super) fn departed(&mut self, now: Now, user: UserId) {
+        self.begin(now.mono_ms);
+        if self.departures.len() < MAX_LAST_SEEN {
+            self.departures.insert(user, now.unix_ms);
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.devices.is_empty() && self.departures.is_empty()
+    }
+
     fn begin(&mut self, now_ms: u64) {
-        if self.devices.is_empty() {
+        if self.is_empty() {
             self.since_ms = now_ms;
         }
     }
@@ -113,7 +131,7 @@ impl Acks {
         let due = self
             .since_ms
             .max(self.flushed_ms.saturating_add(settings.ack_flush_ms));
-        (!self.devices.is_empty()).then_some(due)
+        (!self.is_empty()).then_some(due)
     }
 
     /// Whether a batch is due. If so, the interval restarts, whatever is then [taken](Self::take).
@@ -160,15 +178,23 @@ impl Acks {
                 rests.push(((user, device), rest));
             }
             if devices.len() >= DEVICES_PER_COMMAND {
-                let devices = std::mem::take(&mut devices);
-                taken.push(receipts::command::Acks { devices });
+                taken.push(self.command(std::mem::take(&mut devices)));
             }
         }
         self.devices.extend(rests);
-        if !devices.is_empty() {
-            taken.push(receipts::command::Acks { devices });
+        while !devices.is_empty() || taken.len() < commands && !self.departures.is_empty() {
+            taken.push(self.command(std::mem::take(&mut devices)));
         }
         Ok(taken)
+    }
+
+    fn command(&mut self, devices: Vec<DeviceAck>) -> receipts::command::Acks {
+        let departures = std::iter::from_fn(|| self.departures.pop_first());
+        let departures = departures.map(|(UserId(user), unix_ms)| Departure { user, unix_ms });
+        receipts::command::Acks {
+            devices,
+            departures: departures.take(DEVICES_PER_COMMAND).collect(),
+        }
     }
 }
 

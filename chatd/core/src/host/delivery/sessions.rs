@@ -21,6 +21,7 @@ use crate::{
         refusals::{disk_full, wal_full},
         shared::Shared,
     },
+    level::Feature,
     message::{Attach, Attached, Resume, Resumed, ShardState, ToSession},
     shard::{
         effects::{Answer, Context},
@@ -94,6 +95,7 @@ impl<S: ShardStore> Leading<'_, S> {
             } else {
                 String::new()
             },
+            foreground: attach.foreground && self.state.level().has(Feature::LastSeen),
         }
     }
 
@@ -311,6 +313,9 @@ impl<S: ShardStore> Leading<'_, S> {
         let feed = self.leader.delivery.detach(session);
         if let Some(feed) = &feed {
             self.leader.rate_limiter.left(feed.user);
+            if feed.foreground && self.state.level().has(Feature::LastSeen) {
+                self.leader.sessions.acks.departed(shared.now, feed.user);
+            }
         }
         let (features, mut cx) = self.features(shared);
         features.detached(&mut cx, session, feed.as_ref());

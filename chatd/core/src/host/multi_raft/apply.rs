@@ -14,7 +14,7 @@ use crate::{
         run::Run,
         settings::placed,
     },
-    store::{ShardStore, Unreadable, Write},
+    store::{Rules, ShardStore, Unreadable, Write},
 };
 
 /// What one row counts against a poll's apply budget. Writing it takes as long as this many bytes of a
@@ -71,7 +71,7 @@ impl<S: ShardStore> ReplicaState<S> {
             }
         };
         let froze = flushes(&batch);
-        if froze && !self.freeze(shared, position) {
+        if froze && !self.freeze(shared, position, batch.rules) {
             return Ok(Applied::Not);
         }
         let effects = self.run(shared, &batch, position, payload)?;
@@ -168,12 +168,12 @@ impl<S: ShardStore> ReplicaState<S> {
 
     /// Freezes the memtable. Returns false if two frozen memtables already wait, which blocks this
     /// entry and all later ones.
-    fn freeze(&mut self, shared: &mut Shared, position: u64) -> bool {
+    fn freeze(&mut self, shared: &mut Shared, position: u64, rules: Rules) -> bool {
         // After a restart, the first entry to apply is the flush that has already completed.
         if position <= self.replica.store().flushed() + 1 {
             return true;
         }
-        if !self.replica.store_mut().freeze(position) {
+        if !self.replica.store_mut().freeze(position, rules) {
             self.flushes.block();
             return false;
         }

@@ -34,7 +34,7 @@ const SETTLED_MS: u64 = 10_000;
 
 /// A follower applies committed entries after this time, or after the WAL bytes below, so that a row
 /// which several entries change is written once. This also bounds what a new leader must apply first.
-const FOLLOWS_WITHIN_MS: u64 = 50;
+const FOLLOWS_WITHIN_MS: u64 = 200;
 const FOLLOWS_WITHIN_BYTES: u64 = 256 * 1024;
 
 /// The most Raft messages that wait for the next pass.

@@ -54,7 +54,8 @@ impl<S: ShardStore> Leading<'_, S> {
         if planner.awaits_proposal(compaction::progress(store)?.number) {
             return Ok(());
         }
-        let layout = Layout::read(store, store.runs(), store.flushed())?.holding(hold);
+        let layout = Layout::read(store, store.runs(), store.flushed())?;
+        let layout = layout.holding(hold).skipping_clean_runs(store)?;
         let (number, command, frees_space) = match layout.next_step(
             shared.settings.compaction,
             retention,

@@ -586,7 +586,7 @@ fn more_marks_than_a_page_for_a_shard_that_is_down_held_up_those_for_the_others(
         store.append(std::slice::from_ref(&entry));
         store.persist(std::slice::from_ref(&entry), None);
         store.apply(entry.position, pending.collect());
-        assert!(store.freeze(entry.position + 1) && store.flush_done());
+        assert!(store.freeze(entry.position + 1, crate::store::Rules::Four) && store.flush_done());
         store.restarted()
     });
     node.faults = Faults::NONE;

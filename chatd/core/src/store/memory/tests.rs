@@ -1,4 +1,5 @@
 use super::*;
+use crate::store::Rules;
 use crate::store::{BodyRef, Value};
 
 fn entry(position: u64, term: u64, payload: &'static [u8]) -> LogEntry {
@@ -53,7 +54,7 @@ fn a_restart_keeps_what_was_persisted_and_flushed_and_nothing_else() {
         }),
     );
     store.apply(1, vec![posting(1, 1)]);
-    assert!(store.freeze(2));
+    assert!(store.freeze(2, Rules::Four));
     store.apply(2, vec![posting(1, 2)]);
     assert!(store.flush_done() && !store.flush_done());
     let store = store.restarted();
@@ -64,10 +65,10 @@ fn a_restart_keeps_what_was_persisted_and_flushed_and_nothing_else() {
 #[test]
 fn a_third_frozen_part_waits() {
     let mut store = MemoryStore::new(ReplicaId(1));
-    assert!(store.freeze(2) && store.freeze(3));
-    assert!(!store.freeze(4));
+    assert!(store.freeze(2, Rules::Four) && store.freeze(3, Rules::Four));
+    assert!(!store.freeze(4, Rules::Four));
     store.flush_done();
-    assert!(store.freeze(4));
+    assert!(store.freeze(4, Rules::Four));
 }
 
 #[test]

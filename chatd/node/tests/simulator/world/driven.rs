@@ -267,7 +267,7 @@ impl<'w> Driven<'w> {
         let (limits, salt) = (Limits::default(), *self.id().first_chunk().unwrap());
         let actor = Actor::new(app, name, &limits, &self.map);
         let answer = self.request(|origin| match frame.clone() {
-            Body::Send(send) => actor.send(send, origin, salt).unwrap(),
+            Body::Send(send) => actor.send(send, origin, Some(salt)).unwrap(),
             change => actor.group_op(change, origin, salt).unwrap(),
         });
         match answer.await? {

@@ -482,6 +482,8 @@ fn a_shard_whose_flush_cannot_read_older_segments_stops() {
     let disk = SimulatedDisk::new();
     let config = startup::Config {
         cache_bytes: 0,
+        row_cache_bytes: 0,
+        maps: logstore::segment::MapLimits::default(),
         ..config_of(&disk, options(8), 16 << 20)
     };
     let mut node = Stepped::of(parts_of(config), disk, 8, clock::now());

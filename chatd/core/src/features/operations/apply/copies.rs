@@ -11,7 +11,7 @@ use chat_wire::{
 use crate::{
     access::relations,
     features::{
-        messages,
+        erasure, messages,
         operations::{
             command::{OperationCopy, Verb},
             rows::{Log, Overlay, Target},
@@ -92,6 +92,7 @@ pub(crate) fn to_inbox(
         && relations::blocks(shard, owner, &head, UserId(action.actor))?
     {
         if action.verb() == Verb::Edit && shard.context.rules.has_privacy() {
+            erasure::apply::text_removed(shard, overlay.texts(&target), changes)?;
             overlay.dropped_edit_id = copy.msg_id;
             changes.put(target.key(), &overlay);
         }

@@ -167,9 +167,9 @@ fn delete_expired(
     );
     if let Some(mut overlay) = Overlay::load(shard, &target)? {
         // A queued webhook may still have the text of an edit, which now counts as replaced.
+        erasure::apply::text_removed(shard, overlay.texts(&target), changes)?;
         overlay.edit_id = committed.msg_id.0;
         changes.put(target.key(), &overlay);
-        erasure::apply::text_removed(shard, changes)?;
     }
     let former = departures::all(shard, access.id)?;
     changes.effects.reach.members = access

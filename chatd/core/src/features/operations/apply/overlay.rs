@@ -71,6 +71,7 @@ impl Overlay {
         seq: u64,
         changes: &mut Changes,
     ) -> Stepped<bool> {
+        let texts = self.texts(target);
         match action.verb() {
             Verb::Hide if self.hidden => return Ok(false),
             Verb::Hide => self.hidden = true,
@@ -85,7 +86,7 @@ impl Overlay {
         }
         let is_replaced = action.verb() == Verb::Edit && shard.context.rules.has_privacy();
         if is_replaced || matches!(action.verb(), Verb::Delete | Verb::Hide) {
-            erasure::apply::text_removed(shard, changes)?;
+            erasure::apply::text_removed(shard, texts, changes)?;
         }
         self.as_of_seq = seq;
         changes.put(target.key(), self);
