@@ -29,6 +29,8 @@ type round struct {
 	Pace int     `json:"pace"`
 	P50  float64 `json:"p50_ms"`
 	P99  float64 `json:"p99_ms"`
+	// Of a group: its size. CPU is then that of a delivery.
+	Members int `json:"members"`
 }
 
 func main() {
@@ -43,11 +45,12 @@ func main() {
 	seconds := flag.Int("seconds", 5, "seconds that are measured")
 	tls := flag.Bool("tls", false, "TLS between the servers")
 	pace := flag.Int("pace", 0, "sends a second, whatever is in flight: measures the time until delivery")
+	members := flag.Int("members", 0, "members of one group, who get one message at a time")
 	flag.Parse()
 	if *streams < 1 || *streams > pairs || *inFlight < 1 || *seconds < 1 {
 		log.Fatalf("-streams is 1 to %d; -in-flight and -seconds are at least 1", pairs)
 	}
-	found := round{Streams: *streams, InFlight: *inFlight, TLS: *tls, Pace: *pace}
+	found := round{Streams: *streams, InFlight: *inFlight, TLS: *tls, Pace: *pace, Members: *members}
 	if err := measure(&found, *server, time.Duration(*seconds)*time.Second); err != nil {
 		log.Fatal(err)
 	}
@@ -66,6 +69,9 @@ func measure(found *round, program string, period time.Duration) error {
 	defer servers.stop()
 	if err != nil {
 		return err
+	}
+	if found.Members > 0 {
+		return servers.explain(runGroup(servers, found, period))
 	}
 	load, err := connect(servers, found)
 	if err != nil {

@@ -15,7 +15,10 @@ use std::{
 use anyhow::{Result, ensure};
 
 use crate::{
-    loads::{fill::Fill, text::Text},
+    loads::{
+        fill::{Fill, INBOXES},
+        text::Text,
+    },
     node::{self, Node},
     report::median,
     rows,
@@ -35,6 +38,9 @@ pub(crate) struct Plan {
     #[arg(long, value_name = "SIZE,...", value_delimiter = ',', value_parser = parse_size)]
     #[arg(default_values_t = [1_000_000, PUBLISHED_MESSAGES])]
     sizes: Vec<u64>,
+    /// The inboxes that the messages go to.
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value_t = INBOXES as u64)]
+    inboxes: u64,
     /// The binary to measure, instead of the `chatd` beside this one.
     #[arg(long, value_name = "PATH")]
     chatd: Option<PathBuf>,
@@ -62,12 +68,18 @@ pub(crate) struct Plan {
     postgres: postgres::Plan,
 }
 
+impl Plan {
+    fn inboxes(&self) -> usize {
+        usize::try_from(self.inboxes).map_or(usize::MAX, |count| count.max(reads::SAMPLED_INBOXES))
+    }
+}
+
 /// Prints each figure and ratio as soon as it is known, and a table at the end.
 ///
 /// # Errors
 /// If a size is invalid, or a side has failed. The other sides are still measured and printed.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
-    Fill::new(plan.text, &plan.sizes)?;
+    Fill::new(plan.text, plan.inboxes(), &plan.sizes)?;
     #[cfg(feature = "compare")]
     let programs = plan.postgres.programs(&plan.sizes)?;
     let mut figures = Figures::new(plan.sizes[0]);
@@ -89,7 +101,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     report(Side::Chatd, measured.await);
     #[cfg(feature = "compare")]
     if let Some((programs, size)) = programs {
-        let measured = postgres::measure(&programs, size, plan.text, &mut figures);
+        let measured = postgres::measure(&programs, size, plan.text, plan.inboxes(), &mut figures);
         report(Side::Postgres, measured.await);
     }
     print!("\n{}", figures.table());
@@ -112,7 +124,7 @@ async fn grow(
         _ => (plan.set.iter().map(String::as_str).collect(), u64::MAX),
     };
     let mut node = node::start(binary, &settings).await?;
-    let mut writes = Writes::new(Fill::new(plan.text, &plan.sizes)?);
+    let mut writes = Writes::new(Fill::new(plan.text, plan.inboxes(), &plan.sizes)?);
     for &size in plan.sizes.iter().filter(|size| **size <= largest) {
         let started = Instant::now();
         figures.add(side, size, writes.grow_to(&node, size).await?);

@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, bail};
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use chat_wire::frame::{Body, Credit, Frame, Hello, Lane, Resume, Welcome};
 use prost::Message as _;
+use quinn::EndpointConfig;
 use rustls_pki_types::{CertificateDer, ServerName, pem::PemObject as _};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
@@ -60,7 +61,11 @@ impl Target {
             Ok(config)
         };
         let crypto = quinn::crypto::rustls::QuicClientConfig::try_from(config(b"chat/1")?)?;
-        let mut quic = quinn::Endpoint::client("127.0.0.1:0".parse()?)?;
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0")?;
+        // Thousands of sessions can share this socket.
+        rustix::net::sockopt::set_socket_recv_buffer_size(&socket, 4 << 20)?;
+        let runtime = Arc::new(quinn::TokioRuntime);
+        let mut quic = quinn::Endpoint::new(EndpointConfig::default(), None, socket, runtime)?;
         // Idle sessions stay for as long as the server keeps them.
         let mut transport = quinn::TransportConfig::default();
         transport.max_idle_timeout(None);
@@ -200,6 +205,17 @@ impl Link {
         frame.encode(&mut self.output).expect("a BytesMut grows");
     }
 
+    /// The bytes that wait for the next [`Link::flush`].
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.output.len()
+    }
+
+    /// Queues the credit for one more page.
+    pub(crate) fn grant_page(&mut self) {
+        let lane = Lane::Bulk.into();
+        self.queue(&Body::Credit(Credit { lane, n: 1 }).into());
+    }
+
     /// Writes what was queued.
     ///
     /// # Errors
@@ -271,7 +287,9 @@ impl Link {
             if let Some(frame) = self.arrived()? {
                 return Ok(frame);
             }
-            self.input.reserve(16 * 1024);
+            // Most QUIC sessions are idle, and there can be 100,000 of them.
+            self.input
+                .reserve(if self.web { 16 * 1024 } else { 2 * 1024 });
             let read = self.reader.read_buf(&mut self.input).await?;
             if read == 0 {
                 bail!("the server closed the connection");

@@ -5,6 +5,7 @@ pub(crate) mod checked;
 pub(crate) mod fill;
 pub(crate) mod full;
 pub(crate) mod group;
+pub(crate) mod mixed;
 pub(crate) mod paced;
 pub(crate) mod pairs;
 pub(crate) mod text;

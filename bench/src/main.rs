@@ -1,5 +1,5 @@
 //! The benchmarks, which load a real `chatd` process with real syncs. Run them with
-//! `cargo run --profile dist -p bench -- one-node`.
+//! `cargo run --release -p bench -- mixed`.
 //!
 //! Each figure with a target is printed as one JSON line. A missed target does not change the exit code.
 //! Known limit: the server and the load share the machine, so ratios and CPU per message carry over to
@@ -65,6 +65,12 @@ impl Common {
 
 #[derive(Subcommand)]
 enum Suite {
+    /// The realistic workload of 300,000 users, on one node and on three.
+    Mixed(rows::mixed::Plan),
+    /// One node with 100,000 QUIC sessions.
+    Connections(rows::connections::Plan),
+    /// The bytes on disk for each message of the replay corpus.
+    Corpus(rows::corpus::Plan),
     /// One node, clients on the same machine.
     OneNode {
         #[command(flatten)]
@@ -94,7 +100,7 @@ enum Suite {
         /// Sends per second in the delivery row, instead of 3,000 and 17,000.
         #[arg(long)]
         rate: Option<u32>,
-        /// Interleaves runs of NATS JetStream, for the send and delivery rows only. Needs Go.
+        /// Interleaves runs of NATS JetStream, for the send, delivery and group rows only. Needs Go.
         #[cfg(feature = "compare")]
         #[arg(long)]
         compare: bool,
@@ -200,6 +206,9 @@ fn main() -> Result<()> {
             let run = |row| runtime.block_on(cluster(row, plan, faults.max(1), &mut filled));
             each(CLUSTER_ROWS, &common.only, run)
         }
+        Suite::Mixed(plan) => runtime.block_on(rows::mixed::run(&plan)),
+        Suite::Connections(plan) => runtime.block_on(rows::connections::run(&plan)),
+        Suite::Corpus(plan) => runtime.block_on(rows::corpus::run(&plan)),
         Suite::Growth(plan) => runtime.block_on(growth::run(&plan)),
         Suite::Compacting(plan) => runtime.block_on(rows::compacting::run(&plan)),
         Suite::Membership(plan) => runtime.block_on(rows::membership::run(&plan)),
@@ -288,6 +297,7 @@ async fn beside_nats(row: &str, plan: Plan) -> Result<()> {
         "sends-16" => rows::nats::sends(plan, 16).await,
         "sends-1" => rows::nats::sends(plan, 1).await,
         "delivery" => rows::nats::delivery(plan).await,
+        "groups" => rows::nats::groups(plan).await,
         _ => bail!("a row without a benchmark"),
     }
 }

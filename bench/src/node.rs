@@ -33,7 +33,7 @@ const RAISED_LIMITS: &[&str] = &[
     "limits.sends_burst=1000000",
     "limits.new_inboxes_per_hour=1000000000",
     "limits.event_credits=4096",
-    "edge.max_connections=30000",
+    "edge.max_connections=1000000",
     // The load generator sends no heartbeats.
     "edge.websocket_heartbeat_ms=270000",
 ];

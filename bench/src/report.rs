@@ -111,7 +111,15 @@ pub(crate) fn print_median(name: &str, unit: &str, rounds: &[f64]) {
     print_figure(name, unit, median(rounds), rounds);
 }
 
-/// The same for its highest round.
+/// Prints the p50 and p99 of latencies in µs.
+pub(crate) fn print_latency(name: &str, micros: &hdrhistogram::Histogram<u64>) {
+    for percent in [50, 99] {
+        let ms = micros.value_at_percentile(percent.into()) as f64 / 1e3;
+        print_median(&format!("{name} p{percent}"), "ms", &[ms]);
+    }
+}
+
+/// Prints the highest round of a figure that has no bar.
 pub(crate) fn print_highest(name: &str, unit: &str, rounds: &[f64]) {
     print_figure(
         name,

@@ -4,12 +4,15 @@ pub(crate) mod backup;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod compacting;
+pub(crate) mod connections;
+pub(crate) mod corpus;
 pub(crate) mod delivery;
 pub(crate) mod failover;
 pub(crate) mod groups;
 pub(crate) mod idle;
 pub(crate) mod media;
 pub(crate) mod membership;
+pub(crate) mod mixed;
 #[cfg(feature = "compare")]
 pub(crate) mod nats;
 pub(crate) mod pages;

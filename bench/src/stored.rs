@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    path::Path,
     sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
@@ -10,7 +11,10 @@ use anyhow::Result;
 use tokio::time::sleep;
 
 use crate::{
-    loads::{fill::Fill, text::Text},
+    loads::{
+        fill::{Fill, INBOXES},
+        text::Text,
+    },
     meter,
     node::{self, Node},
     report::print_median,
@@ -76,7 +80,7 @@ impl Filled {
 /// # Errors
 /// If the load fails.
 pub(crate) async fn fill(nodes: &[Node], messages: u64) -> Result<()> {
-    let (chat, fill) = (Chat::at(nodes)?, Fill::new(Text::Words, &[])?);
+    let (chat, fill) = (Chat::at(nodes)?, Fill::new(Text::Words, INBOXES, &[])?);
     let report = async {
         loop {
             sleep(PROGRESS_EVERY).await;
@@ -114,6 +118,37 @@ pub(crate) async fn wait_for_compaction(node: &Node) -> Result<Duration> {
         }
         sleep(Duration::from_millis(250)).await;
     }
+}
+
+/// Restarts the nodes so that they flush their memtables, and returns the bytes of the first one's segments.
+///
+/// # Errors
+/// If a node does not start.
+pub(crate) async fn flushed_bytes(nodes: &mut [Node]) -> Result<f64> {
+    // The smallest memtables make the shards flush what they still hold.
+    node::restart_all_with(nodes, &["shards.flush_bytes=65536"]).await?;
+    sleep(QUIET).await;
+    wait_for_compaction(&nodes[0]).await?;
+    Ok(segment_files(&nodes[0])?.1)
+}
+
+/// Drops the files of a stopped node from the page cache.
+///
+/// # Errors
+/// If a file cannot be opened.
+pub(crate) fn evict(folder: &Path) -> Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            evict(&path)?;
+        } else if path.is_file() {
+            let file = fs::File::open(&path)?;
+            // The kernel keeps dirty pages.
+            file.sync_data()?;
+            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
+    }
+    Ok(())
 }
 
 /// The number of a node's segment files, and their bytes.

@@ -15,7 +15,7 @@ use crate::frames::{Event, Payload};
 
 const SCHEMA: &str = include_str!("schema.sql");
 const READY_WITHIN: Duration = Duration::from_secs(120);
-/// Pending messages that are read at once.
+/// The most messages that one statement reads or writes.
 pub const BATCH: usize = 512;
 
 #[derive(Clone)]
@@ -43,22 +43,26 @@ impl Database {
         Ok(Self(pool))
     }
 
-    /// The id of the message, once it is on the disk. A retry gets the id of the first attempt.
+    /// The ids of the messages, once all are on the disk. A retry gets the id of the first attempt.
     pub async fn insert(
         &self,
-        inbox: i64,
+        inboxes: &[i64],
         sender: i64,
         ts_ms: i64,
-        message: &Payload,
-    ) -> Result<i64> {
+        messages: &[Payload],
+    ) -> Result<Vec<i64>> {
         let sql = "INSERT INTO messages (inbox, sender, ts_ms, client_id, content)
-            VALUES ($1, $2, $3, $4, $5)
+            SELECT inbox, $2, $3, client_id, content
+            FROM unnest($1::bigint[], $4::bytea[], $5::bytea[]) AS sent (inbox, client_id, content)
             ON CONFLICT (sender, client_id) DO UPDATE SET ts_ms = messages.ts_ms RETURNING id";
-        let (id, content) = (&message.client_msg_id, &message.content);
+        let (ids, contents): (Vec<_>, Vec<_>) = messages
+            .iter()
+            .map(|it| (&it.client_msg_id, &it.content))
+            .unzip();
         let rows = self
-            .query(sql, &[&inbox, &sender, &ts_ms, id, content])
+            .query(sql, &[&inboxes, &sender, &ts_ms, &ids, &contents])
             .await?;
-        Ok(rows[0].get(0))
+        Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
     pub async fn pending(&self, inbox: i64, after: i64) -> Result<Vec<Event>> {

@@ -1,5 +1,5 @@
-//! Serves one WebSocket. Requests are handled sequentially, which preserves a sender's order, and all
-//! queued output is written together.
+//! Serves one WebSocket. Requests are handled sequentially, which preserves a sender's order. The sends
+//! that have queued up share one transaction, and all queued output is written together.
 
 use std::{
     hash::{DefaultHasher, Hasher as _},
@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use futures_util::{
-    SinkExt as _, StreamExt as _,
+    FutureExt as _, SinkExt as _, StreamExt as _,
     stream::{SplitSink, SplitStream},
 };
 use prost::Message as _;
@@ -78,10 +78,21 @@ impl Session<'_> {
             cursor = events.get(BATCH - 1).map(|last| last.inbox_seq);
             self.outbox.send(batch(events)).await?;
         }
+        let mut sends = Vec::new();
         loop {
-            let frame = read(&mut source).await?;
+            let arrived = (sends.len() < BATCH).then(|| read(&mut source).now_or_never());
+            let frame = match arrived.flatten() {
+                Some(frame) => frame?,
+                None => {
+                    self.send_all(std::mem::take(&mut sends)).await?;
+                    read(&mut source).await?
+                }
+            };
             let answer = match frame.body {
-                Some(Body::Send(send)) => self.send(send).await?,
+                Some(Body::Send(send)) => {
+                    sends.push((frame.req, send));
+                    continue;
+                }
                 Some(Body::GroupCreate(create)) => self.create_group(&create.members).await?,
                 Some(Body::HistoryGet(get)) => {
                     let events = self
@@ -102,38 +113,43 @@ impl Session<'_> {
         }
     }
 
-    async fn send(&self, send: Send) -> Result<Body> {
-        let Send {
-            client_msg_id,
-            to,
-            content,
-        } = send;
-        let to = to.context("a SEND to nobody")?;
-        let (inbox, conversation) = match to.group {
-            0 => (user_id(&to.name), self.user),
-            group => (group, group),
-        };
+    async fn send_all(&self, sends: Vec<(u32, Send)>) -> Result<()> {
+        if sends.is_empty() {
+            return Ok(());
+        }
+        let (mut requests, mut inboxes, mut messages) = (Vec::new(), Vec::new(), Vec::new());
+        for (req, send) in sends {
+            let to = send.to.context("a SEND to nobody")?;
+            let (inbox, conversation) = match to.group {
+                0 => (user_id(&to.name), self.user),
+                group => (group, group),
+            };
+            requests.push((req, inbox, conversation));
+            inboxes.push(inbox);
+            messages.push(Payload {
+                content: send.content,
+                client_msg_id: send.client_msg_id,
+            });
+        }
         let ts_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
-        let message = Payload {
-            content,
-            client_msg_id: client_msg_id.clone(),
-        };
-        let msg_id = self
-            .database
-            .insert(inbox, self.user, ts_ms, &message)
-            .await?;
-        let event = Event {
-            inbox_seq: msg_id,
-            conversation,
-            ts_ms,
-            sender: self.user,
-            message: Some(message),
-        };
-        self.online.deliver(inbox, &batch(vec![event]));
-        Ok(Body::Sent(Sent {
-            client_msg_id,
-            msg_id,
-        }))
+        let ids = self.database.insert(&inboxes, self.user, ts_ms, &messages);
+        let stored = ids.await?.into_iter().zip(messages);
+        for ((req, inbox, conversation), (msg_id, message)) in requests.into_iter().zip(stored) {
+            let sent = Sent {
+                client_msg_id: message.client_msg_id.clone(),
+                msg_id,
+            };
+            let event = Event {
+                inbox_seq: msg_id,
+                conversation,
+                ts_ms,
+                sender: self.user,
+                message: Some(message),
+            };
+            self.online.deliver(inbox, &batch(vec![event]));
+            self.outbox.send(encode(req, Body::Sent(sent))).await?;
+        }
+        Ok(())
     }
 
     async fn create_group(&self, others: &[String]) -> Result<Body> {

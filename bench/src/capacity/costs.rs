@@ -1,6 +1,10 @@
 //! Measures the unit costs of a three-node cluster: per message, per connection and per history page.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_wire::frame::{Body, Frame, Ping};
@@ -8,8 +12,7 @@ use futures_util::future::try_join_all;
 
 use crate::{
     link::{Link, Transport},
-    loads::paced,
-    meter::{self, SENDS},
+    loads::mixed::{self, GROUP_MEMBERS, Pace, Population},
     node::{self, Node},
     rows::{idle, pages, restart, target},
     service::{Chat, PAGE, TEXT_BYTES, names, open_all},
@@ -23,24 +26,27 @@ const PINGS_PER_SESSION: u32 = 3;
 /// How much is measured.
 #[derive(clap::Args)]
 pub(super) struct Sizes {
+    #[command(flatten)]
+    workload: mixed::Size,
     /// Messages that are written to measure the disk space.
-    #[arg(long, value_name = "SIZE", value_parser = stored::parse_size, default_value = "400k")]
+    #[arg(long, value_name = "SIZE", value_parser = stored::parse_size, default_value = "600k")]
     stored: u64,
     /// Sessions that are opened to measure their memory and CPU.
     #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(u16).range(1..20_000))]
     sessions: u16,
-    /// Sends per second at which CPU, network and disk writes are measured.
-    #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(u32).range(1..))]
+    /// Requests per second at which CPU, network and disk writes are measured.
+    #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
     /// Seconds of that load.
-    #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
 }
 
-/// The unit costs. CPU, network and written bytes are those of all three replicas together.
+/// The unit costs. CPU, network and written bytes are those of all three replicas together. The costs of a
+/// message are those of two inbox events in the realistic workload.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Costs {
-    /// The sends per second that the load reached.
+    /// The messages per second that the load reached.
     pub(super) rate: f64,
     pub(super) message_cpu_us: f64,
     pub(super) message_network_bytes: f64,
@@ -72,21 +78,22 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
 
     eprintln!("disk space of messages");
     let mut nodes = node::start_three(None, &[]).await?;
-    stored::fill(&nodes, sizes.stored).await?;
+    let chat = Arc::new(Chat::at(&nodes)?);
+    let users = Population::create(&chat, sizes.workload).await?;
+    // The model has a term of its own for the rows of users.
+    let without_messages = stored::flushed_bytes(&mut nodes).await?;
+    let chat = restart(&mut nodes).await?;
+    users.run(&chat, Pace::UntilStored(sizes.stored)).await?;
     let node_memory_bytes = node::anonymous_bytes(&nodes[0])?;
-    // The smallest memtables make the shards flush what they still hold.
-    node::restart_all_with(&mut nodes, &["shards.flush_bytes=65536"]).await?;
-    stored::wait_for_compaction(&nodes[0]).await?;
-    let message_stored_bytes = stored::segment_files(&nodes[0])?.1 / sizes.stored as f64;
-    node::restart_all_with(&mut nodes, &[]).await?;
-    node::settle(&mut nodes).await?;
+    let sent = direct_messages(users.messages.load(Relaxed), users.to_groups.load(Relaxed));
+    let message_stored_bytes = (stored::flushed_bytes(&mut nodes).await? - without_messages) / sent;
+    let chat = restart(&mut nodes).await?;
 
     eprintln!("cost of messages");
-    let (chat, written) = (Chat::at(&nodes)?, written_bytes(&nodes)?);
-    let network = loopback_bytes()?;
-    let load = paced::round(&chat, sizes.rate.into(), sizes.seconds);
-    let (round, counted) = meter::during(&nodes, load).await?;
-    let sends = counted.all(SENDS);
+    let (written, network) = (written_bytes(&nodes)?, loopback_bytes()?);
+    let (rate, seconds) = (sizes.rate, sizes.seconds);
+    let round = users.run(&chat, Pace::Fixed { rate, seconds }).await?;
+    let sends = direct_messages(round.messages, round.to_groups);
     let message_network_bytes = (loopback_bytes()? - network) / sends;
     let message_written_bytes = (written_bytes(&nodes)? - written) / sends;
 
@@ -104,8 +111,8 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let pings = each(&tls, sessions as f64 * f64::from(PINGS_PER_SESSION), pings);
     let (_, [ping_cpu_us, ping_network_bytes]) = pings.await?;
     Ok(Costs {
-        rate: round.delivered,
-        message_cpu_us: round.cost.cpu_us,
+        rate: round.messages as f64 / round.seconds,
+        message_cpu_us: round.cost.cpu_us * round.messages as f64 / sends,
         message_network_bytes,
         message_written_bytes,
         message_stored_bytes,
@@ -119,6 +126,17 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
         quic_session_bytes,
         node_memory_bytes,
     })
+}
+
+/// The number of direct messages that make as many inbox events as these messages.
+fn direct_messages(messages: u64, to_groups: u64) -> f64 {
+    (messages - to_groups) as f64 + to_groups as f64 * (GROUP_MEMBERS + 1) as f64 / 2.0
+}
+
+async fn restart(nodes: &mut [Node]) -> Result<Arc<Chat>> {
+    node::restart_all_with(nodes, &[]).await?;
+    node::settle(nodes).await?;
+    Ok(Arc::new(Chat::at(nodes)?))
 }
 
 /// Runs `count` operations, and returns the µs of server CPU and the network bytes of each.

@@ -9,7 +9,7 @@ use super::{
         WRITE_AMPLIFICATION,
     },
 };
-use crate::{rows::planner::Planned, service::TEXT_BYTES};
+use crate::rows::planner::Planned;
 
 /// All tables. `plans` has the planner's result for each change from one number of nodes to another.
 pub(super) fn render(
@@ -114,7 +114,7 @@ fn resources(sizing: &Sizing) -> String {
 
 fn assumptions(given: &Assumptions) -> String {
     let rows = [
-        format!("Text of a message | {TEXT_BYTES} bytes | fixed"),
+        "Text of a message | as in the replay corpus | fixed".to_owned(),
         format!(
             "Group messages | {} %, to {} members | `--group-percent`, `--group-members`",
             given.group_percent, given.group_members
@@ -150,11 +150,11 @@ fn unit_costs(costs: &Costs) -> String {
         format!("{name} | {cpu_us:.0} µs of CPU, {bytes:.0} bytes of network")
     };
     let kib = |name: &str, bytes: f64| format!("{name} | {} KiB of memory", figure(bytes / 1024.0));
-    let message = format!("A direct message, at {:.0} a second", costs.rate);
+    let message = format!("Two inbox events, at {:.0} messages a second", costs.rate);
     let rows = [
         operation(&message, costs.message_cpu_us, costs.message_network_bytes),
         format!(
-            "A direct message on disk | {:.0} bytes written in total, {:.0} bytes stored on each replica",
+            "Two inbox events on disk | {:.0} bytes written in total, {:.0} bytes stored on each replica",
             costs.message_written_bytes, costs.message_stored_bytes
         ),
         operation(

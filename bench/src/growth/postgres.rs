@@ -4,7 +4,7 @@ use std::{
     fmt::Write as _,
     hash::{DefaultHasher, Hasher as _},
     path::PathBuf,
-    sync::atomic::Ordering::Relaxed,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::{Duration, Instant},
 };
 
@@ -23,7 +23,7 @@ use crate::{
         system::System as _,
     },
     loads::{
-        fill::{self, Fill, INBOXES, READER_MESSAGES, READERS_PER_SENDER, SENDERS},
+        fill::{self, Fill, READER_MESSAGES, READERS_PER_SENDER, SENDERS},
         text::Text,
     },
     service::{Chat, Service as _},
@@ -66,20 +66,21 @@ pub(super) async fn measure(
     programs: &Programs,
     size: u64,
     text: Text,
+    inboxes: usize,
     figures: &mut Figures,
 ) -> Result<()> {
     let started = Instant::now();
-    let sql = bulk_load(size, text);
+    let sql = bulk_load(size, text, inboxes);
     let system = Postgres::start(programs, POOL_CONNECTIONS, Some(&sql)).await?;
     eprintln!("PostgreSQL loaded {size} rows in {:.0?}", started.elapsed());
     let chat = system.service()?;
-    figures.add(Side::Postgres, size, sends(&chat, size, text).await?);
+    let fill = Fill::new(text, inboxes, &[])?;
+    figures.add(Side::Postgres, size, sends(&chat, size, &fill).await?);
     figures.add(Side::Postgres, size, reads::full_pages(&chat, size).await?);
     Ok(())
 }
 
-async fn sends(chat: &Chat, size: u64, text: Text) -> Result<Vec<(Figure, f64)>> {
-    let fill = Fill::new(text, &[])?;
+async fn sends(chat: &Chat, size: u64, fill: &Arc<Fill>) -> Result<Vec<(Figure, f64)>> {
     let measure = async {
         sleep(WARM_UP).await;
         let (before, started) = (Usage::of(chat.processes())?, Instant::now());
@@ -101,10 +102,10 @@ async fn sends(chat: &Chat, size: u64, text: Text) -> Result<Vec<(Figure, f64)>>
 
 /// The SQL that stores what [`Fill`] would have sent. Each line is one transaction. The indexes are
 /// dropped for the load and then built from the gateway's own definitions.
-fn bulk_load(size: u64, text: Text) -> String {
+fn bulk_load(size: u64, text: Text, inbox_count: usize) -> String {
     let [senders, inboxes, readers] = [
         fill::sender_names(),
-        fill::inbox_names(),
+        fill::inbox_names(inbox_count),
         fill::reader_names(size),
     ]
     .map(|names| id_array(&names));
@@ -128,7 +129,7 @@ fn bulk_load(size: u64, text: Text) -> String {
              CASE WHEN n / {SENDERS} % {gap} = 0 AND n / {SENDERS} / {gap} < {READER_MESSAGES}
                THEN ({readers})[1 + n % {SENDERS} * {READERS_PER_SENDER}
                                 + n / {SENDERS} / {gap} % {READERS_PER_SENDER}]
-               ELSE ({inboxes})[1 + floor(random() * {INBOXES})] END,
+               ELSE ({inboxes})[1 + floor(random() * {inbox_count})] END,
              ({senders})[1 + n % {SENDERS}], n, int8send(n) || int8send(n), '\\x{hex}'::bytea
            FROM (SELECT generate_series(0::bigint, {size} - 1) AS n) AS numbers;
            FOREACH statement IN ARRAY adds LOOP EXECUTE statement; END LOOP;

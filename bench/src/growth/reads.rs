@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use chat_wire::frame::{Body, ConversationsGet, Frame, HistoryGet, history_get::From};
 use tokio::time::timeout;
 
@@ -19,7 +19,7 @@ use crate::{
     usage::ThreadTimes,
 };
 
-const SAMPLED_INBOXES: usize = 256;
+pub(super) const SAMPLED_INBOXES: usize = 256;
 /// A series of reads ends early after this long, which bounds the run of a slow binary.
 const SERIES_LIMIT: Duration = Duration::from_secs(4);
 const CACHED_READS: usize = 4_000;
@@ -63,23 +63,30 @@ async fn ask(link: &mut Link, req: u32, body: Body) -> Result<Option<Body>> {
 
 /// The conversation list of ordinary inboxes, and then the history of each one's newest conversation.
 pub(super) async fn first_screens(chat: &Chat) -> Result<Vec<(Figure, f64)>> {
-    let mut devices = open_all(chat, &fill::inbox_names()[..SAMPLED_INBOXES], 0).await?;
+    let mut devices = open_all(chat, &fill::inbox_names(SAMPLED_INBOXES), 0).await?;
     let mut newest = Vec::new();
     let lists = series(chat, devices.len(), async |index| {
         let get = Body::Conversations(ConversationsGet::default());
         match ask(&mut devices[index].link, 1, get).await? {
-            Some(Body::ConversationsPage(page)) if !page.conversations.is_empty() => {
-                newest.push(page.conversations[0].conversation);
+            Some(Body::ConversationsPage(page)) => {
+                // Among many inboxes, a few have no message yet.
+                newest.extend(
+                    page.conversations
+                        .first()
+                        .map(|it| (index, it.conversation)),
+                );
                 Ok(())
             }
             other => bail!("expected a conversation list, got {other:?}"),
         }
     })
     .await?;
+    ensure!(!newest.is_empty(), "the sampled inboxes are empty");
     let mut events = 0;
-    let histories = series(chat, lists.reads, async |index| {
+    let histories = series(chat, newest.len(), async |nth| {
+        let (index, conversation) = newest[nth];
         let get = HistoryGet {
-            conversation: newest[index],
+            conversation,
             from: Some(From::Before(0)),
             limit: PAGE,
         };

@@ -1,4 +1,4 @@
-//! The load that grows a server: 64 senders write to 4,000 offline inboxes at random.
+//! The load that grows a server: 64 senders write to offline inboxes at random.
 //!
 //! Random conversations are short at one size and long at the next. A few messages therefore go to
 //! readers instead: each reader has one conversation, which holds exactly one page when the server
@@ -50,8 +50,8 @@ pub(crate) fn sender_names() -> Vec<String> {
     names("writer", SENDERS)
 }
 
-pub(crate) fn inbox_names() -> Vec<String> {
-    names("inbox", INBOXES)
+pub(crate) fn inbox_names(count: usize) -> Vec<String> {
+    names("inbox", count)
 }
 
 /// The readers of a size. Reader `n` has its conversation with sender `n / READERS_PER_SENDER`.
@@ -76,7 +76,7 @@ impl Fill {
     ///
     /// # Errors
     /// If a size is below [`MIN_SIZE`] or below twice the previous one.
-    pub(crate) fn new(text: Text, sizes: &[u64]) -> Result<Arc<Self>> {
+    pub(crate) fn new(text: Text, inboxes: usize, sizes: &[u64]) -> Result<Arc<Self>> {
         ensure!(
             sizes.iter().all(|size| *size >= MIN_SIZE)
                 && sizes.is_sorted_by(|smaller, larger| *smaller <= *larger / 2),
@@ -96,7 +96,7 @@ impl Fill {
         }
         Ok(Arc::new(Self {
             text,
-            inboxes: inbox_names(),
+            inboxes: inbox_names(inboxes),
             readers: sizes.iter().map(|size| reader_names(*size)).collect(),
             to_readers,
             acknowledged: AtomicU64::new(0),
@@ -124,7 +124,7 @@ impl Fill {
     fn destination(&self, sender: usize, number: u64) -> &str {
         match self.to_readers.get(&number) {
             Some((size, reader)) => &self.readers[*size][sender * READERS_PER_SENDER + reader],
-            None => &self.inboxes[pick(random(sender, number), INBOXES)],
+            None => &self.inboxes[pick(random(sender, number), self.inboxes.len())],
         }
     }
 
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn every_reader_has_exactly_one_page_at_its_size() {
         let sizes = [MIN_SIZE, 2 * MIN_SIZE, 4 * MIN_SIZE + 7, 10 * MIN_SIZE];
-        let fill = Fill::new(Text::Words, &sizes).unwrap();
+        let fill = Fill::new(Text::Words, INBOXES, &sizes).unwrap();
         for size in sizes {
             let written = 0..size.div_ceil(SENDERS as u64);
             let written: Vec<_> = written.map(|number| fill.destination(1, number)).collect();
@@ -219,7 +219,7 @@ mod tests {
     #[test]
     fn sizes_that_are_too_small_or_too_close_are_refused() {
         for sizes in [&[MIN_SIZE - 1][..], &[MIN_SIZE, 2 * MIN_SIZE - 1]] {
-            assert!(Fill::new(Text::Words, sizes).is_err(), "{sizes:?}");
+            assert!(Fill::new(Text::Words, INBOXES, sizes).is_err(), "{sizes:?}");
         }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::sync::LazyLock;
 
+use anyhow::{Result, bail};
+use chat_tests::dataset::{self, Dataset, Origin};
 use chat_wire::ids::mix64;
 
 use crate::service::TEXT_BYTES;
@@ -29,6 +31,17 @@ impl Text {
             Self::Words => CORPUS[pick(random, CORPUS_BYTES - TEXT_BYTES)..][..TEXT_BYTES].into(),
             Self::Repeated => "x".repeat(TEXT_BYTES),
         }
+    }
+}
+
+/// The real conversations of the dataset replay.
+///
+/// # Errors
+/// If they cannot be downloaded. The generated sample has other sizes, so it is no substitute.
+pub(crate) fn replay_corpus() -> Result<Dataset> {
+    match dataset::obtain(&chat_tests::node::workspace().join(".cache"))? {
+        (dataset, Origin::Package) => Ok(dataset),
+        (_, Origin::Sample { why }) => bail!("the replay corpus is unavailable: {why}"),
     }
 }
 

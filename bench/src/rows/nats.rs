@@ -18,12 +18,14 @@ use serde::Deserialize;
 use super::{Plan, cluster, sends};
 use crate::{
     link::Transport,
+    loads::group,
     meter, node,
     report::{Threshold, median, print_median},
+    service::Chat,
 };
 
 /// Rows of the cluster that are compared.
-pub(crate) const ROWS: &[&str] = &["sends-16", "sends-1", "delivery"];
+pub(crate) const ROWS: &[&str] = &["sends-16", "sends-1", "delivery", "groups"];
 
 const MODULE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/nats");
 const SERVER: &str = "github.com/nats-io/nats-server/v2";
@@ -117,6 +119,37 @@ pub(crate) async fn delivery(plan: Plan) -> Result<()> {
             print_median(&name("p50"), "ms", &theirs.of(tls, streams, |it| it.p50_ms));
             print_median(&name("p99"), "ms", &theirs.of(tls, streams, |it| it.p99_ms));
         }
+    }
+    Ok(())
+}
+
+/// The CPU of a delivery to a group of 100, of both.
+///
+/// # Errors
+/// If Go is missing, or a load fails.
+pub(crate) async fn groups(plan: Plan) -> Result<()> {
+    let programs = build()?;
+    let (mut ours, mut theirs) = (Vec::new(), [Vec::new(), Vec::new()]);
+    for _ in 0..plan.rounds {
+        let nodes = node::start_three(None, &[]).await?;
+        let round = group::round(&Chat::at(&nodes)?, 100, plan.seconds).await?;
+        drop(nodes);
+        ours.push(round.cost.cpu_us);
+        for (tls, costs) in [false, true].into_iter().zip(&mut theirs) {
+            costs.push(round_of_nats(&programs, tls, 1, "-members=100", plan.seconds)?.cpu_us);
+        }
+    }
+    let [plain, secured] = &theirs;
+    for (system, costs) in [
+        ("chatd", &ours),
+        (called(false), plain),
+        (called(true), secured),
+    ] {
+        print_median(
+            &format!("{system}, group of 100: CPU a delivery"),
+            "µs",
+            costs,
+        );
     }
     Ok(())
 }
