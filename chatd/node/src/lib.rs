@@ -24,7 +24,7 @@ mod rows;
 pub mod segments;
 mod stalls;
 pub mod startup;
-mod store;
+pub mod store;
 pub mod topology;
 pub mod wal_space;
 pub mod worker;

@@ -6,10 +6,24 @@ use chatd_core::store::{CachedRead, GroupHead, Key, Range, ReadRows, Row, Unread
 use logstore::reads::{self, ReadError};
 use std::cell::Cell;
 
+/// How many rows of each family were read. A lookup that finds no row counts as one.
+pub(crate) struct RowReads(Box<[Cell<u64>; 256]>);
+
+impl RowReads {
+    pub(crate) fn new() -> Self {
+        Self(Box::new([const { Cell::new(0) }; 256]))
+    }
+
+    pub(crate) fn of(&self, family: u8) -> &Cell<u64> {
+        &self.0[usize::from(family)]
+    }
+}
+
 /// A read-only view of one shard's rows in the storage engine.
 pub struct Rows<'a> {
     rows: reads::Rows<'a>,
     missed_cache: Cell<bool>,
+    reads: Option<&'a RowReads>,
 }
 
 impl<'a> Rows<'a> {
@@ -17,6 +31,21 @@ impl<'a> Rows<'a> {
         Self {
             rows,
             missed_cache: Cell::new(false),
+            reads: None,
+        }
+    }
+
+    /// A view that adds its reads to `reads`.
+    pub(crate) fn counted(rows: reads::Rows<'a>, reads: &'a RowReads) -> Self {
+        Self {
+            reads: Some(reads),
+            ..Self::new(rows)
+        }
+    }
+
+    fn note(&self, family: u8, rows: usize) {
+        if let Some(reads) = self.reads {
+            reads.of(family).update(|sum| sum + rows.max(1) as u64);
         }
     }
 
@@ -30,6 +59,7 @@ impl<'a> Rows<'a> {
 
 impl ReadRows for Rows<'_> {
     fn get(&self, key: &Key) -> Result<Option<Row>, Unreadable> {
+        self.note(key.family, 1);
         self.rows.get(key).map_err(|error| self.unreadable(error))
     }
 
@@ -37,20 +67,24 @@ impl ReadRows for Rows<'_> {
         let Range { from, to, .. } = range;
         self.rows
             .range_within(from, to, range.direction, range.limit, range.body_bytes)
+            .inspect(|rows| self.note(from.family, rows.len()))
             .map_err(|error| self.unreadable(error))
     }
 
     fn count(&self, from: &Key, to: &Key) -> Result<u64, Unreadable> {
+        self.note(from.family, 1);
         let count = self.rows.count(from, to);
         count.map_err(|error| self.unreadable(error))
     }
 
     fn get_many(&self, keys: &[Key], body_bytes: usize) -> Result<Vec<Option<Row>>, Unreadable> {
+        keys.iter().for_each(|key| self.note(key.family, 1));
         let rows = self.rows.get_many(keys, body_bytes);
         rows.map_err(|error| self.unreadable(error))
     }
 
     fn count_many(&self, ranges: &[(Key, Key)]) -> Result<Vec<u64>, Unreadable> {
+        ranges.iter().for_each(|(key, _)| self.note(key.family, 1));
         let counts = self.rows.count_many(ranges);
         counts.map_err(|error| self.unreadable(error))
     }
@@ -64,6 +98,7 @@ impl ReadRows for Rows<'_> {
     ) -> Result<Vec<GroupHead>, Unreadable> {
         let heads = self.rows.groups(inbox.0, families, before, limit);
         let heads = heads.map_err(|error| self.unreadable(error))?;
+        heads.iter().for_each(|head| self.note(head.family, 1));
         let head = |head: reads::GroupHead| GroupHead {
             group: head.group,
             order: head.order,

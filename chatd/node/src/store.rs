@@ -16,7 +16,7 @@ use chatd_core::{
 };
 use logstore::{log_index::LogIndex, segment::Format, shard::Shard};
 
-use crate::rows::Rows;
+use crate::rows::{RowReads, Rows};
 
 /// The format that a flush or a merge writes, as its log entry has decided.
 pub(crate) fn segment_format(is_format_2: bool) -> Format {
@@ -32,6 +32,7 @@ pub struct RaftStore {
     shard: Shard,
     voters: Vec<PlacedReplica>,
     applies: fn(ShardId, u64),
+    reads: RowReads,
 }
 
 impl RaftStore {
@@ -42,6 +43,7 @@ impl RaftStore {
             shard,
             voters,
             applies,
+            reads: RowReads::new(),
         }
     }
 
@@ -62,6 +64,16 @@ impl RaftStore {
         self.shard
     }
 
+    /// How many rows of a family were read through this store, from any layer or cache.
+    #[must_use]
+    pub fn row_reads(&self, family: u8) -> u64 {
+        self.reads.of(family).get()
+    }
+
+    fn rows(&self) -> Rows<'_> {
+        Rows::counted(self.shard.rows(), &self.reads)
+    }
+
     fn log(&self) -> &LogIndex {
         self.shard.log()
     }
@@ -69,23 +81,23 @@ impl RaftStore {
 
 impl ReadRows for RaftStore {
     fn get(&self, key: &Key) -> Result<Option<Row>, Unreadable> {
-        Rows::new(self.shard.rows()).get(key)
+        self.rows().get(key)
     }
 
     fn range(&self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable> {
-        Rows::new(self.shard.rows()).range(range)
+        self.rows().range(range)
     }
 
     fn count(&self, from: &Key, to: &Key) -> Result<u64, Unreadable> {
-        Rows::new(self.shard.rows()).count(from, to)
+        self.rows().count(from, to)
     }
 
     fn get_many(&self, keys: &[Key], body_bytes: usize) -> Result<Vec<Option<Row>>, Unreadable> {
-        Rows::new(self.shard.rows()).get_many(keys, body_bytes)
+        self.rows().get_many(keys, body_bytes)
     }
 
     fn count_many(&self, ranges: &[(Key, Key)]) -> Result<Vec<u64>, Unreadable> {
-        Rows::new(self.shard.rows()).count_many(ranges)
+        self.rows().count_many(ranges)
     }
 
     fn groups(
@@ -95,7 +107,7 @@ impl ReadRows for RaftStore {
         before: Option<(u64, u64)>,
         limit: usize,
     ) -> Result<Vec<GroupHead>, Unreadable> {
-        Rows::new(self.shard.rows()).groups(inbox, families, before, limit)
+        self.rows().groups(inbox, families, before, limit)
     }
 }
 
@@ -103,7 +115,7 @@ impl ShardStore for RaftStore {
     type CachedRead<'a> = Rows<'a>;
 
     fn cached(&self) -> Rows<'_> {
-        Rows::new(self.shard.at_hand())
+        Rows::counted(self.shard.at_hand(), &self.reads)
     }
 
     fn append(&mut self, entries: &[LogEntry]) {

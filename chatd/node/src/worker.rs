@@ -12,7 +12,8 @@ use chatd_core::{
     },
 };
 use logstore::{
-    engine::Append, flush::Flushed, reads::ReadError, replicas::ReplicaKey, shard::Shard,
+    engine::Append, flush::Flushed, reads::ReadError, replicas::ReplicaKey, segment::SegmentFiles,
+    shard::Shard,
 };
 
 use crate::{
@@ -90,6 +91,12 @@ impl Worker {
     /// The host, for collecting statistics and for configuration at start-up.
     pub const fn host_mut(&mut self) -> &mut Host<RaftStore> {
         &mut self.host
+    }
+
+    /// The segment files of the node, which all workers share.
+    #[must_use]
+    pub fn segment_files(&self) -> &SegmentFiles {
+        &self.replicas.files
     }
 
     /// Reads one page of the audit. The page is empty if the shard is not on this worker.
