@@ -7,6 +7,7 @@ mod clients;
 mod costs;
 mod erasure;
 mod node;
+mod purge;
 
 use std::alloc::System;
 
