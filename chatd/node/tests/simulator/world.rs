@@ -64,6 +64,7 @@ mod driven;
 mod erasure;
 mod faults;
 mod fencing;
+mod last_seen;
 mod late;
 mod liveness;
 mod marks;

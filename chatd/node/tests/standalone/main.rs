@@ -6,6 +6,7 @@
 mod clients;
 mod costs;
 mod erasure;
+mod last_seen;
 mod node;
 mod purge;
 
