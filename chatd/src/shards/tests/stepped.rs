@@ -10,6 +10,7 @@ use super::*;
 
 mod housekeeping;
 mod losses;
+mod scrub;
 
 fn flushed(node: &Stepped, shard: ShardId) -> u64 {
     node.status()[usize::from(shard.0)].flushed
