@@ -2,7 +2,7 @@
 //!
 //! Without it, each read of a flushed row would decompress and verify a block, and each read of an absent
 //! one would probe the filter of every segment. Writes go through the cache, so a hit needs no memtable
-//! either. A flush or a merge changes no state row, and a snapshot empties the cache.
+//! either. A snapshot empties the cache. A rewrite does not, so readers must mask the rows that it redacts.
 //!
 //! The cache has two generations. When the young one is full, it replaces the old one.
 

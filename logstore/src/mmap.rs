@@ -363,7 +363,10 @@ mod tests {
             assert!(mapped(&file, &file).copy(&mut buffer, 0));
         }
         // And beyond its end maps are good all the same.
-        let maps: Vec<_> = (0..WATCHED + 10).map(|_| mapped(&file, &file)).collect();
+        let faults = Arc::new(file.try_clone().unwrap());
+        let sealed = || Sealed::new(file.try_clone().unwrap()).unwrap();
+        let maps = (0..WATCHED + 10).map(|_| map(sealed(), "a", &faults).unwrap());
+        let maps = Vec::from_iter(maps);
         assert!(maps.iter().all(|map| map.copy(&mut buffer, 0)));
     }
 

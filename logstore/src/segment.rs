@@ -40,7 +40,8 @@ pub(crate) mod table;
 
 pub use block::{Compression, Kind};
 pub use builder::SegmentOptions;
-pub use files::{MapLimits, Part, ReadError, SegmentFiles};
+pub use files::{Part, ReadError, SegmentFiles};
 pub use footer::{Name, SEGMENT_DIR, SegmentMeta};
 pub use format::{Format, SubjectOf};
+pub use maps::MapLimits;
 pub use repair::Unrepairable;

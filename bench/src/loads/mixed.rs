@@ -34,7 +34,7 @@ const GROUPS_AT_ONCE: usize = 128;
 
 /// The size of the workload.
 #[derive(Clone, Copy, clap::Args)]
-#[group(id = "population")]
+#[group(id = "workload")]
 pub(crate) struct Size {
     /// Users, who all have an inbox and a group.
     #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value = "300k")]

@@ -104,7 +104,8 @@ pub(crate) struct Connection<T: Transport> {
     /// The mailbox holds a message that closes the session.
     ending: bool,
     phase: Phase,
-    reason: &'static str,
+    /// Why the connection closes, unless it was simply lost.
+    reason: Option<Box<Reason>>,
     deliveries: Deliveries,
     /// The connection's slot in admission control.
     place: ConnectionSlot,
@@ -113,6 +114,9 @@ pub(crate) struct Connection<T: Transport> {
     /// The authenticator has refused its token and has recorded why.
     login_refused: bool,
 }
+
+/// A label of the metric of closed connections. It is boxed, so that an open connection stays small.
+struct Reason(&'static str);
 
 type Login = Pin<Box<dyn Future<Output = Result<Identity, Refusal>> + Send>>;
 
@@ -172,7 +176,7 @@ impl<T: Transport> Connection<T> {
             pinged: false,
             ending: false,
             phase: Phase::Open,
-            reason: "lost",
+            reason: None,
             deliveries: Deliveries::new(now.unix_ms),
             timer: None,
             is_paused: false,
@@ -450,7 +454,7 @@ impl<T: Transport> Connection<T> {
                 }
                 Arrival::Bad(refusal) => self.step(now, Input::BadFrame(refusal), out),
                 Arrival::Closing(reason) => {
-                    self.reason = reason;
+                    self.reason = Some(Box::new(Reason(reason)));
                     self.phase = Phase::Closing {
                         until_ms: now.mono_ms + self.linger_ms(),
                     };
@@ -584,9 +588,8 @@ impl<T: Transport> Connection<T> {
             Output::Close(refusal) => {
                 self.record_refusal(refusal.as_ref());
                 if let (Phase::Open, Some(transport)) = (self.phase, &mut self.transport) {
-                    self.reason = refusal
-                        .as_ref()
-                        .map_or("server", |refusal| refusal.code.name());
+                    let reason = refusal.as_ref().map_or("server", |it| it.code.name());
+                    self.reason = Some(Box::new(Reason(reason)));
                     transport.close(refusal.as_ref());
                     self.phase = Phase::Closing {
                         until_ms: now.mono_ms + self.linger_ms(),
@@ -615,7 +618,7 @@ impl<T: Transport> Connection<T> {
 
     fn gone(&mut self, now: Now, reason: Option<&'static str>, out: &mut Vec<Output>) {
         if let Some(reason) = reason.filter(|_| self.phase == Phase::Open) {
-            self.reason = reason;
+            self.reason = Some(Box::new(Reason(reason)));
         }
         self.phase = Phase::Gone { tries: 0 };
         self.transport = None;
@@ -683,7 +686,7 @@ impl<T: Transport> Future for Connection<T> {
 impl<T: Transport> Drop for Connection<T> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.reason = "panic";
+            self.reason = Some(Box::new(Reason("panic")));
             self.detach();
         }
         let metrics = &self.shared.metrics;
@@ -693,7 +696,7 @@ impl<T: Transport> Drop for Connection<T> {
             .dec();
         let closed = Closed {
             transport: T::NAME,
-            reason: self.reason,
+            reason: self.reason.as_ref().map_or("lost", |reason| reason.0),
         };
         metrics.connections_closed.get_or_create(&closed).inc();
     }

@@ -348,7 +348,7 @@ pub(super) fn node_config(
             presence_coalesce_ms: own.presence_coalesce_ms,
             slow_consumer_ms: own.slow_consumer_ms,
             flush_bytes: own.flush_bytes,
-            memory_bytes: own.memory_bytes,
+            memory_bytes: sizes.memtable_bytes,
             compaction: volume::compaction_limits(settings)?,
             expiry_needs_revision: snapshot::expiry_needs_revision(data),
             user_devices: settings.limits.user_devices,

@@ -1,4 +1,4 @@
-//! Sizes the caches and the number of connections for the node's memory. A setting that is given always wins.
+//! Sizes the caches, the memtables and the number of connections for the node's memory. A setting that is given always wins.
 
 use logstore::segment::MapLimits;
 
@@ -18,6 +18,7 @@ const DEFAULT_MAP_COUNT: usize = 65_530;
 pub(super) struct Sizes {
     pub(super) block_cache_bytes: usize,
     pub(super) row_cache_bytes: usize,
+    pub(super) memtable_bytes: u64,
     pub(super) connections: usize,
 }
 
@@ -27,6 +28,10 @@ pub(super) fn sizes(settings: &Settings) -> Sizes {
     Sizes {
         block_cache_bytes: log.cache_bytes.unwrap_or(derived.block_cache_bytes),
         row_cache_bytes: log.row_cache_bytes.unwrap_or(derived.row_cache_bytes),
+        memtable_bytes: settings
+            .shards
+            .memory_bytes
+            .unwrap_or(derived.memtable_bytes),
         connections: edge.max_connections.unwrap_or(derived.connections),
     }
 }
@@ -39,6 +44,8 @@ fn derive(budget_bytes: u64) -> Sizes {
     Sizes {
         block_cache_bytes: cache_bytes,
         row_cache_bytes: cache_bytes,
+        // Larger memtables need fewer merges, but a start has to replay them.
+        memtable_bytes: (budget_bytes / 64).clamp(48 * MIB, 256 * MIB),
         connections: size(connections).clamp(MIN_CONNECTIONS, MAX_CONNECTIONS),
     }
 }
@@ -58,10 +65,14 @@ mod tests {
         let of = |budget_bytes| {
             let sizes = derive(budget_bytes);
             assert_eq!(sizes.block_cache_bytes, sizes.row_cache_bytes);
-            (sizes.row_cache_bytes >> 20, sizes.connections)
+            (
+                sizes.row_cache_bytes >> 20,
+                sizes.memtable_bytes >> 20,
+                sizes.connections,
+            )
         };
-        assert_eq!(of(64 * MIB), (8, 10_000));
-        assert_eq!(of(12_288 * MIB), (768, 131_072));
-        assert_eq!(of(u64::MAX), (4_096, 10_000_000));
+        assert_eq!(of(64 * MIB), (8, 48, 10_000));
+        assert_eq!(of(12_288 * MIB), (768, 192, 131_072));
+        assert_eq!(of(u64::MAX), (4_096, 256, 10_000_000));
     }
 }

@@ -412,8 +412,9 @@ settings! {{
         /// Bytes applied to a shard after which it is flushed to segments.
         flush_bytes: u64 = "16777216", "bytes", range(65_536, 1_073_741_824);
         /// Budget for the unflushed data of all shards. Beyond it the largest are flushed. A larger
-        /// budget gives fewer segments and a longer recovery.
-        memory_bytes: u64 = "50331648", "bytes", range(1_048_576, 1_099_511_627_776);
+        /// budget gives fewer segments and a longer recovery. Unset: 1/64 of `edge.memory_bytes`, from
+        /// 48 MiB to 256 MiB.
+        memory_bytes: Option<u64> = "", "bytes", range(1_048_576, 1_099_511_627_776);
     }
 
     /// The write-ahead log (WAL) and the segments. Default sizes are derived at every start from

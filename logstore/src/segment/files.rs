@@ -6,12 +6,12 @@ use super::{
     corruption::Corruption,
     encoding::Input,
     footer::{FOOTER_BYTES, Footer, HEADER_BYTES, Name, PLACE_BYTES, SEGMENT_DIR, Summary, header},
-    maps::{Handle, Maps, lock},
+    maps::{self, MapLimits, Maps, lock},
 };
 use crate::{
     cache::BlockCache,
     hot::RowBudget,
-    mmap::{FAULTS, WATCHED},
+    mmap::FAULTS,
     plant::Planted,
     storage::{Map, Storage},
 };
@@ -83,38 +83,8 @@ impl std::fmt::Display for Part {
     }
 }
 
-/// The limits on mapped segment files.
-#[derive(Clone, Copy, Debug)]
-pub struct MapLimits {
-    /// Files at once. Default: 4,096.
-    pub maps: usize,
-    /// Bytes at once; a file that is larger is mapped alone. Default: no limit.
-    pub bytes: u64,
-}
-
-impl MapLimits {
-    /// The limit on open files that are read with system calls, each of which takes a file descriptor.
-    pub const DESCRIPTORS: usize = 512;
-
-    /// The limits for a process that may have this many memory maps (`vm.max_map_count`). A quarter of them
-    /// is left for its memory and threads.
-    #[must_use]
-    pub fn for_map_count(count: usize) -> Self {
-        Self {
-            maps: (count - count / 4).min(WATCHED),
-            ..Self::default()
-        }
-    }
-}
-
-impl Default for MapLimits {
-    fn default() -> Self {
-        Self {
-            maps: 4096,
-            bytes: u64::MAX,
-        }
-    }
-}
+/// Where a segment keeps its open file.
+pub(crate) type Handle = maps::Handle<Open>;
 
 /// The bounded set of mapped segment files, which all shards of a data directory share.
 pub struct SegmentFiles {
@@ -124,7 +94,7 @@ pub struct SegmentFiles {
     pub(crate) corruption: Corruption,
     pub(crate) row_budget: RowBudget,
     limits: MapLimits,
-    maps: Mutex<Maps>,
+    maps: Mutex<Maps<Open>>,
     next_id: AtomicU64,
     pub(crate) decoded_blocks: AtomicU64,
     /// Files that are not to be opened.
@@ -208,7 +178,7 @@ impl SegmentFiles {
             corruption: Corruption::default(),
             row_budget: RowBudget::default(),
             limits: MapLimits::default(),
-            maps: Mutex::default(),
+            maps: Mutex::new(Maps::new()),
             next_id: AtomicU64::new(0),
             decoded_blocks: AtomicU64::new(0),
             fenced: BTreeSet::new(),
@@ -269,9 +239,19 @@ impl SegmentFiles {
         Ok(lock(&self.maps).enter(handle, open, limits))
     }
 
-    /// Closes a segment's file, and returns it if it was open.
-    pub(crate) fn close(&self, handle: &Handle) -> Option<Arc<Open>> {
-        lock(&self.maps).close(handle)
+    /// Closes a segment's file, if it is open.
+    pub(crate) fn close(&self, handle: &Handle) {
+        lock(&self.maps).close(handle);
+    }
+}
+
+impl maps::Measured for Open {
+    fn bytes(&self) -> u64 {
+        self.footer.file_bytes
+    }
+
+    fn blocks(&self) -> u32 {
+        self.footer.blocks
     }
 }
 

@@ -9,11 +9,11 @@ use super::{
     builder::{DELETED, INLINE_BODY, NO_BODY, SHARED_BODY},
     corruption::MALFORMED,
     encoding::Input,
+    files::Handle,
     files::{Open, Part, ReadError, SegmentFiles},
     filter,
     footer::{FilterPlace, Section, SegmentMeta, Summary},
     inbox::Record,
-    maps::Handle,
     postings,
     prefixes::Prefixes,
     table,
@@ -56,10 +56,11 @@ struct Sealed {
 
 impl Drop for Sealed {
     fn drop(&mut self) {
-        let open = self.files.close(&self.handle);
-        let blocks = open.map_or(0, |open| open.footer.blocks);
+        self.files.close(&self.handle);
         if *self.is_unnamed.get_mut() {
-            self.files.cache.remove_segment(self.handle.id, blocks);
+            self.files
+                .cache
+                .remove_segment(self.handle.id, self.handle.blocks());
             // What cannot be removed now is swept at the next start.
             drop(self.files.storage.remove(&self.path));
             self.files.corruption.forget(&self.path);

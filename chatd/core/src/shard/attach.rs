@@ -88,7 +88,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
         },
     );
     if attach.foreground {
-        presence::last_seen::arrives(shard, user, changes);
+        presence::apply::arrives(shard, user, changes);
     }
     erasure::apply::names::open(shard, user, changes)?;
     let last: keys::Last = shard.load(&keys::last())?.unwrap_or_default();

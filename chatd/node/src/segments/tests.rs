@@ -295,7 +295,7 @@ fn entries_kept_for_a_down_node_are_released_when_memory_is_short() {
         node.workers[0].take(now, append, &mut out);
     }
     for _ in 0..3 {
-        now.mono_ms += 50;
+        now.mono_ms += 200;
         node.workers[0].step(now, &mut out);
         durable(&mut node, now, &mut out);
     }

@@ -6,6 +6,7 @@
 
 pub(crate) mod ledger;
 pub(crate) mod names;
+mod removed;
 
 use std::ops::RangeInclusive;
 
@@ -18,7 +19,7 @@ use chat_wire::latest::{
 use super::{
     command::{Erase, EraseStep, Erasure, Reopen, Rewrite},
     message::Found,
-    removed::{self, ALL_IDS},
+    removed::ALL_IDS,
     rows::{self, Erased, erased_key, state_key},
 };
 use crate::{

@@ -8,127 +8,67 @@ use std::ops::RangeInclusive;
 
 use prost::Message;
 
-use super::rows::State;
 use crate::{
     rows::family,
-    shard::{
-        changes::Changes,
-        keys::{self, Values},
-        view::{Stepped, View},
-    },
+    shard::keys::{self, Values},
     store::{Key, Unreadable},
 };
 
 /// The ids that an erasure or an expiry can affect.
 pub(crate) const ALL_IDS: RangeInclusive<i64> = 0..=i64::MAX;
 
-/// Two lists of this many ranges fit into a row.
-const MAX_RANGES: usize = 48;
+/// Two lists of this many ranges and [`ALL_IDS`] fit into a row.
+const MAX_RANGES: usize = 47;
 
 /// The sub-key of [`Removed`] in the settings family.
 const REMOVED: u8 = 0x29;
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-struct Ids {
+pub(super) struct Ids {
     #[prost(int64, tag = "1")]
-    first: i64,
+    pub(super) first: i64,
     #[prost(int64, tag = "2")]
-    last: i64,
+    pub(super) last: i64,
     /// The count of the shard's deletions with the newest one in this range.
     #[prost(uint64, tag = "3")]
-    deletions: u64,
+    pub(super) deletions: u64,
 }
 
-/// Both lists are sorted and disjoint.
+impl Ids {
+    fn is_all(&self) -> bool {
+        (self.first..=self.last) == ALL_IDS
+    }
+}
+
+/// Both lists are sorted and disjoint, apart from [`ALL_IDS`] at their end.
 #[derive(Clone, PartialEq, Eq, Message)]
-struct Removed {
+pub(super) struct Removed {
     /// What the next round has to purge.
     #[prost(message, repeated, tag = "1")]
-    waiting: Vec<Ids>,
+    pub(super) waiting: Vec<Ids>,
     /// What the last round purges.
     #[prost(message, repeated, tag = "2")]
-    round: Vec<Ids>,
+    pub(super) round: Vec<Ids>,
 }
 
-fn key() -> Key {
+pub(super) fn key() -> Key {
     Key::new(keys::SHARD.0, family::SETTINGS, &[REMOVED])
-}
-
-/// Changes the row. A shard without it has not recorded which messages its earlier deletions concerned.
-fn update(
-    (shard, state): (&View<'_>, &State),
-    changes: &mut Changes,
-    change: impl FnOnce(&mut Removed),
-) -> Stepped<()> {
-    if !shard.context.rules.writes_segment_format_2() {
-        return Ok(());
-    }
-    let stored = match changes.written(&key())? {
-        None => shard.load(&key())?,
-        written => written,
-    };
-    let mut removed = stored.unwrap_or_else(|| {
-        let ((first, last), deletions) = (ALL_IDS.into_inner(), state.deletions);
-        let all = Ids {
-            first,
-            last,
-            deletions,
-        };
-        Removed {
-            waiting: Vec::from_iter((state.deleted_ms != 0).then_some(all)),
-            round: vec![all],
-        }
-    });
-    change(&mut removed);
-    changes.put(key(), &removed);
-    Ok(())
-}
-
-/// Records the ids of the next deletion. `state` does not count that deletion yet.
-pub(super) fn record(
-    (shard, state): (&View<'_>, &State),
-    ids: impl IntoIterator<Item = RangeInclusive<i64>>,
-    changes: &mut Changes,
-) -> Stepped<()> {
-    update((shard, state), changes, |removed| {
-        removed.waiting.extend(ids.into_iter().map(|ids| Ids {
-            first: *ids.start(),
-            last: *ids.end(),
-            deletions: state.deletions + 1,
-        }));
-        join(&mut removed.waiting);
-    })
-}
-
-/// Gives a new round the waiting ids, and those of a round that it interrupts. The outboxes were drained only
-/// of the first `drained` deletions, so later ones wait for the next round too.
-pub(super) fn begin_round(
-    (shard, state): (&View<'_>, &State),
-    drained: u64,
-    changes: &mut Changes,
-) -> Stepped<()> {
-    update((shard, state), changes, |removed| {
-        if !state.rewrites_next_flush && !state.has_unplanned_rewrites() {
-            removed.round.clear();
-        }
-        removed.round.extend(&removed.waiting);
-        join(&mut removed.round);
-        // A count from before a loss of data can be too high, and covers nothing.
-        let is_credible = drained <= state.deletions;
-        (removed.waiting).retain(|ids| ids.deletions > drained || !is_credible);
-    })
 }
 
 /// The ids that the current round purges, or `None` if it purges everything.
 pub(crate) fn of_round(rows: &impl Values) -> Result<Option<Vec<RangeInclusive<u64>>>, Unreadable> {
     let round = rows.load::<Removed>(&key())?.map(|removed| removed.round);
-    let round = round.filter(|round| round.iter().all(|ids| (ids.first..=ids.last) != ALL_IDS));
+    let round = round.filter(|round| !round.iter().any(Ids::is_all));
     let unsigned = |ids: Ids| ids.first.cast_unsigned()..=ids.last.cast_unsigned();
     Ok(round.map(|round| round.into_iter().map(unsigned).collect()))
 }
 
 /// Sorts the ranges, and joins those that overlap. Above the limit it also joins the closest ones.
-fn join(ranges: &mut Vec<Ids>) {
+///
+/// [`ALL_IDS`] stays apart. If it took the count of each later deletion, no round of a busy shard would end it.
+pub(super) fn join(ranges: &mut Vec<Ids>) {
+    let all = ranges.extract_if(.., |ids| ids.is_all());
+    let all = all.max_by_key(|ids| ids.deletions);
     ranges.sort_unstable_by_key(|ids| ids.first);
     let gap = |ranges: &[Ids], at: usize| ranges[at].first.saturating_sub(ranges[at - 1].last);
     while let Some(at) = (1..ranges.len()).min_by_key(|at| gap(ranges, *at))
@@ -138,6 +78,7 @@ fn join(ranges: &mut Vec<Ids>) {
         earlier.last = earlier.last.max(later.last);
         earlier.deletions = earlier.deletions.max(later.deletions);
     }
+    ranges.extend(all);
 }
 
 #[cfg(test)]
@@ -145,6 +86,18 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_later_deletion_does_not_keep_all_ids_waiting() {
+        let ids = |first, last, deletions| Ids {
+            first,
+            last,
+            deletions,
+        };
+        let mut waiting = vec![ids(0, i64::MAX, 1), ids(7, 7, 3), ids(0, i64::MAX, 2)];
+        join(&mut waiting);
+        assert_eq!(waiting, [ids(7, 7, 3), ids(0, i64::MAX, 2)]);
+    }
 
     proptest! {
         #[test]
@@ -164,6 +117,7 @@ mod tests {
                 prop_assert!(waiting.iter().any(covers));
             }
             prop_assert!(waiting.is_sorted_by(|a, b| a.last < b.first));
+            waiting.push(Ids { first: 0, last: i64::MAX, deletions: u64::MAX });
             let round = waiting.clone();
             let bytes = Removed { waiting, round }.encoded_len();
             prop_assert!(bytes <= keys::MAX_VALUE_BYTES);

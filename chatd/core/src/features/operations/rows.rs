@@ -10,6 +10,7 @@ use chat_wire::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId};
 use prost::Message;
 
 use crate::{
+    features::erasure::removed::ALL_IDS,
     features::groups,
     rows::family,
     shard::keys,
@@ -158,7 +159,7 @@ impl Overlay {
     }
 
     /// The ids of the message and of the edits that are not purged yet because they are current. The id of
-    /// an edit from before feature level 4 is not known.
+    /// an edit from before feature level 4 is not known, and can be lower than that of its message.
     pub(crate) fn texts(
         &self,
         target: &Target,
@@ -167,7 +168,7 @@ impl Overlay {
         let has_unknown_edit = self.edit_id == 0 && self.edit_seq != 0;
         let edits = [self.edit_id, self.dropped_edit_id].into_iter();
         let edits = edits.filter(|id| *id != 0).map(|id| id..=id);
-        edits.chain([id..=if has_unknown_edit { i64::MAX } else { id }])
+        edits.chain([if has_unknown_edit { ALL_IDS } else { id..=id }])
     }
 
     /// Whether the edit with this number is the message's current text.

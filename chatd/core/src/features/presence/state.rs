@@ -108,6 +108,7 @@ impl Present {
         }
         self.online.remove(&user);
         self.remember(user, unix_ms);
+        self.evict_last_seen();
         self.change(user, tell_ms);
     }
 
@@ -120,7 +121,11 @@ impl Present {
     pub(crate) fn remember(&mut self, user: UserId, unix_ms: u64) {
         self.last_seen.insert(user, unix_ms);
         self.gone.insert((unix_ms, user));
-        if self.gone.len() > MAX_LAST_SEEN
+    }
+
+    /// Forgets the oldest times above the limit.
+    pub(crate) fn evict_last_seen(&mut self) {
+        while self.gone.len() > MAX_LAST_SEEN
             && let Some((_, longest_gone)) = self.gone.pop_first()
         {
             self.last_seen.remove(&longest_gone);

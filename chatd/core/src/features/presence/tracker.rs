@@ -9,10 +9,7 @@ use chat_wire::latest::{
     ids::{SessionId, ShardId, UserId},
 };
 
-use super::{
-    last_seen,
-    state::{Present, REFRESH_PART_MS, Subscriptions, Watcher},
-};
+use super::state::{Present, REFRESH_PART_MS, Subscriptions, Watcher};
 use crate::{
     message::{Now, ShardPayload},
     pace::Pace,
@@ -111,9 +108,11 @@ impl PresenceTracker {
         rows: &impl Values,
         users: &[UserId],
     ) -> Result<(), Unreadable> {
+        // The stored times are often the oldest, so they stay above the limit until they have been told.
+        self.present.evict_last_seen();
         for &user in users {
             if !self.present.knows(user)
-                && let Some(unix_ms) = last_seen::read(rows, user)?
+                && let Some(unix_ms) = super::rows::last_seen(rows, user)?
             {
                 self.present.remember(user, unix_ms);
             }

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     access::relations,
-    features::presence::last_seen,
+    features::presence,
     features::{channels, erasure, groups},
     rows::family,
     shard::{
@@ -156,7 +156,7 @@ impl<'a> Book<'a> {
 /// head, or of a device that is not known, is passed over.
 pub(crate) fn acks(shard: &View<'_>, acks: &command::Acks, changes: &mut Changes) -> Stepped<()> {
     for departure in &acks.departures {
-        last_seen::departs(shard, *departure, changes)?;
+        presence::apply::departs(shard, *departure, changes)?;
     }
     let mut book = Book::new(shard, changes);
     let mut devices: BTreeMap<_, Device> = BTreeMap::new();

@@ -1,7 +1,5 @@
 //! The commands that move cursors and marks.
 
-use crate::features::presence::last_seen::Departure;
-
 /// The command that stores a batch of device cursors and the marks that follow from them.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Acks {
@@ -11,6 +9,17 @@ pub struct Acks {
     /// The users whose foreground sessions have ended. It is empty before feature level 4.
     #[prost(message, repeated, tag = "2")]
     pub departures: Vec<Departure>,
+}
+
+/// The end of a user's last foreground session.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Departure {
+    /// Who went offline.
+    #[prost(fixed64, tag = "1")]
+    pub user: u64,
+    /// When, in ms since 1970.
+    #[prost(uint64, tag = "2")]
+    pub unix_ms: u64,
 }
 
 /// One device's acknowledgements since the previous batch.

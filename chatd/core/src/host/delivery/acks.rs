@@ -11,10 +11,10 @@ use chat_wire::ids::{ConversationId, DeviceId, MsgId, UserId};
 
 use crate::{
     features::{
-        presence::{last_seen::Departure, state::MAX_LAST_SEEN},
+        presence::state::MAX_LAST_SEEN,
         receipts::{
             self,
-            command::{ConversationMark, DeviceAck},
+            command::{ConversationMark, Departure, DeviceAck},
         },
     },
     host::interface::HostSettings,

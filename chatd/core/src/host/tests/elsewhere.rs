@@ -314,7 +314,7 @@ fn a_follower_applies_what_waits_after_a_moment_or_when_it_is_much() {
     }
     assert_eq!(shard.state.applied, 0);
     let due_ms = shard.due_ms(&shared.settings).unwrap();
-    assert_eq!(due_ms, 50);
+    assert_eq!(due_ms, 200);
     shared.now.mono_ms = due_ms;
     shard.advance(&mut shared);
     assert_eq!(
@@ -359,11 +359,11 @@ fn a_follower_whose_flushes_are_not_written_yet_waits_for_them() {
     for version in 1..=3 {
         commits(&mut shard, &mut shared, settings(version), 0);
         commits(&mut shard, &mut shared, Command::Flush(Flush {}), 0);
-        shared.now.mono_ms += 100;
+        shared.now.mono_ms += 200;
         shard.advance(&mut shared);
     }
     assert!(shard.state.flushes.is_blocked() && shard.state.applied == 5);
-    shared.now.mono_ms += 100;
+    shared.now.mono_ms += 200;
     assert!(!shard.advance(&mut shared), "there is nothing to do");
     assert_eq!(shard.due_ms(&shared.settings), None);
     shard.state.flushes.finished();

@@ -110,6 +110,8 @@ impl World {
 #[test]
 fn an_age_limit_keeps_younger_messages_and_deletes_older_ones() {
     const AGE_MS: u64 = 4_000;
+    /// A follower applies a committed entry up to 200 ms later.
+    const APPLIED_WITHIN_MS: u64 = 350;
     let mut world = World::new(Scenario::by_hand(1, 3, &[]), None);
     world.set_retention(AGE_MS, 0);
     world.people.iter_mut().for_each(Person::expects_gaps);
@@ -125,7 +127,7 @@ fn an_age_limit_keeps_younger_messages_and_deletes_older_ones() {
             if rows.iter().any(|(stored, _)| *stored == key) {
                 assert!(age_ms < AGE_MS + 3_000, "a message of {age_ms} ms is kept");
                 kept += 1;
-            } else if age_ms > 200 {
+            } else if age_ms > APPLIED_WITHIN_MS {
                 assert!(age_ms >= AGE_MS, "a message of {age_ms} ms is deleted");
                 deleted += 1;
             }

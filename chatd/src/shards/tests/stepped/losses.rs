@@ -475,17 +475,14 @@ fn not_run(node: Stepped, seed: u64, change: impl FnOnce(&SimulatedDisk)) -> Ste
     }
 }
 
-/// A flush goes on from what older segments hold. One that could not read them was tried again for ever,
-/// and its shard kept the log.
+/// In segment format 1, a flush continues the hash chains of older segments. If a flush that cannot read them
+/// were retried for ever, its shard would keep its whole log.
 #[test]
 fn a_shard_whose_flush_cannot_read_older_segments_stops() {
     let disk = SimulatedDisk::new();
-    let config = startup::Config {
-        cache_bytes: 0,
-        row_cache_bytes: 0,
-        maps: logstore::segment::MapLimits::default(),
-        ..config_of(&disk, options(8), 16 << 20)
-    };
+    let mut config = config_of(&disk, options(8), 16 << 20);
+    config.cache_bytes = 0;
+    config.host.level = chatd_core::level::NodeLevel::new(chatd_core::level::Level(3));
     let mut node = Stepped::of(parts_of(config), disk, 8, clock::now());
     let (ann, _) = node.attach("ann");
     let [_, bobs] = shards_of(&node, ["ann", "bob"]);

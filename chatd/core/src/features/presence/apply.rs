@@ -5,37 +5,15 @@
 
 use chat_wire::ids::UserId;
 
+use super::rows::{LastSeen, key};
 use crate::{
-    features::erasure,
-    rows::family,
+    features::receipts::command::Departure,
     shard::{
         changes::Changes,
-        keys::{self, Profile, Values},
+        keys::{self, Profile, Values as _},
         view::{Stepped, View},
     },
-    store::{Key, Unreadable},
 };
-
-/// The end of a user's last foreground session.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Departure {
-    /// Who went offline.
-    #[prost(fixed64, tag = "1")]
-    pub user: u64,
-    /// When, in ms since 1970.
-    #[prost(uint64, tag = "2")]
-    pub unix_ms: u64,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-struct LastSeen {
-    #[prost(uint64, tag = "1")]
-    unix_ms: u64,
-}
-
-fn key(user: UserId) -> Key {
-    Key::new(user.key().0, family::LAST_SEEN, &[])
-}
 
 /// Stores the time at which a foreground session begins.
 pub(crate) fn arrives(shard: &View<'_>, user: UserId, changes: &mut Changes) {
@@ -55,14 +33,4 @@ pub(crate) fn departs(
         changes.put(key(user), &LastSeen { unix_ms });
     }
     Ok(())
-}
-
-/// The stored time, unless the user is being erased.
-pub(crate) fn read(rows: &impl Values, user: UserId) -> Result<Option<u64>, Unreadable> {
-    let Some(stored) = rows.load::<LastSeen>(&key(user))? else {
-        return Ok(None);
-    };
-    let is_closed = erasure::rows::state(rows)?.has_erasures
-        && erasure::rows::erased(rows, user)?.is_some_and(|it| it.is_closed);
-    Ok((!is_closed).then_some(stored.unix_ms))
 }

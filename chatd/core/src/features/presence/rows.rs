@@ -1,0 +1,30 @@
+//! The row with the time at which a user was last online.
+
+use chat_wire::ids::UserId;
+
+use crate::{
+    features::erasure,
+    rows::family,
+    shard::keys::Values,
+    store::{Key, Unreadable},
+};
+
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct LastSeen {
+    #[prost(uint64, tag = "1")]
+    pub(super) unix_ms: u64,
+}
+
+pub(super) fn key(user: UserId) -> Key {
+    Key::new(user.key().0, family::LAST_SEEN, &[])
+}
+
+/// The stored time, unless the user is being erased.
+pub(crate) fn last_seen(rows: &impl Values, user: UserId) -> Result<Option<u64>, Unreadable> {
+    let Some(stored) = rows.load::<LastSeen>(&key(user))? else {
+        return Ok(None);
+    };
+    let is_closed = erasure::rows::state(rows)?.has_erasures
+        && erasure::rows::erased(rows, user)?.is_some_and(|it| it.is_closed);
+    Ok((!is_closed).then_some(stored.unix_ms))
+}
