@@ -38,7 +38,7 @@ pub(crate) struct Plan {
     #[arg(long, value_name = "SIZE,...", value_delimiter = ',', value_parser = parse_size)]
     #[arg(default_values_t = [1_000_000, PUBLISHED_MESSAGES])]
     sizes: Vec<u64>,
-    /// The inboxes that the messages go to.
+    /// The inboxes that the messages go to. Fewer than 256 count as 256, which the reads sample.
     #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value_t = INBOXES as u64)]
     inboxes: u64,
     /// The binary to measure, instead of the `chatd` beside this one.

@@ -88,6 +88,15 @@ impl Session<'_> {
                     read(&mut source).await?
                 }
             };
+            // One statement cannot store a send and its retry, and no other request may overtake a send.
+            let is_repeated = |send: &Send| {
+                sends
+                    .iter()
+                    .any(|(_, it): &(_, Send)| it.client_msg_id == send.client_msg_id)
+            };
+            if !matches!(&frame.body, Some(Body::Send(send)) if !is_repeated(send)) {
+                self.send_all(std::mem::take(&mut sends)).await?;
+            }
             let answer = match frame.body {
                 Some(Body::Send(send)) => {
                     sends.push((frame.req, send));

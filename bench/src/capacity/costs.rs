@@ -1,10 +1,6 @@
 //! Measures the unit costs of a three-node cluster: per message, per connection and per history page.
 
-use std::{
-    fs,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{fs, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_wire::frame::{Body, Frame, Ping};
@@ -85,15 +81,26 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let chat = restart(&mut nodes).await?;
     users.run(&chat, Pace::UntilStored(sizes.stored)).await?;
     let node_memory_bytes = node::anonymous_bytes(&nodes[0])?;
-    let sent = direct_messages(users.messages.load(Relaxed), users.to_groups.load(Relaxed));
+    let sent = direct_messages(users.counts());
     let message_stored_bytes = (stored::flushed_bytes(&mut nodes).await? - without_messages) / sent;
     let chat = restart(&mut nodes).await?;
 
     eprintln!("cost of messages");
     let (written, network) = (written_bytes(&nodes)?, loopback_bytes()?);
     let (rate, seconds) = (sizes.rate, sizes.seconds);
-    let round = users.run(&chat, Pace::Fixed { rate, seconds }).await?;
-    let sends = direct_messages(round.messages, round.to_groups);
+    let round = users
+        .run(
+            &chat,
+            Pace::Fixed {
+                rate,
+                seconds,
+                warms_up: true,
+            },
+        )
+        .await?;
+    // The bytes include those of the warm-up, and the round's CPU does not.
+    let sends = direct_messages(users.counts()) - sent;
+    let measured = direct_messages([round.messages, round.to_groups]);
     let message_network_bytes = (loopback_bytes()? - network) / sends;
     let message_written_bytes = (written_bytes(&nodes)? - written) / sends;
 
@@ -112,7 +119,7 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let (_, [ping_cpu_us, ping_network_bytes]) = pings.await?;
     Ok(Costs {
         rate: round.messages as f64 / round.seconds,
-        message_cpu_us: round.cost.cpu_us * round.messages as f64 / sends,
+        message_cpu_us: round.cost.cpu_us * round.messages as f64 / measured,
         message_network_bytes,
         message_written_bytes,
         message_stored_bytes,
@@ -129,7 +136,7 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
 }
 
 /// The number of direct messages that make as many inbox events as these messages.
-fn direct_messages(messages: u64, to_groups: u64) -> f64 {
+fn direct_messages([messages, to_groups]: [u64; 2]) -> f64 {
     (messages - to_groups) as f64 + to_groups as f64 * (GROUP_MEMBERS + 1) as f64 / 2.0
 }
 

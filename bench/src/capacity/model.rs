@@ -108,7 +108,7 @@ pub(super) fn size(given: &Assumptions, costs: &Costs) -> Sizing {
         + in_groups * (f64::from(given.group_members) + 1.0);
     let events_per_day = given.messages as f64 * events_per_message;
     let at_peak = |per_day: f64| per_day / SECONDS_PER_DAY * f64::from(given.peak);
-    // The measured costs are those of a direct message.
+    // The measured costs are those of two events, as in a direct message.
     let messages_per_day = events_per_day / EVENTS_PER_DIRECT_MESSAGE;
     let messages = at_peak(messages_per_day);
     let connects = at_peak(users * f64::from(given.connects));

@@ -49,8 +49,13 @@ pub(crate) struct Size {
 pub(crate) enum Pace {
     /// Each acts again as soon as it has an answer, until so many messages are stored.
     UntilStored(u64),
-    /// All together make so many requests a second.
-    Fixed { rate: u32, seconds: u64 },
+    /// All together make so many requests a second. With `warms_up`, the seconds begin once all have
+    /// connected and made a request.
+    Fixed {
+        rate: u32,
+        seconds: u64,
+        warms_up: bool,
+    },
 }
 
 /// The measurements of one run.
@@ -92,8 +97,8 @@ pub(crate) struct Population {
     cursors: Vec<AtomicU64>,
     draws: AtomicU64,
     origin: Instant,
-    pub(crate) messages: AtomicU64,
-    pub(crate) to_groups: AtomicU64,
+    messages: AtomicU64,
+    to_groups: AtomicU64,
     latencies: Mutex<Latencies>,
 }
 
@@ -144,17 +149,19 @@ impl Population {
     /// # Errors
     /// If a session fails, or a request is refused for good.
     pub(crate) async fn run(self: &Arc<Self>, chat: &Arc<Chat>, pace: Pace) -> Result<Round> {
-        *self.latencies() = Latencies::new();
-        let (before, started) = (Usage::of(&chat.processes)?, Instant::now());
-        let counts = || [&self.messages, &self.to_groups].map(|it| it.load(Relaxed));
-        let [messages, to_groups] = counts();
         let mut slots = JoinSet::new();
         for slot in 0..self.online {
             let (population, chat) = (Arc::clone(self), Arc::clone(chat));
             slots.spawn(async move { visit::repeat(&population, &chat, slot, pace).await });
         }
+        if let Pace::Fixed { warms_up: true, .. } = pace {
+            sleep(4 * self.mean_pause(pace)).await;
+        }
+        *self.latencies() = Latencies::new();
+        let (before, started) = (Usage::of(&chat.processes)?, Instant::now());
+        let [messages, to_groups] = self.counts();
         let is_over = || match pace {
-            Pace::UntilStored(stored) => counts()[0] >= stored,
+            Pace::UntilStored(stored) => self.counts()[0] >= stored,
             Pace::Fixed { seconds, .. } => started.elapsed().as_secs() >= seconds,
         };
         while !is_over() {
@@ -163,7 +170,7 @@ impl Population {
                 failed??;
             }
         }
-        let (messages, to_groups) = (counts()[0] - messages, counts()[1] - to_groups);
+        let (messages, to_groups) = (self.counts()[0] - messages, self.counts()[1] - to_groups);
         let round = Round {
             messages,
             to_groups,
@@ -173,6 +180,19 @@ impl Population {
         };
         slots.shutdown().await;
         Ok(round)
+    }
+
+    /// The messages that were acknowledged so far, and those of them that went to groups.
+    pub(crate) fn counts(&self) -> [u64; 2] {
+        [&self.messages, &self.to_groups].map(|it| it.load(Relaxed))
+    }
+
+    /// The mean time between two requests of a user.
+    fn mean_pause(&self, pace: Pace) -> Duration {
+        match pace {
+            Pace::UntilStored(_) => Duration::ZERO,
+            Pace::Fixed { rate, .. } => Duration::from_secs(self.online as u64) / rate,
+        }
     }
 
     fn latencies(&self) -> std::sync::MutexGuard<'_, Latencies> {

@@ -81,6 +81,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let (empty, started) = (node::anonymous_bytes(&node)?, Instant::now());
     let mut sessions = connect(&node, &crowd).await?;
     print("all connected", "s", started.elapsed().as_secs_f64());
+    crate::stored::wait_for_compaction(&node).await?;
 
     let (cpu, period) = (
         node::cpu_seconds(&node)?,

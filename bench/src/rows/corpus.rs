@@ -84,7 +84,10 @@ async fn send(chat: &Chat, corpus: &Dataset) -> Result<usize> {
     };
     tokio::select! {
         biased;
-        failed = sessions.join_next() => failed.context("the corpus is empty")?.map(|it| it.map(|()| 0))?,
+        failed = sessions.join_next() => {
+            failed.context("the corpus is empty")???;
+            bail!("a session has ended")
+        }
         sent = all => sent,
     }
 }

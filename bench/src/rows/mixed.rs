@@ -55,14 +55,24 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
             stored::wait_for_compaction(node).await?;
         }
         let (rate, seconds) = (plan.rate, plan.seconds);
-        let paced = Pace::Fixed { rate, seconds };
-        print(&format!("{label}, warm"), &users.run(&chat, paced).await?);
+        let paced = |warms_up| Pace::Fixed {
+            rate,
+            seconds,
+            warms_up,
+        };
+        print(
+            &format!("{label}, warm"),
+            &users.run(&chat, paced(true)).await?,
+        );
 
         nodes.iter_mut().for_each(node::Node::kill);
         nodes.iter().try_for_each(|it| stored::evict(it.data()))?;
         let nodes = node::settled(nodes).await?;
         let chat = Arc::new(Chat::at(&nodes)?);
-        print(&format!("{label}, cold"), &users.run(&chat, paced).await?);
+        print(
+            &format!("{label}, cold"),
+            &users.run(&chat, paced(false)).await?,
+        );
     }
     Ok(())
 }

@@ -28,13 +28,12 @@ use crate::{
 /// A visit has 1 to this many requests after its first screen.
 const MAX_REQUESTS: usize = 40;
 const CONTACTS: usize = 16;
+/// Acknowledgements wait for the next request, unless about ten have queued up.
+const MAX_QUEUED_BYTES: usize = 64;
 
 /// Keeps one user online at a time, until it fails. No two slots have a user in common.
 pub(super) async fn repeat(users: &Population, chat: &Chat, slot: usize, pace: Pace) -> Result<()> {
-    let mean_pause = match pace {
-        Pace::UntilStored(_) => Duration::ZERO,
-        Pace::Fixed { rate, .. } => Duration::from_secs(users.online as u64) / rate,
-    };
+    let mean_pause = users.mean_pause(pace);
     let pause = || mean_pause.mul_f64(pick(users.random(), 2_001) as f64 / 1e3);
     let mut due = Instant::now() + pause();
     sleep_until(due.into()).await;
@@ -212,8 +211,7 @@ impl<'a> Visit<'a> {
             Some(Body::HistoryPage(_) | Body::ConversationsPage(_)) => self.link.grant_page(),
             _ => {}
         }
-        // Acknowledgements wait for the next request, unless the user is catching up.
-        if self.link.queued_bytes() > 64 {
+        if self.link.queued_bytes() > MAX_QUEUED_BYTES {
             self.link.flush().await?;
         }
         Ok(frame.body.filter(|_| frame.req == self.req))
