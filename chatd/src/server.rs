@@ -422,6 +422,12 @@ fn count_task_panics(metrics: &Arc<Metrics>) {
 fn connections(settings: &Settings, workers: usize) -> Result<(usize, usize)> {
     let limit = file_descriptors::raise_limit();
     let wanted = memory::sizes(settings).connections;
+    if let Some(reserved) = settings.edge.reserved.filter(|it| *it >= wanted) {
+        tracing::warn!(
+            "edge.reserved is {reserved}, but memory allows only {wanted} connections, so clients can \
+             authenticate only one at a time: lower edge.reserved or set edge.max_connections"
+        );
+    }
     let log = volume::log_options(settings, settings.cluster.shards)?;
     let needs = Needs {
         // The WAL's budget and pool, plus the files for control records, one being created, and the
@@ -611,12 +617,16 @@ async fn follow_recovery(admin: Arc<Admin>, crash_reporter: Arc<CrashReporter>) 
     }
 }
 
+/// The time for a batch of ACKs to find an entry and be committed.
+const LAST_BATCH_WITHIN: Duration = Duration::from_millis(200);
+
 /// Stops accepting clients, drains them unless the node has failed, and closes their connections.
 async fn close(settings: &Settings, node: &Node, failed: bool) {
     node.admin.parts.drain.begin_shutdown();
     for listeners in &node.listeners {
         listeners.stop_accepting();
     }
+    let had_clients = !node.sessions.is_empty();
     if !failed {
         node.sessions.signal_all(Signal::Drain);
         let timeout = Duration::from_millis(settings.drain_timeout_ms());
@@ -626,6 +636,11 @@ async fn close(settings: &Settings, node: &Node, failed: bool) {
     until_empty(&node.sessions, CLOSE_TIMEOUT).await;
     for listeners in &node.listeners {
         listeners.wait_idle(CLOSE_TIMEOUT).await;
+    }
+    if had_clients && !failed {
+        // The clients' last-seen times are stored with the next batch of ACKs, which a stopping shard drops.
+        let batched = Duration::from_millis(settings.shards.ack_flush_ms);
+        tokio::time::sleep(batched + LAST_BATCH_WITHIN).await;
     }
 }
 

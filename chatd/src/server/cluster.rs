@@ -315,6 +315,8 @@ pub(super) fn node_config(
     tracing::info!(
         cache_bytes = sizes.block_cache_bytes,
         row_cache_bytes = sizes.row_cache_bytes,
+        memtable_bytes = sizes.memtable_bytes,
+        max_connections = sizes.connections,
         file_bytes = engine.file_bytes,
         budget_bytes = engine.budget_bytes,
         stop_free_bytes = engine.stop_free_bytes,

@@ -52,15 +52,15 @@ pub(crate) trait Measured {
 }
 
 /// Where a segment keeps its open file.
-pub(crate) struct Handle<Open> {
+pub(crate) struct Handle<F> {
     /// It is unique within the node, and names the segment's blocks in the cache.
     pub(crate) id: u64,
-    open: Mutex<Option<Arc<Open>>>,
+    open: Mutex<Option<Arc<F>>>,
     is_used: AtomicBool,
     blocks: AtomicU32,
 }
 
-impl<Open> Handle<Open> {
+impl<F> Handle<F> {
     pub(super) fn new(id: u64) -> Arc<Self> {
         Arc::new(Self {
             id,
@@ -76,21 +76,21 @@ impl<Open> Handle<Open> {
     }
 
     /// The file, if it is open.
-    pub(crate) fn opened(&self) -> Option<Arc<Open>> {
+    pub(crate) fn opened(&self) -> Option<Arc<F>> {
         self.is_used.store(true, Relaxed);
         lock(&self.open).clone()
     }
 }
 
 /// The handles that have an open file.
-pub(super) struct Maps<Open> {
-    handles: BTreeMap<u64, Arc<Handle<Open>>>,
+pub(super) struct Maps<F> {
+    handles: BTreeMap<u64, Arc<Handle<F>>>,
     /// The id from which the next search for an unused file starts.
     hand: u64,
     bytes: u64,
 }
 
-impl<Open: Measured> Maps<Open> {
+impl<F: Measured> Maps<F> {
     pub(super) const fn new() -> Self {
         Self {
             handles: BTreeMap::new(),
@@ -105,12 +105,7 @@ impl<Open: Measured> Maps<Open> {
     }
 
     /// Gives a handle its file, unless another thread has done so meanwhile.
-    pub(super) fn enter(
-        &mut self,
-        handle: &Arc<Handle<Open>>,
-        open: Open,
-        limits: MapLimits,
-    ) -> Arc<Open> {
+    pub(super) fn enter(&mut self, handle: &Arc<Handle<F>>, open: F, limits: MapLimits) -> Arc<F> {
         if let Some(open) = handle.opened() {
             return open;
         }
@@ -127,7 +122,7 @@ impl<Open: Measured> Maps<Open> {
     }
 
     /// Closes a handle's file, if it is open.
-    pub(super) fn close(&mut self, handle: &Handle<Open>) {
+    pub(super) fn close(&mut self, handle: &Handle<F>) {
         if let Some(open) = lock(&handle.open).take() {
             self.handles.remove(&handle.id);
             self.bytes -= open.bytes();
@@ -135,7 +130,7 @@ impl<Open: Measured> Maps<Open> {
     }
 
     /// The next file that nobody has read since the hand passed it. After one full turn it is any file.
-    fn next_unused(&mut self) -> Option<Arc<Handle<Open>>> {
+    fn next_unused(&mut self) -> Option<Arc<Handle<F>>> {
         let turn = || {
             let (ahead, behind) = (self.hand.., ..self.hand);
             self.handles.range(ahead).chain(self.handles.range(behind))

@@ -1,4 +1,4 @@
-//! Tests presence across real nodes when the leader of a watched user's shard goes down.
+//! Tests presence across real nodes when the leader of a watched user's shard goes down or restarts.
 
 use std::time::{Duration, Instant};
 
@@ -63,4 +63,36 @@ fn subscribers_soon_see_a_user_go_offline_with_a_dead_leader() -> anyhow::Result
         );
     }
     Ok(())
+}
+
+/// Closes the connection when the server says GOAWAY.
+fn leaves_on_goaway(mut socket: Socket) {
+    while !matches!(socket.next().body, Some(Body::Goaway(_))) {}
+}
+
+#[test]
+fn a_user_who_is_online_at_a_graceful_restart_was_last_seen_then() -> anyhow::Result<()> {
+    let mut node = Node::start()?;
+    let mut bob = Socket::device(&node, "bob", 1).0;
+    let hello = socket::send(2, "ann", "hi").body.context("a SEND")?;
+    let Body::Sent(sent) = bob.ask(2, hello) else {
+        bail!("the message was refused");
+    };
+    // The time of the connect must differ from that of the restart.
+    std::thread::sleep(Duration::from_millis(300));
+    let bob = std::thread::spawn(move || leaves_on_goaway(bob));
+    node.terminate()?;
+    ensure!(bob.join().is_ok(), "no GOAWAY");
+    node.restart()?;
+    let mut ann = Socket::device(&node, "ann", 1).0;
+    let users = vec![UserId::of("default", "bob").0];
+    let subscribe = Body::PresenceSubscribe(PresenceSubscribe { users });
+    ann.queue(&chat_wire::frame::Frame::new(2, subscribe));
+    ann.flush();
+    loop {
+        if let Some(Body::Presence(presence)) = ann.next().body {
+            ensure!(presence.last_seen_ms >= sent.ts_ms + 250, "{presence:?}");
+            return Ok(());
+        }
+    }
 }
