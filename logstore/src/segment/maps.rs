@@ -23,7 +23,7 @@ pub struct MapLimits {
 
 impl MapLimits {
     /// The limit on open files that are read with system calls, each of which takes a file descriptor.
-    pub const DESCRIPTORS: usize = 512;
+    pub const DESCRIPTORS: usize = 384;
 
     /// The limits for a process that may have this many memory maps (`vm.max_map_count`). A quarter of them
     /// is left for its memory and threads.

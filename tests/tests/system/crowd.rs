@@ -78,7 +78,10 @@ impl Drop for Crowd {
 #[test]
 fn twenty_thousand_connections_where_ten_thousand_are_allowed_leave_the_allowed_ones_served() {
     // The crowd answers no pings while it waits.
-    let options = Options::default().set(&["edge.websocket_heartbeat_ms=600000"]);
+    let options = Options::default().set(&[
+        "edge.websocket_heartbeat_ms=600000",
+        &format!("edge.max_connections={ALLOWED}"),
+    ]);
     let mut node = Node::start_with(options).expect("a node");
     let mut crowds = ["127.0.0.2", "127.0.0.3"].map(|source| Crowd::start(&node, source, EACH));
     let entered = crowds.each_mut().map(Crowd::entered);

@@ -103,7 +103,9 @@ proptest! {
             prop_assert_eq!(header.encode(), &bytes);
         }
         if let Ok(body) = body::open(&bytes) {
-            prop_assert_eq!(body.content.len() + body::HEADER_BYTES, bytes.len());
+            let is_short = bytes[0] >= 0x80;
+            let header = if is_short { 1 } else { body::HEADER_BYTES };
+            prop_assert_eq!(body.content.len() + header, bytes.len());
         }
     }
 

@@ -60,8 +60,11 @@ fn decompress(file: &[u8], mut look: impl FnMut(&[u8])) -> usize {
         && number(rest, 8) == blocks
         && let Some(stored) = rest.get(ENVELOPE_BYTES..ENVELOPE_BYTES + number(rest, 12))
     {
-        if rest[1] == 1 {
-            look(&lz4_flex::block::decompress(stored, number(rest, 16)).unwrap());
+        match rest[1] {
+            0 => {}
+            1 => look(&lz4_flex::block::decompress(stored, number(rest, 16)).unwrap()),
+            2 => look(&zstd::bulk::decompress(stored, number(rest, 16)).unwrap()),
+            codec => panic!("the search cannot read codec {codec}"),
         }
         (rest, blocks) = (&rest[ENVELOPE_BYTES + stored.len()..], blocks + 1);
     }

@@ -156,8 +156,8 @@ async fn a_segment_of_a_newer_version_keeps_its_shard_down_and_stays_as_it_is() 
     let old = fs::read(&path).unwrap();
     let mut newer = old.clone();
     let footer = newer.len() - 96;
-    assert!(newer[footer..].starts_with(b"LGSTFOOT") && newer[footer + 8] == 1);
-    newer[footer + 8] = 2;
+    assert!(newer[footer..].starts_with(b"LGSTFOOT") && newer[footer + 8] == 2);
+    newer[footer + 8] = 3;
     let crc = crc32(newer[footer..footer + 92].iter().copied());
     newer[footer + 92..].copy_from_slice(&crc.to_le_bytes());
     fs::write(&path, &newer).unwrap();
