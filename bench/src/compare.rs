@@ -2,7 +2,6 @@
 //! interleaved runs. It needs the feature `compare`. docs/internals/benchmarks.md states each system's guarantees.
 
 mod nats;
-mod plot;
 pub(crate) mod postgres;
 mod standing;
 pub(crate) mod system;
@@ -50,7 +49,7 @@ pub(crate) struct Plan {
     /// Connections of the gateway to PostgreSQL.
     #[arg(long, default_value_t = 16)]
     pool: usize,
-    /// Puts the table into benchmarks.md of this folder, and compare.jsonl and compare.svg beside it.
+    /// Puts the table into benchmarks.md of this folder, and compare.jsonl beside it.
     #[arg(long, value_name = "DOCS")]
     write: Option<PathBuf>,
 }
@@ -139,7 +138,7 @@ fn write(docs: &Path, plan: &Plan, standings: &[Comparison]) -> Result<()> {
         marks.with_context(|| format!("{} needs the lines\n{BEGIN}{END}", path.display()))?;
     let part = format!(
         "{BEGIN}Medians and ranges of {} rounds of {} s on {} cores; every round is in \
-         [compare.jsonl](compare.jsonl).\n\n{}\n![The others as multiples of chatd](compare.svg)\n",
+         [compare.jsonl](compare.jsonl).\n\n{}",
         plan.rounds,
         plan.sizes.seconds,
         std::thread::available_parallelism()?,
@@ -148,6 +147,5 @@ fn write(docs: &Path, plan: &Plan, standings: &[Comparison]) -> Result<()> {
     page.replace_range(from..to, &part);
     let lines: String = standings.iter().map(Comparison::json_line).collect();
     fs::write(docs.join("compare.jsonl"), lines)?;
-    plot::draw(&docs.join("compare.svg"), standings)?;
     Ok(fs::write(path, page)?)
 }

@@ -33,7 +33,7 @@ impl Comparison {
     }
 
     /// How many times better our median is than that of a side; below 1 it is worse.
-    pub(super) fn lead_over(&self, side: usize) -> Option<f64> {
+    fn lead_over(&self, side: usize) -> Option<f64> {
         let (ours, theirs) = (self.sides[0].as_ref()?, self.sides[side].as_ref()?);
         Some(match self.figure.better {
             Better::Lower => theirs.median / ours.median,

@@ -14,7 +14,7 @@ use crate::{
     service::Chat,
 };
 
-/// What NATS JetStream takes with three replicas and a sync for each message: see docs/internals/benchmarks.md.
+/// Fixed reference values for runs without `--compare`, which measures NATS JetStream beside chatd.
 const NATS_CPU_US: f64 = 42.0;
 const NATS_ONE_RATE: f64 = 9_200.0;
 const NATS_ONE_CPU_US: f64 = 149.0;
