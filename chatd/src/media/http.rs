@@ -2,7 +2,7 @@
 //!
 //! | request | answer |
 //! | --- | --- |
-//! | `GET <address>` | a redirect to a signed URL |
+//! | `GET <address>` | a redirect to a signed URL, or that URL as the body for `Accept: text/uri-list` |
 //! | `GET files/<address>?…` | a file of the folder, or a range of it |
 //! | `PUT uploads/<address>/<part>/<bytes>?…` | stores a part in the folder |
 //!
@@ -56,6 +56,10 @@ const BUFFER_BYTES: usize = 128 * 1024;
 const LINGER: Duration = Duration::from_secs(2);
 /// How long a browser may reuse a redirect, and with it the file in its cache.
 const MAX_REDIRECT_AGE_S: u64 = 300;
+
+/// A browser sends `Origin: null` after a redirect between two other origins, which a bucket's CORS
+/// rules refuse. A script therefore asks for the signed URL in this type, and fetches it by itself.
+const URI_LIST: &str = "text/uri-list";
 
 const ALWAYS: [(&str, &str); 6] = [
     ("access-control-allow-origin", "*"),
@@ -174,7 +178,11 @@ impl Media {
             return build(allowed, Body::empty());
         }
         let (folder, (kind, rest)) = match (self.store()?, resource.split_once('/')) {
-            (store, None) if is_read => return self.redirect(store, resource).await,
+            (store, None) if is_read => {
+                let accept = request.headers().get(header::ACCEPT);
+                let in_body = accept.is_some_and(|it| it == URI_LIST);
+                return self.redirect(store, resource, in_body).await;
+            }
             (Store::Folder(folder), Some(path)) => (folder, path),
             _ => return Err(not_found()),
         };
@@ -209,18 +217,21 @@ impl Media {
         file.filter(is_it).ok_or_else(not_found)
     }
 
-    async fn redirect(&self, store: &Store, address: &str) -> Answer {
+    async fn redirect(&self, store: &Store, address: &str, in_body: bool) -> Answer {
         let url = store.download_url(&self.stored(address).await?).await;
+        let url = url.map_err(|error| self.failed(error))?;
         let max_age_s = (self.url_lifetime_s / 2).min(MAX_REDIRECT_AGE_S);
-        let redirect = Response::builder()
-            .status(StatusCode::FOUND)
-            .header(header::LOCATION, url.map_err(|error| self.failed(error))?)
-            .header(
-                header::CACHE_CONTROL,
-                format!("private, max-age={max_age_s}"),
-            );
+        let response = Response::builder().header(header::VARY, "Accept").header(
+            header::CACHE_CONTROL,
+            format!("private, max-age={max_age_s}"),
+        );
         self.metrics.media.redirects.inc();
-        build(redirect, Body::empty())
+        if in_body {
+            let response = response.header(header::CONTENT_TYPE, URI_LIST);
+            return build(response, Body::from(format!("{url}\r\n")));
+        }
+        let response = response.status(StatusCode::FOUND);
+        build(response.header(header::LOCATION, url), Body::empty())
     }
 
     async fn download(

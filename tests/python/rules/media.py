@@ -89,6 +89,11 @@ async def a_finished_file_never_changes_and_is_served_in_ranges(world: World) ->
     assert 300 <= redirect.status < 400
     signed = urljoin(finished.file.url, redirect.headers["Location"])
     assert (await fetch(world, "GET", signed)).body == CONTENT
+    listed = await fetch(world, "GET", finished.file.url, Accept="text/uri-list")
+    assert (listed.status, listed.headers["Content-Type"]) == (200, "text/uri-list")
+    assert listed.headers["Vary"] == redirect.headers["Vary"] == "Accept"
+    direct = urljoin(finished.file.url, listed.body.decode().strip())
+    assert (await fetch(world, "GET", direct)).body == CONTENT
     part = await fetch(world, "GET", signed, Range="bytes=6-7")
     assert (part.status, part.body) == (206, CONTENT[6:8])
 
