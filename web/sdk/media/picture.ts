@@ -8,6 +8,11 @@ const THUMBNAIL_PIXELS = 480;
 /** The largest picture that is read into memory. */
 const MAX_BYTES = 256 * 2 ** 20;
 const ORIENTATION_TAG = 0x0112;
+/** JPEG requires this before EXIF data, and some programs also write it in the other formats. */
+const EXIF_PREFIX = "Exif\0\0";
+/** The flags by which a WebP file announces its metadata. */
+const EXIF_FLAG = 0x08;
+const XMP_FLAG = 0x04;
 
 type Bytes = Uint8Array<ArrayBuffer>;
 
@@ -61,6 +66,10 @@ function text(bytes: Bytes, at: number, length: number): string {
   return String.fromCharCode(...bytes.subarray(at, at + length));
 }
 
+function toBytes(text: string): Bytes {
+  return Uint8Array.from(text, (it) => it.charCodeAt(0));
+}
+
 /**
  * Keeps of the optional segments only JFIF, the colour profile, Adobe's colour transform and the orientation. Phones append
  * further pictures and videos with metadata of their own, so the file ends with its first picture.
@@ -75,7 +84,10 @@ function stripJpeg(bytes: Bytes): Bytes[] {
     const end = marker === 0xffff ? at + 1 : at + 2 + view.getUint16(at + 2);
     const isOptional = marker > 0xffe0 && marker !== 0xffee;
     if (!isOptional || text(bytes, at + 4, 11) === "ICC_PROFILE") kept.push(bytes.subarray(at, end));
-    else if (text(bytes, at + 4, 6) === "Exif\0\0") kept.push(...orientationOnly(bytes.slice(at + 10, end)));
+    else if (text(bytes, at + 4, 6) === EXIF_PREFIX) {
+      const exif = orientationOnly(bytes.subarray(at + 4, end));
+      if (exif) kept.push(toBytes(`\xff\xe1\0\x22${EXIF_PREFIX}${exif}`));
+    }
     at = end;
   }
   let end = at;
@@ -83,8 +95,9 @@ function stripJpeg(bytes: Bytes): Bytes[] {
   return [...kept, bytes.subarray(at, end + 2)];
 }
 
-/** An EXIF segment with the orientation as its only field, since the picture would otherwise turn. */
-function orientationOnly(tiff: Bytes): Bytes[] {
+/** 26 bytes of EXIF data with the orientation as their only field, since the picture would otherwise turn. */
+function orientationOnly(exif: Bytes): string | undefined {
+  const tiff = exif.slice(text(exif, 0, 6) === EXIF_PREFIX ? 6 : 0);
   const view = new DataView(tiff.buffer);
   const isLittleEndian = tiff[0] === 0x49;
   const first = tiff.length < 8 ? Infinity : view.getUint32(4, isLittleEndian) + 2;
@@ -92,10 +105,20 @@ function orientationOnly(tiff: Bytes): Bytes[] {
   for (let at = first; at + 12 <= Math.min(first + 12 * count, tiff.length); at += 12) {
     if (view.getUint16(at, isLittleEndian) !== ORIENTATION_TAG) continue;
     const value = String.fromCharCode(view.getUint16(at + 8, isLittleEndian) & 0xff);
-    const segment = `\xff\xe1\0\x22Exif\0\0MM\0\x2a\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0${value}\0\0\0\0\0\0`;
-    return [Uint8Array.from(segment, (it) => it.charCodeAt(0))];
+    return `MM\0\x2a\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0${value}\0\0\0\0\0\0`;
   }
-  return [];
+  return undefined;
+}
+
+/** Fills in the CRC-32 with which a PNG chunk ends. */
+function withChecksum(chunk: Bytes): Bytes {
+  let crc = ~0;
+  for (const byte of chunk.subarray(4, -4)) {
+    crc ^= byte;
+    for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0xedb88320 : 0);
+  }
+  new DataView(chunk.buffer).setInt32(chunk.length - 4, ~crc);
+  return chunk;
 }
 
 function stripPng(bytes: Bytes): Bytes[] {
@@ -105,6 +128,8 @@ function stripPng(bytes: Bytes): Bytes[] {
     const end = at + 12 + view.getUint32(at);
     kind = text(bytes, at + 4, 4);
     if (!["eXIf", "tEXt", "zTXt", "iTXt", "tIME"].includes(kind)) kept.push(bytes.subarray(at, end));
+    const exif = kind === "eXIf" && orientationOnly(bytes.subarray(at + 8, end - 4));
+    if (exif) kept.push(withChecksum(toBytes(`\0\0\0\x1aeXIf${exif}\0\0\0\0`)));
     at = end;
   }
   return kept;
@@ -113,14 +138,19 @@ function stripPng(bytes: Bytes): Bytes[] {
 function stripWebp(bytes: Bytes): Bytes[] {
   const view = new DataView(bytes.buffer);
   const kept = [bytes.subarray(0, 12)];
+  let removedFlags = EXIF_FLAG | XMP_FLAG;
   for (let at = 12; at < view.getUint32(4, true) + 8;) {
     const size = view.getUint32(at + 4, true);
     const [kind, end] = [text(bytes, at, 4), at + 8 + size + (size % 2)];
-    // These flags announce the two chunks that are removed.
-    if (kind === "VP8X") view.setUint8(at + 8, view.getUint8(at + 8) & ~0x0c);
     if (kind !== "EXIF" && kind !== "XMP ") kept.push(bytes.subarray(at, end));
+    const exif = kind === "EXIF" && orientationOnly(bytes.subarray(at + 8, end));
+    if (exif) {
+      kept.push(toBytes(`EXIF\x1a\0\0\0${exif}`));
+      removedFlags = XMP_FLAG;
+    }
     at = end;
   }
+  if (text(bytes, 12, 4) === "VP8X") view.setUint8(20, view.getUint8(20) & ~removedFlags);
   view.setUint32(
     4,
     kept.reduce((sum, it) => sum + it.length, -8),

@@ -7,14 +7,21 @@ use bytes::Bytes;
 use chat_client::frame::Dimensions;
 use image::{DynamicImage, ImageFormat, metadata::Orientation};
 use img_parts::{
-    DynImage, ImageEXIF as _,
+    DynImage, ImageEXIF as _, ImageICC as _,
     jpeg::{Jpeg, markers},
+    png::PngChunk,
+    riff::RiffContent,
+    webp::{CHUNK_VP8X, CHUNK_XMP, WebP},
 };
 
 /// The largest picture that is read into memory.
 pub(crate) const MAX_BYTES: u64 = 256 << 20;
 /// The longer side of a thumbnail. A picture that is no larger gets none.
 const THUMBNAIL_PIXELS: u32 = 480;
+/// The chunks by which a PNG file can describe its colours without a profile.
+const COLOUR_CHUNKS: [[u8; 4]; 4] = [*b"cHRM", *b"cICP", *b"gAMA", *b"sRGB"];
+/// The flag by which a WebP file announces XMP data.
+const XMP_FLAG: u8 = 0x04;
 
 /// A picture that is ready to upload.
 pub(crate) struct Picture {
@@ -63,15 +70,69 @@ fn strip_jpeg(mut jpeg: Jpeg, exif: Option<Bytes>) -> Bytes {
     bytes
 }
 
-fn thumbnail(picture: &DynamicImage) -> Option<(&'static str, Bytes)> {
+fn strip_webp(mut webp: WebP, exif: Option<Bytes>) -> Bytes {
+    webp.remove_chunks_by_id(CHUNK_XMP);
+    webp.set_exif(exif);
+    if let Some(header) = webp.chunks_mut().first_mut()
+        && header.id() == CHUNK_VP8X
+        && let RiffContent::Data(data) = header.content_mut()
+        && let Some((flags, rest)) = data.split_first()
+    {
+        *data = [&[flags & !XMP_FLAG], rest].concat().into();
+    }
+    webp.encoder().bytes()
+}
+
+/// What a file says about the meaning of its pixel values. A thumbnail must say the same.
+struct Colours {
+    profile: Option<Bytes>,
+    chunks: Vec<PngChunk>,
+}
+
+impl Colours {
+    fn of(file: &DynImage) -> Self {
+        let mut chunks = Vec::new();
+        if let DynImage::Png(png) = file {
+            let all = png.chunks().iter();
+            chunks.extend(all.filter(|it| COLOUR_CHUNKS.contains(&it.kind())).cloned());
+        }
+        // A file without a description is sRGB too, and that chunk overrides all others but cICP.
+        let has = |kind: &[u8; 4]| chunks.iter().any(|it| it.kind() == *kind);
+        if has(b"sRGB") && !has(b"cICP") {
+            chunks.clear();
+        }
+        let profile = file.icc_profile();
+        Self { profile, chunks }
+    }
+}
+
+/// A picture with a CMYK profile gets none, because the decoder converts it to RGB without the profile.
+fn thumbnail(picture: &DynamicImage, colours: Colours) -> Option<(&'static str, Bytes)> {
+    let space = colours.profile.as_ref().and_then(|it| it.get(16..20));
+    if space == Some(b"CMYK") {
+        return None;
+    }
     let small = picture.thumbnail(THUMBNAIL_PIXELS, THUMBNAIL_PIXELS);
-    let (format, small) = match small.color().has_alpha() {
-        true => (ImageFormat::Png, DynamicImage::from(small.into_rgba8())),
-        false => (ImageFormat::Jpeg, small.into_rgb8().into()),
+    let has_alpha = small.color().has_alpha();
+    // A grey profile is valid only for grey pixels.
+    let small: DynamicImage = match (space == Some(b"GRAY"), has_alpha) {
+        (true, true) => small.into_luma_alpha8().into(),
+        (true, false) => small.into_luma8().into(),
+        (false, true) => small.into_rgba8().into(),
+        (false, false) => small.into_rgb8().into(),
+    };
+    let format = match has_alpha || !colours.chunks.is_empty() {
+        true => ImageFormat::Png,
+        false => ImageFormat::Jpeg,
     };
     let mut bytes = Cursor::new(Vec::new());
     small.write_to(&mut bytes, format).ok()?;
-    Some((format.to_mime_type(), bytes.into_inner().into()))
+    let mut file = DynImage::from_bytes(bytes.into_inner().into()).ok()??;
+    if let DynImage::Png(png) = &mut file {
+        png.chunks_mut().splice(1..1, colours.chunks);
+    }
+    file.set_icc_profile(colours.profile);
+    Some((format.to_mime_type(), file.encoder().bytes()))
 }
 
 impl Picture {
@@ -83,6 +144,7 @@ impl Picture {
             .exif()
             .and_then(|exif| Orientation::from_exif_chunk(&exif));
         let exif = orientation.and_then(orientation_only);
+        let colours = Colours::of(&parsed);
         let (mime_type, bytes) = match parsed {
             DynImage::Jpeg(jpeg) => ("image/jpeg", strip_jpeg(jpeg, exif)),
             DynImage::Png(mut png) => {
@@ -92,11 +154,7 @@ impl Picture {
                 png.set_exif(exif);
                 ("image/png", png.encoder().bytes())
             }
-            DynImage::WebP(mut webp) => {
-                webp.remove_chunks_by_id(*b"XMP ");
-                webp.set_exif(exif);
-                ("image/webp", webp.encoder().bytes())
-            }
+            DynImage::WebP(webp) => ("image/webp", strip_webp(webp, exif)),
         };
         let mut decoded = image::load_from_memory(&bytes).ok();
         if let Some((decoded, orientation)) = decoded.as_mut().zip(orientation) {
@@ -110,7 +168,10 @@ impl Picture {
                 width: it.width(),
                 height: it.height(),
             }),
-            thumbnail: decoded.as_ref().filter(is_large).and_then(thumbnail),
+            thumbnail: decoded
+                .as_ref()
+                .filter(is_large)
+                .and_then(|it| thumbnail(it, colours)),
         })
     }
 }
@@ -153,6 +214,80 @@ mod tests {
             let thumbnail = decode(&picture.thumbnail.unwrap().1);
             assert_eq!((thumbnail.width(), thumbnail.height()), (20, 480));
         }
+    }
+
+    fn encoded(pixels: &DynamicImage, format: ImageFormat) -> DynImage {
+        let mut bytes = Cursor::new(Vec::new());
+        pixels.write_to(&mut bytes, format).unwrap();
+        parse(bytes.into_inner().into())
+    }
+
+    fn parse(bytes: Bytes) -> DynImage {
+        DynImage::from_bytes(bytes).unwrap().unwrap()
+    }
+
+    fn thumbnail_of(file: DynImage) -> Option<Bytes> {
+        Some(Picture::new(file.encoder().bytes()).unwrap().thumbnail?.1)
+    }
+
+    #[test]
+    fn a_thumbnail_has_the_colour_profile_of_its_picture() {
+        use image::ColorType::{L8, La8, Rgb8, Rgba8};
+        let profile = |space: &str| Some(Bytes::from(format!("{:16}{space:112}", "")));
+        for (format, colour, space) in [
+            (ImageFormat::Jpeg, Rgb8, "RGB"),
+            (ImageFormat::Jpeg, L8, "GRAY"),
+            (ImageFormat::Png, Rgb8, "RGB"),
+            (ImageFormat::Png, Rgba8, "RGB"),
+            (ImageFormat::Png, La8, "GRAY"),
+        ] {
+            let mut file = encoded(&DynamicImage::new(960, 8, colour), format);
+            file.set_icc_profile(profile(space));
+            let small = thumbnail_of(file).unwrap();
+            assert_eq!(image::load_from_memory(&small).unwrap().color(), colour);
+            assert_eq!(parse(small).icc_profile(), profile(space));
+        }
+        let mut print = encoded(&DynamicImage::new_rgb8(960, 8), ImageFormat::Jpeg);
+        print.set_icc_profile(profile("CMYK"));
+        assert_eq!(thumbnail_of(print), None);
+    }
+
+    #[test]
+    fn a_thumbnail_has_the_gamma_of_its_picture() {
+        let DynImage::Png(mut png) = encoded(&DynamicImage::new_rgb8(960, 8), ImageFormat::Png)
+        else {
+            panic!("it is not a PNG file");
+        };
+        let linear = PngChunk::new(*b"gAMA", 100_000_u32.to_be_bytes().to_vec().into());
+        png.chunks_mut().insert(1, linear.clone());
+        let small = parse(thumbnail_of(DynImage::Png(png)).unwrap());
+        assert!(matches!(small, DynImage::Png(png) if png.chunks().contains(&linear)));
+    }
+
+    #[test]
+    fn a_webp_picture_keeps_its_profile_and_rotation_and_announces_only_those() {
+        let exif = orientation_only(Orientation::Rotate90).unwrap();
+        let webp = |flags: u8, exif: &[u8], xmp: &[u8]| {
+            let chunk = |kind: &[u8], data: &[u8]| {
+                [
+                    kind,
+                    &u32::try_from(data.len()).unwrap().to_le_bytes(),
+                    data,
+                ]
+                .concat()
+            };
+            let header = chunk(b"WEBPVP8X", &[flags, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
+            let picture = [chunk(b"ICCP", b"P3"), chunk(b"VP8L", b"/\0\0\0\0\0")].concat();
+            chunk(
+                b"RIFF",
+                &[&header, &picture, &chunk(b"EXIF", exif), xmp].concat(),
+            )
+        };
+        let original = webp(0x2c, &[&exif, SECRET, b" "].concat(), b"XMP \x02\0\0\0me");
+        assert_eq!(
+            Picture::new(original.into()).unwrap().bytes,
+            webp(0x28, &exif, b"")
+        );
     }
 
     #[test]
