@@ -10,10 +10,13 @@ mod source;
 use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use chat_wire::error::Code;
+use chat_wire::{error::Code, media::NAME_BYTES};
 
 pub(crate) use self::{http::Http, source::Source};
 use crate::RequestError;
+
+/// The longest ending of a name that counts as its extension, with the dot.
+const EXTENSION_BYTES: usize = 16;
 
 pub(crate) type OnProgress = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
@@ -58,10 +61,11 @@ impl Upload {
         }
     }
 
-    /// Sets the name under which receivers save the file.
+    /// Sets the name under which receivers save the file. Control characters become spaces, and a name of
+    /// more than 255 bytes is shortened before its extension.
     #[must_use]
     pub fn name(mut self, name: impl Into<String>) -> Self {
-        self.name = name.into();
+        self.name = acceptable_name(&name.into());
         self
     }
 
@@ -86,6 +90,21 @@ impl Upload {
         self.on_progress = Arc::new(on_progress);
         self
     }
+}
+
+/// Windows and macOS limit a name to 255 characters, which can be three times the server's limit in bytes.
+fn acceptable_name(name: &str) -> String {
+    let mut name = name.replace(char::is_control, " ");
+    if name.len() > NAME_BYTES {
+        let dot = name.rfind('.');
+        let dot = dot.filter(|at| name.len() - at <= EXTENSION_BYTES);
+        let extension = name.split_off(dot.unwrap_or(name.len()));
+        while name.len() + extension.len() > NAME_BYTES {
+            name.pop();
+        }
+        name += &extension;
+    }
+    name
 }
 
 /// Why an upload or a download failed.

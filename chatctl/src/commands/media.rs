@@ -219,7 +219,6 @@ async fn upload(
     }
     let file = File::open(path).map_err(unreadable)?;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let name = name.replace(char::is_control, " ");
     let picture = match local.original {
         true => None,
         false => picture(path).map_err(|reason| {
@@ -240,7 +239,7 @@ async fn upload(
         None => {
             let id = upload_id(&name, mime_type, file).map_err(unreadable)?;
             Upload::file(path, mime_type)
-                .name(&name)
+                .name(&*name)
                 .id(reuse.id(client, id).await?)
         }
     };

@@ -8,14 +8,20 @@ use std::ops::Range;
 use chatd_core::features::media::command::MediaFile;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-const PASSIVE_TYPES: [&str; 15] = [
+/// Browsers and phones give some recordings the unregistered types in this list.
+const PASSIVE_TYPES: [&str; 21] = [
     "audio/aac",
     "audio/flac",
+    "audio/mp3",
     "audio/mp4",
     "audio/mpeg",
     "audio/ogg",
+    "audio/opus",
     "audio/wav",
     "audio/webm",
+    "audio/x-flac",
+    "audio/x-m4a",
+    "audio/x-wav",
     "image/avif",
     "image/gif",
     "image/jpeg",
@@ -23,6 +29,7 @@ const PASSIVE_TYPES: [&str; 15] = [
     "image/webp",
     "video/mp4",
     "video/ogg",
+    "video/quicktime",
     "video/webm",
 ];
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');

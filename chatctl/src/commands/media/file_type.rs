@@ -14,6 +14,7 @@ pub(crate) fn of(path: &Path) -> &'static str {
         "jpeg" | "jpg" => "image/jpeg",
         "json" => "application/json",
         "m4a" => "audio/mp4",
+        "mov" => "video/quicktime",
         "mp3" => "audio/mpeg",
         "mp4" => "video/mp4",
         "oga" | "ogg" | "opus" => "audio/ogg",

@@ -82,3 +82,33 @@ async fn a_cluster_without_a_store_chats_and_refuses_files() -> Result<()> {
         .await?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_names_and_types_that_other_systems_write_are_accepted() -> Result<()> {
+    let store = Store::Folder(tempfile::tempdir()?);
+    let node = store.node("names", &[])?;
+    let ann = connect(&[&node], "ann").await?;
+    let unchanged = [
+        "Screenshot 2025-01-02 at 9.41.00\u{202f}AM.png",
+        "Re\u{301}sume\u{301} \"final\"; it's 100%.pdf",
+        "👩\u{200d}👩\u{200d}👧 \u{200f}שלום\u{200e}.jpg",
+    ];
+    let long = "議".repeat(200);
+    let changed = [
+        (format!("{long}.docx"), format!("{}.docx", &long[..249])),
+        (format!("1.{long}"), format!("1.{}", &long[..252])),
+        ("two\nlines.txt".into(), "two lines.txt".into()),
+    ];
+    let names = unchanged.map(|it| (it.to_owned(), it.to_owned()));
+    for (name, expected) in names.into_iter().chain(changed) {
+        let upload = Upload::bytes("x", "audio/x-m4a; codecs=\"mp4a.40.2\"");
+        let media = ann.upload(upload.name(name)).await?;
+        ensure!(media.name == expected, "{media:?}");
+        let served = fixture::http("GET", &fixture::signed_url(&media.url)?, "", b"")?;
+        ensure!(served.header("content-type") == "audio/x-m4a", "{served:?}");
+        ann.send(Target::name("bob"), Content::Media(media))
+            .await?
+            .await?;
+    }
+    Ok(())
+}

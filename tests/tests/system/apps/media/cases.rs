@@ -90,8 +90,13 @@ pub(super) async fn an_upload_resumes_after_a_node_is_killed(store: &Store) -> R
         &QUOTA_BYTES.to_string(),
     )?;
     refusal(ann.upload(of_size(1).id(7)).await, Code::Conflict, "new id")?;
+    let two_lines = frame::MediaCreate {
+        id: 8,
+        name: "a\nb".into(),
+        ..frame::MediaCreate::default()
+    };
     refusal(
-        ann.upload(of_size(1).name("a\nb")).await,
+        ann.request(Body::MediaCreate(two_lines)).await,
         Code::InvalidArgument,
         "name",
     )?;
