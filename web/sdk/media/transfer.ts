@@ -1,7 +1,7 @@
 /** Uploads a blob in parts, and downloads one. An upload continues after a failure where it stopped. */
 
 import type { Connection } from "../connection.js";
-import { backoffMs } from "../engine/backoff.js";
+import { backoffMs, Sleepers } from "../engine/backoff.js";
 import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import type { MediaPart } from "../gen/chat_pb.js";
 import { randomId } from "../ids.js";
@@ -11,9 +11,16 @@ import { mediaUrl, nextServer, onServer } from "./address.js";
 const CONCURRENT_PARTS = 3;
 /** The time for one part of at most 5 MiB. */
 const PART_TIMEOUT_MS = 600_000;
+/** The server's limit for a file's name. */
+const NAME_BYTES = 255;
+/** The type in which the server returns a file's signed URL. It serves no file as this type. */
+const URI_LIST = "text/uri-list";
 
 export interface UploadOptions {
-  /** The name under which receivers save the file. The default is the name of a `File`. */
+  /**
+   * The name under which receivers save the file. The default is the name of a `File`. Control characters become
+   * spaces, and a name of more than 255 bytes is shortened before its extension.
+   */
   readonly name?: string;
   /** The length of a recording. */
   readonly durationMs?: number;
@@ -22,7 +29,7 @@ export interface UploadOptions {
   /** For how long failures are retried without progress. The default is 30 s. */
   readonly patienceMs?: number;
   readonly onProgress?: (sentBytes: number, totalBytes: number) => void;
-  /** Cancels the upload with the error CLOSED. */
+  /** Cancels the upload with the error CLOSED, as closing the client does. */
   readonly signal?: AbortSignal;
 }
 
@@ -34,7 +41,19 @@ export const newUploadId = randomId;
  */
 export async function upload(client: Connection, blob: Blob, options: UploadOptions = {}): Promise<MediaContent> {
   if (!(blob instanceof Blob)) refuse(ErrorCode.INVALID_ARGUMENT, "the file must be a Blob or a File");
-  const { id = randomId(), name = (blob as Partial<File>).name ?? "", durationMs, patienceMs = 30_000 } = options;
+  return whileOpen(client, options.signal, (signal) => uploadWithRetries(client, blob, options, signal));
+}
+
+async function uploadWithRetries(
+  client: Connection,
+  blob: Blob,
+  options: UploadOptions,
+  signal: AbortSignal,
+): Promise<MediaContent> {
+  const { id = randomId(), durationMs, patienceMs = 30_000, onProgress } = options;
+  const name = acceptableName(options.name ?? (blob as Partial<File>).name ?? "");
+  const pause = new Sleepers();
+  signal.addEventListener("abort", () => pause.wake());
   const mimeType = blob.type || "application/octet-stream";
   const create = { id, name, mimeType, sizeBytes: BigInt(blob.size) };
   let leastMissing = Infinity;
@@ -45,7 +64,7 @@ export async function upload(client: Connection, blob: Blob, options: UploadOpti
       let state = await client.request({ case: "mediaCreate", value: create }, "mediaUpload");
       const missing = Number(state.missingBytes);
       if (missing < leastMissing) [leastMissing, failures] = [missing, 0];
-      await sendParts(client, blob, state.parts, blob.size - missing, options);
+      await sendParts(client, blob, state.parts, blob.size - missing, { onProgress, signal });
       if (state.parts.reduce((sum, part) => sum + part.sizeBytes, 0) < missing) continue;
       state = await client.request({ case: "mediaFinish", value: { id } }, "mediaUpload");
       if (!state.file?.finished) throw interrupted("parts that were accepted are missing");
@@ -53,7 +72,8 @@ export async function upload(client: Connection, blob: Blob, options: UploadOpti
       return { type: "media", url, mimeType, sizeBytes: blob.size, name, ...(durationMs && { durationMs }) };
     } catch (error) {
       if (failures === 0) since = Date.now();
-      if (!(error instanceof ChatError && error.retryable) || Date.now() - since >= patienceMs) {
+      const isRetryable = error instanceof ChatError && error.retryable && client.status !== "closed";
+      if (!isRetryable || Date.now() - since >= patienceMs) {
         // The server removes the upload after its timeout if this request fails too.
         if (options.id === undefined && leastMissing < Infinity) {
           client.request({ case: "mediaDelete", value: { id } }, "done").catch(() => undefined);
@@ -61,8 +81,39 @@ export async function upload(client: Connection, blob: Blob, options: UploadOpti
         throw error;
       }
       nextServer(client);
-      await new Promise((resolve) => setTimeout(resolve, Math.min(backoffMs(failures++, 0), patienceMs)));
+      if (!signal.aborted) await pause.sleep(Math.min(backoffMs(failures++, 0), patienceMs));
     }
+  }
+}
+
+/** Windows and macOS limit a name to 255 characters, which can be three times the server's limit in bytes. */
+function acceptableName(given: string): string {
+  const name = given.replace(/\p{Cc}/gu, " ");
+  const sizeOf = (text: string): number => new TextEncoder().encode(text).length;
+  const ending = /\.[^.]*$/.exec(name)?.[0] ?? "";
+  const extension = sizeOf(ending) <= 16 ? ending : "";
+  const stem = [...name.slice(0, name.length - extension.length)].slice(0, NAME_BYTES);
+  while (sizeOf(stem.join("") + extension) > NAME_BYTES) stem.pop();
+  return stem.join("") + extension;
+}
+
+/** Runs a transfer with a signal that aborts when the caller's does, when the client closes, and at the end. */
+async function whileOpen<T>(
+  client: Connection,
+  signal: AbortSignal | undefined,
+  transfer: (signal: AbortSignal, abort: () => void) => Promise<T>,
+): Promise<T> {
+  const controller = new AbortController();
+  const abort = (): void => controller.abort();
+  const stopListening = client.on("status", ({ status }) => status === "closed" && abort());
+  signal?.addEventListener("abort", abort);
+  if (signal?.aborted || client.status === "closed") abort();
+  try {
+    return await transfer(controller.signal, abort);
+  } finally {
+    stopListening();
+    signal?.removeEventListener("abort", abort);
+    abort();
   }
 }
 
@@ -80,14 +131,14 @@ async function sendParts(
       [...sent.values()].reduce((sum, it) => sum + it, storedBytes),
       blob.size,
     );
-  const failed = new AbortController();
-  const send = async (): Promise<void> => {
+  const send = async (stop: AbortSignal, abort: () => void): Promise<void> => {
     for (let next = waiting.shift(); next; next = waiting.shift()) {
       const part = next;
       const body = blob.slice(Number(part.offset), Number(part.offset) + part.sizeBytes);
-      const stop = AbortSignal.any([failed.signal, AbortSignal.timeout(PART_TIMEOUT_MS), ...(signal ? [signal] : [])]);
       const url = onServer(client, part.url);
+      const timer = setTimeout(abort, PART_TIMEOUT_MS);
       const status = await put(url, body, stop, (bytes) => (sent.set(part, bytes), report())).catch(() => 0);
+      clearTimeout(timer);
       refuseIfAborted(signal);
       checkStatus(url, status);
       sent.set(part, part.sizeBytes);
@@ -96,16 +147,14 @@ async function sendParts(
   };
   report();
   refuseIfAborted(signal);
-  try {
-    await Promise.all(Array.from({ length: CONCURRENT_PARTS }, send));
-  } finally {
-    failed.abort();
-  }
+  await whileOpen(client, signal, (stop, abort) =>
+    Promise.all(Array.from({ length: CONCURRENT_PARTS }, () => send(stop, abort))),
+  );
 }
 
 /** Resolves with the status, or 0 without a response. Only `XMLHttpRequest` reports progress within a request. */
 async function put(url: string, body: Blob, signal: AbortSignal, onSent: (bytes: number) => void): Promise<number> {
-  signal.throwIfAborted();
+  if (signal.aborted) return 0;
   if (!("XMLHttpRequest" in globalThis)) {
     const response = await fetch(url, { method: "PUT", body, signal });
     await response.body?.cancel();
@@ -121,21 +170,29 @@ async function put(url: string, body: Blob, signal: AbortSignal, onSent: (bytes:
   });
 }
 
-/** Downloads the file of a message from the client's own server. The blob has no type that could run script. */
+/**
+ * Downloads the file of a message from the client's own server. The blob has no type that could run script. Closing the
+ * client cancels the download with the error CLOSED.
+ */
 export async function download(
   client: Connection,
   media: Pick<MediaContent, "url" | "sizeBytes">,
   { signal }: { signal?: AbortSignal } = {},
+): Promise<Blob> {
+  return whileOpen(client, signal, (stop) => downloadFromAnyServer(client, media, stop));
+}
+
+async function downloadFromAnyServer(
+  client: Connection,
+  media: Pick<MediaContent, "url" | "sizeBytes">,
+  signal: AbortSignal,
 ): Promise<Blob> {
   for (let attempt = 1; ; attempt++) {
     const url =
       mediaUrl(client, media.url) ?? refuse(ErrorCode.INVALID_ARGUMENT, "the file is not stored by this server");
     let blob: Blob;
     try {
-      const response = await fetch(url, { signal });
-      if (!response.ok) await response.body?.cancel();
-      checkStatus(url, response.status);
-      blob = await response.blob();
+      blob = await get(url, signal);
     } catch (error) {
       refuseIfAborted(signal);
       const failure = toFailure(error, ErrorCode.DISCONNECTED, "the download failed");
@@ -148,6 +205,23 @@ export async function download(
     }
     return blob;
   }
+}
+
+/**
+ * A browser sends `Origin: null` after a redirect between two other origins, which a bucket's CORS rules refuse. So this
+ * asks for the signed URL, and fetches it in a second request. An older server redirects to the file instead.
+ */
+async function get(stableUrl: string, signal: AbortSignal): Promise<Blob> {
+  let url = stableUrl;
+  let response = await fetch(url, { signal, headers: { accept: URI_LIST } });
+  if (response.ok && response.headers.get("content-type") === URI_LIST) {
+    url = new URL((await response.text()).trim(), url).href;
+    // The browser may have cached the file for an `<img>`, to which a bucket sends no CORS headers.
+    response = await fetch(url, { signal }).catch(() => fetch(url, { signal, cache: "reload" }));
+  }
+  if (!response.ok) await response.body?.cancel();
+  checkStatus(url, response.status);
+  return response.blob();
 }
 
 /** An error names only the host, because the rest of a URL is a credential. */
