@@ -62,9 +62,9 @@ pub(crate) struct Listen {
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
     match options {
         Options::Talk(options) => {
-            let recording = read(&options.file)?;
+            let (recording, ogg) = read(&options.file)?;
             connect::one_shot(global, Start::Fresh, async |session| {
-                talk(global, &session.client, &options, &recording).await
+                talk(global, &session.client, &options, &recording, ogg).await
             })
             .await
         }
@@ -104,7 +104,7 @@ pub(super) async fn run_encrypted(
 ) -> Result<(), Failure> {
     match options {
         Options::Talk(options) => {
-            let recording = read(&options.file)?;
+            let (recording, ogg) = read(&options.file)?;
             let played = play(device.request_floor(group).await?, &recording).await;
             let about = MediaReference {
                 name: FILE_NAME.into(),
@@ -112,7 +112,7 @@ pub(super) async fn run_encrypted(
                 duration_ms: recording.duration_ms(),
                 ..MediaReference::default()
             };
-            let message = device.upload(&recording.to_ogg(), about).await;
+            let message = device.upload(&ogg, about).await;
             let sending = media::send_encrypted(device, group, message.map_err(not_stored)?);
             report(global, &recording, played, Box::pin(sending)).await
         }
@@ -123,8 +123,9 @@ pub(super) async fn run_encrypted(
     }
 }
 
-/// Reads a file, and checks that it fits into one grant.
-fn read(path: &Path) -> Result<Recording, Failure> {
+/// Reads a file, and checks that it fits into one grant. Returns its packets and the voice message, which
+/// has the file's output gain but not its tags.
+fn read(path: &Path) -> Result<(Recording, Vec<u8>), Failure> {
     let wrong = |why: String| Failure::usage(format!("{}: {why}", path.display()));
     let mut bytes = Vec::new();
     File::open(path)
@@ -133,8 +134,8 @@ fn read(path: &Path) -> Result<Recording, Failure> {
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(wrong(format!("it has more than {MAX_FILE_BYTES} bytes")).hint(CONVERT));
     }
-    let recording =
-        Recording::from_ogg(&bytes).map_err(|it| wrong(it.to_string()).hint(CONVERT))?;
+    let (recording, gain) =
+        Recording::from_ogg_with_gain(&bytes).map_err(|it| wrong(it.to_string()).hint(CONVERT))?;
     let duration_ms = u64::from(recording.duration_ms());
     if duration_ms > FLOOR_MS {
         let long = format!("it lasts {duration_ms} ms, and a grant {FLOOR_MS} ms at most");
@@ -145,7 +146,8 @@ fn read(path: &Path) -> Result<Recording, Failure> {
         let limit = VOICE_BYTES_A_SECOND * 8 / 1_000;
         return Err(wrong(format!("its bit rate is above {limit} kbit/s")).hint(CONVERT));
     }
-    Ok(recording)
+    let ogg = recording.to_ogg_with_gain(gain);
+    Ok((recording, ogg))
 }
 
 fn floor_failure(error: FloorError) -> Failure {
@@ -160,11 +162,12 @@ async fn talk(
     client: &Client,
     options: &Talk,
     recording: &Recording,
+    ogg: Vec<u8>,
 ) -> Result<(), Failure> {
     let conversation = names::conversation(client, &options.to).await?;
     let floor = client.request_floor(conversation).await;
     let played = play(floor.map_err(floor_failure)?, recording).await;
-    let upload = Upload::bytes(recording.to_ogg(), MIME_TYPE).name(FILE_NAME);
+    let upload = Upload::bytes(ogg, MIME_TYPE).name(FILE_NAME);
     let file = MediaReference {
         duration_ms: recording.duration_ms(),
         ..client.upload(upload).await.map_err(not_stored)?

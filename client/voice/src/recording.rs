@@ -43,11 +43,19 @@ pub struct Recording {
 }
 
 impl Recording {
-    /// Parses an Ogg Opus file. Its tags are dropped.
+    /// Parses an Ogg Opus file. Its tags and its output gain are dropped.
     ///
     /// # Errors
     /// [`FileError`].
     pub fn from_ogg(file: &[u8]) -> Result<Self, FileError> {
+        Ok(Self::from_ogg_with_gain(file)?.0)
+    }
+
+    /// Like [`Self::from_ogg`], and also returns the gain that a player applies, in 1/256 dB.
+    ///
+    /// # Errors
+    /// [`FileError`].
+    pub fn from_ogg_with_gain(file: &[u8]) -> Result<(Self, i16), FileError> {
         if !file.starts_with(b"OggS") {
             return Err(FileError::NotOpus);
         }
@@ -57,9 +65,9 @@ impl Recording {
             return Err(FileError::NotOpus);
         }
         // The channel mapping family 0 is mono or stereo.
-        if head.data.get(18) != Some(&0) {
+        let Some(&[low, high, 0]) = head.data.get(16..19) else {
             return Err(FileError::Layout);
-        }
+        };
         if !reader.read_packet_expected()?.data.starts_with(b"OpusTags") {
             return Err(FileError::NotOpus);
         }
@@ -78,17 +86,24 @@ impl Recording {
         if packets.is_empty() {
             return Err(FileError::Empty);
         }
-        Ok(Self { packets })
+        Ok((Self { packets }, i16::from_le_bytes([low, high])))
     }
 
     /// Builds a mono Ogg Opus file. A player mixes stereo packets down.
     #[must_use]
     pub fn to_ogg(&self) -> Vec<u8> {
+        self.to_ogg_with_gain(0)
+    }
+
+    /// Like [`Self::to_ogg`], with a gain that a player applies, in 1/256 dB.
+    #[must_use]
+    pub fn to_ogg_with_gain(&self, gain: i16) -> Vec<u8> {
         let head = [
             &b"OpusHead\x01\x01"[..],
             &PRE_SKIP.to_le_bytes(),
             &SAMPLE_RATE.to_le_bytes(),
-            &[0; 3],
+            &gain.to_le_bytes(),
+            &[0],
         ];
         let mut writer = PacketWriter::new(Vec::new());
         let mut write = |data: Vec<u8>, end, samples: usize| {

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/apps/push-to-talk.md` as they are written.
+//! Runs the commands of `docs/apps/push-to-talk.md` as they are written, and checks what `chatctl voice` stores.
 
 use std::{
     fs,
@@ -79,5 +79,22 @@ fn the_page_runs_as_written() -> Result<()> {
     ensure!(similarity(&samples, &codec::decode(&sent)?) > 0.7);
     // Another implementation accepts the file.
     run("opusdec --quiet heard.opus heard.wav")?;
+    Ok(())
+}
+
+#[test]
+fn a_voice_message_keeps_the_output_gain_of_its_file() -> Result<()> {
+    let (node, folder) = (Node::start()?, tempfile::tempdir()?);
+    let packets = vec![vec![0xf8, 0xff, 0xfe].into(); 5];
+    let file = Recording { packets }.to_ogg_with_gain(-12 * 256);
+    ensure_contains!(
+        file.escape_ascii().to_string(),
+        r"\x80\xbb\x00\x00\x00\xf4\x00"
+    );
+    fs::write(folder.path().join("quiet.opus"), &file)?;
+    let script = r#"chatctl --as alice voice talk bob quiet.opus
+        chatctl --as bob media download "$(chatctl --as bob history alice | grep -o 'http[^]]*')" stored.opus"#;
+    stdout(node.shell("--timeout 60", script)?.current_dir(&folder))?;
+    ensure!(fs::read(folder.path().join("stored.opus"))? == file);
     Ok(())
 }
