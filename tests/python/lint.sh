@@ -8,7 +8,7 @@ venv=$PWD/../../.cache/python-lint
 "$venv/bin/pip" install --quiet --disable-pip-version-check --only-binary :all: \
     -r requirements.txt mypy==2.5.0 ruff==0.17.8
 
-set -- . ../tests/old_data/freeze_api.py
+set -- . ../tests/old_data/freeze_api.py ../openapi/call_api.py
 "$venv/bin/ruff" check --no-cache --config pyproject.toml "$@"
-"$venv/bin/ruff" format --no-cache --config pyproject.toml --check .
+"$venv/bin/ruff" format --no-cache --config pyproject.toml --check . ../openapi
 "$venv/bin/mypy" --cache-dir "$venv/mypy-cache" "$@"

@@ -39,7 +39,7 @@ pub(super) struct Group {
 /// A new group.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct NewGroup {
+pub(super) struct GroupRequest {
     name: String,
     /// The name of the user who creates and owns the group.
     owner: String,
@@ -77,12 +77,12 @@ pub(super) struct MemberUpdate {
 
 /// Creates a group or a channel.
 #[utoipa::path(post, path = "/groups", tag = "groups", security(("key" = ["groups:write"])),
-    request_body = NewGroup, responses((status = OK, description = "The group.", body = Group)))]
+    request_body = GroupRequest, responses((status = OK, description = "The group.", body = Group)))]
 pub(super) async fn create_group(
     Access(context): Access<GROUPS_WRITE>,
     body: Bytes,
 ) -> Result<Json<Group>, Error> {
-    let NewGroup {
+    let GroupRequest {
         name,
         owner,
         members,

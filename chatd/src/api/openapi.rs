@@ -1,5 +1,6 @@
 //! Completes the OpenAPI document that is generated from the routes with what they have in common: path
-//! parameters, the idempotency key, the security scheme and the error responses.
+//! parameters, the idempotency key, the security scheme and the error responses. It also reshapes
+//! the schemas from which generators would make awkward clients.
 
 use serde_json::{Value, json};
 use utoipa::{OpenApi, openapi};
@@ -47,6 +48,7 @@ pub(super) fn base() -> openapi::OpenApi {
 /// The document as it is served.
 pub(super) fn complete(generated: &openapi::OpenApi) -> Value {
     let mut document = json!(generated);
+    simplify_schemas(&mut document["components"]["schemas"]);
     document["components"]["securitySchemes"] =
         json!({"key": {"type": "http", "scheme": "bearer"}});
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
@@ -66,6 +68,12 @@ pub(super) fn complete(generated: &openapi::OpenApi) -> Value {
                 parameters.push(idempotency_key());
             }
             operation["parameters"] = parameters.into();
+            // A generated Python client refuses a text of this type, but returns bytes of any type.
+            if let Some(lines) =
+                operation.pointer_mut("/responses/200/content/application~1x-ndjson")
+            {
+                lines["schema"]["format"] = "binary".into();
+            }
             for (status, description) in ERRORS {
                 let schema = json!({"$ref": "#/components/schemas/ErrorResponse"});
                 operation["responses"][status] = json!({"description": description, "content": {"application/json": {"schema": schema}}});
@@ -79,6 +87,41 @@ pub(super) fn complete(generated: &openapi::OpenApi) -> Value {
         }
     }
     document
+}
+
+fn simplify_schemas(schemas: &mut Value) {
+    let named = schemas.clone();
+    for (name, schema) in schemas.as_object_mut().into_iter().flatten() {
+        // A generic type such as `Page_Event` has a copy of its argument, which would become a second type.
+        if let Some((_, argument)) = name.split_once('_') {
+            for pointer in ["/properties/items/items", "/properties/result"] {
+                if let Some(copy) = schema
+                    .pointer_mut(pointer)
+                    .filter(|it| **it == named[argument])
+                {
+                    *copy = json!({"$ref": format!("#/components/schemas/{argument}")});
+                }
+            }
+        }
+        // An enum has one field in JSON. As `oneOf`, each variant would become a type with a number for a name.
+        if let Some(variants) = schema.get("oneOf").and_then(Value::as_array) {
+            let mut fields = json!({});
+            for variant in variants {
+                let field = variant["required"][0]
+                    .as_str()
+                    .expect("a variant has a tag");
+                fields[field] = variant["properties"][field].clone();
+            }
+            *schema = json!({
+                "type": "object",
+                "description": schema["description"],
+                "properties": fields,
+                "additionalProperties": false,
+                "minProperties": 1,
+                "maxProperties": 1,
+            });
+        }
+    }
 }
 
 fn path_parameter(name: &str) -> Value {

@@ -13,7 +13,9 @@ use chat_wire::{
 };
 use serde_json::{Value, json};
 
-use crate::apps::backend::{Api, Endpoint, admin, message, one_node, options, text, until};
+use crate::apps::backend::{
+    Api, Endpoint, admin, message, one_node, options, request, text, until,
+};
 
 fn idempotency_key() -> String {
     format!("Idempotency-Key: {}\r\n", uuid::Uuid::now_v7())
@@ -251,6 +253,27 @@ fn a_node_without_an_identity_provider_issues_and_revokes_its_own_tokens() {
     while !is_bad_token(&phone.next().body.unwrap()) {}
     assert!(is_bad_token(&hello(&node, &token, 1).1));
     assert!(matches!(hello(&node, &fresh, 1).1, Body::Welcome(_)));
+}
+
+/// `tests/openapi/check.sh` generates and runs real clients.
+#[test]
+fn the_schemas_of_the_openapi_document_suit_client_generators() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_node, api) = one_node(folder.path(), &[]);
+    let path = "/server/v1/openapi.json";
+    let (_, document) = request(api.address, "GET", path, "", &Value::Null);
+    let schemas = document["components"]["schemas"].as_object().unwrap();
+    for (name, schema) in schemas {
+        // A Go client declares these names for each schema.
+        for clash in [format!("New{name}"), format!("Nullable{name}")] {
+            assert!(!schemas.contains_key(&clash), "{name} and {clash}");
+        }
+        assert!(schema.get("oneOf").is_none(), "{name}");
+        for pointer in ["/properties/items/items", "/properties/result"] {
+            let item = schema.pointer(pointer);
+            assert!(item.is_none_or(|it| it["$ref"].is_string()), "{name}");
+        }
+    }
 }
 
 /// The operation that registers URLs gets a node of its own, on which no event ever occurs. No generated

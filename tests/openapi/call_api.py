@@ -1,0 +1,72 @@
+"""Calls every operation of the server API with the Python client that check.sh generates."""
+
+import sys
+import time
+import uuid
+
+import chatd
+
+APP = "default"
+client = chatd.ApiClient(chatd.Configuration(host=sys.argv[1], access_token="chatd_dev"))
+
+users = chatd.UsersApi(client)
+dee = users.put_user(APP, "dee", chatd.UserUpdate(display_name="Dee"))
+users.put_user(APP, "e d/é")
+assert users.get_user(APP, "dee").display_name == "Dee"
+batch = chatd.UserBatch(users=[chatd.NamedUserUpdate(name="flo")])
+assert users.put_users(APP, batch).results[0].result.name == "flo"
+assert users.list_devices(APP, "dee").items == []
+try:
+    users.get_user(APP, "nobody")
+    raise AssertionError("an unknown user was found")
+except chatd.ApiException as refusal:
+    assert refusal.data.error.code == "NOT_FOUND"
+
+tokens = chatd.TokensApi(client)
+assert tokens.issue_token(APP, "dee").token.count(".") == 2
+tokens.revoke_device(APP, "dee", "1")
+tokens.revoke_tokens(APP, "dee")
+
+groups = chatd.GroupsApi(client)
+group = groups.create_group(APP, chatd.GroupRequest(name="team", owner="dee")).id
+groups.add_members(APP, group, chatd.NewMembers(members=["e d/é", "flo"]))
+groups.set_role(APP, group, "flo", chatd.MemberUpdate(role=chatd.Role.ADMIN))
+groups.remove_member(APP, group, "e d/é")
+groups.rename_group(APP, group, chatd.GroupUpdate(name="crew"))
+assert groups.get_group(APP, group).name == "crew"
+assert {it.role for it in groups.list_members(APP, group).items} == {"owner", "admin"}
+
+messages = chatd.MessagesApi(client)
+key = uuid.UUID(f"{time.time_ns() // 10**6:012x}70008000000000000002")
+to, hello = chatd.Recipient(group=group), chatd.Content(text="hello")
+text = chatd.NewMessage(var_from="dee", to=to, content=hello)
+assert not messages.send_message(APP, text, idempotency_key=key).duplicate
+assert messages.send_message(APP, text, idempotency_key=key).duplicate
+history = messages.list_messages(APP, "flo", group).items
+assert (history[0].content.text, history[1].change.name) == ("hello", "crew")
+picture = chatd.Content(media=chatd.Media(url="https://example.com/a.png"))
+both = [
+    chatd.NewMessage(var_from="dee", to=chatd.Recipient(user="flo"), content=picture),
+    chatd.NewMessage(var_from="eve", to=to, content=hello),
+]
+sent, refused = messages.send_messages(APP, chatd.MessageBatch(messages=both)).results
+assert refused.error and not refused.result
+direct = messages.list_messages(APP, "flo", dee.id, limit=1).items[0]
+assert (direct.id, direct.content.media.url) == (sent.result.id, picture.media.url)
+
+# No message is edited, so the URL is never called.
+hooks = chatd.WebhooksApi(client)
+hooks.put_webhook(APP, "python", chatd.WebhookUpdate(url=sys.argv[1], events=["message.edited"]))
+assert hooks.get_webhook(APP, "python").events == ["message.edited"]
+assert hooks.list_webhooks(APP).items[0].name == "python"
+assert hooks.list_dead_letters(APP, "python").items == []
+assert hooks.replay_dead_letters(APP, "python").count == 0
+assert hooks.discard_dead_letters(APP, "python").count == 0
+hooks.delete_webhook(APP, "python")
+
+erasures = chatd.ErasuresApi(client)
+assert b"hello" in erasures.export_user(APP, "dee")
+receipt = erasures.erase_user(APP, "dee")
+assert erasures.get_erasure(APP, receipt.id).user == dee.id
+assert receipt.id in [it.id for it in erasures.list_erasures(APP).items]
+print("The Python client works.")

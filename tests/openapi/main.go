@@ -1,0 +1,105 @@
+// Calls every operation of the server API with the Go client that check.sh generates.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"example/chatd"
+)
+
+const app = "default"
+
+func must[T any](value T, response *http.Response, err error) T {
+	done(response, err)
+	return value
+}
+
+func done(_ *http.Response, err error) {
+	var refusal *chatd.GenericOpenAPIError
+	if errors.As(err, &refusal) {
+		panic(fmt.Sprintf("%v: %s", err, refusal.Body()))
+	} else if err != nil {
+		panic(err)
+	}
+}
+
+func equal[T comparable](actual, expected T) {
+	if actual != expected {
+		panic(fmt.Sprintf("%v is not %v", actual, expected))
+	}
+}
+
+func main() {
+	config := chatd.NewConfiguration()
+	config.Servers = chatd.ServerConfigurations{{URL: os.Args[1]}}
+	client := chatd.NewAPIClient(config)
+	ctx := context.WithValue(context.Background(), chatd.ContextAccessToken, "chatd_dev")
+
+	users, profile := client.UsersAPI, chatd.NewUserUpdate()
+	profile.SetDisplayName("Ann")
+	ann := must(users.PutUser(ctx, app, "ann").UserUpdate(*profile).Execute())
+	must(users.PutUser(ctx, app, "bo b/é").Execute())
+	equal(must(users.GetUser(ctx, app, "ann").Execute()).DisplayName, "Ann")
+	batch := chatd.UserBatch{Users: []chatd.NamedUserUpdate{{Name: "cy"}}}
+	equal(must(users.PutUsers(ctx, app).UserBatch(batch).Execute()).Results[0].Result.Name, "cy")
+	equal(len(must(users.ListDevices(ctx, app, "ann").Execute()).Items), 0)
+	_, _, err := users.GetUser(ctx, app, "nobody").Execute()
+	equal(err.(*chatd.GenericOpenAPIError).Model().(chatd.ErrorResponse).Error.Code, "NOT_FOUND")
+
+	equal(strings.Count(must(client.TokensAPI.IssueToken(ctx, app, "ann").Execute()).Token, "."), 2)
+	done(client.TokensAPI.RevokeDevice(ctx, app, "ann", "1").Execute())
+	done(client.TokensAPI.RevokeTokens(ctx, app, "ann").Execute())
+
+	groups := client.GroupsAPI
+	group := must(groups.CreateGroup(ctx, app).GroupRequest(*chatd.NewGroupRequest("team", "ann")).Execute()).Id
+	must(groups.AddMembers(ctx, app, group).NewMembers(chatd.NewMembers{Members: []string{"bo b/é", "cy"}}).Execute())
+	must(groups.SetRole(ctx, app, group, "cy").MemberUpdate(chatd.MemberUpdate{Role: "admin"}).Execute())
+	must(groups.RemoveMember(ctx, app, group, "bo b/é").Execute())
+	must(groups.RenameGroup(ctx, app, group).GroupUpdate(chatd.GroupUpdate{Name: "crew"}).Execute())
+	equal(must(groups.GetGroup(ctx, app, group).Execute()).Name, "crew")
+	equal(len(must(groups.ListMembers(ctx, app, group).Execute()).Items), 2)
+
+	messages, now := client.MessagesAPI, time.Now().UnixMilli()
+	key := fmt.Sprintf("%08x-%04x-7000-8000-000000000001", now>>16, now&0xffff)
+	text := chatd.NewMessage{From: "ann", To: chatd.Recipient{Group: &group}, Content: chatd.Content{Text: chatd.PtrString("hello")}}
+	send := messages.SendMessage(ctx, app).NewMessage(text).IdempotencyKey(key)
+	equal(must(send.Execute()).Duplicate, false)
+	equal(must(send.Execute()).Duplicate, true)
+	history := must(messages.ListMessages(ctx, app, "cy", group).Execute()).Items
+	equal(*history[0].GetContent().Text, "hello")
+	equal(*history[1].GetChange().Name.Get(), "crew")
+	file := chatd.NewMessage{From: "ann", To: chatd.Recipient{User: chatd.PtrString("cy")}, Content: chatd.Content{Media: chatd.NewMedia("https://example.com/a.png")}}
+	both := chatd.MessageBatch{Messages: []chatd.NewMessage{file, {From: "eve", To: text.To, Content: text.Content}}}
+	results := must(messages.SendMessages(ctx, app).MessageBatch(both).Execute()).Results
+	equal(results[1].HasResult(), false)
+	direct := must(messages.ListMessages(ctx, app, "cy", ann.Id).Limit(1).Execute()).Items[0]
+	equal(direct.Id, results[0].Result.Id)
+	equal(direct.GetContent().Media.Url, file.Content.Media.Url)
+
+	// No message is edited, so the URL is never called.
+	hooks, hook := client.WebhooksAPI, chatd.WebhookUpdate{Url: os.Args[1], Events: []chatd.EventType{"message.edited"}}
+	must(hooks.PutWebhook(ctx, app, "go").WebhookUpdate(hook).Execute())
+	equal(must(hooks.GetWebhook(ctx, app, "go").Execute()).Events[0], "message.edited")
+	equal(must(hooks.ListWebhooks(ctx, app).Execute()).Items[0].Name, "go")
+	equal(len(must(hooks.ListDeadLetters(ctx, app, "go").Execute()).Items), 0)
+	equal(must(hooks.ReplayDeadLetters(ctx, app, "go").Execute()).Count, 0)
+	equal(must(hooks.DiscardDeadLetters(ctx, app, "go").Execute()).Count, 0)
+	done(hooks.DeleteWebhook(ctx, app, "go").Execute())
+
+	erasures := client.ErasuresAPI
+	export := must(erasures.ExportUser(ctx, app, "ann").Execute())
+	defer os.Remove(export.Name())
+	lines, err := io.ReadAll(export)
+	equal(err == nil && strings.Contains(string(lines), "hello"), true)
+	receipt := must(erasures.EraseUser(ctx, app, "ann").Execute())
+	equal(must(erasures.GetErasure(ctx, app, receipt.Id).Execute()).User, ann.Id)
+	equal(must(erasures.ListErasures(ctx, app).Execute()).Items[0].Id, receipt.Id)
+	fmt.Println("The Go client works.")
+}
