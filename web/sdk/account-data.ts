@@ -2,6 +2,7 @@
 
 import type { AccountDataPage } from "./gen/chat_pb.js";
 import type { AccountDatum } from "./types.js";
+import { fromUtf8 } from "./utf8.js";
 
 /** The server may forget a deleted key after this many later changes. */
 const REMEMBERED_CHANGES = 1000n;
@@ -50,7 +51,7 @@ export class AccountData {
     for (const { conversation, key, version, value: bytes } of entries) {
       const id = `${conversation} ${key}`;
       if (version <= (this.#entries.get(id)?.version ?? 0n)) continue;
-      const value = new TextDecoder().decode(bytes);
+      const value = fromUtf8(bytes);
       this.#entries.set(id, { conversation, key, value, version });
       this.onChange({ conversation, key, value });
     }

@@ -1,5 +1,6 @@
 /** The client's methods, one for each thing that a user can do. docs/apps/sdk.md is their reference. */
 
+import "./utf8.js";
 import { base64Decode } from "@bufbuild/protobuf/wire";
 import { AccountData } from "./account-data.js";
 import { Connection } from "./connection.js";
@@ -7,10 +8,15 @@ import { fromContent, fromTarget, ROLES, toEntry, toGroup, toMember, toProfile }
 import { ChatError, ErrorCode, refuse } from "./errors.js";
 import type { BodyInit } from "./frames.js";
 import type { AccountDataPage } from "./gen/chat_pb.js";
-import { max } from "./ids.js";
+import { max, toId } from "./ids.js";
 import type { ChatOptions } from "./options.js";
+import { DRAFT_PREFIX, draftKey } from "./storage/records.js";
 import type * as T from "./types.js";
+import { Typists } from "./typists.js";
+import { toUtf8 } from "./utf8.js";
+import { ViewCache } from "./views/cache.js";
 import { ConversationList } from "./views/conversation-list.js";
+import { People } from "./views/people.js";
 import { Timeline } from "./views/timeline.js";
 
 /** A frame with more than 8,192 fields would end the session. */
@@ -21,11 +27,17 @@ const TYPING_REPEAT_MS = 3_000;
 
 /** What identifies a message. A `Message` and the result of `send` both do. */
 export type MessageRef = Pick<T.Message, "conversation" | "id">;
+/** The same with ids that may come from the server API. */
+type AnyMessageRef = Record<keyof MessageRef, T.Id>;
 
 export class ChatClient extends Connection {
   /** The highest message id that was seen in each conversation, so that a reply sorts after it (R38). */
   readonly #newest = new Map<T.Target, bigint>();
   readonly #typingAt = new Map<bigint, number>();
+  readonly #typists = new Typists(() => this.emit("change", undefined));
+  /** The ids of the users whose names the conversation list has shown. */
+  readonly #ids = new Map<string, bigint>();
+  readonly #cache: ViewCache | undefined;
   readonly #accountData = new AccountData(
     (sinceVersion) => this.request({ case: "accountData", value: { sinceVersion, limit: 200 } }, "accountDataPage"),
     (datum) => this.emit("accountData", datum),
@@ -33,8 +45,16 @@ export class ChatClient extends Connection {
 
   constructor(options: ChatOptions) {
     super(options);
-    this.on("message", (message) => this.#saw(message));
-    this.on("status", () => this.#syncAccountData());
+    if (options.cache && options.storage) this.#cache = new ViewCache(this, options.storage);
+    this.on("message", (message) => {
+      this.#saw(message);
+      this.#typists.set(message.conversation, message.sender, false);
+    });
+    this.on("typing", ({ conversation, user, on }) => this.#typists.set(conversation, user, on));
+    this.on("status", () => {
+      this.#typists.clear();
+      this.#syncAccountData();
+    });
     this.on("gap", () => {
       this.#accountData.reset();
       this.#syncAccountData();
@@ -44,39 +64,96 @@ export class ChatClient extends Connection {
   // Messages
 
   /** Queues a message, and resolves when it is on the server's disks. It waits through any outage. */
-  async send(to: T.Target, content: T.OutgoingContent, options: T.SendOptions = {}): Promise<T.Sent> {
-    const { replyTo, mentions = [], silent } = options;
+  async send(to: T.Target, content: T.OutgoingContent, options: T.AnySendOptions = {}): Promise<T.Sent> {
+    const { mentions = [], silent } = options;
+    const replyTo = options.replyTo == null ? undefined : toId(options.replyTo);
     const clientMsgId = this.newId();
     const after = this.#newest.get(to);
     const value = { clientMsgId, to: fromTarget(to), content: fromContent(content), after, replyTo, silent };
-    return this.enqueue(clientMsgId, { case: "send", value: { ...value, mentions: [...mentions] } });
+    return this.enqueue(clientMsgId, { case: "send", value: { ...value, mentions: [...mentions].map(toId) } });
   }
 
   /** Replaces the content. The user's files that only the old content names are deleted, unless `keepFiles` is set. */
   async edit(
-    message: MessageRef,
+    message: AnyMessageRef,
     content: T.OutgoingContent,
-    mentions: readonly bigint[] = [],
+    mentions: readonly T.Id[] = [],
     { keepFiles = false } = {},
   ): Promise<void> {
-    const value = { ...this.#operation(message), content: fromContent(content), mentions: [...mentions] };
+    const value = { ...this.#operation(message), content: fromContent(content), mentions: [...mentions].map(toId) };
     await this.enqueue(value.opId, { case: "edit", value }, !keepFiles);
   }
 
   /** Deleting one's own message for everyone also deletes its file and thumbnail, unless `keepFiles` is set. */
-  async delete(message: MessageRef, { forEveryone = false, keepFiles = false } = {}): Promise<void> {
+  async delete(message: AnyMessageRef, { forEveryone = false, keepFiles = false } = {}): Promise<void> {
     const value = { ...this.#operation(message), forEveryone };
     await this.enqueue(value.opId, { case: "delete", value }, forEveryone && !keepFiles);
   }
 
-  async react(message: MessageRef, emoji: string, { remove = false } = {}): Promise<void> {
+  async react(message: AnyMessageRef, emoji: string, { remove = false } = {}): Promise<void> {
     const value = { ...this.#operation(message), emoji, remove };
     await this.enqueue(value.opId, { case: "react", value });
   }
 
-  /** One page of a conversation, newest first. */
-  async history(conversation: bigint, { before = 0n, limit = 50 } = {}): Promise<T.Page<T.Entry, bigint>> {
-    const from = { case: "before", value: before } as const;
+  /** Queues a refused message or edit again. */
+  async retry(message: T.PendingMessage): Promise<void> {
+    const { to, replyTo, mentions, silent, editOf } = message;
+    const content = message.content as T.OutgoingContent;
+    // Another tab, or an earlier click, may have taken it.
+    if (!this.refused.some(({ clientId }) => clientId === message.clientId)) return;
+    const queued =
+      editOf === undefined
+        ? this.send(to, content, { replyTo, mentions, silent })
+        : this.edit({ conversation: to, id: editOf }, content, mentions);
+    this.dismiss(message);
+    await queued;
+  }
+
+  /** What the user has typed for a target, in any tab or in an earlier run. */
+  draft(target: T.Target): T.Draft {
+    const revive = (key: string, value: string): unknown => (key === "id" || key === "replyTo" ? BigInt(value) : value);
+    return JSON.parse(this.records.get(draftKey(target)) ?? '{"text":""}', revive) as T.Draft;
+  }
+
+  /** Whether any conversation has a draft. */
+  get hasDrafts(): boolean {
+    return this.records.all(DRAFT_PREFIX).length > 0;
+  }
+
+  /** Changes the given fields of a draft. */
+  setDraft(target: T.Target, fields: Partial<T.Draft>): void {
+    const draft = { ...this.draft(target), ...fields };
+    const text = JSON.stringify(draft, (_, value: unknown) => (typeof value === "bigint" ? String(value) : value));
+    const isEmpty = draft.text === "" && draft.replyTo === undefined && !draft.edit;
+    if (this.status !== "closed") this.records.set(draftKey(target), isEmpty ? undefined : text);
+  }
+
+  /** Sends a draft unless it is blank, and empties it. If the message cannot be queued, its text returns to the draft. */
+  async sendDraft(target: T.Target, options: T.AnySendOptions = {}): Promise<T.Sent | undefined> {
+    const { text, replyTo } = this.draft(target);
+    if (text.trim() === "") return undefined;
+    const to = this.idOf(target);
+    const sending = this.send(target, text.trim(), { replyTo, ...options });
+    this.setDraft(target, { text: "", replyTo: undefined });
+    if (to !== undefined) this.typing(to, false);
+    try {
+      return await sending;
+    } catch (error) {
+      const { code } = error as ChatError;
+      if (code === ErrorCode.STORAGE || code === ErrorCode.QUEUE_FULL) {
+        this.setDraft(target, { text: `${text}\n${this.draft(target).text}`.trimEnd(), replyTo });
+      }
+      throw error;
+    }
+  }
+
+  /** One page of a conversation, newest first. With `after`, it is the page above that message, oldest first. */
+  async history(
+    id: T.Id,
+    { before = 0n, after, limit = 50 }: { before?: T.Id; after?: T.Id; limit?: number } = {},
+  ): Promise<T.Page<T.Entry, bigint>> {
+    const conversation = toId(id);
+    const from = { case: after === undefined ? "before" : "after", value: toId(after ?? before) } as const;
     const page = await this.request({ case: "history", value: { conversation, from, limit } }, "historyPage");
     const items = page.events.flatMap((event) => toEntry(event, this.me?.id ?? 0n) ?? []);
     for (const entry of items) this.#saw(entry);
@@ -85,24 +162,41 @@ export class ChatClient extends Connection {
 
   /** A live view of a conversation. Close it when it is no longer shown. */
   timeline(conversation: T.Target): Timeline {
-    return new Timeline(this, conversation);
+    return new Timeline(this, conversation, this.#cache);
   }
 
   /** A live view of the user's conversations. Close it when it is no longer shown. */
   conversations({ ranked = false } = {}): ConversationList {
-    return new ConversationList(this, () => this.#accountData.having("pinned"), ranked);
+    return new ConversationList(this, () => this.#accountData.having("pinned"), ranked, this.#cache);
+  }
+
+  /** A live view of the profiles that it is asked for. Close it when it is no longer shown. */
+  people(): People {
+    return new People(this);
+  }
+
+  /** @internal The id of a target, if it is known. */
+  idOf(target: T.Target): bigint | undefined {
+    return typeof target === "string" ? this.#ids.get(target) : target;
+  }
+
+  /** @internal */
+  learnName(name: string, user: bigint): void {
+    this.#ids.set(name, user);
   }
 
   // Receipts, typing and presence
 
   /** Marks a conversation as read up to this message, which should be from another user. */
-  markSeen({ conversation, id }: MessageRef): void {
+  markSeen(message: AnyMessageRef): void {
+    const [conversation, id] = [toId(message.conversation), toId(message.id)];
     this.command({ type: "mark", conversation, seenUpTo: id });
     if (this.me) this.emit("receipt", { conversation, user: this.me.id, deliveredUpTo: id, seenUpTo: id });
   }
 
   /** Can be called for every keystroke. */
-  typing(conversation: bigint, on = true): void {
+  typing(id: T.Id, on = true): void {
+    const conversation = toId(id);
     const last = this.#typingAt.get(conversation);
     if (on ? Date.now() - (last ?? 0) < TYPING_REPEAT_MS : last === undefined) return;
     if (on) this.#typingAt.set(conversation, Date.now());
@@ -110,14 +204,19 @@ export class ChatClient extends Connection {
     this.command({ type: "signal", body: { case: "typing", value: { conversation, on } } });
   }
 
+  /** The users who are typing in a conversation. */
+  typists(conversation: T.Id): bigint[] {
+    return this.#typists.in(toId(conversation));
+  }
+
   /** Replaces the users for whom `presence` events arrive. Only users who have written to this one are visible. */
-  watchPresence(users: readonly bigint[]): void {
-    this.watch({ users: [...users] });
+  watchPresence(users: readonly T.Id[]): void {
+    this.watch({ users: [...users].map(toId) });
   }
 
   /** Replaces the groups for whose members `receipt` events arrive, beginning with their current marks. */
-  watchReceipts(groups: readonly bigint[]): void {
-    this.watch({ groups: [...groups] });
+  watchReceipts(groups: readonly T.Id[]): void {
+    this.watch({ groups: [...groups].map(toId) });
   }
 
   // Groups and channels
@@ -133,33 +232,47 @@ export class ChatClient extends Connection {
     });
   }
 
-  group(group: bigint): Promise<T.Group> {
-    return this.#group({ case: "groupGet", value: { group } });
+  async group(group: T.Id): Promise<T.Group> {
+    return this.#group({ case: "groupGet", value: { group: toId(group) } });
   }
 
-  async renameGroup(group: bigint, name: string): Promise<T.Group> {
-    return this.#group({ case: "groupUpdate", value: { opId: await this.#opId(), group, name } });
+  async renameGroup(group: T.Id, name: string): Promise<T.Group> {
+    return this.#group({ case: "groupUpdate", value: { opId: await this.#opId(), group: toId(group), name } });
   }
 
-  async addMembers(group: bigint, names: readonly string[]): Promise<T.Group> {
-    return this.#group({ case: "groupAdd", value: { opId: await this.#opId(), group, members: list(names) } });
+  async addMembers(group: T.Id, names: readonly string[]): Promise<T.Group> {
+    return this.#group({
+      case: "groupAdd",
+      value: { opId: await this.#opId(), group: toId(group), members: list(names) },
+    });
   }
 
-  async removeMembers(group: bigint, users: readonly bigint[]): Promise<T.Group> {
-    return this.#group({ case: "groupRemove", value: { opId: await this.#opId(), group, members: list(users) } });
+  async removeMembers(group: T.Id, users: readonly T.Id[]): Promise<T.Group> {
+    return this.#group({
+      case: "groupRemove",
+      value: { opId: await this.#opId(), group: toId(group), members: list(users).map(toId) },
+    });
   }
 
-  async setRole(group: bigint, member: bigint, role: T.Role): Promise<T.Group> {
-    const value = { opId: await this.#opId(), group, member, role: Math.max(ROLES.lastIndexOf(role), 0) };
+  async setRole(group: T.Id, member: T.Id, role: T.Role): Promise<T.Group> {
+    const value = {
+      opId: await this.#opId(),
+      group: toId(group),
+      member: toId(member),
+      role: Math.max(ROLES.lastIndexOf(role), 0),
+    };
     return this.#group({ case: "groupRole", value });
   }
 
-  async leaveGroup(group: bigint): Promise<void> {
-    await this.#group({ case: "groupLeave", value: { opId: await this.#opId(), group } });
+  async leaveGroup(group: T.Id): Promise<void> {
+    await this.#group({ case: "groupLeave", value: { opId: await this.#opId(), group: toId(group) } });
   }
 
-  async members(group: bigint, cursor?: Uint8Array): Promise<T.Page<T.Member, Uint8Array>> {
-    const page = await this.request({ case: "members", value: { group, cursor, limit: 200 } }, "membersPage");
+  async members(group: T.Id, cursor?: Uint8Array): Promise<T.Page<T.Member, Uint8Array>> {
+    const page = await this.request(
+      { case: "members", value: { group: toId(group), cursor, limit: 200 } },
+      "membersPage",
+    );
     return { items: page.members.map(toMember), next: page.more ? page.next : undefined };
   }
 
@@ -193,8 +306,8 @@ export class ChatClient extends Connection {
     }));
   }
 
-  async revokeDevice(device: bigint): Promise<void> {
-    await this.request({ case: "deviceRevoke", value: { device } }, "done");
+  async revokeDevice(device: T.Id): Promise<void> {
+    await this.request({ case: "deviceRevoke", value: { device: toId(device) } }, "done");
   }
 
   /** The profiles of these users. Unknown users are omitted. */
@@ -220,24 +333,24 @@ export class ChatClient extends Connection {
   }
 
   /** A value from the local copy, which is loaded after each connection. Conversation 0 is the whole account. */
-  accountData(conversation: bigint, key: string): string | undefined {
-    return this.#accountData.get(conversation, key);
+  accountData(conversation: T.Id, key: string): string | undefined {
+    return this.#accountData.get(toId(conversation), key);
   }
 
   /** Stores a private value for all of the user's devices. An empty value deletes it. */
-  async setAccountData(conversation: bigint, key: string, text: string): Promise<void> {
-    const value = new TextEncoder().encode(text);
-    await this.request({ case: "accountDataSet", value: { conversation, key, value } }, "done");
+  async setAccountData(conversation: T.Id, key: string, text: string): Promise<void> {
+    const value = toUtf8(text);
+    await this.request({ case: "accountDataSet", value: { conversation: toId(conversation), key, value } }, "done");
     // The pushed change may come after the answer, and the caller expects to read what it wrote.
     if ((this.accountData(conversation, key) ?? "") !== text) await this.#accountData.sync();
   }
 
-  flags(conversation: bigint): T.Flags {
+  flags(conversation: T.Id): T.Flags {
     const has = (key: string): boolean => this.accountData(conversation, key) !== undefined;
     return { muted: has("muted"), pinned: has("pinned"), archived: has("archived") };
   }
 
-  async setFlags(conversation: bigint, flags: Partial<T.Flags>): Promise<void> {
+  async setFlags(conversation: T.Id, flags: Partial<T.Flags>): Promise<void> {
     for (const key of ["muted", "pinned", "archived"] as const) {
       if (flags[key] !== undefined) await this.setAccountData(conversation, key, flags[key] ? "1" : "");
     }
@@ -262,6 +375,10 @@ export class ChatClient extends Connection {
     await this.request({ case: "pushUnsubscribe", value: {} }, "done");
   }
 
+  protected idle(): Promise<void> | undefined {
+    return this.#cache?.idle();
+  }
+
   protected onAccountData(page: AccountDataPage): void {
     this.#accountData.apply(page);
   }
@@ -279,8 +396,8 @@ export class ChatClient extends Connection {
     }
   }
 
-  #operation({ conversation, id }: MessageRef): { opId: Uint8Array; conversation: bigint; msgId: bigint } {
-    return { opId: this.newId(), conversation, msgId: id };
+  #operation({ conversation, id }: AnyMessageRef): { opId: Uint8Array; conversation: bigint; msgId: bigint } {
+    return { opId: this.newId(), conversation: toId(conversation), msgId: toId(id) };
   }
 
   /** An id for a request that is not queued, so it can wait until the server's clock is known. */

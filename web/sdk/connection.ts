@@ -1,6 +1,6 @@
 /** The base of a client: its status, its requests and queue as promises, and the engine's updates as typed events. */
 
-import { toContent, toEntry, toMember, toOperation } from "./convert.js";
+import { toEntry, toMember, toOperation } from "./convert.js";
 import { Emitter } from "./emitter.js";
 import type { CipherCall } from "./engine/cipher.js";
 import type { Command, EngineState, Interests, Update } from "./engine/messages.js";
@@ -10,13 +10,17 @@ import { decode, encode, expect, type Body, type BodyInit, type Kind, type Value
 import { PresenceState, type AccountDataPage, type Event } from "./gen/chat_pb.js";
 import { hex, uuidV7 } from "./ids.js";
 import { toSettings, type ChatOptions, type Settings } from "./options.js";
+import { toPending, toPendingOperation } from "./pending.js";
 import { DEVICE_KEY, nextDevice, queueKey, readDevice, readQueue, VAULT_PREFIX } from "./storage/records.js";
-import { writeDevice, writeQueued, type Queued } from "./storage/records.js";
+import { readQueued, REFUSED_PREFIX, writeDevice, writeQueued, type Queued } from "./storage/records.js";
+import { SharedRecords } from "./storage/shared-records.js";
 import { TabLink } from "./tabs.js";
-import type { ChatEvents, Me, PendingMessage, Sent, Status } from "./types.js";
+import type { ChatEvents, Me, PendingMessage, PendingOperation, Sent, Status } from "./types.js";
 
 /** Unsent messages and operations of one device. */
 const MAX_QUEUED = 10_000;
+/** Beyond this many refused messages, the oldest are forgotten. */
+const MAX_REFUSED = 1_000;
 const CLOSED: Failure = { code: ErrorCode.CLOSED, message: "the client was closed" };
 
 interface Waiting<T> {
@@ -25,6 +29,7 @@ interface Waiting<T> {
 }
 
 export abstract class Connection extends Emitter<ChatEvents> {
+  protected readonly records: SharedRecords;
   readonly #settings: Settings;
   readonly #link: TabLink;
   readonly #requests = new Map<string, Waiting<Body | CipherCall> & { command: Command }>();
@@ -34,8 +39,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
   #stored: Promise<unknown>;
   #state: EngineState = { status: "connecting" };
   #interests: Interests = { users: [], groups: [] };
+  /** The refused items. It is unset until they are next needed. */
+  #refused: readonly PendingMessage[] | undefined;
   #lastRequest = 0;
   #lastOrder = 0;
+  #wasOnline = false;
   #isSigningOut = false;
   #closed: Promise<unknown> | undefined;
   readonly #onNetwork = (): void => this.reconnect();
@@ -45,9 +53,15 @@ export abstract class Connection extends Emitter<ChatEvents> {
     super();
     this.#settings = toSettings(options);
     this.#link = new TabLink(this.#settings, (update) => this.#update(update));
+    this.records = new SharedRecords(this.#settings.storage, (update) => this.#link.publish(update));
     this.#stored = this.#settings.storage
       .load(VAULT_PREFIX)
-      .then((stored) => readQueue(stored).forEach((item) => this.#submit(item)))
+      .then((stored) => {
+        this.records.load(stored);
+        this.#refused = undefined;
+        for (const item of readQueue(stored)) this.#submit(item);
+        this.emit("change", undefined);
+      })
       .catch((error: unknown) => this.#setState({ status: "closed", error: storageFailure(error) }));
     if ("addEventListener" in globalThis) addEventListener("online", this.#onNetwork);
   }
@@ -69,6 +83,21 @@ export abstract class Connection extends Emitter<ChatEvents> {
   /** The unsent messages of this device, from all of its tabs and from earlier runs, oldest first. */
   get pending(): PendingMessage[] {
     return [...this.#queued.values()].flatMap((item) => toPending(item) ?? []);
+  }
+
+  /** The unsent edits, deletions and reactions of this device, oldest first. */
+  get pendingOperations(): PendingOperation[] {
+    return [...this.#queued.values()].flatMap((item) => toPendingOperation(item) ?? []);
+  }
+
+  /** The messages and edits that the server has refused, oldest first. They stay until `retry` or `dismiss`. */
+  get refused(): readonly PendingMessage[] {
+    return (this.#refused ??= readQueued(this.records.all(REFUSED_PREFIX)).flatMap((it) => toPending(it) ?? []));
+  }
+
+  /** Forgets a refused message. */
+  dismiss({ clientId }: Pick<PendingMessage, "clientId">): void {
+    if (!this.#closed) this.records.set(REFUSED_PREFIX + clientId, undefined);
   }
 
   /** Resolves when the client is online. It rejects if the client is closed, or offline for `requestTimeoutMs`. */
@@ -115,6 +144,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     }
     this.#link.publish({ type: "state", state: { status: "closed" } });
     await this.#closed;
+    if (this.#link.isRefused) return;
     const { storage } = this.#settings;
     const erase = async (): Promise<void> => {
       const stored = await storage.load();
@@ -125,7 +155,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
     // The lock is free once the tab that ran the engine has written its last record.
     const locks = (globalThis.navigator as Partial<Navigator> | undefined)?.locks;
     await (locks && storage.sharedName !== undefined ? locks.request(storage.sharedName, erase) : erase());
+    await storage.release?.();
   }
+
+  /** Resolves when the subclass has written its last record. */
+  protected abstract idle(): Promise<void> | undefined;
 
   /** Gets account data that the server has pushed. */
   protected abstract onAccountData(page: AccountDataPage): void;
@@ -206,6 +240,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.#queued.set(item.id, item);
     const pending = isNew && toPending(item);
     if (pending) this.emit("queued", pending);
+    if (isNew) this.emit("change", undefined);
   }
 
   #update(update: Update): void {
@@ -225,6 +260,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
         return this.#remember(update.item);
       case "settled":
         return this.#settle(update);
+      case "stored":
+        return this.#store(update);
       case "events":
         return update.events.forEach((event) => this.#event(event));
       case "push":
@@ -232,6 +269,15 @@ export abstract class Connection extends Emitter<ChatEvents> {
       case "error":
         return this.emit("error", new ChatError(update.error));
     }
+  }
+
+  #store({ key, value }: Extract<Update, { type: "stored" }>): void {
+    this.records.apply(key, value);
+    if (key.startsWith(REFUSED_PREFIX)) {
+      this.#refused = undefined;
+      if (this.records.all(REFUSED_PREFIX).length > MAX_REFUSED) this.dismiss(this.refused[0] as PendingMessage);
+    }
+    this.emit("change", undefined);
   }
 
   #settle({ id, sent, error: failure }: Extract<Update, { type: "settled" }>): void {
@@ -243,13 +289,16 @@ export abstract class Connection extends Emitter<ChatEvents> {
       const warning = sent.unreadableBy?.length ? { unreadableBy: sent.unreadableBy.map(toMember) } : {};
       const result = { id: sent.msgId, conversation: sent.conversation, sentAt: Number(sent.tsMs), ...warning };
       sender?.resolve(result);
+      const operation = item && toPendingOperation(item);
       if (pending) this.emit("sent", { ...result, pending });
+      else if (operation) this.emit("operationSent", operation);
     } else if (failure) {
       const error = new ChatError(failure);
       sender?.reject(error);
       if (pending) this.emit("failed", { ...pending, error });
       else if (item && !sender) this.emit("error", error);
     }
+    this.emit("change", undefined);
   }
 
   #event(event: Event): void {
@@ -284,13 +333,24 @@ export abstract class Connection extends Emitter<ChatEvents> {
     const before = this.#state;
     this.#state = { ...before, error: undefined, ...state };
     const { status, error } = state;
+    this.#wasOnline ||= status === "online";
     if (status === "closed") {
-      this.#closed = Promise.all([this.#link.close(), this.#stored]);
+      // What a refused newcomer has queued must not be sent as the storage's user.
+      const isStranger = error?.code === ErrorCode.IDENTITY_CHANGED && !this.#wasOnline;
+      this.#closed = this.#release(isStranger ? [...this.#senders.keys()] : []);
       if ("removeEventListener" in globalThis) removeEventListener("online", this.#onNetwork);
       const reason = new ChatError(error ?? CLOSED);
       for (const waiting of [...this.#requests.values(), ...this.#senders.values()]) waiting.reject(reason);
     }
     if (status !== before.status) this.emit("status", { status, error: error && new ChatError(error) });
+  }
+
+  async #release(withdrawn: readonly string[]): Promise<void> {
+    const { storage } = this.#settings;
+    await Promise.all([this.#link.close(), this.#stored, this.records.idle()]);
+    await this.idle();
+    await Promise.allSettled(withdrawn.map((id) => storage.delete(queueKey(id))));
+    await storage.release?.();
   }
 
   #refuseIfClosed(): void {
@@ -302,18 +362,4 @@ export abstract class Connection extends Emitter<ChatEvents> {
     const message = `timed out after ${this.#settings.requestTimeoutMs} ms: ${cause}`;
     return new ChatError({ code: ErrorCode.TIMEOUT, message, retryable: true });
   }
-}
-
-function toPending({ body, order }: Queued): PendingMessage | undefined {
-  if (body.case !== "send") return undefined;
-  const { clientMsgId, to, content, replyTo, mentions, silent } = body.value;
-  return {
-    ...toContent(content),
-    clientId: hex(clientMsgId),
-    to: to?.to.value ?? "",
-    replyTo: replyTo || undefined,
-    mentions,
-    silent,
-    queuedAt: Math.floor(order / 1000),
-  };
 }

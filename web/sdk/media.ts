@@ -1,11 +1,12 @@
 /** The entry point `chatd-client/media`, which uploads, downloads, lists and deletes files. */
 
 import type { Connection } from "./connection.js";
+import { toId } from "./ids.js";
 import { onServer } from "./media/address.js";
 import { preparePicture } from "./media/picture.js";
 import { discardUpload } from "./media/sending.js";
 import { upload, type UploadOptions } from "./media/transfer.js";
-import type { MediaContent } from "./types.js";
+import type { Id, MediaContent } from "./types.js";
 
 export { mediaUrl } from "./media/address.js";
 export { preparePicture, type Picture } from "./media/picture.js";
@@ -65,6 +66,6 @@ export async function quota(client: Connection): Promise<Quota> {
 }
 
 /** Deletes a file or an unfinished upload. Messages keep its URL, which stops working. */
-export async function deleteFile(client: Connection, id: bigint): Promise<void> {
-  await client.request({ case: "mediaDelete", value: { id } }, "done");
+export async function deleteFile(client: Connection, id: Id): Promise<void> {
+  await client.request({ case: "mediaDelete", value: { id: toId(id) } }, "done");
 }

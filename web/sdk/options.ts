@@ -19,6 +19,8 @@ export interface ChatOptions {
   readonly replay?: boolean;
   /** How long a request is retried before it fails with TIMEOUT. Queued messages never time out. */
   readonly requestTimeoutMs?: number;
+  /** Keeps copies of the views in the storage, which they show while the client is offline. */
+  readonly cache?: boolean;
   /** Turns on end-to-end encryption: `encryption` of `chatd-client/e2ee`, or a function that imports and calls it. */
   readonly encryption?: CipherLoader;
   /** The WebSocket class, for a runtime that has no global one. */
@@ -39,23 +41,16 @@ export function toSettings(options: ChatOptions): Settings {
     storage: options.storage ?? memoryStorage(),
     deviceName: options.deviceName ?? "",
     encryption: options.encryption,
+    cache: options.cache ?? false,
     replay: options.replay ?? false,
     requestTimeoutMs: options.requestTimeoutMs ?? 30_000,
     WebSocket: socket ?? refuse(ErrorCode.UNSUPPORTED, "this runtime has no WebSocket: pass the option WebSocket"),
   };
 }
 
+/** The class `URL` of React Native lacks most of its members. */
 function socketUrl(text: string): string {
-  let url: URL | undefined;
-  try {
-    url = new URL(text.trim().replace(/^http/i, "ws"));
-  } catch {
-    // The check below reports it.
-  }
-  if (url?.protocol !== "ws:" && url?.protocol !== "wss:") {
-    refuse(ErrorCode.INVALID_ARGUMENT, `the url "${text}" must begin with http://, https://, ws:// or wss://`);
-  }
-  if (url.pathname.endsWith("/")) url.pathname += "v1/ws";
-  url.hash = "";
-  return url.href;
+  const [, scheme, host, path, query] = /^(?:http|ws)(s?):\/\/([^\s/?#]+)([^?#]*)([^#]*)/i.exec(text.trim()) ?? [];
+  if (!host) refuse(ErrorCode.INVALID_ARGUMENT, `the url "${text}" must begin with http://, https://, ws:// or wss://`);
+  return `ws${scheme && "s"}://${host}${(path || "/").replace(/\/$/, "/v1/ws")}${query}`;
 }

@@ -3,20 +3,28 @@
  *
  * Tabs share a device, and two sessions of one device would replace each other (R25). So the tab that holds a
  * Web Lock runs the engine, and the others reach it over a BroadcastChannel. When it closes, the next takes over.
+ * A tab takes no part until it has seen that its token is for the same user as the engine's.
  */
 
+import { backoffMs, Sleepers } from "./engine/backoff.js";
 import { Engine } from "./engine/engine.js";
 import type { Command, Publish, Update } from "./engine/messages.js";
-import { storageFailure } from "./errors.js";
+import { disconnected } from "./engine/session.js";
+import { storageFailure, toFailure } from "./errors.js";
 import { randomId } from "./ids.js";
 import type { Settings } from "./options.js";
 import { VAULT_PREFIX } from "./storage/records.js";
+import { fetchToken, otherOwner, readToken } from "./token.js";
 
 type Posted = { readonly command: Command } | { readonly update: Update };
 
 export class TabLink {
   readonly tab = randomId().toString(36);
+  /** Whether another user's tab has the storage. */
+  isRefused = false;
   readonly #closing = new AbortController();
+  readonly #waits = new Sleepers();
+  #membership: "unknown" | "checking" | "admitted" = "unknown";
   readonly #channel: BroadcastChannel | undefined;
   readonly #watchedTabs = new Set<string>();
   #engine: Engine | undefined;
@@ -38,7 +46,7 @@ export class TabLink {
     }
     this.#channel = new BroadcastChannel(name);
     this.#channel.onmessage = ({ data }: MessageEvent<Posted>) => {
-      if ("update" in data) onUpdate(data.update);
+      if ("update" in data) this.#receive(data.update);
       else this.#handle(data.command);
     };
     this.#withLock(`${name} ${this.tab}`, () => this.#stopped);
@@ -49,22 +57,59 @@ export class TabLink {
   /** A command is lost while no engine runs. The update `started` then asks for it again. */
   send(command: Command): void {
     if (this.#engine) this.#engine.handle(command);
-    else this.#post({ command });
+    else if (command.type === "join" || this.#membership === "admitted") this.#post({ command });
+    else if (command.type === "reconnect") this.#waits.wake();
   }
 
   /** Tells every tab of this device, including this one. */
   publish(update: Update): void {
-    this.#post({ update });
+    if (this.#membership === "admitted") this.#post({ update });
     this.onUpdate(update);
   }
 
   async close(): Promise<void> {
     this.#closing.abort();
+    this.#waits.wake();
     this.#channel?.close();
     await this.#stopped;
   }
 
+  #receive(update: Update): void {
+    // Another tab's token may have been refused. This tab takes over, and tries its own.
+    if (update.type === "state" && update.state.status === "closed" && update.state.error) {
+      return this.onUpdate({ type: "state", state: { status: "connecting" } });
+    }
+    if (this.#membership === "admitted") return this.onUpdate(update);
+    if (update.type !== "state" || this.#membership === "checking") return;
+    // An engine that knows no user yet has nothing of one to show.
+    if (update.state.owner === undefined && !update.state.me) return this.onUpdate(update);
+    this.#membership = "checking";
+    void this.#check(update.state.owner);
+  }
+
+  async #check(owner: string | undefined): Promise<void> {
+    const isUndecided = (): boolean => this.#membership === "checking" && !this.#closing.signal.aborted;
+    for (let failures = 0; isUndecided(); failures++) {
+      try {
+        const error = otherOwner(owner, readToken(await fetchToken(this.settings.token, this.#waits)).owner);
+        if (!isUndecided()) return;
+        this.isRefused = error !== undefined;
+        if (error) return this.onUpdate({ type: "state", state: { status: "closed", error } });
+        this.#membership = "admitted";
+        this.send({ type: "join" });
+        this.onUpdate({ type: "started" });
+      } catch (thrown) {
+        if (!isUndecided()) return;
+        const error = disconnected(toFailure(thrown, 0, "the token function failed").message);
+        this.onUpdate({ type: "state", state: { status: "offline", error } });
+        await this.#waits.sleep(backoffMs(failures));
+      }
+    }
+  }
+
   async #lead(): Promise<void> {
+    // The engine compares its token with the storage by itself.
+    this.#membership = "admitted";
     try {
       const stored = await this.settings.storage.load(VAULT_PREFIX);
       if (this.#closing.signal.aborted) return;

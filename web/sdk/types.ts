@@ -3,6 +3,9 @@
 import type { ChatError } from "./errors.js";
 import type { Body } from "./frames.js";
 
+/** An id as the SDK gives it, or in decimal as the server API does. */
+export type Id = bigint | string;
+
 /** A user's name, or the id of a user, group or channel. */
 export type Target = string | bigint;
 
@@ -51,6 +54,12 @@ export interface SendOptions {
   readonly mentions?: readonly bigint[];
   /** Receivers get no push notification. */
   readonly silent?: boolean;
+}
+
+/** The options of `send`, whose ids may come from the server API. */
+export interface AnySendOptions extends Pick<SendOptions, "silent"> {
+  readonly replyTo?: Id;
+  readonly mentions?: readonly Id[];
 }
 
 export interface Reaction {
@@ -161,6 +170,24 @@ export interface PendingMessage {
   readonly queuedAt: number;
   /** Why the server refused it. */
   readonly error?: ChatError;
+  /** The message that a refused edit was meant to change. */
+  readonly editOf?: bigint;
+}
+
+type Unsent<Done> = Done extends Operation ? Omit<Done, "user" | "mine" | "at" | "sequence"> : never;
+
+/** An edit, deletion or reaction in the queue. */
+export type PendingOperation = Unsent<Operation>;
+
+/** An entry with the user's unsent changes. `waiting` is set if it has any. */
+export type Preview = Entry & { readonly waiting?: boolean };
+
+/** What the user has typed and not sent. */
+export interface Draft {
+  readonly text: string;
+  readonly replyTo?: bigint;
+  /** A message that is being edited, and its new text. */
+  readonly edit?: { readonly id: bigint; readonly text: string };
 }
 
 /** The server's confirmation that a message is on disk. */
@@ -269,7 +296,7 @@ export interface Me {
   /** The server's optional features: `edits`, `accounts`, `channels` and `push`. */
   readonly capabilities: readonly string[];
   /** The `applicationServerKey` for Web Push; empty if the server has none. */
-  readonly pushPublicKey: Uint8Array;
+  readonly pushPublicKey: ReturnType<Uint8Array["slice"]>;
 }
 
 /** The client retries by itself while it is `offline`. `closed` is final. */
@@ -292,6 +319,10 @@ export interface ChatEvents {
   queued: PendingMessage;
   sent: Sent & { readonly pending: PendingMessage };
   failed: PendingMessage & { readonly error: ChatError };
+  /** @internal The server has confirmed an edit, a deletion or a reaction. */
+  operationSent: PendingOperation;
+  /** The unsent or refused items, a draft or the typists have changed. */
+  change: undefined;
   /** Events were missed for good, because of retention or a restore. Read the history again. */
   gap: undefined;
   /** Something failed that no promise reports, such as a write to the storage. */

@@ -3,7 +3,8 @@
 import type { ChatClient } from "../client.js";
 import { toGroup } from "../convert.js";
 import { ErrorCode, refuse, type ChatError } from "../errors.js";
-import type { Group } from "../types.js";
+import { toId } from "../ids.js";
+import type { Conversation, Group, Id, Member } from "../types.js";
 import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions } from "./calls.js";
 
 const MAX_GROUP_NAME_BYTES = 128;
@@ -25,8 +26,7 @@ export async function openEncryptedDirect(client: ChatClient, user: string): Pro
   const me = await client.ready();
   const names = [...new Set([me.name, user])].sort();
   const name = directName(names);
-  // The Rust client sorts by code point instead of UTF-16 unit, and names the user twice in notes to oneself.
-  const spellings = [name, directName([me.name, user]), directName([user, me.name])];
+  const spellings = directNames(me.name, user);
   const candidates: bigint[] = [];
   for (let cursor: Uint8Array | undefined, more = true; more;) {
     const page = await client.request({ case: "conversations", value: { cursor, limit: 200 } }, "conversationsPage");
@@ -49,6 +49,22 @@ export async function openEncryptedDirect(client: ChatClient, user: string): Pro
   return peer ? client.setRole(group.id, peer.id, "owner") : group;
 }
 
+/** The other user, if this is a conversation of `openEncryptedDirect`. Anybody can give a group such a name. */
+export async function encryptedPeer(
+  client: ChatClient,
+  { id, name, encrypted }: Pick<Conversation, "id" | "name" | "encrypted">,
+): Promise<Member | undefined> {
+  if (!encrypted || !name.includes(" & ")) return undefined;
+  const me = await client.ready();
+  const [peer, ...others] = (await client.members(id)).items.filter((member) => member.id !== me.id);
+  return peer && others.length === 0 && directNames(me.name, peer.name).includes(name) ? peer : undefined;
+}
+
+/** The Rust client sorts by code point instead of UTF-16 unit, and names the user twice in notes to oneself. */
+function directNames(me: string, user: string): string[] {
+  return [[...new Set([me, user])].sort(), [me, user], [user, me]].map(directName);
+}
+
 function directName(names: readonly string[]): string {
   const bytes = new TextEncoder().encode(names.join(" & ")).subarray(0, MAX_GROUP_NAME_BYTES);
   // In streaming mode, the decoder drops a character that was cut in two.
@@ -56,18 +72,18 @@ function directName(names: readonly string[]): string {
 }
 
 /** The safety number and the devices of a group. A device without keys also asks the other members for them. */
-export function encryptionStatus(client: ChatClient, group: bigint): Promise<EncryptionStatus> {
-  return call(client, { type: "status", group });
+export async function encryptionStatus(client: ChatClient, group: Id): Promise<EncryptionStatus> {
+  return call(client, { type: "status", group: toId(group) });
 }
 
 /** Gives a group new keys, for when no device that has the old ones will return. It needs the role admin or owner. */
-export async function resetEncryption(client: ChatClient, group: bigint): Promise<Group> {
-  return toGroup(await call(client, { type: "reset", group }));
+export async function resetEncryption(client: ChatClient, group: Id): Promise<Group> {
+  return toGroup(await call(client, { type: "reset", group: toId(group) }));
 }
 
 /** Derives a secret that only the group's devices of one epoch can derive (the MLS exporter). */
-export function exportSecret(client: ChatClient, group: bigint, options: ExportOptions): Promise<ExportedSecret> {
-  return call(client, { type: "export", group, options });
+export async function exportSecret(client: ChatClient, group: Id, options: ExportOptions): Promise<ExportedSecret> {
+  return call(client, { type: "export", group: toId(group), options });
 }
 
 async function call<Value extends Call>(client: ChatClient, value: Value): Promise<Answers[Value["type"]]> {

@@ -87,15 +87,18 @@ export class EncryptedGroup {
     });
   }
 
-  /** Adds the verified device notices that the server has left out of a page that was read backwards from `before`. */
-  async completePage(page: HistoryPage, before: bigint): Promise<void> {
-    const isInPage = (id: bigint): boolean => (before === 0n || id < before) && (!page.more || id >= page.next);
+  /** Adds the verified device notices that the server has left out of a page that was read from this message id. */
+  async completePage(page: HistoryPage, direction: "before" | "after", from: bigint): Promise<void> {
+    const isInPage = (id: bigint): boolean =>
+      direction === "after"
+        ? id > from && (!page.more || id <= page.next)
+        : (from === 0n || id < from) && (!page.more || id >= page.next);
     for (const id of (await this.transcript.notices()).filter(isInPage)) {
       const notice = !page.events.some(({ msgId }) => msgId === id) && (await this.transcript.get(id));
       // Without the server's copy, it is unknown whether the names belong to erased users.
       if (notice) page.events.push(withNamesOf(notice, undefined));
     }
-    page.events.sort((a, b) => Number(b.msgId - a.msgId));
+    page.events.sort((a, b) => Number(direction === "after" ? a.msgId - b.msgId : b.msgId - a.msgId));
   }
 
   /** The members who have no device in this epoch, and so cannot read its messages. */

@@ -93,7 +93,8 @@ class Vault implements Cipher {
       const events = answer.value.events.filter((it) => it.conversation === conversation);
       answer.value.events = (await this.events(events)).filter(({ what }) => what.case !== "operation");
       const group = await this.#readable(conversation, false);
-      if (from?.case === "before") await group?.completePage(answer.value, from.value);
+      if (from?.case === "before" || from?.case === "after")
+        await group?.completePage(answer.value, from.case, from.value);
     } else if (answer.case === "conversationsPage") {
       await Promise.all(answer.value.conversations.map((row) => this.#conversation(row)));
     } else if (answer.case === "groupState") {

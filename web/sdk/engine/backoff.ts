@@ -13,7 +13,8 @@ export function backoffMs(failures: number, retryAfterMs = 0): number {
 export class Sleepers {
   readonly #wakers = new Set<() => void>();
 
-  sleep(ms: number): Promise<void> {
+  /** The wait also ends when `until` settles. */
+  sleep(ms: number, until?: Promise<unknown>): Promise<void> {
     return new Promise((resolve) => {
       const wake = (): void => {
         clearTimeout(timer);
@@ -22,6 +23,7 @@ export class Sleepers {
       };
       const timer = setTimeout(wake, ms);
       this.#wakers.add(wake);
+      until?.then(wake, wake);
     });
   }
 

@@ -5,13 +5,14 @@ import type { Body, BodyInit } from "../frames.js";
 import type { Event, Welcome } from "../gen/chat_pb.js";
 import type { Settings } from "../options.js";
 import { readDevice, readQueue } from "../storage/records.js";
-import { readToken } from "../token.js";
+import { fetchToken, otherOwner, readToken } from "../token.js";
 import { backoffMs, Sleepers } from "./backoff.js";
 import { Channels } from "./channels.js";
 import { CipherLink, type CipherCall } from "./cipher.js";
 import { Device } from "./device.js";
 import { Inbox } from "./inbox.js";
 import type { Command, EngineState, Publish } from "./messages.js";
+import { refuseIds, suspectNames } from "./names.js";
 import { Notices } from "./notices.js";
 import { SendQueue } from "./send-queue.js";
 import { disconnected, Session } from "./session.js";
@@ -23,8 +24,6 @@ const CAPABILITIES = ["edits", "accounts", "channels", "push", "e2ee", "voice"];
 const STABLE_SESSION_MS = 5_000;
 /** A token is not replaced sooner than this unless it would expire, so that short tokens cause no loop. */
 const MIN_TOKEN_AGE_MS = 30_000;
-/** How long the application's token function may take. */
-const TOKEN_TIMEOUT_MS = 30_000;
 /** Pushed frames that keep their order with the events, which take time to decrypt. */
 const INBOX_FRAMES: Body["case"][] = ["resumed", "event", "gap", "receipt"];
 
@@ -42,6 +41,8 @@ export class Engine {
   readonly #reconnects = new Sleepers();
   /** Waits that end when a session begins or ends. */
   readonly #waits = new Sleepers();
+  /** Waits that end when the engine stops. */
+  readonly #tokenWaits = new Sleepers();
   readonly #requests = new Set<string>();
   #state: EngineState = { status: "connecting" };
   /** The current connection, and the same once it has been welcomed. */
@@ -86,7 +87,9 @@ export class Engine {
   /** Connects again and again, until `stop` or an error that no retry can overcome. */
   async run(): Promise<void> {
     this.publish({ type: "started" });
-    this.#setState({ status: "connecting", clockOffsetMs: this.#device.record.clockOffsetMs });
+    const { clockOffsetMs, owner, me: stored } = this.#device.record;
+    const lastMe = this.settings.cache && stored ? { ...stored, pushPublicKey: new Uint8Array() } : undefined;
+    this.#setState({ status: "connecting", clockOffsetMs, owner });
     for (let attempt = 0, failures = 0; !this.#isStopped; attempt++) {
       const began = Date.now();
       const error = await this.#connect(this.settings.urls[attempt % this.settings.urls.length] as string);
@@ -98,7 +101,7 @@ export class Engine {
         this.#setState({ status: "closed", error });
         return this.stop();
       }
-      this.#setState({ status: "offline", error });
+      this.#setState({ status: "offline", error, me: this.#state.me ?? lastMe });
       await this.#reconnects.sleep(backoffMs(failures++, error.retryAfterMs));
     }
   }
@@ -106,6 +109,7 @@ export class Engine {
   /** Resolves when the engine has written its last record. */
   async stop(): Promise<void> {
     this.#isStopped = true;
+    this.#tokenWaits.wake();
     this.#reconnects.wake();
     // This lets the last events be acknowledged, and so reach their senders as delivered.
     await this.#device.idle();
@@ -165,10 +169,9 @@ export class Engine {
     const { record } = this.#device;
     const { owner, hasDevice } = readToken(token);
     this.#hasFixedDevice = hasDevice;
-    if (record.owner !== undefined && owner !== undefined && record.owner !== owner) {
-      const message = `the storage belongs to ${record.owner}, but the token is for ${owner}: give each user a storage`;
-      return { code: ErrorCode.IDENTITY_CHANGED, message };
-    }
+    const refusal = otherOwner(record.owner ?? this.#state.owner, owner);
+    if (refusal) return refusal;
+    if (this.#state.owner === undefined && owner !== undefined) this.#setState({ ...this.#state, owner });
     // The queue of this storage may hold plaintext for encrypted groups.
     if (record.hasKeys && !this.#cipher) {
       return {
@@ -199,18 +202,9 @@ export class Engine {
     }
   }
 
-  async #fetchToken(): Promise<string> {
-    const { token } = this.settings;
+  #fetchToken(): Promise<string> {
     this.#tokenAt = Date.now();
-    if (typeof token === "string") return token;
-    const timeout = new Sleepers();
-    try {
-      const fetched: unknown = await Promise.race([token(), timeout.sleep(TOKEN_TIMEOUT_MS)]);
-      if (typeof fetched !== "string") throw new Error(`it must return a string within ${TOKEN_TIMEOUT_MS} ms`);
-      return fetched;
-    } finally {
-      timeout.wake();
-    }
+    return fetchToken(this.settings.token, this.#tokenWaits);
   }
 
   /** An event is acknowledged only after its plaintext is stored. After a failure, the next session gets it again. */
@@ -268,8 +262,10 @@ export class Engine {
   }
 
   #welcomed(session: Session, welcome: Welcome): void {
-    const { user, name, capabilities, pushPublicKey, serverTimeMs } = welcome;
+    const { user, name, capabilities, serverTimeMs } = welcome;
+    const pushPublicKey = Uint8Array.from(welcome.pushPublicKey);
     const clockOffsetMs = (this.#device.record.clockOffsetMs = Number(serverTimeMs) - Date.now());
+    this.#device.record.me = this.settings.cache ? { id: user, name, capabilities } : undefined;
     this.#session = session;
     this.#inbox.welcomed(session, welcome);
     if (this.#isSigningOut) return this.#waits.wake();
@@ -321,6 +317,7 @@ export class Engine {
         await session.request({ case: "reauth", value: { token: await this.#fetchToken() } });
         return;
       } catch (error) {
+        if (this.#isStopped) return;
         this.publish({ type: "error", error: toFailure(error, ErrorCode.BAD_TOKEN, "the token function failed") });
       }
     }
@@ -331,6 +328,8 @@ export class Engine {
     this.#requests.add(id);
     try {
       const send = (body: BodyInit): Promise<Body> => this.#request(body, deadline);
+      const names = request.case === "cipher" ? [] : suspectNames(request);
+      if (names.length > 0) await refuseIds(send, names);
       let body: Body | CipherCall;
       if (this.#cipher) body = await this.#cipher.request(request, send);
       else if (request.case !== "cipher") body = await send(request);

@@ -31,6 +31,8 @@ export interface EngineState {
   readonly status: Status;
   readonly error?: Failure;
   readonly me?: Me;
+  /** The user and the app that the device belongs to, as far as that is known. */
+  readonly owner?: string;
   readonly clockOffsetMs?: number;
 }
 
@@ -42,6 +44,8 @@ export type Update =
   | { readonly type: "answer"; readonly id: string; readonly body?: Body | CipherCall; readonly error?: Failure }
   | { readonly type: "queued"; readonly item: Queued }
   | { readonly type: "settled"; readonly id: string; readonly sent?: Confirmed; readonly error?: Failure }
+  /** A draft or a refused message has changed. Any tab may publish this. */
+  | { readonly type: "stored"; readonly key: string; readonly value: string | undefined }
   | { readonly type: "events"; readonly events: readonly Event[] }
   | { readonly type: "push"; readonly body: Body }
   | { readonly type: "error"; readonly error: Failure };

@@ -4,12 +4,13 @@ import { ChatError, ErrorCode, storageFailure, toFailure, type Failure } from ".
 import { expect, type Body, type BodyInit } from "../frames.js";
 import type { Sent } from "../gen/chat_pb.js";
 import { isGroup, uuidV7 } from "../ids.js";
-import { queueKey, writeQueued, type Queued } from "../storage/records.js";
+import { queueKey, REFUSED_PREFIX, writeQueued, type Queued } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 import { backoffMs } from "./backoff.js";
 import type { CipherLink, Requester } from "./cipher.js";
 import { deleteFiles, droppedFiles, type AcceptedEdit } from "./files.js";
 import type { Confirmed, Publish } from "./messages.js";
+import { refuseIds, suspectNames } from "./names.js";
 import type { Session } from "./session.js";
 
 /** SENDs of one conversation that may be unanswered at once. */
@@ -26,6 +27,8 @@ interface Lane {
   /** Grows by one with each success, and returns to 1 after a retryable error (R43). */
   window: number;
   failures: number;
+  /** Whether the receiver's name is known not to be an id. */
+  isChecked?: boolean;
   /** Set after a retryable error. The lane starts again from its first item once nothing is in flight. */
   delayMs?: number;
   timer?: ReturnType<typeof setTimeout>;
@@ -93,10 +96,18 @@ export class SendQueue {
     let maxWindow = MAX_WINDOW;
     try {
       const to = targetOf(item);
+      const direct = (body: BodyInit): Promise<Body> => session.request(body);
+      const names = lane.isChecked ? [] : suspectNames(item.body);
+      if (names.length > 0) {
+        // The window stays at 1 until a check has passed, so that no later message overtakes this one.
+        maxWindow = 1;
+        await refuseIds(direct, names);
+        if (session !== this.#session) return;
+        lane.isChecked = true;
+      }
       const cipher = this.cipher && typeof to === "bigint" && isGroup(to) && (await this.cipher.covering(to));
       // A refused ciphertext is encrypted again, and later messages must not overtake it.
       if (cipher) maxWindow = 1;
-      const direct = (body: BodyInit): Promise<Body> => session.request(body);
       if (item.files === "unknown") {
         const request = cipher ? (body: BodyInit) => cipher.request(body, direct) as Promise<Body> : direct;
         const files = await droppedFiles(request, item, session.user, this.serverNow(), this.#recentEdits);
@@ -168,11 +179,16 @@ export class SendQueue {
     return true;
   }
 
-  #settle({ id }: Queued, sent: Confirmed | undefined, error: Failure | undefined): void {
+  #settle(item: Queued, sent: Confirmed | undefined, error: Failure | undefined): void {
+    const { id, body } = item;
+    const report = (thrown: unknown): void => this.publish({ type: "error", error: storageFailure(thrown) });
     this.#ids.delete(id);
-    this.storage.delete(queueKey(id)).catch((thrown: unknown) => {
-      this.publish({ type: "error", error: storageFailure(thrown) });
-    });
+    if (error && (body.case === "send" || body.case === "edit")) {
+      const [key, value] = [REFUSED_PREFIX + id, writeQueued({ ...item, error })];
+      this.storage.put(key, value).catch(report);
+      this.publish({ type: "stored", key, value });
+    }
+    this.storage.delete(queueKey(id)).catch(report);
     this.publish({ type: "settled", id, sent, error });
     if (sent) this.onSent(sent);
   }

@@ -24,9 +24,9 @@ export async function revoke(session: Session, { device }: DeviceRecord): Promis
  * number for good. A new signature key without packages makes the device's encrypted groups remove it.
  */
 export async function withdraw(session: Session, { hasKeys }: DeviceRecord): Promise<boolean> {
-  const signatureKey = crypto.getRandomValues(new Uint8Array(32));
   try {
     if (hasKeys) {
+      const signatureKey = crypto.getRandomValues(new Uint8Array(32));
       // The server takes a new key only together with a package.
       await session.request({ case: "keyPackagesPut", value: { signatureKey, lastResort: Uint8Array.of(0) } });
       await session.request({ case: "keyPackagesPut", value: { signatureKey, replace: true } });

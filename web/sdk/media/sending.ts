@@ -19,7 +19,10 @@ export async function discardUpload(client: Connection, { url, thumbnailUrl = ""
 export function sendUpload(client: ChatClient, to: Target, media: MediaContent, options?: SendOptions): Promise<Sent> {
   return client.send(to, media, options).catch(async (error: ChatError) => {
     // A closed client sends its queue at the next start.
-    if (error.code !== ErrorCode.CLOSED) await discardUpload(client, media);
+    if (error.code === ErrorCode.CLOSED) throw error;
+    for (const it of client.refused)
+      if (it.content.type === "media" && it.content.url === media.url) client.dismiss(it);
+    await discardUpload(client, media);
     throw error;
   });
 }

@@ -2,23 +2,16 @@
 
 import { mkdir, open, readdir, readFile, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { ChatStorage } from "./storage.js";
+import { inOrder, type ChatStorage } from "./storage.js";
 
 const SUFFIX = ".chatd";
 
 /** The directory belongs to one user and to one process at a time. It is created if needed. */
 export function fileStorage(directory: string): ChatStorage {
-  let last: Promise<unknown> = mkdir(directory, { recursive: true, mode: 0o700 }).catch(() => undefined);
-
-  function inOrder<T>(work: () => Promise<T>): Promise<T> {
-    const result = last.then(work);
-    last = result.catch(() => undefined);
-    return result;
-  }
-
+  const run = inOrder(mkdir(directory, { recursive: true, mode: 0o700 }).catch(() => undefined));
   return {
     load: (below) =>
-      inOrder(async () => {
+      run(async () => {
         const values = new Map<string, string>();
         for (const name of await readdir(directory)) {
           if (!name.endsWith(SUFFIX) || (below !== undefined && name >= below)) continue;
@@ -32,14 +25,14 @@ export function fileStorage(directory: string): ChatStorage {
         return values;
       }),
     get: (key) =>
-      inOrder(() =>
+      run(() =>
         readFile(join(directory, key + SUFFIX), "utf8").catch((error: NodeJS.ErrnoException) => {
           if (error.code !== "ENOENT") throw error;
           return undefined;
         }),
       ),
     put: (key, value) =>
-      inOrder(async () => {
+      run(async () => {
         const temporary = join(directory, `${key}.tmp`);
         await synced(temporary, value);
         await rename(temporary, join(directory, key + SUFFIX));
@@ -47,7 +40,7 @@ export function fileStorage(directory: string): ChatStorage {
         if (process.platform !== "win32") await synced(directory);
       }),
     // A deletion that a crash undoes is harmless, because the server recognises a repeated message.
-    delete: (key) => inOrder(() => rm(join(directory, key + SUFFIX), { force: true })),
+    delete: (key) => run(() => rm(join(directory, key + SUFFIX), { force: true })),
   };
 }
 

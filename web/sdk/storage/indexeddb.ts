@@ -50,5 +50,11 @@ export function browserStorage(name: string): ChatStorage {
     get: async (key) => (await transact("readonly", (store) => store.get(key))).result as string | undefined,
     put: async (key, value) => void (await transact("readwrite", (store) => store.put(value, key))),
     delete: async (key) => void (await transact("readwrite", (store) => store.delete(key))),
+    async release() {
+      const closing = opened;
+      opened = undefined;
+      // The database closes after the transactions that have asked for it.
+      (await closing?.catch(() => undefined))?.close();
+    },
   };
 }

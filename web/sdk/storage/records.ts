@@ -1,13 +1,19 @@
 /** The records in a device's storage, and their encoding. */
 
 import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import type { Failure } from "../errors.js";
 import { decode, encode, type Body } from "../frames.js";
 import { randomId } from "../ids.js";
+import type { Me } from "../types.js";
 
 export const DEVICE_KEY = "device";
+export const DRAFT_PREFIX = "draft-";
 const QUEUE_PREFIX = "queue-";
-/** Begins the keys of end-to-end encryption, which are too many to load at the start. It sorts after all others. */
+export const REFUSED_PREFIX = "refused-";
+/** Begins the keys of end-to-end encryption, which are too many to load at the start. It sorts after those above. */
 export const VAULT_PREFIX = "vault-";
+/** Begins the keys of the views' copies, which are not loaded at the start either. */
+export const VIEW_PREFIX = "view-";
 /** The most devices that a storage remembers to revoke. The server evicts a user's older ones by default. */
 const MAX_SIGNED_OUT = 20;
 
@@ -16,6 +22,8 @@ export interface DeviceRecord {
   device: bigint;
   /** The app and user of the first accepted token. */
   owner?: string;
+  /** The user, if the option `cache` is set. */
+  me?: Omit<Me, "pushPublicKey">;
   cursor?: { inboxSeq: bigint; marksVersion: bigint; generation: number };
   /** The server's clock minus ours. */
   clockOffsetMs: number;
@@ -40,13 +48,15 @@ export interface Queued {
   readonly body: Extract<Body, { case: "send" | "edit" | "delete" | "react" }>;
   /** The addresses of the files to delete after an edit or a deletion. It is unset if the files are kept. */
   files?: "unknown" | readonly string[];
+  /** Why the server refused it. */
+  readonly error?: Failure;
 }
 
 export function readDevice(values: Map<string, string>): DeviceRecord {
   const text = values.get(DEVICE_KEY);
   if (text === undefined) return { device: randomId(), clockOffsetMs: 0, marks: [] };
-  const revive = (_: string, value: unknown): unknown =>
-    typeof value === "string" && /^-?\d+n$/.test(value) ? BigInt(value.slice(0, -1)) : value;
+  const revive = (key: string, value: unknown): unknown =>
+    key !== "name" && typeof value === "string" && /^-?\d+n$/.test(value) ? BigInt(value.slice(0, -1)) : value;
   return JSON.parse(text, revive) as DeviceRecord;
 }
 
@@ -65,16 +75,27 @@ export function queueKey(id: string): string {
 }
 
 export function readQueue(values: Map<string, string>): Queued[] {
-  const items: Queued[] = [];
-  for (const [key, text] of values) {
-    if (!key.startsWith(QUEUE_PREFIX)) continue;
-    const { order, frame, files } = JSON.parse(text) as Pick<Queued, "order" | "files"> & { frame: string };
-    const body = decode(base64Decode(frame)).body as Queued["body"];
-    items.push({ id: key.slice(QUEUE_PREFIX.length), order, body, files });
-  }
+  const records = [...values].filter(([key]) => key.startsWith(QUEUE_PREFIX));
+  return readQueued(records.map(([key, text]) => [key.slice(QUEUE_PREFIX.length), text]));
+}
+
+/** The items in these records, oldest first. */
+export function readQueued(records: readonly [id: string, text: string][]): Queued[] {
+  const items = records.map(([id, text]) => {
+    const { frame, ...rest } = JSON.parse(text) as Omit<Queued, "id" | "body"> & { frame: string };
+    return { ...rest, id, body: decode(base64Decode(frame)).body as Queued["body"] };
+  });
   return items.sort((one, other) => one.order - other.order);
 }
 
-export function writeQueued({ order, body, files }: Queued): string {
-  return JSON.stringify({ order, frame: base64Encode(encode(body)), files });
+export function writeQueued({ order, body, files, error }: Queued): string {
+  return JSON.stringify({ order, frame: base64Encode(encode(body)), files, error });
+}
+
+/** A name may be longer than a file's name can be, so the key has its 64-bit FNV-1a hash. */
+export function draftKey(target: string | bigint): string {
+  if (typeof target === "bigint") return DRAFT_PREFIX + target;
+  const mix = (hash: bigint, it: string): bigint =>
+    BigInt.asUintN(64, (hash ^ BigInt(it.codePointAt(0) ?? 0)) * 0x100_0000_01b3n);
+  return `${DRAFT_PREFIX}to-${[...target].reduce(mix, 0xcbf2_9ce4_8422_2325n)}`;
 }

@@ -1,7 +1,7 @@
 /** The interface of a device's persistent state, and its implementation in memory. */
 
 /**
- * A key-value store. It holds one user's device number, cursor and unsent messages, but no token. With end-to-end
+ * A key-value store. It holds one user's device number, cursor, drafts and unsent messages, but no token. With end-to-end
  * encryption it also holds private keys and decrypted messages.
  */
 export interface ChatStorage {
@@ -14,6 +14,18 @@ export interface ChatStorage {
   /** Keys consist of letters, digits and dashes. Writes take effect in order, and are durable when they resolve. */
   put(key: string, value: string): Promise<void>;
   delete(key: string): Promise<void>;
+  /** Releases what the storage holds open. A client calls it when it closes, and a later use must open it again. */
+  release?(): Promise<void>;
+}
+
+/** A function that runs each piece of work after the previous one has ended. */
+export function inOrder(first: Promise<unknown> = Promise.resolve()): <T>(work: () => Promise<T>) => Promise<T> {
+  let last = first;
+  return (work) => {
+    const result = last.then(work);
+    last = result.catch(() => undefined);
+    return result;
+  };
 }
 
 /** Keeps nothing beyond the process or page, so each start is a new device. */

@@ -5,6 +5,7 @@ import type { ChatError } from "../errors.js";
 import type * as wire from "../gen/chat_pb.js";
 import { isGroup, max } from "../ids.js";
 import type { Conversation, EditEvent, Entry, Flags, Receipt } from "../types.js";
+import type { ViewCache } from "./cache.js";
 import { applyOperation } from "./operations.js";
 import { View, type ViewSource } from "./view.js";
 
@@ -41,6 +42,7 @@ export class ConversationList extends View {
     client: ViewSource,
     private readonly pinned: () => bigint[],
     private ranked: boolean,
+    private readonly cache?: ViewCache,
   ) {
     super(client);
     this.follow("message", (message) => this.#apply(() => this.#entry(message)));
@@ -51,13 +53,16 @@ export class ConversationList extends View {
     this.follow("delete", () => void this.#refresh());
     this.follow("gap", () => void this.#refresh());
     this.follow("status", ({ status }) => {
-      if (status === "online" && this.error) void this.#refresh();
+      if (status === "online" && (this.error || this.isCached)) void this.#refresh();
+      if (status === "offline") void this.#showCopy();
     });
     this.follow("accountData", ({ conversation, key, value }) => {
       if (key === "pinned" && value && this.hasMore && !this.#rows.has(conversation)) void this.#refresh();
       this.changed();
     });
+    if (cache) this.on("change", () => this.loaded && !this.isCached && cache.saveList(this.items));
     void this.#refresh();
+    void this.#showCopy();
   }
 
   /** Pinned conversations first, and otherwise the most recent or highest ranked. Archived ones are included. */
@@ -84,8 +89,17 @@ export class ConversationList extends View {
   }
 
   protected override changed(): void {
-    this.#items = undefined;
+    if (!this.isCached) this.#items = undefined;
     super.changed();
+  }
+
+  async #showCopy(): Promise<void> {
+    const items = this.client.status === "offline" && !this.loaded && (await this.cache?.list());
+    if (!items || this.loaded) return;
+    for (const { kind, name, id } of items) if (kind === "direct") this.client.learnName(name, id);
+    this.#items = items;
+    this.loaded = this.isCached = true;
+    this.changed();
   }
 
   #apply(change: () => void): void {
@@ -108,6 +122,7 @@ export class ConversationList extends View {
       try {
         this.#rows = await this.#read();
         this.loaded = true;
+        this.isCached = false;
         this.error = undefined;
         for (const change of replay) change();
       } catch (error) {
@@ -138,6 +153,7 @@ export class ConversationList extends View {
 
   #toRow(from: wire.Conversation, inboxHead: bigint): Row {
     const { conversation: id, name, channel, seenUpTo, peerDeliveredUpTo, peerSeenUpTo } = from;
+    if (!isGroup(id)) this.client.learnName(name, id);
     const last = from.lastEvent && toEntry(from.lastEvent, this.client.me?.id ?? 0n);
     return {
       ...{ id, name, last, seenUpTo, peerDeliveredUpTo, peerSeenUpTo },

@@ -1,12 +1,15 @@
 /** A live view of one conversation: its history page by page, new messages, operations, and unsent messages. */
 
 import type { ChatError } from "../errors.js";
-import type { ChatEvents, Entry, Operation, PendingMessage, Target } from "../types.js";
-import { applyOperation } from "./operations.js";
+import { toId } from "../ids.js";
+import type { ChatEvents, Entry, Id, Message, Operation, Page } from "../types.js";
+import type { PendingMessage, PendingOperation, Preview, Target } from "../types.js";
+import type { ViewCache } from "./cache.js";
+import { operate, preview } from "./operations.js";
 import { View, type ViewSource } from "./view.js";
 
-/** Operations that are kept for messages that arrive later, in a page or as a delayed sent copy. */
-const RECENT_OPERATIONS = 1_000;
+/** Entries and operations that are kept for pages that arrive later, and for delayed sent copies. */
+const RECENT_EVENTS = 1_000;
 
 export class Timeline extends View {
   /** The id. A view that was opened by name learns it from the profile or from the first message. */
@@ -15,53 +18,104 @@ export class Timeline extends View {
   entries: readonly Entry[] = [];
   /** Whether `loadOlder` can add more. */
   hasOlder = true;
+  /** Whether `loadNewer` can add more. It is true only after `reveal` has left the newest entries. */
+  hasNewer = false;
   readonly #name: string | undefined;
-  #failed: PendingMessage[] = [];
+  readonly #arrivals: Entry[] = [];
   readonly #operations: Operation[] = [];
+  /** The user's operations that the server has confirmed, and whose events may still be on their way. */
+  #confirmed: PendingOperation[] = [];
+  /** Quoted messages. One is undefined while it is being fetched, and null if the user cannot read it. */
+  readonly #quotes = new Map<bigint, Message | null | undefined>();
   /** Entries below this id are not loaded. It is 0 before the first page and after the last. */
   #before = 0n;
+  /** With `hasNewer`, entries above this id are not loaded. */
+  #after = 0n;
   #loading: Promise<void> | undefined;
   /** Rises when the entries are discarded, so that a page that is still under way is ignored. */
   #epoch = 0;
 
   /** @internal */
-  constructor(client: ViewSource, target: Target) {
+  constructor(
+    client: ViewSource,
+    target: Target,
+    private readonly cache?: ViewCache,
+  ) {
     super(client);
     if (typeof target === "string") this.#name = target;
-    else this.conversation = target;
+    else this.conversation = toId(target);
     this.follow("message", (message) => this.#arrived(message));
     this.follow("group", (notice) => this.#arrived(notice));
     for (const name of ["edit", "delete", "reaction"] as const) this.follow(name, (it) => this.#operate(it));
-    this.follow("queued", () => this.changed());
+    this.follow("change", () => this.changed());
     this.follow("sent", (sent) => this.#sent(sent));
-    this.follow("failed", (failed) => {
-      if (this.#isHere(failed)) this.#failed.push(failed);
-      this.changed();
-    });
+    this.follow("operationSent", (it) => it.conversation === this.conversation && this.#confirmed.push(it));
     this.follow("gap", () => this.#reload());
     this.follow("status", ({ status }) => {
-      if (status === "online" && (this.error || !this.loaded)) void this.loadOlder();
+      if (status === "offline") void this.#showCopy();
+      if (status !== "online") return;
+      if (this.error || !this.loaded || this.isCached) void this.loadOlder();
+      for (const [id, quote] of this.#quotes) if (quote === undefined) void this.#fetchQuote(id);
     });
     void this.loadOlder();
+    void this.#showCopy();
   }
 
-  /** The messages that the server refused while this view was open, and then the unsent ones. */
+  /** The messages that the server has refused, and then the unsent ones. */
   get pending(): PendingMessage[] {
     // A message's event can overtake its confirmation.
     const isStored = ({ clientId }: PendingMessage): boolean =>
       this.entries.slice(-100).some((entry) => entry.kind === "message" && entry.clientId === clientId);
-    return [...this.#failed, ...this.client.pending.filter((it) => this.#isHere(it) && !isStored(it))];
+    return [...this.client.refused, ...this.client.pending].filter((it) => this.#isHere(it) && !isStored(it));
   }
 
-  /** Loads the next 50 older entries. It never rejects, and sets `error` instead. */
+  /** The entries as they will be once the user's unsent edits, deletions and reactions have reached the server. */
+  get preview(): readonly Preview[] {
+    const unsent = this.client.pendingOperations.filter((it) => it.conversation === this.conversation);
+    if (unsent.length + this.#confirmed.length === 0) return this.entries;
+    return this.entries.flatMap((entry) => preview(entry, this.#confirmed, unsent) ?? []);
+  }
+
+  /** Loads the next 50 older entries. Like all loads, it never rejects, and sets `error` instead. */
   loadOlder(): Promise<void> {
-    return (this.#loading ??= this.#load().finally(() => (this.#loading = undefined)));
+    return this.#loading ?? this.#load(() => (this.loaded && !this.isCached ? this.#older() : this.#open()));
+  }
+
+  /** Loads the next 50 newer entries. */
+  loadNewer(): Promise<void> {
+    return this.#loading ?? this.#load(() => this.#newer());
+  }
+
+  /** Loads the entries around a message in place of the others, unless it is loaded. Without one, it loads the newest. */
+  async reveal(message?: Id): Promise<void> {
+    const id = message === undefined ? undefined : toId(message);
+    while (this.#loading && !this.isCached) await this.#loading;
+    const isBelowEnd = !this.hasNewer || (id !== undefined && id <= this.#after);
+    if (this.isCached || (this.loaded && isBelowEnd && (id === undefined || id >= this.#before))) return;
+    await this.#load(() => this.#open(id));
+  }
+
+  /** Loads the first message from another user above a conversation's `seenUpTo`, and resolves with it. */
+  async revealUnread(seenUpTo: Id): Promise<Entry | undefined> {
+    await this.reveal(seenUpTo);
+    return this.entries.find((it) => it.kind === "message" && !it.mine && it.id > toId(seenUpTo));
+  }
+
+  /**
+   * Any message of the conversation, such as the `replyTo` of another. One that is not loaded is undefined while it is
+   * being fetched, and null if the user cannot read it.
+   */
+  message(message: Id): Message | null | undefined {
+    const id = toId(message);
+    const entry = this.entries.find((it) => it.id === id);
+    if (entry?.kind === "message") return entry;
+    if (this.loaded && !this.#quotes.has(id)) void this.#fetchQuote(id);
+    return this.#quotes.get(id);
   }
 
   /** Removes a refused message from `pending`. */
-  dismiss({ clientId }: PendingMessage): void {
-    this.#failed = this.#failed.filter((failed) => failed.clientId !== clientId);
-    this.changed();
+  dismiss(message: PendingMessage): void {
+    this.client.dismiss(message);
   }
 
   /** Forgets all but the newest entries, to bound the memory of a view that stays open. */
@@ -74,50 +128,113 @@ export class Timeline extends View {
     this.changed();
   }
 
-  async #load(): Promise<void> {
-    try {
-      const epoch = this.#epoch;
-      if (this.conversation === undefined) await this.#resolveName();
-      if (this.conversation !== undefined && this.hasOlder) {
-        const { items, next } = await this.client.history(this.conversation, { before: this.#before });
-        if (epoch !== this.#epoch) return await this.#load();
-        this.#before = next ?? 0n;
-        // Resumed events from before this page would hide the hole between them and the page.
-        this.entries = this.entries.filter((entry) => entry.id >= this.#before);
-        this.#insert(items);
+  /** Runs one load at a time. `read` resolves with the function that applies its pages. */
+  #load(read: () => Promise<() => void>): Promise<void> {
+    const load = async (): Promise<void> => {
+      try {
+        let epoch = this.#epoch;
+        let apply = await read();
+        while (epoch !== this.#epoch) [epoch, apply] = [this.#epoch, await this.#open()];
+        apply();
+        this.hasOlder = this.#before !== 0n;
+        this.loaded = true;
+        this.isCached = false;
+        this.error = undefined;
+        if (this.conversation !== undefined && !this.hasNewer)
+          this.cache?.saveTimeline(this.conversation, this.entries);
+      } catch (error) {
+        if (!this.isCached) this.error = error as ChatError;
       }
-      this.hasOlder = this.#before !== 0n;
-      this.loaded = true;
-      this.error = undefined;
+      this.#loading = undefined;
+      this.changed();
+    };
+    return (this.#loading = load());
+  }
+
+  async #open(around?: bigint): Promise<() => void> {
+    if (this.conversation === undefined) await this.#resolveName();
+    const [older, newer] = await Promise.all([
+      this.#page({ before: around === undefined ? 0n : around + 1n }),
+      around === undefined ? undefined : this.#page({ after: around }),
+    ]);
+    return () => {
+      this.entries = [];
+      this.#before = older.next ?? 0n;
+      this.#extend([...older.items, ...(newer?.items ?? [])], newer?.next);
+    };
+  }
+
+  async #older(): Promise<() => void> {
+    const page = this.hasOlder ? await this.#page({ before: this.#before }) : { items: [], next: undefined };
+    return () => {
+      this.#before = page.next ?? 0n;
+      this.#insert(page.items);
+    };
+  }
+
+  async #newer(): Promise<() => void> {
+    const page = this.hasNewer ? await this.#page({ after: this.#after }) : undefined;
+    return () => page && this.#extend(page.items, page.next);
+  }
+
+  /** Adds the entries up to `next`. After the last page follow the events that have arrived while it was under way. */
+  #extend(items: readonly Entry[], next: bigint | undefined): void {
+    this.hasNewer = next !== undefined;
+    this.#after = next ?? 0n;
+    // Resumed events from before the first page would hide the hole between them and the page.
+    this.#insert([...this.#arrivals.filter(({ id }) => this.#isInRange(id)), ...items]);
+  }
+
+  #page(from: { before?: bigint; after?: bigint; limit?: number }): Promise<Page<Entry, bigint>> {
+    if (this.conversation === undefined) return Promise.resolve({ items: [], next: undefined });
+    return this.client.history(this.conversation, from);
+  }
+
+  async #fetchQuote(id: bigint): Promise<void> {
+    this.#quotes.set(id, undefined);
+    try {
+      const found = (await this.#page({ before: id + 1n, limit: 1 })).items.find((it) => it.id === id);
+      const entry = this.#operations.reduce(operate, found);
+      this.#quotes.set(id, entry?.kind === "message" ? entry : null);
     } catch (error) {
-      this.error = error as ChatError;
+      // The next connection tries again.
+      if (!(error as ChatError).retryable) this.#quotes.set(id, null);
     }
+    this.changed();
+  }
+
+  async #showCopy(): Promise<void> {
+    if (this.client.status !== "offline" || this.loaded || this.conversation === undefined) return;
+    const entries = await this.cache?.timeline(this.conversation);
+    if (!entries || (this.loaded as boolean)) return;
+    Object.assign(this, { entries, loaded: true, isCached: true, hasOlder: false, error: undefined });
     this.changed();
   }
 
   async #resolveName(): Promise<void> {
     const me = this.client.me ?? (await this.client.ready());
     if (this.#name === undefined || !me.capabilities.includes("accounts")) return;
-    const { profiles } = await this.client.request(
-      { case: "profiles", value: { names: [this.#name] } },
-      "profilesPage",
-    );
-    this.conversation ??= profiles[0]?.user;
+    const [profile] = await this.client.profiles([this.#name]);
+    this.conversation ??= profile?.id;
   }
 
   #reload(): void {
     this.#epoch++;
-    this.#operations.length = 0;
+    this.#arrivals.length = this.#operations.length = this.#confirmed.length = 0;
+    this.#quotes.clear();
     this.#before = 0n;
-    this.entries = [];
-    this.hasOlder = true;
-    this.loaded = false;
+    Object.assign(this, { entries: [], hasOlder: true, hasNewer: false, loaded: false, isCached: false });
     this.changed();
     void this.loadOlder();
   }
 
+  /** A message may be addressed to the peer's name in a view that was opened by id. */
   #isHere({ to }: PendingMessage): boolean {
-    return to === this.conversation || to === this.#name;
+    return to === this.conversation || to === this.#name || this.client.idOf(to) === (this.conversation ?? 0n);
+  }
+
+  #isInRange(id: bigint): boolean {
+    return id >= this.#before && (!this.hasNewer || id <= this.#after);
   }
 
   #adopt(conversation: bigint): void {
@@ -128,17 +245,17 @@ export class Timeline extends View {
 
   #arrived(entry: Entry): void {
     if (entry.senderName === this.#name && entry.sender === entry.conversation) this.#adopt(entry.conversation);
+    if (entry.conversation !== this.conversation) return;
+    if (this.#arrivals.push(entry) > RECENT_EVENTS) this.#arrivals.shift();
     // The server chooses where a page ends, which must not hide a change of devices.
-    const isShown = entry.id >= this.#before || (entry.kind === "notice" && entry.devices !== undefined);
-    if (entry.conversation === this.conversation && isShown) this.#insert([entry]);
+    if (this.#isInRange(entry.id) || (entry.kind === "notice" && entry.devices !== undefined)) this.#insert([entry]);
   }
 
   /** Shows a confirmed message at once, because its event comes a little later. */
   #sent({ id, conversation, sentAt, pending }: ChatEvents["sent"]): void {
     if (this.#isHere(pending)) this.#adopt(conversation);
     const { me } = this.client;
-    this.changed();
-    if (!me || this.entries.some((entry) => entry.id === id)) return;
+    if (!me || this.#arrivals.some((entry) => entry.id === id) || this.entries.some((entry) => entry.id === id)) return;
     const { content, text, replyTo, mentions, silent, clientId } = pending;
     this.#arrived({
       ...{ kind: "message", id, conversation, sentAt, content, text, replyTo, mentions, silent, clientId },
@@ -162,13 +279,16 @@ export class Timeline extends View {
   }
 
   #operate(operation: Operation): void {
-    if (operation.conversation !== this.conversation) return;
-    if (this.#operations.push(operation) > RECENT_OPERATIONS) this.#operations.shift();
+    const { conversation, messageId, mine, kind } = operation;
+    if (conversation !== this.conversation) return;
+    if (this.#operations.push(operation) > RECENT_EVENTS) this.#operations.shift();
     this.entries = this.entries.flatMap((entry) => operate(entry, operation) ?? []);
+    // A kept arrival can outlive the operation in the list above.
+    const arrivals = this.#arrivals.splice(0).flatMap((entry) => operate(entry, operation) ?? []);
+    this.#arrivals.push(...arrivals);
+    const quote = this.#quotes.get(messageId);
+    if (quote) this.#quotes.set(messageId, (operate(quote, operation) as Message | undefined) ?? null);
+    if (mine) this.#confirmed = this.#confirmed.filter((it) => it.messageId !== messageId || it.kind !== kind);
     this.changed();
   }
-}
-
-function operate(entry: Entry | undefined, operation: Operation): Entry | undefined {
-  return entry?.kind === "message" && entry.id === operation.messageId ? applyOperation(entry, operation) : entry;
 }

@@ -3,10 +3,16 @@
 import type { Connection } from "../connection.js";
 import { Emitter } from "../emitter.js";
 import type { ChatError } from "../errors.js";
-import type { ChatEvents, Entry, Flags, Page } from "../types.js";
+import type { ChatEvents, Entry, Flags, Page, Profile, Target } from "../types.js";
 
 export interface ViewSource extends Connection {
-  history(conversation: bigint, options: { before?: bigint }): Promise<Page<Entry, bigint>>;
+  history(
+    conversation: bigint,
+    options: { before?: bigint; after?: bigint; limit?: number },
+  ): Promise<Page<Entry, bigint>>;
+  profiles(users: readonly Target[]): Promise<Profile[]>;
+  idOf(target: Target): bigint | undefined;
+  learnName(name: string, user: bigint): void;
   flags(conversation: bigint): Flags;
 }
 
@@ -14,6 +20,8 @@ export interface ViewSource extends Connection {
 export abstract class View extends Emitter<{ change: undefined }> {
   /** Whether the first page has arrived. */
   loaded = false;
+  /** Whether the view shows its copy from the storage, because the client has been offline since it was opened. */
+  isCached = false;
   /** Why the last load failed. The view loads again when the client is next online. */
   error: ChatError | undefined;
   readonly #stops: (() => void)[] = [];

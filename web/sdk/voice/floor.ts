@@ -1,6 +1,8 @@
 /** The speaker's side of the protocol: requesting the floor, sending packets and releasing it. */
 
 import type { ChatClient } from "../client.js";
+import { toId } from "../ids.js";
+import type { Id } from "../types.js";
 import { ChatError, ErrorCode, refuse } from "../errors.js";
 import { Floor_End, type Floor as FloorFrame } from "../gen/chat_pb.js";
 import { isEncrypted, keyOf, newKeyInputs, seal, TAG_BYTES } from "./cipher.js";
@@ -28,7 +30,8 @@ export interface Floor {
 }
 
 /** Rejects with `FloorBusyError` if somebody else is speaking. A device holds one floor at a time. */
-export async function requestFloor(client: ChatClient, conversation: bigint): Promise<Floor> {
+export async function requestFloor(client: ChatClient, target: Id): Promise<Floor> {
+  const conversation = toId(target);
   if (client.status === "offline") refuse(ErrorCode.DISCONNECTED, "talking needs a connection: try again later");
   const encrypts = await isEncrypted(client, conversation);
   for (let attempt = 1; ; attempt++) {

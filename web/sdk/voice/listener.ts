@@ -1,6 +1,8 @@
 /** The listener's side of the protocol: it turns FLOOR and VOICE frames into bursts, and listens again after a reconnect. */
 
 import type { ChatClient } from "../client.js";
+import { toId } from "../ids.js";
+import type { Id } from "../types.js";
 import { Emitter } from "../emitter.js";
 import type { ChatError } from "../errors.js";
 import { ErrorCode } from "../errors.js";
@@ -27,7 +29,8 @@ export interface ListenerEvents {
 const open = new WeakMap<ChatClient, Set<Listener>>();
 
 /** Listens to a conversation until the listener is closed. It rejects with NOT_MEMBER for a group of others. */
-export async function listen(client: ChatClient, conversation: bigint): Promise<Listener> {
+export async function listen(client: ChatClient, target: Id): Promise<Listener> {
+  const conversation = toId(target);
   const { id } = await client.ready();
   const listener = new Listener(client, conversation, id, await isEncrypted(client, conversation));
   try {

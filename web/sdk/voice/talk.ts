@@ -1,6 +1,8 @@
 /** One burst from the microphone: it is heard live while the floor is held, and recorded without gaps. */
 
 import type { ChatClient } from "../client.js";
+import { toId } from "../ids.js";
+import type { Id } from "../types.js";
 import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import { requestFloor, type Floor } from "./floor.js";
 import { PACKET_MS, type EndReason } from "./grants.js";
@@ -31,7 +33,8 @@ export interface Talk {
  * Opens the microphone and takes the floor. It rejects with `FloorBusyError` if somebody else is speaking.
  * `audio` selects the device and its processing.
  */
-export async function talk(client: ChatClient, conversation: bigint, audio: MediaTrackConstraints = {}): Promise<Talk> {
+export async function talk(client: ChatClient, target: Id, audio: MediaTrackConstraints = {}): Promise<Talk> {
+  const conversation = toId(target);
   requireWebCodecs();
   // The user may take long to allow the microphone, and a silent floor is lost after two seconds.
   const stream = await navigator.mediaDevices
@@ -60,7 +63,9 @@ export async function talk(client: ChatClient, conversation: bigint, audio: Medi
   }
   const held = floor;
   for (const packet of packets.slice(-CATCH_UP_PACKETS)) held.send(packet);
+  const stopWatching = client.on("status", ({ status }) => status === "closed" && finish());
   const recording = finished.then(stopMicrophone).then(() => {
+    stopWatching();
     // The server frees a silent floor by itself.
     held.release().catch(() => undefined);
     return { file: toOggOpus(packets), durationMs: packets.length * PACKET_MS };

@@ -1,0 +1,133 @@
+/** Copies of the views in the storage, which they show while the client is offline. */
+
+import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";
+import type { Connection } from "../connection.js";
+import { VIEW_PREFIX } from "../storage/records.js";
+import { inOrder, type ChatStorage } from "../storage/storage.js";
+import type { Conversation, Entry, Operation } from "../types.js";
+import { operate } from "./operations.js";
+
+const MAX_CONVERSATIONS = 100;
+const MAX_ENTRIES = 200;
+/** Retention and erasures cause no event, so a copy that no view has renewed for this long is removed. */
+const MAX_AGE_MS = 30 * 86_400_000;
+const LIST = "list";
+const INDEX = "index";
+
+/** The conversations that have a copy, each with the time when it was last read from the server, oldest first. */
+type Index = [conversation: bigint, savedAt: number][];
+type Change = (entries: readonly Entry[]) => readonly Entry[];
+
+export class ViewCache {
+  readonly #run = inOrder();
+  /** The changes that wait for a conversation's next write. */
+  readonly #changes = new Map<bigint, Change[]>();
+  #list: readonly Conversation[] | undefined;
+
+  constructor(
+    private readonly client: Connection,
+    private readonly storage: ChatStorage,
+  ) {
+    for (const name of ["message", "group"] as const) client.on(name, (entry) => this.#add(entry));
+    for (const name of ["edit", "delete", "reaction"] as const) client.on(name, (it) => this.#operate(it));
+    client.on("gap", () => this.#write(() => this.#prune(() => [])));
+    client.on("status", () => this.#write(() => this.#prune((index) => index)));
+  }
+
+  timeline(conversation: bigint): Promise<readonly Entry[] | undefined> {
+    return this.#run(() => this.#get<Entry[]>(conversation)).catch(() => undefined);
+  }
+
+  list(): Promise<readonly Conversation[] | undefined> {
+    return this.#run(() => this.#get<Conversation[]>(LIST)).catch(() => undefined);
+  }
+
+  /** The entries must end with the conversation's newest, so that the following events continue them. */
+  saveTimeline(conversation: bigint, entries: readonly Entry[]): void {
+    // The entries include the changes that are waiting, but later ones must be written after them.
+    this.#changes.delete(conversation);
+    this.#write(async () => {
+      await this.#prune((index) => [...index.filter(([id]) => id !== conversation), [conversation, Date.now()]]);
+      await this.#put(conversation, entries.slice(-MAX_ENTRIES));
+    });
+  }
+
+  saveList(items: readonly Conversation[]): void {
+    this.#list = items;
+    this.#write(async () => {
+      if (this.#list === items) await this.#put(LIST, items.slice(0, MAX_CONVERSATIONS));
+    });
+  }
+
+  /** Resolves when no write is under way. */
+  idle(): Promise<void> {
+    return this.#run(() => Promise.resolve());
+  }
+
+  #add(entry: Entry): void {
+    this.#change(entry.conversation, (entries) =>
+      entries.some(({ id }) => id === entry.id) ? entries : [...entries, entry].sort((a, b) => Number(a.id - b.id)),
+    );
+  }
+
+  #operate(operation: Operation): void {
+    this.#change(operation.conversation, (entries) => entries.flatMap((entry) => operate(entry, operation) ?? []));
+    if (operation.kind === "reaction") return;
+    this.#write(async () => {
+      const isLast = ({ id, last }: Conversation): boolean =>
+        id === operation.conversation && last?.id === operation.messageId;
+      const items = (await this.#get<Conversation[]>(LIST)) ?? [];
+      const changed = items.map((it) => (isLast(it) ? { ...it, last: operate(it.last, operation) } : it));
+      if (items.some(isLast)) await this.#put(LIST, changed);
+    });
+  }
+
+  #change(conversation: bigint, change: Change): void {
+    if (this.#changes.get(conversation)?.push(change)) return;
+    const changes = [change];
+    this.#changes.set(conversation, changes);
+    this.#write(async () => {
+      if (this.#changes.get(conversation) === changes) this.#changes.delete(conversation);
+      const entries = await this.#get<readonly Entry[]>(conversation);
+      if (entries) await this.#put(conversation, changes.reduce((all, it) => it(all), entries).slice(-MAX_ENTRIES));
+    });
+  }
+
+  /** Changes the index, and removes the copies that it then lacks, or that exceed the limits. */
+  async #prune(change: (index: Index) => Index): Promise<void> {
+    const before = (await this.#get<Index>(INDEX)) ?? [];
+    const index = change(before)
+      .filter(([, savedAt]) => Date.now() - savedAt < MAX_AGE_MS)
+      .slice(-MAX_CONVERSATIONS);
+    const dropped = before.filter(([id]) => !index.some(([kept]) => kept === id));
+    for (const [id] of dropped) await this.storage.delete(VIEW_PREFIX + id);
+    if (dropped.length > 0 || index.at(-1) !== before.at(-1)) await this.#put(INDEX, index);
+  }
+
+  /** A copy is only a convenience, so a full disk must not disturb the client. */
+  #write(work: () => Promise<void>): void {
+    if (this.client.status !== "closed") this.#run(work).catch(() => undefined);
+  }
+
+  async #get<Value>(name: string | bigint): Promise<Value | undefined> {
+    const key = VIEW_PREFIX + name;
+    const text = this.storage.get ? await this.storage.get(key) : (await this.storage.load()).get(key);
+    return text === undefined ? undefined : (JSON.parse(text, revive) as Value);
+  }
+
+  #put(name: string | bigint, value: unknown): Promise<void> {
+    return this.storage.put(VIEW_PREFIX + name, JSON.stringify(value, replace));
+  }
+}
+
+/** Numbers and bytes become objects, because any string could be a user's text. */
+function replace(this: Record<string, unknown>, key: string, converted: unknown): unknown {
+  const value = this[key];
+  if (typeof value === "bigint") return { $id: String(value) };
+  return value instanceof Uint8Array ? { $bytes: base64Encode(value) } : converted;
+}
+
+function revive(_: string, value: { $id?: string; $bytes?: string } | null): unknown {
+  if (value?.$id !== undefined) return BigInt(value.$id);
+  return value?.$bytes === undefined ? value : base64Decode(value.$bytes);
+}
