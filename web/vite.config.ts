@@ -20,10 +20,12 @@ export default defineConfig({
         assetFileNames: "app[extname]",
         postBanner: (chunk) =>
           chunk.name === "app"
-            ? "/*! Generated from web/page. Includes Preact (MIT, (c) Jason Miller) and Protobuf-ES (Apache-2.0, (c) Buf Technologies; BSD-3-Clause, (c) Google). */"
+            ? "/*! Generated from web/page. Includes Preact (MIT, (c) Jason Miller), Linkify (MIT, (c) Nick Frasser) and Protobuf-ES (Apache-2.0, (c) Buf Technologies; BSD-3-Clause, (c) Google). */"
             : chunk.name === "e2ee"
               ? "/*! Generated from web/page. Includes ts-mls (MIT, (c) Luka Jacobowitz), hpke-js (MIT, (c) Ajitomi Daisuke) and noble-hashes (MIT, (c) Paul Miller). */"
-              : "/*! Generated from web/page. */",
+              : chunk.name === "emoji"
+                ? "/*! Generated from web/page. Includes unicode-emoji-json (MIT, (c) Mu-An Chiou), with data from Unicode, Inc. */"
+                : "/*! Generated from web/page. */",
       },
     },
   },

@@ -1,26 +1,56 @@
 /** Remembers who is signed in. A development name is in the URL, so that each tab can be another user. */
 
-const TOKEN_KEY = "chatd:token";
+import { readToken } from "../sdk/token.js";
 
-/** The token of this tab, if any. A link can hand one over as `#token=…`, which never reaches a server's log. */
-export function currentToken(isDev: boolean): string | undefined {
-  if (location.hash.startsWith("#token=")) {
-    localStorage.setItem(TOKEN_KEY, location.hash.slice("#token=".length));
-    history.replaceState(null, "", location.pathname);
-  }
-  const name = isDev && new URLSearchParams(location.search).get("as");
-  return name ? `dev:${name}@default` : (localStorage.getItem(TOKEN_KEY) ?? undefined);
+const TOKEN_KEY = "chatd:token";
+/** The token that a link has replaced. It returns if the server refuses the link's. */
+const EARLIER_KEY = "chatd:earlier-token";
+const LINK = "#token=";
+
+/** Takes a token out of the address, whose fragment never reaches a server's log. Returns whether there was one. */
+export function takeLink(): boolean {
+  if (!location.hash.startsWith(LINK)) return false;
+  keep(location.hash.slice(LINK.length));
+  history.replaceState(null, "", location.pathname);
+  return true;
 }
 
-/** Remembers a name in development mode, and otherwise a token. */
+/** Another user's token holds only for this tab, so that it signs nobody out. */
+function keep(token: string): void {
+  const stored = localStorage.getItem(TOKEN_KEY);
+  if (stored && ownerOf(stored) !== ownerOf(token)) return sessionStorage.setItem(TOKEN_KEY, token);
+  if (stored && stored !== token) localStorage.setItem(EARLIER_KEY, stored);
+  localStorage.setItem(TOKEN_KEY, token);
+  sessionStorage.removeItem(TOKEN_KEY);
+}
+
+/** The token of this tab, if any. */
+export function currentToken(isDev: boolean): string | undefined {
+  const name = isDev && new URLSearchParams(location.search).get("as");
+  if (name) return `dev:${name}@default`;
+  const stored = localStorage.getItem(TOKEN_KEY) ?? localStorage.getItem(EARLIER_KEY);
+  return sessionStorage.getItem(TOKEN_KEY) ?? stored ?? undefined;
+}
+
+/** Remembers a name in development mode, and otherwise a token or the link that has it. */
 export function remember(isDev: boolean, text: string): void {
   if (isDev) history.replaceState(null, "", `?as=${encodeURIComponent(text)}${location.hash}`);
-  else localStorage.setItem(TOKEN_KEY, text);
+  else keep(text.split(LINK).at(-1) ?? text);
 }
 
-export function forget(token: string): void {
-  if (localStorage.getItem(TOKEN_KEY) === token) localStorage.removeItem(TOKEN_KEY);
+/** Forgets a token, or all tokens of its user. */
+export function forget(token: string, { allOfUser }: { allOfUser: boolean }): void {
+  for (const store of [localStorage, sessionStorage]) {
+    for (const key of [TOKEN_KEY, EARLIER_KEY]) {
+      const stored = store.getItem(key);
+      if (stored === token || (stored && allOfUser && ownerOf(stored) === ownerOf(token))) store.removeItem(key);
+    }
+  }
   history.replaceState(null, "", location.pathname);
+}
+
+function ownerOf(token: string): string | undefined {
+  return readToken(token).owner;
 }
 
 /** A name such as "Firefox on Linux" for the list of devices. */

@@ -1,6 +1,7 @@
 /** Turns times, notices and messages into the words that the page shows. */
 
 import type { Entry, GroupNotice, Message, Presence, UserDevice } from "../sdk/index.js";
+import { parseText } from "../sdk/text.js";
 
 const DAY_MS = 86_400_000;
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
@@ -45,7 +46,8 @@ export function names(all: readonly string[]): string {
   return LIST.format(rest > 0 ? [...all.slice(0, NAMED_MEMBERS), count(rest, "other")] : all);
 }
 
-export function noticeText(notice: GroupNotice, nameOf: NameOf): string {
+/** A direct conversation is an encrypted group of two, whose creation and roles are no news. */
+export function noticeText(notice: GroupNotice, nameOf: NameOf, isDirect = false): string {
   const actor = notice.mine ? "You" : nameOf(notice.sender, notice.senderName) || "An administrator";
   const members = notice.members.map(({ id, name }, at) => (at < NAMED_MEMBERS ? nameOf(id, name) || `${id}` : ""));
   const role = notice.members[0]?.role ?? "member";
@@ -60,7 +62,8 @@ export function noticeText(notice: GroupNotice, nameOf: NameOf): string {
     unknown: `${actor} changed the group`,
   }[notice.change];
   const reset = notice.devices?.reset && `${actor} reset the encryption`;
-  return [text, reset, ...deviceTexts(notice, nameOf)].filter(Boolean).join(". ");
+  const direct = { created: "Messages here are end-to-end encrypted", role: "" }[notice.change as string];
+  return [isDirect ? (direct ?? text) : text, reset, ...deviceTexts(notice, nameOf)].filter(Boolean).join(". ");
 }
 
 /** The changes of devices. The members of a notice are the server's claim, so they replace none of these texts. */
@@ -88,6 +91,13 @@ export function messageText({ content, text, deleted }: Pick<Message, "content" 
   );
 }
 
+/** The beginning of a text, without the marks of its formatting. */
+export function plainText(text: string): string {
+  return parseText(text.slice(0, 300))
+    .map((span) => span.text + (span.code === "block" ? " " : ""))
+    .join("");
+}
+
 export function fileSize(bytes: number): string {
   const units = ["bytes", "KB", "MB", "GB"];
   const power = Math.min(Math.floor(Math.log10(Math.max(bytes, 1)) / 3), units.length - 1);
@@ -100,17 +110,11 @@ export function minutes(ms: number): string {
   return `${Math.floor(seconds / 60)}:${String(seconds % 60).padStart(2, "0")}`;
 }
 
-export function entryText(entry: Entry, nameOf: NameOf): string {
-  return entry.kind === "notice" ? noticeText(entry, nameOf) : messageText(entry);
-}
-
-/** An error's text as a sentence. */
-export function sentence(error: unknown): string {
-  const text = error instanceof Error ? error.message : String(error);
-  return text.charAt(0).toUpperCase() + text.slice(1) + (text.endsWith(".") ? "" : ".");
+export function entryText(entry: Entry, nameOf: NameOf, isDirect: boolean): string {
+  return entry.kind === "notice" ? noticeText(entry, nameOf, isDirect) : messageText(entry);
 }
 
 /** The names in a field where people separate them with commas or line breaks. */
 export function splitNames(text: string): string[] {
-  return [...new Set(text.split(/[,\n]/).map((name) => name.trim()))].filter(Boolean);
+  return [...new Set(text.split(/[,\n，、،]/).map((name) => name.trim()))].filter(Boolean);
 }

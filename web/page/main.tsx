@@ -4,17 +4,20 @@ import { render } from "preact";
 import { browserStorage, ChatClient, ErrorCode } from "../sdk/index.js";
 import { readToken } from "../sdk/token.js";
 import { Shell } from "./components/shell.js";
-import { SignIn } from "./components/sign-in.js";
-import { currentToken, deviceName, forget, remember } from "./credentials.js";
-import { sentence } from "./format.js";
+import { Elsewhere, SignIn } from "./components/sign-in.js";
+import { currentToken, deviceName, forget, remember, takeLink } from "./credentials.js";
 import { Model } from "./model.js";
 import { currentSubscription } from "./notifications.js";
+import { keepPageForOffline } from "./offline.js";
+import { explain, isRevoked } from "./problems.js";
 
 const root = document.getElementById("app") as HTMLElement;
+/** Ends the current client without signing out. */
+let leave: (() => Promise<void>) | undefined;
 
 function start(isDev: boolean, problem?: string): void {
   const token = currentToken(isDev);
-  if (!token || problem) {
+  if (!token) {
     const signIn = (text: string): void => {
       remember(isDev, text);
       start(isDev);
@@ -24,22 +27,47 @@ function start(isDev: boolean, problem?: string): void {
   }
   const storage = browserStorage(`${location.pathname} ${readToken(token).owner}`);
   const client = new ChatClient({
-    ...{ url: new URL(".", location.href).href, token, storage, deviceName: deviceName() },
+    ...{ url: new URL(".", location.href).href, token, storage, deviceName: deviceName(), cache: true },
     encryption: async (host) => (await import("./e2ee.js")).encryption(host),
   });
-  client.on("status", ({ status, error }) => {
+  const stop = client.on("status", ({ status, error }) => {
     if (status !== "closed") return;
-    forget(token);
+    leave = undefined;
+    // Without Web Locks, which need HTTPS, only one tab at a time can have the device.
+    if (error?.code === ErrorCode.REPLACED) return render(<Elsewhere onReturn={() => start(isDev)} />, root);
     // A revoked device can never connect again, and must keep nothing. After any other refusal the unsent messages stay.
-    const isRevoked = error?.code === ErrorCode.BAD_TOKEN && error.message.includes("revoked");
-    if (isRevoked || !error) void currentSubscription().then((subscription) => subscription?.unsubscribe());
-    const erased = isRevoked ? client.signOut() : Promise.resolve();
-    void erased.finally(() => start(isDev, error && `You are signed out. ${sentence(error)}`));
+    const isFinal = !error || isRevoked(error);
+    forget(token, { allOfUser: isFinal });
+    if (isFinal) void currentSubscription().then((subscription) => subscription?.unsubscribe());
+    void (error && isFinal ? client.signOut() : client.close()).finally(() => start(isDev, error && explain(error)));
   });
-  render(<Shell key={client} model={new Model(client)} isDev={isDev} />, root);
+  leave = () => (stop(), client.close());
+  const model = new Model(client);
+  if (problem) model.showAlert(`${problem} The earlier sign-in is used instead.`);
+  render(<Shell key={client} model={model} isDev={isDev} />, root);
 }
 
+/** Keys that an input method has taken reach no handler. Safari marks the Enter that confirms a word only by its code. */
+function ignoreInputMethod(event: KeyboardEvent): void {
+  if (!event.isComposing && event.keyCode !== 229) return;
+  event.stopImmediatePropagation();
+  if (event.key === "Enter" || event.key === "Escape") event.preventDefault();
+}
+
+/** The browser would leave the page for a file that is dropped beside a conversation. */
+function ignoreFiles(event: DragEvent): void {
+  if (event.dataTransfer?.types.includes("Files")) event.preventDefault();
+}
+
+addEventListener("keydown", ignoreInputMethod, true);
+addEventListener("dragover", ignoreFiles);
+addEventListener("drop", ignoreFiles);
+takeLink();
 fetch("config.json")
   .then((response) => response.json() as Promise<{ dev: boolean }>)
-  .then(({ dev }) => start(dev))
-  .catch((error: unknown) => (root.textContent = `The web chat cannot start. ${sentence(error)} Reload the page.`));
+  .then(({ dev }) => {
+    addEventListener("hashchange", () => takeLink() && void Promise.resolve(leave?.()).then(() => start(dev)));
+    start(dev);
+    keepPageForOffline();
+  })
+  .catch(() => (root.textContent = "The chat cannot start. Check your connection, and reload the page."));

@@ -1,33 +1,36 @@
-/** What the page knows beyond the SDK's views: profiles, presence, typing, blocked users, drafts and the last error. */
+/** What the page knows beyond the SDK's views: presence, blocked users, chosen files, the open question and the last error. */
 
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
-import { ErrorCode, type ChatClient, type ConversationList } from "../sdk/index.js";
-import type { Conversation, Presence, Profile, Target } from "../sdk/index.js";
-import { sentence } from "./format.js";
+import { encryptedPeer } from "../sdk/e2ee/api.js";
+import { ErrorCode, type ChatClient, type ChatError, type ConversationList, type People } from "../sdk/index.js";
+import type { Conversation, Member, Presence, Target } from "../sdk/index.js";
+import type { Question } from "./dialogs/confirm.js";
+import { count, names } from "./format.js";
+import { explain } from "./problems.js";
 import { Uploads } from "./uploads.js";
 
-/** A typing indicator ends by itself, because the signal that it has stopped may be lost. */
-const TYPING_SHOWN_MS = 6_000;
 const ALERT_SHOWN_MS = 8_000;
 /** The page follows the presence of the peers of this many recent conversations. */
 const WATCHED_PEERS = 200;
 const RANKING_KEY = "chatd-ranked";
 
+export type User = Pick<Member, "id" | "name">;
+
 export class Model {
   readonly list: ConversationList;
+  readonly people: People;
+  readonly nameOf: People["nameOf"];
   readonly uploads: Uploads;
   readonly presence = new Map<bigint, Presence>();
-  readonly drafts = new Map<Target, string>();
   /** The names of blocked users. */
   blocked = new Map<bigint, string>();
   alert: string | undefined;
+  asking: { readonly question: Question; readonly answer: (isYes: boolean) => void } | undefined;
   wantsRanking = localStorage.getItem(RANKING_KEY) === "true";
   onChange = (): void => undefined;
-  /** A profile is undefined while it is being fetched, or if the user has none. */
-  readonly #profiles = new Map<bigint, Profile | undefined>();
-  readonly #wantedProfiles = new Set<bigint>();
-  readonly #typing = new Map<bigint, Map<bigint, ReturnType<typeof setTimeout>>>();
+  /** The other user of each encrypted direct conversation. It is undefined for a group, and while that is checked. */
+  readonly #peers = new Map<bigint, User | undefined>();
   /** Peers from whom a message has arrived, which makes their presence visible. */
   readonly #heardFrom = new Set<bigint>();
   #watched = "";
@@ -35,6 +38,9 @@ export class Model {
 
   constructor(readonly client: ChatClient) {
     this.list = client.conversations({ ranked: this.wantsRanking });
+    this.people = client.people();
+    this.nameOf = this.people.nameOf;
+    this.people.on("change", () => this.onChange());
     this.uploads = new Uploads(client, () => this.onChange());
     this.list.on("change", () => {
       this.#watchPeers();
@@ -49,16 +55,18 @@ export class Model {
       this.presence.set(presence.user, presence);
       this.onChange();
     });
-    client.on("typing", ({ conversation, user, on }) => this.#setTyping(conversation, user, on));
+    client.on("group", ({ conversation }) => {
+      const known = this.find(conversation);
+      if (known && this.#peers.has(conversation)) this.#checkPeer(known);
+    });
     client.on("message", ({ conversation, sender }) => {
-      this.#setTyping(conversation, sender, false);
       if (conversation !== sender || this.#heardFrom.has(sender)) return;
       this.#heardFrom.add(sender);
       client.watchPresence([]);
       this.#watched = "";
       this.#watchPeers();
     });
-    for (const name of ["queued", "sent", "failed"] as const) client.on(name, () => this.onChange());
+    client.on("change", () => this.onChange());
     client.on("error", (error) => this.report(error));
   }
 
@@ -70,27 +78,66 @@ export class Model {
     return this.list.items.find((it) => it.id === target || (it.kind === "direct" && it.name === target));
   }
 
-  /** The cached profile. A missing one is fetched, together with all others that this rendering asks for. */
-  profile(id: bigint): Profile | undefined {
-    if (!this.#profiles.has(id)) this.refreshProfile(id);
-    return this.#profiles.get(id);
+  /** The other user of a direct conversation, whether or not it is encrypted. */
+  peerOf(conversation: Conversation): User | undefined {
+    if (conversation.kind === "direct") return conversation;
+    if (conversation.encrypted && !this.#peers.has(conversation.id)) this.#checkPeer(conversation);
+    return this.#peers.get(conversation.id);
   }
 
-  /** The server does not announce changes of profiles, so the page asks again when a conversation is opened. */
-  refreshProfile(id: bigint): void {
-    if (!this.has("accounts") || id === 0n) return;
-    this.#profiles.set(id, this.#profiles.get(id));
-    if (this.#wantedProfiles.size === 0) queueMicrotask(() => void this.#fetchProfiles());
-    this.#wantedProfiles.add(id);
+  titleOf(conversation: Conversation): string {
+    if (conversation.id === this.client.me?.id) return "Notes to self";
+    const peer = this.peerOf(conversation);
+    // An erasure empties the name of a conversation with that user.
+    return (peer ? this.nameOf(peer.id, peer.name) : conversation.name) || "Unnamed conversation";
   }
 
-  readonly nameOf = (id: bigint, name: string): string => {
-    const profile = this.profile(id);
-    return profile?.displayName || name || (profile?.name ?? "");
-  };
+  /** The peers of the conversations, and then everyone whom the page has shown. */
+  knownUsers(): User[] {
+    const senders = this.list.items.flatMap(({ last }) => (last ? { id: last.sender, name: last.senderName } : []));
+    return this.distinct([...this.list.items.flatMap((it) => this.peerOf(it) ?? []), ...senders, ...this.people.known]);
+  }
+
+  /** Each of these users once, except this user and the blocked and erased ones. */
+  distinct(users: readonly User[]): User[] {
+    const others = users.filter(({ id, name }) => name && id !== this.client.me?.id && !this.blocked.has(id));
+    return [...new Map(others.map((it) => [it.id, it])).values()];
+  }
+
+  /** The first users who have this text in their name or display name. */
+  matching(users: readonly User[], text: string, limit: number): User[] {
+    const displayNames = new Map(this.people.known.map(({ id, displayName }) => [id, displayName]));
+    const needle = text.toLowerCase();
+    return users
+      .filter((it) => `${it.name}\n${displayNames.get(it.id) ?? ""}`.toLowerCase().includes(needle))
+      .slice(0, limit);
+  }
 
   typists(conversation: bigint): bigint[] {
-    return [...(this.#typing.get(conversation)?.keys() ?? [])].filter((user) => !this.blocked.has(user));
+    return this.client.typists(conversation).filter((user) => !this.blocked.has(user));
+  }
+
+  /** Resolves with whether the user has agreed. */
+  confirm(question: Question): Promise<boolean> {
+    return new Promise((resolve) => {
+      const answer = (isYes: boolean): void => {
+        this.asking = undefined;
+        this.onChange();
+        resolve(isYes);
+      };
+      this.asking = { question, answer };
+      this.onChange();
+    });
+  }
+
+  /** Asks before names that nobody has are added to a group, because whoever takes one later can read it. */
+  async confirmNames(all: readonly string[]): Promise<boolean> {
+    if (!this.has("accounts")) return true;
+    const known = new Set((await this.client.profiles(all)).map(({ name }) => name));
+    const unknown = all.filter((name) => !known.has(name));
+    if (unknown.length === 0) return true;
+    const losses = [`Nobody has signed in as ${names(unknown)} yet. Check the spelling, including capital letters.`];
+    return this.confirm({ title: `Add ${count(unknown.length, "unknown name")}?`, losses, action: "Add anyway" });
   }
 
   async setRanking(isWanted: boolean): Promise<void> {
@@ -108,20 +155,28 @@ export class Model {
     action.catch((error: unknown) => this.report(error));
   }
 
-  report(error: unknown): void {
-    if ((error as { code?: number }).code === ErrorCode.CLOSED) return;
-    this.#showAlert(sentence(error));
-    this.#alertTimer = setTimeout(() => this.#showAlert(undefined), ALERT_SHOWN_MS);
+  /** Like `attempt`, for a message or an edit. The log shows what the server refuses. */
+  queue(action: Promise<unknown>): void {
+    action.catch((error: ChatError) => {
+      if (error.code === ErrorCode.STORAGE || error.code === ErrorCode.QUEUE_FULL) this.report(error);
+    });
   }
 
-  #showAlert(text: string | undefined): void {
+  report(error: unknown): void {
+    if ((error as { code?: number }).code === ErrorCode.CLOSED) return;
+    console.warn(error);
+    this.showAlert(explain(error));
+  }
+
+  showAlert(text: string | undefined): void {
     clearTimeout(this.#alertTimer);
+    if (text) this.#alertTimer = setTimeout(() => this.showAlert(undefined), ALERT_SHOWN_MS);
     this.alert = text;
     this.onChange();
   }
 
   #connected(): void {
-    for (const id of this.#profiles.keys()) this.refreshProfile(id);
+    for (const [id, peer] of this.#peers) if (!peer) this.#peers.delete(id);
     // The next connection tries again.
     if (this.has("edits")) this.#loadBlocked().catch(() => undefined);
   }
@@ -131,33 +186,23 @@ export class Model {
     this.onChange();
   }
 
-  async #fetchProfiles(): Promise<void> {
-    const ids = [...this.#wantedProfiles];
-    this.#wantedProfiles.clear();
-    // Login names stand in until the next connection tries again.
-    for (const profile of await this.client.profiles(ids).catch(() => [])) this.#profiles.set(profile.id, profile);
-    this.onChange();
+  #checkPeer(conversation: Conversation): void {
+    const set = (peer: User | undefined): void => {
+      this.#peers.set(conversation.id, peer);
+      this.#watchPeers();
+      this.onChange();
+    };
+    this.#peers.set(conversation.id, this.#peers.get(conversation.id));
+    // The next connection tries again.
+    encryptedPeer(this.client, conversation).then(set, ({ retryable }: ChatError) => retryable || set(undefined));
   }
 
   #watchPeers(): void {
-    const direct = this.list.items.filter(({ kind }) => kind === "direct");
+    const direct = this.list.items.flatMap((it) => this.peerOf(it) ?? []);
     const peers = direct.slice(0, WATCHED_PEERS).map(({ id }) => id);
     if (peers.sort().join() === this.#watched) return;
     this.#watched = peers.join();
     this.client.watchPresence(peers);
-  }
-
-  #setTyping(conversation: bigint, user: bigint, on: boolean): void {
-    const users = this.#typing.get(conversation) ?? new Map<bigint, ReturnType<typeof setTimeout>>();
-    clearTimeout(users.get(user));
-    if (on)
-      users.set(
-        user,
-        setTimeout(() => this.#setTyping(conversation, user, false), TYPING_SHOWN_MS),
-      );
-    else if (!users.delete(user)) return;
-    this.#typing.set(conversation, users);
-    this.onChange();
   }
 }
 

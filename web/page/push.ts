@@ -1,4 +1,4 @@
-/** The service worker, which shows a Web Push message as a notification and opens its conversation on a click. */
+/** The service worker, which shows push messages, and opens the page from its stored files if the server is unreachable. */
 
 // The DOM library and the worker library of TypeScript exclude each other, so the few worker types are declared here.
 interface WorkerEvent {
@@ -11,6 +11,12 @@ interface WorkerScope {
   readonly registration: ServiceWorkerRegistration;
   readonly clients: { openWindow(url: string): Promise<unknown> };
   addEventListener(name: "push" | "notificationclick", listener: (event: WorkerEvent) => void): void;
+  addEventListener(type: "fetch", listener: (event: FetchEvent) => void): void;
+}
+
+interface FetchEvent {
+  readonly request: Request;
+  respondWith(response: Promise<Response>): void;
 }
 
 interface Payload {
@@ -30,4 +36,19 @@ worker.addEventListener("push", (event) => {
 worker.addEventListener("notificationclick", (event) => {
   event.notification.close();
   event.waitUntil(worker.clients.openWindow(`${worker.registration.scope}#c/${event.notification.tag}`));
+});
+
+worker.addEventListener("fetch", (event) => {
+  const { request } = event;
+  const { scope } = worker.registration;
+  if (!request.url.startsWith(scope) || !/^([\w-]+\.\w+)?([?#]|$)/.test(request.url.slice(scope.length))) return;
+  const stored = async (failed: Response): Promise<Response> =>
+    (await caches.match(request, { ignoreSearch: true, ignoreVary: true })) ?? failed;
+  // A proxy answers with an error of its own while chatd is down.
+  event.respondWith(
+    fetch(request).then(
+      (it) => (it.status >= 500 ? stored(it) : it),
+      () => stored(Response.error()),
+    ),
+  );
 });

@@ -1,64 +1,84 @@
-/** The files that this tab is uploading. They continue while the user looks at another conversation. */
+/** The files that the user has chosen in this tab. Their uploads continue while the user looks at another conversation. */
 
-import { isGroup, type ChatClient, type Target } from "../sdk/index.js";
-import { discardUpload, sendUpload } from "../sdk/media/sending.js";
+import { isGroup, type ChatClient, type SendOptions, type Target } from "../sdk/index.js";
+import { discardUpload } from "../sdk/media/sending.js";
+import { explain } from "./problems.js";
 
-export interface Transfer {
+export interface Upload {
   /** The conversation, by the key of its draft. */
-  readonly key: Target;
-  readonly name: string;
-  readonly cancel: AbortController;
+  readonly target: Target;
+  readonly file: File;
+  readonly durationMs: number | undefined;
+  /** It is set while the file is under way, and otherwise the file waits for the user. */
+  cancel?: AbortController;
   /** From 0 to 1. */
   progress: number;
-}
-
-export interface Outgoing {
-  readonly file: File;
-  readonly key: Target;
-  readonly target: Target;
-  readonly replyTo?: bigint;
-  readonly durationMs?: number;
+  problem?: string;
 }
 
 export class Uploads {
-  readonly transfers = new Set<Transfer>();
+  readonly #all = new Set<Upload>();
   /** The end of the chain of uploads, which keeps their messages in order. */
-  #last: Promise<unknown> = Promise.resolve();
+  #last = Promise.resolve();
 
   constructor(
     private readonly client: ChatClient,
     private readonly onChange: () => void,
   ) {}
 
-  /** Uploads a file, and queues its message. */
-  send({ file, key, target, replyTo, durationMs }: Outgoing): Promise<void> {
-    const transfer: Transfer = { key, name: file.name, cancel: new AbortController(), progress: 0 };
-    const { signal } = transfer.cancel;
-    const onProgress = (sent: number, total: number): void => {
-      transfer.progress = sent / Math.max(total, 1);
-      this.onChange();
-    };
-    const remove = (): void => {
-      this.transfers.delete(transfer);
-      if (this.transfers.size === 0) removeEventListener("beforeunload", warn);
-      this.onChange();
-    };
-    signal.addEventListener("abort", remove);
+  get size(): number {
+    return this.#all.size;
+  }
+
+  of(target: Target): Upload[] {
+    return [...this.#all].filter((it) => it.target === target);
+  }
+
+  /** Shows a file in the composer, where it waits for `send`. */
+  add(target: Target, file: File, durationMs?: number): Upload {
+    const upload = { target, file, durationMs, progress: 0 };
+    this.#all.add(upload);
     addEventListener("beforeunload", warn);
-    this.transfers.add(transfer);
     this.onChange();
-    const done = this.#last.then(async () => {
-      const isEncrypted = typeof target === "bigint" && isGroup(target) && (await this.client.group(target)).encrypted;
-      const upload = isEncrypted
+    return upload;
+  }
+
+  remove(upload: Upload): void {
+    upload.cancel?.abort();
+    this.#all.delete(upload);
+    if (this.#all.size === 0) removeEventListener("beforeunload", warn);
+    this.onChange();
+  }
+
+  /** Uploads a file and queues its message. After a failure the file waits again, and its caption returns to the draft. */
+  send(upload: Upload, caption: string, options: SendOptions): void {
+    const { client } = this;
+    const { target, file, durationMs } = upload;
+    const { signal } = (upload.cancel = new AbortController());
+    const onProgress = (sent: number, total: number): void => {
+      upload.progress = sent / Math.max(total, 1);
+      this.onChange();
+    };
+    const run = async (): Promise<void> => {
+      const isEncrypted = typeof target === "bigint" && isGroup(target) && (await client.group(target)).encrypted;
+      const store = isEncrypted
         ? (await import("../sdk/e2ee/attachments.js")).uploadEncrypted
         : (await import("../sdk/media.js")).uploadFile;
-      const media = await upload(this.client, file, { durationMs, signal, onProgress, patienceMs: 120_000 });
-      if (signal.aborted) return void discardUpload(this.client, media);
+      const media = await store(client, file, { durationMs, signal, onProgress, patienceMs: 120_000 });
+      if (signal.aborted) void discardUpload(client, media);
+      signal.throwIfAborted();
       // The log shows what the server refuses.
-      sendUpload(this.client, target, media, { replyTo }).catch(() => undefined);
+      client.send(target, { ...media, caption }, options).catch(() => undefined);
+      this.remove(upload);
+    };
+    upload.problem = undefined;
+    this.onChange();
+    this.#last = this.#last.then(run).catch((error: unknown) => {
+      Object.assign(upload, { cancel: undefined, progress: 0, problem: explain(error) });
+      const { text, replyTo = options.replyTo } = client.draft(target);
+      client.setDraft(target, { text: [caption, text].filter(Boolean).join("\n"), replyTo });
+      this.onChange();
     });
-    this.#last = done.catch(() => undefined);
-    return done.finally(remove);
   }
 }
 

@@ -1,13 +1,15 @@
 /** The composer's controls for files and voice notes, and the progress of their uploads. */
 
 import type { VNode } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Target } from "../../sdk/index.js";
-import { minutes } from "../format.js";
+import { fileSize, minutes } from "../format.js";
 import { useModel } from "../model.js";
-import { IconButton } from "./icon.js";
+import { Problem } from "../problems.js";
+import { PICTURE_TYPES } from "./attachment.js";
+import { Icon, IconButton } from "./icon.js";
 
-/** A recording is sent when it reaches this length. */
+/** A recording ends at this length, and waits in the composer. */
 const MAX_RECORDING_MS = 30 * 60_000;
 const RECORDING_TYPES = ["audio/webm;codecs=opus", "audio/ogg;codecs=opus", "audio/mp4"];
 
@@ -27,36 +29,65 @@ export function AttachButton({ onFile }: { onFile: OnFile }): VNode {
   );
 }
 
-export function Transfers({ draftKey }: { draftKey: Target }): VNode {
-  const transfers = [...useModel().uploads.transfers].filter(({ key }) => key === draftKey);
+/** The files that wait to be sent, and those that are under way. */
+export function Files({ target }: { target: Target }): VNode {
+  const { uploads } = useModel();
   return (
-    <>
-      {transfers.map((transfer) => (
-        <div key={transfer} class="intent transfer">
-          <div class="lines">
-            <strong dir="auto">{transfer.name}</strong>
-            <progress value={transfer.progress} aria-label={`Uploading ${transfer.name}`} />
+    <div class="files">
+      {uploads.of(target).map((upload) => {
+        const { file, cancel, progress, problem } = upload;
+        const remove = (): void => {
+          uploads.remove(upload);
+          document.getElementById("composer")?.focus();
+        };
+        return (
+          <div key={upload} class="intent transfer">
+            {PICTURE_TYPES.test(file.type) ? <Thumbnail file={file} /> : <Icon name="file" />}
+            <div class="lines">
+              <strong dir="auto">{file.name}</strong>
+              {cancel && <progress value={progress} aria-label={`Uploading ${file.name}`} />}
+              {problem && <span role="alert">Not sent. {problem}</span>}
+              {!cancel && !problem && <span class="muted">{fileSize(file.size)}</span>}
+            </div>
+            <IconButton icon="close" label={cancel ? "Cancel upload" : `Remove ${file.name}`} onClick={remove} />
           </div>
-          <IconButton icon="close" label="Cancel upload" onClick={() => transfer.cancel.abort()} />
-        </div>
-      ))}
-    </>
+        );
+      })}
+    </div>
   );
 }
 
-export function VoiceNote({ onFile }: { onFile: OnFile }): VNode | null {
+function Thumbnail({ file }: { file: File }): VNode {
+  const url = useMemo(() => URL.createObjectURL(file), [file]);
+  useEffect(() => () => URL.revokeObjectURL(url), [url]);
+  return <img src={url} alt={`Preview of ${file.name}`} />;
+}
+
+interface RecordingProps {
+  onSend: OnFile;
+  /** Gets a recording that has ended without the user's decision. */
+  onKeep: OnFile;
+}
+
+export function VoiceNote(props: RecordingProps): VNode | null {
   const [isRecording, setIsRecording] = useState(false);
   // Browsers offer the microphone only to pages with TLS or on this machine.
   if (!("mediaDevices" in navigator && "MediaRecorder" in globalThis)) return null;
-  if (isRecording) return <Recording onFile={onFile} onEnd={() => setIsRecording(false)} />;
-  return <IconButton icon="record" label="Record a voice note" onClick={() => setIsRecording(true)} />;
+  if (isRecording) return <Recording {...props} onEnd={() => setIsRecording(false)} />;
+  return <IconButton icon="record" class="record" label="Record a voice note" onClick={() => setIsRecording(true)} />;
 }
 
 /** Records while it is shown, so leaving the conversation releases the microphone. */
-function Recording({ onFile, onEnd }: { onFile: OnFile; onEnd: () => void }): VNode {
+function Recording({ onSend, onKeep, onEnd }: RecordingProps & { onEnd: () => void }): VNode {
   const model = useModel();
   const [elapsedMs, setElapsedMs] = useState(0);
   const finish = useRef(onEnd);
+  const onFile = useRef<OnFile | undefined>(onKeep);
+  const decide = (action: OnFile | undefined): void => {
+    onFile.current = action;
+    finish.current();
+    document.getElementById("composer")?.focus();
+  };
   useEffect(() => {
     let isShown = true;
     let timer: ReturnType<typeof setInterval> | undefined;
@@ -67,7 +98,7 @@ function Recording({ onFile, onEnd }: { onFile: OnFile; onEnd: () => void }): VN
       const began = performance.now();
       recorder.ondataavailable = ({ data }) => {
         const name = `voice-note.${/\/(\w+)/.exec(data.type)?.[1] ?? "webm"}`;
-        if (isShown && data.size > 0) onFile(new File([data], name, { type: data.type }), performance.now() - began);
+        if (data.size > 0) onFile.current?.(new File([data], name, { type: data.type }), performance.now() - began);
         onEnd();
       };
       recorder.start();
@@ -79,8 +110,8 @@ function Recording({ onFile, onEnd }: { onFile: OnFile; onEnd: () => void }): VN
     };
     opened
       .then((stream) => isShown && record(stream))
-      .catch((error: Error) => {
-        model.report(new Error(`the microphone cannot be used: ${error.message}`));
+      .catch(() => {
+        model.report(new Problem("The microphone cannot be used. Allow it in the browser’s settings for this site."));
         onEnd();
       });
     return () => {
@@ -91,9 +122,9 @@ function Recording({ onFile, onEnd }: { onFile: OnFile; onEnd: () => void }): VN
   }, []);
   return (
     <div class="recorder" role="group" aria-label="Recording">
-      <IconButton icon="trash" label="Discard the voice note" onClick={onEnd} />
+      <IconButton icon="trash" label="Discard the voice note" onClick={() => decide(undefined)} />
       <time>{minutes(elapsedMs)}</time>
-      <IconButton icon="sent" class="accent" label="Send the voice note" onClick={() => finish.current()} />
+      <IconButton icon="sent" class="accent" label="Send the voice note" onClick={() => decide(onSend)} />
     </div>
   );
 }

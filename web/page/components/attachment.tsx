@@ -7,19 +7,11 @@ import { mediaUrl } from "../../sdk/media/address.js";
 import { fileSize, minutes } from "../format.js";
 import { useModel } from "../model.js";
 import { Icon } from "./icon.js";
+import { Picture, previewSize } from "./picture.js";
 
 export const PICTURE_TYPES = /^image\/(avif|gif|jpeg|png|webp)$/;
 /** A larger picture without a thumbnail is not loaded until the user asks for it. */
 export const MAX_PREVIEW_BYTES = 10_000_000;
-const PREVIEW_PIXELS = 280;
-
-/** The size is set before the picture loads, so that the log does not jump. */
-export function previewSize({ dimensions }: MediaContent): { width: number; height: number } {
-  const { width = PREVIEW_PIXELS, height = PREVIEW_PIXELS } = dimensions ?? {};
-  const scale = Math.min(PREVIEW_PIXELS / Math.max(width, height), 1);
-  const side = (pixels: number): number => Math.max(Math.round(pixels * scale), 32);
-  return { width: side(width), height: side(height) };
-}
 
 export function Attachment({ media }: { media: MediaContent }): VNode {
   const { client } = useModel();
@@ -30,13 +22,9 @@ export function Attachment({ media }: { media: MediaContent }): VNode {
   const preview = mediaUrl(client, media.thumbnailUrl) ?? (isSmallPicture ? url : undefined);
   const onError = (): void => setHasFailed(true);
 
-  if (preview && !hasFailed) {
-    return (
-      <a class="attachment picture" href={url} target="_blank" rel="noreferrer">
-        <img src={preview} alt={name} {...previewSize(media)} loading="lazy" onError={onError} />
-      </a>
-    );
-  }
+  if (mimeType.startsWith("video/") && !hasFailed)
+    return <Video media={media} url={url} poster={preview} onError={onError} />;
+  if (preview && !hasFailed) return <Picture media={media} preview={preview} url={url} onError={onError} />;
   if (mimeType.startsWith("audio/") && !hasFailed) {
     return (
       <div class="attachment recording">
@@ -53,5 +41,28 @@ export function Attachment({ media }: { media: MediaContent }): VNode {
         <small>{hasFailed ? "The file cannot be shown. It may have been deleted." : fileSize(sizeBytes)}</small>
       </span>
     </a>
+  );
+}
+
+export function Video(props: {
+  media: MediaContent;
+  url?: string;
+  poster?: string;
+  autoplay?: boolean;
+  onError: () => void;
+}): VNode {
+  const { media, url, ...rest } = props;
+  const size = media.dimensions ? previewSize(media) : { width: 280, height: 180 };
+  return (
+    <video
+      class="attachment"
+      src={url}
+      controls
+      playsInline
+      preload="metadata"
+      aria-label={media.name ?? "Video"}
+      {...size}
+      {...rest}
+    />
   );
 }

@@ -1,141 +1,179 @@
-/** The field in which the user writes, replies and edits. */
+/** The field in which the user writes, replies and edits. Its state is the conversation's draft. */
 
 import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { ErrorCode, type ChatError, type Message, type Target } from "../../sdk/index.js";
+import { isGroup, type Group, type Message, type Target, type Timeline } from "../../sdk/index.js";
+import { findMentions } from "../../sdk/text.js";
+import { EmojiPicker } from "../dialogs/emoji-picker.js";
 import { messageText } from "../format.js";
-import { useModel } from "../model.js";
-import { AttachButton, Transfers, VoiceNote } from "./attach.js";
+import { useModel, type User } from "../model.js";
+import { AttachButton, Files, VoiceNote } from "./attach.js";
 import { Icon, IconButton } from "./icon.js";
+import { useCompletion, useMembers } from "./mentions.js";
 import { canTalk, TalkButton } from "./talk.js";
 
-/** What the text in the composer will become, if not a plain message. */
-export interface Intent {
-  readonly action: "reply" | "edit";
-  readonly message: Message;
-}
-
 interface Props {
+  /** The conversation, by the key of its draft. */
   target: Target;
-  /** The conversation, once it exists. */
-  id: bigint | undefined;
-  draftKey: Target;
+  timeline: Timeline;
+  /** The group, unless the conversation is a direct one. */
+  group: Group | undefined;
   title: string;
-  intent: Intent | undefined;
-  onIntent: (intent: Intent | undefined) => void;
-  onEditLast: () => void;
 }
 
-export function Composer({ target, id, draftKey, title, intent, onIntent, onEditLast }: Props): VNode {
+export function Composer({ target, timeline, group, title }: Props): VNode {
   const model = useModel();
-  const { client } = model;
+  const { client, uploads } = model;
   const field = useRef<HTMLTextAreaElement>(null);
-  const [text, setText] = useState(model.drafts.get(draftKey) ?? "");
-  const edited = intent?.action === "edit" ? intent.message : undefined;
-
+  const [caret, setCaret] = useState(0);
+  const [picksEmoji, setPicksEmoji] = useState(false);
+  /** Where the caret belongs once an insertion is rendered. */
+  const nextCaret = useRef<number>(undefined);
+  const { conversation: id } = timeline;
   // An edit borrows the field, and the draft returns afterwards.
-  useLayoutEffect(() => setText(edited?.text ?? model.drafts.get(draftKey) ?? ""), [edited]);
+  const { edit, replyTo, text: draft } = client.draft(target);
+  const text = edit?.text ?? draft;
+  const subjectId = edit?.id ?? replyTo;
+  const subject = subjectId === undefined ? undefined : timeline.message(subjectId);
+  const waiting = edit ? [] : uploads.of(target).filter(({ cancel }) => !cancel);
+
+  const members = useMembers(group, text.includes("@"));
+  const senders = id !== undefined && isGroup(id) ? timeline.entries.filter((it) => it.kind === "message") : [];
+  const users = model.distinct([
+    ...senders.map((it) => ({ id: it.sender, name: it.senderName })).reverse(),
+    ...members,
+  ]);
+
   useLayoutEffect(() => {
     // On a phone the keyboard would cover the conversation that was just opened.
-    if (intent || !matchMedia("(pointer: coarse)").matches) field.current?.focus();
-  }, [intent]);
+    if (subjectId !== undefined || !matchMedia("(pointer: coarse)").matches) field.current?.focus();
+  }, [subjectId]);
   useLayoutEffect(() => {
     if (!field.current) return;
     field.current.style.height = "auto";
     field.current.style.height = `${field.current.scrollHeight}px`;
-  }, [text]);
+    if (nextCaret.current === undefined) return;
+    field.current.focus();
+    field.current.setSelectionRange(nextCaret.current, nextCaret.current);
+    nextCaret.current = undefined;
+  }, [text, picksEmoji]);
 
-  const write = (value: string): void => {
-    setText(value);
-    if (edited) return;
-    model.drafts.set(draftKey, value);
-    if (id !== undefined) client.typing(id, value !== "");
+  const write = (value: string, at: number): void => {
+    setCaret(at);
+    client.setDraft(target, edit ? { edit: { ...edit, text: value } } : { text: value });
+    if (id !== undefined && !edit) client.typing(id, value !== "");
   };
-  const restore = (value: string, error: unknown): void => {
-    model.report(error);
-    if (model.drafts.get(draftKey)) return;
-    model.drafts.set(draftKey, value);
-    setText(value);
+  /** Replaces the selection, and this many characters before it. */
+  const insert = (length: number, value: string): void => {
+    const { selectionStart = 0, selectionEnd = 0 } = field.current ?? {};
+    const before = text.slice(0, selectionStart - length) + value;
+    write(before + text.slice(selectionEnd), (nextCaret.current = before.length));
   };
+  const completion = useCompletion(text.slice(0, caret), users, insert);
+  const cancel = (): void => client.setDraft(target, edit ? { edit: undefined } : { replyTo: undefined });
 
   const submit = (event: Event): void => {
     event.preventDefault();
-    const value = field.current?.value.trim();
-    if (!value) return;
-    if (!edited) {
-      write("");
-      // The log shows what the server refuses. These errors come before the message is in the log.
-      client.send(target, value, { replyTo: intent?.message.id }).catch((error: ChatError) => {
-        if (error.code === ErrorCode.STORAGE || error.code === ErrorCode.QUEUE_FULL) restore(value, error);
-      });
-    } else if (value !== edited.text) {
-      client.edit(edited, value, edited.mentions).catch((error: unknown) => restore(value, error));
+    const value = field.current?.value.trim() ?? "";
+    const mentioned = findMentions<User>(value, users).map((user) => user.id);
+    // The log shows what the server refuses.
+    if (edit) {
+      if (!value || id === undefined) return;
+      const mentions = subject && !value.includes("@") && subject.text.includes("@") ? [] : (subject?.mentions ?? []);
+      const all = [...new Set([...mentions, ...mentioned])];
+      if (value !== subject?.text) model.queue(client.edit({ conversation: id, id: edit.id }, value, all));
+      cancel();
+    } else if (waiting.length > 0) {
+      client.setDraft(target, { text: "", replyTo: undefined });
+      waiting.forEach((it, at) =>
+        uploads.send(it, at === 0 ? value : "", at === 0 ? { replyTo, mentions: mentioned } : {}),
+      );
+    } else {
+      model.queue(client.sendDraft(target, { mentions: mentioned }));
     }
-    onIntent(undefined);
   };
 
-  const mayAttach = model.has("media") && !edited;
+  const mayAttach = model.has("media") && !edit;
   const attach = (file: File, durationMs?: number): void => {
-    model.attempt(model.uploads.send({ file, key: draftKey, target, replyTo: intent?.message.id, durationMs }));
-    onIntent(undefined);
+    uploads.add(target, file, durationMs);
+    field.current?.focus();
   };
-  /** Sends the files of a paste or a drop, and leaves text to the browser. */
-  const attachAll = (event: Event, data: DataTransfer | null): void => {
-    if (!mayAttach || !data?.files.length || data.types.includes("text/plain")) return;
+  const sendRecording = (file: File, durationMs?: number): void => {
+    uploads.send(uploads.add(target, file, durationMs), "", { replyTo });
+    client.setDraft(target, { replyTo: undefined });
+  };
+  const onPaste = (event: ClipboardEvent): void => {
+    const { files = [], types = [] } = event.clipboardData ?? {};
+    // An office program offers a picture of the text that was copied.
+    if (!mayAttach || files.length === 0 || types.includes("text/plain")) return;
     event.preventDefault();
-    for (const file of data.files) attach(file);
+    for (const file of files) attach(file);
   };
 
   const onKeyDown = (event: KeyboardEvent): void => {
-    // Enter also confirms a character of an input method.
-    if (event.isComposing) return;
+    if (completion.takes(event)) return event.preventDefault();
     if (event.key === "Enter" && !event.shiftKey) submit(event);
-    if (event.key === "Escape") onIntent(undefined);
-    if (event.key === "ArrowUp" && text === "" && !event.altKey) {
+    if (event.key === "Escape") cancel();
+    if (event.key === "ArrowUp" && text === "" && !event.altKey && !edit && model.has("edits")) {
       event.preventDefault();
-      onEditLast();
+      const last = timeline.preview.findLast((it) => it.kind === "message" && it.mine && !it.deleted) as
+        Message | undefined;
+      if (last?.content.type === "text") client.setDraft(target, { edit: { id: last.id, text: last.text } });
     }
   };
 
+  const isEmpty = text.trim() === "" && waiting.length === 0;
   return (
-    <form class="composer" onSubmit={submit}>
-      <Transfers draftKey={draftKey} />
-      {intent && (
-        <div class="intent">
-          <Icon name={intent.action} />
-          <div class="lines">
-            <strong>
-              {edited ? "Edit message" : `Reply to ${model.nameOf(intent.message.sender, intent.message.senderName)}`}
-            </strong>
-            <span class="muted">{messageText(intent.message).slice(0, 200)}</span>
+    <>
+      <form class={`composer ${isEmpty ? "empty" : ""}`} onSubmit={submit}>
+        <Files target={target} />
+        {subjectId !== undefined && (
+          <div class="intent">
+            <Icon name={edit ? "edit" : "reply"} />
+            <div class="lines">
+              <strong>
+                {edit ? "Edit message" : "Reply to "}
+                {!edit && <bdi>{subject ? model.nameOf(subject.sender, subject.senderName) : "a message"}</bdi>}
+              </strong>
+              <span class="muted" dir="auto">
+                {subject && messageText(subject).slice(0, 200)}
+              </span>
+            </div>
+            <IconButton icon="close" label="Cancel" onClick={() => (cancel(), field.current?.focus())} />
           </div>
-          <IconButton icon="close" label="Cancel" onClick={() => onIntent(undefined)} />
-        </div>
-      )}
-      <div class="entry">
-        <textarea
-          id="composer"
-          ref={field}
-          rows={1}
-          dir="auto"
-          aria-label="Message"
-          placeholder={`Message ${title}`}
-          enterkeyhint="send"
-          value={text}
-          onInput={(event) => write(event.currentTarget.value)}
-          onKeyDown={onKeyDown}
-          onPaste={(event) => attachAll(event, event.clipboardData)}
-          onDrop={(event) => attachAll(event, event.dataTransfer)}
-        />
-        {mayAttach && <AttachButton onFile={attach} />}
-        {mayAttach && <VoiceNote onFile={attach} />}
-        {id !== undefined && canTalk(client.me?.capabilities) && (
-          <TalkButton key={id} conversation={id} onFile={model.has("media") ? attach : undefined} />
         )}
-        <button class="icon-button accent" aria-label={edited ? "Save" : "Send"} disabled={text.trim() === ""}>
-          <Icon name={edited ? "sent" : "send"} />
-        </button>
-      </div>
-    </form>
+        {completion.list}
+        <div class="entry">
+          <textarea
+            id="composer"
+            ref={field}
+            rows={1}
+            dir="auto"
+            aria-label="Message"
+            aria-autocomplete="list"
+            aria-controls={completion.list && "mentions"}
+            aria-activedescendant={completion.activeId}
+            placeholder={waiting.length > 0 ? "Add a caption" : `Message ${title}`}
+            enterkeyhint="send"
+            value={text}
+            onInput={({ currentTarget }) => write(currentTarget.value, currentTarget.selectionStart)}
+            onKeyDown={onKeyDown}
+            onKeyUp={({ currentTarget }) => setCaret(currentTarget.selectionStart)}
+            onClick={({ currentTarget }) => setCaret(currentTarget.selectionStart)}
+            onPaste={onPaste}
+          />
+          <IconButton icon="emoji" label="Insert an emoji" onClick={() => setPicksEmoji(true)} />
+          {mayAttach && <AttachButton onFile={attach} />}
+          {mayAttach && <VoiceNote onSend={sendRecording} onKeep={attach} />}
+          {id !== undefined && canTalk(client.me?.capabilities) && (
+            <TalkButton key={id} conversation={id} onFile={model.has("media") ? sendRecording : undefined} />
+          )}
+          <button class="icon-button accent send" aria-label={edit ? "Save" : "Send"} disabled={isEmpty}>
+            <Icon name={edit ? "sent" : "send"} />
+          </button>
+        </div>
+      </form>
+      {picksEmoji && <EmojiPicker onPick={(emoji) => insert(0, emoji)} onClose={() => setPicksEmoji(false)} />}
+    </>
   );
 }

@@ -3,10 +3,12 @@
 import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { ChatClient, MediaContent } from "../../sdk/index.js";
-import { fileSize, minutes, sentence } from "../format.js";
+import { fileSize, minutes } from "../format.js";
 import { useModel } from "../model.js";
-import { MAX_PREVIEW_BYTES, PICTURE_TYPES, previewSize } from "./attachment.js";
+import { explain } from "../problems.js";
+import { MAX_PREVIEW_BYTES, PICTURE_TYPES, Video } from "./attachment.js";
 import { Icon } from "./icon.js";
+import { Picture } from "./picture.js";
 
 /** The browser has read a saved file from its URL by then. */
 const SAVE_URL_LIFETIME_MS = 60_000;
@@ -22,13 +24,16 @@ export function EncryptedAttachment({ media }: { media: MediaContent }): VNode {
   const [note, setNote] = useState<string>();
   const { mimeType = "", sizeBytes = 0, name = "Attachment", durationMs } = media;
   const isPicture = PICTURE_TYPES.test(mimeType);
-  const isShown = (isPicture || mimeType.startsWith("audio/")) && sizeBytes <= MAX_PREVIEW_BYTES;
+  const isVideo = mimeType.startsWith("video/");
+  const isPlayable = isPicture || isVideo || mimeType.startsWith("audio/");
+  const [isWanted, setIsWanted] = useState(false);
+  const isShown = isPlayable && (isWanted || sizeBytes <= MAX_PREVIEW_BYTES);
 
   useEffect(() => {
     if (!isShown) return undefined;
     const leaving = new AbortController();
     const opened = decrypt(client, media, leaving.signal);
-    opened.then(setUrl, (error: unknown) => setNote(sentence(error)));
+    opened.then(setUrl, (error: unknown) => setNote(explain(error)));
     return () => {
       leaving.abort();
       opened.then(
@@ -36,7 +41,7 @@ export function EncryptedAttachment({ media }: { media: MediaContent }): VNode {
         () => undefined,
       );
     };
-  }, [media.url]);
+  }, [media.url, isShown]);
 
   const save = async (): Promise<void> => {
     setNote("Decrypting…");
@@ -45,14 +50,16 @@ export function EncryptedAttachment({ media }: { media: MediaContent }): VNode {
     setTimeout(() => URL.revokeObjectURL(href), SAVE_URL_LIFETIME_MS);
     setNote(undefined);
   };
+  const open = (): void => {
+    if (isPlayable && !isShown) setIsWanted(true);
+    else save().catch((error: unknown) => setNote(explain(error)));
+  };
   const onError = (): void => setNote("The file cannot be shown.");
 
   if (isShown && !note) {
-    return isPicture ? (
-      <a class="attachment picture" href={url} download={name}>
-        <img src={url} alt={url && name} {...previewSize(media)} onError={onError} />
-      </a>
-    ) : (
+    if (isPicture) return <Picture media={media} preview={url} url={url} onError={onError} />;
+    if (isVideo) return <Video media={media} url={url} autoplay={isWanted} onError={onError} />;
+    return (
       <div class="attachment recording">
         <audio src={url} controls aria-label={durationMs ? "Voice message" : name} onError={onError} />
         <small>{durationMs ? `Voice message, ${minutes(durationMs)}` : name}</small>
@@ -60,7 +67,7 @@ export function EncryptedAttachment({ media }: { media: MediaContent }): VNode {
     );
   }
   return (
-    <button class="attachment file" onClick={() => void save().catch((error: unknown) => setNote(sentence(error)))}>
+    <button class="attachment file" onClick={open}>
       <Icon name="file" />
       <span class="lines">
         <strong dir="auto">{name}</strong>

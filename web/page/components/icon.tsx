@@ -14,6 +14,7 @@ const PATHS = {
   delivered: "M2 13l4 4 9-10M12 16l1 1 9-10",
   down: "M6 10l6 6 6-6",
   edit: "M4 20l1-5L16 4l4 4L9 19zM13 7l4 4",
+  emoji: `${CIRCLE}M8.5 14a4 4 0 0 0 7 0M9 10h.01M15 10h.01`,
   file: "M6 3h8l4 4v14H6zM14 3v4h4",
   info: `${CIRCLE}M12 11v5M12 8h.01`,
   lock: "M6 11h12v9H6zM9 11V7a3 3 0 0 1 6 0v4",

@@ -1,109 +1,99 @@
-/** The scrolling list of messages. It loads history near its top, and marks messages as read at its bottom. */
+/** The scrolling list of messages, and the line below it that says who is typing. */
 
 import { Fragment, type VNode } from "preact";
-import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { Entry, Message, Timeline } from "../../sdk/index.js";
-import { day, daysAgo, noticeText, sentence } from "../format.js";
+import type { Conversation, Entry, Message, PendingMessage, Timeline } from "../../sdk/index.js";
+import { day, daysAgo, noticeText } from "../format.js";
 import { useModel } from "../model.js";
-import { IconButton } from "./icon.js";
+import { explain } from "../problems.js";
+import { Icon } from "./icon.js";
+import { useLogPosition } from "./log-position.js";
 import { MessageRow, PendingRow, type Action, type Delivery } from "./message.js";
 
 /** Messages of one sender that are closer than this are shown as one run. */
 const RUN_GAP_MS = 5 * 60_000;
-const BOTTOM_MARGIN_PX = 48;
-const PRELOAD_MARGIN_PX = 600;
-/** Entries that stay in the page while the user is at the bottom. */
-const KEPT_ENTRIES = 300;
 
 interface Props {
   timeline: Timeline;
-  seenUpTo: bigint | undefined;
+  conversation: Conversation | undefined;
+  /** Whether the conversation is between two users, even if it is an encrypted group. */
+  isDirect: boolean;
+  typing: string;
   delivery: (message: Message) => Delivery;
   onAction: (action: Action, message: Message) => void;
+  /** Moves a refused message to the composer. It is missing if there is none. */
+  onRevise: ((message: PendingMessage) => void) | undefined;
 }
 
-export function MessageLog({ timeline, seenUpTo, delivery, onAction }: Props): VNode {
+export function MessageLog({ timeline, conversation, isDirect, typing, delivery, onAction, onRevise }: Props): VNode {
   const model = useModel();
-  const { client } = model;
-  const { entries, pending, hasOlder, loaded, error } = timeline;
-  const scroller = useRef<HTMLDivElement>(null);
-  const [isAtBottom, setIsAtBottom] = useState(true);
-  const isVisible = useIsVisible();
-
-  // The scroller is a reversed flex box, so `scrollTop` is 0 at the bottom and older pages do not move the view.
-  const onScroll = (): void => {
-    if (!scroller.current) return;
-    const { scrollTop, scrollHeight, clientHeight } = scroller.current;
-    setIsAtBottom(-scrollTop < BOTTOM_MARGIN_PX);
-    const isNearTop = scrollHeight - clientHeight + scrollTop < PRELOAD_MARGIN_PX;
-    if (isNearTop && timeline.loaded && timeline.hasOlder && !timeline.error) void timeline.loadOlder();
-  };
-  const toBottom = (): void => scroller.current?.scrollTo({ top: 0 });
-  useEffect(onScroll, [entries]);
-  useEffect(() => client.on("queued", ({ to }) => to === timeline.conversation && toBottom()), [timeline]);
-  useLayoutEffect(() => {
-    if (!isAtBottom) return;
-    toBottom();
-    timeline.trim(KEPT_ENTRIES);
-  }, [entries.at(-1)?.id]);
-
-  const incoming = entries.findLast((entry) => entry.kind === "message" && !entry.mine);
-  const isUnseen = incoming !== undefined && seenUpTo !== undefined && incoming.id > seenUpTo;
-  useEffect(() => {
-    if (isUnseen && isAtBottom && isVisible) client.markSeen(incoming);
-  }, [incoming?.id, isUnseen, isAtBottom, isVisible]);
-
-  const messages = new Map(entries.flatMap((it) => (it.kind === "message" ? [[it.id, it] as const] : [])));
-  const last = [...messages.values()].at(-1);
+  const { pending, hasOlder, hasNewer, loaded, isCached, error } = timeline;
+  const { scroller, isAtEnd, firstUnread, onScroll, jumpTo } = useLogPosition(timeline, conversation);
+  const entries = timeline.preview;
+  const last = entries.findLast((it) => it.kind === "message");
+  const unread = conversation?.unread ?? 0;
+  const isOffline = model.client.status === "offline";
+  const failure = error && (
+    <p class="notice">
+      {explain(error)}{" "}
+      <button onClick={() => void (hasNewer ? timeline.loadNewer() : timeline.loadOlder())}>Try again</button>
+    </p>
+  );
+  const loading = <p class="notice">{isOffline ? "More messages appear when you are online." : "Loading…"}</p>;
   return (
-    <div class="log-frame">
+    <>
       <div class="log" ref={scroller} onScroll={onScroll} onKeyDown={moveFocus}>
-        <div role="log" aria-label="Messages" aria-busy={!loaded} aria-live={isAtBottom ? "polite" : "off"}>
-          {error ? (
-            <p class="notice">
-              {sentence(error)} <button onClick={() => void timeline.loadOlder()}>Try again</button>
-            </p>
-          ) : hasOlder ? (
-            <p class="notice">Loading…</p>
-          ) : (
-            entries.length + pending.length === 0 && <p class="notice">No messages yet. Say hello.</p>
-          )}
+        <div role="log" aria-label="Messages" aria-busy={!loaded} aria-live={isAtEnd ? "polite" : "off"}>
+          {failure ??
+            (hasOlder || isCached
+              ? loading
+              : entries.length + pending.length === 0 && <p class="notice">No messages yet. Say hello.</p>)}
           {entries.map((entry, at) => {
             const before = entries[at - 1];
+            const notice = entry.kind === "notice" && noticeText(entry, model.nameOf, isDirect);
             return (
               <Fragment key={entry.id}>
                 {(!before || daysAgo(before.sentAt) !== daysAgo(entry.sentAt)) && (
                   <p class="day">{day(entry.sentAt)}</p>
                 )}
-                {entry.kind === "notice" ? (
-                  <p class="notice">{noticeText(entry, model.nameOf)}</p>
-                ) : (
+                {entry.id === firstUnread && <p class="divider">Unread messages</p>}
+                {notice && <p class="notice">{notice}</p>}
+                {entry.kind === "message" && (
                   <MessageRow
                     message={entry}
-                    quoted={messages.get(entry.replyTo ?? 0n)}
-                    startsRun={!isOneRun(before, entry)}
+                    quoted={entry.replyTo === undefined ? undefined : timeline.message(entry.replyTo)}
+                    isDirect={isDirect}
+                    startsRun={!isOneRun(before, entry) || entry.id === firstUnread}
                     isLast={entry === last}
                     delivery={entry.mine ? delivery(entry) : undefined}
                     onAction={onAction}
+                    onJump={jumpTo}
                   />
                 )}
               </Fragment>
             );
           })}
+          {hasNewer && (failure ?? loading)}
           {pending.map((message) => (
-            <PendingRow key={message.clientId} message={message} onDismiss={() => timeline.dismiss(message)} />
+            <PendingRow key={message.clientId} message={message} onRevise={onRevise} />
           ))}
         </div>
       </div>
-      {!isAtBottom && (
-        <IconButton
-          icon="down"
-          label="Go to the newest message"
-          class={`jump ${isUnseen ? "accent" : ""}`}
-          onClick={toBottom}
-        />
-      )}
-    </div>
+      <div class="below-log">
+        <p class="typists" aria-live="polite">
+          {typing}
+        </p>
+        {!isAtEnd && (
+          <button
+            class={`jump ${unread > 0 ? "accent" : ""}`}
+            aria-label="Go to the newest message"
+            onClick={() => jumpTo()}
+          >
+            <Icon name="down" />
+            {unread > 0 && <span aria-hidden>{unread > 99 ? "99+" : unread}</span>}
+          </button>
+        )}
+      </div>
+    </>
   );
 }
 
@@ -111,18 +101,9 @@ function isOneRun(before: Entry | undefined, entry: Entry): boolean {
   return before?.kind === "message" && before.sender === entry.sender && entry.sentAt - before.sentAt < RUN_GAP_MS;
 }
 
-function useIsVisible(): boolean {
-  const [isVisible, setIsVisible] = useState(!document.hidden);
-  useEffect(() => {
-    const update = (): void => setIsVisible(!document.hidden);
-    document.addEventListener("visibilitychange", update);
-    return () => document.removeEventListener("visibilitychange", update);
-  }, []);
-  return isVisible;
-}
-
 /** The arrow keys move between messages, and Escape returns to the composer. */
 function moveFocus(event: KeyboardEvent): void {
+  if ((event.target as Element).closest("dialog, audio, video")) return;
   if (event.key === "Escape") document.getElementById("composer")?.focus();
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   const row = (event.target as Element).closest("article");

@@ -3,40 +3,55 @@
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { splitUrl } from "../../sdk/e2ee/attachment-url.js";
-import { isGroup, type Message, type PendingMessage } from "../../sdk/index.js";
+import type { Message, PendingMessage, Preview } from "../../sdk/index.js";
 import { mediaUrl } from "../../sdk/media/address.js";
-import { messageText, sentence, time } from "../format.js";
+import { discardUpload } from "../../sdk/media/sending.js";
+import { EmojiPicker } from "../dialogs/emoji-picker.js";
+import { messageText, plainText, time } from "../format.js";
 import { useModel } from "../model.js";
+import { explain } from "../problems.js";
 import { Attachment } from "./attachment.js";
 import { Avatar } from "./avatar.js";
 import { EncryptedAttachment } from "./encrypted-attachment.js";
 import { Icon, IconButton } from "./icon.js";
+import { RichText } from "./rich-text.js";
 
 export type Action = "reply" | "edit" | "delete";
 export type Delivery = "Sent" | "Delivered" | "Seen" | `Seen by ${number}`;
 
 const QUICK_REACTIONS = ["👍", "❤️", "😂", "🎉", "👀"];
+/** The letters of Hebrew, Arabic and the other scripts that run from right to left. */
+const RIGHT_TO_LEFT = /[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc]/;
 
 interface Props {
-  message: Message;
-  /** The message that this one replies to, if it is loaded. */
-  quoted: Message | undefined;
+  message: Message & Preview;
+  /** The message that this one replies to. It is undefined while it is fetched, and null if it cannot be read. */
+  quoted: Message | null | undefined;
+  isDirect: boolean;
   startsRun: boolean;
   /** The newest message is the list's stop for the Tab key. */
   isLast: boolean;
   delivery: Delivery | undefined;
   onAction: (action: Action, message: Message) => void;
+  onJump: (id: bigint) => void;
 }
 
-export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAction }: Props): VNode {
+export function MessageRow(props: Props): VNode {
+  const { message, quoted, isDirect, startsRun, isLast, delivery, onAction, onJump } = props;
   const model = useModel();
   const [isHovered, setIsHovered] = useState(false);
   const [isFocused, setIsFocused] = useState(false);
-  const { mine, sender, deleted, content, reactions } = message;
+  const [picksEmoji, setPicksEmoji] = useState(false);
+  const { waiting, mine, sender, deleted, content, reactions } = message;
   const author = model.nameOf(sender, message.senderName);
-  const showsAuthor = isGroup(message.conversation) && !mine;
-  const isHidden = (it: Message): boolean => isGroup(it.conversation) && model.blocked.has(it.sender);
-  if (isHidden(message)) return <p class="notice">Message from a blocked user</p>;
+  const showsAuthor = !isDirect && !mine;
+  const isHidden = (it: Message): boolean => !isDirect && model.blocked.has(it.sender);
+  if (isHidden(message))
+    return (
+      <p class="notice" id={`m${message.id}`}>
+        Message from a blocked user
+      </p>
+    );
 
   const toggle = (emoji: string): void => {
     const remove = reactions.some((reaction) => reaction.emoji === emoji && reaction.mine);
@@ -48,6 +63,7 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
   const mayChange = model.has("edits") && !deleted;
   return (
     <article
+      id={`m${message.id}`}
       class={`message ${mine ? "mine" : ""} ${startsRun ? "starts-run" : ""} ${showsAuthor ? "indented" : ""}`}
       aria-label={`${mine ? "You" : author}, ${time(message.sentAt)}`}
       tabIndex={isLast ? 0 : -1}
@@ -59,23 +75,29 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
       {showsAuthor && startsRun && <Avatar id={sender} name={author} />}
       <div class="body">
         <div class={`bubble ${deleted ? "deleted" : ""}`}>
-          {showsAuthor && startsRun && <strong class={`author hue-${sender % 8n}`}>{author}</strong>}
+          {showsAuthor && startsRun && (
+            <strong class={`author hue-${sender % 8n}`} dir="auto">
+              {author}
+            </strong>
+          )}
           {message.replyTo !== undefined && (
             <blockquote>
               {quoted && !isHidden(quoted) ? (
-                <>
-                  <strong>{model.nameOf(quoted.sender, quoted.senderName)}</strong>
-                  <span>{messageText(quoted).slice(0, 200)}</span>
-                </>
+                <button title="Go to this message" tabIndex={isFocused ? 0 : -1} onClick={() => onJump(quoted.id)}>
+                  <strong dir="auto">{model.nameOf(quoted.sender, quoted.senderName)}</strong>
+                  <span dir="auto">{plainText(messageText(quoted))}</span>
+                </button>
               ) : (
-                <span>Reply to an earlier message</span>
+                <span>
+                  {quoted === undefined ? "Reply to an earlier message" : "The quoted message is not available"}
+                </span>
               )}
             </blockquote>
           )}
           {stored && <File key={stored.url} media={stored} />}
-          <span class="text" dir="auto">
-            {stored ? (
-              message.text
+          <span class={textClass(message)} dir="auto">
+            {!deleted && (stored || content.type === "text") ? (
+              <RichText text={message.text} mentions={message.mentions} />
             ) : content.type === "media" && /^https?:\/\//i.test(content.url) ? (
               <a href={content.url} title={content.url} target="_blank" rel="noreferrer">
                 {messageText(message)}
@@ -87,7 +109,8 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
           <span class={`meta ${delivery?.startsWith("Seen") ? "seen" : ""}`} title={delivery}>
             {message.editedAt !== undefined && "edited "}
             <time>{time(message.sentAt)}</time>
-            {delivery && <Icon name={delivery === "Sent" ? "sent" : "delivered"} label={delivery} />}
+            {waiting && <Icon name="clock" label="Change waiting to be sent" />}
+            {delivery && !waiting && <Icon name={delivery === "Sent" ? "sent" : "delivered"} label={delivery} />}
           </span>
         </div>
         {reactions.length > 0 && (
@@ -104,41 +127,52 @@ export function MessageRow({ message, quoted, startsRun, isLast, delivery, onAct
             {delivery}
           </span>
         )}
-        {(isHovered || isFocused) && (
-          <div class="actions" role="group" aria-label="Message actions">
-            {mayChange &&
-              QUICK_REACTIONS.map((emoji) => (
-                <button
-                  key={emoji}
-                  class="icon-button"
-                  aria-label={`React with ${emoji}`}
-                  onClick={() => toggle(emoji)}
-                >
-                  {emoji}
-                </button>
-              ))}
-            {!deleted && <IconButton icon="reply" label="Reply" onClick={() => onAction("reply", message)} />}
-            {mayChange && mine && content.type === "text" && (
-              <IconButton icon="edit" label="Edit" onClick={() => onAction("edit", message)} />
-            )}
-            {model.has("edits") && (
-              <IconButton icon="trash" label="Delete" onClick={() => onAction("delete", message)} />
-            )}
-          </div>
-        )}
       </div>
+      {(isHovered || isFocused) && (
+        <div class="actions" role="group" aria-label="Message actions">
+          {mayChange &&
+            QUICK_REACTIONS.map((emoji) => (
+              <button key={emoji} class="icon-button" aria-label={`React with ${emoji}`} onClick={() => toggle(emoji)}>
+                {emoji}
+              </button>
+            ))}
+          {mayChange && <IconButton icon="emoji" label="More reactions" onClick={() => setPicksEmoji(true)} />}
+          {!deleted && <IconButton icon="reply" label="Reply" onClick={() => onAction("reply", message)} />}
+          {mayChange && mine && content.type === "text" && (
+            <IconButton icon="edit" label="Edit" onClick={() => onAction("edit", message)} />
+          )}
+          {model.has("edits") && <IconButton icon="trash" label="Delete" onClick={() => onAction("delete", message)} />}
+        </div>
+      )}
+      {picksEmoji && <EmojiPicker onPick={toggle} onClose={() => setPicksEmoji(false)} />}
     </article>
   );
 }
 
-export function PendingRow({ message, onDismiss }: { message: PendingMessage; onDismiss: () => void }): VNode {
-  const { error } = message;
+/** Each line of a text with right-to-left letters has its own direction, which needs a block. */
+function textClass({ text }: { text: string }): string {
+  return RIGHT_TO_LEFT.test(text) ? "text bidi" : "text";
+}
+
+export function PendingRow(props: {
+  message: PendingMessage;
+  onRevise: ((message: PendingMessage) => void) | undefined;
+}): VNode {
+  const model = useModel();
+  const { message, onRevise } = props;
+  const { error, content, editOf } = message;
+  const discard = async (): Promise<void> => {
+    const losses = ["It was never sent, and this is its only copy."];
+    if (!(await model.confirm({ title: "Discard the message?", losses, action: "Discard" }))) return;
+    model.client.dismiss(message);
+    if (content.type === "media") await discardUpload(model.client, content);
+  };
   return (
     <article class={`message mine ${error ? "failed" : "pending"}`} aria-label="You, not sent">
       <div class="body">
-        <div class="bubble">
-          <span class="text" dir="auto">
-            {messageText(message)}
+        <div class="bubble" tabIndex={error ? 0 : undefined}>
+          <span class={textClass(message)} dir="auto">
+            {error ? messageText(message) : <RichText text={messageText(message)} mentions={message.mentions} />}
           </span>
           <span class="meta">
             <time>{time(message.queuedAt)}</time>
@@ -147,7 +181,10 @@ export function PendingRow({ message, onDismiss }: { message: PendingMessage; on
         </div>
         {error && (
           <span class="delivery" role="alert">
-            Not sent. {sentence(error)} <button onClick={onDismiss}>Dismiss</button>
+            {editOf === undefined ? "Not sent." : "Edit not saved."} {explain(error)}{" "}
+            <button onClick={() => model.queue(model.client.retry(message))}>Retry</button>{" "}
+            {onRevise && content.type === "text" && <button onClick={() => onRevise(message)}>Edit</button>}{" "}
+            <button onClick={() => void discard()}>Discard</button>
           </span>
         )}
       </div>

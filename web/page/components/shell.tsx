@@ -2,13 +2,17 @@
 
 import type { VNode } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { Confirm } from "../dialogs/confirm.js";
 import { NewChat } from "../dialogs/new-chat.js";
 import { Settings } from "../dialogs/settings.js";
 import { count } from "../format.js";
 import { ModelContext, type Model } from "../model.js";
-import { go, useRoute } from "../route.js";
+import { go, linkTo, useRoute } from "../route.js";
 import { Sidebar } from "./sidebar.js";
 import { Thread } from "./thread.js";
+
+/** Words such as "Today" are brought up to date this often, and when the tab is shown again. */
+const CLOCK_MS = 20_000;
 
 export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode {
   // A new context value renders every component that uses the model.
@@ -20,6 +24,15 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
   // A new conversation keeps its name as the target after its first message, so that the composer keeps the focus.
   const target = useMemo(() => open ?? route, [route, list.loaded]);
   useLayoutEffect(() => void (model.onChange = () => setContext({ model })), [model]);
+
+  useEffect(() => {
+    const timer = setInterval(model.onChange, CLOCK_MS);
+    document.addEventListener("visibilitychange", model.onChange);
+    return () => {
+      clearInterval(timer);
+      document.removeEventListener("visibilitychange", model.onChange);
+    };
+  }, [model]);
 
   const unread = list.items.reduce((sum, it) => sum + (it.muted || it.archived ? 0 : it.unread), 0);
   const title = `${unread > 0 ? `(${unread}) ` : ""}${client.me ? `${client.me.name} · ` : ""}chatd`;
@@ -42,7 +55,9 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
     return () => removeEventListener("keydown", onKey);
   }, [list, target, open]);
 
-  const waiting = client.pending.length;
+  const [messages, changes] = [client.pending.length, client.pendingOperations.length];
+  const waiting = [messages > 0 && count(messages, "message"), changes > 0 && count(changes, "change")].filter(Boolean);
+  const refused = client.refused.filter(({ to }) => to !== target && client.idOf(to) !== (open ?? target));
   const other = client.me?.name === "bob" ? "alice" : "bob";
   return (
     <ModelContext.Provider value={context}>
@@ -51,8 +66,18 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
           {client.status === "offline" && (
             <p>
               <strong>You are offline.</strong>{" "}
-              {waiting > 0 ? `${count(waiting, "message")} will be sent on reconnect.` : "Reconnecting…"}{" "}
+              {waiting.length > 0 ? `${waiting.join(" and ")} will be sent on reconnect.` : "Reconnecting…"}{" "}
               <button onClick={() => client.reconnect()}>Retry now</button>
+            </p>
+          )}
+          {refused[0] && (
+            <p class="failure">
+              {count(refused.length, "message")} could not be sent. <a href={linkTo(refused[0].to)}>Show</a>
+            </p>
+          )}
+          {model.alert && (
+            <p class="failure" role="alert">
+              {model.alert}
             </p>
           )}
         </div>
@@ -75,10 +100,8 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
           <Thread key={`${typeof target} ${target}`} target={target} />
         )}
         {dialog === "new" && <NewChat onClose={() => setDialog(undefined)} />}
-        {dialog === "settings" && <Settings onClose={() => setDialog(undefined)} />}
-        <div class="toast" role="alert">
-          {model.alert && <p>{model.alert}</p>}
-        </div>
+        {dialog === "settings" && <Settings isDev={isDev} onClose={() => setDialog(undefined)} />}
+        {model.asking && <Confirm question={model.asking.question} onAnswer={model.asking.answer} />}
       </div>
     </ModelContext.Provider>
   );

@@ -3,17 +3,11 @@
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import type { Conversation, Target } from "../../sdk/index.js";
-import { entryText, recently } from "../format.js";
+import { entryText, plainText, recently } from "../format.js";
 import { useModel, type Model } from "../model.js";
 import { go, linkTo } from "../route.js";
 import { Avatar } from "./avatar.js";
 import { Icon, IconButton } from "./icon.js";
-
-export function titleOf(model: Model, { id, kind, name }: Conversation): string {
-  if (id === model.client.me?.id) return "Notes to self";
-  // An erasure empties the name of a conversation with that user.
-  return (kind === "direct" ? model.nameOf(id, name) : name) || "Unnamed conversation";
-}
 
 export function Sidebar(props: { open: Target | undefined; onNew: () => void; onSettings: () => void }): VNode {
   const model = useModel();
@@ -24,7 +18,7 @@ export function Sidebar(props: { open: Target | undefined; onNew: () => void; on
   const showsArchive = wantsArchive && archived > 0;
   const needle = query.trim().toLowerCase();
   const shown = list.items.filter((it) =>
-    needle ? `${titleOf(model, it)} ${it.name}`.toLowerCase().includes(needle) : it.archived === showsArchive,
+    needle ? `${model.titleOf(it)} ${it.name}`.toLowerCase().includes(needle) : it.archived === showsArchive,
   );
   const myName = client.me ? model.nameOf(client.me.id, client.me.name) : "";
 
@@ -90,19 +84,23 @@ export function Sidebar(props: { open: Target | undefined; onNew: () => void; on
 function Row({ conversation, isOpen }: { conversation: Conversation; isOpen: boolean }): VNode {
   const model = useModel();
   const { id, kind, last, unread, muted, pinned } = conversation;
-  const title = titleOf(model, conversation);
+  const title = model.titleOf(conversation);
   const isTyping = model.typists(id).length > 0;
+  const draft =
+    !isOpen && model.client.draft(kind === "direct" && conversation.name ? conversation.name : id).text.trim();
   return (
     <li>
       <a href={linkTo(id)} class={`row ${unread > 0 ? "unread" : ""}`} aria-current={isOpen ? "page" : undefined}>
-        <Avatar id={id} name={title} isChannel={kind === "channel"} />
+        <Avatar id={model.peerOf(conversation)?.id ?? id} name={title} isChannel={kind === "channel"} />
         <span class="lines">
           <span class="line">
             <strong dir="auto">{title}</strong>
             {last && <time>{recently(last.sentAt)}</time>}
           </span>
           <span class="line">
-            <span class={isTyping ? "typing" : "preview"}>{isTyping ? "typing…" : preview(model, conversation)}</span>
+            <span class={isTyping ? "typing" : "preview"} dir="auto">
+              {isTyping ? "typing…" : draft ? `Draft: ${draft.slice(0, 200)}` : preview(model, conversation)}
+            </span>
             {conversation.encrypted && <Icon name="lock" label="Encrypted" />}
             {muted && <Icon name="muted" label="Muted" />}
             {pinned && <Icon name="pin" label="Pinned" />}
@@ -118,12 +116,14 @@ function Row({ conversation, isOpen }: { conversation: Conversation; isOpen: boo
   );
 }
 
-function preview(model: Model, { kind, last }: Conversation): string {
+function preview(model: Model, conversation: Conversation): string {
+  const { last } = conversation;
   if (!last) return "";
-  const text = entryText(last, model.nameOf).slice(0, 200);
+  const isDirect = model.peerOf(conversation) !== undefined;
+  const text = plainText(entryText(last, model.nameOf, isDirect));
   if (last.kind === "notice" || last.deleted) return text;
   if (last.mine) return `You: ${text}`;
-  if (kind === "direct") return text;
+  if (isDirect) return text;
   if (model.blocked.has(last.sender)) return "Message from a blocked user";
   return `${model.nameOf(last.sender, last.senderName)}: ${text}`;
 }

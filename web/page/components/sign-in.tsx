@@ -1,4 +1,4 @@
-/** The sign-in form: a name on a development server, and otherwise a token. */
+/** The screens before the chat: the sign-in form, and the one of a tab that has given way to another. */
 
 import type { VNode } from "preact";
 import { useState } from "preact/hooks";
@@ -18,7 +18,7 @@ export function SignIn(props: { isDev: boolean; problem?: string; onSignIn: (tex
         <p class="muted">
           {isDev
             ? "This is a development server, so any name works. Use a second tab to be someone else."
-            : "Paste a token from your identity provider or from the server API."}
+            : "Open the link that you were given, or paste your token here."}
         </p>
         {problem && (
           <p class="problem" role="alert">
@@ -39,6 +39,18 @@ export function SignIn(props: { isDev: boolean; problem?: string; onSignIn: (tex
           />
         </label>
         <button class="button primary">Start chatting</button>
+      </form>
+    </main>
+  );
+}
+
+export function Elsewhere({ onReturn }: { onReturn: () => void }): VNode {
+  return (
+    <main class="sign-in">
+      <form onSubmit={(event) => (event.preventDefault(), onReturn())}>
+        <h1>The chat is open in another tab</h1>
+        <p class="muted">You are still signed in. This site can be used in only one tab at a time.</p>
+        <button class="button primary">Use this tab</button>
       </form>
     </main>
   );

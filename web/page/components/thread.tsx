@@ -1,9 +1,18 @@
 /** The open conversation: its header, its messages, and the composer. */
 
 import type { VNode } from "preact";
-import { useEffect, useLayoutEffect, useMemo, useReducer, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { ErrorCode, isGroup } from "../../sdk/index.js";
-import type { ChatError, Conversation, Group, Message, Receipt, Target, Timeline } from "../../sdk/index.js";
+import type {
+  ChatError,
+  Conversation,
+  Group,
+  Message,
+  PendingMessage,
+  Receipt,
+  Target,
+  Timeline,
+} from "../../sdk/index.js";
 import { DeleteMessage } from "../dialogs/delete-message.js";
 import { Details } from "../dialogs/details.js";
 import { Encryption, useEncryptionStatus } from "../dialogs/encryption.js";
@@ -11,11 +20,10 @@ import { count, names, presenceText } from "../format.js";
 import { useModel } from "../model.js";
 import { go } from "../route.js";
 import { Avatar } from "./avatar.js";
-import { Composer, type Intent } from "./composer.js";
+import { Composer } from "./composer.js";
 import { IconButton } from "./icon.js";
 import { MessageLog } from "./message-log.js";
-import type { Delivery } from "./message.js";
-import { titleOf } from "./sidebar.js";
+import type { Action, Delivery } from "./message.js";
 
 export function Thread({ target }: { target: Target }): VNode {
   const model = useModel();
@@ -26,41 +34,72 @@ export function Thread({ target }: { target: Target }): VNode {
   const group = useGroup(id);
   const details = group === "left" ? undefined : group;
   const marks = useMarks(details && !details.channel ? details.id : undefined);
-  const [intent, setIntent] = useState<Intent>();
+  const peer = conversation && model.peerOf(conversation);
+  const peerId = peer?.id ?? (id === undefined || isGroup(id) ? undefined : id);
+  // A direct conversation's draft is kept under the peer's name, which it has before it has an id.
+  const draftKey = useMemo(
+    () => (conversation?.kind === "direct" && !client.draft(target).text && conversation.name) || target,
+    [model.list.loaded],
+  );
   const [doomed, setDoomed] = useState<Message>();
   const [showsDetails, setShowsDetails] = useState(false);
   const [showsEncryption, setShowsEncryption] = useState(false);
   const encryption = useEncryptionStatus(details);
 
   useEffect(() => {
-    if (id !== undefined && !isGroup(id)) model.refreshProfile(id);
-  }, [id]);
+    if (peerId !== undefined) model.people.refresh(peerId);
+  }, [peerId]);
 
   const fallback = typeof target === "string" ? target : isGroup(target) ? details?.name : model.nameOf(target, "");
-  const title = conversation ? titleOf(model, conversation) : fallback || "Conversation";
+  const title = conversation ? model.titleOf(conversation) : fallback || "Conversation";
   const isChannel = conversation?.kind === "channel";
   const typists = id === undefined ? [] : model.typists(id);
   const senderName = (user: bigint): string => timeline.entries.findLast((it) => it.sender === user)?.senderName ?? "";
   const typing = names(
-    typists.map((user) => (user === id ? title : model.nameOf(user, senderName(user)) || "Someone")),
+    typists.map((user) => (user === peerId ? title : model.nameOf(user, senderName(user)) || "Someone")),
   );
-  const subtitle = details
-    ? `${isChannel ? "Channel" : details.encrypted ? "End-to-end encrypted" : "Group"} · ${count(details.memberCount, "member")}`
-    : presenceText(model.presence.get(id ?? 0n));
+  const subtitle =
+    details && !peer
+      ? `${isChannel ? "Channel" : details.encrypted ? "End-to-end encrypted" : "Group"} · ${count(details.memberCount, "member")}`
+      : presenceText(model.presence.get(peerId ?? 0n)) || (details && "End-to-end encrypted");
+  const isBlocked = peerId !== undefined && model.blocked.has(peerId);
+  const mayWrite = group !== "left" && !isBlocked;
+  const isUnknown = timeline.loaded && id === undefined && model.has("accounts");
 
-  const editLast = (): void => {
-    const message = timeline.entries.findLast((it) => it.kind === "message" && it.mine && !it.deleted);
-    if (message?.kind !== "message" || message.content.type !== "text" || !model.has("edits")) return;
-    setIntent({ action: "edit", message });
+  const startEdit = async (id: bigint, text: string): Promise<boolean> => {
+    const { edit } = client.draft(draftKey);
+    const isChanged = edit && edit.text !== timeline.message(edit.id)?.text;
+    const losses = ["Your changes to the message that you are editing are lost."];
+    if (isChanged && !(await model.confirm({ title: "Discard the edit?", losses, action: "Discard" }))) return false;
+    client.setDraft(draftKey, { edit: { id, text } });
+    return true;
+  };
+  const onAction = (action: Action, message: Message): void => {
+    if (action === "delete") return setDoomed(message);
+    if (action === "edit") void startEdit(message.id, message.text);
+    else client.setDraft(draftKey, { replyTo: message.id });
+    document.getElementById("composer")?.focus();
+  };
+  /** The text of a refused edit returns as a new message, because the old one may no longer be editable. */
+  const onRevise = (message: PendingMessage): void => {
+    const { text, replyTo = message.replyTo } = client.draft(draftKey);
+    client.setDraft(draftKey, { text: [message.text, text].filter(Boolean).join("\n"), replyTo });
+    client.dismiss(message);
+    document.getElementById("composer")?.focus();
+  };
+  const onDrop = ({ dataTransfer }: DragEvent): void => {
+    if (!mayWrite || !model.has("media") || !dataTransfer?.files.length) return;
+    for (const file of dataTransfer.files) model.uploads.add(draftKey, file);
+    document.getElementById("composer")?.focus();
   };
 
   return (
-    <main class="thread" aria-label={title}>
+    <main class="thread" aria-label={title} onDrop={onDrop}>
       <header>
         <IconButton icon="back" label="Back to conversations" class="back" onClick={() => go(undefined)} />
-        <Avatar id={id} name={title} isChannel={isChannel} />
+        <Avatar id={peerId ?? id} name={title} isChannel={isChannel} />
         <div class="lines">
-          <h2 dir="auto">{title}</h2>
+          <h1 dir="auto">{title}</h1>
           {subtitle && <span class="muted">{subtitle}</span>}
         </div>
         {details?.encrypted && <IconButton icon="lock" label="Encryption" onClick={() => setShowsEncryption(true)} />}
@@ -68,13 +107,19 @@ export function Thread({ target }: { target: Target }): VNode {
       </header>
       <MessageLog
         timeline={timeline}
-        seenUpTo={conversation?.seenUpTo}
-        delivery={(message) => deliveryOf(message, conversation, marks)}
-        onAction={(action, message) => (action === "delete" ? setDoomed(message) : setIntent({ action, message }))}
+        conversation={conversation}
+        isDirect={peerId !== undefined}
+        typing={typing && `${typing} ${typists.length > 1 ? "are" : "is"} typing…`}
+        delivery={(message) => deliveryOf(message, conversation, marks, peerId !== undefined)}
+        onAction={onAction}
+        onRevise={mayWrite ? onRevise : undefined}
       />
-      <p class="typists" aria-live="polite">
-        {typing && `${typing} ${typists.length > 1 ? "are" : "is"} typing…`}
-      </p>
+      {isUnknown && (
+        <p class="instead warning" role="status">
+          Nobody has signed in as “{title}” yet. Check the spelling, including capital letters. Whoever takes this name
+          gets your messages.
+        </p>
+      )}
       {encryption?.hasKeys === false && (
         <p class="instead" role="status">
           This device gets its keys when another member is online. Your messages wait until then.
@@ -88,28 +133,22 @@ export function Thread({ target }: { target: Target }): VNode {
       )}
       {group === "left" ? (
         <p class="instead">You are not a member of this conversation.</p>
-      ) : id !== undefined && model.blocked.has(id) ? (
+      ) : isBlocked ? (
         <p class="instead">
           You have blocked {title}.
-          <button class="button" onClick={() => model.attempt(model.setBlocked(id, false))}>
+          <button class="button" onClick={() => model.attempt(model.setBlocked(peerId, false))}>
             Unblock
           </button>
         </p>
       ) : (
-        <Composer
-          target={target}
-          id={id}
-          draftKey={conversation?.kind === "direct" ? conversation.name : target}
-          title={title}
-          intent={intent}
-          onIntent={setIntent}
-          onEditLast={editLast}
-        />
+        <Composer target={draftKey} timeline={timeline} group={peer ? undefined : details} title={title} />
       )}
       {doomed && (
         <DeleteMessage
           message={doomed}
-          mayDeleteForEveryone={!doomed.deleted && (doomed.mine || (details?.myRole ?? "member") !== "member")}
+          mayDeleteForEveryone={
+            !doomed.deleted && (doomed.mine || (!peer && (details?.myRole ?? "member") !== "member"))
+          }
           mayDeleteForMe={!isChannel}
           onClose={() => setDoomed(undefined)}
         />
@@ -125,11 +164,11 @@ export function Thread({ target }: { target: Target }): VNode {
 }
 
 function useTimeline(target: Target): Timeline {
-  const { client } = useModel();
+  const model = useModel();
+  const { client } = model;
   const timeline = useMemo(() => client.timeline(target), [client, target]);
-  const [, rerender] = useReducer<number, undefined>((renders) => renders + 1, 0);
   useLayoutEffect(() => {
-    timeline.on("change", rerender);
+    timeline.on("change", () => model.onChange());
     return () => timeline.close();
   }, [timeline]);
   return timeline;
@@ -171,9 +210,14 @@ function useMarks(group: bigint | undefined): readonly Receipt[] {
   return marks;
 }
 
-function deliveryOf({ id }: Message, conversation: Conversation | undefined, marks: readonly Receipt[]): Delivery {
+function deliveryOf(
+  { id }: Message,
+  conversation: Conversation | undefined,
+  marks: readonly Receipt[],
+  isDirect: boolean,
+): Delivery {
   const readers = marks.filter(({ seenUpTo }) => seenUpTo >= id).length;
-  if (readers > 0) return `Seen by ${readers}`;
+  if (readers > 0) return isDirect ? "Seen" : `Seen by ${readers}`;
   if (conversation && conversation.peerSeenUpTo >= id) return "Seen";
   const isDelivered = marks.some(({ deliveredUpTo }) => deliveredUpTo >= id);
   return isDelivered || (conversation && conversation.peerDeliveredUpTo >= id) ? "Delivered" : "Sent";

@@ -5,6 +5,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { Conversation, Group, Member, Page, Role } from "../../sdk/index.js";
 import { Avatar } from "../components/avatar.js";
 import { IconButton } from "../components/icon.js";
+import { NameField } from "../components/name-field.js";
 import { count, splitNames } from "../format.js";
 import { useModel } from "../model.js";
 import { Dialog, Form, Switch, useWork, type Work } from "./dialog.js";
@@ -26,9 +27,20 @@ export function Details(props: {
   const { id, kind } = conversation;
   const model = useModel();
   const work = useWork();
+  const peer = model.peerOf(conversation);
+  const leave = async (): Promise<void> => {
+    const losses = [`You get no more messages from “${title}”, and only an admin can add you again.`];
+    if (!(await model.confirm({ title: `Leave this ${kind}?`, losses, action: "Leave" }))) return;
+    await model.client.leaveGroup(id);
+    onClose();
+  };
   return (
     <Dialog title={title} work={work} onClose={onClose}>
-      {kind === "direct" && <p class="muted">User name: {conversation.name}</p>}
+      {peer && (
+        <p class="muted">
+          User name: <bdi>{peer.name}</bdi>
+        </p>
+      )}
       {model.has("accounts") &&
         FLAGS.map(([flag, label, hint]) => (
           <Switch
@@ -39,17 +51,17 @@ export function Details(props: {
             onChange={(isOn) => work.run(() => model.client.setFlags(id, { [flag]: isOn }))}
           />
         ))}
-      {kind === "direct" && id !== model.client.me?.id && model.has("edits") && (
+      {peer && peer.id !== model.client.me?.id && model.has("edits") && (
         <Switch
           label="Block"
           hint="Their messages no longer reach you"
-          isOn={model.blocked.has(id)}
-          onChange={(isOn) => work.run(() => model.setBlocked(id, isOn))}
+          isOn={model.blocked.has(peer.id)}
+          onChange={(isOn) => work.run(() => model.setBlocked(peer.id, isOn))}
         />
       )}
-      {group && <Members group={group} work={work} />}
-      {group && (
-        <button class="button danger" onClick={() => work.run(() => model.client.leaveGroup(id).then(onClose))}>
+      {group && !peer && <Members group={group} work={work} />}
+      {group && !peer && (
+        <button class="button danger" onClick={() => work.run(leave)}>
           Leave {kind}
         </button>
       )}
@@ -73,6 +85,17 @@ function Members({ group, work }: { group: Group; work: Work }): VNode {
     const { items, next } = await client.members(id, page.next);
     setPage({ items: [...page.items, ...items], next });
   };
+  const [added, setAdded] = useState("");
+  const add = async (names: string[]): Promise<void> => {
+    if (names.length === 0 || (!group.encrypted && !(await model.confirmNames(names)))) return;
+    await client.addMembers(id, names);
+    setAdded("");
+  };
+  const remove = async (member: Member, name: string): Promise<void> => {
+    const losses = [`${name} gets no more messages from “${group.name}”, and can no longer write there.`];
+    if (await model.confirm({ title: "Remove this member?", losses, action: "Remove" }))
+      await client.removeMembers(id, [member.id]);
+  };
   const mayRemove = (member: Member): boolean =>
     member.id !== client.me?.id && (myRole === "owner" || (myRole === "admin" && member.role === "member"));
 
@@ -80,24 +103,19 @@ function Members({ group, work }: { group: Group; work: Work }): VNode {
     <>
       {myRole !== "member" && (
         <Form class="inline" onSubmit={(field) => work.run(() => client.renameGroup(id, field("name")))}>
-          <input name="name" aria-label="Name" defaultValue={group.name} required />
+          <input name="name" aria-label="Name" dir="auto" defaultValue={group.name} required />
           <button class="button">Rename</button>
         </Form>
       )}
       <h3>{count(group.memberCount, "member")}</h3>
       {myRole !== "member" && (
-        <Form
-          class="inline"
-          onSubmit={(field, form) =>
-            work.run(() => client.addMembers(id, splitNames(field("names"))).then(() => form.reset()))
-          }
-        >
-          <input
-            name="names"
-            aria-label="Names to add"
-            placeholder="Names, separated by commas"
-            autocapitalize="none"
-            required
+        <Form onSubmit={() => work.run(() => add(splitNames(added)))}>
+          <NameField
+            label="Names to add"
+            isList
+            except={page.items.map(({ name }) => name)}
+            value={added}
+            onInput={setAdded}
           />
           <button class="button">Add</button>
         </Form>
@@ -109,7 +127,9 @@ function Members({ group, work }: { group: Group; work: Work }): VNode {
             <li key={member.id}>
               <Avatar id={member.id} name={name} />
               <span class="lines">
-                <strong>{name}</strong>
+                <strong>
+                  <bdi>{name}</bdi>
+                </strong>
                 {name !== member.name && <span class="muted">{member.name}</span>}
               </span>
               {myRole === "owner" && member.id !== client.me?.id ? (
@@ -131,7 +151,7 @@ function Members({ group, work }: { group: Group; work: Work }): VNode {
                 <IconButton
                   icon="close"
                   label={`Remove ${name}`}
-                  onClick={() => work.run(() => client.removeMembers(id, [member.id]))}
+                  onClick={() => work.run(() => remove(member, name))}
                 />
               )}
             </li>

@@ -3,7 +3,7 @@
 import type { ComponentChildren, VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { IconButton } from "../components/icon.js";
-import { sentence } from "../format.js";
+import { explain } from "../problems.js";
 
 /** The state of a dialog's requests. The dialog shows the error itself, because it covers the page. */
 export interface Work {
@@ -19,32 +19,56 @@ export function useWork(): Work {
     setProblem(undefined);
     setRunning((count) => count + 1);
     action()
-      .catch((error: unknown) => setProblem(sentence(error)))
+      .catch((error: unknown) => setProblem(explain(error)))
       .finally(() => setRunning((count) => count - 1));
   };
   return { isBusy: running > 0, problem, run };
 }
 
-export function Dialog(props: { title: string; work?: Work; onClose: () => void; children: ComponentChildren }): VNode {
+interface Props {
+  title: string;
+  class?: string;
+  role?: "alertdialog";
+  work?: Work;
+  /** Whether a click beside the dialog closes it even after the user has typed in it. */
+  isTransient?: boolean;
+  onClose: () => void;
+  children: ComponentChildren;
+}
+
+export function Dialog(props: Props): VNode {
   const dialog = useRef<HTMLDialogElement>(null);
+  const hasInput = useRef(false);
   useLayoutEffect(() => {
-    const element = dialog.current;
+    const [element, opener] = [dialog.current, document.activeElement];
+    const around = opener?.closest<HTMLElement>("article[tabindex], dialog");
     element?.showModal();
-    // Closing returns the focus to where it was.
-    return () => element?.close();
+    return () => {
+      element?.close();
+      // The opener may be gone by then, such as a message's toolbar or a removed member's button.
+      queueMicrotask(() => {
+        const fallbacks = ["#composer", "#search", ".back"].map((it) => document.querySelector<HTMLElement>(it));
+        for (const it of [opener as HTMLElement | null, around, ...fallbacks]) {
+          if (document.activeElement === document.body) it?.focus();
+        }
+      });
+    };
   }, []);
   return (
     <dialog
       ref={dialog}
+      class={props.class}
+      role={props.role}
       aria-label={props.title}
       aria-busy={props.work?.isBusy}
       onClose={props.onClose}
-      onMouseDown={(event) => event.target === dialog.current && props.onClose()}
+      onInput={() => (hasInput.current = !props.isTransient)}
+      onMouseDown={(event) => event.target === dialog.current && !hasInput.current && props.onClose()}
     >
-      <header>
+      <div class="heading">
         <h2 dir="auto">{props.title}</h2>
         <IconButton icon="close" label="Close" onClick={props.onClose} />
-      </header>
+      </div>
       {props.work?.problem && (
         <p class="problem" role="alert">
           {props.work.problem}

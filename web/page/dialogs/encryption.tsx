@@ -26,6 +26,14 @@ export function Encryption(props: { group: Group; status: EncryptionStatus | und
   const work = useWork();
   const devices = status?.devices ?? [];
   const users = [...new Set(devices.map(({ user }) => user))];
+  const reset = async (): Promise<void> => {
+    const losses = [
+      "Every device gets new keys, and the safety number changes.",
+      "A device that has not yet received the latest messages may never be able to read them.",
+    ];
+    if (await model.confirm({ title: "Reset the encryption?", losses, action: "Reset" }))
+      await resetEncryption(model.client, group.id);
+  };
   return (
     <Dialog title="Encryption" work={work} onClose={onClose}>
       {status?.safetyNumber ? (
@@ -59,11 +67,7 @@ export function Encryption(props: { group: Group; status: EncryptionStatus | und
       {group.myRole !== "member" && (
         <>
           <p class="muted">If the conversation is stuck, a reset gives every device new keys. Messages stay.</p>
-          <button
-            class="button danger"
-            disabled={work.isBusy}
-            onClick={() => work.run(() => resetEncryption(model.client, group.id))}
-          >
+          <button class="button danger" disabled={work.isBusy} onClick={() => work.run(reset)}>
             Reset encryption
           </button>
         </>

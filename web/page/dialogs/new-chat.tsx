@@ -4,13 +4,14 @@ import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 import { createEncryptedGroup, openEncryptedDirect } from "../../sdk/e2ee/api.js";
 import type { Target } from "../../sdk/index.js";
+import { NameField } from "../components/name-field.js";
 import { splitNames } from "../format.js";
 import { useModel } from "../model.js";
 import { go } from "../route.js";
 import { Dialog, Form, Switch, useWork } from "./dialog.js";
 
 const HINTS = {
-  Direct: "Names are case-sensitive. The other person does not have to be signed in yet.",
+  Direct: "Capital letters matter in a name.",
   Group: "A group has read receipts and typing indicators.",
   Channel: "A channel holds up to 100,000 members, and has no receipts or typing indicators.",
 };
@@ -21,6 +22,8 @@ export function NewChat({ onClose }: { onClose: () => void }): VNode {
   const model = useModel();
   const work = useWork();
   const [kind, setKind] = useState<keyof typeof HINTS>("Direct");
+  const [name, setName] = useState("");
+  const [members, setMembers] = useState("");
   const kinds = (["Direct", "Group", "Channel"] as const).filter((it) => it !== "Channel" || model.has("channels"));
   const [wantsEncryption, setWantsEncryption] = useState(false);
   const offersEncryption = kind !== "Channel" && model.has("e2ee");
@@ -32,11 +35,12 @@ export function NewChat({ onClose }: { onClose: () => void }): VNode {
     if (isEncrypted) return (await createEncryptedGroup(client, name, members)).id;
     return (await client.createGroup(name, members, { channel: kind === "Channel" })).id;
   };
-  const submit = (field: (name: string) => string): void => {
-    const name = field("name");
-    if (!name) return;
+  const submit = (): void => {
+    if (!name.trim()) return;
     work.run(async () => {
-      const target = await create(name, splitNames(field("members")));
+      const names = kind === "Direct" ? [] : splitNames(members);
+      if (!isEncrypted && !(await model.confirmNames(names))) return;
+      const target = await create(name.trim(), names);
       onClose();
       go(target);
     });
@@ -53,15 +57,16 @@ export function NewChat({ onClose }: { onClose: () => void }): VNode {
             </label>
           ))}
         </div>
-        <label class="field">
-          {kind === "Direct" ? "User name" : `${kind} name`}
-          <input name="name" autocapitalize="none" autofocus required />
-        </label>
-        {kind !== "Direct" && (
-          <label class="field">
-            Members
-            <input name="members" autocapitalize="none" placeholder="Names, separated by commas" />
-          </label>
+        {kind === "Direct" ? (
+          <NameField label="User name" value={name} onInput={setName} />
+        ) : (
+          <>
+            <label class="field">
+              {kind} name
+              <input dir="auto" required value={name} onInput={(event) => setName(event.currentTarget.value)} />
+            </label>
+            <NameField label="Members" isList value={members} onInput={setMembers} />
+          </>
         )}
         {offersEncryption && (
           <Switch

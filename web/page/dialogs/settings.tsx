@@ -1,18 +1,32 @@
 /** The dialog for the account: profile, notifications, devices, blocked users, and signing out. */
 
 import type { VNode } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import type { Device, Me } from "../../sdk/index.js";
+import { setAvatar } from "../avatars.js";
+import { Avatar } from "../components/avatar.js";
+import { IconButton } from "../components/icon.js";
 import { count, recently } from "../format.js";
 import { useModel } from "../model.js";
 import { currentSubscription, disablePush, enablePush, pushObstacle } from "../notifications.js";
 import { Dialog, Form, Switch, useWork, type Work } from "./dialog.js";
 
-export function Settings({ onClose }: { onClose: () => void }): VNode {
+export function Settings({ isDev, onClose }: { isDev: boolean; onClose: () => void }): VNode {
   const model = useModel();
   const { client } = model;
   const work = useWork();
-  const unsent = client.pending.length;
+  const signOut = async (): Promise<void> => {
+    const unsent = client.pending.length + client.pendingOperations.length + client.refused.length + model.uploads.size;
+    const losses = [
+      unsent > 0 && `You lose ${count(unsent, "unsent message")}.`,
+      client.hasDrafts && "You lose your drafts.",
+      (model.list.hasMore || model.list.items.some((it) => it.encrypted)) &&
+        "This device’s encrypted messages are erased, and signing in does not bring them back.",
+      !isDev && "You need a token or a link to sign in again.",
+    ].filter((it) => it !== false);
+    if (losses.length === 0 || (await model.confirm({ title: "Sign out?", losses, action: "Sign out" })))
+      await client.signOut();
+  };
   return (
     <Dialog title="Settings" work={work} onClose={onClose}>
       {client.me && model.has("accounts") && <ProfileForm me={client.me} work={work} />}
@@ -34,13 +48,8 @@ export function Settings({ onClose }: { onClose: () => void }): VNode {
         <kbd>Ctrl K</kbd> searches, <kbd>Alt ↑</kbd> and <kbd>Alt ↓</kbd> switch conversations, <kbd>↑</kbd> edits your
         last message, and <kbd>Shift Tab</kbd> reaches the messages.
       </p>
-      {model.list.items.some((it) => it.encrypted) && (
-        <p class="muted">
-          Signing out erases this device’s encrypted messages, and signing in does not bring them back.
-        </p>
-      )}
-      <button class="button danger" onClick={() => work.run(() => client.signOut())}>
-        {unsent > 0 ? `Sign out and discard ${count(unsent, "unsent message")}` : "Sign out"}
+      <button class="button danger" onClick={() => work.run(signOut)}>
+        Sign out
       </button>
     </Dialog>
   );
@@ -48,29 +57,38 @@ export function Settings({ onClose }: { onClose: () => void }): VNode {
 
 function ProfileForm({ me, work }: { me: Me; work: Work }): VNode {
   const model = useModel();
-  const profile = model.profile(me.id);
+  const profile = model.people.profile(me.id);
   const [isSaved, setIsSaved] = useState(false);
   const save = async (field: (name: string) => string): Promise<void> => {
     setIsSaved(false);
-    await model.client.setProfile({ displayName: field("displayName"), avatarUrl: field("avatarUrl") });
-    model.refreshProfile(me.id);
+    await model.client.setProfile({ displayName: field("displayName") });
+    model.people.refresh(me.id);
     setIsSaved(true);
+  };
+  const input = useRef<HTMLInputElement>(null);
+  const setPicture = (file: File | undefined): void =>
+    work.run(() => setAvatar(model.client, file, profile?.avatarUrl).then(() => model.people.refresh(me.id)));
+  const chosen = ({ currentTarget }: { currentTarget: HTMLInputElement }): void => {
+    if (currentTarget.files?.[0]) setPicture(currentTarget.files[0]);
+    currentTarget.value = "";
   };
   return (
     <Form onSubmit={(field) => work.run(() => save(field))}>
+      <div class="inline own-picture">
+        <Avatar id={me.id} name={model.nameOf(me.id, me.name)} />
+        <input ref={input} type="file" accept="image/*" hidden onChange={chosen} />
+        {model.has("media") && (
+          <button type="button" class="button" onClick={() => input.current?.click()}>
+            Choose a picture
+          </button>
+        )}
+        {profile?.avatarUrl && (
+          <IconButton icon="trash" label="Remove the picture" onClick={() => setPicture(undefined)} />
+        )}
+      </div>
       <label class="field">
         Display name
-        <input name="displayName" defaultValue={profile?.displayName} placeholder={me.name} />
-      </label>
-      <label class="field">
-        Picture URL
-        <input
-          name="avatarUrl"
-          type="url"
-          pattern="https://.*"
-          defaultValue={profile?.avatarUrl}
-          placeholder="https://…"
-        />
+        <input name="displayName" dir="auto" defaultValue={profile?.displayName} placeholder={me.name} />
       </label>
       <div class="inline">
         <button class="button">Save profile</button>
@@ -118,7 +136,7 @@ function Ranking({ work }: { work: Work }): VNode {
         label="Suggested order"
         hint={
           isRefused
-            ? "The server is not ranking conversations, so the newest come first"
+            ? "No suggestions are available, so the newest come first"
             : "Puts the conversations first that you are likely to write to"
         }
         isOn={model.wantsRanking}
@@ -129,13 +147,19 @@ function Ranking({ work }: { work: Work }): VNode {
 }
 
 function Devices({ work }: { work: Work }): VNode {
-  const { client } = useModel();
+  const model = useModel();
+  const { client } = model;
   const [devices, setDevices] = useState<Device[]>([]);
   const load = async (): Promise<void> => {
     const all = await client.devices();
     setDevices(
       all.sort((one, other) => Number(other.current) - Number(one.current) || other.lastSeenAt - one.lastSeenAt),
     );
+  };
+  const revoke = async (id: bigint, name: string): Promise<void> => {
+    const losses = [`${name || "The device"} is signed out, and loses its unsent and its encrypted messages.`];
+    if (await model.confirm({ title: "Revoke this device?", losses, action: "Revoke" }))
+      await client.revokeDevice(id).then(load);
   };
   useEffect(() => work.run(load), []);
   return (
@@ -149,7 +173,7 @@ function Devices({ work }: { work: Work }): VNode {
               <span class="muted">{current ? "This device" : `Last seen ${recently(lastSeenAt)}`}</span>
             </span>
             {!current && (
-              <button class="button" onClick={() => work.run(() => client.revokeDevice(id).then(load))}>
+              <button class="button" onClick={() => work.run(() => revoke(id, name))}>
                 Revoke
               </button>
             )}
