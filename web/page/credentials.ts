@@ -17,7 +17,7 @@ export function takeLink(): boolean {
 
 /** Another user's token holds only for this tab, so that it signs nobody out. */
 function keep(token: string): void {
-  const stored = localStorage.getItem(TOKEN_KEY);
+  const stored = storedToken();
   if (stored && ownerOf(stored) !== ownerOf(token)) return sessionStorage.setItem(TOKEN_KEY, token);
   if (stored && stored !== token) localStorage.setItem(EARLIER_KEY, stored);
   localStorage.setItem(TOKEN_KEY, token);
@@ -28,8 +28,7 @@ function keep(token: string): void {
 export function currentToken(isDev: boolean): string | undefined {
   const name = isDev && new URLSearchParams(location.search).get("as");
   if (name) return `dev:${name}@default`;
-  const stored = localStorage.getItem(TOKEN_KEY) ?? localStorage.getItem(EARLIER_KEY);
-  return sessionStorage.getItem(TOKEN_KEY) ?? stored ?? undefined;
+  return sessionStorage.getItem(TOKEN_KEY) ?? storedToken() ?? undefined;
 }
 
 /** Remembers a name in development mode, and otherwise a token or the link that has it. */
@@ -47,6 +46,10 @@ export function forget(token: string, { allOfUser }: { allOfUser: boolean }): vo
     }
   }
   history.replaceState(null, "", location.pathname);
+}
+
+function storedToken(): string | null {
+  return localStorage.getItem(TOKEN_KEY) ?? localStorage.getItem(EARLIER_KEY);
 }
 
 function ownerOf(token: string): string | undefined {

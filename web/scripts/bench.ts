@@ -34,7 +34,9 @@ try {
     const length = Math.min(BATCH, MESSAGES - sent);
     await Promise.all(Array.from({ length }, (_, at) => alice.send("bob", `${sent + at} ${FILLER}`)));
   }
-  await alice.send("bob", "the newest message");
+  const { id } = await alice.send("bob", "the newest message");
+  // A conversation with unread messages would open at the first of them.
+  (await server.user("bob")).markSeen({ conversation: alice.id, id });
   await alice.close();
 
   const page = await browsers.open(server, "bob");

@@ -33,16 +33,16 @@ try {
 
   const { id } = await alice.createGroup("Release team", ["bob", "carol", "dave"]);
   await alice.setFlags(id, { pinned: true });
-  const candidate = await bob.send(id, "The release candidate has been on staging since this morning.");
+  const candidate = await bob.send(id, "Release candidate `2.4.0-rc1` is on https://staging.example.com");
   await Promise.all([alice.react(candidate, "🎉"), carol.react(candidate, "🎉"), dave.react(candidate, "👀")]);
   const question = await carol.send(id, "Did anyone try the failover?");
   const answer = await alice.send(id, "Yes, I killed the leader twice.", { replyTo: question.id });
   await alice.edit(answer, "Yes, I killed the leader twice. No message was lost.");
   await carol.react(answer, "👍");
   await dave.send(id, "The dashboards look fine too.");
-  await dave.send(id, "Shall we ship after lunch?");
+  await dave.send(id, "@alice Shall we ship **after lunch**?", { mentions: [alice.id] });
   const last = await alice.send(id, "Let's do it 🚀");
-  for (const member of [bob, carol, dave]) member.markSeen(last);
+  for (const member of [alice, bob, carol, dave]) member.markSeen(last);
 
   const phone = { viewport: { width: 390, height: 760 }, isMobile: true, hasTouch: true };
   const devices: Record<string, BrowserContextOptions> = {

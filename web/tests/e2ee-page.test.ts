@@ -33,7 +33,7 @@ test(
     await alice.getByLabel("User name").fill("bob");
     await alice.getByRole("switch", { name: "End-to-end encryption" }).click();
     await button(alice, "Open conversation").click();
-    await alice.getByText("has no key package").waitFor();
+    await alice.getByText("must have signed in first").waitFor();
     const bob = await browsers.open(server, "bob");
     await button(alice, "Open conversation").click();
     await say(alice, secret);
@@ -70,6 +70,7 @@ test(
         buffer: await tab.screenshot({ clip: { x: 0, y: 0, width: 120, height: 80 } }),
       },
     ]);
+    await button(tab, "Send").click();
     const picture = bob.getByRole("img", { name: "picture.png" });
     await eventually(() => picture.evaluate((it: HTMLImageElement) => it.naturalWidth), 120);
     const saving = bob.waitForEvent("download");

@@ -100,6 +100,7 @@ test("the page sends pictures without their location, files and voice notes", in
     { name: "tower.jpg", mimeType: "image/jpeg", buffer: photo },
     { name: "<b>notes.bin", mimeType: "application/octet-stream", buffer: notes },
   ]);
+  await button(bea, "Send").click();
   await bea.getByRole("progressbar", { name: "Uploading tower.jpg" }).waitFor();
   release();
   await until("both files have arrived", () => received.length === 2);

@@ -1,49 +1,53 @@
 /** Packs the SDK, installs it in an empty project, and runs the code of the documentation there as it is written. */
 
 import assert from "node:assert/strict";
-import { execFile, spawn } from "node:child_process";
-import { readFileSync, writeFileSync } from "node:fs";
+import { spawn } from "node:child_process";
+import { readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { after, test } from "node:test";
-import { promisify } from "node:util";
+import { after, afterEach, test, type TestContext } from "node:test";
 import { gzipSync } from "node:zlib";
-import { build, type Rolldown } from "vite";
-import { freePort, Server, temporaryDirectory, WEB } from "./support/server.js";
-import { PATIENCE_MS, until } from "./support/waiting.js";
+import { build, createServer, type Rolldown } from "vite";
+import { Browsers, button, composer, withoutChromium } from "./support/browser.js";
+import { Project } from "./support/project.js";
+import { freePort, Server, WEB } from "./support/server.js";
+import { eventually, until } from "./support/waiting.js";
 
 const MAX_GZIPPED_BYTES = 40_000;
 const MAX_EXAMPLE_LINES = 15;
 
 const server = await Server.start();
-after(() => server.stop());
-const project = temporaryDirectory();
-const backendPort = await freePort();
+const browsers = new Browsers();
+afterEach(() => browsers.closeTabs());
+after(() => Promise.all([browsers.close(), server.stop()]));
+const app = await Project.create();
+const project = app.path;
+const [backendPort, pagePort] = [await freePort(), await freePort()];
+const TSC = `'${WEB}/node_modules/.bin/tsc' --strict --noEmit`;
 
 /** The code blocks of a page in this language. Only their ports are changed, to those of this test. */
 function blocks(page: string, language: string): string[] {
   const text = readFileSync(join(WEB, "../docs", page), "utf8")
     .replaceAll("127.0.0.1:7443", server.address)
     .replaceAll("127.0.0.1:7446", server.apiAddress)
-    .replaceAll(/\b3000\b/g, String(backendPort));
+    .replaceAll(/\b3000\b/g, String(backendPort))
+    .replaceAll("5173", String(pagePort));
   return [...text.matchAll(new RegExp(`^\`\`\`${language}\\n(.*?)^\`\`\``, "gms"))].map((match) => match[1] ?? "");
 }
 
-async function shell(script: string | undefined, cwd = project): Promise<string> {
-  // The variables of `npm test` would point npm at this repository.
-  const env = Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^npm_(package|config_local)|^NODE_TEST/.test(name)),
-  );
-  const options = {
-    cwd,
-    env: { ...env, npm_config_prefer_offline: "true", npm_config_audit: "false" },
-    timeout: 4 * PATIENCE_MS,
-  };
-  return (await promisify(execFile)("sh", ["-ec", script ?? assert.fail("the page lacks this block")], options)).stdout;
+const shell = app.shell.bind(app);
+
+/** Serves a folder of the project with Vite, and resolves with its address. */
+async function serve(t: TestContext, folder: string): Promise<string> {
+  const options = { server: { port: pagePort, strictPort: true }, configFile: false, logLevel: "error" } as const;
+  const vite = await (await createServer({ root: join(project, folder), ...options })).listen();
+  t.after(() => vite.close());
+  return `http://localhost:${pagePort}/`;
 }
 
 const [install, startBackend, runFrontend] = blocks("add-chat.md", "sh");
-await shell(`npm pack --silent --pack-destination '${project}'`, WEB);
 await shell(install);
+for (const name of ["react", "react-dom", "@types"])
+  symlinkSync(join(WEB, "node_modules", name), join(project, "node_modules", name));
 
 test("the example on the SDK's page is short, and sends and receives a message", async () => {
   const [example = ""] = blocks("apps/sdk.md", "js");
@@ -79,19 +83,88 @@ test("the guide issues a token, creates a group and receives webhooks", async (t
   assert.equal(await shell(runFrontend), blocks("add-chat.md", "text")[0]);
   assert.ok(printed.includes('webhook: alice wrote "Where is my order?"'), printed);
   await until("the reply's webhook arrives", () => printed.includes('webhook: bob wrote "It ships today."'));
+
+  await t.test("its frontend runs in a browser, on another origin", { skip: withoutChromium }, async (t) => {
+    app.write({ "index.html": blocks("add-chat.md", "html")[0] ?? "" });
+    const page = await (await browsers.device()).newPage();
+    await page.goto(await serve(t, "."));
+    await page.getByText("bob: It ships today.").waitFor();
+    await composer(page).fill("<b>Thanks</b>");
+    await composer(page).press("Enter");
+    await page.getByText("alice: <b>Thanks</b>").waitFor();
+  });
 });
 
-test("the installed package has types, which catch a wrong event name", async () => {
+test(
+  "the React example chats, and a tab of another user cannot join its storage",
+  { skip: withoutChromium },
+  async (t) => {
+    const read = (name: string): string => readFileSync(join(WEB, "example", name), "utf8");
+    const source = read("app.tsx")
+      .replace("127.0.0.1:7443", server.address)
+      .replace("browserStorage(user)", 'browserStorage("all")');
+    app.write({ "example/index.html": read("index.html"), "example/app.tsx": source });
+    const url = await serve(t, "example");
+    const [device, fay] = [await browsers.device(), await server.user("fay")];
+    const [page, intruder] = [await device.newPage(), await device.newPage()];
+    await page.goto(`${url}?as=eli&to=fay`);
+    await page.getByText("eli is online").waitFor();
+    await composer(page).pressSequentially("hello");
+    await composer(page).press("Enter");
+    await page.getByText("eli: hello").waitFor();
+    await fay.send("eli", "for eli only");
+    await page.getByText("fay: for eli only").waitFor();
+    await button(page, "fay (0)").waitFor();
+    await composer(page).fill("a draft");
+    const eli = (await fay.profiles(["eli"]))[0]?.id ?? assert.fail();
+    await eventually(() => fay.typists(eli), [eli]);
+
+    await intruder.goto(`${url}?as=gus&to=fay`);
+    await intruder.getByText("gus is closed").waitFor();
+    assert.doesNotMatch(await intruder.content(), /for eli only|a draft/);
+    await page.reload();
+    await eventually(() => composer(page).inputValue(), "a draft");
+    await page.getByText("eli is online").waitFor();
+  },
+);
+
+test("every example in the documentation compiles against the installed package", async () => {
+  const pages = readdirSync(join(WEB, "../docs"), { recursive: true, encoding: "utf8" }).filter((it) =>
+    it.endsWith(".md"),
+  );
+  const files = pages.flatMap((page) =>
+    ["js", "jsx"].flatMap((language) =>
+      blocks(page, language).map(
+        (code, at) => [`docs/${page}-${at}.${language === "js" ? "mjs" : "jsx"}`, code] as const,
+      ),
+    ),
+  );
+  assert.ok(files.length >= 8);
+  app.write({ ...Object.fromEntries(files), "docs/package.json": '{ "type": "module" }' });
+  const flags = "--checkJs --noImplicitAny false --skipLibCheck --module nodenext --jsx react-jsx --types node";
+  assert.equal(await shell(`${TSC} ${flags} ${files.map(([name]) => name).join(" ")}`), "");
+});
+
+test("the installed package has types that catch a wrong event name, and runs as CommonJS", async () => {
   const source = `import { ChatClient, fileStorage } from "chatd-client";
-    const chat = new ChatClient({ url: "", token: "", storage: fileStorage("") });
+    import { download } from "chatd-client/media";
+    const chat = new ChatClient({ url: "${server.url}", token: "dev:typed", storage: fileStorage("typed") });
     chat.on("message", ({ id }) => id satisfies bigint);
+    const options: PushSubscriptionOptionsInit = { applicationServerKey: chat.me?.pushPublicKey };
+    console.log(typeof download, chat.status);
+    void chat.close();
     // @ts-expect-error
     chat.on("mesage", () => {});`;
-  writeFileSync(join(project, "typed.mts"), source);
-  assert.equal(await shell(`'${WEB}/node_modules/.bin/tsc' --strict --noEmit --module nodenext typed.mts`), "");
+  app.write({ "typed.mts": source, "typed.cts": source, "old.ts": source });
+  assert.equal(await shell(`${TSC} --module node16 typed.mts typed.cts`), "");
+  const older = "--noEmit false --module commonjs --moduleResolution node10 --ignoreDeprecations 6.0";
+  assert.equal(
+    await shell(`${TSC} ${older} old.ts && node --no-experimental-require-module old.js`),
+    "function connecting\n",
+  );
 });
 
-test("the whole SDK, bundled for a browser, is at most 40 KB gzipped", async (t) => {
+test("the core entry point, bundled for a browser, is at most 40 KB gzipped", async (t) => {
   const input = join(project, "bundle.mjs");
   writeFileSync(input, 'import * as sdk from "chatd-client"; globalThis.sdk = sdk;');
   const options = { write: false, rolldownOptions: { input } };

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import type { Page } from "playwright-core";
-import { act, Browsers, button, composer, message, say, shows, withoutChromium } from "./support/browser.js";
+import { act, agree, Browsers, button, composer, message, say, shows, withoutChromium } from "./support/browser.js";
 import { Server } from "./support/server.js";
 import { Issuer } from "./support/tokens.js";
 import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
@@ -113,17 +113,22 @@ test("names and messages stay text, and a refused message stays visible", option
   assert.equal(await hal.locator("#app").locator("b, i, script, img[src=x], .log a").count(), 0);
 
   await say(hal, "x".repeat(70_000));
-  await hal
-    .getByRole("alert")
-    .getByText(/Not sent\. .*65536/)
-    .waitFor();
-  await button(hal, "Dismiss").click();
+  await hal.getByRole("alert").getByText("Not sent. It is too large.").waitFor();
+  await button(hal, "Discard").click();
+  await agree(hal);
   await shows(hal, [markup, "not a link"]);
 });
 
 test("history loads on scroll without moving the view", options, async () => {
   const ida = await server.user("ida");
-  await Promise.all(numbered(130).map((text) => ida.send("jo", text)));
+  const sent = await Promise.all(numbered(130).map((text) => ida.send("jo", text)));
+  const phone = await server.user("jo");
+  phone.markSeen({ conversation: ida.id, id: sent.at(-1)?.id ?? 0n });
+  await eventually(
+    async () =>
+      (await phone.request({ case: "conversations", value: {} }, "conversationsPage")).conversations[0]?.unread,
+    0n,
+  );
   const jo = await browsers.open(server, "jo", `#c/${ida.id}`);
   await shows(jo, numbered(130).slice(-50));
   await jo.locator(".row:not(.unread)").waitFor();
@@ -174,7 +179,7 @@ test("the keyboard alone signs in, writes, edits, reacts, deletes and switches c
   await shows(kim, ["hello lee"]);
   await press("Shift+Tab", "Tab", "Enter");
   await kim.getByRole("button", { name: "👍 1", pressed: true }).waitFor();
-  await press("Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Enter");
+  await press("Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Tab", "Enter");
   await kim.getByRole("dialog", { name: "Delete message" }).waitFor();
   await press("Tab", "Enter");
   await shows(kim, ["This message was deleted"]);
@@ -188,6 +193,7 @@ for (const kind of ["Group", "Channel"]) {
     await owner.getByLabel(`${kind} name`).fill("launch");
     await owner.getByLabel("Members").fill(`oz${kind}, pat,`);
     await button(owner, `Create ${kind.toLowerCase()}`).click();
+    if (kind === "Group") await agree(owner);
     await owner.getByText(`${kind} · 3 members`).waitFor();
     await say(owner, "on monday");
     await member.getByRole("link", { name: /launch/ }).click();
@@ -205,6 +211,7 @@ for (const kind of ["Group", "Channel"]) {
 
     await button(owner, "Details").click();
     await button(owner, `Leave ${kind.toLowerCase()}`).click();
+    await agree(owner);
     await owner.getByRole("dialog").getByRole("alert").getByText(/owner/).waitFor();
     await owner.getByLabel("Name", { exact: true }).fill("liftoff");
     await button(owner, "Rename").click();
@@ -215,6 +222,7 @@ for (const kind of ["Group", "Channel"]) {
       .getByText(/made pat an admin/)
       .waitFor();
     await button(owner, `Remove oz${kind}`).click();
+    await agree(owner);
     await member.getByText("You are not a member of this conversation.").waitFor();
     await owner.getByLabel("Names to add").fill(`oz${kind}`);
     await button(owner, "Add").click();
@@ -258,6 +266,7 @@ test("a profile, flags, blocks and devices are managed, at phone width too", opt
   await button(laptop, "Save profile").click();
   await laptop.getByRole("navigation").getByText("Quin Q.").waitFor();
   await button(laptop, "Revoke").click();
+  await agree(laptop);
   await phone.getByText(/You are signed out/).waitFor();
   await eventually(() => laptop.getByRole("list", { name: "Devices" }).getByRole("listitem").count(), 1);
 });

@@ -85,11 +85,11 @@ export function MessageLog({ timeline, conversation, isDirect, typing, delivery,
         {!isAtEnd && (
           <button
             class={`jump ${unread > 0 ? "accent" : ""}`}
+            data-unread={unread > 99 ? "99+" : unread || ""}
             aria-label="Go to the newest message"
             onClick={() => jumpTo()}
           >
             <Icon name="down" />
-            {unread > 0 && <span aria-hidden>{unread > 99 ? "99+" : unread}</span>}
           </button>
         )}
       </div>

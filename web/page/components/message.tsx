@@ -64,13 +64,18 @@ export function MessageRow(props: Props): VNode {
   return (
     <article
       id={`m${message.id}`}
-      class={`message ${mine ? "mine" : ""} ${startsRun ? "starts-run" : ""} ${showsAuthor ? "indented" : ""}`}
+      class={`message ${mine ? "mine" : ""} ${startsRun ? "starts-run" : ""} ${showsAuthor ? "indented" : ""} ${isFocused ? "selected" : ""}`}
       aria-label={`${mine ? "You" : author}, ${time(message.sentAt)}`}
       tabIndex={isLast ? 0 : -1}
       onPointerEnter={(event) => setIsHovered(event.pointerType === "mouse")}
       onPointerLeave={() => setIsHovered(false)}
-      onFocusIn={() => setIsFocused(true)}
-      onFocusOut={(event) => setIsFocused(event.currentTarget.contains(event.relatedTarget as Node | null))}
+      onFocusIn={({ target }) => {
+        // A click on a link or a reaction must not open the actions, which would move it from under the pointer.
+        if ((target as Element).matches("article, .actions *, :focus-visible")) setIsFocused(true);
+      }}
+      onFocusOut={(event) =>
+        setIsFocused(isFocused && event.currentTarget.contains(event.relatedTarget as Node | null))
+      }
     >
       {showsAuthor && startsRun && <Avatar id={sender} name={author} />}
       <div class="body">

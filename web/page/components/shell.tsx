@@ -61,7 +61,7 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
   const other = client.me?.name === "bob" ? "alice" : "bob";
   return (
     <ModelContext.Provider value={context}>
-      <div class={`shell ${target === undefined ? "" : "has-thread"}`}>
+      <div class={`shell ${target === undefined ? "" : "has-thread"}`} role={target === undefined ? "main" : undefined}>
         <div class="connection" role="status">
           {client.status === "offline" && (
             <p>
@@ -83,7 +83,7 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
         </div>
         <Sidebar open={open} onNew={() => setDialog("new")} onSettings={() => setDialog("settings")} />
         {target === undefined ? (
-          <main class="thread empty">
+          <div class="thread empty">
             <img src="icon.svg" alt="" width="56" height="56" />
             <h2>{list.items.length > 0 ? "Choose a conversation" : "Start your first conversation"}</h2>
             <p class="muted">Write to someone by name, or create a group or a channel.</p>
@@ -95,7 +95,7 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
                 Open a second tab as {other}
               </a>
             )}
-          </main>
+          </div>
         ) : (
           <Thread key={`${typeof target} ${target}`} target={target} />
         )}

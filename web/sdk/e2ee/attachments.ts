@@ -13,7 +13,8 @@ const MAX_FILE_BYTES = 100 * 2 ** 20;
 const TAG_BYTES = 16;
 const OPAQUE = "application/octet-stream";
 /** A `blob:` URL has the application's origin, so types that can hold a script, such as HTML and SVG, are dropped. */
-const SAFE_TYPE = /^(image\/(avif|gif|jpeg|png|webp)|(audio|video)\/(aac|flac|mp4|mpeg|ogg|wav|webm))(?=;|$)/;
+const SAFE_TYPE =
+  /^(image\/(avif|gif|jpeg|png|webp)|(audio|video)\/(aac|flac|mp[34]|mpeg|ogg|opus|quicktime|wav|webm|x-(flac|m4a|wav)))(?=;|$)/;
 const NO_AAD = new Uint8Array();
 
 /**

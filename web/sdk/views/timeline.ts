@@ -206,7 +206,7 @@ export class Timeline extends View {
   async #showCopy(): Promise<void> {
     if (this.client.status !== "offline" || this.loaded || this.conversation === undefined) return;
     const entries = await this.cache?.timeline(this.conversation);
-    if (!entries || (this.loaded as boolean)) return;
+    if (!entries || this.loaded) return;
     Object.assign(this, { entries, loaded: true, isCached: true, hasOlder: false, error: undefined });
     this.changed();
   }

@@ -87,3 +87,8 @@ export async function act(page: Page, text: string, action: string): Promise<voi
   await message(page, text).hover();
   await button(message(page, text), action).click();
 }
+
+/** Answers the open question with yes. */
+export async function agree(page: Page): Promise<void> {
+  await page.getByRole("alertdialog").locator(".danger").click();
+}
