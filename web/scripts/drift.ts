@@ -10,12 +10,15 @@ function contents(directory: string): Map<string, string> {
   return new Map(readdirSync(directory).map((name) => [name, readFileSync(join(directory, name), "utf8")]));
 }
 
+function outOfDate(path: string): void {
+  console.log(`${join("web", path)} is out of date: run \`cargo xtask generate\``);
+  process.exitCode = 1;
+}
+
 function compare(committed: string, generated: string): void {
   const [present, wanted] = [contents(committed), contents(generated)];
   for (const name of new Set([...present.keys(), ...wanted.keys()])) {
-    if (present.get(name) === wanted.get(name)) continue;
-    console.log(`${join("web", committed, name)} is out of date: run \`cargo xtask generate\``);
-    process.exitCode = 1;
+    if (present.get(name) !== wanted.get(name)) outOfDate(join(committed, name));
   }
 }
 
@@ -25,6 +28,9 @@ try {
   compare("sdk/gen", join(scratch, "sdk/gen"));
   await build({ logLevel: "warn", build: { outDir: join(scratch, "page") } });
   compare("../chatd/page", join(scratch, "page"));
+  const manifest = join(scratch, "package.json");
+  execFileSync("tsx", ["scripts/root-manifest.ts", manifest], { stdio: "inherit" });
+  if (readFileSync(manifest, "utf8") !== readFileSync("../package.json", "utf8")) outOfDate("../package.json");
 } finally {
   rmSync(scratch, { recursive: true });
 }

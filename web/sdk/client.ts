@@ -1,6 +1,5 @@
 /** The client's methods, one for each thing that a user can do. docs/apps/sdk.md is their reference. */
 
-import "./utf8.js";
 import { base64Decode } from "@bufbuild/protobuf/wire";
 import { AccountData } from "./account-data.js";
 import { Connection } from "./connection.js";
@@ -35,7 +34,7 @@ export class ChatClient extends Connection {
   readonly #newest = new Map<T.Target, bigint>();
   readonly #typingAt = new Map<bigint, number>();
   readonly #typists = new Typists(() => this.emit("change", undefined));
-  /** The ids of the users whose names the conversation list has shown. */
+  /** The ids of the users whose names a view has shown. */
   readonly #ids = new Map<string, bigint>();
   readonly #cache: ViewCache | undefined;
   readonly #accountData = new AccountData(

@@ -1,6 +1,5 @@
 /** Types and codecs for the frames of the protocol. */
 
-import "./utf8.js";
 import { create, fromBinary, toBinary, type MessageInitShape } from "@bufbuild/protobuf";
 import { FrameSchema, type Frame } from "./gen/chat_pb.js";
 import { ChatError, ErrorCode, toFailure } from "./errors.js";

@@ -5,7 +5,7 @@ import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire"
 /** With the flag `u`, this matches only a surrogate that has no partner. */
 const LONE_SURROGATE = /[\ud800-\udfff]/gu;
 
-// The generated schema decodes text while it loads, so this module must be imported before it.
+// Protobuf-ES uses the same functions for the strings of frames.
 if (typeof TextDecoder === "undefined" || typeof TextEncoder === "undefined") {
   configureTextEncoding({
     checkUtf8: (text) => text.search(LONE_SURROGATE) < 0,

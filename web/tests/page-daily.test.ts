@@ -294,7 +294,10 @@ for (const [colorScheme, width] of [
       await dialog("New conversation", "pat");
       await page.locator(".row").click();
       await composer(page).fill("A sentence that someone types, for @p");
-      assert.ok(((await composer(page).boundingBox())?.width ?? 0) >= 160);
+      await until(
+        "the field has half of the width",
+        async () => ((await composer(page).boundingBox())?.width ?? 0) >= 160,
+      );
       await page.getByRole("option").waitFor();
       await check("completion");
       await composer(page).press("Enter");

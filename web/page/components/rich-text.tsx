@@ -16,7 +16,7 @@ function show({ text, href, mention, code, bold, italic, strike }: Span, me: str
   let node: ComponentChildren = text;
   if (code)
     node = (
-      <code class={code} dir="ltr">
+      <code class={code === "block" ? code : undefined} dir="ltr">
         {node}
       </code>
     );

@@ -215,7 +215,7 @@ export class Timeline extends View {
     const me = this.client.me ?? (await this.client.ready());
     if (this.#name === undefined || !me.capabilities.includes("accounts")) return;
     const [profile] = await this.client.profiles([this.#name]);
-    this.conversation ??= profile?.id;
+    if (profile) this.client.learnName(this.#name, (this.conversation ??= profile.id));
   }
 
   #reload(): void {
@@ -240,6 +240,7 @@ export class Timeline extends View {
   #adopt(conversation: bigint): void {
     if (this.conversation !== undefined) return;
     this.conversation = conversation;
+    if (this.#name !== undefined) this.client.learnName(this.#name, conversation);
     this.#reload();
   }
 

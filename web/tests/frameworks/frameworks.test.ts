@@ -23,7 +23,7 @@ const browsers = new Browsers();
 afterEach(() => browsers.closeTabs());
 after(() => Promise.all([browsers.close(), server.stop()]));
 const project = await Project.create();
-await project.shell(`npm init --yes && npm install --ignore-scripts ./chatd-client-*.tgz ${TOOLS.join(" ")}`);
+await project.shell(`echo {} > package.json && npm install --ignore-scripts ./chatd-client-*.tgz ${TOOLS.join(" ")}`);
 
 test("Next.js renders the hooks on the server, and then chats in the browser", { skip: withoutChromium }, async (t) => {
   const guide = readFileSync(join(WEB, "../docs/apps/react.md"), "utf8").replaceAll("127.0.0.1:7443", server.address);
@@ -117,6 +117,6 @@ test("a bundle of Metro chats and resumes with only the globals of Hermes and Re
 
 test("the package installs from a git URL of the repository's last commit", async () => {
   const app = new Project();
-  await app.shell(`npm init --yes && npm install 'git+file://${resolve(WEB, "..")}#path:web'`);
+  await app.shell(`npm init --yes && npm install 'git+file://${resolve(WEB, "..")}'`);
   assert.equal(await app.shell(`node -p 'typeof require("chatd-client").ChatClient'`), "function\n");
 });
