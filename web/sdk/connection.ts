@@ -15,6 +15,7 @@ import { DEVICE_KEY, nextDevice, queueKey, readDevice, readQueue, VAULT_PREFIX }
 import { readQueued, REFUSED_PREFIX, writeDevice, writeQueued, type Queued } from "./storage/records.js";
 import { SharedRecords } from "./storage/shared-records.js";
 import { TabLink } from "./tabs.js";
+import { readToken } from "./token.js";
 import type { ChatEvents, Me, PendingMessage, PendingOperation, Sent, Status } from "./types.js";
 
 /** Unsent messages and operations of one device. */
@@ -41,6 +42,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
   #interests: Interests = { users: [], groups: [] };
   /** The refused items. It is unset until they are next needed. */
   #refused: readonly PendingMessage[] | undefined;
+  /** The stored records, while they may be another user's. */
+  #unopened: Map<string, string> | undefined;
   #lastRequest = 0;
   #lastOrder = 0;
   #wasOnline = false;
@@ -57,10 +60,12 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.#stored = this.#settings.storage
       .load(VAULT_PREFIX)
       .then((stored) => {
-        this.records.load(stored);
-        this.#refused = undefined;
+        const { token } = this.#settings;
+        const { owner } = readDevice(stored);
+        this.#unopened = stored;
+        if (owner === undefined || (typeof token === "string" && readToken(token).owner === owner)) this.#open();
+        else if (this.status === "online" || this.status === "offline") this.#open();
         for (const item of readQueue(stored)) this.#submit(item);
-        this.emit("change", undefined);
       })
       .catch((error: unknown) => this.#setState({ status: "closed", error: storageFailure(error) }));
     if ("addEventListener" in globalThis) addEventListener("online", this.#onNetwork);
@@ -82,12 +87,12 @@ export abstract class Connection extends Emitter<ChatEvents> {
 
   /** The unsent messages of this device, from all of its tabs and from earlier runs, oldest first. */
   get pending(): PendingMessage[] {
-    return [...this.#queued.values()].flatMap((item) => toPending(item) ?? []);
+    return this.#visible().flatMap((item) => toPending(item) ?? []);
   }
 
   /** The unsent edits, deletions and reactions of this device, oldest first. */
   get pendingOperations(): PendingOperation[] {
-    return [...this.#queued.values()].flatMap((item) => toPendingOperation(item) ?? []);
+    return this.#visible().flatMap((item) => toPendingOperation(item) ?? []);
   }
 
   /** The messages and edits that the server has refused, oldest first. They stay until `retry` or `dismiss`. */
@@ -229,6 +234,18 @@ export abstract class Connection extends Emitter<ChatEvents> {
     }).finally(() => this.#senders.delete(id));
   }
 
+  /** Shows what the storage holds, once the token is known to be its user's, or cannot be fetched. */
+  #open(): void {
+    if (!this.#unopened) return;
+    this.records.load(this.#unopened);
+    this.#unopened = this.#refused = undefined;
+    this.emit("change", undefined);
+  }
+
+  #visible(): Queued[] {
+    return [...this.#queued.values()].filter(({ id }) => !this.#unopened || this.#senders.has(id));
+  }
+
   #submit(item: Queued): void {
     this.#remember(item);
     this.command({ type: "enqueue", item });
@@ -334,6 +351,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.#state = { ...before, error: undefined, ...state };
     const { status, error } = state;
     this.#wasOnline ||= status === "online";
+    if (status === "online" || status === "offline") this.#open();
     if (status === "closed") {
       // What a refused newcomer has queued must not be sent as the storage's user.
       const isStranger = error?.code === ErrorCode.IDENTITY_CHANGED && !this.#wasOnline;
@@ -347,8 +365,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
 
   async #release(withdrawn: readonly string[]): Promise<void> {
     const { storage } = this.#settings;
-    await Promise.all([this.#link.close(), this.#stored, this.records.idle()]);
-    await this.idle();
+    await Promise.all([this.#link.close(), this.#stored]);
+    await Promise.all([this.records.idle(), this.idle()]);
     await Promise.allSettled(withdrawn.map((id) => storage.delete(queueKey(id))));
     await storage.release?.();
   }

@@ -23,6 +23,7 @@ export class SharedRecords {
       const isShared = key.startsWith(DRAFT_PREFIX) || key.startsWith(REFUSED_PREFIX);
       if (isShared && !this.#values.has(key)) this.#values.set(key, value);
     }
+    this.#flush();
   }
 
   get(key: string): string | undefined {
@@ -46,12 +47,17 @@ export class SharedRecords {
   set(key: string, value: string | undefined): void {
     this.publish({ type: "stored", key, value });
     this.#unwritten.set(key, value);
-    this.#writing ??= Promise.resolve().then(() => this.#write());
+    this.#flush();
   }
 
   /** Resolves when no write is under way. */
   async idle(): Promise<void> {
     await this.#writing;
+  }
+
+  /** Nothing is written before `load`, because the storage may be another user's. */
+  #flush(): void {
+    if (this.#isLoaded) this.#writing ??= Promise.resolve().then(() => this.#write());
   }
 
   async #write(): Promise<void> {
