@@ -41,7 +41,10 @@ export function useLogPosition(timeline: Timeline, conversation: Conversation | 
     const { bottom } = scroller.current.getBoundingClientRect();
     const unread = entries.filter((it) => it.kind === "message" && !it.mine && it.id > conversation.seenUpTo);
     const seen = unread.findLast(({ id }) => (find(`#m${id}`)?.getBoundingClientRect().top ?? bottom) < bottom - 16);
-    if (seen) client.markSeen(seen);
+    // The unread messages may lie above a page of the user's own.
+    const own = unread.length === 0 && conversation.unread > 0 && !hasNewer ? entries.find((it) => it.mine) : undefined;
+    const mark = seen ?? own;
+    if (mark) client.markSeen(mark);
   };
   const onScroll = (): void => {
     if (!scroller.current) return;

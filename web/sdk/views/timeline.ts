@@ -1,7 +1,7 @@
 /** A live view of one conversation: its history page by page, new messages, operations, and unsent messages. */
 
 import type { ChatError } from "../errors.js";
-import { toId } from "../ids.js";
+import { max, toId } from "../ids.js";
 import type { ChatEvents, Entry, Id, Message, Operation, Page } from "../types.js";
 import type { PendingMessage, PendingOperation, Preview, Target } from "../types.js";
 import type { ViewCache } from "./cache.js";
@@ -95,10 +95,13 @@ export class Timeline extends View {
     await this.#load(() => this.#open(id));
   }
 
-  /** Loads the first message from another user above a conversation's `seenUpTo`, and resolves with it. */
+  /** Loads the first message from another user above `seenUpTo` and the user's own last reply, and resolves with it. */
   async revealUnread(seenUpTo: Id): Promise<Entry | undefined> {
-    await this.reveal(seenUpTo);
-    return this.entries.find((it) => it.kind === "message" && !it.mine && it.id > toId(seenUpTo));
+    await this.reveal();
+    const own = this.entries.filter((it) => it.kind === "message" && it.mine).at(-1);
+    const from = max(toId(seenUpTo), own?.id ?? 0n);
+    await this.reveal(from);
+    return this.entries.find((it) => it.kind === "message" && !it.mine && it.id > from);
   }
 
   /**
