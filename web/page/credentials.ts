@@ -48,6 +48,11 @@ export function forget(token: string, { allOfUser }: { allOfUser: boolean }): vo
   history.replaceState(null, "", location.pathname);
 }
 
+/** Keeps this tab from becoming the user of the browser's other tabs. */
+export function signOutOfTab(): void {
+  if (storedToken()) sessionStorage.setItem(TOKEN_KEY, "");
+}
+
 function storedToken(): string | null {
   return localStorage.getItem(TOKEN_KEY) ?? localStorage.getItem(EARLIER_KEY);
 }

@@ -5,7 +5,7 @@ import { browserStorage, ChatClient, ErrorCode } from "../sdk/index.js";
 import { readToken } from "../sdk/token.js";
 import { Shell } from "./components/shell.js";
 import { Elsewhere, SignIn } from "./components/sign-in.js";
-import { currentToken, deviceName, forget, remember, takeLink } from "./credentials.js";
+import { currentToken, deviceName, forget, remember, signOutOfTab, takeLink } from "./credentials.js";
 import { Model } from "./model.js";
 import { currentSubscription } from "./notifications.js";
 import { keepPageForOffline } from "./offline.js";
@@ -25,7 +25,8 @@ function start(isDev: boolean, problem?: string): void {
     document.title = "chatd";
     return render(<SignIn isDev={isDev} problem={problem} onSignIn={signIn} />, root);
   }
-  const storage = browserStorage(`${location.pathname} ${readToken(token).owner}`);
+  const { owner } = readToken(token);
+  const storage = browserStorage(`${location.pathname} ${owner}`);
   const client = new ChatClient({
     ...{ url: new URL(".", location.href).href, token, storage, deviceName: deviceName(), cache: true },
     encryption: async (host) => (await import("./e2ee.js")).encryption(host),
@@ -35,15 +36,18 @@ function start(isDev: boolean, problem?: string): void {
     leave = undefined;
     // Without Web Locks, which need HTTPS, only one tab at a time can have the device.
     if (error?.code === ErrorCode.REPLACED) return render(<Elsewhere onReturn={() => start(isDev)} />, root);
+    forget(token, { allOfUser: false });
+    const isSameUser = readToken(currentToken(isDev) ?? "").owner === owner;
     // A revoked device can never connect again, and must keep nothing. After any other refusal the unsent messages stay.
-    const isFinal = !error || isRevoked(error);
-    forget(token, { allOfUser: isFinal });
+    const isFinal = !error || (isRevoked(error) && !(isSameUser && error.message.includes("token")));
+    if (isFinal) forget(token, { allOfUser: true });
+    if (client.me && !isSameUser) signOutOfTab();
     if (isFinal) void currentSubscription().then((subscription) => subscription?.unsubscribe());
     void (error && isFinal ? client.signOut() : client.close()).finally(() => start(isDev, error && explain(error)));
   });
   leave = () => (stop(), client.close());
-  const model = new Model(client);
-  if (problem) model.showAlert(`${problem} The earlier sign-in is used instead.`);
+  const model = new Model(client, storage);
+  if (problem) model.showAlert("The link is not valid, or has expired. The earlier sign-in is used instead.");
   render(<Shell key={client} model={model} isDev={isDev} />, root);
 }
 

@@ -3,8 +3,9 @@
 import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import { encryptedPeer } from "../sdk/e2ee/api.js";
+import { wasNotQueued } from "../sdk/errors.js";
 import { ErrorCode, type ChatClient, type ChatError, type ConversationList, type People } from "../sdk/index.js";
-import type { Conversation, Member, Presence, Target } from "../sdk/index.js";
+import type { ChatStorage, Conversation, Member, Presence, Target } from "../sdk/index.js";
 import type { Question } from "./dialogs/confirm.js";
 import { count, names } from "./format.js";
 import { explain } from "./problems.js";
@@ -13,9 +14,16 @@ import { Uploads } from "./uploads.js";
 const ALERT_SHOWN_MS = 8_000;
 /** The page follows the presence of the peers of this many recent conversations. */
 const WATCHED_PEERS = 200;
+/** The blocked users and the peers of encrypted conversations, for an offline start. Signing out erases the storage. */
+const PEOPLE_KEY = "view-page-people";
 const RANKING_KEY = "chatd-ranked";
 
 export type User = Pick<Member, "id" | "name">;
+
+interface StoredPeople {
+  readonly blocked: [user: string, name: string][];
+  readonly peers: [group: string, user: string, name: string][];
+}
 
 export class Model {
   readonly list: ConversationList;
@@ -29,14 +37,19 @@ export class Model {
   asking: { readonly question: Question; readonly answer: (isYes: boolean) => void } | undefined;
   wantsRanking = localStorage.getItem(RANKING_KEY) === "true";
   onChange = (): void => undefined;
-  /** The other user of each encrypted direct conversation. It is undefined for a group, and while that is checked. */
+  /** The other user of each encrypted direct conversation. */
   readonly #peers = new Map<bigint, User | undefined>();
+  /** The encrypted conversations whose members have been asked for since the last connection or change. */
+  readonly #checked = new Set<bigint>();
   /** Peers from whom a message has arrived, which makes their presence visible. */
   readonly #heardFrom = new Set<bigint>();
   #watched = "";
   #alertTimer: ReturnType<typeof setTimeout> | undefined;
 
-  constructor(readonly client: ChatClient) {
+  constructor(
+    readonly client: ChatClient,
+    private readonly storage: ChatStorage,
+  ) {
     this.list = client.conversations({ ranked: this.wantsRanking });
     this.people = client.people();
     this.nameOf = this.people.nameOf;
@@ -49,16 +62,14 @@ export class Model {
     client.on("status", ({ status }) => {
       if (status === "online") this.#connected();
       else this.presence.clear();
+      if (status === "closed") this.uploads.clear();
       this.onChange();
     });
     client.on("presence", (presence) => {
       this.presence.set(presence.user, presence);
       this.onChange();
     });
-    client.on("group", ({ conversation }) => {
-      const known = this.find(conversation);
-      if (known && this.#peers.has(conversation)) this.#checkPeer(known);
-    });
+    client.on("group", ({ conversation }) => this.#checked.delete(conversation));
     client.on("message", ({ conversation, sender }) => {
       if (conversation !== sender || this.#heardFrom.has(sender)) return;
       this.#heardFrom.add(sender);
@@ -66,6 +77,7 @@ export class Model {
       this.#watched = "";
       this.#watchPeers();
     });
+    this.#restorePeople().catch(() => undefined);
     client.on("change", () => this.onChange());
     client.on("error", (error) => this.report(error));
   }
@@ -81,7 +93,7 @@ export class Model {
   /** The other user of a direct conversation, whether or not it is encrypted. */
   peerOf(conversation: Conversation): User | undefined {
     if (conversation.kind === "direct") return conversation;
-    if (conversation.encrypted && !this.#peers.has(conversation.id)) this.#checkPeer(conversation);
+    if (conversation.encrypted && !this.#checked.has(conversation.id)) this.#checkPeer(conversation);
     return this.#peers.get(conversation.id);
   }
 
@@ -157,9 +169,7 @@ export class Model {
 
   /** Like `attempt`, for a message or an edit. The log shows what the server refuses. */
   queue(action: Promise<unknown>): void {
-    action.catch((error: ChatError) => {
-      if (error.code === ErrorCode.STORAGE || error.code === ErrorCode.QUEUE_FULL) this.report(error);
-    });
+    action.catch((error: unknown) => wasNotQueued(error) && this.report(error));
   }
 
   report(error: unknown): void {
@@ -176,23 +186,42 @@ export class Model {
   }
 
   #connected(): void {
-    for (const [id, peer] of this.#peers) if (!peer) this.#peers.delete(id);
+    this.#checked.clear();
     // The next connection tries again.
     if (this.has("edits")) this.#loadBlocked().catch(() => undefined);
   }
 
   async #loadBlocked(): Promise<void> {
     this.blocked = new Map((await this.client.blocked()).map(({ id, name }) => [id, name]));
+    this.#savePeople();
+    this.onChange();
+  }
+
+  #savePeople(): void {
+    const people: StoredPeople = {
+      blocked: [...this.blocked].map(([id, name]) => [String(id), name]),
+      peers: [...this.#peers].flatMap(([group, it]) => (it ? [[String(group), String(it.id), it.name]] : [])),
+    };
+    if (this.client.status === "online") this.storage.put(PEOPLE_KEY, JSON.stringify(people)).catch(() => undefined);
+  }
+
+  async #restorePeople(): Promise<void> {
+    const { blocked, peers } = JSON.parse((await this.storage.get?.(PEOPLE_KEY)) ?? "") as StoredPeople;
+    if (this.client.status === "online") return;
+    this.blocked = new Map(blocked.map(([id, name]) => [BigInt(id), name]));
+    for (const [group, id, name] of peers) this.#peers.set(BigInt(group), { id: BigInt(id), name });
     this.onChange();
   }
 
   #checkPeer(conversation: Conversation): void {
     const set = (peer: User | undefined): void => {
+      if (this.#peers.get(conversation.id)?.id === peer?.id) return;
       this.#peers.set(conversation.id, peer);
+      this.#savePeople();
       this.#watchPeers();
       this.onChange();
     };
-    this.#peers.set(conversation.id, this.#peers.get(conversation.id));
+    this.#checked.add(conversation.id);
     // The next connection tries again.
     encryptedPeer(this.client, conversation).then(set, ({ retryable }: ChatError) => retryable || set(undefined));
   }

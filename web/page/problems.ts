@@ -44,13 +44,13 @@ const GENERAL: Partial<Record<keyof typeof ErrorCode, string>> = {
 const TECHNICAL = /\w[._]\w|`|--|chat(d|ctl)|\b[A-Z]{4}|\d{12}|\b(server|cluster|shard|node|operator|frame)/;
 
 export function isRevoked(error: ChatError): boolean {
-  return error.code === ErrorCode.BAD_TOKEN && error.message.includes("revoked");
+  return error.code === ErrorCode.BAD_TOKEN && /revoked|was erased/.test(error.message);
 }
 
 export function explain(error: unknown): string {
   if (error instanceof Problem) return error.message;
   if (!(error instanceof ChatError)) return "Something went wrong. Try again.";
-  if (isRevoked(error)) return "You are signed out, because this device was removed from your account.";
+  if (isRevoked(error)) return "You are signed out, because this sign-in or its account has been removed.";
   const name = (Object.keys(ErrorCode) as (keyof typeof ErrorCode)[]).find((it) => ErrorCode[it] === error.code);
   const [clause = ""] = error.message.split(": ");
   const general = name && GENERAL[name];

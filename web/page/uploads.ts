@@ -5,7 +5,6 @@ import { discardUpload } from "../sdk/media/sending.js";
 import { explain } from "./problems.js";
 
 export interface Upload {
-  /** The conversation, by the key of its draft. */
   readonly target: Target;
   readonly file: File;
   readonly durationMs: number | undefined;
@@ -31,7 +30,12 @@ export class Uploads {
   }
 
   of(target: Target): Upload[] {
-    return [...this.#all].filter((it) => it.target === target);
+    const keyOf = (it: Target): Target => this.client.idOf(it) ?? it;
+    return [...this.#all].filter((it) => keyOf(it.target) === keyOf(target));
+  }
+
+  clear(): void {
+    for (const upload of this.#all) this.remove(upload);
   }
 
   /** Shows a file in the composer, where it waits for `send`. */
@@ -75,8 +79,7 @@ export class Uploads {
     this.onChange();
     this.#last = this.#last.then(run).catch((error: unknown) => {
       Object.assign(upload, { cancel: undefined, progress: 0, problem: explain(error) });
-      const { text, replyTo = options.replyTo } = client.draft(target);
-      client.setDraft(target, { text: [caption, text].filter(Boolean).join("\n"), replyTo });
+      client.restoreDraft(target, { text: caption, replyTo: options.replyTo });
       this.onChange();
     });
   }

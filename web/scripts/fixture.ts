@@ -26,7 +26,13 @@ const folder = dirname(server.dataDirectory);
 
 function open(name: string, store = name): ChatClient {
   const storage = sdk.fileStorage(join(folder, store));
-  return new sdk.ChatClient({ url: server.url, token: `dev:${name}`, storage, encryption: e2ee.encryption });
+  return new sdk.ChatClient({
+    url: server.url,
+    token: `dev:${name}`,
+    storage,
+    encryption: e2ee.encryption,
+    cache: true,
+  });
 }
 
 const [ann, ben] = [open("ann"), open("ben")];
@@ -38,6 +44,11 @@ await ann.send(secret, "already read");
 await ann.send(channel, "old news");
 const seen = await ann.send("ben", "before the cursor");
 await eventually(() => texts(received).sort(), ["already read", "before the cursor", "old news"]);
+const timeline = ben.timeline("ann");
+const list = ben.conversations();
+await eventually(() => [texts(timeline.entries), list.items.length], [["before the cursor"], 3]);
+await assert.rejects(ben.send("ann", ""));
+ben.setDraft(channel, { text: "a draft", replyTo: 7n });
 await ben.close();
 
 // A second device starts an epoch that ben has not seen.

@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import type { BrowserContextOptions, Page } from "playwright-core";
-import { Browsers, button, message, say } from "../tests/support/browser.js";
+import { Browsers, button, composer, message } from "../tests/support/browser.js";
 import { Server } from "../tests/support/server.js";
 
 const DIRECTORY = process.argv[2] ?? "../target/screenshots";
@@ -76,7 +76,8 @@ try {
   await dark.getByLabel("Your name").waitFor();
   await shoot(dark, "sign-in");
   await server.kill();
-  await say(smallDark, "I am in a tunnel");
+  await composer(smallDark).fill("I am in a tunnel");
+  await button(smallDark, "Send").tap();
   await message(smallDark, "Shall we ship").tap();
   await smallDark.getByText("1 message will be sent").waitFor();
   await shoot(smallDark, "phone-offline");

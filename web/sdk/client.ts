@@ -4,12 +4,12 @@ import { base64Decode } from "@bufbuild/protobuf/wire";
 import { AccountData } from "./account-data.js";
 import { Connection } from "./connection.js";
 import { fromContent, fromTarget, ROLES, toEntry, toGroup, toMember, toProfile } from "./convert.js";
-import { ChatError, ErrorCode, refuse } from "./errors.js";
+import { ChatError, ErrorCode, refuse, wasNotQueued } from "./errors.js";
 import type { BodyInit } from "./frames.js";
 import type { AccountDataPage } from "./gen/chat_pb.js";
 import { max, toId } from "./ids.js";
 import type { ChatOptions } from "./options.js";
-import { DRAFT_PREFIX, draftKey } from "./storage/records.js";
+import { DRAFT_PREFIX, draftKey, readQueued, REFUSED_PREFIX } from "./storage/records.js";
 import type * as T from "./types.js";
 import { Typists } from "./typists.js";
 import { toUtf8 } from "./utf8.js";
@@ -98,20 +98,27 @@ export class ChatClient extends Connection {
   async retry(message: T.PendingMessage): Promise<void> {
     const { to, replyTo, mentions, silent, editOf } = message;
     const content = message.content as T.OutgoingContent;
+    const key = REFUSED_PREFIX + message.clientId;
+    const record = this.records.get(key);
     // Another tab, or an earlier click, may have taken it.
-    if (!this.refused.some(({ clientId }) => clientId === message.clientId)) return;
+    if (record === undefined) return;
     const queued =
       editOf === undefined
         ? this.send(to, content, { replyTo, mentions, silent })
-        : this.edit({ conversation: to, id: editOf }, content, mentions);
+        : this.edit({ conversation: to, id: editOf }, content, mentions, {
+            keepFiles: !readQueued([[key, record]])[0]?.files,
+          });
     this.dismiss(message);
-    await queued;
+    await queued.catch((error: ChatError) => {
+      if (wasNotQueued(error)) this.records.set(key, record);
+      throw error;
+    });
   }
 
   /** What the user has typed for a target, in any tab or in an earlier run. */
   draft(target: T.Target): T.Draft {
     const revive = (key: string, value: string): unknown => (key === "id" || key === "replyTo" ? BigInt(value) : value);
-    return JSON.parse(this.records.get(draftKey(target)) ?? '{"text":""}', revive) as T.Draft;
+    return JSON.parse(this.records.get(this.#draftKey(target)) ?? '{"text":""}', revive) as T.Draft;
   }
 
   /** Whether any conversation has a draft. */
@@ -124,7 +131,13 @@ export class ChatClient extends Connection {
     const draft = { ...this.draft(target), ...fields };
     const text = JSON.stringify(draft, (_, value: unknown) => (typeof value === "bigint" ? String(value) : value));
     const isEmpty = draft.text === "" && draft.replyTo === undefined && !draft.edit;
-    if (this.status !== "closed") this.records.set(draftKey(target), isEmpty ? undefined : text);
+    if (this.status !== "closed") this.records.set(this.#draftKey(target), isEmpty ? undefined : text);
+  }
+
+  /** Returns a text that was not sent to a draft, above what the user has typed since. */
+  restoreDraft(target: T.Target, unsent: T.Draft): void {
+    const { text, replyTo = unsent.replyTo } = this.draft(target);
+    this.setDraft(target, { text: [unsent.text, text].filter(Boolean).join("\n"), replyTo });
   }
 
   /** Sends a draft unless it is blank, and empties it. If the message cannot be queued, its text returns to the draft. */
@@ -138,10 +151,7 @@ export class ChatClient extends Connection {
     try {
       return await sending;
     } catch (error) {
-      const { code } = error as ChatError;
-      if (code === ErrorCode.STORAGE || code === ErrorCode.QUEUE_FULL) {
-        this.setDraft(target, { text: `${text}\n${this.draft(target).text}`.trimEnd(), replyTo });
-      }
+      if (wasNotQueued(error)) this.restoreDraft(target, { text, replyTo });
       throw error;
     }
   }
@@ -174,14 +184,19 @@ export class ChatClient extends Connection {
     return new People(this);
   }
 
-  /** @internal The id of a target, if it is known. */
+  /** The id of a target. That of a name is known once a view has shown it. */
   idOf(target: T.Target): bigint | undefined {
     return typeof target === "string" ? this.#ids.get(target) : target;
   }
 
-  /** @internal */
+  /** @internal A draft that was kept under the name moves to the id. */
   learnName(name: string, user: bigint): void {
+    if (name === "" || this.#ids.get(name) === user) return;
+    const [draft, key] = [this.draft(name), draftKey(name)];
     this.#ids.set(name, user);
+    if (this.records.get(key) === undefined || this.status === "closed") return;
+    this.records.set(key, undefined);
+    this.restoreDraft(user, draft);
   }
 
   // Receipts, typing and presence
@@ -374,12 +389,16 @@ export class ChatClient extends Connection {
     await this.request({ case: "pushUnsubscribe", value: {} }, "done");
   }
 
-  protected idle(): Promise<void> | undefined {
+  protected lastWrite(): Promise<void> | undefined {
     return this.#cache?.idle();
   }
 
   protected onAccountData(page: AccountDataPage): void {
     this.#accountData.apply(page);
+  }
+
+  #draftKey(target: T.Target): string {
+    return draftKey(this.idOf(target) ?? target);
   }
 
   #syncAccountData(): void {

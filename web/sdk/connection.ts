@@ -15,7 +15,7 @@ import { DEVICE_KEY, nextDevice, queueKey, readDevice, readQueue, VAULT_PREFIX }
 import { readQueued, REFUSED_PREFIX, writeDevice, writeQueued, type Queued } from "./storage/records.js";
 import { SharedRecords } from "./storage/shared-records.js";
 import { TabLink } from "./tabs.js";
-import { readToken } from "./token.js";
+import { otherOwner, readToken } from "./token.js";
 import type { ChatEvents, Me, PendingMessage, PendingOperation, Sent, Status } from "./types.js";
 
 /** Unsent messages and operations of one device. */
@@ -44,9 +44,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
   #refused: readonly PendingMessage[] | undefined;
   /** The stored records, while they may be another user's. */
   #unopened: Map<string, string> | undefined;
+  #isOpen = false;
   #lastRequest = 0;
   #lastOrder = 0;
   #wasOnline = false;
+  #isStranger = false;
   #isSigningOut = false;
   #closed: Promise<unknown> | undefined;
   readonly #onNetwork = (): void => this.reconnect();
@@ -63,7 +65,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
         const { token } = this.#settings;
         const { owner } = readDevice(stored);
         this.#unopened = stored;
-        if (owner === undefined || (typeof token === "string" && readToken(token).owner === owner)) this.#open();
+        if (owner === undefined || (typeof token === "string" && !otherOwner(owner, readToken(token).owner)))
+          this.#open();
         else if (this.status === "online" || this.status === "offline") this.#open();
         for (const item of readQueue(stored)) this.#submit(item);
       })
@@ -149,7 +152,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     }
     this.#link.publish({ type: "state", state: { status: "closed" } });
     await this.#closed;
-    if (this.#link.isRefused) return;
+    if (this.#isStranger) return;
     const { storage } = this.#settings;
     const erase = async (): Promise<void> => {
       const stored = await storage.load();
@@ -164,7 +167,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
   }
 
   /** Resolves when the subclass has written its last record. */
-  protected abstract idle(): Promise<void> | undefined;
+  protected abstract lastWrite(): Promise<void> | undefined;
 
   /** Gets account data that the server has pushed. */
   protected abstract onAccountData(page: AccountDataPage): void;
@@ -239,11 +242,16 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (!this.#unopened) return;
     this.records.load(this.#unopened);
     this.#unopened = this.#refused = undefined;
+    this.#isOpen = true;
+    for (const item of this.#queued.values()) {
+      const pending = !this.#senders.has(item.id) && toPending(item);
+      if (pending) this.emit("queued", pending);
+    }
     this.emit("change", undefined);
   }
 
   #visible(): Queued[] {
-    return [...this.#queued.values()].filter(({ id }) => !this.#unopened || this.#senders.has(id));
+    return [...this.#queued.values()].filter(({ id }) => this.#isOpen || this.#senders.has(id));
   }
 
   #submit(item: Queued): void {
@@ -255,7 +263,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
     const isNew = !this.#queued.has(item.id);
     this.#lastOrder = Math.max(this.#lastOrder, item.order);
     this.#queued.set(item.id, item);
-    const pending = isNew && toPending(item);
+    const isShown = this.#isOpen || this.#senders.has(item.id);
+    const pending = isNew && isShown && toPending(item);
     if (pending) this.emit("queued", pending);
     if (isNew) this.emit("change", undefined);
   }
@@ -292,7 +301,9 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.records.apply(key, value);
     if (key.startsWith(REFUSED_PREFIX)) {
       this.#refused = undefined;
-      if (this.records.all(REFUSED_PREFIX).length > MAX_REFUSED) this.dismiss(this.refused[0] as PendingMessage);
+      // The ids begin with their time.
+      const ids = this.records.all(REFUSED_PREFIX).map(([id]) => id);
+      if (ids.length > MAX_REFUSED) this.dismiss({ clientId: ids.sort()[0] as string });
     }
     this.emit("change", undefined);
   }
@@ -354,8 +365,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (status === "online" || status === "offline") this.#open();
     if (status === "closed") {
       // What a refused newcomer has queued must not be sent as the storage's user.
-      const isStranger = error?.code === ErrorCode.IDENTITY_CHANGED && !this.#wasOnline;
-      this.#closed = this.#release(isStranger ? [...this.#senders.keys()] : []);
+      this.#isStranger = error?.code === ErrorCode.IDENTITY_CHANGED && !this.#wasOnline;
+      this.#closed = this.#release(this.#isStranger ? [...this.#senders.keys()] : []);
       if ("removeEventListener" in globalThis) removeEventListener("online", this.#onNetwork);
       const reason = new ChatError(error ?? CLOSED);
       for (const waiting of [...this.#requests.values(), ...this.#senders.values()]) waiting.reject(reason);
@@ -363,11 +374,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
     if (status !== before.status) this.emit("status", { status, error: error && new ChatError(error) });
   }
 
-  async #release(withdrawn: readonly string[]): Promise<void> {
+  async #release(discarded: readonly string[]): Promise<void> {
     const { storage } = this.#settings;
     await Promise.all([this.#link.close(), this.#stored]);
-    await Promise.all([this.records.idle(), this.idle()]);
-    await Promise.allSettled(withdrawn.map((id) => storage.delete(queueKey(id))));
+    await Promise.all([this.records.idle(), this.lastWrite()]);
+    await Promise.allSettled(discarded.map((id) => storage.delete(queueKey(id))));
     await storage.release?.();
   }
 

@@ -81,3 +81,8 @@ export function toFailure(error: unknown, code: number, context: string): Failur
 export function storageFailure(error: unknown): Failure {
   return toFailure(error, ErrorCode.STORAGE, "the client's storage cannot be used");
 }
+
+/** Whether a message has failed before it entered the queue, so that nothing else holds its text. */
+export function wasNotQueued(error: unknown): boolean {
+  return error instanceof ChatError && (error.code === ErrorCode.STORAGE || error.code === ErrorCode.QUEUE_FULL);
+}

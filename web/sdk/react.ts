@@ -6,7 +6,7 @@ import type { ReactElement, ReactNode } from "react";
 import { ChatClient } from "./client.js";
 import { ErrorCode, refuse, type ChatError } from "./errors.js";
 import type { ChatOptions } from "./options.js";
-import type { Conversation, Id, Me, PendingMessage, Preview, SendOptions, Status, Target } from "./types.js";
+import type { Conversation, Id, Me, PendingMessage, Preview, AnySendOptions, Status, Target } from "./types.js";
 import type { View } from "./views/view.js";
 
 export interface ChatState {
@@ -87,7 +87,7 @@ export interface ConversationState {
   /** Also tells the others that the user is typing. */
   readonly setDraft: (text: string) => void;
   /** Sends the draft. A refused message appears in `pending` with its `error`. */
-  readonly send: (options?: SendOptions) => void;
+  readonly send: (options?: AnySendOptions) => void;
   readonly retry: (message: PendingMessage) => void;
   readonly dismiss: (message: PendingMessage) => void;
 }

@@ -20,8 +20,6 @@ type Posted = { readonly command: Command } | { readonly update: Update };
 
 export class TabLink {
   readonly tab = randomId().toString(36);
-  /** Whether another user's tab has the storage. */
-  isRefused = false;
   readonly #closing = new AbortController();
   readonly #waits = new Sleepers();
   #membership: "unknown" | "checking" | "admitted" = "unknown";
@@ -57,13 +55,14 @@ export class TabLink {
   /** A command is lost while no engine runs. The update `started` then asks for it again. */
   send(command: Command): void {
     if (this.#engine) this.#engine.handle(command);
-    else if (command.type === "join" || this.#membership === "admitted") this.#post({ command });
+    else if (command.type === "join" || command.type === "signOut" || this.#membership === "admitted")
+      this.#post({ command });
     else if (command.type === "reconnect") this.#waits.wake();
   }
 
   /** Tells every tab of this device, including this one. */
   publish(update: Update): void {
-    if (this.#membership === "admitted") this.#post({ update });
+    if (this.#membership === "admitted" || update.type === "state") this.#post({ update });
     this.onUpdate(update);
   }
 
@@ -79,7 +78,8 @@ export class TabLink {
     if (update.type === "state" && update.state.status === "closed" && update.state.error) {
       return this.onUpdate({ type: "state", state: { status: "connecting" } });
     }
-    if (this.#membership === "admitted") return this.onUpdate(update);
+    const hasSignedOut = update.type === "state" && update.state.status === "closed";
+    if (this.#membership === "admitted" || hasSignedOut) return this.onUpdate(update);
     if (update.type !== "state" || this.#membership === "checking") return;
     // An engine that knows no user yet has nothing of one to show.
     if (update.state.owner === undefined && !update.state.me) return this.onUpdate(update);
@@ -93,7 +93,6 @@ export class TabLink {
       try {
         const error = otherOwner(owner, readToken(await fetchToken(this.settings.token, this.#waits)).owner);
         if (!isUndecided()) return;
-        this.isRefused = error !== undefined;
         if (error) return this.onUpdate({ type: "state", state: { status: "closed", error } });
         this.#membership = "admitted";
         this.send({ type: "join" });

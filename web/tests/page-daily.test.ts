@@ -6,7 +6,7 @@ import axe from "axe-core";
 import type { Page } from "playwright-core";
 import { openEncryptedDirect } from "../sdk/e2ee.js";
 import { listFiles, upload } from "../sdk/media.js";
-import { act, Browsers, button, composer, message, say, shows, withoutChromium } from "./support/browser.js";
+import { act, agree, Browsers, button, composer, message, say, shows, withoutChromium } from "./support/browser.js";
 import { device } from "./support/encrypted.js";
 import { Server } from "./support/server.js";
 import { Issuer } from "./support/tokens.js";
@@ -45,7 +45,10 @@ test("drafts, edits and refused messages survive a reload, and nothing is sent u
   await second.close();
   await ann.reload();
   await eventually(() => composer(ann).inputValue(), "first, edited");
+  await act(ann, "first", "Reply");
+  await button(ann.getByRole("alertdialog"), "Cancel").click();
   await composer(ann).press("Escape");
+  await agree(ann);
   await eventually(() => composer(ann).inputValue(), "a draft");
 
   const picture = [...(await ann.screenshot({ clip: { x: 0, y: 0, width: 90, height: 60 } }))];
@@ -94,6 +97,73 @@ test("drafts, edits and refused messages survive a reload, and nothing is sent u
   await ann.locator("button:focus", { hasText: "Sign out" }).waitFor();
 });
 
+test(
+  "typing survives a reaction, a refused edit stays an edit, and a removed member keeps the draft",
+  options,
+  async () => {
+    const ray = await server.user("ray");
+    const { id } = await ray.createGroup("club", ["sam"]);
+    const sam = await browsers.open(server, "sam", `#c/${id}`);
+    await say(sam, "two");
+    await act(sam, "two", "Edit");
+    await say(sam, "x".repeat(70_000));
+    await button(sam.getByRole("alert"), "Edit").click();
+    await sam.getByText("Edit message").waitFor();
+    await say(sam, "two fixed");
+    await shows(sam, ["two fixed"]);
+    await act(sam, "two fixed", "React with 👍");
+    await sam.keyboard.type("see you at six");
+    await ray.removeMembers(
+      id,
+      (await ray.profiles(["sam"])).map((it) => it.id),
+    );
+    await eventually(() => sam.getByLabel("Your draft").inputValue(), "see you at six");
+    await button(sam, "👍 1").waitFor();
+  },
+);
+
+test("a revoked link erases nothing of a valid sign-in, and an erased account leaves nothing", options, async () => {
+  const api = async (method: string, path: string): Promise<string> => {
+    const request = {
+      method,
+      headers: { authorization: "Bearer chatd_dev" },
+      body: method === "POST" ? "{}" : undefined,
+    };
+    const response = await fetch(`http://${server.apiAddress}/server/v1/apps/default/users/tam${path}`, request);
+    assert.ok(response.ok, `${method} ${path}: ${response.status}`);
+    return response.text();
+  };
+  const issue = async (): Promise<string> => (JSON.parse(await api("POST", "/tokens")) as { token: string }).token;
+  await server.user("tam");
+  const old = await issue();
+  await api("DELETE", "/tokens");
+  const valid = await until("a new token is accepted", async () => {
+    const token = await issue();
+    return server.user("tam", { token }).then(
+      () => token,
+      () => undefined,
+    );
+  });
+  const page = await (await browsers.device()).newPage();
+  await page.goto(`${server.url}/#token=${valid}`);
+  await page.getByText("Connected", { exact: true }).waitFor();
+  await page.goto(`${server.url}/#to/uma`);
+  await composer(page).fill("a draft");
+  await page.goto(`${server.url}/#token=${old}`);
+  await page.getByText("The earlier sign-in is used instead.").waitFor();
+  await page.goto(`${server.url}/#to/uma`);
+  await eventually(() => composer(page).inputValue(), "a draft");
+  await page.getByText("Connected", { exact: true }).waitFor();
+  await api("POST", "/erasures");
+  await page
+    .locator(".sign-in")
+    .getByText(/You are signed out/)
+    .waitFor();
+  const keys = `new Promise((resolve) => indexedDB.open("chatd:/ tam@default").onsuccess = ({ target }) =>
+    target.result.transaction("values").objectStore("values").getAllKeys().onsuccess = ({ target }) => resolve(target.result))`;
+  assert.deepEqual(await page.evaluate(keys), ["device"]);
+});
+
 test("a conversation opens at its first unread message, and a quote leads to an old one", options, async () => {
   const cy = await server.user("cy");
   const sent = await Promise.all(numbered(200).map((text) => cy.send("di", text)));
@@ -125,11 +195,20 @@ test("without a server the page opens, shows what was read, and keeps its dates 
   await eli.getByText("Nobody has signed in as “fay” yet").waitFor();
   await say(eli, "at 5");
   await eli.locator(".row", { hasText: "at 5" }).waitFor();
+  const troll = await device(server, "troll");
+  await troll.send((await openEncryptedDirect(troll, "eli")).id, "abuse");
+  await eli.getByRole("link", { name: /abuse/ }).click();
+  await button(eli, "Details").click();
+  await eli.getByRole("switch", { name: "Block" }).click();
+  await eli.getByText("You have blocked troll.").waitFor();
+  await button(eli, "Close").click();
   const isStored = "navigator.serviceWorker.ready.then(() => caches.match('config.json')).then(Boolean)";
   await until("the page is stored", () => eli.evaluate(isStored));
   await server.kill();
   await context.clock.install();
   await eli.reload();
+  await eli.getByText("You have blocked troll.").waitFor();
+  await eli.getByRole("link", { name: /fay/ }).click();
   await act(eli, "at 5", "Edit");
   await say(eli, "at 6");
   await message(eli, "at 6").getByRole("img", { name: "Change waiting to be sent" }).waitFor();

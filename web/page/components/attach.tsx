@@ -7,6 +7,7 @@ import { fileSize, minutes } from "../format.js";
 import { useModel } from "../model.js";
 import { Problem } from "../problems.js";
 import { PICTURE_TYPES } from "./attachment.js";
+import { focusComposer } from "./focus.js";
 import { Icon, IconButton } from "./icon.js";
 
 /** A recording ends at this length, and waits in the composer. */
@@ -38,7 +39,7 @@ export function Files({ target }: { target: Target }): VNode {
         const { file, cancel, progress, problem } = upload;
         const remove = (): void => {
           uploads.remove(upload);
-          document.getElementById("composer")?.focus();
+          focusComposer();
         };
         return (
           <div key={upload} class="intent transfer">
@@ -86,7 +87,7 @@ function Recording({ onSend, onKeep, onEnd }: RecordingProps & { onEnd: () => vo
   const decide = (action: OnFile | undefined): void => {
     onFile.current = action;
     finish.current();
-    document.getElementById("composer")?.focus();
+    focusComposer();
   };
   useEffect(() => {
     let isShown = true;

@@ -38,7 +38,7 @@ export function Attachment({ media }: { media: MediaContent }): VNode {
       <Icon name="file" />
       <span class="lines">
         <strong dir="auto">{name}</strong>
-        <small>{hasFailed ? "The file cannot be shown. It may have been deleted." : fileSize(sizeBytes)}</small>
+        <small>{hasFailed ? "The file is damaged or has been deleted." : fileSize(sizeBytes)}</small>
       </span>
     </a>
   );

@@ -2,18 +2,19 @@
 
 import type { VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { wasNotQueued } from "../../sdk/errors.js";
 import { isGroup, type Group, type Message, type Target, type Timeline } from "../../sdk/index.js";
 import { findMentions } from "../../sdk/text.js";
 import { EmojiPicker } from "../dialogs/emoji-picker.js";
 import { messageText } from "../format.js";
 import { useModel, type User } from "../model.js";
 import { AttachButton, Files, VoiceNote } from "./attach.js";
+import { leaveEdit } from "./draft.js";
 import { Icon, IconButton } from "./icon.js";
 import { useCompletion, useMembers } from "./mentions.js";
 import { canTalk, TalkButton } from "./talk.js";
 
 interface Props {
-  /** The conversation, by the key of its draft. */
   target: Target;
   timeline: Timeline;
   /** The group, unless the conversation is a direct one. */
@@ -30,6 +31,7 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
   /** Where the caret belongs once an insertion is rendered. */
   const nextCaret = useRef<number>(undefined);
   const { conversation: id } = timeline;
+  const isTouch = matchMedia("(pointer: coarse)").matches;
   // An edit borrows the field, and the draft returns afterwards.
   const { edit, replyTo, text: draft } = client.draft(target);
   const text = edit?.text ?? draft;
@@ -46,7 +48,7 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
 
   useLayoutEffect(() => {
     // On a phone the keyboard would cover the conversation that was just opened.
-    if (subjectId !== undefined || !matchMedia("(pointer: coarse)").matches) field.current?.focus();
+    if (subjectId !== undefined || !isTouch) field.current?.focus();
   }, [subjectId]);
   useLayoutEffect(() => {
     if (!field.current) return;
@@ -70,19 +72,22 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
     write(before + text.slice(selectionEnd), (nextCaret.current = before.length));
   };
   const completion = useCompletion(text.slice(0, caret), users, insert);
-  const cancel = (): void => client.setDraft(target, edit ? { edit: undefined } : { replyTo: undefined });
+  const cancel = (): void => void leaveEdit(model, timeline, target, edit ? {} : { replyTo: undefined });
 
   const submit = (event: Event): void => {
     event.preventDefault();
     const value = field.current?.value.trim() ?? "";
     const mentioned = findMentions<User>(value, users).map((user) => user.id);
-    // The log shows what the server refuses.
     if (edit) {
       if (!value || id === undefined) return;
-      const mentions = subject && !value.includes("@") && subject.text.includes("@") ? [] : (subject?.mentions ?? []);
-      const all = [...new Set([...mentions, ...mentioned])];
-      if (value !== subject?.text) model.queue(client.edit({ conversation: id, id: edit.id }, value, all));
-      cancel();
+      // The earlier mentions stay, because their users may not be among the known members.
+      const hasLostAll = subject?.text.includes("@") && !value.includes("@");
+      const mentions = [...new Set([...((!hasLostAll && subject?.mentions) || []), ...mentioned])];
+      client.setDraft(target, { edit: undefined });
+      if (value === subject?.text) return;
+      const editing = client.edit({ conversation: id, id: edit.id }, value, mentions);
+      editing.catch((error: unknown) => wasNotQueued(error) && client.setDraft(target, { edit }));
+      model.queue(editing);
     } else if (waiting.length > 0) {
       client.setDraft(target, { text: "", replyTo: undefined });
       waiting.forEach((it, at) =>
@@ -112,8 +117,13 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
 
   const onKeyDown = (event: KeyboardEvent): void => {
     if (completion.takes(event)) return event.preventDefault();
-    if (event.key === "Enter" && !event.shiftKey) submit(event);
-    if (event.key === "Escape") cancel();
+    // A phone has no Shift+Enter, so there Enter starts a new line.
+    if (event.key === "Enter" && !event.shiftKey && (!isTouch || event.ctrlKey || event.metaKey)) submit(event);
+    if (event.key === "Escape" && subjectId !== undefined) {
+      // The same key would close the question that this may open.
+      event.preventDefault();
+      cancel();
+    }
     if (event.key === "ArrowUp" && text === "" && !event.altKey && !edit && model.has("edits")) {
       event.preventDefault();
       const last = timeline.preview.findLast((it) => it.kind === "message" && it.mine && !it.deleted) as
@@ -139,7 +149,7 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
                 {subject && messageText(subject).slice(0, 200)}
               </span>
             </div>
-            <IconButton icon="close" label="Cancel" onClick={() => (cancel(), field.current?.focus())} />
+            <IconButton icon="close" label="Cancel" onClick={cancel} />
           </div>
         )}
         {completion.list}
@@ -154,7 +164,7 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
             aria-controls={completion.list && "mentions"}
             aria-activedescendant={completion.activeId}
             placeholder={waiting.length > 0 ? "Add a caption" : `Message ${title}`}
-            enterkeyhint="send"
+            enterkeyhint="enter"
             value={text}
             onInput={({ currentTarget }) => write(currentTarget.value, currentTarget.selectionStart)}
             onKeyDown={onKeyDown}
@@ -168,7 +178,12 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
           {id !== undefined && canTalk(client.me?.capabilities) && (
             <TalkButton key={id} conversation={id} onFile={model.has("media") ? sendRecording : undefined} />
           )}
-          <button class="icon-button accent send" aria-label={edit ? "Save" : "Send"} disabled={isEmpty}>
+          <button
+            class="icon-button accent send"
+            aria-label={edit ? "Save" : "Send"}
+            disabled={isEmpty}
+            onClick={() => field.current?.focus()}
+          >
             <Icon name={edit ? "sent" : "send"} />
           </button>
         </div>

@@ -58,7 +58,8 @@ export function useLogPosition(timeline: Timeline, conversation: Conversation | 
   };
   const jumpTo = (id?: bigint): void => void timeline.reveal(id).then(() => setJump({ id }));
 
-  const canOpen = loaded && (list.loaded || list.error !== undefined);
+  // An offline copy does not know what has arrived since.
+  const canOpen = loaded && !timeline.isCached && !list.isCached && (list.loaded || list.error !== undefined);
   useEffect(() => {
     if (!canOpen || opening) return;
     if (!conversation?.unread) return setOpening({});

@@ -5,6 +5,7 @@ import type { Conversation, Entry, Message, PendingMessage, Timeline } from "../
 import { day, daysAgo, noticeText } from "../format.js";
 import { useModel } from "../model.js";
 import { explain } from "../problems.js";
+import { focusComposer, keepFocus } from "./focus.js";
 import { Icon } from "./icon.js";
 import { useLogPosition } from "./log-position.js";
 import { MessageRow, PendingRow, type Action, type Delivery } from "./message.js";
@@ -87,7 +88,7 @@ export function MessageLog({ timeline, conversation, isDirect, typing, delivery,
             class={`jump ${unread > 0 ? "accent" : ""}`}
             data-unread={unread > 99 ? "99+" : unread || ""}
             aria-label="Go to the newest message"
-            onClick={() => jumpTo()}
+            onClick={() => (jumpTo(), keepFocus())}
           >
             <Icon name="down" />
           </button>
@@ -104,7 +105,7 @@ function isOneRun(before: Entry | undefined, entry: Entry): boolean {
 /** The arrow keys move between messages, and Escape returns to the composer. */
 function moveFocus(event: KeyboardEvent): void {
   if ((event.target as Element).closest("dialog, audio, video")) return;
-  if (event.key === "Escape") document.getElementById("composer")?.focus();
+  if (event.key === "Escape") focusComposer();
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   const row = (event.target as Element).closest("article");
   if (!step || !row || event.altKey) return;

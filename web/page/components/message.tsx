@@ -13,6 +13,7 @@ import { explain } from "../problems.js";
 import { Attachment } from "./attachment.js";
 import { Avatar } from "./avatar.js";
 import { EncryptedAttachment } from "./encrypted-attachment.js";
+import { keepFocus } from "./focus.js";
 import { Icon, IconButton } from "./icon.js";
 import { RichText } from "./rich-text.js";
 
@@ -187,7 +188,7 @@ export function PendingRow(props: {
         {error && (
           <span class="delivery" role="alert">
             {editOf === undefined ? "Not sent." : "Edit not saved."} {explain(error)}{" "}
-            <button onClick={() => model.queue(model.client.retry(message))}>Retry</button>{" "}
+            <button onClick={() => (model.queue(model.client.retry(message)), keepFocus())}>Retry</button>{" "}
             {onRevise && content.type === "text" && <button onClick={() => onRevise(message)}>Edit</button>}{" "}
             <button onClick={() => void discard()}>Discard</button>
           </span>

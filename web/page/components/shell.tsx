@@ -8,6 +8,7 @@ import { Settings } from "../dialogs/settings.js";
 import { count } from "../format.js";
 import { ModelContext, type Model } from "../model.js";
 import { go, linkTo, useRoute } from "../route.js";
+import { typeIntoComposer } from "./focus.js";
 import { Sidebar } from "./sidebar.js";
 import { Thread } from "./thread.js";
 
@@ -41,6 +42,7 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
   useEffect(() => {
     const onKey = (event: KeyboardEvent): void => {
       if (document.querySelector("dialog[open]")) return;
+      typeIntoComposer(event);
       if (event.key === "k" && (event.ctrlKey || event.metaKey)) {
         document.getElementById("search")?.focus();
       } else if (event.altKey && (event.key === "ArrowDown" || event.key === "ArrowUp")) {

@@ -86,8 +86,7 @@ function Row({ conversation, isOpen }: { conversation: Conversation; isOpen: boo
   const { id, kind, last, unread, muted, pinned } = conversation;
   const title = model.titleOf(conversation);
   const isTyping = model.typists(id).length > 0;
-  const draft =
-    !isOpen && model.client.draft(kind === "direct" && conversation.name ? conversation.name : id).text.trim();
+  const draft = !isOpen && model.client.draft(id).text.trim();
   return (
     <li>
       <a href={linkTo(id)} class={`row ${unread > 0 ? "unread" : ""}`} aria-current={isOpen ? "page" : undefined}>

@@ -21,6 +21,8 @@ import { useModel } from "../model.js";
 import { go } from "../route.js";
 import { Avatar } from "./avatar.js";
 import { Composer } from "./composer.js";
+import { leaveEdit, StrandedDraft } from "./draft.js";
+import { focusComposer } from "./focus.js";
 import { IconButton } from "./icon.js";
 import { MessageLog } from "./message-log.js";
 import type { Action, Delivery } from "./message.js";
@@ -36,11 +38,6 @@ export function Thread({ target }: { target: Target }): VNode {
   const marks = useMarks(details && !details.channel ? details.id : undefined);
   const peer = conversation && model.peerOf(conversation);
   const peerId = peer?.id ?? (id === undefined || isGroup(id) ? undefined : id);
-  // A direct conversation's draft is kept under the peer's name, which it has before it has an id.
-  const draftKey = useMemo(
-    () => (conversation?.kind === "direct" && !client.draft(target).text && conversation.name) || target,
-    [model.list.loaded],
-  );
   const [doomed, setDoomed] = useState<Message>();
   const [showsDetails, setShowsDetails] = useState(false);
   const [showsEncryption, setShowsEncryption] = useState(false);
@@ -66,31 +63,29 @@ export function Thread({ target }: { target: Target }): VNode {
   const mayWrite = group !== "left" && !isBlocked;
   const isUnknown = timeline.loaded && id === undefined && model.has("accounts");
 
-  const startEdit = async (id: bigint, text: string): Promise<boolean> => {
-    const { edit } = client.draft(draftKey);
-    const isChanged = edit && edit.text !== timeline.message(edit.id)?.text;
-    const losses = ["Your changes to the message that you are editing are lost."];
-    if (isChanged && !(await model.confirm({ title: "Discard the edit?", losses, action: "Discard" }))) return false;
-    client.setDraft(draftKey, { edit: { id, text } });
-    return true;
-  };
   const onAction = (action: Action, message: Message): void => {
-    if (action === "delete") return setDoomed(message);
-    if (action === "edit") void startEdit(message.id, message.text);
-    else client.setDraft(draftKey, { replyTo: message.id });
-    document.getElementById("composer")?.focus();
+    if (action === "delete") setDoomed(message);
+    else
+      void leaveEdit(
+        model,
+        timeline,
+        target,
+        action === "edit" ? { edit: { id: message.id, text: message.text } } : { replyTo: message.id },
+      );
   };
-  /** The text of a refused edit returns as a new message, because the old one may no longer be editable. */
-  const onRevise = (message: PendingMessage): void => {
-    const { text, replyTo = message.replyTo } = client.draft(draftKey);
-    client.setDraft(draftKey, { text: [message.text, text].filter(Boolean).join("\n"), replyTo });
+  /** A refused edit goes on as an edit, unless its message is gone. */
+  const revise = async (message: PendingMessage): Promise<void> => {
+    const { editOf, text } = message;
+    const original = editOf === undefined ? null : timeline.message(editOf);
+    const edit = editOf !== undefined && original !== null && !original?.deleted ? { id: editOf, text } : undefined;
+    if (!(await leaveEdit(model, timeline, target, { edit }))) return;
+    if (!edit) client.restoreDraft(target, message);
     client.dismiss(message);
-    document.getElementById("composer")?.focus();
   };
   const onDrop = ({ dataTransfer }: DragEvent): void => {
     if (!mayWrite || !model.has("media") || !dataTransfer?.files.length) return;
-    for (const file of dataTransfer.files) model.uploads.add(draftKey, file);
-    document.getElementById("composer")?.focus();
+    for (const file of dataTransfer.files) model.uploads.add(target, file);
+    focusComposer();
   };
 
   return (
@@ -112,7 +107,7 @@ export function Thread({ target }: { target: Target }): VNode {
         typing={typing && `${typing} ${typists.length > 1 ? "are" : "is"} typing…`}
         delivery={(message) => deliveryOf(message, conversation, marks, peerId !== undefined)}
         onAction={onAction}
-        onRevise={mayWrite ? onRevise : undefined}
+        onRevise={mayWrite ? (message) => void revise(message) : undefined}
       />
       {isUnknown && (
         <p class="instead warning" role="status">
@@ -131,6 +126,7 @@ export function Thread({ target }: { target: Target }): VNode {
           now.
         </p>
       )}
+      {!mayWrite && <StrandedDraft target={target} />}
       {group === "left" ? (
         <p class="instead">You are not a member of this conversation.</p>
       ) : isBlocked ? (
@@ -141,7 +137,7 @@ export function Thread({ target }: { target: Target }): VNode {
           </button>
         </p>
       ) : (
-        <Composer target={draftKey} timeline={timeline} group={peer ? undefined : details} title={title} />
+        <Composer target={target} timeline={timeline} group={peer ? undefined : details} title={title} />
       )}
       {doomed && (
         <DeleteMessage

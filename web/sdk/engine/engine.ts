@@ -115,6 +115,7 @@ export class Engine {
     await this.#device.idle();
     this.#connecting?.drop("the client was closed");
     this.#detach();
+    await this.#queue.idle();
     await this.#cipher?.stop();
     await this.#device.idle();
   }

@@ -7,6 +7,8 @@ import type { Requester } from "./cipher.js";
 
 /** Ids are 64-bit hashes, so practically all of them have at least this many digits. */
 const LIKE_AN_ID = /^[1-9]\d{9,19}$/;
+/** Each is asked for as a name and as an id, and a request has room for 100. */
+const NAMES_PER_REQUEST = 50;
 
 /** The names in a request that could be ids. */
 export function suspectNames(body: BodyInit): string[] {
@@ -15,14 +17,16 @@ export function suspectNames(body: BodyInit): string[] {
 
 /** An app may name its users by long numbers, so a name is refused only if it is an id in use and no user's name. */
 export async function refuseIds(request: Requester, names: readonly string[]): Promise<void> {
-  for (const name of names) {
-    const id = BigInt(name);
-    const value = { names: [name], users: isGroup(id) ? [] : [id] };
+  for (let at = 0; at < names.length; at += NAMES_PER_REQUEST) {
+    const some = names.slice(at, at + NAMES_PER_REQUEST);
+    const value = { names: some, users: some.map(BigInt).filter((id) => !isGroup(id)) };
     const answer = await request({ case: "profiles", value }).catch(unless(ErrorCode.UNSUPPORTED));
     const profiles = answer ? expect(answer, "profilesPage").profiles : [];
-    if (profiles.some((profile) => profile.name === name)) continue;
-    if (profiles.length > 0 || (isGroup(id) && (await isGroupInUse(request, id)))) {
-      refuse(ErrorCode.INVALID_ARGUMENT, `"${name}" is an id, but a string is a user's name here: pass BigInt(id)`);
+    for (const name of some.filter((it) => !profiles.some((profile) => profile.name === it))) {
+      const id = BigInt(name);
+      if (isGroup(id) ? await isGroupInUse(request, id) : profiles.some(({ user }) => user === id)) {
+        refuse(ErrorCode.INVALID_ARGUMENT, `"${name}" is an id, but a string is a user's name here: pass BigInt(id)`);
+      }
     }
   }
 }

@@ -38,6 +38,7 @@ export class SendQueue {
   readonly #lanes = new Map<string, Lane>();
   readonly #ids = new Set<string>();
   #recentEdits: readonly AcceptedEdit[] = [];
+  #lastWrite: Promise<void> | undefined;
   #inFlight = 0;
   #session: Session | undefined;
 
@@ -70,6 +71,11 @@ export class SendQueue {
       this.#lanes.set(key, { items, inFlight: new Set(), window: 1, failures: 0 });
     }
     this.#pump();
+  }
+
+  /** Resolves when the refused items have left the stored queue. */
+  async idle(): Promise<void> {
+    await this.#lastWrite;
   }
 
   #pump(): void {
@@ -183,12 +189,15 @@ export class SendQueue {
     const { id, body } = item;
     const report = (thrown: unknown): void => this.publish({ type: "error", error: storageFailure(thrown) });
     this.#ids.delete(id);
+    const remove = (): Promise<void> => this.storage.delete(queueKey(id));
     if (error && (body.case === "send" || body.case === "edit")) {
       const [key, value] = [REFUSED_PREFIX + id, writeQueued({ ...item, error })];
-      this.storage.put(key, value).catch(report);
+      // If the disk is full, the item stays in the stored queue, and the next start tries it again.
+      this.#lastWrite = this.storage.put(key, value).then(remove).catch(report);
       this.publish({ type: "stored", key, value });
+    } else {
+      remove().catch(report);
     }
-    this.storage.delete(queueKey(id)).catch(report);
     this.publish({ type: "settled", id, sent, error });
     if (sent) this.onSent(sent);
   }

@@ -22,6 +22,11 @@ export class SharedRecords {
     for (const [key, value] of stored) {
       const isShared = key.startsWith(DRAFT_PREFIX) || key.startsWith(REFUSED_PREFIX);
       if (isShared && !this.#values.has(key)) this.#values.set(key, value);
+      else if (key.startsWith(DRAFT_PREFIX) && this.#unwritten.has(key)) {
+        // The user has typed without seeing the stored draft.
+        const [old, typed] = [value, this.#unwritten.get(key) ?? "{}"].map((it) => JSON.parse(it) as { text?: string });
+        this.set(key, JSON.stringify({ ...old, ...typed, text: [old?.text, typed?.text].filter(Boolean).join("\n") }));
+      }
     }
     this.#flush();
   }

@@ -2,7 +2,7 @@
 
 import type { ChatError } from "../errors.js";
 import { max, toId } from "../ids.js";
-import type { ChatEvents, Entry, Id, Message, Operation, Page } from "../types.js";
+import type { ChatEvents, Conversation, Entry, Id, Message, Operation, Page } from "../types.js";
 import type { PendingMessage, PendingOperation, Preview, Target } from "../types.js";
 import type { ViewCache } from "./cache.js";
 import { operate, preview } from "./operations.js";
@@ -43,7 +43,7 @@ export class Timeline extends View {
   ) {
     super(client);
     if (typeof target === "string") this.#name = target;
-    else this.conversation = toId(target);
+    this.conversation = typeof target === "string" ? client.idOf(target) : toId(target);
     this.follow("message", (message) => this.#arrived(message));
     this.follow("group", (notice) => this.#arrived(notice));
     for (const name of ["edit", "delete", "reaction"] as const) this.follow(name, (it) => this.#operate(it));
@@ -143,10 +143,10 @@ export class Timeline extends View {
         this.loaded = true;
         this.isCached = false;
         this.error = undefined;
-        if (this.conversation !== undefined && !this.hasNewer)
+        if (this.conversation !== undefined && !this.hasNewer && !this.isClosed)
           this.cache?.saveTimeline(this.conversation, this.entries);
       } catch (error) {
-        if (!this.isCached) this.error = error as ChatError;
+        if (!this.isCached || !(error as ChatError).retryable) this.error = error as ChatError;
       }
       this.#loading = undefined;
       this.changed();
@@ -207,10 +207,13 @@ export class Timeline extends View {
   }
 
   async #showCopy(): Promise<void> {
-    if (this.client.status !== "offline" || this.loaded || this.conversation === undefined) return;
-    const entries = await this.cache?.timeline(this.conversation);
+    if (this.client.status !== "offline" || this.loaded) return;
+    const isPeer = ({ kind, name }: Conversation): boolean => kind === "direct" && name === this.#name;
+    const conversation = this.conversation ?? (await this.cache?.list())?.find(isPeer)?.id;
+    const entries = conversation !== undefined && (await this.cache?.timeline(conversation));
     if (!entries || this.loaded) return;
-    Object.assign(this, { entries, loaded: true, isCached: true, hasOlder: false, error: undefined });
+    if (this.#name !== undefined) this.client.learnName(this.#name, conversation);
+    Object.assign(this, { conversation, entries, loaded: true, isCached: true, hasOlder: false, error: undefined });
     this.changed();
   }
 
