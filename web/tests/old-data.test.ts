@@ -6,12 +6,15 @@ import { rmSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { test } from "node:test";
 import { encryption } from "../sdk/e2ee.js";
-import { fileStorage, type ChatClient } from "../sdk/node.js";
+import { ErrorCode, fileStorage, type ChatClient } from "../sdk/node.js";
 import { reads } from "./support/encrypted.js";
 import { Server, WEB } from "./support/server.js";
 import { collect, eventually, texts, until } from "./support/waiting.js";
 
-for (const release of ["9f094fe6"]) {
+/** The first stores with drafts, refused messages and offline copies. */
+const WITH_DRAFTS = "0d4027be";
+
+for (const release of ["9f094fe6", WITH_DRAFTS]) {
   test(`the stores of ${release} resume, send their queue and decrypt`, async (context) => {
     const server = await Server.start();
     context.after(() => server.stop());
@@ -20,6 +23,18 @@ for (const release of ["9f094fe6"]) {
     rmSync(server.dataDirectory, { recursive: true });
     const archive = resolve(WEB, "../tests/fixtures", release, "sdk.tar.gz");
     execFileSync("tar", ["--no-same-owner", "-C", folder, "-xzf", archive]);
+    if (release === WITH_DRAFTS) {
+      const offline = server.client("ben", { storage: fileStorage(join(folder, "ben")), encryption, cache: true });
+      const [timeline, list] = [offline.timeline("ann"), offline.conversations()];
+      await eventually(() => [texts(timeline.entries), list.items.length], [["before the cursor"], 3]);
+      const channel = list.items.find(({ kind }) => kind === "channel")?.id ?? assert.fail();
+      assert.deepEqual(offline.draft(channel), { text: "a draft", replyTo: 7n });
+      assert.deepEqual(
+        offline.refused.map(({ error }) => error?.code),
+        [ErrorCode.EMPTY_CONTENT],
+      );
+      await offline.close();
+    }
     await server.restart();
     const open = (name: string): ChatClient =>
       server.client(name, { storage: fileStorage(join(folder, name)), encryption });
