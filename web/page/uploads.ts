@@ -1,5 +1,6 @@
 /** The files that the user has chosen in this tab. Their uploads continue while the user looks at another conversation. */
 
+import { wasNotQueued } from "../sdk/errors.js";
 import { isGroup, type ChatClient, type SendOptions, type Target } from "../sdk/index.js";
 import { discardUpload } from "../sdk/media/sending.js";
 import { explain } from "./problems.js";
@@ -72,7 +73,12 @@ export class Uploads {
       if (signal.aborted) void discardUpload(client, media);
       signal.throwIfAborted();
       // The log shows what the server refuses.
-      client.send(target, { ...media, caption }, options).catch(() => undefined);
+      client.send(target, { ...media, caption }, options).catch((error: unknown) => {
+        if (!wasNotQueued(error)) return;
+        this.add(target, file, durationMs).problem = explain(error);
+        client.restoreDraft(target, { text: caption, replyTo: options.replyTo });
+        void discardUpload(client, media);
+      });
       this.remove(upload);
     };
     upload.problem = undefined;

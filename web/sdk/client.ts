@@ -52,6 +52,8 @@ export class ChatClient extends Connection {
     this.on("typing", ({ conversation, user, on }) => this.#typists.set(conversation, user, on));
     this.on("status", () => {
       this.#typists.clear();
+      // With a token function, the drafts are read only now.
+      for (const [name, user] of [...this.#ids]) this.learnName(name, user);
       this.#syncAccountData();
     });
     this.on("gap", () => {
@@ -191,12 +193,14 @@ export class ChatClient extends Connection {
 
   /** @internal A draft that was kept under the name moves to the id. */
   learnName(name: string, user: bigint): void {
-    if (name === "" || this.#ids.get(name) === user) return;
+    if (name === "") return;
+    this.#ids.delete(name);
     const [draft, key] = [this.draft(name), draftKey(name)];
     this.#ids.set(name, user);
     if (this.records.get(key) === undefined || this.status === "closed") return;
     this.records.set(key, undefined);
     this.restoreDraft(user, draft);
+    if (draft.edit) this.setDraft(user, { edit: draft.edit });
   }
 
   // Receipts, typing and presence

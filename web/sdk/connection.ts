@@ -105,7 +105,10 @@ export abstract class Connection extends Emitter<ChatEvents> {
 
   /** Forgets a refused message. */
   dismiss({ clientId }: Pick<PendingMessage, "clientId">): void {
-    if (!this.#closed) this.records.set(REFUSED_PREFIX + clientId, undefined);
+    if (this.#closed || this.records.get(REFUSED_PREFIX + clientId) === undefined) return;
+    this.records.set(REFUSED_PREFIX + clientId, undefined);
+    // On a full disk, the message has stayed in the stored queue.
+    this.#stored = this.#stored.then(() => this.#settings.storage.delete(queueKey(clientId))).catch(() => undefined);
   }
 
   /** Resolves when the client is online. It rejects if the client is closed, or offline for `requestTimeoutMs`. */
@@ -142,13 +145,14 @@ export abstract class Connection extends Emitter<ChatEvents> {
    * a new device. If the server cannot be reached, that device revokes this one.
    */
   async signOut(): Promise<void> {
+    if (!this.#isOpen) await this.#stored;
+    // The next status tells whether the storage is another user's.
+    if (!this.#isOpen && !this.#closed) await this.#nextStatus(({ status }) => status !== "connecting");
     if (!this.#closed) {
       this.#isSigningOut = true;
-      await new Promise<void>((resolve) => {
-        const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS);
-        this.on("status", ({ status }) => status === "closed" && (clearTimeout(timer), resolve()));
-        this.command({ type: "signOut" });
-      });
+      const closed = this.#nextStatus(({ status }) => status === "closed");
+      this.command({ type: "signOut" });
+      await closed;
     }
     this.#link.publish({ type: "state", state: { status: "closed" } });
     await this.#closed;
@@ -252,6 +256,14 @@ export abstract class Connection extends Emitter<ChatEvents> {
 
   #visible(): Queued[] {
     return [...this.#queued.values()].filter(({ id }) => this.#isOpen || this.#senders.has(id));
+  }
+
+  /** Waits for such a status, but no longer than signing out may take. */
+  #nextStatus(isWanted: (event: ChatEvents["status"]) => boolean): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, SIGN_OUT_TIMEOUT_MS);
+      this.on("status", (event) => isWanted(event) && (clearTimeout(timer), resolve()));
+    });
   }
 
   #submit(item: Queued): void {

@@ -111,8 +111,10 @@ test(
     await sam.getByText("Edit message").waitFor();
     await say(sam, "two fixed");
     await shows(sam, ["two fixed"]);
+    const reactions = collect(ray, "reaction");
     await act(sam, "two fixed", "React with 👍");
     await sam.keyboard.type("see you at six");
+    await until("the reaction arrives", () => reactions.length);
     await ray.removeMembers(
       id,
       (await ray.profiles(["sam"])).map((it) => it.id),

@@ -122,7 +122,7 @@ test("offline, a timeline that is opened by name shows its copy", async (t) => {
   const sam = await server.user("sam", options);
   await (await server.user("tia")).send("sam", "hello");
   const [list, read] = [sam.conversations(), sam.timeline("tia")];
-  await eventually(() => [list.items.length, texts(read.entries)], [1, ["hello"]]);
+  await eventually(() => [list.items.length, read.loaded, texts(read.entries)], [1, true, ["hello"]]);
   await sam.close();
   await server.kill();
   const offline = server.client("sam", options);
@@ -142,4 +142,13 @@ test("a preview does not count the user's reaction twice", async () => {
   uma.on("change", () => counts.push((timeline.preview[0] as Message).reactions[0]?.count));
   await uma.react(sent, "👍");
   assert.deepEqual(new Set(counts), new Set([1]));
+});
+
+test("another user's sign-out before the first connection leaves the storage alone", async () => {
+  const storage = memoryStorage();
+  const owner = await server.user("early owner", { storage });
+  owner.setDraft("someone", { text: "still here" });
+  await owner.close();
+  await server.client("early stranger", { storage }).signOut();
+  assert.match(await contents(storage), /still here/);
 });

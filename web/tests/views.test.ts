@@ -98,7 +98,7 @@ test("offline, the views show their copies with later events and unsent changes 
   const [gus, hal] = [await server.user("gus", options), await server.user("hal")];
   const [own, secret] = [await gus.send("hal", "5n"), await hal.send("gus", "a secret")];
   const [list, read] = [gus.conversations(), gus.timeline(hal.id)];
-  await eventually(() => [list.items.length, texts(read.entries)], [1, ["5n", "a secret"]]);
+  await eventually(() => [list.items.length, read.loaded, texts(read.entries)], [1, true, ["5n", "a secret"]]);
   for (const view of [list, read]) view.close();
   const received = collect(gus, "message");
   await hal.delete(secret, { forEveryone: true });
