@@ -376,7 +376,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     this.#wasOnline ||= status === "online";
     if (status === "online" || status === "offline") this.#open();
     if (status === "closed") {
-      // What a refused newcomer has queued must not be sent as the storage's user.
+      // The messages that another user has queued must not be sent as the storage's user.
       this.#isStranger = error?.code === ErrorCode.IDENTITY_CHANGED && !this.#wasOnline;
       this.#closed = this.#release(this.#isStranger ? [...this.#senders.keys()] : []);
       if ("removeEventListener" in globalThis) removeEventListener("online", this.#onNetwork);
