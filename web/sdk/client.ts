@@ -110,7 +110,8 @@ export class ChatClient extends Connection {
         : this.edit({ conversation: to, id: editOf }, content, mentions, {
             keepFiles: !readQueued([[key, record]])[0]?.files,
           });
-    this.dismiss(message);
+    // Unlike `dismiss`, this spares a copy that a full disk has left in the stored queue, which may be the only one.
+    if (this.status !== "closed") this.records.set(key, undefined);
     await queued.catch((error: ChatError) => {
       if (wasNotQueued(error)) this.records.set(key, record);
       throw error;
