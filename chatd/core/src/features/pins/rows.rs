@@ -19,13 +19,17 @@ pub(super) fn key(of: &Target) -> Key {
 pub(super) struct Pins {
     #[prost(message, repeated, tag = "1")]
     pub(super) pins: Vec<Pin>,
+    /// In a direct conversation, the same with the changes that a block has dropped. The limit applies to this list
+    /// for the peer, who must not learn of the block.
+    #[prost(message, repeated, tag = "2")]
+    pub(super) of_peer: Vec<Pin>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(super) struct Pin {
     #[prost(int64, tag = "1")]
     pub(super) msg_id: i64,
-    /// The message's number in the log that has this row.
+    /// The message's number in the log that has this row, or 0 if a block has dropped the message.
     #[prost(uint64, tag = "2")]
     pub(super) seq: u64,
     #[prost(fixed64, tag = "3")]

@@ -150,3 +150,43 @@ fn one_pin_too_many_is_refused_until_a_pinned_message_is_deleted() {
         assert_eq!(pinned(node, ann, conversation).unwrap().len(), PINS);
     }
 }
+
+#[test]
+fn a_blocked_user_meets_the_same_limit_and_changes_no_pin_of_the_blocker() {
+    for ends_with_blockers in [false, true] {
+        let Team {
+            mut node, ann, bob, ..
+        } = Team::new(false);
+        let node = &mut node;
+        let kept = ann.say(node, bob.id, "kept");
+        pin(node, ann, (bob.id, kept), false).unwrap();
+        let mut ids: Vec<_> = (0..PINS / 2)
+            .flat_map(|_| [ann.say(node, bob.id, "x"), bob.say(node, ann.id, "x")])
+            .collect();
+        let to = Some(frame::target::To::User(bob.id));
+        let (user, blocked) = (Some(frame::Target { to }), true);
+        ann.ask(node, Body::Block(frame::Block { user, blocked }))
+            .unwrap();
+        ids[1] = bob.say(node, ann.id, "dropped");
+        let last = ids.remove(PINS - 1 - usize::from(ends_with_blockers));
+        for id in &ids {
+            pin(node, bob, (ann.id, *id), false).unwrap();
+        }
+        for freed in [kept, ids[1]] {
+            let last = (ann.id, last);
+            assert_eq!(pin(node, bob, last, false), Err(Code::LimitExceeded));
+            if freed == kept {
+                pin(node, bob, (ann.id, kept), true).unwrap();
+            } else {
+                bob.operate(node, ann.id, freed, Op::Delete).unwrap();
+            }
+            pin(node, bob, last, false).unwrap();
+            pin(node, bob, last, true).unwrap();
+            let new = bob.say(node, ann.id, "dropped");
+            pin(node, bob, (ann.id, new), false).unwrap();
+        }
+        assert_eq!(pinned(node, bob, ann.id).unwrap().len(), PINS);
+        assert_eq!(pinned(node, ann, bob.id).unwrap(), ["kept"]);
+        pin(node, ann, (bob.id, ids[3]), false).unwrap();
+    }
+}

@@ -105,6 +105,9 @@ pub(crate) fn to_inbox(
             erasure::apply::text_removed(shard, overlay.texts(&target), changes)?;
             overlay.dropped_edit_id = copy.msg_id;
             changes.put(target.key(), &overlay);
+        } else if action.verb().is_about_pins() {
+            // The count of the peer's pins follows the overlays that are written.
+            changes.put(target.key(), &overlay);
         }
         return Ok(());
     }
