@@ -2,12 +2,17 @@
 
 use chat_wire::latest::{
     frame::push_subscribe::To,
-    ids::{ConversationId, UserId},
+    ids::{ConversationId, MsgId, UserId},
 };
 
 use crate::{
     features::{
-        accounts::read::is_muted, messages::conversations::unread_of, queues::rows::PushTarget,
+        accounts::read::is_muted,
+        mentions,
+        messages::conversations::unread_of,
+        operations::rows::{Log, Target},
+        queues::rows::PushTarget,
+        receipts::rows::{Mark, mark},
     },
     level::Feature,
     rows::family,
@@ -39,8 +44,8 @@ pub(crate) fn app_of(
     Ok(String::from_utf8_lossy(&owner.app).into_owned())
 }
 
-/// The unread messages in a user's newest conversations that are not muted. Channels do not count, because their
-/// messages are in no inbox and cause no notification.
+/// The unread messages in a user's newest conversations, and in muted ones the mentions that are notified. Channels
+/// do not count, because their messages are in no inbox and cause no notification.
 pub(crate) fn badge(store: &impl ReadRows, user: UserId) -> Result<u64, Unreadable> {
     let newest = store.groups(user.key(), &[family::INCOMING], None, BADGE_CONVERSATIONS)?;
     let ids: Vec<_> = newest.iter().map(|it| ConversationId(it.group)).collect();
@@ -48,6 +53,12 @@ pub(crate) fn badge(store: &impl ReadRows, user: UserId) -> Result<u64, Unreadab
     for (id, unread) in ids.iter().zip(unread_of(store, user, &ids)?) {
         if unread > 0 && !is_muted(store, user, *id)? {
             count += unread;
+        } else if unread > 0 && mentions::read::passes_mute(store, user, *id)? {
+            let mark: Mark = store
+                .load(&mark(user.key(), *id, user))?
+                .unwrap_or_default();
+            let seen = Target::new(Log::Inbox(user.key()), *id, MsgId(mark.seen));
+            count += u64::from(mentions::read::unread(store, &seen, user)?);
         }
     }
     Ok(count)

@@ -52,6 +52,17 @@ fn a_badge_counts_unread_messages_unless_they_are_muted_or_deleted() {
     bob.ask(&mut team.node, Body::AccountDataSet(mute)).unwrap();
     team.node.run(1_500);
     assert_eq!(badge(team), Reply::Count(2));
+    ann.reply(&mut team.node, (team.group, 0), "f", &[bob])
+        .unwrap();
+    for (key, count) in [("muted", 2), ("mute_mentions", 1)] {
+        let set = frame::AccountDataSet {
+            conversation: team.group,
+            key: key.into(),
+            value: "1".into(),
+        };
+        bob.ask(&mut team.node, Body::AccountDataSet(set)).unwrap();
+        assert_eq!(badge(team), Reply::Count(count));
+    }
 }
 
 #[test]
