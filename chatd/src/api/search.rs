@@ -5,7 +5,10 @@ use std::time::Duration;
 use axum::{Json, body::Bytes};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_wire::latest::frame::{self, Body};
-use chatd_core::{features::search::cursor::Cursor, level::Feature};
+use chatd_core::{
+    features::search::cursor::{Cursor, Sequence},
+    level::Feature,
+};
 use serde::Deserialize;
 use tokio::time::Instant;
 use utoipa::ToSchema;
@@ -19,7 +22,7 @@ use super::{
 use crate::{app_json::Event, caller::unexpected};
 
 /// The time after which a request returns what it has found so far.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIME_BUDGET: Duration = Duration::from_secs(1);
 
 /// What to search for. All fields but `limit` and `cursor` must stay the same in later pages.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -65,15 +68,16 @@ pub(super) async fn search_messages(
             .into(),
         limit: input::page_size(asked.limit)?,
     };
-    let (map, deadline) = (caller.shards.map(), Instant::now() + PATIENCE);
+    let (map, deadline) = (caller.shards.map(), Instant::now() + TIME_BUDGET);
     let (actor, mut events) = (context.actor(context.name("user")?, &map), Vec::new());
+    let mut sequence = Sequence::default();
     loop {
         let cursor = Cursor::decode(&search.cursor).ok_or_else(input::unknown_cursor)?;
         let answer = caller.frame(|origin| actor.search(search.clone(), origin));
         let Body::SearchPage(page) = answer.await? else {
             return Err(unexpected().into());
         };
-        let next = cursor.following(&page);
+        let next = sequence.next(cursor, &page);
         let found = u32::try_from(page.events.len()).unwrap_or(u32::MAX);
         let more = next.is_some();
         events.extend(page.events);

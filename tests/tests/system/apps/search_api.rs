@@ -118,9 +118,30 @@ fn one_cursor_leads_a_search_through_the_inbox_channels_and_earlier_history() {
 }
 
 #[test]
-fn threads_pins_and_mentions_are_written_listed_and_announced() {
+fn a_search_continues_through_many_channels_across_requests() {
+    const CHANNELS: usize = 9;
     let folder = tempfile::tempdir().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
+    for _ in 0..CHANNELS {
+        let channel = api.post(
+            "/groups",
+            json!({"name": "news", "owner": "bob", "channel": true}),
+        );
+        api.post(
+            "/messages",
+            json!({"from": "bob", "to": {"group": channel["id"]}, "content": {"text": "news"}}),
+        );
+    }
+    let all = ["news"; CHANNELS].join(", ");
+    until("Bob finds a message in each channel", || {
+        found(&api, json!({"query": "news"})) == all
+    });
+}
+
+#[test]
+fn threads_pins_and_mentions_are_written_listed_and_announced() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::start(204);
     api.put(
         "/webhooks/all",
@@ -179,6 +200,10 @@ fn threads_pins_and_mentions_are_written_listed_and_announced() {
     assert_eq!(texts(&pinned), ["three", "one", "root"]);
     assert_eq!(pins[0]["pinned_by"], listed[0]["sender"]["id"]);
     assert_eq!(api.error("PUT", &of("bob", "pins/1"), &Value::Null).0, 404);
+    until("the export tells pins from their removal", || {
+        let export = api.chatctl(&node, &["user", "export", "alice"]);
+        ["true", "false"].map(|it| export.matches(&format!("\"pinned\":{it}")).count()) == [4, 1]
+    });
 
     endpoint.wait_for("a webhook names the thread", |it| {
         it.json()["data"]["thread"] == root

@@ -1,7 +1,10 @@
 //! The position of a search. A cursor grants nothing, because each page is authorized again.
 
 use bytes::Bytes;
-use chat_wire::ids::{ConversationId, GroupId};
+use chat_wire::{
+    ids::{ConversationId, GroupId},
+    latest::frame::SearchPage,
+};
 
 use crate::codec::{Codec as _, codec_enum, codec_struct};
 
@@ -62,9 +65,8 @@ impl Cursor {
         }
     }
 
-    /// The one cursor that follows the page of this one, for a caller that searches one log after the other.
-    #[must_use]
-    pub fn following(self, page: &chat_wire::latest::frame::SearchPage) -> Option<Bytes> {
+    /// The cursor that follows the page of this one. It lists the user's groups again after each log.
+    pub(super) fn following(self, page: &SearchPage) -> Option<Bytes> {
         let rest = match self.source {
             _ if page.more => return Some(page.next.clone()),
             Source::Groups => return page.others.first().cloned(),
@@ -79,6 +81,26 @@ impl Cursor {
     }
 }
 
+/// Searches one log after the other. Each of its cursors also continues the whole search in a new `Sequence`.
+#[derive(Debug, Default)]
+pub struct Sequence {
+    /// The rest of the last page's `others`, once a page has had some.
+    others: Option<std::vec::IntoIter<Bytes>>,
+}
+
+impl Sequence {
+    /// The cursor that follows the page of `cursor`, or `None` at the end of the search.
+    pub fn next(&mut self, cursor: Cursor, page: &SearchPage) -> Option<Bytes> {
+        if !page.others.is_empty() {
+            self.others = Some(page.others.clone().into_iter());
+        }
+        match &mut self.others {
+            Some(others) if !page.more => others.next(),
+            _ => cursor.following(page),
+        }
+    }
+}
+
 codec_enum!(Source {
     1 = Inbox,
     2 = Groups,
@@ -88,4 +110,44 @@ codec_enum!(Source {
 
 codec_struct! {
     Cursor { source, before }
+}
+
+#[cfg(test)]
+mod tests {
+    use chat_wire::latest::frame::{self, Body};
+
+    use super::*;
+    use crate::fixtures::simulated::{requests::group_state, team::Team};
+
+    #[test]
+    fn a_sequence_reads_each_channel_once_and_lists_each_page_of_groups_once() {
+        let Team { mut node, ann, .. } = Team::new(false);
+        for _ in 0..6 {
+            let create = Body::GroupCreate(frame::GroupCreate {
+                op_id: node.op_id(),
+                name: "news".into(),
+                channel: true,
+                ..Default::default()
+            });
+            let channel = group_state(ann.ask(&mut node, create).unwrap()).group;
+            ann.say(&mut node, channel, "needle");
+        }
+        let (mut sequence, mut next) = (Sequence::default(), Some(Bytes::new()));
+        let (mut pages, mut found) = (0, 0);
+        while let Some(cursor) = next {
+            let position = Cursor::decode(&cursor).unwrap();
+            let search = Body::Search(frame::Search {
+                query: "needle".into(),
+                cursor,
+                ..Default::default()
+            });
+            let Ok(Body::SearchPage(page)) = ann.try_page(&mut node, search) else {
+                panic!("no page");
+            };
+            (pages, found) = (pages + 1, found + page.events.len());
+            next = sequence.next(position, &page);
+        }
+        // The inbox's page lists two of the seven groups, and three further pages list the rest.
+        assert_eq!((pages, found), (1 + 3 + 6, 6));
+    }
 }
