@@ -198,7 +198,8 @@ async fn group_named(client: &Client, name: &str) -> Result<GroupId, Failure> {
     }
 }
 
-async fn find(
+/// The user's conversations that meet a condition.
+pub(crate) async fn find(
     client: &Client,
     wanted: impl Fn(&frame::Conversation) -> bool,
 ) -> Result<Vec<frame::Conversation>, Failure> {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use chat_client::{
-    DetailedEvent,
+    DetailedEvent, EventDetails,
     frame::{self, Content, Event, content, event::What, group_change::Kind as Change},
     ids::{ConversationId, MsgId},
 };
@@ -260,29 +260,23 @@ pub(crate) const fn role(role: frame::Role) -> &'static str {
     }
 }
 
-/// `12:34:56 alice: hello`.
-pub(crate) fn line(event: &Event) -> String {
+/// `12:34:56 alice: hello`. The conversation's `place` and the message's thread follow the sender.
+pub(crate) fn line(event: &Event, details: EventDetails, place: &str) -> String {
     let time = clock(MsgId(event.msg_id).unix_ms());
-    format!("{time} {}: {}", clean(&event.sender_name), what(event))
+    format!("{time} {}", sender_and_text(event, details, place))
 }
 
-/// Like [`line()`], with the conversation and the thread.
-pub(crate) fn line_at(it: &DetailedEvent, place: &str) -> String {
-    format!(
-        "{} {}",
-        clock(MsgId(it.event.msg_id).unix_ms()),
-        said(it, place)
-    )
-}
-
-/// Like [`line_at`], with the message's id and its date.
+/// Like [`line()`], with the message's id and its date.
 pub(crate) fn dated_line(it: &DetailedEvent, place: &str) -> String {
-    let id = it.event.msg_id;
-    format!("{id} {} {}", time(MsgId(id).unix_ms()), said(it, place))
+    let (id, text) = (
+        it.event.msg_id,
+        sender_and_text(&it.event, it.details, place),
+    );
+    format!("{id} {} {text}", time(MsgId(id).unix_ms()))
 }
 
 /// The place and the thread precede the text, so that the text cannot forge them.
-fn said(DetailedEvent { event, details, .. }: &DetailedEvent, place: &str) -> String {
+fn sender_and_text(event: &Event, details: EventDetails, place: &str) -> String {
     let thread = match details.thread {
         0 => String::new(),
         root => format!(" [thread {root}]"),

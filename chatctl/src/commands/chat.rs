@@ -7,7 +7,8 @@ use std::{
 };
 
 use chat_client::{
-    Client, Content, Events, HistoryFrom, Incoming, Queue, SendError, Start, Target,
+    Client, Content, DetailedEvent, EventDetails, Events, HistoryFrom, Incoming, Queue, SendError,
+    Start, Target,
     frame::{Event, Receipt, Sent, event::What},
     ids::{ClientId, ConversationId, MsgId},
 };
@@ -111,9 +112,9 @@ async fn talk(
                 Some(Err(_)) => output::remark("(not sent: the line is not UTF-8 text)"),
                 None => break Ok(()),
             },
-            incoming = events.recv() => match incoming {
-                Some(Incoming::Closed(error)) => break Err(error.into()),
-                Some(incoming) => chat.show(&incoming)?,
+            incoming = events.recv_with_details() => match incoming {
+                Some((Incoming::Closed(error), _)) => break Err(error.into()),
+                Some((incoming, details)) => chat.show(&incoming, details)?,
                 None => break Ok(()),
             },
             Some(done) = chat.pending.join_next() => {
@@ -137,16 +138,12 @@ impl Chat<'_> {
             let limit = self.options.history.min(200);
             let page = self
                 .client
-                .history(self.conversation, HistoryFrom::Before(0), limit)
+                .history_with_details(self.conversation, HistoryFrom::Before(0), limit)
                 .await;
             // A conversation that does not exist yet has no history.
-            for event in page
-                .map_or_else(|_| Vec::new(), |page| page.events)
-                .iter()
-                .rev()
-            {
-                self.shown.insert(event.msg_id);
-                self.event(event)?;
+            for it in page.into_iter().flat_map(|page| page.items).rev() {
+                self.shown.insert(it.event.msg_id);
+                self.event(&it)?;
             }
         }
         if self.format == Format::Table {
@@ -201,15 +198,15 @@ impl Chat<'_> {
         }
     }
 
-    fn event(&self, event: &Event) -> Result<(), Failure> {
+    fn event(&self, it: &DetailedEvent) -> Result<(), Failure> {
         match self.format {
-            Format::Json => output::json(&json!({"event": output::value(event)?})),
-            Format::Table => output::say(&output::line(event)),
+            Format::Json => output::json(&json!({"event": output::value(it)?})),
+            Format::Table => output::say(&output::line(&it.event, it.details, "")),
         }
         Ok(())
     }
 
-    fn show(&mut self, incoming: &Incoming) -> Result<(), Failure> {
+    fn show(&mut self, incoming: &Incoming, details: EventDetails) -> Result<(), Failure> {
         match incoming {
             Incoming::Event(event) | Incoming::ChannelEvent(event)
                 if event.conversation == self.conversation.0 =>
@@ -218,13 +215,13 @@ impl Chat<'_> {
                     self.client.mark(self.conversation, event.msg_id);
                 }
                 if !self.shown.remove(&event.msg_id) && !self.is_own(event) {
-                    self.event(event)?;
+                    self.event(&DetailedEvent::new(event.clone(), details))?;
                 }
             }
             Incoming::Event(event) | Incoming::ChannelEvent(event)
                 if self.format == Format::Table && event.sender != self.client.user().0 =>
             {
-                output::say(&format!("(elsewhere) {}", output::line(event)));
+                output::say(&format!("(elsewhere) {}", output::line(event, details, "")));
             }
             Incoming::GroupDeleted(group)
                 if group.0 == self.conversation.0 && self.format == Format::Table =>

@@ -267,14 +267,8 @@ async fn command(global: &Global, options: Options, device: &mut Device) -> Resu
             thread: Some(root),
         } => {
             let group = find(device, &with).await?;
-            show::entries(
-                global.output,
-                device,
-                group,
-                &device.thread(group, root).await?,
-                "",
-            )
-            .await?;
+            let entries = device.thread(group, root).await?;
+            show::entries(global.output, device, group, &entries, "").await?;
         }
         Options::History { with, thread: None } => {
             let group = find(device, &with).await?;

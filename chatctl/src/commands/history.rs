@@ -62,17 +62,12 @@ async fn read(global: &Global, options: Options, client: &Client) -> Result<(), 
     if !rising {
         events.reverse();
     }
-    for event in &events {
+    for it in &events {
+        let line = output::line(&it.event, it.details, "");
         match global.output {
-            Format::Json => output::json(&output::value(event)?),
-            Format::Table if options.ids => {
-                output::say(&format!(
-                    "{} {}",
-                    event.event.msg_id,
-                    output::line_at(event, "")
-                ));
-            }
-            Format::Table => output::say(&output::line_at(event, "")),
+            Format::Json => output::json(&output::value(it)?),
+            Format::Table if options.ids => output::say(&format!("{} {line}", it.event.msg_id)),
+            Format::Table => output::say(&line),
         }
     }
     if events.is_empty() && global.output == Format::Table {

@@ -168,10 +168,7 @@ async fn show(
         }
         Incoming::Event(event) | Incoming::ChannelEvent(event) => {
             let place = names.place(client, event).await;
-            output::say(&output::line_at(
-                &DetailedEvent::new(event.clone(), details),
-                &place,
-            ));
+            output::say(&output::line(event, details, &place));
         }
         Incoming::Gap { oldest, head } => output::say(&format!(
             "(events up to {head} are no longer in the inbox, the oldest is {oldest}: \

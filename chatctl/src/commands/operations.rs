@@ -203,18 +203,16 @@ pub(crate) async fn react(
     .await
 }
 
-pub(crate) async fn pin(global: &Global, message: Message, pins: bool) -> Result<(), Failure> {
-    let done = if pins { "pinned" } else { "unpinned" };
-    run(global, &message, done, async |client, with| {
-        let changed = if pins {
-            client.pin(with, message.msg_id).await
-        } else {
-            client.unpin(with, message.msg_id).await
-        };
-        changed.map_err(|error| match error.code() {
-            Some(Code::NotAllowed) => error.into(),
-            _ => failure(error),
-        })
+pub(crate) async fn pin(global: &Global, message: Message) -> Result<(), Failure> {
+    run(global, &message, "pinned", async |client, with| {
+        Ok(client.pin(with, message.msg_id).await?)
+    })
+    .await
+}
+
+pub(crate) async fn unpin(global: &Global, message: Message) -> Result<(), Failure> {
+    run(global, &message, "unpinned", async |client, with| {
+        Ok(client.unpin(with, message.msg_id).await?)
     })
     .await
 }
@@ -238,7 +236,7 @@ async fn run(
 }
 
 /// The usual hints for these codes speak of users and roles, not of messages.
-pub(super) fn failure(error: RequestError) -> Failure {
+fn failure(error: RequestError) -> Failure {
     let is_unclear = matches!(&error, RequestError::Refused(why) if matches!(why.code, Some(Code::NotFound | Code::NotAllowed)));
     let failure = Failure::from(error);
     if is_unclear {

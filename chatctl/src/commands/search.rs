@@ -1,7 +1,10 @@
 //! `chatctl search`: finds messages at the server, and prints them as they are found.
 
 use bytes::Bytes;
-use chat_client::{Client, SearchQuery, Start, ids::ConversationId};
+use chat_client::{
+    Client, Code, SearchQuery, Start,
+    ids::{ConversationId, GroupId},
+};
 use chat_wire::limits::PAGE;
 use clap::Args;
 use indicatif::ProgressBar;
@@ -67,7 +70,7 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             None => None,
         };
         if let Some(group) = within.and_then(ConversationId::group)
-            && client.group(group).await.is_ok_and(|it| it.epoch > 0)
+            && is_encrypted(client, group).await?
         {
             return Err(Failure::usage("the group is encrypted").hint("use `chatctl e2ee search`"));
         }
@@ -110,6 +113,17 @@ async fn print_results(
         }
     }
     Ok(shown)
+}
+
+async fn is_encrypted(client: &Client, group: GroupId) -> Result<bool, Failure> {
+    match client.group(group).await {
+        // A former member still has the conversation.
+        Err(error) if matches!(error.code(), Some(Code::NotMember | Code::NotFound)) => {
+            let found = names::find(client, |it| it.conversation == group.0).await?;
+            Ok(found.iter().any(|it| it.encrypted))
+        }
+        state => Ok(state?.epoch > 0),
+    }
 }
 
 async fn may_have_encrypted(client: &Client) -> bool {

@@ -1,11 +1,10 @@
 //! `chatctl thread`: lists the threads of a conversation, and prints one.
 
-use chat_client::{Client, DetailedEvent, HistoryFrom, Start, ids::ConversationId};
+use chat_client::{Client, DetailedEvent, EventDetails, HistoryFrom, Start, ids::ConversationId};
 use chat_wire::limits::PAGE;
 use clap::Subcommand;
 use serde_json::json;
 
-use super::operations::failure;
 use crate::{
     connect,
     failure::Failure,
@@ -108,15 +107,12 @@ async fn show(
 ) -> Result<(), Failure> {
     let (mut next, mut last) = (Some(0), None);
     while let Some(after) = next {
-        let page = client.thread(with, root, HistoryFrom::After(after), PAGE);
-        let page = page.await.map_err(failure)?;
-        for message in page
-            .root
-            .iter()
-            .filter(|_| after == 0)
-            .chain(&page.replies.items)
-        {
-            let line = format!("{} {}", message.event.msg_id, output::line(&message.event));
+        let from = HistoryFrom::After(after);
+        let page = client.thread(with, root, from, PAGE).await?;
+        let first = page.root.filter(|_| after == 0);
+        for message in first.iter().chain(&page.replies.items) {
+            let line = output::line(&message.event, EventDetails::default(), "");
+            let line = format!("{} {line}", message.event.msg_id);
             output::result(format, &line, &output::value(message)?);
         }
         last = page.replies.items.last().map(|it| it.event.msg_id).or(last);

@@ -5,11 +5,11 @@ use chat_wire::{
     ids::{ConversationId, UserId},
     latest::{
         capability::Capability,
-        frame::{self, Body},
+        frame::{self, Body, content::Kind, event::What},
     },
 };
 
-use crate::{Client, DetailedEvent, HistoryFrom, RequestError};
+use crate::{Client, DetailedEvent, RequestError};
 
 /// A pinned message.
 #[derive(Clone, Debug, PartialEq)]
@@ -85,9 +85,10 @@ impl Client {
                 return Err(RequestError::UnexpectedAnswer);
             };
             for pin in page.pins {
-                let message = match pin.event {
+                // The group's home also has the encrypted messages that a block has kept from the user.
+                let message = match pin.event.filter(|it| !is_encrypted(it)) {
                     Some(event) => Some(DetailedEvent::from_frame(event)),
-                    None => self.stored_message(conversation, pin.msg_id).await?,
+                    None => self.message(conversation, pin.msg_id).await?,
                 };
                 pins.extend(message.map(|message| PinnedMessage {
                     message,
@@ -101,14 +102,11 @@ impl Client {
             before = page.next;
         }
     }
+}
 
-    async fn stored_message(
-        &self,
-        conversation: ConversationId,
-        msg_id: i64,
-    ) -> Result<Option<DetailedEvent>, RequestError> {
-        let from = HistoryFrom::Before(msg_id.saturating_add(1));
-        let page = self.history_with_details(conversation, from, 1).await?;
-        Ok(page.items.into_iter().find(|it| it.event.msg_id == msg_id))
-    }
+fn is_encrypted(event: &frame::Event) -> bool {
+    let Some(What::Message(message)) = &event.what else {
+        return false;
+    };
+    (message.content.as_ref()).is_some_and(|it| matches!(it.kind, Some(Kind::Encrypted(_))))
 }

@@ -129,6 +129,20 @@ impl Client {
         Ok(Page::of_events(page.events, page.more.then_some(page.next)))
     }
 
+    /// One message as [`Client::history`] shows it, or `None` if history omits it.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn message(
+        &self,
+        conversation: ConversationId,
+        msg_id: i64,
+    ) -> Result<Option<DetailedEvent>, RequestError> {
+        let from = HistoryFrom::Before(msg_id.saturating_add(1));
+        let page = self.history_with_details(conversation, from, 1).await?;
+        Ok(page.items.into_iter().find(|it| it.event.msg_id == msg_id))
+    }
+
     async fn history_page(
         &self,
         conversation: ConversationId,

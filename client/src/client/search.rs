@@ -63,7 +63,8 @@ pub struct Search {
 }
 
 impl Client {
-    /// Prepares a search. Encrypted conversations are searched with `chat-e2ee` instead.
+    /// Prepares a search. It sends the words to the server, which finds no encrypted message. Search those
+    /// with `chat-e2ee`.
     #[must_use]
     pub fn search(&self, query: SearchQuery) -> Search {
         Search {

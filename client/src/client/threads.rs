@@ -112,14 +112,18 @@ impl Client {
             }),
             limit,
         });
-        match self.ask_with(Capability::Threads, get).await? {
-            Body::ThreadPage(page) => Ok(ThreadPage {
-                thread: Thread::from_frame(page.thread.unwrap_or_default()),
-                root: page.root.map(DetailedEvent::from_frame),
-                replies: Page::of_events(page.events, page.more.then_some(page.next)),
-            }),
-            _ => Err(RequestError::UnexpectedAnswer),
-        }
+        let Body::ThreadPage(page) = self.ask_with(Capability::Threads, get).await? else {
+            return Err(RequestError::UnexpectedAnswer);
+        };
+        Ok(ThreadPage {
+            thread: Thread::from_frame(page.thread.unwrap_or_default()),
+            root: match page.root {
+                Some(event) => Some(DetailedEvent::from_frame(event)),
+                // A group's home lacks the text of a message that was changed before feature level 4.
+                None => self.message(conversation, root).await?,
+            },
+            replies: Page::of_events(page.events, page.more.then_some(page.next)),
+        })
     }
 
     /// Says that the user has read a thread up to the reply `seen_up_to`. The conversation's own read

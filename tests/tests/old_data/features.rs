@@ -152,8 +152,16 @@ fn assert_accepts_writes(run: &mut Run, app: &str) -> Result<()> {
     let own = |it: &&Value| it["senderName"] == "alice" && it["message"].is_object();
     let first = before.iter().find(own).context("alice has written")?;
     let id = first["msgId"].as_str().context("an event has an id")?;
+    // After a reaction at feature level 3, only the members' inboxes know this message's text.
+    run.chatctl(&format!(
+        "--as alice@{app} send group:hikers added --thread {id}"
+    ))?;
+    let thread = run.chatctl(&format!("--as bob@{app} thread show group:hikers {id}"))?;
+    assert_eq!(texts(&thread), ["welcome", "added"]);
+    run.chatctl(&format!("--as alice@{app} pin group:hikers {id}"))?;
+    let pins = run.chatctl(&format!("--as bob@{app} pins group:hikers"))?;
+    assert_eq!(texts(&pins).last(), Some(&"welcome"));
     run.chatctl(&format!("--as alice@{app} edit group:hikers {id} changed"))?;
-    run.chatctl(&format!("--as alice@{app} send group:hikers added"))?;
     run.node.kill();
     run.node.restart()?;
     run.wait_for(&history, |now| {

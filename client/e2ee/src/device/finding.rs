@@ -2,10 +2,12 @@
 
 use std::{cmp::Reverse, collections::HashSet};
 
+use bytes::Bytes;
 use chat_client::{HistoryFrom, SearchQuery};
 use chat_wire::{
     frame::{Content, content::Kind, event::What},
     ids::{ConversationId, GroupId},
+    limits::PAGE,
     search::{Query, QueryError},
 };
 
@@ -67,13 +69,36 @@ impl Device {
         while let Some(after) = next {
             let page = self
                 .client
-                .thread(group.into(), root, HistoryFrom::After(after), 0);
+                .thread(group.into(), root, HistoryFrom::After(after), PAGE);
             let replies = page.await?.replies;
             ids.extend(replies.items.iter().map(|it| it.event.msg_id));
             next = replies.next;
         }
-        let mut entries = self.transcript(group)?;
+        let (mut entries, blocked) = (self.transcript(group)?, self.blocked_users().await?);
+        // THREAD omits every reply of a blocked user, but history keeps those from before the block.
+        for Entry { event, .. } in &entries {
+            if matches!(&event.what, Some(What::Message(it)) if it.reply_to != 0)
+                && event.msg_id > root
+                && blocked.contains(&event.sender)
+                && let Some(stored) = self.client.message(group.into(), event.msg_id).await?
+                && stored.details.thread == root
+            {
+                ids.insert(event.msg_id);
+            }
+        }
         entries.retain(|it| ids.contains(&it.event.msg_id));
         Ok(entries)
+    }
+
+    async fn blocked_users(&self) -> Result<HashSet<u64>, Error> {
+        let (mut all, mut cursor) = (HashSet::new(), Bytes::new());
+        loop {
+            let page = self.client.blocked(cursor, PAGE).await?;
+            all.extend(page.users.iter().map(|it| it.user));
+            if !page.more {
+                return Ok(all);
+            }
+            cursor = page.next;
+        }
     }
 }

@@ -1,10 +1,16 @@
 //! Tests threads, pins and mentions through the Rust client, an import and the commands of the manual.
 
+use std::{
+    io::{BufRead as _, BufReader},
+    process::Stdio,
+};
+
 use anyhow::{Context as _, Result, ensure};
 use chat_client::{
-    Content, Incoming, Message, Target,
+    Content, HistoryFrom, Incoming, Message, Target,
     ids::{ConversationId, GroupId},
 };
+use chat_tests::{node::Node, programs::Running};
 
 use super::{
     backend::{TIMEOUT, one_node},
@@ -22,7 +28,17 @@ fn the_page_runs_as_written_and_an_import_makes_threads() -> Result<()> {
         chatctl --as alice thread list group:plans
         line() { echo '{"type": "message", "from": "dan", "to": "eve", "time": '156000000$1', "id": '$1', "thread": '$2', "text": "old '$1'"}'; }
         { line 1 1; line 2 1; line 3 2; line 4 9; } | chatctl import -
-        chatctl --as dan thread list eve"#;
+        chatctl --as dan thread list eve
+        chatctl --as bob e2ee send group:plans --reply-to "$root" "in no thread"
+        chatctl --as alice block bob
+        dropped=$(chatctl --as bob e2ee send group:plans --thread "$root" Monday | awk '{ print $NF }')
+        chatctl --as alice group permissions plans --pin members
+        echo "blocked: $(chatctl --as alice e2ee history group:plans --thread "$root" | cut -d ' ' -f 3-)."
+        chatctl --as bob pin group:plans "$dropped"
+        chatctl --as alice unblock bob
+        echo "unblocked: $(chatctl --as alice pins group:plans | cut -d ' ' -f 4)."
+        chatctl --as bob group leave plans
+        chatctl --as bob search Friday --in group:plans  # fails with the group is encrypted"#;
     let output = run_page("apps/threads.md", afterwards)?;
     let output = output.split_whitespace().collect::<Vec<_>>().join(" ");
     for part in [
@@ -40,6 +56,9 @@ fn the_page_runs_as_written_and_an_import_makes_threads() -> Result<()> {
         r#""pinned":{"removed":true}"#,
         "1 replies have no earlier parent",
         "dan: old 1 2 0 dan: old 3",
+        "`chatctl history --ids` shows",
+        "blocked: alice: Which day? bob: Friday.",
+        "unblocked: alice:.",
     ] {
         ensure_contains!(output, part);
     }
@@ -84,5 +103,37 @@ async fn the_live_events_of_a_channel_tell_their_thread_and_their_pin() -> Resul
         })
         .collect();
     ensure!(pins == [(reply, root, alice.user())], "{pins:?}");
+
+    // The client returns the bulk credit of each page, or the 17th would never come.
+    for _ in 0..17 {
+        let channel = ConversationId(channel);
+        assert_eq!(bob.pins(channel).await?.len(), 1);
+        assert_eq!(bob.threads(channel, 0, 0).await?.items.len(), 1);
+        let page = bob.thread(channel, root, HistoryFrom::After(0), 0).await?;
+        assert_eq!(page.replies.items.len(), 1);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn chatctl_chat_names_threads_and_pins() -> Result<()> {
+    let node = Node::start()?;
+    let (alice, _) = node.connect("alice").await?;
+    let message = |text| Message::new(Target::name("bob"), Content::text(text));
+    let sent = alice.send_message(message("root")).await?.await?;
+    let root = sent.msg_id;
+    alice.send_in_thread(root, message("reply")).await?.await?;
+
+    let mut chat = node.chatctl()?;
+    chat.args(["--as", "bob", "chat", "alice"])
+        .stderr(Stdio::null());
+    let mut chat = Running(chat.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?);
+    let lines = BufReader::new(chat.0.stdout.take().context("its output is piped")?).lines();
+    let mut events = lines.map_while(Result::ok).filter(|it| it.contains(": "));
+    let reply = events.nth(1).context("the history has two messages")?;
+    alice.pin(ConversationId(sent.conversation), root).await?;
+    let pin = events.next().context("the pin arrives")?;
+    ensure_contains!(pin, &format!("alice: * pinned message {root}"));
+    ensure_contains!(reply, &format!("alice [thread {root}]: reply"));
     Ok(())
 }
