@@ -110,8 +110,13 @@ async def credits_hold_for_what_is_resumed_too(world):
 @rule("R48")
 async def a_page_takes_a_bulk_credit_and_sixteen_reads_wait_at_most(world):
     alice = await world.session("alice", grants=False)
-    credit = alice.welcome.credits.bulk
-    for _ in range(credit):
+    root = (await alice.send(alice.name, "note")).msgId
+    notes = {"conversation": alice.user}
+    await alice.request(search={"query": "note"})
+    await alice.request(threads=notes)
+    await alice.request(thread={**notes, "root": root})
+    await alice.request(pins=notes)
+    for _ in range(alice.welcome.credits.bulk - 4):
         await alice.request(conversations={})
     waiting = [await alice.start(conversations={}) for _ in range(16)]
     assert await alice.refusal(conversations={}) == "OVERLOADED"
@@ -122,7 +127,7 @@ async def a_page_takes_a_bulk_credit_and_sixteen_reads_wait_at_most(world):
     assert len(done) == 1 and not any(answer.done() for answer in left)
     await alice.credit("LANE_BULK", 100)
     for answer in waiting:
-        assert not (await alice.finish(answer)).conversations
+        assert len((await alice.finish(answer)).conversations) == 1
 
 
 @rule("R49")

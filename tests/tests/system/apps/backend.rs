@@ -60,6 +60,14 @@ pub(crate) fn one_node(folder: &Path, settings: &[&str]) -> (Node, Api) {
     (Node::start_with(options).unwrap(), api)
 }
 
+/// Like [`one_node`], without the admin token that [`Node::metric`] does not send.
+pub(crate) fn one_node_with_metrics(folder: &Path, settings: &[&str]) -> (Node, Api) {
+    let (_, api) = options(folder, &[]);
+    let listen = format!("api.listen={}", api.address);
+    let options = Options::default().set(&[&listen, "cluster.shards=4"]);
+    (Node::start_with(options.set(settings)).unwrap(), api)
+}
+
 /// A finalized cluster.
 pub(crate) fn three_nodes(folder: &Path, settings: &[&str]) -> (Vec<Node>, Vec<Api>) {
     let (all, apis): (Vec<_>, Vec<_>) = (0..3).map(|_| options(folder, settings)).unzip();

@@ -1,5 +1,7 @@
 //! Tests Web Push and `push.needed` on real nodes, with a push service on loopback.
 
+use std::collections::BTreeSet;
+
 use aws_lc_rs::{
     aead::{AES_128_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
     agreement::{self, ECDH_P256, PrivateKey, UnparsedPublicKey},
@@ -8,14 +10,14 @@ use aws_lc_rs::{
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_client::{
     Client, Config, Token,
-    frame::{WebPush, push_subscribe::To},
+    frame::{WebPush, push_subscribe::To, target},
 };
 use chat_tests::{node::Node, socket::Socket};
 use chat_wire::frame::{self, Body};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::{Value, json};
 
-use crate::apps::backend::{Endpoint, Received, message, one_node, text, three_nodes, until};
+use crate::apps::backend::{Api, Endpoint, Received, message, one_node, text, three_nodes, until};
 
 const AUTH: [u8; 16] = [7; 16];
 
@@ -88,6 +90,48 @@ fn subscribe_browser(node: &Node, user: &str, device: u64, endpoint: String) {
     }));
     let (mut socket, _) = Socket::device(node, user, device);
     assert_done(&socket.ask(2, Body::PushSubscribe(frame::PushSubscribe { to })));
+}
+
+/// Mentions Bob and Carol in groups and channels that both have muted. Carol mutes mentions in her whole account,
+/// and Bob blocks Dave. Returns the ids of the messages of which Bob is to be notified (R141).
+fn mention_in_muted_groups(api: &Api, bob: &mut Socket, carol: &mut Socket) -> Vec<Value> {
+    let set = |socket: &mut Socket, conversation, key: &str| {
+        let set = frame::AccountDataSet {
+            conversation,
+            key: key.into(),
+            value: "1".into(),
+        };
+        assert_done(&socket.ask(4, Body::AccountDataSet(set)));
+    };
+    set(carol, 0, "mute_mentions");
+    let to = Some(target::To::Name("dave".into()));
+    let (user, blocked) = (Some(frame::Target { to }), true);
+    assert_done(&bob.ask(5, Body::Block(frame::Block { user, blocked })));
+    let mut notified = Vec::new();
+    for (channel, mutes_mentions) in [(false, false), (false, true), (true, false), (true, true)] {
+        let members = ["bob", "carol", "dave"];
+        let group =
+            json!({"name": "muted", "owner": "alice", "members": members, "channel": channel});
+        let group = api.post("/groups", group)["id"].take();
+        let id = text(&group).parse().unwrap();
+        set(bob, id, "muted");
+        set(carol, id, "muted");
+        if mutes_mentions {
+            set(bob, id, "mute_mentions");
+        }
+        let post = |from: &str, mentions: &[&str], thread: &Value| {
+            let new = json!({"from": from, "to": {"group": group}, "content": {"text": "hi"}, "mentions": mentions, "thread": thread});
+            api.post("/messages", new)["id"].take()
+        };
+        let root = post("alice", &["bob", "carol"], &Value::Null);
+        let reply = post("alice", &["bob", "carol"], &root);
+        post("alice", &["dave"], &root);
+        post("dave", &["bob"], &Value::Null);
+        if !mutes_mentions {
+            notified.extend([root, reply]);
+        }
+    }
+    notified
 }
 
 #[test]
@@ -214,6 +258,12 @@ fn devices_that_do_not_acknowledge_are_notified() {
     };
     assert_done(&silent.ask(3, Body::AccountDataSet(mute)));
 
+    let (mut carol, _) = Socket::device(&nodes[1], "carol", 1);
+    assert_done(&subscribe(
+        &mut carol,
+        web(format!("{}/carol", service.url)),
+    ));
+
     let mut quiet = message("alice", "bob", "quiet");
     quiet["silent"] = true.into();
     apis[0].post("/messages", quiet);
@@ -249,6 +299,8 @@ fn devices_that_do_not_acknowledge_are_notified() {
 
     // The webhook follows the command that has deleted the subscription which answered 410.
     let attempts = ended.received().len();
+    let mentions = mention_in_muted_groups(&apis[0], &mut silent, &mut carol);
+    let direct = apis[0].post("/messages", message("alice", "carol", "after the mentions"));
     let channel = json!({"name": "news", "owner": "alice", "members": ["bob"], "channel": true});
     let channel = apis[0].post("/groups", channel);
     let [_, later] = [json!([]), json!(["bob"])].map(|mentions| {
@@ -263,8 +315,15 @@ fn devices_that_do_not_acknowledge_are_notified() {
             .any(|it| it["msg_id"] == later["id"] && it["preview"] == "")
     });
     assert!(attempts > 0 && ended.received().len() == attempts);
-    for pushed in service.received() {
-        let id = &decrypt(&browser, &pushed.body)["msg_id"];
-        assert!(pushed.path == "/silent" && [&sent["id"], &later["id"]].contains(&id));
-    }
+    let of_bob = mentions.iter().chain([&sent["id"], &later["id"]]);
+    let mut expected: BTreeSet<_> = of_bob.map(|id| format!("/silent {id}")).collect();
+    expected.insert(format!("/carol {}", direct["id"]));
+    let pushed = || -> BTreeSet<_> {
+        let name = |it: &Received| format!("{} {}", it.path, decrypt(&browser, &it.body)["msg_id"]);
+        service.received().iter().map(name).collect()
+    };
+    until("the mentions are notified", || {
+        pushed().is_superset(&expected)
+    });
+    assert_eq!(pushed(), expected);
 }

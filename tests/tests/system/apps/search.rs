@@ -2,9 +2,13 @@
 
 use anyhow::{Result, ensure};
 use chat_client::{Client, Code, Config, Content, SearchQuery, Target, Token, Trust, ids::GroupId};
-use chat_tests::node::{Node, Options};
+use chat_tests::node::Node;
+use serde_json::json;
 
-use super::{backend::until, manual::run_page};
+use super::{
+    backend::{Api, one_node_with_metrics, until},
+    manual::run_page,
+};
 
 /// The ids of all results. Small pages make the client continue and merge the logs.
 async fn find(client: &Client, words: &str) -> Result<Vec<i64>> {
@@ -20,6 +24,31 @@ async fn find(client: &Client, words: &str) -> Result<Vec<i64>> {
         "{progress:?}"
     );
     Ok(found)
+}
+
+/// Sends that word over QUIC, WebSocket and the server API, in searches that succeed and in refused ones.
+async fn search_for_xylophone(node: &Node, over_quic: &Client, api: &Api) -> Result<()> {
+    let (word, long) = ("xylophone", "xylophone ".repeat(33));
+    for client in [over_quic, &node.connect("bob").await?.0] {
+        ensure!(find(client, word).await?.is_empty());
+        let refused = client.search(SearchQuery::new(&long)).next_results().await;
+        assert_eq!(refused.unwrap_err().code(), Some(Code::LimitExceeded));
+    }
+    let stranger = Api {
+        key: "chatd_unknown".into(),
+        ..api.clone()
+    };
+    for (api, body, status) in [
+        (api, json!({"query": word}), 200),
+        (api, json!({"query": long}), 400),
+        (api, json!({"query": word, "cursor": "AAAA"}), 400),
+        (api, json!({"attachments": word}), 400),
+        (&stranger, json!({"query": word}), 401),
+    ] {
+        let answer = api.call("POST", "/users/alice/search", &body);
+        assert_eq!(answer.0, status, "{body}: {answer:?}");
+    }
+    Ok(())
 }
 
 #[test]
@@ -49,11 +78,9 @@ fn the_page_runs_as_written() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_are_found_in_memory_in_segments_and_after_a_restart_and_no_query_is_logged()
 -> Result<()> {
-    let mut node = Node::start_with(Options::default().set(&[
-        "cluster.shards=4",
-        "shards.flush_bytes=65536",
-        "logging.filter=trace",
-    ]))?;
+    let folder = tempfile::tempdir()?;
+    let settings = ["shards.flush_bytes=65536", "logging.filter=trace"];
+    let (mut node, api) = one_node_with_metrics(folder.path(), &settings);
     // A QUIC connection writes to the trace log, which shows that the filter is in effect.
     let mut config = Config::new(node.quic().parse()?, Token::dev("alice"), 1);
     config.trust = Trust::CaFile(node.certificate());
@@ -90,12 +117,7 @@ async fn messages_are_found_in_memory_in_segments_and_after_a_restart_and_no_que
     let all = send_needles().await?;
     assert_eq!(find(&alice, "needle").await?, all);
 
-    ensure!(find(&alice, "xylophone").await?.is_empty());
-    let mut long = alice.search(SearchQuery::new("xylophone ".repeat(33)));
-    assert_eq!(
-        long.next_results().await.unwrap_err().code(),
-        Some(Code::LimitExceeded)
-    );
+    search_for_xylophone(&node, &alice, &api).await?;
 
     node.kill();
     node.restart()?;

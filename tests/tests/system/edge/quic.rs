@@ -10,8 +10,10 @@ use bytes::Bytes;
 use chat_wire::{
     codec::{self, Encoding},
     frame::{self, Body, Frame},
+    latest,
 };
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
+use serde_json::json;
 
 use crate::edge::{
     client::{hello, is_sent, text, texts, tls_config, tls_roots},
@@ -45,9 +47,12 @@ async fn connect_at(
 }
 
 fn framed(frame: &Frame) -> Vec<u8> {
-    let bytes = codec::encode(Encoding::Proto, frame);
+    with_length(&codec::encode(Encoding::Proto, frame))
+}
+
+fn with_length(bytes: &[u8]) -> Vec<u8> {
     let length = u32::try_from(bytes.len()).unwrap().to_be_bytes();
-    [&length[..], &bytes[..]].concat()
+    [&length[..], bytes].concat()
 }
 
 pub(crate) async fn read(stream: &mut RecvStream) -> Frame {
@@ -144,6 +149,19 @@ async fn two_clients_chat_and_a_page_comes_on_a_stream_of_its_own() {
         panic!("no page")
     };
     assert_eq!(page.events[0].msg_id, sent.msg_id);
+    let (conversation, root) = (sent.conversation.to_string(), sent.msg_id.to_string());
+    for request in [
+        json!({"req": 4, "search": {"query": "QUIC"}}),
+        json!({"req": 5, "threads": {"conversation": conversation}}),
+        json!({"req": 6, "thread": {"conversation": conversation, "root": root}}),
+        json!({"req": 7, "pins": {"conversation": conversation}}),
+    ] {
+        let request: latest::frame::Frame = serde_json::from_value(request).unwrap();
+        let bytes = with_length(&latest::codec::encode(Encoding::Proto, &request));
+        alice.send.write_all(&bytes).await.unwrap();
+        let stream = tokio::time::timeout(TIMEOUT, alice.connection.accept_uni()).await;
+        assert_eq!(read(&mut stream.unwrap().unwrap()).await.req, request.req);
+    }
     assert_eq!(node.metric("chatd_connections{transport=\"quic\"}"), 2.0);
     alice.connection.close(0u32.into(), b"bye");
     node.until(|| node.metric("chatd_connections{transport=\"quic\"}") < 2.0);
