@@ -70,6 +70,12 @@ impl Query {
         }
     }
 
+    /// The number of its words and phrases.
+    #[must_use]
+    pub const fn terms(&self) -> usize {
+        self.0.len()
+    }
+
     /// Whether every term occurs in a message's text, or in the caption or the name of its file.
     #[must_use]
     pub fn matches(&self, content: &Content) -> bool {

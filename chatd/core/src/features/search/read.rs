@@ -82,6 +82,8 @@ impl Searching {
         search: Box<Search>,
         encoding: Encoding,
     ) -> Box<Self> {
+        // Each term can take a pass over every text.
+        let passes = search.parse().map_or(1, |it| it.terms().div_ceil(2).max(1));
         Box::new(Self {
             user,
             app,
@@ -90,7 +92,7 @@ impl Searching {
             search,
             page: frame::SearchPage::default(),
             space: Space::new(encoding),
-            bytes: PAGE_BYTES,
+            bytes: PAGE_BYTES / passes,
             scanned: None,
         })
     }

@@ -15,7 +15,7 @@ use prost::Message as _;
 use super::message::Search;
 use crate::store::{Direction, Key, Range, ReadRows, Row, Unreadable};
 
-/// The stored bytes that one page covers.
+/// The stored bytes that one page covers for a query of up to two terms.
 pub(super) const PAGE_BYTES: usize = if cfg!(test) { 4 << 10 } else { 4 << 20 };
 /// The rows that are read at once, and the most that the shard thread copies from its memtable.
 pub(super) const ROWS: usize = 1_024;

@@ -219,6 +219,8 @@ fn a_page_ends_at_its_bytes_and_does_not_reveal_that_deleted_texts_have_matched(
         (0, true, 41, 3)
     );
     assert_eq!(found(node, ann, &of("oldest")), ["the oldest"]);
+    let costly = page(node, ann, of(&"a ".repeat(32))).unwrap();
+    assert!(costly.more && costly.scanned < 10, "{costly:?}");
 }
 
 #[test]
