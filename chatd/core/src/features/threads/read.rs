@@ -62,8 +62,10 @@ fn summary(
     };
     let mark = mark(of.rows, root, of.user)?;
     let takes_part = mark.takes_part || of.conversation.group().is_none();
-    let unread = match takes_part {
-        true => count(of.rows, root, of.first_id.max(mark.seen.saturating_add(1)))?,
+    let first_unread = of.first_id.max(mark.seen.saturating_add(1));
+    // A client marks only the replies that it can show, so the others must not keep a thread unread.
+    let unread = match takes_part && last_reply(of, root, first_unread)?.is_some() {
+        true => count(of.rows, root, first_unread)?,
         false => None,
     };
     Ok(Some(frame::Thread {
@@ -76,16 +78,13 @@ fn summary(
     }))
 }
 
+/// The newest reply from an id on that the reader can see.
 fn last_reply(
     of: &Transcript<'_, impl ReadRows>,
     root: &Target,
+    from: i64,
 ) -> Result<Option<frame::Event>, Unreadable> {
-    let newest = rows::replies(
-        root,
-        (of.first_id, i64::MAX),
-        Direction::Falling,
-        LAST_REPLIES,
-    );
+    let newest = rows::replies(root, (from, i64::MAX), Direction::Falling, LAST_REPLIES);
     for (key, row) in of.rows.range(&newest)? {
         if let Some(reply) = of
             .at(keys::posting_seq(&key, &row)?)?
@@ -130,7 +129,7 @@ pub(crate) fn list(
     for (key, _) in roots.iter().take(limit) {
         let root = of.target(rows::id_in(key));
         if let Some(mut thread) = summary(of, &root)? {
-            thread.last_reply = last_reply(of, &root)?;
+            thread.last_reply = last_reply(of, &root, of.first_id)?;
             if thread.last_reply.as_ref().is_some_and(|it| !space.take(it)) {
                 page.more = true;
                 break;

@@ -109,8 +109,10 @@ fn a_thread_counts_its_replies_and_is_unread_only_for_those_who_take_part() {
         }
         let all = ["root", "1 (edited)", "two", "(no text) (deleted)"];
         assert_eq!(read(node, adm, thread).unwrap(), all);
-        bob.reply(node, thread, "four", &[]).unwrap();
+        let four = bob.reply(node, thread, "four", &[]).unwrap();
         assert_eq!(listed(node, cid, group), [(3, "four".into(), Some(1))]);
+        cid.operate(node, group, four, Op::Hide).unwrap();
+        assert_eq!(listed(node, cid, group), [(3, "two".into(), Some(0))]);
         let history = adm.history(node, group);
         let fields = |at: usize| match &history[at].what {
             Some(What::Message(it)) => (it.thread, it.reply_to),

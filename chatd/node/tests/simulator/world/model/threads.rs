@@ -96,10 +96,15 @@ impl Model {
             let counted = replies.iter().filter(|it| !it.is_deleted && it.id > above);
             bounds(counted.copied(), |it| it.latest.is_some())
         };
-        let unread = if thread.takes_part {
-            count(thread.seen_up_to)
-        } else {
-            0..=0
+        let unseen = replies.iter().filter(|it| it.id > thread.seen_up_to);
+        let shown = bounds(
+            unseen.copied().filter(|it| self.current(who, it).is_some()),
+            |_| true,
+        );
+        let unread = match count(thread.seen_up_to) {
+            _ if !thread.takes_part || *shown.end() == 0 => 0..=0,
+            counted if *shown.start() == 0 => 0..=*counted.end(),
+            counted => counted,
         };
         let since = root.participants.get(&who);
         let takes_part = since.is_some() || self.kind(root.place).is_none();
