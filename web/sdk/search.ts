@@ -5,8 +5,8 @@ import { toMessage } from "./convert.js";
 import type { Answers, Call, SearchFilter } from "./e2ee/calls.js";
 import { ChatError, ErrorCode, refuse, unsupported } from "./errors.js";
 import type { Event, SearchPage } from "./gen/chat_pb.js";
-import { isGroup } from "./ids.js";
-import { toId } from "./ids.js";
+import { isGroup, toId } from "./ids.js";
+import { followChanges } from "./search/changes.js";
 import { parseQuery } from "./search/query.js";
 import type { Id, Message } from "./types.js";
 
@@ -14,8 +14,8 @@ export { matchRanges, type MatchRange } from "./search/query.js";
 
 /** The server refuses more searches of one user at a time (R133). */
 const MAX_IN_FLIGHT = 4;
-/** A log that has not been read can have any message. */
-const UNREAD = 2n ** 63n;
+/** The position of a log before its first page, which can have any message. */
+const ABOVE_ALL_IDS = 2n ** 63n;
 /** The errors of a client without encryption, which has no copy to search. */
 const NO_CIPHER: number[] = [ErrorCode.INVALID_ARGUMENT, ErrorCode.UNSUPPORTED];
 
@@ -57,13 +57,31 @@ export async function* search(
   }
   const me = await unlessAborted(signal, () => client.ready());
   if (!me.capabilities.includes("search")) unsupported("search");
+  const { apply, stop } = followChanges(client, filter);
+  // A caller that aborts need not resume the generator.
+  signal?.addEventListener("abort", stop);
+  try {
+    for await (const step of mergeLogs(client, me.id, filter, signal))
+      yield { ...step, messages: apply(step.messages) };
+  } finally {
+    signal?.removeEventListener("abort", stop);
+    stop();
+  }
+}
 
+/** Reads the device's copy and the server's logs, and puts their results in order. */
+async function* mergeLogs(
+  client: Connection,
+  me: bigint,
+  filter: SearchFilter,
+  signal: AbortSignal | undefined,
+): AsyncGenerator<SearchStep, void> {
   /** The results that a log may still precede, newest first. */
   const held: Message[] = [];
   /** A message that is edited during the search can be found twice. */
   const found = new Set<string>();
   const hold = (events: readonly Event[]): void => {
-    for (const message of events.flatMap((it) => toMessage(it, me.id) ?? [])) {
+    for (const message of events.flatMap((it) => toMessage(it, me) ?? [])) {
       const key = `${message.conversation} ${message.id}`;
       if (!found.has(key)) held.push(message);
       found.add(key);
@@ -73,42 +91,31 @@ export async function* search(
   const local = await unlessAborted(signal, () => searchDevice(client, filter));
   hold(local.events);
   // The server must not learn what the user looks for in an encrypted conversation.
-  const logs = local.groups.includes(filter.conversation) ? [] : [unread(new Uint8Array())];
+  const logs = local.groups.includes(filter.conversation) ? [] : [newLog(new Uint8Array())];
 
   let scanned = 0n;
   do {
     // Only the logs that can precede the next result are read.
-    const due = logs.splice(
-      0,
-      Math.min(
-        MAX_IN_FLIGHT,
-        count(logs, (it) => it.reached > (held[0]?.id ?? -1n)),
-      ),
-    );
+    const ahead = logs.filter(({ reached }) => reached > (held[0]?.id ?? -1n));
+    const due = logs.splice(0, Math.min(ahead.length, MAX_IN_FLIGHT));
     const read = ({ cursor }: Log): Promise<SearchPage> =>
       client.request({ case: "search", value: { ...filter, cursor } }, "searchPage");
     for (const page of await unlessAborted(signal, () => Promise.all(due.map(read)))) {
       hold(page.events);
       scanned += page.scanned;
       if (page.more) logs.push({ cursor: page.next, reached: page.reached, remaining: page.remaining });
-      logs.push(...page.others.map(unread));
+      logs.push(...page.others.map(newLog));
     }
     logs.sort((a, b) => Number(b.reached - a.reached));
-    const messages = held.splice(
-      0,
-      count(held, ({ id }) => id >= (logs[0]?.reached ?? 0n)),
-    );
+    const messages = held.filter(({ id }) => id >= (logs[0]?.reached ?? 0n));
+    held.splice(0, messages.length);
     const left = logs.reduce((sum, { remaining }) => sum + (remaining || 1n), 0n);
     yield { messages, progress: left ? Number(scanned) / Number(scanned + left) : 1, deviceOnly: local.groups };
   } while (logs.length > 0);
 }
 
-function unread(cursor: Uint8Array): Log {
-  return { cursor, reached: UNREAD, remaining: 0n };
-}
-
-function count<Item>(items: readonly Item[], isCounted: (item: Item) => boolean): number {
-  return items.filter(isCounted).length;
+function newLog(cursor: Uint8Array): Log {
+  return { cursor, reached: ABOVE_ALL_IDS, remaining: 0n };
 }
 
 async function searchDevice(client: Connection, filter: SearchFilter): Promise<Answers["search"]> {

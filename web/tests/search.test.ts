@@ -5,12 +5,14 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { createEncryptedGroup } from "../sdk/e2ee.js";
-import { ErrorCode, type ChatClient } from "../sdk/node.js";
+import { Store } from "../sdk/e2ee/store.js";
+import { Transcript } from "../sdk/e2ee/transcript.js";
+import { ErrorCode, memoryStorage, type ChatClient, type Sent } from "../sdk/node.js";
 import { matchRanges, search, type SearchOptions, type SearchStep } from "../sdk/search.js";
 import { matches, parseQuery } from "../sdk/search/query.js";
 import { device, reads } from "./support/encrypted.js";
 import { Server, WEB } from "./support/server.js";
-import { eventually, numbered, texts } from "./support/waiting.js";
+import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
 import { wiretap } from "./support/wiretap.js";
 
 const server = await Server.start();
@@ -75,21 +77,43 @@ test("a search merges the inbox and the channels by time, with at most 4 request
   const next = running.next();
   abort.abort();
   await assert.rejects(next, { code: ErrorCode.CLOSED });
+
+  // The first step has read the inbox, and holds its results back for the channels.
+  const paused = search(ana, "plum");
+  assert.deepEqual((await paused.next()).value?.messages, []);
+  const [deletions, direct] = [collect(ana, "delete"), sent.filter((it) => it.conversation === ana.id)];
+  const [edited, unmatched, deleted] = direct as Sent[] as [Sent, Sent, Sent];
+  await ben.edit(edited, "plums");
+  await ben.edit(unmatched, "pear");
+  await ben.delete(deleted, { forEveryone: true });
+  await until("the deletion arrives", () => deletions.length);
+  const rest = [];
+  for await (const { messages } of paused) rest.push(...texts(messages));
+  const remaining = sent.filter((it) => it !== unmatched && it !== deleted);
+  assert.deepEqual(
+    rest,
+    remaining.map((it) => (it === edited ? "plums" : it.text)),
+  );
 });
 
 test("encrypted conversations are searched on the device, and bad queries are refused", async () => {
   const tap = wiretap();
-  const [cy, di] = [await device(server, "cy"), await device(server, "di", { WebSocket: tap.WebSocket })];
+  const storage = memoryStorage();
+  const [cy, di] = [await device(server, "cy"), await device(server, "di", { WebSocket: tap.WebSocket, storage })];
   const { id: conversation } = await createEncryptedGroup(cy, "secret", ["di"]);
-  await cy.send(conversation, "Đường one");
-  await cy.send("di", "duong two");
+  const first = await cy.send(conversation, "Đường one");
+  const plain = await cy.send("di", "duong two");
   await cy.edit(await cy.send(conversation, "draft"), "đường three");
   await cy.delete(await cy.send(conversation, "duong four"), { forEveryone: true });
   await reads(di, conversation, ["Đường one", "đường three", ""]);
+  // An expired message is a copy that is older than all of the history.
+  const transcript = new Transcript(new Store(storage), conversation, di.id);
+  await transcript.put({ ...((await transcript.get(first.id)) ?? assert.fail()), msgId: 5n });
 
   assert.deepEqual(await find(di, "duong", { conversation }), ["đường three", "Đường one"]);
   assert.deepEqual(await find(di, "duong", { conversation, sender: di.id }), []);
   assert.deepEqual(await find(di, "draft", { conversation }), []);
+  assert.deepEqual(await find(di, "duong", { conversation, attachments: true }), []);
   assert.equal(tap.mostSearches, 0);
   assert.deepEqual(await find(di, "duong"), ["đường three", "duong two", "Đường one"]);
   assert.deepEqual((await steps(di, "duong")).at(-1)?.deviceOnly, [conversation]);
@@ -100,4 +124,26 @@ test("encrypted conversations are searched on the device, and bad queries are re
     await assert.rejects(find(di, "é".repeat(257), options), { code: ErrorCode.LIMIT_EXCEEDED, message: /512 bytes/ });
     await assert.rejects(find(di, "a ".repeat(33), options), { code: ErrorCode.LIMIT_EXCEEDED, message: /32 words/ });
   }
+
+  // The server passes its own plaintext off as a message of the encrypted group.
+  await cy.pin(plain);
+  await eventually(
+    async () => (await di.request({ case: "pins", value: { conversation: cy.id } }, "pinsPage")).pins.length,
+    1,
+  );
+  tap.tamper = ({ case: kind, value }) => {
+    const events = kind === "searchPage" ? value.events : kind === "pinsPage" ? value.pins.map((it) => it.event) : [];
+    for (const event of events) if (event) event.conversation = conversation;
+  };
+  assert.deepEqual(await find(di, "two"), []);
+  const pins = di.pins(cy.id);
+  await eventually(() => pins.loaded && pins.items, []);
+
+  const keyless = await server.user("di", { WebSocket: tap.WebSocket });
+  assert.deepEqual((await steps(keyless, "private", { conversation }))[0]?.deviceOnly, [conversation]);
+  assert.ok(!tap.sent.some((it) => it.case === "search" && it.value.query === "private"));
+
+  await di.send(conversation, "duong five");
+  await server.api("POST", "users/cy/erasures", { messages: true });
+  await eventually(() => find(di, "duong", { conversation }), ["duong five"]);
 });

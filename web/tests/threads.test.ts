@@ -5,7 +5,7 @@ import { after, test } from "node:test";
 import { createEncryptedGroup } from "../sdk/e2ee.js";
 import { ErrorCode, may } from "../sdk/node.js";
 import { search } from "../sdk/search.js";
-import { device } from "./support/encrypted.js";
+import { device, reads } from "./support/encrypted.js";
 import { Server } from "./support/server.js";
 import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
 import { wiretap } from "./support/wiretap.js";
@@ -57,12 +57,51 @@ for (const kind of ["direct", "group", "channel", "encrypted"]) {
     await ana.unpin(root);
     await eventually(() => [summary(), pins.items, texts(thread.entries)], [[1, 0, "one"], [], ["one", ""]]);
     assert.deepEqual(errors.flat(), []);
+    if (!group) return;
+    await ana.pin(root);
+    await eventually(() => pins.items.length, 1);
+    ben.setDraft({ conversation: atBen, thread: root.id }, { text: "unsent" });
+    await (kind === "channel" ? ben.leaveGroup(group.id) : server.api("DELETE", `groups/${group.id}`));
+    await eventually(() => [pins.items, ben.hasDrafts], [[], kind === "channel"]);
   });
 }
 
+test("in an encrypted group, a message that a block has dropped is no reply, no pin and not unread", async () => {
+  const [gus, hal] = [await device(server, "gus"), await device(server, "hal")];
+  const { id } = await createEncryptedGroup(hal, "blocks", ["gus"]);
+  const root = await gus.send(id, "root");
+  await hal.send(id, "before", { thread: root.id });
+  await reads(gus, id, ["root", "before"]);
+  await gus.block(hal.id);
+  await hal.pin(await hal.send(id, "dropped", { thread: root.id }));
+  await gus.send(id, "aside");
+  await reads(gus, id, ["root", "before", "aside"]);
+  await gus.unblock(hal.id);
+  const list = gus.conversations();
+  await until("the list is loaded", () => list.loaded);
+  await hal.send(id, "after", { thread: root.id, mentions: [gus.id] });
+  const [thread, summaries, pins] = [gus.thread(root), gus.threads(gus.timeline(id)), gus.pins(id)];
+  await eventually(
+    () => [texts(thread.entries), summaries.items.get(root.id)?.unread, pins.loaded && pins.items],
+    [["before", "after"], 2, []],
+  );
+  await eventually(
+    () => list.items.map(({ last, mentions }) => [texts(last ? [last] : []), mentions]),
+    [[["after"], 0]],
+  );
+
+  // A device that is set up two minutes later has no copies, so it also lists the dropped reply.
+  const tap = wiretap();
+  tap.tamper = (body) => body.case === "welcome" && (body.value.serverTimeMs += 120_000n);
+  const locked = (await device(server, "gus", { WebSocket: tap.WebSocket })).thread(root);
+  const replies = (): unknown => locked.entries.map((it) => it.kind === "message" && [it.content.type, it.thread]);
+  await eventually(replies, Array(3).fill(["encrypted", root.id]));
+});
+
 test("a thread is read page by page, and its summary follows the timeline's pages", async () => {
-  const cy = await server.user("cy");
-  const { id } = await cy.createGroup("long");
+  const tap = wiretap();
+  const cy = await server.user("cy", { WebSocket: tap.WebSocket });
+  const { id } = await cy.createGroup("long", ["dee"]);
   const root = await cy.send(id, "root");
   await Promise.all(numbered(55).map((text) => cy.send(id, text, { thread: root.id })));
   await eventually(async () => texts((await cy.history(id, { limit: 1 })).items), ["m54"]);
@@ -73,6 +112,22 @@ test("a thread is read page by page, and its summary follows the timeline's page
   assert.deepEqual([texts(thread.entries), thread.hasOlder], [numbered(55), false]);
   await eventually(() => summaries.items.get(root.id)?.replies, 55);
   await assert.rejects(cy.send(id, "lost", { thread: root.id - 1n }), { code: ErrorCode.NOT_FOUND });
+  const own = await cy.send(id, "own", { thread: root.id });
+  await eventually(() => thread.seenUpTo, own.id);
+
+  const late = await cy.send(id, "late root");
+  const reply = await (await server.user("dee")).send(id, "late reply", { thread: late.id });
+  await eventually(() => summaries.items.get(late.id)?.unread, 1);
+  timeline.trim(5);
+  await timeline.reveal(root.id);
+  await eventually(() => [...summaries.items.keys()], [root.id]);
+  await timeline.loadNewer();
+  await eventually(() => summaries.items.get(late.id)?.unread, 1);
+
+  // The mark of another device appears after a reconnect.
+  await (await server.user("cy")).markThreadSeen({ ...reply, thread: late.id });
+  tap.socket?.terminate();
+  await eventually(() => summaries.items.get(late.id)?.unread, 0);
 });
 
 test("pinning needs its permission, and the count of mentions follows messages, edits and marks", async () => {
@@ -108,10 +163,14 @@ test("a server without the capabilities gets none of their requests, and works a
   for (const { id } of [plain, secret]) {
     const root = await fay.send(id, "root");
     await assert.rejects(fay.send(id, "reply", { thread: root.id }), lacks("threads"));
+    const [thread, other] = [fay.thread(root), fay.thread({ ...root, id: root.id + 1n })];
+    const refused = await until("the reply is in its thread", () => thread.pending[0]);
+    assert.deepEqual(other.pending, []);
+    await assert.rejects(fay.retry(refused), lacks("threads"));
     await assert.rejects(fay.markThreadSeen({ ...root, thread: root.id }), lacks("threads"));
     await assert.rejects(fay.pin(root), lacks("pins"));
     const timeline = fay.timeline(id);
-    for (const view of [fay.thread(root), fay.threads(timeline), fay.pins(id)])
+    for (const view of [thread, fay.threads(timeline), fay.pins(id)])
       assert.equal((await until("the view fails", () => view.error)).code, ErrorCode.UNSUPPORTED);
     await fay.send(id, "next");
     await eventually(() => texts(timeline.entries), ["root", "next"]);

@@ -97,7 +97,13 @@ export class EncryptedGroup {
     const isProcessed = (): boolean => events.every(({ msgId }) => msgId <= this.#record.cursor);
     if (!isProcessed()) await this.catchUp();
     await this.until(isProcessed, INBOX_LAG_MS);
-    return this.#mutex.run(() => Promise.all(events.map((event) => this.#shown(event))));
+    const shown = async (event: Event): Promise<Event> => {
+      // The device has stored every message of its inbox since it was set up. The home also has those that a block dropped.
+      const isExpected = !event.deleted && !event.hidden && event.msgId > this.context.identity.since;
+      const isDropped = isExpected && !(await this.transcript.get(event.msgId));
+      return isDropped ? { ...event, what: { case: undefined } } : this.#shown(event);
+    };
+    return this.#mutex.run(() => Promise.all(events.map(shown)));
   }
 
   /** Drops the keys and the messages of a deleted group. The record stays, so that the id can never pass as plain. */

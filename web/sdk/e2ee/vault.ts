@@ -5,9 +5,8 @@ import type { Cipher, CipherCall, CipherHost, Requester } from "../engine/cipher
 import type { Confirmed } from "../engine/messages.js";
 import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import { expect, type Body, type BodyInit } from "../frames.js";
-import type { Conversation, Event, GroupState, Member } from "../gen/chat_pb.js";
+import type { Conversation, Event, GroupState, Member, Thread } from "../gen/chat_pb.js";
 import { isGroup } from "../ids.js";
-import { matches, parseQuery } from "../search/query.js";
 import type { Queued } from "../storage/records.js";
 import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions, SearchFilter } from "./calls.js";
 import { changeMembers, createGroup, readDevices, repair, requestKeys, resetGroup } from "./commits.js";
@@ -16,6 +15,7 @@ import { EncryptedGroup, groupKey, type Context, type StoredGroup } from "./encr
 import { isUpdateDue } from "./group-record.js";
 import { Identity } from "./identity.js";
 import { unreadable, type Receiver } from "./receiver.js";
+import { findIn } from "./search.js";
 import { sendItem } from "./sender.js";
 import { Store } from "./store.js";
 import { storedEvents } from "./transcript.js";
@@ -29,6 +29,8 @@ const EXPORT_WAIT_MS = 2_000;
 const MEMBERS_WAIT_MS = 1_000;
 /** A device that stays connected checks this often whether its key packages are due for renewal. */
 const PACKAGE_CHECK_INTERVAL_MS = 86_400_000;
+/** A thread with more unread replies than this keeps the count of the server. */
+const MAX_RECOUNTED_REPLIES = 100;
 /** Errors after which this runtime or storage will never have keys. Plain conversations still work. */
 const PERMANENT: number[] = [ErrorCode.UNSUPPORTED, ErrorCode.IDENTITY_CHANGED];
 
@@ -83,7 +85,7 @@ class Vault implements Cipher {
   }
 
   async request(body: BodyInit | CipherCall, send: Requester): Promise<Body | CipherCall> {
-    if (body.case === "cipher") return { case: "cipher", value: await this.#call(body.value as Call) };
+    if (body.case === "cipher") return { case: "cipher", value: await this.#call(body.value as Call, send) };
     if ((body.case === "groupAdd" || body.case === "groupRemove") && (await this.covers(body.value.group ?? 0n))) {
       const group = await this.#group(body.value.group ?? 0n);
       const change =
@@ -111,15 +113,14 @@ class Vault implements Cipher {
     } else if (answer.case === "threadPage" && body.case === "thread") {
       await this.#lookUp(body.value.conversation, [answer.value.root, ...answer.value.events]);
     } else if (answer.case === "threadsPage" && body.case === "threads") {
-      await this.#lookUp(
-        body.value.conversation,
-        answer.value.threads.map((it) => it.lastReply),
-      );
+      const { conversation = 0n } = body.value;
+      const lastReplies = answer.value.threads.map((it) => it.lastReply);
+      await this.#lookUp(conversation, lastReplies);
+      if (await this.knows(conversation))
+        await Promise.all(answer.value.threads.map((it) => this.#recount(conversation, it, send)));
     } else if (answer.case === "pinsPage" && body.case === "pins") {
-      await this.#lookUp(
-        body.value.conversation,
-        answer.value.pins.map((it) => it.event),
-      );
+      const pinned = answer.value.pins.map((it) => it.event);
+      await this.#lookUp(body.value.conversation, pinned);
     } else if (answer.case === "searchPage") {
       // The server has no plaintext of an encrypted group, so it must not be able to pass any off as such.
       const isKnown = await Promise.all(answer.value.events.map((it) => this.knows(it.conversation)));
@@ -239,8 +240,17 @@ class Vault implements Cipher {
     for (const [at, event] of shown.entries()) Object.assign(events[at] as Event, event);
   }
 
-  async #search({ query, conversation, sender, attachments }: SearchFilter): Promise<Answers["search"]> {
-    const terms = parseQuery(query);
+  /** The server also counts the replies that a block has dropped, which the user could never mark as read. */
+  async #recount(conversation: bigint, thread: Thread, send: Requester): Promise<void> {
+    if (thread.unread === 0n || thread.unread > MAX_RECOUNTED_REPLIES) return;
+    const from = { case: "after", value: thread.seenUpTo } as const;
+    const value = { conversation, root: thread.root, from, limit: MAX_RECOUNTED_REPLIES };
+    const { events, more } = expect((await this.request({ case: "thread", value }, send)) as Body, "threadPage");
+    if (!more) thread.unread = BigInt(events.filter((it) => it.what.case === "message" && !it.deleted).length);
+  }
+
+  async #search(filter: SearchFilter, send: Requester): Promise<Answers["search"]> {
+    const { conversation } = filter;
     const unknownGroup = (error: ChatError): boolean => {
       if (error.code !== ErrorCode.NOT_FOUND) throw error;
       return false;
@@ -248,12 +258,7 @@ class Vault implements Cipher {
     if (conversation && !(isGroup(conversation) && (await this.covers(conversation).catch(unknownGroup))))
       return { groups: [], events: [] };
     const stored = await storedEvents(this.#store, conversation);
-    const events = stored.filter((event) => {
-      const kind = event.what.case === "message" ? event.what.value.content?.kind : undefined;
-      if (sender && event.sender !== sender) return false;
-      if (kind?.case === "media") return matches(terms, [kind.value.caption, kind.value.name]);
-      return kind?.case === "text" && !attachments && matches(terms, [kind.value]);
-    });
+    const events = await findIn(stored, filter, (body) => this.request(body, send) as Promise<Body>);
     return { groups: conversation ? [conversation] : [...new Set(stored.map((it) => it.conversation))], events };
   }
 
@@ -270,9 +275,9 @@ class Vault implements Cipher {
     row.lastEvent = isEntry ? shown : await group.transcript.get(lastShown);
   }
 
-  async #call(call: Call): Promise<Answers[Call["type"]]> {
+  async #call(call: Call, send: Requester): Promise<Answers[Call["type"]]> {
     if (call.type === "create") return this.#create(call);
-    if (call.type === "search") return this.#search(call.filter);
+    if (call.type === "search") return this.#search(call.filter, send);
     if (!isGroup(call.group) || !(await this.covers(call.group))) {
       refuse(ErrorCode.INVALID_ARGUMENT, `the conversation ${call.group} is not encrypted`);
     }

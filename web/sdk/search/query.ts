@@ -1,6 +1,7 @@
 /** The rules by which a query matches a text. They are those of wire/src/search.rs, and share its test cases. */
 
 import { ErrorCode, refuse } from "../errors.js";
+import type { Message } from "../types.js";
 import { toUtf8 } from "../utf8.js";
 import { fold, foldInPieces, type Piece } from "./fold.js";
 
@@ -45,6 +46,12 @@ export function parseQuery(query: string): Term[] {
 export function matches(terms: readonly Term[], texts: readonly string[]): boolean {
   const folded = texts.map(fold);
   return terms.every((term) => folded.some((text) => occurrences(term, text).length > 0));
+}
+
+/** Whether a message is a result. Only texts and files are searched, and with `needsFile` only files. */
+export function isResult({ content }: Message, terms: readonly Term[], needsFile = false): boolean {
+  if (content.type === "media") return matches(terms, [content.caption ?? "", content.name ?? ""]);
+  return content.type === "text" && !needsFile && matches(terms, [content.text]);
 }
 
 /** The places at which any term of a query occurs in a text, for highlighting. They are in order and do not touch. */

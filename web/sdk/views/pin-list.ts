@@ -1,6 +1,7 @@
 /** A live view of the pinned messages of a conversation. */
 
 import { toMessage } from "../convert.js";
+import type { ChatError } from "../errors.js";
 import type { Message, Pin } from "../types.js";
 import { RefreshedView } from "./refreshed-view.js";
 import type { ViewSource } from "./view.js";
@@ -23,9 +24,8 @@ export class PinList extends RefreshedView {
     }
     this.follow("pin", (it) => it.conversation === conversation && refresh());
     this.follow("group", (notice) => {
-      if (notice.conversation !== conversation || !notice.members.some(({ id }) => id === client.me?.id)) return;
-      if (notice.change === "left" || notice.change === "removed") this.items = [];
-      refresh();
+      const isAboutMe = notice.deleted || notice.members.some(({ id }) => id === client.me?.id);
+      if (notice.conversation === conversation && isAboutMe) refresh();
     });
     this.follow("gap", refresh);
     this.follow("status", ({ status }) => status === "online" && this.error && refresh());
@@ -40,7 +40,13 @@ export class PinList extends RefreshedView {
     const { client, conversation } = this;
     const items: Pin[] = [];
     for (let before = 0n, more = true; more;) {
-      const page = await client.request({ case: "pins", value: { conversation, before } }, "pinsPage");
+      const page = await client
+        .request({ case: "pins", value: { conversation, before } }, "pinsPage")
+        .catch((error: ChatError) => {
+          // The user has left the group, or it was deleted.
+          if (!error.retryable) this.items = [];
+          throw error;
+        });
       for (const { msgId, event, pinnedBy, pinnedMs } of page.pins) {
         const message = event ? toMessage(event, client.me?.id ?? 0n) : await this.#fromHistory(msgId);
         if (message) items.push({ message, pinnedBy, pinnedAt: Number(pinnedMs) });

@@ -1,4 +1,4 @@
-/** A WebSocket class that records a client's frames, and can hide capabilities of the real server from it. */
+/** A WebSocket class that records a client's frames, and can hide capabilities of the real server or change its answers. */
 
 import { WebSocket } from "ws";
 import { decode, encode, type Body } from "../../sdk/frames.js";
@@ -9,6 +9,10 @@ export interface Wiretap {
   readonly sent: Body[];
   /** The most searches that were unanswered at once. */
   mostSearches: number;
+  /** Changes each frame of the server before the client gets it. */
+  tamper?: (body: Body) => void;
+  /** The connection that has last sent a frame. */
+  socket?: WebSocket;
 }
 
 export function wiretap(hidden: readonly string[] = []): Wiretap {
@@ -17,6 +21,7 @@ export function wiretap(hidden: readonly string[] = []): Wiretap {
     override send(bytes: Uint8Array): void {
       const { req, body } = decode(bytes);
       tap.sent.push(body);
+      tap.socket = this;
       if (body.case === "search") tap.mostSearches = Math.max(tap.mostSearches, searches.add(req).size);
       super.send(bytes);
     }
@@ -27,6 +32,7 @@ export function wiretap(hidden: readonly string[] = []): Wiretap {
       searches.delete(req);
       if (body.case === "welcome")
         body.value.capabilities = body.value.capabilities.filter((it) => !hidden.includes(it));
+      tap.tamper?.(body);
       return super.emit(name, encode(body, req), true);
     }
   }
