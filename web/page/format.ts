@@ -135,8 +135,8 @@ export function messageText({ content, text, deleted }: Pick<Message, "content" 
 }
 
 /** The beginning of a text, without the marks of its formatting. */
-export function plainText(text: string): string {
-  return parseText(text.slice(0, 300))
+export function plainText(text: string, maxUnits = 300): string {
+  return parseText(text.slice(0, maxUnits))
     .map((span) => span.text + (span.code === "block" ? " " : ""))
     .join("");
 }

@@ -4,7 +4,14 @@ import { createContext } from "preact";
 import { useContext } from "preact/hooks";
 import { encryptedPeer } from "../sdk/e2ee/api.js";
 import { wasNotQueued } from "../sdk/errors.js";
-import { ErrorCode, type ChatClient, type ChatError, type ConversationList, type People } from "../sdk/index.js";
+import {
+  ErrorCode,
+  isGroup,
+  type ChatClient,
+  type ChatError,
+  type ConversationList,
+  type People,
+} from "../sdk/index.js";
 import type { ChatStorage, Conversation, Member, Message, Presence, Target } from "../sdk/index.js";
 import { APP_DEFAULTS } from "../sdk/permissions.js";
 import type { Question } from "./dialogs/confirm.js";
@@ -162,13 +169,15 @@ export class Model {
 
   /** Scrolls to a message once its conversation is open. A reply opens its thread. */
   jumpTo({ conversation, id, thread }: Goal): void {
-    this.goal = { conversation, id, thread: this.has("threads") ? thread : undefined };
+    this.goal = { conversation, id, thread };
     this.onChange();
   }
 
-  /** Whether a message is hidden, because a blocked user has written it in a group. */
-  hides({ conversation, sender }: Message): boolean {
-    return conversation !== sender && this.blocked.has(sender);
+  /** Whether a message is hidden, because a blocked user has written it outside a conversation of two. */
+  hides({ conversation: id, sender }: Message): boolean {
+    if (!this.blocked.has(sender) || !isGroup(id)) return false;
+    const conversation = this.find(id);
+    return !conversation || !this.peerOf(conversation);
   }
 
   typists(conversation: bigint): bigint[] {

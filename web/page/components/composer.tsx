@@ -12,7 +12,6 @@ import { AttachButton, Files, VoiceNote } from "./attach.js";
 import { leaveEdit } from "./draft.js";
 import { Icon, IconButton } from "./icon.js";
 import { useCompletion, useMembers } from "./mentions.js";
-import { useSlowMode } from "./slow-mode.js";
 import { canTalk, TalkButton } from "./talk.js";
 
 interface Props {
@@ -21,9 +20,11 @@ interface Props {
   /** The group, unless the conversation is a direct one. */
   group: Group | undefined;
   title: string;
+  /** The seconds until the user may send again, or undefined if no slow mode binds the user. */
+  wait: number | undefined;
 }
 
-export function Composer({ target, timeline, group, title }: Props): VNode {
+export function Composer({ target, timeline, group, title, wait }: Props): VNode {
   const model = useModel();
   const { client, uploads } = model;
   const field = useRef<HTMLTextAreaElement>(null);
@@ -42,7 +43,6 @@ export function Composer({ target, timeline, group, title }: Props): VNode {
   const subject = subjectId === undefined ? undefined : timeline.message(subjectId);
   const waiting = edit ? [] : uploads.of(target).filter(({ cancel }) => !cancel);
 
-  const wait = useSlowMode(group, timeline);
   const isSlow = wait !== undefined;
   // The countdown starts only once a file under way has become a message.
   const mustWait = !edit && isSlow && (wait > 0 || uploads.of(target).some(({ cancel }) => cancel));

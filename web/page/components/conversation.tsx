@@ -1,7 +1,7 @@
 /** The open conversation: its header, its messages, the composer, and the panel of its open thread. */
 
 import type { VNode } from "preact";
-import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { ErrorCode, isGroup, may } from "../../sdk/index.js";
 import type { ChatError, Conversation, Group, Message, PendingMessage, Receipt, Target } from "../../sdk/index.js";
 import { DeleteMessage } from "../dialogs/delete-message.js";
@@ -20,6 +20,7 @@ import { Join } from "./join.js";
 import { MessageLog, type LogOptions } from "./message-log.js";
 import type { Delivery } from "./message.js";
 import { PinBar } from "./pin-bar.js";
+import { useSlowMode } from "./slow-mode.js";
 import { ThreadPanel } from "./thread-panel.js";
 import { useView } from "./use-view.js";
 
@@ -46,20 +47,19 @@ export function ConversationPane({ target }: { target: Target }): VNode {
   const [showsDetails, setShowsDetails] = useState(false);
   const [showsEncryption, setShowsEncryption] = useState(false);
   const encryption = useEncryptionStatus(details);
-  const [hasThreads, hasPins] = [model.has("threads"), model.has("pins")];
+  const [hasThreads, hasPins] = [model.has("threads") && group !== "left", model.has("pins")];
   const summaries = useView(() => (hasThreads ? client.threads(timeline) : undefined), [timeline, hasThreads]);
   const pins = useView(() => (hasPins && id !== undefined ? client.pins(id) : undefined), [id, hasPins]);
   const [root, setRoot] = useState<bigint>();
   const open =
     id === undefined || root === undefined || timeline.isDeleted ? undefined : { conversation: id, thread: root };
   const thread = useView(() => open && client.thread({ ...open, id: open.thread }), [open?.thread]);
-  const goal = model.goal?.conversation === id ? model.goal : undefined;
+  const wait = useSlowMode(peer ? undefined : details, [...timeline.entries, ...(thread?.entries ?? [])]);
+  const jump = model.goal?.conversation === id ? model.goal : undefined;
+  // Without threads, the conversation shows a reply itself.
+  const goal = useMemo(() => (jump && !hasThreads ? { ...jump, thread: undefined } : jump), [jump, hasThreads]);
 
-  useLayoutEffect(() => {
-    if (!goal) return undefined;
-    setRoot(goal.thread);
-    return () => void (model.goal === goal && (model.goal = undefined));
-  }, [goal]);
+  useLayoutEffect(() => void (goal && setRoot(goal.thread)), [goal]);
   const openThread = (next: bigint | undefined): void => {
     model.goal = undefined;
     setRoot(next);
@@ -199,7 +199,7 @@ export function ConversationPane({ target }: { target: Target }): VNode {
             </button>
           </p>
         ) : (
-          <Composer target={target} timeline={timeline} group={peer ? undefined : details} title={title} />
+          <Composer target={target} timeline={timeline} group={peer ? undefined : details} title={title} wait={wait} />
         )}
       </div>
       {open && thread && (
@@ -211,6 +211,7 @@ export function ConversationPane({ target }: { target: Target }): VNode {
           group={peer ? undefined : details}
           goal={goal}
           mayWrite={mayWrite}
+          wait={wait}
           log={log}
           onClose={closeThread}
         />

@@ -1,7 +1,14 @@
 /** The scrolling list of messages, and the line below it that says who is typing. */
 
 import { Fragment, type VNode } from "preact";
-import type { Entry, Message, PendingMessage, PinList, ThreadSummaries } from "../../sdk/index.js";
+import {
+  isGroup,
+  type Entry,
+  type Message,
+  type PendingMessage,
+  type PinList,
+  type ThreadSummaries,
+} from "../../sdk/index.js";
 import { day, daysAgo, noticeText } from "../format.js";
 import { useModel } from "../model.js";
 import { explain } from "../problems.js";
@@ -46,7 +53,11 @@ export function MessageLog(props: Props): VNode {
   const roots = new Set(
     canFold ? all.filter((it) => it.kind === "message" && !model.hides(it)).map(({ id }) => id) : [],
   );
-  const entries = all.filter((it) => it.kind !== "message" || !roots.has(it.thread ?? 0n));
+  // Threads lack the replies from an earlier membership, and those of a blocked peer in an encrypted conversation.
+  const leftAt = all.findLast((it) => isDeparture(it, model.client.me?.id))?.id ?? 0n;
+  const isWithheld = ({ id, conversation, sender }: Message): boolean =>
+    id < leftAt || (isDirect && isGroup(conversation) && model.blocked.has(sender));
+  const entries = all.filter((it) => it.kind !== "message" || !roots.has(it.thread ?? 0n) || isWithheld(it));
   const previous = new Map(entries.map((it, at) => [it, entries[at - 1]]));
   const divided =
     all.some(({ id }) => id === firstUnread) && entries.find((it) => !it.mine && it.id >= (firstUnread ?? 0n));
@@ -135,6 +146,11 @@ export function MessageLog(props: Props): VNode {
       </div>
     </>
   );
+}
+
+function isDeparture(entry: Entry, user: bigint | undefined): boolean {
+  if (entry.kind !== "notice" || (entry.change !== "left" && entry.change !== "removed")) return false;
+  return entry.members.some(({ id }) => id === user);
 }
 
 function isOneRun(before: Entry | undefined, entry: Entry): boolean {

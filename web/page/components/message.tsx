@@ -53,8 +53,7 @@ export function MessageRow(props: Props): VNode {
   const { waiting, mine, sender, deleted, content, reactions } = message;
   const author = model.nameOf(sender, message.senderName);
   const showsAuthor = !isDirect && !mine;
-  const isHidden = (it: Message): boolean => !isDirect && model.blocked.has(it.sender);
-  if (isHidden(message))
+  if (model.hides(message))
     return (
       <p class="notice" data-message={String(message.id)}>
         Message from a blocked user
@@ -95,7 +94,7 @@ export function MessageRow(props: Props): VNode {
           )}
           {message.replyTo !== undefined && !(isInThread && message.replyTo === message.thread) && (
             <blockquote>
-              {quoted && !isHidden(quoted) ? (
+              {quoted && !model.hides(quoted) ? (
                 <button title="Go to this message" tabIndex={isFocused ? 0 : -1} onClick={() => model.jumpTo(quoted)}>
                   <strong dir="auto">{model.nameOf(quoted.sender, quoted.senderName)}</strong>
                   <span dir="auto">{plainText(messageText(quoted))}</span>

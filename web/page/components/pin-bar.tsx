@@ -10,7 +10,9 @@ import { Icon } from "./icon.js";
 export function PinBar({ pins }: { pins: PinList }): VNode | null {
   const model = useModel();
   const [isUnfolded, setIsUnfolded] = useState(false);
-  const messages = pins.items.map(({ message }) => message).filter((it) => !model.hides(it));
+  const messages = pins.items.flatMap(({ message, pinnedBy }) =>
+    model.hides(message) || model.blocked.has(pinnedBy) ? [] : [message],
+  );
   if (messages.length === 0) return null;
   return (
     <section class="pins" aria-label="Pinned messages">

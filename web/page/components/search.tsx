@@ -2,9 +2,10 @@
 
 import type { ComponentChildren, VNode } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import type { Message } from "../../sdk/index.js";
+import { isGroup, type Message } from "../../sdk/index.js";
 import { matchRanges, search, type SearchOptions, type SearchStep } from "../../sdk/search.js";
-import { count, messageText, recently } from "../format.js";
+import { followChanges } from "../../sdk/search/changes.js";
+import { count, messageText, plainText, recently } from "../format.js";
 import { useModel } from "../model.js";
 import { explain } from "../problems.js";
 import { linkTo } from "../route.js";
@@ -51,7 +52,8 @@ export function Search({ initial, onClose }: { initial: string; onClose: () => v
   const { messages = [], wanted = 0, progress = 0, problem } = results ?? {};
   const hasMore = messages.length > wanted || (messages.length === wanted && progress < 1);
   const isBusy = results && !problem && !hasMore && progress < 1;
-  const shown = messages.slice(0, wanted);
+  // A user can be blocked while the results are shown.
+  const shown = messages.slice(0, wanted).filter((it) => !model.hides(it));
   return (
     <section
       class="sidebar"
@@ -148,10 +150,11 @@ function useResults(query: string, filter: SearchOptions): [Results | undefined,
     };
     showMore.current = () => void read().catch((error: unknown) => update({ problem: explain(error) }));
     const timer = setTimeout(showMore.current, TYPING_PAUSE_MS);
-    const stop = model.client.on("delete", ({ conversation, messageId }) => {
-      const messages = state.messages.filter((it) => it.conversation !== conversation || it.id !== messageId);
-      const removed = state.messages.length - messages.length;
-      if (removed > 0) update({ messages, wanted: state.wanted - removed });
+    const { apply, stop } = followChanges(model.client, { ...filter, query }, () => {
+      const messages = apply(state.messages);
+      // A removed result must not look like one that is still being searched for.
+      const wanted = state.wanted - (state.messages.length - messages.length);
+      if (state.messages.length > 0) update({ messages, wanted });
     });
     return () => {
       clearTimeout(timer);
@@ -179,7 +182,7 @@ function Result({ message, query }: { message: Message; query: string }): VNode 
             <strong dir="auto">
               {conversation
                 ? model.titleOf(conversation)
-                : (id === sender && model.nameOf(id, senderName)) || "Conversation"}
+                : (!isGroup(id) && model.nameOf(id, id === sender ? senderName : "")) || "Conversation"}
             </strong>
             {conversation?.encrypted && <Icon name="lock" label="Encrypted" />}
             {content.type === "media" && <Icon name="attach" label="With a file" />}
@@ -194,8 +197,9 @@ function Result({ message, query }: { message: Message; query: string }): VNode 
   );
 }
 
-/** The part of a text around its first match, with the matches marked. */
-function highlight(query: string, text: string): ComponentChildren {
+/** The part of a text around its first match, without the marks of its formatting, and with the matches marked. */
+function highlight(query: string, formatted: string): ComponentChildren {
+  const text = plainText(formatted, Infinity);
   const ranges = matchRanges(query, text);
   // A cut must not split a surrogate pair.
   const whole = (at: number): number => (/[\udc00-\udfff]/.test(text.charAt(at)) ? at - 1 : at);

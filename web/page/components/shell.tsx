@@ -26,6 +26,10 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
   // A new conversation keeps its name as the target after its first message, so that the composer keeps the focus.
   const target = useMemo(() => open ?? route, [route, list.loaded]);
   useLayoutEffect(() => void (model.onChange = () => setContext({ model })), [model]);
+  // A jump outlasts a change from the name of its conversation to the id, which opens the pane again.
+  useLayoutEffect(() => {
+    if (model.goal?.conversation !== (open ?? target)) model.goal = undefined;
+  }, [target]);
 
   useEffect(() => {
     const timer = setInterval(model.onChange, CLOCK_MS);

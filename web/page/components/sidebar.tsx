@@ -155,7 +155,6 @@ function preview(model: Model, conversation: Conversation): string {
   const text = plainText(entryText(last, model.nameOf, isDirect));
   if (last.kind === "notice" || last.deleted) return text;
   if (last.mine) return `You: ${text}`;
-  if (isDirect) return text;
-  if (model.blocked.has(last.sender)) return "Message from a blocked user";
-  return `${model.nameOf(last.sender, last.senderName)}: ${text}`;
+  if (model.hides(last)) return "Message from a blocked user";
+  return isDirect ? text : `${model.nameOf(last.sender, last.senderName)}: ${text}`;
 }

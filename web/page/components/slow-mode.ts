@@ -1,14 +1,17 @@
 /** The countdown of a group's slow mode. */
 
-import { useEffect, useLayoutEffect, useState } from "preact/hooks";
-import { ErrorCode, type Group, type Timeline } from "../../sdk/index.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { ErrorCode, type Entry, type Group } from "../../sdk/index.js";
 import { useModel } from "../model.js";
 
 /** The seconds until the user may send again, or undefined if no slow mode binds the user. */
-export function useSlowMode(group: Group | undefined, timeline: Timeline): number | undefined {
+export function useSlowMode(group: Group | undefined, loaded: readonly Entry[]): number | undefined {
   const { client } = useModel();
   const pauseMs = group?.myRole === "member" ? (group.permissions?.slowModeSeconds ?? 0) * 1000 : 0;
-  const sentAt = timeline.entries.findLast((it) => it.kind === "message" && it.mine)?.sentAt ?? 0;
+  // The user's last message counts even after a jump to older ones has unloaded it.
+  const latest = useRef(0);
+  for (const it of loaded) if (it.kind === "message" && it.mine) latest.current = Math.max(latest.current, it.sentAt);
+  const sentAt = latest.current;
   const [until, setUntil] = useState(0);
   const [, setTick] = useState(0);
   // This device's clock may be wrong, so the wait is never longer than the pause, and a refusal corrects it.

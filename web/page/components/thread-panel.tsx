@@ -17,11 +17,13 @@ interface Props {
   group: Group | undefined;
   goal: Goal | undefined;
   mayWrite: boolean;
+  /** The countdown of the slow mode, which covers the conversation and its threads. */
+  wait: number | undefined;
   log: LogOptions;
   onClose: () => void;
 }
 
-export function ThreadPanel({ thread, target, title, group, goal, mayWrite, log, onClose }: Props): VNode {
+export function ThreadPanel({ thread, target, title, group, goal, mayWrite, wait, log, onClose }: Props): VNode {
   const { client } = useModel();
   const { seenUpTo, entries } = thread;
   const unread = entries.filter((it) => !it.mine && it.id > seenUpTo).length;
@@ -43,7 +45,7 @@ export function ThreadPanel({ thread, target, title, group, goal, mayWrite, log,
       </header>
       <MessageLog {...log} timeline={thread} thread={thread.id} reading={{ seenUpTo, unread, markSeen }} goal={goal} />
       {mayWrite ? (
-        <Composer target={target} timeline={thread} group={group} title={title} />
+        <Composer target={target} timeline={thread} group={group} title={title} wait={wait} />
       ) : (
         <StrandedDraft target={target} />
       )}
