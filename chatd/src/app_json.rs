@@ -287,7 +287,7 @@ struct Details {
     reactions: Option<Vec<Reaction>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     change: Option<GroupChange>,
-    /// The message that was edited, deleted or reacted to.
+    /// The message that was edited, deleted, reacted to, pinned or unpinned.
     #[serde(skip_serializing_if = "Option::is_none")]
     target: Option<Id>,
     /// The emoji of a reaction.
@@ -296,6 +296,9 @@ struct Details {
     /// Whether the reaction was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     removed: Option<bool>,
+    /// Whether the target was pinned or unpinned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pinned: Option<bool>,
 }
 
 impl From<frame::Event> for Event {
@@ -347,7 +350,8 @@ impl Details {
                 self.emoji = Some(reacted.emoji);
                 self.removed = Some(reacted.removed);
             }
-            Some(operation::Kind::Deleted(_) | operation::Kind::Pinned(_)) | None => {}
+            Some(operation::Kind::Pinned(pinned)) => self.pinned = Some(!pinned.removed),
+            Some(operation::Kind::Deleted(_)) | None => {}
         }
     }
 }
