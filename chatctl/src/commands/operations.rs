@@ -39,6 +39,9 @@ pub(crate) struct Edit {
     /// Keep the message's file and thumbnail, which are otherwise deleted.
     #[arg(long)]
     keep_files: bool,
+    /// Mention a user. It can be repeated, and replaces the message's mentions.
+    #[arg(long, value_name = "USER", value_parser = names::checked)]
+    mention: Vec<String>,
 }
 
 #[derive(Args, Debug)]
@@ -99,13 +102,18 @@ pub(crate) async fn edit(
         message,
         text,
         keep_files,
+        mention,
     }: Edit,
 ) -> Result<(), Failure> {
     let content = Content::text(send::typed_text(&text)?);
     run(global, &message, "edited", async |client, with| {
         let msg_id = message.msg_id;
         let files = client.message_files(with, msg_id).await?;
-        let edit = client.edit_keeping_files(with, msg_id, content, &[]);
+        let mut mentions = Vec::new();
+        for name in &mention {
+            mentions.push(names::any_user(client, name).await?);
+        }
+        let edit = client.edit_keeping_files(with, msg_id, content, &mentions);
         let sent = edit.await.map_err(failure)?;
         if !keep_files {
             media::delete_unused(client, &files).await;

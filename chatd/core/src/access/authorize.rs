@@ -349,7 +349,7 @@ pub(crate) struct ChangeMessage<'a> {
 pub(crate) fn no_such_message<T>() -> Stepped<T> {
     refuse(
         Code::NotFound,
-        "the conversation has no such message, or it has expired: name the `msgId` of a message",
+        "the conversation has no such message, or it has expired or precedes the join: name the `msgId` of a message in history",
     )
 }
 

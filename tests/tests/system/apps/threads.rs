@@ -29,8 +29,14 @@ fn the_page_runs_as_written_and_an_import_makes_threads() -> Result<()> {
         line() { echo '{"type": "message", "from": "dan", "to": "eve", "time": '156000000$1', "id": '$1', "thread": '$2', "text": "old '$1'"}'; }
         { line 1 1; line 2 1; line 3 2; line 4 9; } | chatctl import -
         chatctl --as dan thread list eve
-        chatctl --as bob e2ee send group:plans --reply-to "$root" "in no thread"
+        typo=$(chatctl --as dan send eve --mention eve teh | awk '{ print $NF }')
+        chatctl --as dan edit eve "$typo" --mention eve the
+        echo "edited: $(chatctl --as eve conversations | grep -o '(@1)')"
+        aside=$(chatctl --as bob e2ee send group:plans --reply-to "$root" "in no thread" | awk '{ print $NF }')
+        chatctl --as alice pin group:plans "$aside"
         chatctl --as alice block bob
+        echo "pinned:" $(chatctl --as alice pins group:plans | cut -d ' ' -f 4)
+        chatctl --as alice unpin group:plans "$aside"
         dropped=$(chatctl --as bob e2ee send group:plans --thread "$root" Monday | awk '{ print $NF }')
         chatctl --as alice group permissions plans --pin members
         echo "blocked: $(chatctl --as alice e2ee history group:plans --thread "$root" | cut -d ' ' -f 3-)."
@@ -59,6 +65,8 @@ fn the_page_runs_as_written_and_an_import_makes_threads() -> Result<()> {
         "`chatctl history --ids` shows",
         "blocked: alice: Which day? bob: Friday.",
         "unblocked: alice:.",
+        "pinned: bob: alice:",
+        "edited: (@1)",
     ] {
         ensure_contains!(output, part);
     }

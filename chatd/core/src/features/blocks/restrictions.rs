@@ -113,8 +113,10 @@ impl Restrictions {
                 }
             }
             Body::PinsPage(page) => {
-                page.pins
-                    .retain(|it| !it.event.as_ref().is_some_and(|it| self.withholds(it)));
+                // The client then looks in its history, which has the messages from before the block.
+                for pin in &mut page.pins {
+                    pin.event.take_if(|it| self.withholds(it));
+                }
             }
             // The floor looks free, and a request for it is not granted.
             Body::Floor(floor) if floor.speaker != 0 && self.separates(own, floor.speaker) => {
