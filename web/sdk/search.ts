@@ -32,7 +32,7 @@ export interface SearchOptions {
 export interface SearchStep {
   /** The next results, newest first. It can be empty. */
   readonly messages: Message[];
-  /** From 0 to 1, which only the last step has. It can fall when the search finds further logs. */
+  /** From 0 to 1, and 1 only in the last step. It can fall when the search finds further logs. */
   readonly progress: number;
   /** The encrypted conversations, whose results cover only the messages that this device has. */
   readonly deviceOnly: readonly bigint[];

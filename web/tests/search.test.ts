@@ -5,9 +5,7 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { createEncryptedGroup } from "../sdk/e2ee.js";
-import { Store } from "../sdk/e2ee/store.js";
-import { Transcript } from "../sdk/e2ee/transcript.js";
-import { ErrorCode, memoryStorage, type ChatClient, type Sent } from "../sdk/node.js";
+import { ErrorCode, type ChatClient, type Sent } from "../sdk/node.js";
 import { matchRanges, search, type SearchOptions, type SearchStep } from "../sdk/search.js";
 import { matches, parseQuery } from "../sdk/search/query.js";
 import { device, reads } from "./support/encrypted.js";
@@ -98,24 +96,23 @@ test("a search merges the inbox and the channels by time, with at most 4 request
 
 test("encrypted conversations are searched on the device, and bad queries are refused", async () => {
   const tap = wiretap();
-  const storage = memoryStorage();
-  const [cy, di] = [await device(server, "cy"), await device(server, "di", { WebSocket: tap.WebSocket, storage })];
+  const [cy, di] = [await device(server, "cy"), await device(server, "di", { WebSocket: tap.WebSocket })];
   const { id: conversation } = await createEncryptedGroup(cy, "secret", ["di"]);
-  const first = await cy.send(conversation, "Đường one");
+  await cy.send(conversation, "Đường one");
   const plain = await cy.send("di", "duong two");
   await cy.edit(await cy.send(conversation, "draft"), "đường three");
   await cy.delete(await cy.send(conversation, "duong four"), { forEveryone: true });
   await reads(di, conversation, ["Đường one", "đường three", ""]);
-  // An expired message is a copy that is older than all of the history.
-  const transcript = new Transcript(new Store(storage), conversation, di.id);
-  await transcript.put({ ...((await transcript.get(first.id)) ?? assert.fail()), msgId: 5n });
 
   assert.deepEqual(await find(di, "duong", { conversation }), ["đường three", "Đường one"]);
   assert.deepEqual(await find(di, "duong", { conversation, sender: di.id }), []);
   assert.deepEqual(await find(di, "draft", { conversation }), []);
   assert.deepEqual(await find(di, "duong", { conversation, attachments: true }), []);
   assert.equal(tap.mostSearches, 0);
+  const sentBefore = tap.sent.length;
   assert.deepEqual(await find(di, "duong"), ["đường three", "duong two", "Đường one"]);
+  // The server has that query, so a read that followed a match would tell it a word of the encrypted group.
+  assert.ok(!tap.sent.slice(sentBefore).some((it) => it.case === "history"));
   assert.deepEqual((await steps(di, "duong")).at(-1)?.deviceOnly, [conversation]);
   assert.deepEqual(await find(di, "duong", { conversation: conversation ^ 1n }), []);
 
@@ -142,8 +139,4 @@ test("encrypted conversations are searched on the device, and bad queries are re
   const keyless = await server.user("di", { WebSocket: tap.WebSocket });
   assert.deepEqual((await steps(keyless, "private", { conversation }))[0]?.deviceOnly, [conversation]);
   assert.ok(!tap.sent.some((it) => it.case === "search" && it.value.query === "private"));
-
-  await di.send(conversation, "duong five");
-  await server.api("POST", "users/cy/erasures", { messages: true });
-  await eventually(() => find(di, "duong", { conversation }), ["duong five"]);
 });

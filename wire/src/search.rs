@@ -12,7 +12,9 @@ use crate::{
 };
 
 /// The characters that begin and end a phrase.
-const QUOTES: [char; 9] = ['"', '“', '”', '„', '«', '»', '「', '」', '＂'];
+const QUOTES: [char; 11] = ['"', '“', '”', '„', '«', '»', '「', '」', '『', '』', '＂'];
+/// The punctuation that separates terms where no space follows it.
+const COMMAS: [char; 3] = ['，', '、', '。'];
 
 /// Why a text is not a query. It never quotes that text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +61,8 @@ impl Query {
         let mut terms = Vec::new();
         for (at, part) in text.split(QUOTES).enumerate() {
             let is_phrase = at % 2 == 1;
-            let words = part.split(|it: char| !is_phrase && it.is_whitespace());
+            let words =
+                part.split(|it: char| !is_phrase && (it.is_whitespace() || COMMAS.contains(&it)));
             let folded = words.map(fold).filter(|it| !it.is_empty());
             terms.extend(folded.map(|folded| Term { folded, is_phrase }));
         }
@@ -116,9 +119,8 @@ pub fn fold(text: &str) -> String {
     let (mut folded, mut may_compose) = (String::with_capacity(text.len()), false);
     for original in text.chars() {
         match original {
-            'a'..='z' | '0'..='9' | '\u{4e00}'..='\u{9fff}' | '가'..='힣' => {
-                folded.push(original)
-            }
+            'a'..='z' | '0'..='9' => folded.push(original),
+            '\u{4e00}'..='\u{9fff}' | '가'..='힣' => push_letter(&mut folded, original),
             '\0'..='\x7f' => push(&mut folded, original.to_ascii_lowercase()),
             _ => decompose_compatible(original, |part| {
                 let end = folded.len();
@@ -156,10 +158,13 @@ fn push(folded: &mut String, it: char) {
         | '\u{670}' => {}
         // Spaces and punctuation.
         '\0'..='\u{a1}'
+        | '©'
         | '«'
+        | '®'
         | '·'
         | '»'
         | '¿'
+        | '\u{2bc}'
         | '\u{5be}'
         | '\u{60c}'
         | '\u{61b}'
@@ -168,7 +173,10 @@ fn push(folded: &mut String, it: char) {
         | '\u{2000}'..='\u{205f}'
         | '\u{3001}'..='\u{3003}'
         | '\u{3008}'..='\u{301f}'
-        | '\u{30fb}' => folded.extend(last.filter(|it| *it != ' ').map(|_| ' ')),
+        | '\u{30fb}' => {
+            let separates = last.is_some_and(|it| it != ' ' && !has_optional_spaces(it));
+            folded.extend(separates.then_some(' '));
+        }
         // Accents of Latin and Greek letters, and of Cyrillic ones except the breve of `й`.
         '\u{300}'..='\u{36f}' if it != '\u{306}' || last.is_none_or(|it| it < '\u{400}') => {}
         'đ' | 'ð' => folded.push('d'),
@@ -180,29 +188,42 @@ fn push(folded: &mut String, it: char) {
         'æ' => folded.push_str("ae"),
         'œ' => folded.push_str("oe"),
         'ς' => folded.push('σ'),
-        // Arabic letters that writers exchange, and Arabic digits.
+        // Arabic letters that writers exchange, and Arabic and Thai digits.
         '\u{671}' => folded.push('\u{627}'),
         '\u{629}' => folded.push('\u{647}'),
         '\u{649}' | '\u{6cc}' => folded.push('\u{64a}'),
         '\u{6a9}' => folded.push('\u{643}'),
-        '\u{660}'..='\u{669}' | '\u{6f0}'..='\u{6f9}' => {
+        '\u{660}'..='\u{669}' | '\u{6f0}'..='\u{6f9}' | '\u{e50}'..='\u{e59}' => {
             folded.extend(char::from_digit(u32::from(it) & 0xf, 10));
         }
-        _ => folded.push(it),
+        // Katakana becomes hiragana.
+        'ァ'..='ヶ' => push_letter(folded, char::from_u32(u32::from(it) - 0x60).unwrap_or(it)),
+        _ => push_letter(folded, it),
     }
 }
 
-/// Whether a character belongs to a word that a term must match from its start. That excludes the scripts
-/// without spaces, and those that attach articles or particles to a word.
-fn is_in_word(it: char) -> bool {
-    let matches_anywhere = matches!(it,
-        '\u{590}'..='\u{6ff}' // Hebrew and Arabic
-        | '\u{e00}'..='\u{fff}' // Thai, Lao and Tibetan
+fn push_letter(folded: &mut String, it: char) {
+    if folded.ends_with(' ') && has_optional_spaces(it) {
+        folded.pop();
+    }
+    folded.push(it);
+}
+
+/// Whether writers of a character's script leave out the spaces between words, or differ in where they put them.
+const fn has_optional_spaces(it: char) -> bool {
+    matches!(it,
+        '\u{e00}'..='\u{fff}' // Thai, Lao and Tibetan
         | '\u{1000}'..='\u{109f}' // Burmese
         | '\u{1100}'..='\u{11ff}' | '가'..='힣' // Hangul
         | '\u{1780}'..='\u{17ff}' // Khmer
         | '\u{2e80}'..='\u{9fff}' | '\u{f900}'..='\u{faff}' | '\u{20000}'..='\u{3ffff}' // Kana and Han
-    );
+    )
+}
+
+/// Whether a character belongs to a word that a term must match from its start. That excludes Hebrew and Arabic,
+/// which attach articles and particles to a word.
+fn is_in_word(it: char) -> bool {
+    let matches_anywhere = has_optional_spaces(it) || ('\u{590}'..='\u{6ff}').contains(&it);
     !matches_anywhere && (it.is_alphanumeric() || is_combining_mark(it))
 }
 

@@ -1,12 +1,13 @@
 /** The cipher of a device. It knows which groups are encrypted, and routes their events, requests and items. */
 
-import { toMember } from "../convert.js";
+import { toMember, toMessage } from "../convert.js";
 import type { Cipher, CipherCall, CipherHost, Requester } from "../engine/cipher.js";
 import type { Confirmed } from "../engine/messages.js";
 import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import { expect, type Body, type BodyInit } from "../frames.js";
 import type { Conversation, Event, GroupState, Member, Thread } from "../gen/chat_pb.js";
 import { isGroup } from "../ids.js";
+import { isResult, parseQuery } from "../search/query.js";
 import type { Queued } from "../storage/records.js";
 import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions, SearchFilter } from "./calls.js";
 import { changeMembers, createGroup, readDevices, repair, requestKeys, resetGroup } from "./commits.js";
@@ -15,7 +16,6 @@ import { EncryptedGroup, groupKey, type Context, type StoredGroup } from "./encr
 import { isUpdateDue } from "./group-record.js";
 import { Identity } from "./identity.js";
 import { unreadable, type Receiver } from "./receiver.js";
-import { findIn } from "./search.js";
 import { sendItem } from "./sender.js";
 import { Store } from "./store.js";
 import { storedEvents } from "./transcript.js";
@@ -85,7 +85,7 @@ class Vault implements Cipher {
   }
 
   async request(body: BodyInit | CipherCall, send: Requester): Promise<Body | CipherCall> {
-    if (body.case === "cipher") return { case: "cipher", value: await this.#call(body.value as Call, send) };
+    if (body.case === "cipher") return { case: "cipher", value: await this.#call(body.value as Call) };
     if ((body.case === "groupAdd" || body.case === "groupRemove") && (await this.covers(body.value.group ?? 0n))) {
       const group = await this.#group(body.value.group ?? 0n);
       const change =
@@ -249,8 +249,9 @@ class Vault implements Cipher {
     if (!more) thread.unread = BigInt(events.filter((it) => it.what.case === "message" && !it.deleted).length);
   }
 
-  async #search(filter: SearchFilter, send: Requester): Promise<Answers["search"]> {
-    const { conversation } = filter;
+  /** No request may depend on the results. The server can know the query, and would learn where its words occur. */
+  async #search({ query, conversation, sender, attachments }: SearchFilter): Promise<Answers["search"]> {
+    const terms = parseQuery(query);
     const unknownGroup = (error: ChatError): boolean => {
       if (error.code !== ErrorCode.NOT_FOUND) throw error;
       return false;
@@ -258,7 +259,10 @@ class Vault implements Cipher {
     if (conversation && !(isGroup(conversation) && (await this.covers(conversation).catch(unknownGroup))))
       return { groups: [], events: [] };
     const stored = await storedEvents(this.#store, conversation);
-    const events = await findIn(stored, filter, (body) => this.request(body, send) as Promise<Body>);
+    const events = stored.filter((event) => {
+      const message = !sender || event.sender === sender ? toMessage(event, 0n) : undefined;
+      return message && isResult(message, terms, attachments);
+    });
     return { groups: conversation ? [conversation] : [...new Set(stored.map((it) => it.conversation))], events };
   }
 
@@ -275,9 +279,9 @@ class Vault implements Cipher {
     row.lastEvent = isEntry ? shown : await group.transcript.get(lastShown);
   }
 
-  async #call(call: Call, send: Requester): Promise<Answers[Call["type"]]> {
+  async #call(call: Call): Promise<Answers[Call["type"]]> {
     if (call.type === "create") return this.#create(call);
-    if (call.type === "search") return this.#search(call.filter, send);
+    if (call.type === "search") return this.#search(call.filter);
     if (!isGroup(call.group) || !(await this.covers(call.group))) {
       refuse(ErrorCode.INVALID_ARGUMENT, `the conversation ${call.group} is not encrypted`);
     }

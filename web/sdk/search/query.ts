@@ -3,15 +3,13 @@
 import { ErrorCode, refuse } from "../errors.js";
 import type { Message } from "../types.js";
 import { toUtf8 } from "../utf8.js";
-import { fold, foldInPieces, type Piece } from "./fold.js";
+import { fold, foldInPieces, HAS_OPTIONAL_SPACES, type Piece } from "./fold.js";
 
 const MAX_QUERY_BYTES = 512;
 const MAX_TERMS = 32;
-const QUOTE = /["“”„«»「」＂]/;
+const QUOTE = /["“”„«»「」『』＂]/;
 const WORD_CHARACTER = /[\p{Alphabetic}\p{N}\p{M}]/u;
-/** Hebrew, Arabic, Thai, Lao, Tibetan, Burmese, Hangul, Khmer, kana and Han, in which a term matches anywhere. */
-const MATCHES_ANYWHERE =
-  /[\u0590-\u06ff\u0e00-\u109f\u1100-\u11ff\uac00-\ud7a3\u1780-\u17ff\u2e80-\u9fff\uf900-\ufaff\u{20000}-\u{3ffff}]/u;
+const HEBREW_OR_ARABIC = /[\u0590-\u06ff]/;
 
 export interface Term {
   readonly folded: string;
@@ -33,7 +31,7 @@ export function parseQuery(query: string): Term[] {
   }
   const terms = query.split(QUOTE).flatMap((part, at) => {
     const isPhrase = at % 2 === 1;
-    const words = (isPhrase ? [part] : part.split(/\p{White_Space}/u)).map(fold);
+    const words = (isPhrase ? [part] : part.split(/[\p{White_Space}，、。]/u)).map(fold);
     return words.filter(Boolean).map((folded) => ({ folded, isPhrase }));
   });
   if (terms.length > MAX_TERMS) {
@@ -85,5 +83,7 @@ function occurrences({ folded, isPhrase }: Term, text: string): number[] {
 /** Whether the characters on both sides of a position belong to one word. Each has up to two units. */
 function isInsideWord(text: string, at: number): boolean {
   const sides = [[...text.slice(Math.max(at - 2, 0), at)].pop(), [...text.slice(at, at + 2)][0]];
-  return sides.every((it = "") => WORD_CHARACTER.test(it) && !MATCHES_ANYWHERE.test(it));
+  return sides.every(
+    (it = "") => WORD_CHARACTER.test(it) && !HAS_OPTIONAL_SPACES.test(it) && !HEBREW_OR_ARABIC.test(it),
+  );
 }
