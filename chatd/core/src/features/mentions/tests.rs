@@ -1,7 +1,11 @@
 //! Tests the counts of mentions through sessions.
 
-use chat_wire::latest::frame::{self, Body};
+use chat_wire::latest::{
+    frame::{self, Body},
+    ids::{ConversationId, UserId},
+};
 
+use super::read::passes_mute;
 use crate::fixtures::simulated::{
     Node,
     team::Team,
@@ -57,5 +61,29 @@ fn a_conversation_counts_the_unread_messages_that_mention_the_user_now() {
         node.frame(bob.session, 0, Body::Mark(mark));
         node.run(1_000);
         assert_eq!(count(node, bob, from), 3);
+        assert_eq!(edit(node, ids[0], &[bob]), 3);
     }
+}
+
+#[test]
+fn a_mention_passes_the_mute_of_a_group_unless_the_account_says_otherwise() {
+    let Team {
+        mut node,
+        group,
+        ann,
+        bob,
+        ..
+    } = Team::new(false);
+    let passes = |node: &Node| {
+        let store = node.host.store(node.shard_of("bob")).unwrap();
+        [group, ann.id].map(|it| passes_mute(store, UserId(bob.id), ConversationId(it)).unwrap())
+    };
+    assert_eq!(passes(&node), [true, false]);
+    let set = frame::AccountDataSet {
+        conversation: 0,
+        key: "mute_mentions".into(),
+        value: "1".into(),
+    };
+    bob.ask(&mut node, Body::AccountDataSet(set)).unwrap();
+    assert_eq!(passes(&node), [false, false]);
 }

@@ -160,6 +160,7 @@ fn a_blocked_user_meets_the_same_limit_and_changes_no_pin_of_the_blocker() {
         let node = &mut node;
         let kept = ann.say(node, bob.id, "kept");
         pin(node, ann, (bob.id, kept), false).unwrap();
+        let spare = bob.say(node, ann.id, "spare");
         let mut ids: Vec<_> = (0..PINS / 2)
             .flat_map(|_| [ann.say(node, bob.id, "x"), bob.say(node, ann.id, "x")])
             .collect();
@@ -187,6 +188,7 @@ fn a_blocked_user_meets_the_same_limit_and_changes_no_pin_of_the_blocker() {
         }
         assert_eq!(pinned(node, bob, ann.id).unwrap().len(), PINS);
         assert_eq!(pinned(node, ann, bob.id).unwrap(), ["kept"]);
-        pin(node, ann, (bob.id, ids[3]), false).unwrap();
+        pin(node, ann, (bob.id, spare), false).unwrap();
+        assert_eq!(pinned(node, bob, ann.id).unwrap().len(), PINS + 1);
     }
 }

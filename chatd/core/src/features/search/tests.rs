@@ -2,16 +2,31 @@
 
 use bytes::Bytes;
 use chat_wire::latest::{
+    body,
+    codec::Encoding,
     error::Code,
+    event::{Header, Kind},
     frame::{self, Body},
+    ids::{ConversationId, MsgId, ReplicaId, UserId},
+    limits::Limits,
 };
+use prost::Message as _;
 
-use super::cursor::{Cursor, Source};
-use crate::fixtures::simulated::{
-    Node,
-    requests::create_group,
-    team::Team,
-    users::{Op, User, described, send_to},
+use super::{
+    cursor::{Cursor, Source},
+    request::check,
+    scan::{ROWS, Scan},
+};
+use crate::{
+    fixtures::simulated::{
+        Node,
+        requests::create_group,
+        team::Team,
+        users::{Op, User, described, send_to},
+    },
+    rows::family,
+    shard::keys,
+    store::{Key, ReadRows as _, Row, memory::MemoryStore},
 };
 
 fn of(query: &str) -> frame::Search {
@@ -71,8 +86,9 @@ fn a_search_finds_each_current_text_once_and_only_from_the_join_on() {
         let texts = ["tea 1", "tea 2", "tea 3", "tea 4", "milk 5", "tea 6"];
         let ids = texts.map(|text| team.say(ann, text).unwrap());
         team.join(sue).unwrap();
-        team.say(bob, "tea 7").unwrap();
+        let [_, late] = ["tea 7", "milk 8"].map(|text| team.say(bob, text).unwrap());
         let node = &mut team.node;
+        bob.operate(node, group, late, Op::Edit("tea 8")).unwrap();
         for (at, op) in [
             (1, Op::Delete),
             (2, Op::Edit("milk 3")),
@@ -89,6 +105,7 @@ fn a_search_finds_each_current_text_once_and_only_from_the_join_on() {
             "tea 5 (edited)",
             "tea 6",
             "tea 7",
+            "tea 8 (edited)",
         ];
         for conversation in [0, group] {
             let search = frame::Search {
@@ -134,6 +151,7 @@ fn a_forged_cursor_finds_nothing_for_a_stranger_another_app_or_a_member_without_
                 )
                 .unwrap();
                 assert_eq!((page.events, page.more), (vec![], false));
+                assert!(page.scanned <= 1, "at most the join is counted");
             }
         }
     }
@@ -155,6 +173,7 @@ fn filters_select_the_conversation_the_sender_and_files() {
     let file = frame::MediaReference {
         url: "https://a.example/plain".into(),
         name: "q3_plan.pdf".into(),
+        caption: "The budget".into(),
         ..Default::default()
     };
     let content = Some(frame::Content {
@@ -180,7 +199,7 @@ fn filters_select_the_conversation_the_sender_and_files() {
     assert_eq!(finds("plan", bob.id, 0, false), ["plan a", "plan b"]);
     assert_eq!(finds("plan", 0, bob.id, false), ["plan b", "plan c"]);
     assert_eq!(finds("", group, bob.id, false), ["plan c"]);
-    assert_eq!(finds("plan", 0, 0, true), ["(no text)"]);
+    assert_eq!(finds("plan budget", 0, 0, true), ["(no text)"]);
     assert_eq!(finds("plain", 0, 0, true), [""; 0]);
 }
 
@@ -202,7 +221,7 @@ fn a_page_ends_at_its_bytes_and_does_not_reveal_that_deleted_texts_have_matched(
     } = Team::new(false);
     let node = &mut node;
     bob.say(node, ann.id, "the oldest");
-    bob.say(node, ann.id, &"long ".repeat(900));
+    let long = bob.say(node, ann.id, &"long ".repeat(900));
     for _ in 0..20 {
         let id = bob.say(node, ann.id, "secret");
         bob.operate(node, ann.id, id, Op::Delete).unwrap();
@@ -221,6 +240,71 @@ fn a_page_ends_at_its_bytes_and_does_not_reveal_that_deleted_texts_have_matched(
     assert_eq!(found(node, ann, &of("oldest")), ["the oldest"]);
     let costly = page(node, ann, of(&"a ".repeat(32))).unwrap();
     assert!(costly.more && costly.scanned < 10, "{costly:?}");
+    assert_eq!(first.reached, long);
+}
+
+#[test]
+fn a_result_that_does_not_fit_in_a_page_begins_the_next() {
+    let Team {
+        mut node, ann, bob, ..
+    } = Team::new(false);
+    let node = &mut node;
+    // JSON takes six bytes for each of these characters.
+    bob.say(node, ann.id, &format!("tea{}", "\u{1}".repeat(30_000)));
+    bob.say(node, ann.id, "tea");
+    let session = node.open(Encoding::Json);
+    node.frame(session, 0, Body::Hello(Node::hello("ann", 2, None)));
+    node.run(100);
+    let ann = User { session, ..ann };
+    assert_eq!(page(node, ann, of("tea")).unwrap().events.len(), 1);
+    assert_eq!(found(node, ann, &of("tea")).len(), 2);
+}
+
+#[test]
+fn scans_merge_a_memtable_of_several_batches_over_the_older_rows() {
+    let (user, last) = (UserId(1), 3 * ROWS as u64);
+    let kind = Some(frame::content::Kind::Text("tea".into()));
+    let message = frame::Message {
+        content: Some(frame::Content { kind }),
+        ..Default::default()
+    };
+    let body = body::seal_short(body::SCHEME_MESSAGE, &message.encode_to_vec());
+    // The id of a row tells its layer.
+    let layer = |id, has: fn(&u64) -> bool| {
+        let header = Header {
+            kind: Kind::Message,
+            flags: 0,
+            msg_id: MsgId(id),
+            conversation: ConversationId(2),
+            sender: UserId(2),
+            group_seq: 0,
+            sender_name: "bob".into(),
+        };
+        let (header, body) = (header.encode(), Some(body.clone()));
+        let (row, mut store) = (Row { header, body }, MemoryStore::new(ReplicaId(1)));
+        let seqs = (1..=last).filter(has);
+        store.overwrite(seqs.map(|seq| (keys::event(user.key(), seq), row.clone())));
+        store
+    };
+    let (older, memtable) = (layer(1, |it| it % 3 != 0), layer(2, |it| it % 2 == 0));
+    let mut scan = Scan {
+        search: check(of("tea"), &Limits::default()).unwrap(),
+        prefix: Key::first(user.key().0, family::EVENT),
+        first: 1,
+        before: last + 1,
+        bytes: usize::MAX,
+        wanted: usize::MAX,
+    };
+    let mut found = Vec::new();
+    while scan.before > scan.first {
+        let newest = memtable.range(&scan.newest()).unwrap();
+        let scanned = scan.run(newest, &older).unwrap();
+        found.extend(scanned.candidates.iter().map(|it| (it.position, it.id.0)));
+        scan.before = scanned.floor;
+    }
+    let stored = (1..=last).rev().filter(|it| it % 6 != 3);
+    let newest = stored.map(|it| (it, if it % 2 == 0 { 2 } else { 1 }));
+    assert!(found.into_iter().eq(newest));
 }
 
 #[test]

@@ -147,6 +147,21 @@ fn both_users_of_a_direct_conversation_have_its_threads() {
         read(node, bob, (ann.id, roots[0])).unwrap(),
         ["a", "a1", "a2"]
     );
+    let get = frame::ThreadsGet {
+        conversation: bob.id,
+        after: roots[0],
+        ..Default::default()
+    };
+    let Body::ThreadsPage(page) = ann.page(node, Body::Threads(get)) else {
+        panic!("no page");
+    };
+    assert!(page.threads.iter().map(|it| it.root).eq([roots[1]]));
+    // Two of these replies do not fit in one page.
+    let thread = (bob.id, ann.say(node, bob.id, "c"));
+    for _ in 0..2 {
+        ann.reply(node, thread, &"c".repeat(65_500), &[]).unwrap();
+    }
+    assert_eq!(read(node, ann, thread).unwrap().len(), 3);
 }
 
 #[test]
@@ -162,11 +177,14 @@ fn a_root_must_be_a_message_that_the_user_can_see_and_no_reply() {
         let join = team.join(sue).unwrap().msg_id;
         let node = &mut team.node;
         bob.operate(node, group, lone.1, Op::Hide).unwrap();
+        // To bob's shard, this could be a message of his whose copy is still on its way.
+        let recent = sue.say(node, ann.id, "recent");
         for (who, thread, code) in [
             (sue, root, Code::NotFound),
             (bob, lone, Code::NotFound),
             (ann, (group, join), Code::NotFound),
             (ann, (bob.id, root.1 - (1 << 40)), Code::NotFound),
+            (ann, (bob.id, recent), Code::Unavailable),
             (ann, (group, reply), Code::InvalidArgument),
         ] {
             assert_eq!(who.reply(node, thread, "refused", &[]), Err(code));
