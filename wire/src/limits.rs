@@ -43,7 +43,7 @@ pub const GROUP_SANCTIONS: u32 = 10_000;
 pub const QUERY_BYTES: usize = 512;
 /// Words and phrases in the query of a search.
 pub const QUERY_TERMS: usize = 32;
-/// Pinned messages of one conversation.
+/// Pinned messages of a group, and of each user in a direct conversation.
 pub const PINS: usize = 50;
 /// The unread mentions of one conversation that are counted.
 pub const MENTIONS_COUNTED: usize = 100;

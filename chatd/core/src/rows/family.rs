@@ -110,6 +110,7 @@ families! {
     /// `conversation u64 · msg_id u64 · user u64` of a thread's root and a reader. seen and takes_part.
     54 THREAD_MARK: UserOrGroup, Some(Threads), WithRun, [WithInbox, Keeps("the id and the mark, at groups")], Omitted;
     /// `conversation u64 · 0 u64`. The msg_id, seq, pinned_by and pinned_ms of each pinned message.
+    /// An inbox also has `conversation u64 · 1 u64`, which is that list without the effect of a block.
     55 PINS: UserOrGroup, Some(Pins), WithRun, [WithInbox, Keeps("the id, in other logs")], Omitted;
     /// `conversation u64 · msg_id u64` in an inbox, or `user u64 · msg_id u64` in a channel. The sender, and the id
     /// of the edit that has the mention.

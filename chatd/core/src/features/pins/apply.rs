@@ -8,7 +8,7 @@ use chat_wire::latest::{
     limits::PINS,
 };
 
-use super::rows::{self, Pin, Pins};
+use super::rows::{self, MOST_STORED, Pin, Pins};
 use crate::{
     access::masks,
     features::{
@@ -26,27 +26,36 @@ use crate::{
 };
 
 /// Follows a pin or its removal. Only the committing shard may refuse. Two shards commit the pins of a direct
-/// conversation, so a list there can pass the limit, up to twice its size.
+/// conversation, so a user can pass the limit there, until the row is full.
 pub(crate) fn change(
     shard: &View<'_>,
     (target, action): (&Target, &Action),
     may_refuse: bool,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let key = rows::key(target);
-    let mut row: Pins = shard.load(&key)?.unwrap_or_default();
-    let seq = seq_of(shard, target)?;
-    let update = |pins: &mut Vec<Pin>, seq: Option<u64>, is_actors_list: bool| {
+    let (seq, is_removal) = (seq_of(shard, target)?, action.verb() == Verb::Unpin);
+    let has_event = !changes.effects.events.is_empty();
+    let is_group = target.conversation.group().is_some();
+    // The pins of a blocked user, which the blocker never sees, must not use up the blocker's limit.
+    let is_full = |pins: &[Pin]| {
+        let counted = pins
+            .iter()
+            .filter(|it| is_group || it.pinned_by == action.actor);
+        counted.count() >= PINS
+    };
+    let mut update = |key, seq: Option<u64>, is_actors_list: bool| {
+        let Pins { mut pins } = shard.load(&key)?.unwrap_or_default();
         let is_target = |pin: &Pin| pin.msg_id == action.target;
-        if action.verb() == Verb::Unpin {
+        if is_removal {
             pins.retain(|pin| !is_target(pin));
         } else if let Some(seq) = seq.filter(|_| !pins.iter().any(is_target)) {
-            if pins.len() >= PINS {
-                *pins = remaining(shard, target, pins)?;
+            if is_full(&pins) {
+                pins = remaining(shard, target, &pins)?;
             }
-            if pins.len() >= PINS && may_refuse && is_actors_list {
-                let many =
-                    format!("a conversation has at most {PINS} pinned messages: unpin one first");
+            if is_full(&pins) && may_refuse && is_actors_list {
+                let many = format!(
+                    "a group, or one user of a direct conversation, has at most {PINS} pins: unpin a message first"
+                );
                 return refuse(Code::LimitExceeded, many);
             }
             pins.push(Pin {
@@ -56,22 +65,20 @@ pub(crate) fn change(
                 pinned_ms: shard.context.ts_ms,
             });
             pins.sort_unstable_by_key(|pin| Reverse(pin.msg_id));
-            pins.truncate(2 * PINS);
+            pins.truncate(MOST_STORED);
         }
+        changes.put(key, &Pins { pins });
         Ok(())
     };
-    if target.conversation.group().is_some() {
-        update(&mut row.pins, seq, true)?;
-    } else {
-        let is_by_peer = action.actor == target.conversation.0;
-        update(&mut row.of_peer, seq.or(Some(0)), is_by_peer)?;
-        // Only a block or a deletion for oneself keeps the event from the owner.
-        if !changes.effects.events.is_empty() || overlay(shard, target)?.is_some_and(|it| it.hidden)
-        {
-            update(&mut row.pins, seq, !is_by_peer)?;
-        }
+    if is_group {
+        return update(rows::key(target), seq, true);
     }
-    changes.put(key, &row);
+    let is_by_peer = action.actor == target.conversation.0;
+    update(rows::peer_key(target), seq.or(Some(0)), is_by_peer)?;
+    // The owner gets no event during a block, nor for a message that they have deleted for themselves.
+    if has_event || is_removal && overlay(shard, target)?.is_some_and(|it| it.hidden) {
+        update(rows::key(target), seq, !is_by_peer)?;
+    }
     Ok(())
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn page(
         conversation: of.conversation.0,
         ..Default::default()
     };
-    let Pins { pins, .. } = of
+    let Pins { pins } = of
         .rows
         .load(&rows::key(&of.target(before)))?
         .unwrap_or_default();

@@ -1,9 +1,12 @@
 //! The list of a conversation's pins. Its row is written after their messages, and so expires after them.
 
-use chat_wire::ids::MsgId;
+use chat_wire::latest::{ids::MsgId, limits::PINS};
 use prost::Message;
 
 use crate::{features::operations::rows::Target, rows::family, store::Key};
+
+/// The most pins in a row. They must fit in its header.
+pub(super) const MOST_STORED: usize = 2 * PINS;
 
 /// The pins of the conversation that a message is in.
 pub(super) fn key(of: &Target) -> Key {
@@ -14,15 +17,21 @@ pub(super) fn key(of: &Target) -> Key {
     .key_in(family::PINS)
 }
 
+/// In an inbox, the same list with the changes that a block has dropped. The peer's limit applies to it, because the
+/// peer must not learn of the block.
+pub(super) fn peer_key(of: &Target) -> Key {
+    Target {
+        msg_id: MsgId(1),
+        ..*of
+    }
+    .key_in(family::PINS)
+}
+
 /// The pins by falling message id. Those of deleted and expired messages stay until the list is full.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(super) struct Pins {
     #[prost(message, repeated, tag = "1")]
     pub(super) pins: Vec<Pin>,
-    /// In a direct conversation, the same with the changes that a block has dropped. The limit applies to this list
-    /// for the peer, who must not learn of the block.
-    #[prost(message, repeated, tag = "2")]
-    pub(super) of_peer: Vec<Pin>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]

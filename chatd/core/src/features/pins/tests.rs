@@ -6,6 +6,7 @@ use chat_wire::latest::{
     limits::PINS,
 };
 
+use super::rows::{MOST_STORED, Pin, Pins};
 use crate::fixtures::simulated::{
     Node,
     team::Team,
@@ -29,6 +30,13 @@ fn pin(
         }),
     )
     .map(drop)
+}
+
+fn block(node: &mut Node, who: User, whom: User) {
+    let to = Some(frame::target::To::User(whom.id));
+    let (user, blocked) = (Some(frame::Target { to }), true);
+    who.ask(node, Body::Block(frame::Block { user, blocked }))
+        .unwrap();
 }
 
 fn pinned(node: &mut Node, who: User, conversation: u64) -> Result<Vec<String>, Code> {
@@ -160,24 +168,22 @@ fn a_blocked_user_meets_the_same_limit_and_changes_no_pin_of_the_blocker() {
         let node = &mut node;
         let kept = ann.say(node, bob.id, "kept");
         pin(node, ann, (bob.id, kept), false).unwrap();
-        let spare = bob.say(node, ann.id, "spare");
-        let mut ids: Vec<_> = (0..PINS / 2)
+        let mut ids: Vec<_> = (0..=PINS / 2)
             .flat_map(|_| [ann.say(node, bob.id, "x"), bob.say(node, ann.id, "x")])
             .collect();
-        let to = Some(frame::target::To::User(bob.id));
-        let (user, blocked) = (Some(frame::Target { to }), true);
-        ann.ask(node, Body::Block(frame::Block { user, blocked }))
-            .unwrap();
+        block(node, ann, bob);
         ids[1] = bob.say(node, ann.id, "dropped");
-        let last = ids.remove(PINS - 1 - usize::from(ends_with_blockers));
+        let spare = ids.split_off(PINS);
+        let last = spare[usize::from(!ends_with_blockers)];
         for id in &ids {
             pin(node, bob, (ann.id, *id), false).unwrap();
         }
-        for freed in [kept, ids[1]] {
+        pin(node, bob, (ann.id, kept), true).unwrap();
+        for freed in [ids[0], ids[1]] {
             let last = (ann.id, last);
             assert_eq!(pin(node, bob, last, false), Err(Code::LimitExceeded));
-            if freed == kept {
-                pin(node, bob, (ann.id, kept), true).unwrap();
+            if freed == ids[0] {
+                pin(node, bob, (ann.id, freed), true).unwrap();
             } else {
                 bob.operate(node, ann.id, freed, Op::Delete).unwrap();
             }
@@ -188,7 +194,34 @@ fn a_blocked_user_meets_the_same_limit_and_changes_no_pin_of_the_blocker() {
         }
         assert_eq!(pinned(node, bob, ann.id).unwrap().len(), PINS);
         assert_eq!(pinned(node, ann, bob.id).unwrap(), ["kept"]);
-        pin(node, ann, (bob.id, spare), false).unwrap();
-        assert_eq!(pinned(node, bob, ann.id).unwrap().len(), PINS + 1);
+        for id in spare {
+            pin(node, ann, (bob.id, id), false).unwrap();
+        }
+        assert_eq!(pinned(node, bob, ann.id).unwrap().len(), PINS + 2);
     }
+}
+
+#[test]
+fn a_blocker_pins_as_many_messages_as_the_blocked_user_has_and_each_list_fits_in_a_row() {
+    let Team {
+        mut node, ann, bob, ..
+    } = Team::new(false);
+    let node = &mut node;
+    let ids: Vec<_> = (0..2 * PINS).map(|_| bob.say(node, ann.id, "x")).collect();
+    ann.operate(node, bob.id, ids[0], Op::Hide).unwrap();
+    block(node, ann, bob);
+    for (who, peer, ids) in [(bob, ann, &ids[..PINS]), (ann, bob, &ids[PINS..])] {
+        for id in ids {
+            pin(node, who, (peer.id, *id), false).unwrap();
+        }
+    }
+    assert_eq!(pinned(node, ann, bob.id).unwrap().len(), PINS);
+    let largest = Pin {
+        msg_id: i64::MAX,
+        seq: u64::MAX,
+        pinned_by: u64::MAX,
+        pinned_ms: 1 << 48,
+    };
+    let pins = vec![largest; MOST_STORED];
+    assert!(prost::Message::encoded_len(&Pins { pins }) <= logstore_types::key::MAX_HEADER);
 }
