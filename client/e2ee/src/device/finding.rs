@@ -75,16 +75,20 @@ impl Device {
             next = replies.next;
         }
         let (mut entries, blocked) = (self.transcript(group)?, self.blocked_users().await?);
-        // THREAD omits every reply of a blocked user, but history keeps those from before the block.
-        for Entry { event, .. } in &entries {
-            if matches!(&event.what, Some(What::Message(it)) if it.reply_to != 0)
-                && event.msg_id > root
-                && blocked.contains(&event.sender)
-                && let Some(stored) = self.client.message(group.into(), event.msg_id).await?
-                && stored.details.thread == root
-            {
-                ids.insert(event.msg_id);
-            }
+        // THREAD omits every reply of a blocked user, but history keeps those from before the block. Whole pages
+        // are read, so that no request depends on a decrypted text.
+        let may_be_omitted =
+            |it: &Entry| it.event.msg_id > root && blocked.contains(&it.event.sender);
+        let mut next = entries.iter().any(may_be_omitted).then_some(root);
+        while let Some(after) = next {
+            let from = HistoryFrom::After(after);
+            let page = self
+                .client
+                .history_with_details(group.into(), from, PAGE)
+                .await?;
+            let replies = page.items.iter().filter(|it| it.details.thread == root);
+            ids.extend(replies.map(|it| it.event.msg_id));
+            next = page.next;
         }
         entries.retain(|it| ids.contains(&it.event.msg_id));
         Ok(entries)
