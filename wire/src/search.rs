@@ -120,7 +120,10 @@ pub fn fold(text: &str) -> String {
     for original in text.chars() {
         match original {
             'a'..='z' | '0'..='9' => folded.push(original),
-            '\u{4e00}'..='\u{9fff}' | '가'..='힣' => push_letter(&mut folded, original),
+            // A Hangul letter that stands alone, as in `ㅋㅋ ㅠㅠ`, must not form a syllable with its neighbour.
+            '\u{4e00}'..='\u{9fff}' | '가'..='힣' | 'ㄱ'..='ㆎ' => {
+                push_letter(&mut folded, original)
+            }
             '\0'..='\x7f' => push(&mut folded, original.to_ascii_lowercase()),
             _ => decompose_compatible(original, |part| {
                 let end = folded.len();

@@ -9,6 +9,8 @@ const SEPARATOR = /[\0-\xa1©«®·»¿\u02bc\u05be\u060c\u061b\u061f\u0964\u200
 const ACCENT = /[\u0300-\u036f]/;
 /** Arabic and Thai digits. */
 const DIGIT = /[\u0660-\u0669\u06f0-\u06f9\u0e50-\u0e59]/;
+/** ASCII, and the Hangul letters that stand alone and must not form a syllable with their neighbours. */
+const WHOLE = /[\0-\x7fㄱ-ㆎ]/;
 const KATAKANA = /[ァ-ヶ]/;
 /** Thai, Lao, Tibetan, Burmese, Hangul, Khmer, kana and Han, beside which spaces and punctuation are ignored. */
 export const HAS_OPTIONAL_SPACES =
@@ -45,7 +47,7 @@ function decompose(text: string): Piece[] {
   for (const original of text) {
     const start = end;
     end += original.length;
-    for (const part of (original < "\x80" ? original : original.normalize("NFKD")).toLowerCase()) {
+    for (const part of (WHOLE.test(original) ? original : original.normalize("NFKD")).toLowerCase()) {
       const folded = foldPart(part, last);
       if (folded === " " && HAS_OPTIONAL_SPACES.test(last)) continue;
       if (last === " " && HAS_OPTIONAL_SPACES.test(folded)) pieces.pop();
