@@ -76,7 +76,9 @@ pub(crate) fn change(
     let is_by_peer = action.actor == target.conversation.0;
     update(rows::peer_key(target), seq.or(Some(0)), is_by_peer)?;
     // The owner gets no event during a block, nor for a message that they have deleted for themselves.
-    if has_event || is_removal && overlay(shard, target)?.is_some_and(|it| it.hidden) {
+    // The peer's pin of such a message is left out, because it may come from a blocked user.
+    let counts_if_hidden = is_removal || !is_by_peer;
+    if has_event || counts_if_hidden && overlay(shard, target)?.is_some_and(|it| it.hidden) {
         update(rows::key(target), seq, !is_by_peer)?;
     }
     Ok(())

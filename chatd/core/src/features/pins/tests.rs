@@ -208,14 +208,18 @@ fn a_blocker_pins_as_many_messages_as_the_blocked_user_has_and_each_list_fits_in
     } = Team::new(false);
     let node = &mut node;
     let ids: Vec<_> = (0..2 * PINS).map(|_| bob.say(node, ann.id, "x")).collect();
-    ann.operate(node, bob.id, ids[0], Op::Hide).unwrap();
+    for id in [ids[0], ids[PINS]] {
+        ann.operate(node, bob.id, id, Op::Hide).unwrap();
+    }
     block(node, ann, bob);
     for (who, peer, ids) in [(bob, ann, &ids[..PINS]), (ann, bob, &ids[PINS..])] {
         for id in ids {
             pin(node, who, (peer.id, *id), false).unwrap();
         }
     }
-    assert_eq!(pinned(node, ann, bob.id).unwrap().len(), PINS);
+    assert_eq!(pinned(node, ann, bob.id).unwrap().len(), PINS - 1);
+    let further = pin(node, ann, (bob.id, ids[1]), false);
+    assert_eq!(further, Err(Code::LimitExceeded));
     let largest = Pin {
         msg_id: i64::MAX,
         seq: u64::MAX,
