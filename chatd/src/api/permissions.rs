@@ -38,22 +38,15 @@ const SPREAD_POLL: Duration = Duration::from_millis(20);
 #[serde(deny_unknown_fields)]
 pub(super) struct AppPermissions {
     /// Write to a user with whom they have no direct conversation yet.
-    #[schema(nullable = false)]
     start_direct: Option<bool>,
     /// Create groups, including encrypted conversations.
-    #[schema(nullable = false)]
     create_groups: Option<bool>,
-    #[schema(nullable = false)]
     create_channels: Option<bool>,
     /// Upload files.
-    #[schema(nullable = false)]
     upload: Option<bool>,
     /// Change this field of their own profile.
-    #[schema(nullable = false)]
     set_display_name: Option<bool>,
-    #[schema(nullable = false)]
     set_avatar_url: Option<bool>,
-    #[schema(nullable = false)]
     set_custom: Option<bool>,
 }
 
@@ -94,7 +87,7 @@ pub(super) async fn get_permissions(
 
 /// Changes what the app's users may do. The change holds for every request after the response.
 #[utoipa::path(patch, path = "/permissions", tag = "permissions", security(("key" = ["users:write"])),
-    request_body = AppPermissions, responses((status = OK, description = "The permissions.", body = AppPermissions)))]
+    request_body = Option<AppPermissions>, responses((status = OK, description = "The permissions.", body = AppPermissions)))]
 pub(super) async fn set_permissions(
     Access(context): Access<USERS_WRITE>,
     body: Bytes,

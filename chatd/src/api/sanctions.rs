@@ -55,7 +55,7 @@ pub(super) struct SanctionRequest {
     /// The user is shown this. It has at most 1,000 bytes.
     reason: Option<String>,
     /// Without it, the sanction lasts until it is lifted.
-    #[schema(minimum = 1)]
+    #[schema(minimum = 1, maximum = 4294967295u32, format = Int64)]
     duration_seconds: Option<u32>,
 }
 
