@@ -310,7 +310,7 @@ fn the_limits_in_the_page_are_those_of_the_code() {
             "LIMIT_EXCEEDED",
         ),
         (
-            "pinned messages of a conversation",
+            "pinned messages of a group, or of one user in a direct conversation",
             limits::PINS as u64,
             "LIMIT_EXCEEDED",
         ),

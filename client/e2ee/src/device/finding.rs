@@ -77,10 +77,12 @@ impl Device {
         let (mut entries, blocked) = (self.transcript(group)?, self.blocked_users().await?);
         // THREAD omits every reply of a blocked user, but history keeps those from before the block. Whole pages
         // are read, so that no request depends on a decrypted text.
-        let may_be_omitted =
-            |it: &Entry| it.event.msg_id > root && blocked.contains(&it.event.sender);
-        let mut next = entries.iter().any(may_be_omitted).then_some(root);
-        while let Some(after) = next {
+        let of_blocked = entries
+            .iter()
+            .filter(|it| blocked.contains(&it.event.sender));
+        let last = of_blocked.map(|it| it.event.msg_id).max().unwrap_or(0);
+        let mut next = Some(root);
+        while let Some(after) = next.filter(|it| *it < last) {
             let from = HistoryFrom::After(after);
             let page = self
                 .client

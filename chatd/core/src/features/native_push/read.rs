@@ -44,7 +44,7 @@ pub(crate) fn app_of(
     Ok(String::from_utf8_lossy(&owner.app).into_owned())
 }
 
-/// The unread messages in a user's newest conversations, and in muted groups only the mentions. Channels
+/// The unread messages in a user's newest unmuted conversations, plus the mentions in muted groups. Channels
 /// do not count, because their messages are in no inbox and cause no notification.
 pub(crate) fn badge(store: &impl ReadRows, user: UserId) -> Result<u64, Unreadable> {
     let newest = store.groups(user.key(), &[family::INCOMING], None, BADGE_CONVERSATIONS)?;
