@@ -78,6 +78,7 @@ pub(super) struct GroupRequest {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct GroupUpdate {
+    #[schema(nullable = false)]
     name: Option<String>,
     custom: Option<String>,
 }

@@ -38,15 +38,22 @@ const SPREAD_POLL: Duration = Duration::from_millis(20);
 #[serde(deny_unknown_fields)]
 pub(super) struct AppPermissions {
     /// Write to a user with whom they have no direct conversation yet.
+    #[schema(nullable = false)]
     start_direct: Option<bool>,
     /// Create groups, including encrypted conversations.
+    #[schema(nullable = false)]
     create_groups: Option<bool>,
+    #[schema(nullable = false)]
     create_channels: Option<bool>,
     /// Upload files.
+    #[schema(nullable = false)]
     upload: Option<bool>,
     /// Change this field of their own profile.
+    #[schema(nullable = false)]
     set_display_name: Option<bool>,
+    #[schema(nullable = false)]
     set_avatar_url: Option<bool>,
+    #[schema(nullable = false)]
     set_custom: Option<bool>,
 }
 

@@ -44,13 +44,15 @@ pub(crate) struct GroupPermissions {
     manage: Option<Allowed>,
     /// Any user of the app may join.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     open: Option<bool>,
     /// Those who join from now on can read the messages from before their join.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     earlier_history: Option<bool>,
     /// The least time between two messages of a member who is no admin or owner.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(maximum = 86400)]
+    #[schema(nullable = false, maximum = 86400)]
     slow_mode_seconds: Option<u32>,
 }
 
