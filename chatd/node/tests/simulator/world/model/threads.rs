@@ -174,7 +174,9 @@ impl Play<'_> {
         let has_text = |it: &&&Message| {
             // Before the upgrade, the log of a group did not keep the text of an edit.
             let may_lack_text = it.may_lack_webhook && model.kind(it.place) == Some(Kind::Group);
-            it.is_readable(who) && !it.may_be_missing && !may_lack_text
+            let is_withheld =
+                model.kind(it.place) == Some(Kind::Encrypted) && model.blocks(who, it.author);
+            it.is_readable(who) && !it.may_be_missing && !may_lack_text && !is_withheld
         };
         let owed = owed
             .iter()
