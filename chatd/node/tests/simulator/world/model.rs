@@ -36,8 +36,8 @@ mod settling;
 mod steps;
 mod threads;
 
-/// The seeds of a test run. Together they take every step, and the last four add the rarest ones.
-const SEEDS: [u64; 11] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 12, 18];
+/// The seeds of a test run. Together they take every step, and the last ones add the rarest steps and orders.
+const SEEDS: [u64; 12] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 12, 18, 77];
 /// The number of random steps of a run.
 const STEPS: usize = 80;
 /// The most steps that a run takes before its upgrade is finalized.

@@ -17,6 +17,7 @@ use crate::{
             rows::{Log, Overlay, Target},
         },
         permissions::earlier,
+        pins,
     },
     rows::family,
     shard::{
@@ -106,8 +107,8 @@ pub(crate) fn to_inbox(
             overlay.dropped_edit_id = copy.msg_id;
             changes.put(target.key(), &overlay);
         } else if action.verb().is_about_pins() {
-            // The count of the peer's pins follows the overlays that are written.
-            changes.put(target.key(), &overlay);
+            // The peer's limit still counts it. The inbox that has received the message is the one that commits.
+            pins::apply::change(shard, (&target, action), is_incoming, changes)?;
         }
         return Ok(());
     }
