@@ -174,8 +174,11 @@ impl Play<'_> {
         let has_text = |it: &&&Message| {
             // Before the upgrade, the log of a group did not keep the text of an edit.
             let may_lack_text = it.may_lack_webhook && model.kind(it.place) == Some(Kind::Group);
-            let is_withheld =
-                model.kind(it.place) == Some(Kind::Encrypted) && model.blocks(who, it.author);
+            let is_encrypted = matches!(
+                model.kind(it.place),
+                Some(Kind::Encrypted | Kind::EncryptedDirect)
+            );
+            let is_withheld = is_encrypted && model.blocks(who, it.author);
             it.is_readable(who) && !it.may_be_missing && !may_lack_text && !is_withheld
         };
         let owed = owed
