@@ -1,89 +1,90 @@
-//! Compiles the frozen schema and the current one, without a `protoc` on the machine.
+//! Compiles the frozen schemas. A type is generated only if it differs from the type of the next newer
+//! schema, and is otherwise re-exported.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    env,
-    error::Error,
-    fmt::Write,
-    fs,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeSet, env, error::Error, fmt::Write, fs, path::PathBuf};
 
 use heck::ToSnakeCase as _;
-use prost_types::{
-    DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet,
-    field_descriptor_proto::Label, field_descriptor_proto::Type,
-};
+use prost::Message as _;
+use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
-fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    println!("cargo:rerun-if-changed=frozen");
-    let out = PathBuf::from(env::var("OUT_DIR")?);
-    let frozen = protox::compile(["frozen/chat.proto"], ["frozen"])?;
-    let latest = protox::compile(["proto/chat.proto"], ["proto"])?;
-    fs::write(out.join("shape.rs"), shape(&latest)?)?;
-    generate(&frozen, &BTreeSet::new(), &out.join("frozen"))?;
-    let (old, new) = (&frozen.file[0], &latest.file[0]);
-    let unchanged = unchanged(old, new);
-    generate(&latest, &unchanged, &out.join("latest"))?;
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-    Ok(fs::write(
-        out.join("latest/reuse.rs"),
-        reuse(old, &unchanged)?,
-    )?)
+const CURRENT: &str = "::chat_proto::frame";
+const LATEST: &str = "crate::frame::latest";
+
+fn main() -> Result<()> {
+    println!("cargo::rerun-if-changed=frozen");
+    let current = fs::read(env::var("DEP_CHATD_PROTOCOL_SCHEMA_DESCRIPTORS")?)?;
+    let current = FileDescriptorSet::decode(&*current)?;
+    let latest = protox::compile(["frozen/latest/chat.proto"], ["frozen/latest"])?;
+    let stable = protox::compile(["frozen/chat.proto"], ["frozen"])?;
+    let still_current = unchanged(&latest.file[0], &current.file[0]);
+    generate("latest", &latest, &still_current, CURRENT, |_| false)?;
+    let reused = unchanged(&stable.file[0], &latest.file[0]);
+    generate("stable", &stable, &reused, LATEST, |name| {
+        !still_current.contains(name)
+    })
 }
 
-/// Re-exports each unchanged type of the frozen schema, and converts each changed message.
-fn reuse(old: &FileDescriptorProto, unchanged: &BTreeSet<&str>) -> Result<String, Box<dyn Error>> {
-    let mut code = String::new();
-    for name in unchanged {
-        writeln!(code, "pub use super::{name};")?;
-    }
-    for message in &old.message_type {
-        let name = message.name();
-        // prost puts oneofs and nested enums into a module. An optional field is a oneof only in name.
-        let is_in_oneof =
-            |it: &FieldDescriptorProto| it.oneof_index.is_some() && !it.proto3_optional();
-        if !unchanged.contains(name) {
-            writeln!(code, "conversions!({name});")?;
-        } else if message.field.iter().any(is_in_oneof) || !message.enum_type.is_empty() {
-            writeln!(code, "pub use super::{};", name.to_snake_case())?;
-        }
-    }
-    Ok(code)
-}
-
-/// Writes the descriptors, the types and their JSON mapping. The `reused` types are those of `frame`.
+/// Writes a schema's descriptors, types and JSON mapping into `folder`. The `reused` types come from the
+/// module `newer`. Each other message converts to its form in `newer`, and also to its current form if it
+/// `has_changed_again`.
 fn generate(
+    folder: &str,
     schema: &FileDescriptorSet,
     reused: &BTreeSet<&str>,
-    out: &Path,
-) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(out)?;
-    fs::write(
-        out.join("descriptors"),
-        prost::Message::encode_to_vec(schema),
-    )?;
+    newer: &str,
+    has_changed_again: impl Fn(&str) -> bool,
+) -> Result<()> {
+    let out = PathBuf::from(env::var("OUT_DIR")?).join(folder);
+    fs::create_dir_all(&out)?;
+    fs::write(out.join("descriptors"), schema.encode_to_vec())?;
     // The generators write no file if every type is reused.
     fs::write(out.join("chat.v1.rs"), "")?;
     fs::write(out.join("chat.v1.serde.rs"), "")?;
     let (mut types, mut json) = (prost_build::Config::new(), pbjson_build::Builder::new());
+    let mut code = String::new();
     for name in reused {
-        types.extern_path(format!(".chat.v1.{name}"), format!("crate::frame::{name}"));
+        types.extern_path(format!(".chat.v1.{name}"), format!("{newer}::{name}"));
         json.exclude([format!(".chat.v1.{name}")]);
+        writeln!(code, "#[doc(inline)] pub use {newer}::{name};")?;
     }
+    for message in &schema.file[0].message_type {
+        let name = message.name();
+        if !reused.contains(name) {
+            writeln!(code, "conversions!({name}, {newer}::{name});")?;
+            if has_changed_again(name) {
+                writeln!(code, "conversions!({name}, {CURRENT}::{name});")?;
+            }
+        } else if has_module(message) {
+            writeln!(
+                code,
+                "#[doc(inline)] pub use {newer}::{};",
+                name.to_snake_case()
+            )?;
+        }
+    }
+    if !reused.contains("Frame") {
+        writeln!(code, "chat_proto::frame_constructors!();")?;
+    }
+    fs::write(out.join("reuse.rs"), code)?;
+    // These options are part of the released types, so chat-proto must keep them too.
     types
         .bytes(["."])
-        // It holds two events, and would make every frame in memory three times as large.
         .boxed(".chat.v1.Frame.body.thread_page")
-        .out_dir(out)
+        .out_dir(&out)
         .compile_fds(schema.clone())?;
     json.register_file_descriptor(schema.file[0].clone());
-    // Newer clients send fields that this version does not know.
     Ok(json
         .ignore_unknown_fields()
         .out_dir(out)
         .build(&[".chat.v1"])?)
+}
+
+/// prost puts oneofs and nested enums into a module. An optional field is a oneof only in name.
+fn has_module(message: &DescriptorProto) -> bool {
+    let is_in_oneof = |it: &FieldDescriptorProto| it.oneof_index.is_some() && !it.proto3_optional();
+    message.field.iter().any(is_in_oneof) || !message.enum_type.is_empty()
 }
 
 /// The top-level types that are the same in both schemas, and that contain only such types.
@@ -95,14 +96,6 @@ fn unchanged<'a>(old: &FileDescriptorProto, new: &'a FileDescriptorProto) -> BTr
         .filter(|it| old.message_type.contains(it));
     let mut names: BTreeSet<&str> = enums.map(|it| it.name()).collect();
     names.extend(messages.map(DescriptorProto::name));
-    let uses_changed = |message: &DescriptorProto, names: &BTreeSet<&str>| {
-        let mut nested = BTreeMap::new();
-        collect("", message, &mut nested);
-        let fields = nested.values().flat_map(|it| &it.field);
-        // A type name has the form `.chat.v1.Outer.Inner`.
-        let mut used = fields.filter_map(|field| field.type_name().split('.').nth(3));
-        used.any(|name| !names.contains(name))
-    };
     while let Some(message) =
         (new.message_type.iter()).find(|it| names.contains(it.name()) && uses_changed(it, &names))
     {
@@ -111,71 +104,9 @@ fn unchanged<'a>(old: &FileDescriptorProto, new: &'a FileDescriptorProto) -> BTr
     names
 }
 
-/// The table by which `codec::scan` walks a frame before it is decoded: for every
-/// message the numbers of those of its fields that are messages, and which.
-fn shape(descriptors: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
-    let mut messages = BTreeMap::new();
-    for file in &descriptors.file {
-        let package = format!(".{}", file.package());
-        for message in &file.message_type {
-            collect(&package, message, &mut messages);
-        }
-    }
-    let place = |name: &str| {
-        messages
-            .keys()
-            .position(|known| known == name)
-            .ok_or_else(|| format!("{name} is not in the schema"))
-    };
-    let mut code = format!(
-        "pub(super) const FRAME: u16 = {};\n",
-        place(".chat.v1.Frame")?
-    );
-    writeln!(code, "pub(super) static MESSAGES: &[&[(u32, u16)]] = &[")?;
-    for (name, message) in &messages {
-        write!(code, "    &[")?;
-        for field in &message.field {
-            if field.r#type() == Type::Message {
-                write!(
-                    code,
-                    "({}, {}), ",
-                    field.number(),
-                    place(field.type_name())?
-                )?;
-            } else if field.label() == Label::Repeated && is_varint(field.r#type()) {
-                // One byte on the wire would become eight in memory, and the scan
-                // counts a packed field as one.
-                return Err(format!("{name}.{}: repeated varints", field.name()).into());
-            }
-        }
-        writeln!(code, "], // {name}")?;
-    }
-    writeln!(code, "];")?;
-    Ok(code)
-}
-
-fn collect<'a>(
-    scope: &str,
-    message: &'a DescriptorProto,
-    into: &mut BTreeMap<String, &'a DescriptorProto>,
-) {
-    let name = format!("{scope}.{}", message.name());
-    for nested in &message.nested_type {
-        collect(&name, nested, into);
-    }
-    into.insert(name, message);
-}
-
-fn is_varint(kind: Type) -> bool {
-    matches!(
-        kind,
-        Type::Int32
-            | Type::Int64
-            | Type::Uint32
-            | Type::Uint64
-            | Type::Sint32
-            | Type::Sint64
-            | Type::Bool
-            | Type::Enum
-    )
+fn uses_changed(message: &DescriptorProto, unchanged: &BTreeSet<&str>) -> bool {
+    // A type name has the form `.chat.v1.Outer.Inner`.
+    let mut used = (message.field.iter()).filter_map(|field| field.type_name().split('.').nth(3));
+    used.any(|name| !unchanged.contains(name))
+        || (message.nested_type.iter()).any(|nested| uses_changed(nested, unchanged))
 }

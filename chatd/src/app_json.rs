@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, content::Kind, event::What, group_change, operation},
 };

@@ -4,7 +4,7 @@
 
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::Body,
     ids::{ShardId, UserId},

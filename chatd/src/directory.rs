@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chat_wire::latest::{error::Refusal, ids::ShardId};
+use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::{
     level::Feature,
     service::{Call, Query, Reply},

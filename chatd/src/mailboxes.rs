@@ -17,7 +17,7 @@ use std::{
 };
 
 use chat_node::peers::Peers;
-use chat_wire::ids::{NodeId, SessionId, ShardId, UserId};
+use chat_proto::ids::{NodeId, SessionId, ShardId, UserId};
 use chatd_core::message::ToSession;
 
 mod mailbox;

@@ -18,7 +18,7 @@ pub(crate) mod store;
 use std::sync::Arc;
 
 use anyhow::Result;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame,
     ids::{ShardId, UserId},

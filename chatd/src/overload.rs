@@ -21,7 +21,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::{NodeId, SessionId, UserId};
+use chat_proto::ids::{NodeId, SessionId, UserId};
 
 use crate::mailboxes::{Spending, Spent};
 

@@ -7,7 +7,7 @@
 
 use std::fmt::Display;
 
-use chat_wire::ids::{ShardId, UserId};
+use chat_proto::ids::{ShardId, UserId};
 
 /// The variable's argument, if it selects this kind of injection point.
 #[cfg(debug_assertions)]

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::ShardId,
 };

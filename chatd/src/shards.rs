@@ -26,7 +26,7 @@ use chat_node::{
     reader::Read,
     startup::{self, Hooks},
 };
-use chat_wire::ids::{NodeId, SessionId, ShardId};
+use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{
     command::settings::SettingsChange,
     compaction,

@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use attempt::Target;
-use chat_wire::latest::{error::Refusal, ids::ShardId};
+use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::{
     features::queues::{
         command::Purge,

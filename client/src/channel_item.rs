@@ -1,6 +1,6 @@
 //! The items that the session passes to the application's buffer for channels.
 
-use chat_wire::latest::frame;
+use chat_proto::frame;
 
 use crate::DetailedEvent;
 

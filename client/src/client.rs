@@ -12,12 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use chat_proto::capability::Capability;
 use chat_wire::{
     codec::Encoding,
     error::Code,
     frame,
     ids::{ClientId, ConversationId, UserId},
-    latest::{self, capability::Capability},
 };
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc, oneshot};
 
@@ -230,7 +230,7 @@ impl Client {
     async fn queue_frame(
         &self,
         id: ClientId,
-        send: Box<latest::frame::Send>,
+        send: Box<chat_proto::frame::Send>,
         permit: SemaphorePermit<'_>,
     ) -> Result<Pending, SendError> {
         self.fits(id, &send)?;
@@ -265,7 +265,7 @@ impl Client {
     }
 
     /// Checks the size first, because an oversized frame would end every session that resent it.
-    fn fits(&self, id: ClientId, send: &latest::frame::Send) -> Result<(), SendError> {
+    fn fits(&self, id: ClientId, send: &chat_proto::frame::Send) -> Result<(), SendError> {
         let shared = &self.handle.shared;
         let refuse = |code, message| {
             let refused = Refused::new(code, message);

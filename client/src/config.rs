@@ -328,12 +328,8 @@ impl Message {
         }
     }
 
-    pub(crate) fn into_frame(
-        self,
-        client_msg_id: Bytes,
-        thread: i64,
-    ) -> chat_wire::latest::frame::Send {
-        chat_wire::latest::frame::Send {
+    pub(crate) fn into_frame(self, client_msg_id: Bytes, thread: i64) -> chat_proto::frame::Send {
+        chat_proto::frame::Send {
             client_msg_id,
             to: Some(self.to.to_frame()),
             after: 0,

@@ -1,9 +1,7 @@
 //! The parts of an event that the frozen [`frame::Event`] cannot hold.
 
-use chat_wire::{
-    frame,
-    latest::frame::{self as latest, event::What, operation::Kind},
-};
+use chat_proto::frame::{self as latest, event::What, operation::Kind};
+use chat_wire::frame;
 
 /// What an event says beyond its [`frame::Event`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

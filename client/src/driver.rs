@@ -8,7 +8,8 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::{error::Code, frame, latest::frame::Body};
+use chat_proto::frame::Body;
+use chat_wire::{error::Code, frame};
 use tokio::time::Instant;
 
 use crate::{
@@ -486,7 +487,7 @@ mod tests {
         tokio::spawn(Client::connect(config));
         let (stream, _) = first.accept().await.unwrap();
         let (_, mut socket) = ServerBuilder::new().accept(stream).await.unwrap();
-        let goaway = chat_wire::latest::frame::Frame::from(Body::Goaway(frame::Goaway::default()));
+        let goaway = chat_proto::frame::Frame::from(Body::Goaway(frame::Goaway::default()));
         socket
             .send(Message::binary(goaway.encode_to_vec()))
             .await
@@ -506,7 +507,7 @@ mod tests {
         tokio::spawn(Client::connect(config));
         let (stream, _) = own.accept().await.unwrap();
         let (_, mut socket) = ServerBuilder::new().accept(stream).await.unwrap();
-        let goaway = chat_wire::latest::frame::Frame::from(Body::Goaway(frame::Goaway {
+        let goaway = chat_proto::frame::Frame::from(Body::Goaway(frame::Goaway {
             endpoint: named.local_addr().unwrap().to_string(),
             ..frame::Goaway::default()
         }));

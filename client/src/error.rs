@@ -2,13 +2,13 @@
 
 use std::{io, time::Duration};
 
-use chat_wire::{error::Code, frame, ids::ClientId, latest};
+use chat_wire::{error::Code, frame, ids::ClientId};
 
 use crate::queue::QueueError;
 
 /// The server's refusal of a session, a request or a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{} ({number}): {message}", latest::error::Code::from_number(*number).map_or("UNKNOWN", latest::error::Code::name))]
+#[error("{} ({number}): {message}", chat_proto::error::Code::from_number(*number).map_or("UNKNOWN", chat_proto::error::Code::name))]
 pub struct Refused {
     /// The code, if [`Code`] has a variant for it.
     pub code: Option<Code>,
@@ -51,10 +51,10 @@ impl Refused {
     /// `retry_after_ms` is the rest of a ban or mute that ends within 49 days. The client does not try again.
     #[must_use]
     pub fn moderated(&self) -> Option<Moderated> {
-        match latest::error::Code::from_number(self.number)? {
-            latest::error::Code::Banned => Some(Moderated::Banned),
-            latest::error::Code::Muted => Some(Moderated::Muted),
-            latest::error::Code::Rejected => Some(Moderated::Rejected),
+        match chat_proto::error::Code::from_number(self.number)? {
+            chat_proto::error::Code::Banned => Some(Moderated::Banned),
+            chat_proto::error::Code::Muted => Some(Moderated::Muted),
+            chat_proto::error::Code::Rejected => Some(Moderated::Rejected),
             _ => None,
         }
     }
@@ -63,11 +63,11 @@ impl Refused {
     /// variant for that error, and the client does not send the message again.
     #[must_use]
     pub fn slow_mode_wait(&self) -> Option<Duration> {
-        (self.number == u32::from(latest::error::Code::SlowMode.number()))
+        (self.number == u32::from(chat_proto::error::Code::SlowMode.number()))
             .then(|| Duration::from_millis(self.retry_after_ms.into()))
     }
 
-    pub(crate) fn unsupported(capability: latest::capability::Capability) -> Self {
+    pub(crate) fn unsupported(capability: chat_proto::capability::Capability) -> Self {
         let name = capability.name();
         let message = format!(
             "the server does not offer `{name}`: upgrade the cluster, finalize it, and connect again"

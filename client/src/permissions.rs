@@ -1,6 +1,6 @@
 //! The permissions of an app and of a group, and their conversions to and from frames.
 
-use chat_wire::latest::frame;
+use chat_proto::frame;
 use serde::Serialize;
 
 /// What the users of an app may do. Only the app's backend changes this.

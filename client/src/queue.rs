@@ -28,7 +28,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::{ids::ClientId, latest::frame};
+use chat_proto::frame;
+use chat_wire::ids::ClientId;
 use prost::Message;
 
 mod writer;

@@ -12,14 +12,11 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use chat_wire::{
-    ids::ClientId,
-    latest::{
-        capability::{Capabilities, Capability},
-        frame::{self, Body, Frame},
-    },
-    limits,
+use chat_proto::{
+    capability::{Capabilities, Capability},
+    frame::{self, Body, Frame},
 };
+use chat_wire::{ids::ClientId, limits};
 
 use crate::{Backoff, Refused, State};
 

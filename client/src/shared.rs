@@ -8,13 +8,11 @@ use std::{
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
-use chat_wire::{
-    ids::{ClientId, UserId},
-    latest::{
-        capability::Capabilities,
-        frame::{self, Body},
-    },
+use chat_proto::{
+    capability::Capabilities,
+    frame::{self, Body},
 };
+use chat_wire::ids::{ClientId, UserId};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::{RequestError, SendError, arrivals::Arrivals, voice_hub::VoiceHub};

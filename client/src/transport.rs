@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::{codec::Encoding, latest::frame::Frame};
+use chat_proto::frame::Frame;
+use chat_wire::codec::Encoding;
 
 use crate::{ConnectError, Endpoint, TransportKind, Trust, error::TransportError};
 

@@ -1,65 +1,14 @@
 //! The optional features that a client announces in HELLO and a server lists in WELCOME.
 
-macro_rules! types {
-    ($(#[doc = $doc:literal] $variant:ident = $name:literal,)*) => {
-        /// An optional feature that needs a finalized cluster.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Capability {
-            $(#[doc = $doc] $variant,)*
-        }
-
-        impl Capability {
-            /// Every capability of this type.
-            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$variant),*];
-
-            /// The name in HELLO and WELCOME.
-            #[must_use]
-            pub const fn name(self) -> &'static str {
-                match self { $(Self::$variant => $name,)* }
-            }
-
-            /// The capability of a name, if this type has it.
-            #[must_use]
-            pub fn from_name(name: &str) -> Option<Self> {
-                Self::ALL.into_iter().find(|known| known.name() == name)
-            }
-
-            const fn bit(self) -> u64 {
-                const { assert!(Self::ALL.len() <= 64) };
-                1 << self as u8
-            }
-        }
-
-        /// A set of capabilities. Its bits are never stored or sent.
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-        pub struct Capabilities(u64);
-
-        impl Capabilities {
-            /// The set that a list of names stands for. Unknown names are ignored.
-            #[must_use]
-            pub fn from_names(names: &[String]) -> Self {
-                let known = names.iter().filter_map(|name| Capability::from_name(name));
-                Self(known.fold(0, |bits, capability| bits | capability.bit()))
-            }
-
-            /// Whether the set has the capability.
-            #[must_use]
-            pub const fn has(self, capability: Capability) -> bool {
-                self.0 & capability.bit() != 0
-            }
-        }
-    };
-}
-
-/// Defines the types twice. The `added` rows are only in [`latest`], because [`Capability`] is frozen.
+/// Defines the types twice. The `added` rows are only in [`latest`]. Neither list ever grows.
 macro_rules! capabilities {
     (frozen { $($frozen:tt)* } added { $($added:tt)* }) => {
-        types! { $($frozen)* }
+        chat_proto::capability_types! { $($frozen)* }
 
-        /// The same types with every capability of this version.
+        /// The same types with every capability of release 0.1.4.
         #[doc(hidden)]
         pub mod latest {
-            types! { $($frozen)* $($added)* }
+            chat_proto::capability_types! { $($frozen)* $($added)* }
         }
     };
 }

@@ -6,115 +6,28 @@
 
 use crate::frame;
 
-macro_rules! types {
-    ($(#[doc = $doc:literal] $name:ident = $code:literal, $text:literal, $retryable:literal;)*) => {
-        /// An error code of the client protocol.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[repr(u16)]
-        pub enum Code {
-            $(#[doc = $doc] $name = $code,)*
-        }
-
-        impl Code {
-            /// Every code, in ascending order.
-            pub const ALL: &[Self] = &[$(Self::$name,)*];
-
-            /// The code's name in documents and logs.
-            #[must_use]
-            pub const fn name(self) -> &'static str {
-                match self { $(Self::$name => $text,)* }
-            }
-
-            /// What it means, as docs/reference/protocol.md says it.
-            #[must_use]
-            pub fn meaning(self) -> &'static str {
-                match self { $(Self::$name => $doc.trim_ascii(),)* }
-            }
-
-            /// Whether the same request can succeed later, unchanged.
-            #[must_use]
-            pub const fn retryable(self) -> bool {
-                match self { $(Self::$name => $retryable,)* }
-            }
-        }
-
-        impl Code {
-            /// The stable number.
-            #[must_use]
-            pub const fn number(self) -> u16 {
-                self as u16
-            }
-
-            /// The code of a number, if this version knows it.
-            #[must_use]
-            pub fn from_number(number: u32) -> Option<Self> {
-                Self::ALL
-                    .iter()
-                    .copied()
-                    .find(|code| u32::from(code.number()) == number)
-            }
-
-            /// The close code of a WebSocket that ends for this reason.
-            #[must_use]
-            pub const fn websocket_close(self) -> u16 {
-                4000 + self.number()
-            }
-        }
-
-        /// An error for a client: a code, and a message that names the cause and the fix.
-        #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-        #[error("{} ({}): {message}", code.name(), code.number())]
-        pub struct Refusal {
-            /// What happened.
-            pub code: Code,
-            /// For people. Never holds a token or a payload.
-            pub message: String,
-            /// When to try again, if the server knows.
-            pub retry_after_ms: Option<u32>,
-        }
-
-        impl Refusal {
-            /// A refusal without a time.
-            pub fn new(code: Code, message: impl Into<String>) -> Self {
-                Self {
-                    code,
-                    message: message.into(),
-                    retry_after_ms: None,
-                }
-            }
-
-            /// The frame that tells the client.
-            #[must_use]
-            pub fn to_frame(&self, req: u32) -> frame::Frame {
-                frame::Frame {
-                    req,
-                    body: Some(frame::Body::Error(frame::Error {
-                        code: u32::from(self.code.number()),
-                        retryable: self.code.retryable(),
-                        retry_after_ms: self.retry_after_ms.unwrap_or(0),
-                        message: self.message.clone(),
-                        client_msg_id: bytes::Bytes::new(),
-                    })),
-                }
-            }
-        }
-    };
+impl Refusal {
+    /// Converts a refusal of the codec. A code that this type lacks becomes MALFORMED.
+    pub(crate) fn from_codec(refusal: chat_proto::error::Refusal) -> Self {
+        let code = Code::from_number(refusal.code.number().into());
+        Self::new(code.unwrap_or(Code::Malformed), refusal.message)
+    }
 }
 
-/// Defines the types twice. A row that begins with `+` is only in [`latest`], because [`Code`] is frozen.
+/// Defines the types twice. A row that begins with `+` is only in [`latest`]. No row is ever added.
 macro_rules! codes {
     ($(
         #[doc = $doc:literal] $name:ident = $code:literal, $text:literal, $retryable:literal;
         $(+ #[doc = $new_doc:literal] $new:ident = $($value:literal),+;)*
     )*) => {
-        types! { $(#[doc = $doc] $name = $code, $text, $retryable;)* }
+        chat_proto::error_types! { $(#[doc = $doc] $name = $code, $text, $retryable;)* }
 
-        /// The same types with every code of this version.
+        /// The same types with every code of release 0.1.4.
         #[doc(hidden)]
         pub mod latest {
             use crate::frame::latest as frame;
 
-            types! {$(
+            chat_proto::error_types! {$(
                 #[doc = $doc] $name = $code, $text, $retryable;
                 $(#[doc = $new_doc] $new = $($value),+;)*
             )*}
@@ -232,22 +145,4 @@ codes! {
     StorageUnavailable = 620, "STORAGE_UNAVAILABLE", true;
     /// The server hit a bug. Its log has the details.
     Internal = 699, "INTERNAL", true;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::latest::Code;
-
-    #[test]
-    fn numbers_rise_and_lead_back_to_their_codes() {
-        assert!(
-            Code::ALL
-                .windows(2)
-                .all(|pair| pair[0].number() < pair[1].number())
-        );
-        for code in Code::ALL {
-            assert_eq!(Code::from_number(u32::from(code.number())), Some(*code));
-        }
-        assert_eq!(Code::from_number(999), None);
-    }
 }

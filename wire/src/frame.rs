@@ -11,41 +11,46 @@
     reason = "generated"
 )]
 
-#[doc(hidden)]
-pub mod latest;
-
-include!(concat!(env!("OUT_DIR"), "/frozen/chat.v1.rs"));
-include!(concat!(env!("OUT_DIR"), "/frozen/chat.v1.serde.rs"));
-
-pub use frame::Body;
-
-/// The frozen schema as a serialized `FileDescriptorSet`: tools and tests list frames by it.
-pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/frozen/descriptors"));
-
-macro_rules! constructors {
-    () => {
-        impl From<Body> for Frame {
-            fn from(body: Body) -> Self {
-                Self {
-                    req: 0,
-                    body: Some(body),
-                }
+/// Converts between two forms of a message. The older form drops the fields and variants that it lacks.
+macro_rules! conversions {
+    ($older:ty, $newer:ty) => {
+        impl From<$older> for $newer {
+            fn from(message: $older) -> Self {
+                $crate::frame::recode(&message)
             }
         }
 
-        impl Frame {
-            /// A request, or an answer to the request `req`.
-            #[must_use]
-            pub fn new(req: u32, body: Body) -> Self {
-                Self {
-                    req,
-                    body: Some(body),
-                }
+        impl From<$newer> for $older {
+            fn from(message: $newer) -> Self {
+                $crate::frame::recode(&message)
             }
         }
     };
 }
-#[allow(unused_imports, reason = "`latest` uses it once `Frame` has changed")]
-use constructors;
 
-constructors!();
+fn recode<T: prost::Message + Default>(message: &impl prost::Message) -> T {
+    let bytes = bytes::Bytes::from(message.encode_to_vec());
+    T::decode(bytes).expect("a newer schema only adds to an older one")
+}
+
+include!(concat!(env!("OUT_DIR"), "/stable/chat.v1.rs"));
+include!(concat!(env!("OUT_DIR"), "/stable/chat.v1.serde.rs"));
+include!(concat!(env!("OUT_DIR"), "/stable/reuse.rs"));
+
+pub use self::frame::Body;
+
+/// The frozen schema as a serialized `FileDescriptorSet`.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/stable/descriptors"));
+
+/// The frames of `frozen/latest/chat.proto`.
+#[doc(hidden)]
+pub mod latest {
+    include!(concat!(env!("OUT_DIR"), "/latest/chat.v1.rs"));
+    include!(concat!(env!("OUT_DIR"), "/latest/chat.v1.serde.rs"));
+    include!(concat!(env!("OUT_DIR"), "/latest/reuse.rs"));
+
+    pub use self::frame::Body;
+
+    /// The frozen schema as a serialized `FileDescriptorSet`.
+    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/latest/descriptors"));
+}

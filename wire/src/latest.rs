@@ -1,8 +1,4 @@
-//! The whole crate for the current protocol, whose types gain fields and variants in any release.
-//!
-//! This module is not a stable API. It is for the crates of this workspace, and none of its types may
-//! appear in the public API of another crate. `docs/decisions/0060-released-rust-types-are-frozen.md`
-//! says how to extend the protocol.
+//! The whole crate for the protocol of release 0.1.4. These types never change.
 
 pub use crate::{
     body, capability::latest as capability, codec::latest as codec, error::latest as error, event,

@@ -4,16 +4,19 @@
 //! [`codec`] converts between bytes and [`frame::Frame`]s, and a frame can carry [`event`]s. Both
 //! build on [`limits`], [`error`] and [`ids`].
 
-pub mod body;
+#![allow(
+    clippy::useless_conversion,
+    reason = "a frozen type is the current one until that changes"
+)]
+
+#[doc(inline)]
+pub use chat_proto::{body, ids, limits, media, search};
+
 pub mod capability;
 pub mod codec;
 pub mod error;
 pub mod event;
 pub mod frame;
-pub mod ids;
 #[doc(hidden)]
 pub mod latest;
-pub mod limits;
-pub mod media;
 pub mod overlay;
-pub mod search;

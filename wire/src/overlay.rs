@@ -1,25 +1,15 @@
 //! How an operation changes a client's copy of a message. A copy that has had all operations applied
 //! equals the message as HISTORY shows it.
 
-use crate::frame::{self, Event, content, event::What, operation::Kind};
-
-/// The text that stands for a deleted message, for clients that do not know `deleted`.
-const PLACEHOLDER: &str = "This message was deleted.";
+use crate::frame::{self, Event, event::What, operation::Kind};
 
 /// What remains of a message after its deletion.
 #[must_use]
 pub fn placeholder(message: &frame::Message) -> frame::Message {
-    let text = PLACEHOLDER.to_owned();
-    let kind = Some(content::Kind::System(frame::SystemText { text }));
-    frame::Message {
-        content: Some(frame::Content { kind }),
-        client_msg_id: message.client_msg_id.clone(),
-        silent: true,
-        ..frame::Message::default()
-    }
+    chat_proto::overlay::placeholder(&message.clone().into()).into()
 }
 
-/// The same for the current schema.
+/// The same for the schema of release 0.1.4.
 #[doc(hidden)]
 pub mod latest {
     pub use super::apply;
@@ -28,13 +18,7 @@ pub mod latest {
     /// What remains of a message after its deletion. A reply stays in its thread.
     #[must_use]
     pub fn placeholder(message: &Message) -> Message {
-        Message {
-            content: super::placeholder(&crate::frame::Message::default()).content,
-            client_msg_id: message.client_msg_id.clone(),
-            silent: true,
-            thread: message.thread,
-            ..Message::default()
-        }
+        chat_proto::overlay::placeholder(&message.clone().into()).into()
     }
 }
 

@@ -24,7 +24,7 @@ use crate::{
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const PROGRAMS: [&str; 2] = ["chatd", "chatctl"];
 /// The workspace crates that the programs depend on.
-const LIBRARIES: [&str; 12] = [
+const LIBRARIES: [&str; 13] = [
     "chat-e2ee",
     "chat-objects",
     "chat-voice",
@@ -34,6 +34,7 @@ const LIBRARIES: [&str; 12] = [
     "chat-input",
     "chat-net",
     "chat-node",
+    "chat-proto",
     "chat-wire",
     "logstore",
     "logstore-types",

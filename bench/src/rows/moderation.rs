@@ -10,10 +10,8 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use chat_wire::{
-    frame::{Body, target::To},
-    latest::error::Code,
-};
+use chat_proto::error::Code;
+use chat_wire::frame::{Body, target::To};
 use futures_util::{FutureExt as _, future::try_join_all};
 use serde_json::{Value, json};
 use tokio::{

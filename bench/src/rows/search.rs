@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
+use chat_proto::frame::{self, Body, Frame, target::To};
 use chat_tests::dataset::Dataset;
-use chat_wire::latest::frame::{self, Body, Frame, target::To};
 use prost::Message as _;
 use tokio::task::JoinSet;
 

@@ -13,7 +13,7 @@ pub mod settings;
 use attach::Attach;
 use backup::{BackupJob, BackupProgress, Cut, EndBackupJob};
 use bytes::BytesMut;
-use chat_wire::ids::ConversationId;
+use chat_proto::ids::ConversationId;
 use compaction::{Expire, Flush, LowWaterMark, Merge};
 use outbox::{Deliver, Handshake, Incarnation, OutboxConfirm};
 use settings::{Bootstrap, Settings};

@@ -29,7 +29,7 @@
 //! This module defines the costs and a device's refill rate. The session's rate limiter charges them,
 //! the leader of the user's shard keeps the buckets, and the host's fair queue orders requests by them.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{Member, SearchPage},
     limits::{CONTENT_BYTES, Limits},
 };
@@ -201,7 +201,7 @@ pub(crate) fn profiles(users: usize) -> u32 {
 
 /// The size at which a group is charged. A channel's entries reach shards instead of inboxes.
 #[must_use]
-pub(crate) fn charged_members(state: &chat_wire::latest::frame::GroupState) -> u32 {
+pub(crate) fn charged_members(state: &chat_proto::frame::GroupState) -> u32 {
     if state.channel {
         state.members.min(SHARDS)
     } else {

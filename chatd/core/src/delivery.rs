@@ -15,7 +15,7 @@ use std::{
     ops::Bound::{Excluded, Unbounded},
 };
 
-use chat_wire::latest::{
+use chat_proto::{
     body::Body as Stored,
     codec::Encoding,
     error::{Code, Refusal},

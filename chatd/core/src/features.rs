@@ -39,7 +39,7 @@ pub mod voice;
 
 use accounts::command::AccountChange;
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     frame::{self, Body},
     ids::{GroupId, UserId},

@@ -39,7 +39,7 @@ mod topology;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{NodeId, ReplicaId, ShardId},
 };

@@ -21,7 +21,7 @@ use std::{
     },
 };
 
-use chat_wire::latest::capability::Capability;
+use chat_proto::capability::Capability;
 
 /// The feature level of a data directory, a shard or a session. It never decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

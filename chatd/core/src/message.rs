@@ -4,7 +4,7 @@
 mod between_shards;
 pub(crate) mod parts;
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Refusal,
     frame,
@@ -311,5 +311,5 @@ pub const LIST_KEEPS: usize = 1024;
 /// The key that decides which shard owns a conversation: that of the peer's inbox or of the group.
 #[must_use]
 pub(crate) fn home_of(conversation: ConversationId) -> InboxKey {
-    InboxKey(chat_wire::ids::mix64(conversation.0))
+    InboxKey(chat_proto::ids::mix64(conversation.0))
 }

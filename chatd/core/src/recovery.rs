@@ -5,7 +5,7 @@
 //! usually holds acknowledged writes. The cluster keeps its ID and bans the other members, so that they
 //! learn of their removal like any replaced node.
 
-use chat_wire::ids::ReplicaId;
+use chat_proto::ids::ReplicaId;
 
 use crate::{
     command::{self, BatchBuilder, Command, rules::Rules},

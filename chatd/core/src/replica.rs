@@ -14,7 +14,7 @@
 //! yet.
 
 use bytes::Bytes;
-use chat_wire::ids::{ReplicaId, ShardId};
+use chat_proto::ids::{ReplicaId, ShardId};
 use raft::{
     Config, RawNode, StateRole,
     eraftpb::{Entry, EntryType, Message, MessageType},

@@ -6,7 +6,7 @@ mod reads;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     ids::{ConversationId, DeviceId, GroupId, MsgId, SessionId, ShardId, UserId},
 };

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::{ConversationId, DeviceId, MsgId, SessionId, UserId};
+use chat_proto::ids::{ConversationId, DeviceId, MsgId, SessionId, UserId};
 
 use crate::request::{Request, ToShard};
 
@@ -95,7 +95,7 @@ impl Resend {
         self,
         session: SessionId,
         (user, device): (UserId, DeviceId),
-        shard: chat_wire::ids::ShardId,
+        shard: chat_proto::ids::ShardId,
     ) -> Vec<ToShard> {
         let mut offers: Vec<_> = self.attach.into_iter().collect();
         let mut push = |request| offers.push(ToShard { shard, request });
@@ -140,7 +140,7 @@ impl Resend {
 mod tests {
     use super::*;
     use crate::fixtures::simulated::nth;
-    use chat_wire::ids::ShardId;
+    use chat_proto::ids::ShardId;
 
     const WHO: (UserId, DeviceId) = (UserId(1), DeviceId(2));
     const SHARD: ShardId = ShardId(3);

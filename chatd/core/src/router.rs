@@ -1,7 +1,7 @@
 //! Maps users, groups and conversations to their shards. The daemon then knows which thread or node
 //! hosts a shard.
 
-use chat_wire::ids::{ConversationId, GroupId, MsgId, ShardId, UserId};
+use chat_proto::ids::{ConversationId, GroupId, MsgId, ShardId, UserId};
 
 use crate::{
     features::{

@@ -3,7 +3,7 @@
 //! A call travels like a session's request, so it reaches the shard's leader from any node. Every call
 //! is idempotent, and its caller repeats it after a timeout or a leader change.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 
 use crate::{
     command::{

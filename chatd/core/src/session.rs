@@ -27,7 +27,7 @@ pub(crate) mod state;
 mod window;
 pub(crate) mod work;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
     ids::SessionId,

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use chat_wire::ids::InboxKey;
+use chat_proto::ids::InboxKey;
 
 pub use crate::command::rules::Rules;
 use crate::topology::placement::PlacedReplica;

@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{host::ShardPosition, peer::ToNode};
 use logstore::{
     flush::{FlushError, FlushJob},

@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeSet, io, sync::Arc};
 
-use chat_wire::ids::{ShardId, mix64};
+use chat_proto::ids::{ShardId, mix64};
 use chatd_core::{
     host::Host,
     message::Now,

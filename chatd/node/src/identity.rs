@@ -2,7 +2,7 @@
 //! when the replica is created, and is never derived again.
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
-use chat_wire::ids::{NodeId, ReplicaId, mix64};
+use chat_proto::ids::{NodeId, ReplicaId, mix64};
 use chatd_core::topology::placement::PlacedReplica;
 use logstore::replicas::ReplicaKey;
 

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::host::{ENTRY_COST, ToHost};
 use logstore::{
     engine::{Append, Log, LogError, LogStats},

@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use logstore::{
     merge::{MergeError, MergeJob, MergeStep},
     storage::Storage,

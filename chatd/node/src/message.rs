@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{host::ToHost, peer::Segments, topology::Topology};
 use logstore::{
     engine::Append,

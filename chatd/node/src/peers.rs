@@ -23,7 +23,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
-use chat_wire::ids::{MAX_SHARD, NodeId, SessionId, ShardId, mix64};
+use chat_proto::ids::{MAX_SHARD, NodeId, SessionId, ShardId, mix64};
 use chatd_core::{
     host::Backlog,
     level::{Level, NodeLevel},

@@ -96,7 +96,7 @@ impl Queues {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::ShardId;
+    use chat_proto::ids::ShardId;
 
     use super::*;
 

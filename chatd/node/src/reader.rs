@@ -4,7 +4,7 @@
 //! against its current state. It sees segments and frozen memtables, but not later writes. A page that depends on those
 //! writes may still be partly uncached, and the worker then blocks for the rest.
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::{
     features::search::scan::Scan,
     host::{Lookup, ToHost},

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::{command::settings::Bootstrap, shard::restore, store::Unreadable};
 use logstore::{
     engine::{self, Append, Log},

@@ -7,7 +7,7 @@
 //! workers may have in flight.
 
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::host::ENTRY_COST;
 use logstore::{
     engine::{Append, Pin},

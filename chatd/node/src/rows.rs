@@ -1,7 +1,7 @@
 //! Adapts the storage engine's rows to the core's read interface, for blocking and non-blocking reads on a
 //! shard thread and for reader threads.
 
-use chat_wire::ids::InboxKey;
+use chat_proto::ids::InboxKey;
 use chatd_core::store::{CachedRead, GroupHead, Key, Range, ReadRows, Row, Unreadable};
 use logstore::reads::{self, ReadError};
 use std::cell::Cell;

@@ -15,7 +15,7 @@ mod incoming;
 mod outgoing;
 
 use bytes::Bytes;
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::peer::Segments;
 use logstore::snapshot::{Arrival, ArrivalError, Arrived, Snapshot, Wanted};
 

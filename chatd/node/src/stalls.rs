@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 /// A shard that works commits a flush much sooner.
 const STALLED_MS: u64 = 1_000;

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, io, sync::Arc};
 
-use chat_wire::ids::{NodeId, ReplicaId, ShardId};
+use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 use chatd_core::{
     command::MAX_ENTRY_BYTES,
     host::{ENTRY_COST, Host, HostError, HostSettings, ShardPosition, ToHost, largest_entry_bytes},

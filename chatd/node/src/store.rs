@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use chat_wire::ids::{InboxKey, ShardId};
+use chat_proto::ids::{InboxKey, ShardId};
 use chatd_core::{
     shard::redaction,
     store::{

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::{peer::ToNode, topology::Topology};
 
 pub mod admission;

@@ -169,7 +169,7 @@ pub fn check(
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::limits::Limits;
+    use chat_proto::limits::Limits;
     use chatd_core::host::{ENTRY_COST, largest_entry_bytes};
 
     use super::*;

@@ -1,7 +1,7 @@
 //! The state machine of one shard thread. A worker steps its host's shards, and turns their outputs into
 //! commits for the WAL writer, jobs for the flusher and the merger, and reads for the reader threads.
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{
     host::{Effect, Host, HostError, ToHost, ToPersist},
     message::{LIST_KEEPS, Now},

@@ -51,7 +51,7 @@ pub(crate) struct Parts {
     pub drain: Drain,
     pub gauges: Sources,
     /// The limits in this node's configuration.
-    pub limits: chat_wire::limits::Limits,
+    pub limits: chat_proto::limits::Limits,
 }
 
 /// The state of the admin routes.

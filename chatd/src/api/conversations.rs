@@ -2,7 +2,7 @@
 
 use axum::Json;
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Refusal,
     frame::{self, Body},

@@ -3,7 +3,7 @@
 //! A page asks every shard for the ids of its newest entries, merges them, and then reads each item.
 
 use axum::Json;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::Body,
     ids::{ConversationId, UserId},

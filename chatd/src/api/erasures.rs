@@ -1,7 +1,7 @@
 //! The routes that erase a user and return the receipts.
 
 use axum::{Json, body::Bytes};
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     limits::PAGE,
 };

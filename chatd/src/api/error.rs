@@ -5,7 +5,7 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 use serde::Serialize;
 use utoipa::ToSchema;
 

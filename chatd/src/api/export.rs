@@ -5,7 +5,7 @@ use std::fmt;
 
 use axum::{http::header, response::IntoResponse};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::{DeviceId, GroupId, UserId},
     limits::PAGE,

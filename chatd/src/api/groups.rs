@@ -1,7 +1,7 @@
 //! The routes for groups and channels. The server needs no membership and has the rights of an owner.
 
 use axum::{Json, body::Bytes, http::StatusCode};
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{ConversationId, MsgId, UserId},

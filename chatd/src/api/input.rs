@@ -9,7 +9,7 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{ClientId, GroupId, MsgId, ShardId, UserId},
     limits::PAGE,

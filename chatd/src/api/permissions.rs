@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::{Json, body::Bytes};
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::ShardId,
 };

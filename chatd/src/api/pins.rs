@@ -1,7 +1,7 @@
 //! The routes that pin and unpin messages as a user, and list the pins of a conversation.
 
 use axum::{Json, http::StatusCode};
-use chat_wire::latest::frame::{self, Body};
+use chat_proto::frame::{self, Body};
 use chatd_core::{level::Feature, request::ConversationRead};
 use serde::Serialize;
 use utoipa::ToSchema;

@@ -1,7 +1,7 @@
 //! The routes that list and resolve the reports of users.
 
 use axum::{Json, http::StatusCode};
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{ConversationId, ShardId},
 };

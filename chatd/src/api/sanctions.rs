@@ -1,7 +1,7 @@
 //! The routes for bans and mutes, in the whole app and in one group.
 
 use axum::{Json, body::Bytes, http::StatusCode};
-use chat_wire::latest::frame::{self, Body, target::To};
+use chat_proto::frame::{self, Body, target::To};
 use chatd_core::{
     features::{
         accounts::{command::AccountChange, message::AccountRead},

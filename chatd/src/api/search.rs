@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{Json, body::Bytes};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use chat_wire::latest::frame::{self, Body};
+use chat_proto::frame::{self, Body};
 use chatd_core::{
     features::search::cursor::{Cursor, Sequence},
     level::Feature,

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chat_wire::latest::{error::Refusal, limits::Limits};
+use chat_proto::{error::Refusal, limits::Limits};
 use chatd_core::{
     features::queues::{address::Policy, command::ApiKey},
     placement::map::SYSTEM,

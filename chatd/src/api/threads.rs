@@ -1,7 +1,7 @@
 //! The routes that read a conversation's threads as a user sees them, and mark a thread as read.
 
 use axum::{Json, body::Bytes, http::StatusCode};
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::MsgId,
 };

@@ -1,7 +1,7 @@
 //! The routes for users, their devices and their tokens.
 
 use axum::{Json, body::Bytes, http::StatusCode};
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{DeviceId, UserId},

@@ -1,6 +1,6 @@
 //! The JSON form of a group's permissions.
 
-use chat_wire::latest::frame;
+use chat_proto::frame;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

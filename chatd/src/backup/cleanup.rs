@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, anyhow};
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 use chatd_core::command::backup::{BackupJob, Backups};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;

@@ -1,6 +1,6 @@
 //! The calls by which any node reads and changes the backup jobs in shard 0.
 
-use chat_wire::latest::error::Refusal;
+use chat_proto::error::Refusal;
 use chatd_core::{
     command::backup::{BackupJob, BackupProgress, Backups, EndBackupJob, ShardProgress},
     placement::map::SYSTEM,

@@ -6,7 +6,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chat_wire::ids::MAX_SHARD;
+use chat_proto::ids::MAX_SHARD;
 use chatd_core::level::Level;
 use serde::{Deserialize, Serialize};
 

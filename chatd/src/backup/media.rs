@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use chat_objects::Objects;
-use chat_wire::{ids::MAX_SHARD, media::Address};
+use chat_proto::{ids::MAX_SHARD, media::Address};
 use chatd_core::command::backup::ShardProgress;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::{

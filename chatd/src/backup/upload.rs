@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::command::backup::ShardProgress;
 use logstore::{reads::ReadError, snapshot::Snapshot};
 use prometheus_client::metrics::counter::Counter;

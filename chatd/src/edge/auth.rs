@@ -24,7 +24,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use aws_lc_rs::digest::{SHA256, digest};
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     event::MAX_NAME_BYTES,
     ids::{DeviceId, UserId},

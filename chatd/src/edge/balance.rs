@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::{NodeId, mix64};
+use chat_proto::ids::{NodeId, mix64};
 use chatd_core::peer::SessionCount;
 
 /// The interval of the reports, and of the calls of [`Balancer::step`].

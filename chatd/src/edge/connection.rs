@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, BadRequest, Encoding},
     error::{Code, Refusal},
 };

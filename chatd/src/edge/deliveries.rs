@@ -5,7 +5,7 @@
 //! device says nothing about the server. Known limit: the timestamp has a resolution of 1 ms and
 //! comes from the proposer's clock.
 
-use chat_wire::event::{Event, Kind};
+use chat_proto::event::{Event, Kind};
 
 use crate::{clock, metrics::Histogram};
 

@@ -9,7 +9,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering};
 
-use chat_wire::ids::SessionId;
+use chat_proto::ids::SessionId;
 
 use crate::clock;
 use crate::mailboxes::{Mailbox, Sessions, Signal};

@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 use quinn::{Runtime as _, VarInt};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::{net::TcpListener, sync::Semaphore};
@@ -411,7 +411,7 @@ impl Edge {
             &self.shared,
             settings,
             transport,
-            chat_wire::latest::codec::Encoding::Proto,
+            chat_proto::codec::Encoding::Proto,
             place,
             began_ms + self.handshake_timeout_ms,
         )

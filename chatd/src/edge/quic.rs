@@ -21,7 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 use quinn::{ReadError, RecvStream, SendStream, VarInt};
 use tokio::io::ReadBuf;
 

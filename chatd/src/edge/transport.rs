@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 
 /// An event that a transport has read from the client.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Writes audio to a listener unless the listener is behind, and counts what push-to-talk does.
 
-use chat_wire::latest::frame::Body;
+use chat_proto::frame::Body;
 use chatd_core::session::{Input, VoiceOutput};
 
 use super::transport::Transport;

@@ -13,7 +13,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::{Code, Refusal},
 };

@@ -11,7 +11,7 @@ use std::{
 };
 
 use chat_node::peers::InFlightRequests;
-use chat_wire::latest::{
+use chat_proto::{
     frame::Body,
     ids::{NodeId, SessionId, UserId},
 };

@@ -1,4 +1,4 @@
-use chat_wire::latest::{
+use chat_proto::{
     body::{self, Body},
     event::{Event, Header, Kind},
     frame,

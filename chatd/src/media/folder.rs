@@ -22,7 +22,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::media::{Address, PATH};
+use chat_proto::media::{Address, PATH};
 use chatd_core::features::media::command::MediaFile;
 use futures_util::{StreamExt as _, stream};
 use tokio::{sync::OnceCell, task::spawn_blocking};

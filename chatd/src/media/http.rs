@@ -20,7 +20,7 @@ use std::{
 };
 
 use axum::body::Body;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     media::{Address, PATH},
 };

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     frame,
     ids::{ShardId, UserId},

@@ -2,7 +2,7 @@
 
 use std::{fs, hint, io, sync::Arc, thread, time::Duration};
 
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 use chatd_core::{
     message::{ToSession, Wait},
     session::AppRateLimiter,

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use chat_node::bootstrap::is_called;
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::level::{Level, NodeLevel};
 use futures_util::future::join_all;
 use hyper::StatusCode;

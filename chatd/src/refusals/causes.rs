@@ -1,6 +1,6 @@
 //! The causes for which a node refuses clients, each with its setting and its remedy.
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 
 use super::Cause;
 

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 
 use super::crash_report;
 use crate::{

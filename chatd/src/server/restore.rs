@@ -5,7 +5,7 @@
 //! the bootstrap chooses the backup, and nodes that are added later get their data from the members.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chat_wire::ids::mix64;
+use chat_proto::ids::mix64;
 use chatd_core::{
     command::settings::Bootstrap,
     level::{Feature, Level},

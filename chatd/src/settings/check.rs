@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use chat_wire::limits::Limits;
+use chat_proto::limits::Limits;
 
 use super::{Problem, Settings, all_loopback};
 

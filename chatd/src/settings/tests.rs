@@ -51,7 +51,7 @@ fn every_default_is_a_value_of_its_setting() {
 fn defaults_of_limits_are_those_of_the_protocol() {
     let (settings, wire) = (
         with_file("", DEV).unwrap(),
-        chat_wire::limits::Limits::default(),
+        chat_proto::limits::Limits::default(),
     );
     let limits = &settings.limits;
     assert_eq!(

@@ -1,7 +1,7 @@
 //! The questions that a backup asks of the shard threads.
 
 use chat_node::worker::OpenCut;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use tokio::task::spawn_blocking;
 
 use super::{Shards, shared::ToThread};

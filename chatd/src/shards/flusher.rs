@@ -11,7 +11,7 @@ use chat_node::{
     generation_bump::Losses,
     message::{ToFlusher, ToLog},
 };
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::peer::{Segments, ToNode};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::placement::map::SYSTEM;
 use logstore::segment::SEGMENT_DIR;
 

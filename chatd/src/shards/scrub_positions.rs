@@ -8,7 +8,7 @@ use std::{
 };
 
 use chat_node::{repair::ScrubPosition, worker::Worker};
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use logstore::storage::Storage;
 
 const FILE: &str = "SCRUB";

@@ -17,7 +17,7 @@ use chat_node::{
     queues::Queues,
     startup,
 };
-use chat_wire::ids::{NodeId, SessionId, ShardId};
+use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{
     command::settings::SettingsChange,
     compaction::Layout,

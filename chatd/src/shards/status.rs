@@ -1,7 +1,7 @@
 //! The status of a node's shards, as `/v1/node` and `/readyz` report it.
 
 use chat_admin::{DownShard, ShardReport, SnapshotTransfer};
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::{host::ShardStatus, placement::map::ShardMap};
 
 use crate::metrics::{
@@ -311,7 +311,7 @@ fn hexadecimal(node: NodeId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::ReplicaId;
+    use chat_proto::ids::ReplicaId;
 
     use super::*;
 

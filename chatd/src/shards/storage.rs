@@ -1,6 +1,6 @@
 //! Reports what the replicas on this node store.
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::compaction::Layout;
 
 use super::{Shards, shared::ToThread};

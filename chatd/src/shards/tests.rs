@@ -4,7 +4,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     codec::Encoding,
     frame,
@@ -124,7 +124,7 @@ impl Node {
     fn submit(&self, conversation: u64, request: Request) {
         let shard = router::of_conversation(
             &self.shards.map(),
-            chat_wire::ids::ConversationId(conversation),
+            chat_proto::ids::ConversationId(conversation),
         );
         self.shards.submit_here(ToShard { shard, request }).unwrap();
     }
@@ -206,7 +206,7 @@ fn next(registration: &Registration) -> ToSession {
 }
 
 /// Takes messages until `count` events came; what else comes must be SENT or RECEIPT.
-fn events(registration: &Registration, count: usize) -> Vec<chat_wire::event::Event> {
+fn events(registration: &Registration, count: usize) -> Vec<chat_proto::event::Event> {
     let mut found = Vec::new();
     while found.len() < count {
         match next(registration) {

@@ -1,6 +1,6 @@
 use std::sync::mpsc;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use crossbeam_channel::bounded;
 
 use super::*;

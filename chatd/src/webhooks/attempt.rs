@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use chat_wire::latest::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::{
     access::queued::Item,
     features::queues::command::{Endpoint, Outcome},

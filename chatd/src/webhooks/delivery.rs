@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::latest::{error::Refusal, ids::ShardId};
+use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::{
     features::queues::{
         command::Outcome,

@@ -12,7 +12,7 @@ use std::{
 
 use arc_swap::ArcSwap;
 use chat_net::http::StatusCode;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::content::Kind,
     ids::SessionId,

@@ -10,7 +10,7 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, Result, anyhow};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_net::trust::Verifier;
-use chat_wire::latest::frame::push_subscribe::To;
+use chat_proto::frame::push_subscribe::To;
 use chatd_core::{
     access::queued::Item,
     features::queues::{address::Policy, rows::PushTarget},

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use chat_wire::latest::frame::{WebPush, push_subscribe::To};
+use chat_proto::frame::{WebPush, push_subscribe::To};
 use chatd_core::{access::queued::Item, features::queues::command::Outcome};
 use futures_util::future::join_all;
 use tokio::sync::OnceCell;

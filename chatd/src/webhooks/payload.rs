@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use chat_wire::latest::{
+use chat_proto::{
     event::{Event, Header, Kind},
     frame::push_subscribe::To,
     ids::{ConversationId, MsgId, ShardId, UserId},
@@ -194,7 +194,7 @@ fn committed(item: &Item) -> Value {
         sender_name: event.sender_name.clone().into(),
     };
     let stored = Event::from_row(0, &header.encode(), sealed).ok();
-    match stored.and_then(|stored| stored.to_latest().ok()) {
+    match stored.and_then(|stored| stored.to_frame().ok()) {
         Some(frame) => json!(app_json::Event::from(frame)),
         None => json!({"id": Id::of_message(event.msg_id)}),
     }

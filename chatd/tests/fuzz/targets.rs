@@ -1,7 +1,7 @@
 //! The fuzz targets, each of which asserts properties that must hold for any input.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     error::Code,
 };

@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use chat_proto::frame::Body;
 use chat_wire::{
     frame,
     ids::{ConversationId, DeviceId, UserId},
-    latest::frame::Body,
 };
 
 use super::requests::done;

@@ -4,7 +4,6 @@ use bytes::Bytes;
 use chat_wire::{
     frame,
     ids::{ClientId, DeviceId, GroupId},
-    latest,
 };
 
 use crate::{Client, Pending, SendError, Target};
@@ -45,7 +44,7 @@ impl Client {
     ) -> Result<Pending, SendError> {
         let permit = self.handle.shared.send_permits.acquire().await;
         let permit = permit.map_err(|_| SendError::Closed)?;
-        let send = Box::new(latest::frame::Send {
+        let send = Box::new(chat_proto::frame::Send {
             client_msg_id: Bytes::copy_from_slice(&id.0),
             to: Some(Target::Group(group).to_frame()),
             content: Some(frame::Content {

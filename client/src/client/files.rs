@@ -6,11 +6,11 @@ use std::{
     time::Duration,
 };
 
+use chat_proto::frame::Body;
 use chat_wire::{
     error::Code,
     frame::{self, content::Kind, event::What},
     ids::{ConversationId, MsgId},
-    latest::frame::Body,
     media::Address,
 };
 

@@ -1,12 +1,12 @@
 //! The requests that create, change and read a group, and the one for the app's permissions.
 
+use chat_proto::{
+    capability::Capability,
+    frame::{self, Body},
+};
 use chat_wire::{
     frame::{GroupState, Role},
     ids::{GroupId, UserId},
-    latest::{
-        capability::Capability,
-        frame::{self, Body},
-    },
 };
 
 use crate::{AppPermissions, Client, GroupPermissions, PermissionsChange, RequestError};

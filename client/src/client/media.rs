@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use chat_proto::frame::Body;
 use chat_wire::{
     frame::{self, MediaReference},
-    latest::frame::Body,
     media::{Address, PATH},
 };
 use futures_util::{StreamExt as _, stream};

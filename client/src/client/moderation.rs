@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use chat_proto::frame::{self, Body};
 use chat_wire::{
     frame::Content,
     ids::{ConversationId, GroupId, UserId},
-    latest::frame::{self, Body},
 };
 
 use super::requests::done;

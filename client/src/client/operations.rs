@@ -2,10 +2,10 @@
 //! reconnects until it is answered. Await one operation on a message before starting the next.
 
 use bytes::Bytes;
+use chat_proto::frame::Body;
 use chat_wire::{
     frame,
     ids::{ConversationId, UserId},
-    latest::frame::Body,
 };
 
 use super::{

@@ -1,12 +1,12 @@
 //! Pins and unpins messages, and lists the pinned ones.
 
+use chat_proto::{
+    capability::Capability,
+    frame::{self, Body, content::Kind, event::What},
+};
 use chat_wire::{
     frame::Sent,
     ids::{ConversationId, UserId},
-    latest::{
-        capability::Capability,
-        frame::{self, Body, content::Kind, event::What},
-    },
 };
 
 use crate::{Client, DetailedEvent, RequestError};

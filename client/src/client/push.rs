@@ -1,10 +1,8 @@
 //! Registers this device for push notifications, which the server sends for messages that the device
 //! has not acknowledged within five seconds.
 
-use chat_wire::{
-    frame::{self, push_subscribe::To},
-    latest::frame::Body,
-};
+use chat_proto::frame::Body;
+use chat_wire::frame::{self, push_subscribe::To};
 
 use super::requests::done;
 use crate::{Client, RequestError};

@@ -5,14 +5,13 @@
 use std::{collections::HashMap, future::Future};
 
 use bytes::Bytes;
+use chat_proto::{
+    capability::Capability,
+    frame::{Body, Frame},
+};
 use chat_wire::{
     frame,
     ids::{ConversationId, GroupId, UserId},
-    latest::{
-        self,
-        capability::Capability,
-        frame::{Body, Frame},
-    },
 };
 use tokio::sync::oneshot;
 
@@ -148,7 +147,7 @@ impl Client {
         conversation: ConversationId,
         from: HistoryFrom,
         limit: u32,
-    ) -> Result<latest::frame::HistoryPage, RequestError> {
+    ) -> Result<chat_proto::frame::HistoryPage, RequestError> {
         let from = match from {
             HistoryFrom::Before(msg_id) => frame::history_get::From::Before(msg_id),
             HistoryFrom::After(msg_id) => frame::history_get::From::After(msg_id),

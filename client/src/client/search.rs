@@ -1,13 +1,11 @@
 //! Searches messages. The server answers for one log at a time, and the client merges the logs by time.
 
 use bytes::Bytes;
-use chat_wire::{
-    ids::{ConversationId, MsgId, UserId},
-    latest::{
-        capability::Capability,
-        frame::{self, Body},
-    },
+use chat_proto::{
+    capability::Capability,
+    frame::{self, Body},
 };
+use chat_wire::ids::{ConversationId, MsgId, UserId};
 
 use crate::{Client, DetailedEvent, RequestError};
 

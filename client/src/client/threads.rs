@@ -1,12 +1,10 @@
 //! Replies in threads, and the requests that list, read and mark threads.
 
-use chat_wire::{
-    ids::ConversationId,
-    latest::{
-        capability::Capability,
-        frame::{self, Body, thread_get::From},
-    },
+use chat_proto::{
+    capability::Capability,
+    frame::{self, Body, thread_get::From},
 };
+use chat_wire::ids::ConversationId;
 
 use super::requests::done;
 use crate::{Client, DetailedEvent, HistoryFrom, Message, Page, Pending, RequestError, SendError};

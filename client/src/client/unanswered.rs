@@ -1,6 +1,6 @@
 //! Commands that nobody waits for, which push-to-talk sends from code that cannot wait.
 
-use chat_wire::latest::frame::Body;
+use chat_proto::frame::Body;
 
 use super::Client;
 use crate::{shared::Command, voice_hub::VoiceHub};

@@ -2,7 +2,8 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use chat_wire::{frame, ids::ClientId, latest::frame::Body};
+use chat_proto::frame::Body;
+use chat_wire::{frame, ids::ClientId};
 
 use super::state::{Driver, End};
 use crate::{

@@ -46,10 +46,8 @@ pub(super) async fn close(transport: Transport) {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::{
-        frame::Goaway,
-        latest::frame::{Body, Frame},
-    };
+    use chat_proto::frame::{Body, Frame};
+    use chat_wire::frame::Goaway;
     use futures_util::{SinkExt as _, StreamExt as _};
     use prost::Message as _;
     use tokio::net::{TcpListener, TcpStream};

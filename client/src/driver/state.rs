@@ -7,11 +7,8 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::{
-    frame,
-    ids::ClientId,
-    latest::frame::{Body, Frame},
-};
+use chat_proto::frame::{Body, Frame};
+use chat_wire::{frame, ids::ClientId};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, Sleep},

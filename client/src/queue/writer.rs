@@ -6,7 +6,8 @@
 
 use std::path::PathBuf;
 
-use chat_wire::{ids::ClientId, latest::frame};
+use chat_proto::frame;
+use chat_wire::ids::ClientId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Log, MAX_RECORD_BYTES, QueueError, Recovered};

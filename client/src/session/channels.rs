@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::frame::{self, event::What, group_change::Kind};
+use chat_proto::frame::{self, event::What, group_change::Kind};
 
 use crate::channel_item::ChannelItem;
 

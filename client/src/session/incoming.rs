@@ -1,14 +1,10 @@
 //! Handles each frame that arrives from the server.
 
-use chat_wire::{
-    error::Code,
-    frame,
-    ids::UserId,
-    latest::{
-        capability::Capabilities,
-        frame::{Body, EventBatch, Frame, event::What},
-    },
+use chat_proto::{
+    capability::Capabilities,
+    frame::{Body, EventBatch, Frame, event::What},
 };
+use chat_wire::{error::Code, frame, ids::UserId};
 
 use super::{Attached, Output, Phase, ReceiptOutcome, SHORTEST_HEARTBEAT_MS, Session, Verdict};
 use crate::{DetailedEvent, Moderated, Refused, channel_item::ChannelItem};

@@ -13,10 +13,8 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
-use chat_wire::{
-    ids::{ClientId, UserId},
-    latest::frame::{self, Body, Frame, target::To},
-};
+use chat_proto::frame::{self, Body, Frame, target::To};
+use chat_wire::ids::{ClientId, UserId};
 
 use super::next_random;
 use crate::Backoff;

@@ -1,9 +1,9 @@
 //! The outputs that a session passes to its driver.
 
+use chat_proto::{capability::Capabilities, frame::Body};
 use chat_wire::{
     frame,
     ids::{ClientId, UserId},
-    latest::{capability::Capabilities, frame::Body},
 };
 
 use crate::{DetailedEvent, Refused, channel_item::ChannelItem};

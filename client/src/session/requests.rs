@@ -5,10 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
-use chat_wire::{
-    frame,
-    latest::frame::{Body, Frame},
-};
+use chat_proto::frame::{Body, Frame};
+use chat_wire::frame;
 
 use super::{MAX_FOLLOWED, next_random};
 use crate::Backoff;

@@ -12,14 +12,11 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use chat_wire::{
-    codec::Encoding,
-    latest::{
-        codec,
-        frame::{Body, Frame},
-    },
-    limits,
+use chat_proto::{
+    codec,
+    frame::{Body, Frame},
 };
+use chat_wire::{codec::Encoding, limits};
 use prost::Message;
 use quinn::{Connection, ConnectionError, RecvStream, SendStream, VarInt};
 use tokio::{

@@ -13,11 +13,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::{
-    codec::Encoding,
-    latest::{codec, frame::Frame},
-    limits,
-};
+use chat_proto::{codec, frame::Frame};
+use chat_wire::{codec::Encoding, limits};
 use futures_util::{Sink, SinkExt, Stream};
 use http::{HeaderValue, Uri, header::SEC_WEBSOCKET_PROTOCOL};
 use rustls::ClientConfig;

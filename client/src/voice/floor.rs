@@ -1,10 +1,10 @@
 //! The speaker's side: requesting the floor, sending packets and releasing it.
 
 use bytes::Bytes;
+use chat_proto::frame::Body;
 use chat_wire::{
     frame::{self, floor::End},
     ids::{ConversationId, UserId},
-    latest::frame::Body,
     limits::{VOICE_PACKET_BYTES, VOICE_SALT_BYTES},
 };
 

@@ -6,11 +6,11 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
+use chat_proto::frame::Body;
 use chat_wire::{
     error::Code,
     frame::{self, floor::End},
     ids::ConversationId,
-    latest::frame::Body,
     limits::{FLOOR_SILENCE_MS, VOICE_LATE_MS},
 };
 use tokio::{sync::mpsc, time::Instant};

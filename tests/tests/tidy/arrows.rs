@@ -6,7 +6,12 @@ use crate::tree::{CRATES, SOURCES, Source, has_word, read};
 
 /// What a crate may use of this workspace, and what of the outside it must not.
 const ARROWS: &[(&str, &[&str], &[&str])] = &[
-    ("chat-wire", &[], &["tokio", "quinn", "rand", "rustix"]),
+    ("chat-proto", &[], &["tokio", "quinn", "rand", "rustix"]),
+    (
+        "chat-wire",
+        &["chat-proto"],
+        &["tokio", "quinn", "rand", "rustix"],
+    ),
     ("chat-admin", &["chat-input"], &["tokio", "kube"]),
     ("chat-input", &[], &["tokio"]),
     ("chat-net", &["chat-input"], &["quinn"]),
@@ -21,12 +26,12 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
     ),
     (
         "chatd-core",
-        &["chat-wire", "logstore-types"],
+        &["chat-proto", "logstore-types"],
         &["tokio", "quinn", "rand", "rustix", "logstore", "uuid"],
     ),
     (
         "chat-node",
-        &["chatd-core", "chat-wire", "logstore"],
+        &["chatd-core", "chat-proto", "logstore"],
         &[
             "tokio",
             "quinn",
@@ -45,14 +50,20 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
             "chat-net",
             "chat-node",
             "chat-objects",
-            "chat-wire",
+            "chat-proto",
             "logstore",
         ],
         &["chat-client", "mls-rs", "raft", "kube", "k8s-openapi"],
     ),
     (
         "chat-client",
-        &["chat-admin", "chat-input", "chat-net", "chat-wire"],
+        &[
+            "chat-admin",
+            "chat-input",
+            "chat-net",
+            "chat-proto",
+            "chat-wire",
+        ],
         &["raft", "logstore"],
     ),
     (
@@ -86,6 +97,7 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
             "chat-admin",
             "chat-client",
             "chatd-core",
+            "chat-proto",
             "chat-tests",
             "chat-wire",
         ],

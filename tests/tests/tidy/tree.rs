@@ -9,6 +9,7 @@ use std::{
 /// Folders of crates, and their packages.
 pub(crate) const CRATES: &[(&str, &str)] = &[
     ("wire", "chat-wire"),
+    ("wire/proto", "chat-proto"),
     ("libs/admin", "chat-admin"),
     ("libs/input", "chat-input"),
     ("libs/net", "chat-net"),

@@ -1,4 +1,4 @@
-/** The form in which a search compares texts. It must equal `fold` of wire/src/search.rs. */
+/** The form in which a search compares texts. It must equal `fold` of wire/proto/src/search.rs. */
 
 /** These symbols belong to terms such as `c++` and `@ann`. */
 const KEPT = /[a-z0-9#$%&+<=>@]/;

@@ -1,4 +1,4 @@
-/** The rules by which a query matches a text. They are those of wire/src/search.rs, and share its test cases. */
+/** The rules by which a query matches a text. They are those of wire/proto/src/search.rs, and share its test cases. */
 
 import { ErrorCode, refuse } from "../errors.js";
 import type { Message } from "../types.js";

@@ -6,7 +6,7 @@
 
 use std::sync::LazyLock;
 
-use chat_wire::latest::frame::{DESCRIPTORS, Frame};
+use chat_proto::frame::{DESCRIPTORS, Frame};
 use prost::{
     Message,
     encoding::{WireType, encode_key, encode_varint},

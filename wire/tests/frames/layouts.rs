@@ -2,7 +2,7 @@
 //! computed by an independent program.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body::{self, SCHEME_GROUP_CHANGE},
     event::{Event, EventError, Header, Kind, VERSION},
     ids::{ClientId, ConversationId, GroupId, InboxKey, MsgId, ShardId, UserId},

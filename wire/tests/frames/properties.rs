@@ -1,7 +1,7 @@
 //! What holds for every frame, and for every string of bytes.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body::{self, SCHEME_GROUP_CHANGE, SCHEME_MESSAGE},
     codec::{Encoding, decode, encode, encode_events},
     event::{Event, Header, Kind},
@@ -53,7 +53,7 @@ fn event(tape: &mut Tape<'_>) -> Event {
     }
     let shown = generator::encoded::<frame::Event>(".chat.v1.Event", tape);
     let shown: frame::Event = prost::Message::decode(&shown[..]).expect("written just now");
-    event.overlaid_latest(&frame::Event {
+    event.overlaid(&frame::Event {
         what: shown.what,
         edited_ms: shown.edited_ms,
         reactions: shown.reactions,
@@ -159,7 +159,7 @@ proptest! {
             .map(|numbers| event(&mut Tape::new(numbers, Enums::Known)))
             .collect();
         let decoded: Frame = Body::Event(EventBatch {
-            events: events.iter().map(|e| e.to_latest().expect("its own format")).collect(),
+            events: events.iter().map(|e| e.to_frame().expect("its own format")).collect(),
         })
         .into();
         for encoding in ENCODINGS {

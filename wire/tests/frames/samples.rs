@@ -9,7 +9,7 @@ mod data;
 use std::{collections::BTreeSet, env, fs, path::PathBuf};
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{Encoding, decode, encode},
     error::Code,
     frame::{Body, Gap},

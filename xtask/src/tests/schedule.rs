@@ -7,6 +7,7 @@ use anyhow::{Result, ensure};
 /// Folders of the crates whose tests run on virtual time, and can therefore run at a low priority.
 const WITHOUT_CLOCK: &[&str] = &[
     "wire",
+    "wire/proto",
     "libs/input",
     "logstore",
     "logstore/types",

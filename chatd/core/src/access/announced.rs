@@ -2,7 +2,7 @@
 //! member is applied last.
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::latest::{
+use chat_proto::{
     body::SCHEME_MESSAGE,
     event::{Event, Header},
     frame::{self, event::What, operation::Kind},
@@ -52,7 +52,7 @@ impl Announced {
             deleted: current.deleted,
             ..frame::Event::default()
         };
-        Ok(Self(Event::clone(&shown).overlaid_latest(&current)))
+        Ok(Self(Event::clone(&shown).overlaid(&current)))
     }
 
     pub(crate) const fn header(&self) -> &Header {

@@ -3,7 +3,7 @@
 //! Deduplication comes first, so a repeated request gets its first answer even if its sender has since
 //! lost the right. For a new id, deduplication also refuses a sender or a receiver who is being erased.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{Allowed, Role},
     ids::{DeviceId, GroupId, MsgId, UserId},

@@ -1,7 +1,7 @@
 //! Decides when deduplication forgets what a request contained. A short text can be guessed from its
 //! digest, so the digest must not outlive the text.
 
-use chat_wire::ids::{GroupId, InboxKey, MsgId, UserId};
+use chat_proto::ids::{GroupId, InboxKey, MsgId, UserId};
 
 use super::masks::Masks;
 use crate::{

@@ -5,7 +5,7 @@
 //! although they rewrite at different times.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body::{self, Body},
     event::{Event, Header, Kind, MAX_NAME_BYTES},
     frame::{self, operation},

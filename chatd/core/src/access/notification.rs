@@ -7,7 +7,7 @@
 //! Every read of a queue decides anew. A retry, a `push.needed` webhook and its dead letter therefore never
 //! show a subscription or a text that has ended since they were queued.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, content},
     ids::{ConversationId, DeviceId, GroupId, UserId},
 };

@@ -1,7 +1,7 @@
 //! Applies edits, deletions and reactions to a stored event, so that no read returns content that was
 //! deleted or replaced.
 
-use chat_wire::latest::{
+use chat_proto::{
     event::{Event, Kind},
     frame::{self, event::What, operation},
     ids::{MsgId, UserId},

@@ -1,6 +1,6 @@
 //! Decides what an app's policy and a group's permissions allow a user. The server API is bound by neither.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::Allowed,
     ids::{MsgId, UserId},

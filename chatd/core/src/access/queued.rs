@@ -2,7 +2,7 @@
 //! and rewrites share it.
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
     body::{self, Body},
     event::Header,
     ids::{ConversationId, GroupId, MsgId, UserId},

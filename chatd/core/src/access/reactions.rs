@@ -1,7 +1,7 @@
 //! Takes the reactions of erased users out of an overlay's counts. Reads, commands and rewrites all do so
 //! from the rows of the single users, so they agree whichever comes first.
 
-use chat_wire::ids::{MsgId, UserId};
+use chat_proto::ids::{MsgId, UserId};
 
 use super::masks::Masks;
 use crate::{

@@ -1,6 +1,6 @@
 //! Answers how users relate to an app, to a group and to each other.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{GroupId, InboxKey, UserId},
 };

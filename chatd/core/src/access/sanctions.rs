@@ -1,7 +1,7 @@
 //! Decides what bans and mutes refuse, and removes erased users from them and from reports.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::Sanction,
     ids::{GroupId, UserId},

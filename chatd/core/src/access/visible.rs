@@ -9,7 +9,7 @@
 use std::ops::Deref;
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::latest::{
+use chat_proto::{
     body::Body,
     event::{Event, Header, Kind},
     frame::{self, event::What},
@@ -213,7 +213,7 @@ pub(crate) fn visible(
     Ok(Visible {
         is_hidden: shown.as_ref().is_some_and(|shown| shown.hidden),
         event: match shown {
-            Some(shown) => event.overlaid_latest(&shown),
+            Some(shown) => event.overlaid(&shown),
             None => event,
         },
     })
@@ -227,7 +227,7 @@ fn withheld(mut event: Event) -> Visible {
         ..frame::Event::default()
     };
     Visible {
-        event: event.overlaid_latest(&nothing),
+        event: event.overlaid(&nothing),
         is_hidden: true,
     }
 }
@@ -258,7 +258,7 @@ pub(super) fn hide(mut event: frame::Event) -> frame::Event {
 
 pub(super) fn frame_of(event: &Event) -> Result<frame::Event, Unreadable> {
     let damaged = |error| Unreadable(format!("event {}: {error}", event.header.msg_id));
-    event.to_latest().map_err(damaged)
+    event.to_frame().map_err(damaged)
 }
 
 impl Visible {

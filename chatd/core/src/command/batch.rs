@@ -7,7 +7,7 @@
 //! ```
 //! Big-endian. `format` also says by which [`Rules`] the commands are applied. `ts_ms` is the proposer's clock, `epoch` the shard map it routed by.
 //! `meta` is a protobuf message of the kind, so that fields can be added; `body` is
-//! what `chat_wire::latest::body` describes and stays where it is: rows point at it.
+//! what `chat_proto::body` describes and stays where it is: rows point at it.
 //!
 //! A binary that meets a kind it does not know stops with the version it needs,
 //! unless the command is marked [`FLAG_SKIPPABLE`].
@@ -96,7 +96,7 @@ impl BatchBuilder {
         Self { out, count: 0 }
     }
 
-    /// Adds a command. `body` is what `chat_wire::body::seal` made, or empty.
+    /// Adds a command. `body` is what `chat_proto::body::seal` made, or empty.
     ///
     /// # Panics
     /// If meta or body exceed 4 GiB: frames bound them.

@@ -40,13 +40,13 @@ pub struct Deliver {
 
 impl Deliver {
     /// The sender, if this entry is a sent copy, or the copy of an author's own operation.
-    pub(crate) fn sent_copy_of(&self) -> Option<chat_wire::ids::UserId> {
+    pub(crate) fn sent_copy_of(&self) -> Option<chat_proto::ids::UserId> {
         match self.effect.as_ref()?.effect.as_ref()? {
-            Effect::SentCopy(copy) => Some(chat_wire::ids::UserId(copy.sender)),
+            Effect::SentCopy(copy) => Some(chat_proto::ids::UserId(copy.sender)),
             Effect::Operation(copy)
                 if copy.group().is_none() && copy.author == copy.action.actor =>
             {
-                Some(chat_wire::ids::UserId(copy.author))
+                Some(chat_proto::ids::UserId(copy.author))
             }
             Effect::GroupMessage(_)
             | Effect::GroupChange(_)

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use chat_wire::limits::ID_AHEAD_MS;
+use chat_proto::limits::ID_AHEAD_MS;
 
 use super::layout::{Layout, bytes};
 use crate::command::{

@@ -53,7 +53,7 @@ fn settle(runs: &mut Vec<Run>) -> u64 {
 fn a_growing_shard_keeps_few_runs_and_rewrites_each_byte_about_three_times() {
     let (mut runs, mut flushed, mut written) = (Vec::new(), 0, 0);
     for position in 1..=2_000 {
-        let bytes = MIB / 2 + chat_wire::ids::mix64(position) % MIB;
+        let bytes = MIB / 2 + chat_proto::ids::mix64(position) % MIB;
         runs.push(run(position, bytes));
         flushed += bytes;
         let (due, now_written) = (
@@ -73,7 +73,7 @@ fn a_growing_shard_keeps_few_runs_and_rewrites_each_byte_about_three_times() {
 fn a_shard_of_a_node_with_2_tb_has_fewer_than_30_runs() {
     let (mut runs, mut flushed, mut written, mut most) = (Vec::new(), 0, 0, 0);
     for position in (1..).take_while(|position| position * MIB / 2 < 32 << 30) {
-        let bytes = MIB / 4 + chat_wire::ids::mix64(position) % (MIB / 2);
+        let bytes = MIB / 4 + chat_proto::ids::mix64(position) % (MIB / 2);
         runs.push(run(position, bytes));
         flushed += bytes;
         written += settle(&mut runs);

@@ -2,7 +2,7 @@
 //! credits at any time.
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
     body,
     event::Kind,
     ids::{ConversationId, MsgId, ShardId},

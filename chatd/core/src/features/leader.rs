@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::{
+use chat_proto::{
     event::{Header, Kind},
     ids::{SessionId, ShardId, UserId},
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::{Counters, Host, PanicContext, ShardStatus};
 use crate::store::ShardStore;

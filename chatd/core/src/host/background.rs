@@ -1,7 +1,7 @@
 //! The work that a leader does in each pass without being asked, including everything that its timers
 //! trigger.
 
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 
 use super::{leader::Leading, shared::Shared};
 use crate::store::{ShardStore, Unreadable};

@@ -1,6 +1,6 @@
 //! The calls by which a snapshot transfer follows and supports the catch-up of another replica.
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 
 use super::Host;
 use crate::store::ShardStore;

@@ -1,6 +1,6 @@
 //! What a feature's soft state may use of the leader that holds it.
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::{multi_raft::replica_state::ReplicaState, shared::Shared};
 use crate::{delivery::Delivery, message::ShardPayload, store::ShardStore};

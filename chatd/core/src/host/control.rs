@@ -1,6 +1,6 @@
 //! The calls by which a node inspects its host and changes the cluster's settings.
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::{Host, settings::ChangeOutcome};
 use crate::{

@@ -7,7 +7,7 @@
 
 pub(super) mod state;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::{leader::Leading, shared::Shared};
 use crate::{

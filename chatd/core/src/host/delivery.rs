@@ -9,7 +9,7 @@ mod sessions;
 use std::collections::{BTreeMap, BTreeSet};
 
 use acks::Acks;
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     ids::{DeviceId, GroupId, SessionId, UserId},
 };

@@ -5,7 +5,7 @@ mod events;
 mod settings;
 mod status;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use crate::replica::ReplicaError;
 

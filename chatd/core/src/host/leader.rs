@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     ids::{NodeId, SessionId, ShardId},
 };

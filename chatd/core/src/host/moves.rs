@@ -12,7 +12,7 @@ mod steps;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chat_wire::ids::{ReplicaId, ShardId, mix64};
+use chat_proto::ids::{ReplicaId, ShardId, mix64};
 use steps::{Situation, Step};
 
 use super::{leader::Leading, shared::Shared};

@@ -9,7 +9,7 @@ pub(super) mod outgoing;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use incoming::Incoming;
 use mark_relay::MarkRelay;
 use outgoing::Outgoing;

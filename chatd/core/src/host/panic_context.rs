@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 /// The current shard and log index of a host.
 ///

@@ -8,7 +8,7 @@ mod read_index;
 pub(super) mod sent_copies;
 mod serve;
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 use read_index::ReadIndex;
 use sent_copies::SentCopies;
 

@@ -1,6 +1,6 @@
 //! The errors that clients get when a shard cannot serve a request.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{SessionId, ShardId},
 };

@@ -1,7 +1,7 @@
 //! Dispatches the requests of sessions and the messages of other shards at a shard's leader.
 
 use bytes::Bytes;
-use chat_wire::latest::{frame::Body, ids::ShardId};
+use chat_proto::{frame::Body, ids::ShardId};
 
 use super::{leader::Leading, proposals::queue::Waiter, shared::Shared};
 use crate::{

@@ -1,7 +1,7 @@
 //! Handles the calls of the server API and the webhook dispatcher at a shard's leader.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::UserId,
 };

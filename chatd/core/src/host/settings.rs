@@ -2,7 +2,7 @@
 //! commits changes to them, and sends them to all other shards.
 
 use bytes::Bytes;
-use chat_wire::ids::{ReplicaId, ShardId};
+use chat_proto::ids::{ReplicaId, ShardId};
 
 use super::{leader::Leading, shared::Shared};
 use crate::{
@@ -244,7 +244,7 @@ impl<S: ShardStore> Leading<'_, S> {
     }
 
     fn first_incarnation(&self, seed: u64) -> u64 {
-        chat_wire::ids::mix64(
+        chat_proto::ids::mix64(
             seed ^ u64::from(self.state.id.0).rotate_left(40) ^ self.state.replica.id().0,
         )
         .max(1)

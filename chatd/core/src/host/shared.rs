@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     event::Event,
     frame::{Body, Done},

@@ -17,7 +17,7 @@ mod recovery;
 mod voice;
 mod wal_space;
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::ShardId,
 };

@@ -1,7 +1,7 @@
 //! The messages that one shard's leader sends to another's.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{ConversationId, GroupId, SessionId, ShardId, UserId},
 };

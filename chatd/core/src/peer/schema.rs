@@ -2,7 +2,7 @@
 //! variants.
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::{Code, Refusal},
     event::{Event, Header},
@@ -243,7 +243,7 @@ impl Codec for Event {
         let inbox_seq = u64::take(from)?;
         let header = Header::decode(&<Bytes as Codec>::take(from)?).ok()?;
         let (scheme, flags) = Codec::take(from)?;
-        let body = chat_wire::body::Body {
+        let body = chat_proto::body::Body {
             scheme,
             flags,
             salt: Codec::take(from)?,

@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering::{Equal, Greater, Less};
 
-use chat_wire::latest::{
+use chat_proto::{
     body::{self, SCHEME_MESSAGE},
     codec::Encoding,
     error::{Code, Refusal},

@@ -1,7 +1,7 @@
 //! The shard map, which assigns ranges of inbox keys to shards. The ranges are equal in size. The
 //! representation allows a split at any key, but splitting is not implemented.
 
-use chat_wire::ids::{InboxKey, MAX_SHARD, ShardId};
+use chat_proto::ids::{InboxKey, MAX_SHARD, ShardId};
 
 /// The system shard, which holds the cluster's settings.
 pub const SYSTEM: ShardId = ShardId(0);

@@ -4,7 +4,7 @@
 //! term instead, so that runs are reproducible. The first voter is the preferred leader. It campaigns
 //! before the others, which saves a leadership transfer afterwards.
 
-use chat_wire::ids::{ReplicaId, mix64};
+use chat_proto::ids::{ReplicaId, mix64};
 
 use crate::topology::placement::PlacedReplica;
 

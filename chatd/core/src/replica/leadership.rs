@@ -2,7 +2,7 @@
 //!
 //! This module affects only the timing and the choice of a successor. Raft stays safe whatever it does.
 
-use chat_wire::ids::ReplicaId;
+use chat_proto::ids::ReplicaId;
 use raft::{RawNode, StateRole};
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use chat_wire::ids::{NodeId, ReplicaId};
+use chat_proto::ids::{NodeId, ReplicaId};
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::ids::{NodeId, ReplicaId};
+use chat_proto::ids::{NodeId, ReplicaId};
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::raft_storage;

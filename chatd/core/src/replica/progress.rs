@@ -1,6 +1,6 @@
 //! How much of the log each member has, and how a follower resumes after a snapshot.
 
-use chat_wire::ids::ReplicaId;
+use chat_proto::ids::ReplicaId;
 
 use super::Replica;
 use crate::store::ShardStore;

@@ -1,7 +1,7 @@
 //! Proposes and applies membership changes, and tells a leader which members are ready for one.
 
 use bytes::Bytes;
-use chat_wire::ids::ReplicaId;
+use chat_proto::ids::ReplicaId;
 use raft::{Progress, eraftpb::EntryType};
 
 use super::{Replica, ReplicaError};

@@ -1,7 +1,7 @@
 //! The reads at a user's shard and at a group's home, with their weights and their numbers in the peer protocol.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     ids::{ConversationId, MsgId},
     limits::PINS,

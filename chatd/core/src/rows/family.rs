@@ -79,7 +79,7 @@ families! {
     20 ENCRYPTED_GROUP: User, Some(Encryption), Never, [WithInbox], Internal;
     /// No sub-key. The time at which a foreground session last began or ended.
     21 LAST_SEEN: User, Some(LastSeen), Never, [WithInbox], Omitted;
-    /// `inbox_seq u64`. The event header (`wire/src/event.rs`), with a body.
+    /// `inbox_seq u64`. The event header (`wire/proto/src/event.rs`), with a body.
     32 EVENT: User, None, WithRun, [WithInbox, Masked(Mask::InboxEvent), Keeps("the id, and the name and the text unless the messages are erased too")], As("event");
     /// `conversation u64 · msg_id u64`. The inbox_seq of a message from another user.
     40 INCOMING: User, None, WithRun, [WithInbox, Keeps("the id, in the inboxes of peers")], Internal;

@@ -1,7 +1,7 @@
 //! Builds the requests that the server API makes on behalf of a user. They pass the same validation as a
 //! client's frames and become the same commands, so clients see ordinary events.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Refusal,
     frame::{self, Body},

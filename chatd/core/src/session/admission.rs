@@ -1,7 +1,7 @@
 //! Checks a client's request against the limits on rate and requests in flight, and charges or refuses it.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::Body,
     ids::ClientId,

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use chat_wire::latest::{
+use chat_proto::{
     capability::Capability,
     codec::{self, Encoding},
     error::{Code, Refusal},
@@ -327,7 +327,7 @@ impl Session {
         }
         let emptied = events.iter().map(|event| {
             if is_operation(event) {
-                event.overlaid_latest(&frame::Event::default())
+                event.overlaid(&frame::Event::default())
             } else {
                 event.clone()
             }

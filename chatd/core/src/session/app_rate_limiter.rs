@@ -3,7 +3,7 @@
 //!
 //! Known limit: an app whose clients all connect to one node gets only that node's share.
 
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},

@@ -1,6 +1,6 @@
 //! Validates the fields of client frames. A refusal names the invalid field and never echoes its value.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, content::Kind, target::To},
     ids::{ClientId, ConversationId, GroupId, UserId},
@@ -134,7 +134,7 @@ pub(crate) fn content(content: Option<&frame::Content>) -> Result<(), Refusal> {
                     "`media.mimeType` has at most {CUSTOM_TYPE_BYTES} bytes, without control characters"
                 )));
             }
-            plain_text("media.name", &media.name, chat_wire::media::NAME_BYTES)?;
+            plain_text("media.name", &media.name, chat_proto::media::NAME_BYTES)?;
             plain_text("media.thumbnailUrl", &media.thumbnail_url, MEDIA_URL_BYTES)?;
             if !matches!(media.blake3.len(), 0 | 32) {
                 return Err(invalid("`media.blake3` has 32 bytes, or none"));

@@ -1,6 +1,6 @@
 //! A client's frame while a feature serves it, with the steps that all requests share.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{GroupId, ShardId, UserId},
     limits::Limits,

@@ -1,7 +1,7 @@
 //! The session handshake from HELLO to WELCOME, and REAUTH. Both establish the client's identity.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use chat_wire::latest::{
+use chat_proto::{
     capability::Capabilities,
     codec::Encoding,
     error::{Code, Refusal},

@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::AtomicUsize};
 
 use bytes::Bytes;
-use chat_wire::latest::{codec::BadRequest, error::Refusal, frame::Frame, limits::Limits};
+use chat_proto::{codec::BadRequest, error::Refusal, frame::Frame, limits::Limits};
 
 use super::app_rate_limiter::AppRateLimiter;
 use crate::{
@@ -72,7 +72,7 @@ pub enum Output {
         /// The request's number.
         req: u32,
         /// MEDIA_CREATE, MEDIA_FINISH, MEDIA_DELETE or MEDIA_LIST, with valid fields.
-        body: Box<chat_wire::latest::frame::Body>,
+        body: Box<chat_proto::frame::Body>,
     },
     /// Ask the app's hook about a message, and answer with [`ToSession::Verdict`] in any case.
     Hook(Box<Question>),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     frame::{self, Body},
     ids::ShardId,

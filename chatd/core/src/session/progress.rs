@@ -9,7 +9,7 @@ use std::{
     },
 };
 
-use chat_wire::latest::{
+use chat_proto::{
     event::Event,
     frame::Body,
     ids::{ConversationId, MsgId, ShardId, UserId},

@@ -8,7 +8,7 @@
 //! Until then each session can overdraw it by one fraction of a device's burst (see [`PARTS`]) plus one
 //! request of any cost.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     limits::Limits,
 };

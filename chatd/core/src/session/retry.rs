@@ -11,7 +11,7 @@
 //! nothing about another, and the client is told to retry.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{ConversationId, GroupId, ShardId},

@@ -1,6 +1,6 @@
 //! Sends a read to several shards, or on to another one, under the client's request number.
 
-use chat_wire::latest::{frame::Body, ids::ShardId};
+use chat_proto::{frame::Body, ids::ShardId};
 
 use super::{
     interface::Output,

@@ -1,7 +1,7 @@
 //! Meters the frames of an attached client, serves those that concern the session itself, and passes the
 //! others to their features.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::BadRequest,
     error::{Code, Refusal},
     frame::{self, Body, Frame},
@@ -68,7 +68,7 @@ impl Session {
         if let (Some(id), Some(work)) = (bad.client_id, &mut self.work) {
             work.lanes.refused(id);
         }
-        self.refuse_send(bad.req, bad.client_id, &bad.refusal.into(), out);
+        self.refuse_send(bad.req, bad.client_id, &bad.refusal, out);
         let frame_bytes = std::mem::take(&mut self.frame_bytes) as usize;
         self.rate_limiter.decoded(frame_bytes, 0);
         self.rate_limiter

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use chat_wire::latest::{
+use chat_proto::{
     capability::{Capabilities, Capability},
     codec::{self, Encoding},
     error::{Code, Refusal},

@@ -8,7 +8,7 @@ mod requests;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     frame::{Frame, target::To},
     ids::{ClientId, ConversationId, DeviceId, GroupId, UserId},
@@ -270,7 +270,7 @@ fn a_retry_of_what_is_too_large_now_gets_its_first_answer() {
     node.frame(ann, 2, Body::Send(many(ids[1])));
     let first = [node.wait_sent(ann, 1), node.wait_sent(ann, 2)];
     for shard in 1..=2 {
-        let shard = chat_wire::ids::ShardId(shard);
+        let shard = chat_proto::ids::ShardId(shard);
         let store = node.host.store(shard).unwrap();
         let lower = Settings {
             version: 2,

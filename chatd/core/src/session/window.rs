@@ -9,7 +9,7 @@
 //! Known limit: when events suddenly grow from bytes to 64 KiB, those in flight may overflow the mailbox
 //! once. The client then resumes with a small window.
 
-use chat_wire::limits::CONTENT_BYTES;
+use chat_proto::limits::CONTENT_BYTES;
 
 /// The most credits that the shard may hold, however small the events are.
 const MAX_EVENTS: u32 = 1_024;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use chat_wire::ids::{ClientId, ConversationId, GroupId};
+use chat_proto::ids::{ClientId, ConversationId, GroupId};
 
 use super::{parts::Parts, progress::Unanswered, rate_limiter::SessionRateLimiter};
 use crate::{

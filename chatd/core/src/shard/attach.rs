@@ -1,7 +1,7 @@
 //! Applies Attach, which starts a device's session. A user's first Attach creates the inbox, and each
 //! device gets a cursor. A device beyond the limit evicts the least recently seen one.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{DeviceId, InboxKey, MsgId},
     limits::ID_AHEAD_MS,

@@ -4,7 +4,7 @@
 //! `backup_ended`. A cut is *open* while its number is above `backup_ended`. Progress is accepted only
 //! while the job runs, so a backup whose shards are all complete was cut before any shard released it.
 
-use chat_wire::latest::{error::Code, ids::MAX_SHARD};
+use chat_proto::{error::Code, ids::MAX_SHARD};
 use prost::Message;
 
 use super::{

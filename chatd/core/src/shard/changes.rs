@@ -1,7 +1,7 @@
 //! Collects the writes and effects of a command.
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     event::Header,
     ids::{ClientId, MsgId},

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{error::Code, ids::InboxKey};
+use chat_proto::{error::Code, ids::InboxKey};
 use prost::Message;
 
 pub use super::progress::{Progress, progress};

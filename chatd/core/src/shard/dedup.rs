@@ -4,7 +4,7 @@
 //! to send. An id below the retention low-water mark gets TOO_OLD whether or not its row still exists, so
 //! that replicas agree.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{ClientId, InboxKey, UserId},
     limits::ID_AHEAD_MS,

@@ -1,6 +1,6 @@
 //! Applies outbox entries at their destination, in order and exactly once per source.
 
-use chat_wire::{
+use chat_proto::{
     event::Kind,
     ids::{GroupId, MsgId, UserId},
 };

@@ -1,7 +1,7 @@
 //! The inputs and outputs of `step`: the context of a command's log entry, and the command's effects.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     event::Header,
     frame,

@@ -1,7 +1,7 @@
 //! Passes a command that was just applied to the features that follow messages and operations. They can
 //! still refuse it.
 
-use chat_wire::latest::body;
+use chat_proto::body;
 use prost::Message as _;
 
 use super::{

@@ -4,7 +4,7 @@
 pub(crate) mod values;
 
 use bytes::Bytes;
-use chat_wire::ids::{ClientId, ConversationId, DeviceId, InboxKey, MsgId, ShardId, UserId};
+use chat_proto::ids::{ClientId, ConversationId, DeviceId, InboxKey, MsgId, ShardId, UserId};
 use prost::Message;
 
 use crate::{

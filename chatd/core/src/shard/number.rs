@@ -13,7 +13,7 @@
 
 mod unused;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{
         ConversationId, MSG_ID_EPOCH_MS, MSG_ID_MAX_COUNTER, MSG_ID_MAX_MS, MsgId, ShardId, UserId,

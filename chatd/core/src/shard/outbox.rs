@@ -11,7 +11,7 @@
 //! and of members are exempt.
 
 use bytes::Bytes;
-use chat_wire::latest::{error::Code, ids::ShardId};
+use chat_proto::{error::Code, ids::ShardId};
 use prost::Message as _;
 use smallvec::SmallVec;
 

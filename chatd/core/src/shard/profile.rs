@@ -2,7 +2,7 @@
 //! id.
 
 use bytes::Bytes;
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 
 use super::{
     changes::Changes,

@@ -2,7 +2,7 @@
 //! replaced. Reads hide the same or more, so no read can tell whether the rewrite has run.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body::{self, Body},
     event::{Header, Kind},
     frame,

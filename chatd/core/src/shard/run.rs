@@ -8,7 +8,7 @@ mod written;
 use std::{cell::RefCell, collections::BTreeMap, mem};
 
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use written::Written;
 
 use super::{

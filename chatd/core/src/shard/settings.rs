@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::latest::{error::Code, ids::InboxKey};
+use chat_proto::{error::Code, ids::InboxKey};
 use prost::Message;
 
 use super::{
@@ -55,14 +55,14 @@ pub(super) fn put_bootstrap(bootstrap: &Bootstrap, changes: &mut Changes) {
         }
         changes.put(keys::registry(), &registry);
     }
-    for (shard, planned) in (0..=chat_wire::ids::MAX_SHARD).zip(&plan) {
+    for (shard, planned) in (0..=chat_proto::ids::MAX_SHARD).zip(&plan) {
         changes.put(keys::plan(shard), planned);
     }
 }
 
 /// Newer settings win; the first ones also name the shard's first incarnation.
 pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) -> Stepped<()> {
-    if !(1..=u32::from(chat_wire::ids::MAX_SHARD)).contains(&new.shards) {
+    if !(1..=u32::from(chat_proto::ids::MAX_SHARD)).contains(&new.shards) {
         return refuse(Code::InvalidArgument, "a map has 1 to 4,095 shards");
     }
     if new.incarnation != 0 && !shard.has(&keys::incarnation())? {
@@ -181,7 +181,7 @@ pub fn registry(store: &impl ReadRows) -> Result<Option<(Registry, Vec<Placement
     if registry.nodes.is_empty() {
         registry.nodes = topology::list(topology::REGISTERED, |range| store.range(range))?;
     }
-    let shards = 0..=chat_wire::ids::MAX_SHARD;
+    let shards = 0..=chat_proto::ids::MAX_SHARD;
     let plan = shards.map_while(|shard| stored(store, &keys::plan(shard)).transpose());
     Ok(Some((registry, plan.collect::<Result<_, _>>()?)))
 }

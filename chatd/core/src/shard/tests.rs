@@ -5,7 +5,7 @@ mod model;
 use std::cell::Cell;
 
 use bytes::Bytes;
-use chat_wire::ids::{InboxKey, ShardId};
+use chat_proto::ids::{InboxKey, ShardId};
 
 use super::outbox;
 use crate::{

@@ -1,7 +1,7 @@
 //! Stores the topology in shard 0. It takes a row for each member, removed node and shard, because
 //! a value holds at most 4 KiB.
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 use prost::Message;
 
 use super::{
@@ -125,7 +125,7 @@ pub(crate) fn report(shard: &View<'_>, report: &Report, changes: &mut Changes) -
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use chat_wire::ids::ShardId;
+    use chat_proto::ids::ShardId;
 
     use super::*;
     use crate::{

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{ClientId, InboxKey, MsgId, ShardId, UserId},
     limits::Limits,

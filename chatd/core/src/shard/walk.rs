@@ -5,7 +5,7 @@
 //! not check that a group message reached every member.
 
 use bytes::Bytes;
-use chat_wire::ids::{InboxKey, ShardId};
+use chat_proto::ids::{InboxKey, ShardId};
 
 use super::{compaction, keys};
 use crate::store::{Direction, Range, ReadRows};
@@ -184,7 +184,7 @@ fn check(store: &impl ReadRows, inbox: u64, from: u64, mut to: u64, page: &mut W
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::ReplicaId;
+    use chat_proto::ids::ReplicaId;
     use prost::Message as _;
 
     use super::*;

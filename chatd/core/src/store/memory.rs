@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::ids::{InboxKey, ReplicaId};
+use chat_proto::ids::{InboxKey, ReplicaId};
 
 use super::{
     Direction, GroupHead, HardState, InboxFloors, Key, LogEntry, MAX_FROZEN, RaftLog, Range,

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 
 use super::Process;
 

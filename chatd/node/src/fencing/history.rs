@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 
 use super::Process;
 

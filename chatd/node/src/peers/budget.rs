@@ -2,7 +2,7 @@
 //! Each class has its own share of one budget, so a follower that catches up fills only the share of
 //! appends and causes no request to be refused.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::Body,
 };

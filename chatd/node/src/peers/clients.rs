@@ -1,6 +1,6 @@
 //! What the peers say about their clients, for spreading clients over the nodes.
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::peer::SessionCount;
 
 use super::{Peers, lock};

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Mutex};
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 
 use super::{Peers, lock};
 

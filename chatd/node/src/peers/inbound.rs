@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{DeviceId, NodeId, SessionId, ShardId, UserId},
 };

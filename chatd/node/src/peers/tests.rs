@@ -1,5 +1,5 @@
 use bytes::{BufMut as _, BytesMut};
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     ids::{ConversationId, DeviceId, MsgId, UserId},
 };

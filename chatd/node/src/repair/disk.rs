@@ -1,7 +1,7 @@
 //! The file I/O of scrub and repair, which the flusher runs between flushes.
 
 use bytes::Bytes;
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::peer::RepairMessage;
 use logstore::{
     repair::{Repair, Repaired},

@@ -3,7 +3,7 @@
 use std::mem;
 
 use bytes::Bytes;
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::peer::RepairMessage;
 use logstore::{
     repair::{CorruptSegment, PlanError, Repair, Repaired},

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, mem};
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::peer::RepairMessage;
 use logstore::{
     engine::Append,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::peer::{RepairMessage, Segments};
 
 /// What to do about a corrupt segment of a shard that has one replica.

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use logstore::{
     scrub::{Verification, Verified},
     shard::Shard,

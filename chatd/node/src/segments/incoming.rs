@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{host::TransferStatus, peer::Segments, topology::MoveLimits};
 use logstore::{
     replicas::ReplicaKey,

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::peer::Segments;
 use logstore::snapshot::{Snapshot, Wanted};
 

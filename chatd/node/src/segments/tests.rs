@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{
     command::{BatchBuilder, compaction::Flush},
     host::{DurableReply, ToHost},

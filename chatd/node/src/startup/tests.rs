@@ -28,7 +28,7 @@ fn config(disk: &SimulatedDisk) -> Config {
         workers: 1,
         shards: SHARDS,
         host: HostSettings {
-            limits: chat_wire::limits::Limits {
+            limits: chat_proto::limits::Limits {
                 frame_bytes: 66_000,
                 group_members: 2,
                 ..Default::default()
@@ -360,7 +360,7 @@ fn an_empty_replica_in_a_cluster_does_not_lead_a_shard_of_its_own() {
 #[test]
 fn a_sent_copy_leaves_before_sent() {
     use crate::{log_writer::FromLog, message::ToWorker, worker::FromWorker};
-    use chat_wire::{
+    use chat_proto::{
         body,
         ids::{SessionId, UserId},
     };

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chat_wire::ids::ReplicaId;
+use chat_proto::ids::ReplicaId;
 use chatd_core::store::{BodyRef, Direction, Value, memory::MemoryStore};
 use logstore::{
     cache::BlockCache,

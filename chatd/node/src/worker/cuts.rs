@@ -1,6 +1,6 @@
 //! Hands out the segments of a backup's cut, for the shards that a worker leads.
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::{placement::map::SYSTEM, shard::backup};
 use logstore::snapshot::Snapshot;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::{
     compaction::{Layout, Pending},
     host::ToHost,

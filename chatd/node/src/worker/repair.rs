@@ -1,6 +1,6 @@
 //! Connects [scrub and repair](crate::repair) to a worker's host, commits and flushes.
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{host::ToHost, message::Now, peer::RepairMessage};
 use logstore::reads::ReadError;
 

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use chat_wire::ids::{NodeId, ReplicaId, ShardId};
+use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 use logstore::{
     replicas::ReplicaKey,
     segment::{SegmentFiles, SegmentOptions},

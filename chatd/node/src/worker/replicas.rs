@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::ids::{NodeId, ReplicaId, ShardId};
+use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 use chatd_core::{
     message::{Now, ShardMessage, ShardPayload},
     topology::Topology,

@@ -1,6 +1,6 @@
 //! Sends snapshots to replicas that are too far behind for the log, and installs those that arrive.
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{host::ShardStatus, message::Now, peer::Segments, plant, topology::MoveLimits};
 use logstore::snapshot::{ArrivalError, Arrived, SegmentList, Wanted};
 

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use chat_wire::ids::{NodeId, ReplicaId, SessionId, ShardId};
+use chat_proto::ids::{NodeId, ReplicaId, SessionId, ShardId};
 use chatd_core::{
     host::{Effect, Host, PeerMessage},
     message::{ShardMessage, ToSession},

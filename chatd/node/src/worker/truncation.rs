@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::plant;
 use logstore::shard::Shard;
 

@@ -1,6 +1,6 @@
 //! The simulation's only source of randomness, derived from the seed.
 
-use chat_wire::ids::mix64;
+use chat_proto::ids::mix64;
 
 /// A small pseudo-random number generator.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::host::{PeerMessage, ShardStatus};
 
 use crate::{

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use logstore::{
     log_index::LogIndex,
     storage::{File, Map, Storage, simulated::SimulatedDisk},

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use chat_wire::latest::frame::{self, Body, Frame, group_change::Kind};
+use chat_proto::frame::{self, Body, Frame, group_change::Kind};
 use chatd_core::message::Now;
 
 use crate::{

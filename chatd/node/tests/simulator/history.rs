@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::frame::{self, Body, Frame, history_get::From};
+use chat_proto::frame::{self, Body, Frame, history_get::From};
 
 use crate::chance::Chance;
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{MsgId, NodeId, ShardId},
 };

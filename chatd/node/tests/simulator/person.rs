@@ -9,7 +9,7 @@ use std::{
 };
 
 use chat_node::peers::InFlightRequests;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     error::Code,
     frame::{self, Body, Frame},

@@ -17,7 +17,7 @@ use chat_node::{
     topology::Cache,
     worker::{FromWorker, ReplicaChange, Worker},
 };
-use chat_wire::ids::{NodeId, SessionId, ShardId};
+use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{
     host::{PeerMessage, ShardStatus, ToHost},
     message::{Now, ShardMessage, ShardPayload, ToSession},

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::latest::{error::Code, frame};
+use chat_proto::{error::Code, frame};
 use chatd_core::message::Now;
 
 use crate::chance::Chance;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::latest::frame::{self, Body, Frame, PresenceState};
+use chat_proto::frame::{self, Body, Frame, PresenceState};
 
 use crate::person::{PEOPLE, user};
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use chat_node::peers::InFlightRequests;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     frame::{self, Body, Frame},
     ids::{SessionId, UserId},

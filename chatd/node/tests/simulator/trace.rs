@@ -3,7 +3,7 @@
 
 use std::{cell::Cell, fmt::Debug};
 
-use chat_wire::latest::{frame::Frame, ids::mix64};
+use chat_proto::{frame::Frame, ids::mix64};
 use chatd_core::peer::ToNode;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -14,7 +14,7 @@ use chat_node::{
     message::ToWorker,
     startup::{Config, worker_of},
 };
-use chat_wire::{
+use chat_proto::{
     ids::{NodeId, SessionId, ShardId},
     limits::Limits,
 };

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use chat_node::message::ToWorker;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     frame::{self, Body, Frame, content, target::To},
     ids::{NodeId, SessionId, ShardId, UserId},

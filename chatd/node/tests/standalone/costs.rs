@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, push_subscribe, target::To},
     ids::SessionId,
 };

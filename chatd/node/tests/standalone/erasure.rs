@@ -7,7 +7,7 @@ use std::{
 };
 
 use chat_node::message::ToLog;
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     frame::{self, Body},
     ids::{InboxKey, ShardId, UserId},

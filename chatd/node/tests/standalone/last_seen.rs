@@ -1,6 +1,6 @@
 //! Tests when last-seen times are stored, and who can see them. The simulator tests a leader change.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, PresenceState, target::To},
     ids::{SessionId, UserId},
 };

@@ -13,7 +13,7 @@ use chat_node::{
     store::RaftStore,
     worker::{FromWorker, Worker},
 };
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::{
     compaction,
     host::{HostSettings, ToHost},

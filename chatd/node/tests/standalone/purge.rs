@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::target::To,
     ids::{ShardId, UserId},
 };

@@ -9,7 +9,7 @@ use axum::{
     http::StatusCode,
 };
 use chat_admin::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys, ErrorCode};
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 use chatd_core::{
     features::queues::{self, command::ApiKeyChange},
     placement::map::SYSTEM,

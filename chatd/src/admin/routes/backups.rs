@@ -12,7 +12,7 @@ use chat_admin::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupRequest, BackupStatus, Backups,
     ErrorCode,
 };
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 use chatd_core::{
     command::backup::{self, EndBackupJob, JobKind},
     level::Feature,

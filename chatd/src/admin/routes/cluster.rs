@@ -11,7 +11,7 @@ use chat_admin::{
     BootstrapParameters, ClusterNode, Diagnosis, DiscoveredNode, ErrorCode, Health, Overview,
     PlannedReplica, RaftGroup, RegisteredNode, Registry, ShardSegments,
 };
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::topology::{self, ShardPlacement};
 
 use crate::{

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{AppRanking, ErrorCode, Ranking, RankingDeletion, RankingMode, RankingRequest};
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 use chatd_core::{
     features::ranking::{FEATURE_NAMES, command::RankingModel},
     level::Feature,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{ClusterSettings, ErrorCode};
-use chat_wire::limits::Limits;
+use chat_proto::limits::Limits;
 use chatd_core::{
     command::settings::SettingsChange,
     level::Feature,

@@ -4,7 +4,7 @@ use std::fmt;
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use chat_wire::ids::DeviceId;
+use chat_proto::ids::DeviceId;
 use serde_json::json;
 
 /// The node's own token issuer. Its tokens are valid in every app, whatever `auth.issuer` and

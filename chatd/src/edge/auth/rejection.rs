@@ -1,6 +1,6 @@
 //! The reasons for which a token is refused, as told to the client and to the operator.
 
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 
 use crate::refusals::Cause;
 

@@ -3,7 +3,7 @@ use crate::mailboxes::Bounds;
 use proptest::prelude::*;
 
 fn wheel() -> (Arc<Sessions>, Heartbeat, u64) {
-    let sessions = Arc::new(Sessions::new(chat_wire::ids::NodeId(1), Bounds::default()));
+    let sessions = Arc::new(Sessions::new(chat_proto::ids::NodeId(1), Bounds::default()));
     let heartbeat = Heartbeat::new(Arc::clone(&sessions), 1);
     let start = lock(&heartbeat.wheels[0]).tick * TICK_MS;
     (sessions, heartbeat, start)

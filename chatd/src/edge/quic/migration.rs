@@ -19,7 +19,7 @@ use std::{
     time::Instant,
 };
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 use quinn::{
     AsyncTimer, AsyncUdpSocket, Connection, ConnectionError, ConnectionStats, Incoming,
     TokioRuntime,

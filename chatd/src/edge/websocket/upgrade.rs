@@ -7,7 +7,7 @@
 use std::fmt::Write as _;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use chat_wire::latest::codec::Encoding;
+use chat_proto::codec::Encoding;
 
 const PATH: &str = "/v1/ws";
 const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

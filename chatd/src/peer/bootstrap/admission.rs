@@ -9,7 +9,7 @@ use chat_node::{
     bootstrap::{MAX_ZONE_BYTES, is_called},
     topology::admission::{Applicant, Observed, decide},
 };
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::{
     level::Level,
     topology::change::{Refusal, TopologyChange},

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use chat_wire::ids::{MAX_SHARD, NodeId, mix64};
+use chat_proto::ids::{MAX_SHARD, NodeId, mix64};
 use chatd_core::{
     command::settings::Bootstrap,
     level::{Feature, Level},

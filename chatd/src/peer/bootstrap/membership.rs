@@ -15,7 +15,7 @@ use std::{
 };
 
 use axum::response::{IntoResponse, Response};
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::topology::Topology;
 use hyper::{Method, StatusCode};
 use tokio::sync::watch;

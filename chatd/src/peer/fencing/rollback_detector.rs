@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::bail;
 use chat_node::fencing::{ConnectionToken, PeerHistory, Process, Rejection};
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::{

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use anyhow::{Context as _, Result};
 use chat_node::fencing::{Fence, Process, Rejected, Verdict};
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::watch,

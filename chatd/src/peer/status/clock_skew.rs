@@ -9,7 +9,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::message::Now;
 
 /// A clock with more skew than this is considered wrong.

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use futures_util::future::join_all;
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;

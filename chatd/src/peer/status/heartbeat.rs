@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use chat_node::peers::Peers;
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::peer::ToNode;
 
 use super::{

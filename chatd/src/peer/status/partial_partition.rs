@@ -9,7 +9,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 
 /// A peer's report is ignored when it is older than this.
 const MAX_REPORT_AGE_MS: u64 = 5_000;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chat_admin::{ReplicaSegments, SegmentList};
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::{level::Feature, topology::change::TopologyChange};
 use futures_util::StreamExt as _;
 use hyper::{Method, StatusCode};

@@ -5,7 +5,7 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::{placement::map::SYSTEM, recovery::is_recovered};
 use futures_util::StreamExt as _;
 use hyper::Method;

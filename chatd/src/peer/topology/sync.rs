@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Result;
 use chat_node::topology::{Cache, FromCache};
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 use chatd_core::{level::Feature, peer::ToNode, placement::map::SYSTEM, topology::Topology};
 use tokio::{
     sync::{Notify, mpsc, watch},

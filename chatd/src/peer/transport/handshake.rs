@@ -3,7 +3,7 @@
 //! another node.
 
 use chat_node::fencing::Process;
-use chat_wire::ids::NodeId;
+use chat_proto::ids::NodeId;
 
 /// The size of an encoded handshake.
 pub(super) const BYTES: usize = 48;

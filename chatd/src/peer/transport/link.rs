@@ -19,7 +19,7 @@ use chat_node::{
     message::ToWorker,
     peers::{Connection, InboundStream, Incoming, LocalDispatcher, Negotiated, Peers, Way},
 };
-use chat_wire::ids::{NodeId, SessionId, ShardId};
+use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{host::ToHost, level::Feature, message::ToSession, request::ToShard};
 use futures_util::FutureExt as _;
 use tokio::{

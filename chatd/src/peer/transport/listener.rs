@@ -18,7 +18,7 @@ use axum::{
     routing::{get, post, put},
 };
 use chat_node::{fencing::ConnectionToken, peers::Negotiated};
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::level::Level;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
@@ -399,7 +399,7 @@ async fn take(State(membership): State<Arc<Membership>>, body: Bytes) -> Respons
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::NodeId;
+    use chat_proto::ids::NodeId;
 
     use super::*;
     use crate::peer::bootstrap::membership::tests::{member, of};

@@ -1,6 +1,6 @@
 use std::{fs, io};
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use chatd_core::host::ShardPosition;
 
 use super::*;

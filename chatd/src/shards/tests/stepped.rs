@@ -1,7 +1,7 @@
 //! Tests that step all threads of a node in turn on one thread, with virtual time and a simulated
 //! disk. Each test controls what is slow or full.
 
-use chat_wire::latest::{error::Code, limits::Limits};
+use chat_proto::{error::Code, limits::Limits};
 use chatd_core::message::Now;
 use logstore::storage::{Storage as _, simulated::SimulatedDisk};
 use proptest::prelude::*;
@@ -244,7 +244,7 @@ impl Stepped {
 
     fn submit(&self, conversation: u64, request: Request) {
         let map = self.parts.shards.map();
-        let to = chat_wire::ids::ConversationId(conversation);
+        let to = chat_proto::ids::ConversationId(conversation);
         let shard = router::of_conversation(&map, to);
         self.parts
             .shards

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::Body,
     ids::{ConversationId, UserId},
 };

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use chat_wire::{
     codec::{self, Encoding},
     frame::{self, Body, Frame},
-    latest,
 };
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use serde_json::json;
@@ -156,8 +155,8 @@ async fn two_clients_chat_and_a_page_comes_on_a_stream_of_its_own() {
         json!({"req": 6, "thread": {"conversation": conversation, "root": root}}),
         json!({"req": 7, "pins": {"conversation": conversation}}),
     ] {
-        let request: latest::frame::Frame = serde_json::from_value(request).unwrap();
-        let bytes = with_length(&latest::codec::encode(Encoding::Proto, &request));
+        let request: chat_proto::frame::Frame = serde_json::from_value(request).unwrap();
+        let bytes = with_length(&chat_proto::codec::encode(Encoding::Proto, &request));
         alice.send.write_all(&bytes).await.unwrap();
         let stream = tokio::time::timeout(TIMEOUT, alice.connection.accept_uni()).await;
         assert_eq!(read(&mut stream.unwrap().unwrap()).await.req, request.req);

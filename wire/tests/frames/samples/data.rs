@@ -13,7 +13,7 @@ mod voice;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{
         Ack, Body, Content, Conversation, ConversationsGet, ConversationsPage, Credit, Credits,
@@ -46,7 +46,7 @@ fn client_id(last: u8) -> Bytes {
 }
 
 fn group() -> u64 {
-    let op = chat_wire::latest::ids::ClientId::from_slice(&client_id(1)).expect("a UUIDv7");
+    let op = chat_proto::ids::ClientId::from_slice(&client_id(1)).expect("a UUIDv7");
     GroupId::of(UserId(alice()), op).0
 }
 
@@ -241,7 +241,7 @@ fn session() -> Vec<(&'static str, Frame)> {
             "error-send",
             Frame::new(
                 4,
-                Body::Error(chat_wire::latest::frame::Error {
+                Body::Error(chat_proto::frame::Error {
                     code: Code::EmptyContent.number().into(),
                     message: "the text is empty: write something".into(),
                     client_msg_id: client_id(7),

@@ -4,7 +4,7 @@ pub(crate) mod data;
 pub(crate) mod devices;
 pub(crate) mod profile;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body},
     ids::UserId,

@@ -1,6 +1,6 @@
 //! Validates a change of an account. The session, the server API and the state machine all do that.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame,
     limits::{

@@ -1,7 +1,7 @@
 //! The command that changes a user's account: the profile, the devices, the token cutoff or the
 //! account data.
 
-use chat_wire::latest::frame;
+use chat_proto::frame;
 
 use crate::{
     features::{

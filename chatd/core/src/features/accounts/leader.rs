@@ -1,6 +1,6 @@
 //! Tells a user's attached sessions about the state of the account and its changes.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{SessionId, UserId},

@@ -1,6 +1,6 @@
 //! The reads of a user's account.
 
-use chat_wire::ids::DeviceId;
+use chat_proto::ids::DeviceId;
 
 use crate::codec::codec_enum;
 

@@ -1,6 +1,6 @@
 //! Reads profiles, devices and account data.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{ConversationId, DeviceId, UserId},

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{error::Refusal, frame, ids::UserId, limits::PROFILES_A_REQUEST};
+use chat_proto::{error::Refusal, frame, ids::UserId, limits::PROFILES_A_REQUEST};
 
 use super::{
     command::{Account, AccountChange, RevokeDevice},

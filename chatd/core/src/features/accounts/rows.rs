@@ -1,7 +1,7 @@
 //! The keys and values of the rows that hold a user's account.
 
 use bytes::Bytes;
-use chat_wire::ids::{ConversationId, DeviceId, UserId};
+use chat_proto::ids::{ConversationId, DeviceId, UserId};
 use prost::Message;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 mod limits;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body},
     ids::{SessionId, UserId},

@@ -3,7 +3,7 @@
 pub(crate) mod mirrors;
 
 use bytes::Bytes;
-use chat_wire::latest::{error::Code, event::Header, ids::UserId, limits::BLOCKED_USERS};
+use chat_proto::{error::Code, event::Header, ids::UserId, limits::BLOCKED_USERS};
 
 use super::{
     command::Block,

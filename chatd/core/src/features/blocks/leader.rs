@@ -1,6 +1,6 @@
 //! Tells the sessions of a user what restricts that user in groups.
 
-use chat_wire::latest::{
+use chat_proto::{
     ids::{SessionId, UserId},
     limits::{BLOCKED_USERS, BLOCKERS, CREATED_GROUPS},
 };

@@ -1,6 +1,6 @@
 //! What a user's shard tells the user's sessions about blocks, limits and a mute.
 
-use chat_wire::latest::{frame::Sanction, ids::UserId};
+use chat_proto::{frame::Sanction, ids::UserId};
 
 /// News for a session, which applies it to the groups of its user.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Lists the users whom a user has blocked.
 
 use bytes::Bytes;
-use chat_wire::latest::{error::Code, frame, ids::UserId};
+use chat_proto::{error::Code, frame, ids::UserId};
 
 use super::rows::{BLOCKS, key};
 use crate::{

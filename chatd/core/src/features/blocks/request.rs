@@ -1,6 +1,6 @@
 //! Serves BLOCK and BLOCKED in a session.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame,
 };

@@ -3,7 +3,7 @@
 //! A group's home knows nothing of blocks, which are stored with the two users. The user's shard therefore
 //! tells each session of them, and the session filters what it sends to a home and what it gets from there.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, group_change::Kind},
     ids::{ConversationId, UserId},
     limits::BLOCKERS,

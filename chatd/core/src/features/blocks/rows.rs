@@ -1,6 +1,6 @@
 //! The keys of the rows for blocking.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 
 use crate::{rows::family, store::Key};
 

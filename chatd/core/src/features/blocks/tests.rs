@@ -1,7 +1,7 @@
 //! Tests blocking through sessions.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, PresenceState, target::To},
 };

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::ids::GroupId;
+use chat_proto::ids::GroupId;
 
 /// The shortest pause between two announcements of a channel.
 const MIN_PAUSE_MS: u64 = 10;

@@ -5,7 +5,7 @@
 
 pub(crate) mod membership;
 
-use chat_wire::ids::{GroupId, MsgId, UserId};
+use chat_proto::ids::{GroupId, MsgId, UserId};
 
 use super::rows::{Index, index};
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::{
+use chat_proto::{
     ids::{GroupId, MsgId, SessionId, UserId},
     limits::CHANNELS_LISTED,
 };

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{
+use chat_proto::{
     codec,
     frame::{self, Body},
     ids::{GroupId, SessionId, ShardId, UserId},

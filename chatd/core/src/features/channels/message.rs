@@ -1,6 +1,6 @@
 //! The messages that announce and read a channel's log.
 
-use chat_wire::ids::{GroupId, MsgId};
+use chat_proto::ids::{GroupId, MsgId};
 
 use crate::{
     access::announced::Announced,

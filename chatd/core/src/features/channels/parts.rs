@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{ConversationId, MsgId, UserId},
 };

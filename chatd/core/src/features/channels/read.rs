@@ -3,7 +3,7 @@
 //! the channel shared its earlier history then.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame,
     ids::{GroupId, MsgId, ShardId, UserId},

@@ -1,6 +1,6 @@
 //! The keys and values of the rows that only channels have.
 
-use chat_wire::ids::{GroupId, MsgId, ShardId, UserId, mix64};
+use chat_proto::ids::{GroupId, MsgId, ShardId, UserId, mix64};
 use prost::Message;
 
 use crate::{

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chat_wire::{ids::GroupId, limits::EVENT_BATCH};
+use chat_proto::{ids::GroupId, limits::EVENT_BATCH};
 
 use super::message::ChannelHead;
 use crate::access::announced::Announced;

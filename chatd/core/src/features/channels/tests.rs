@@ -1,7 +1,7 @@
 //! Tests of channels: what a message writes, who reads it, and how members learn of it.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, event::What, history_get::From, push_subscribe, target::To},
     ids::{GroupId, SessionId, UserId},
@@ -571,7 +571,7 @@ fn no_read_of_a_channel_has_a_replaced_or_hidden_text() {
 #[test]
 fn a_head_that_waited_for_the_event_of_the_join_is_sent_with_the_next_poll() {
     let mut channel = Channel::with(&[]);
-    let bob = channel.node.open(chat_wire::codec::Encoding::Proto);
+    let bob = channel.node.open(chat_proto::codec::Encoding::Proto);
     let hello = frame::Hello {
         capabilities: vec!["channels".into()],
         event_credits: Some(1),

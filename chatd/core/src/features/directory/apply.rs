@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame,
     ids::{GroupId, InboxKey, UserId},

@@ -1,6 +1,6 @@
 //! Adds the app's own id and data to a change of a group.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::GroupId,
     limits::GROUP_CUSTOM_BYTES,

@@ -1,6 +1,6 @@
 //! The keys and values of the lists, and of a group's own id and data.
 
-use chat_wire::ids::GroupId;
+use chat_proto::ids::GroupId;
 
 use crate::{
     features::{groups::rows::Group, queues::command::Subscription},

@@ -1,6 +1,6 @@
 //! Tests the lists, and groups with an id of the app.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, GroupPermissions},
     ids::{GroupId, UserId},

@@ -10,7 +10,7 @@ mod removed;
 
 use std::ops::RangeInclusive;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{MsgId, UserId},
     limits::AFTER_AHEAD_MS,

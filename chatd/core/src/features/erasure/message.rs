@@ -1,6 +1,6 @@
 //! The queries about erasures and exports, and their answers.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{GroupId, UserId},
 };

@@ -6,7 +6,7 @@
 //! All progress is in the shards, so any node can repeat a
 //! procedure from its start after an error or a leader change. The [`Cluster`] does all the waiting.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body, Role},
     ids::{GroupId, InboxKey, ShardId, UserId},

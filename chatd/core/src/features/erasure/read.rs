@@ -1,6 +1,6 @@
 //! Answers the queries with which erasures are driven and reported, and users are exported.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Role},
     ids::{ConversationId, GroupId, MsgId, UserId},
     limits::{EVENT_BATCH, EVENT_BATCH_BYTES},

@@ -1,6 +1,6 @@
 //! The keys and values of the rows that record erasures and purge rounds.
 
-use chat_wire::ids::{InboxKey, UserId};
+use chat_proto::ids::{InboxKey, UserId};
 use logstore_types::erase::InboxFloors;
 use prost::Message;
 

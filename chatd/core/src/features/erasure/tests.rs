@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{self, Body, group_change::Kind},
@@ -222,7 +222,7 @@ impl Shards {
             ..Default::default()
         };
         let sealed = body::seal(body::SCHEME_OPERATION, [3; 16], &content.encode_to_vec());
-        let home = world.home(InboxKey(chat_wire::ids::mix64(to)));
+        let home = world.home(InboxKey(chat_proto::ids::mix64(to)));
         world.apply(home, op, &sealed)
     }
 }

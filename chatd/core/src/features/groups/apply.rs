@@ -16,7 +16,7 @@ pub(crate) mod rules;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::{Header, Kind},
     frame,

@@ -28,7 +28,7 @@ pub struct GroupOp {
     /// The group that is made or changed.
     #[prost(fixed64, tag = "5")]
     pub group: u64,
-    /// `chat_wire::latest::frame::group_change::Kind`.
+    /// `chat_proto::frame::group_change::Kind`.
     #[prost(int32, tag = "6")]
     pub change: i32,
     /// Created or renamed: the group's name.
@@ -36,7 +36,7 @@ pub struct GroupOp {
     pub name: String,
     /// The members concerned. Removals and role changes carry only ids, and the body has the names.
     #[prost(message, repeated, tag = "8")]
-    pub members: Vec<chat_wire::latest::frame::Member>,
+    pub members: Vec<chat_proto::frame::Member>,
     /// Digest of the decoded fields.
     #[prost(fixed64, tag = "9")]
     pub digest: u64,
@@ -61,7 +61,7 @@ pub struct GroupOp {
     pub is_over_group_limit: bool,
     /// The permissions to set, in a creation or in an operation without a kind.
     #[prost(message, optional, tag = "70")]
-    pub permissions: Option<chat_wire::latest::frame::GroupPermissions>,
+    pub permissions: Option<chat_proto::frame::GroupPermissions>,
     /// The addition is the actor's own join of an open group.
     #[prost(bool, tag = "71")]
     pub is_join: bool,
@@ -114,7 +114,7 @@ pub struct GroupChanged {
     pub name: String,
     /// The users of the destination shard who join.
     #[prost(message, repeated, tag = "4")]
-    pub joined: Vec<chat_wire::latest::frame::Member>,
+    pub joined: Vec<chat_proto::frame::Member>,
     /// The users of the destination shard who leave or are removed.
     #[prost(fixed64, repeated, tag = "5")]
     pub left: Vec<u64>,

@@ -15,7 +15,7 @@
 //! removal or role change.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     frame::{GroupChange, group_change::Kind as Change},
     ids::{GroupId, UserId},

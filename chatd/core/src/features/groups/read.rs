@@ -1,7 +1,7 @@
 //! Reads of a group at its home, and of its roster at the shards of its members.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame,
     ids::{GroupId, InboxKey, ShardId, UserId},

@@ -1,7 +1,7 @@
 //! Serves the frames that change and read a group in a session.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{self, Body, group_change::Kind as Change},

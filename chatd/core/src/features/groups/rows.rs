@@ -1,7 +1,7 @@
 //! The keys and values of a group's rows, at its home and in the rosters of its members' shards.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     frame::GroupPermissions,
     ids::{ConversationId, GroupId, InboxKey},
 };

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::Kind,
     frame::{self, Role, group_change::Kind as Change},
@@ -247,7 +247,7 @@ fn names_leave_alone_what_has_them_what_is_no_change_and_who_is_no_member() {
         ..world.op_command(
             &alice,
             group,
-            chat_wire::ids::ClientId([7; 16]),
+            chat_proto::ids::ClientId([7; 16]),
             Change::Removed,
         )
     };
@@ -261,7 +261,7 @@ fn names_leave_alone_what_has_them_what_is_no_change_and_who_is_no_member() {
             ..Default::default()
         };
         let content = change.encode_to_vec();
-        chat_wire::body::seal(chat_wire::body::SCHEME_GROUP_CHANGE, [3; 16], &content)
+        chat_proto::body::seal(chat_proto::body::SCHEME_GROUP_CHANGE, [3; 16], &content)
     };
     for op in [of("dave"), of("")] {
         let body = sealed(&op);
@@ -315,7 +315,7 @@ fn an_addition_whose_names_are_not_right_any_more_is_tried_again() {
             ..Default::default()
         };
         let content = change.encode_to_vec();
-        let body = chat_wire::body::seal(chat_wire::body::SCHEME_GROUP_CHANGE, [3; 16], &content);
+        let body = chat_proto::body::seal(chat_proto::body::SCHEME_GROUP_CHANGE, [3; 16], &content);
         naming::named(&world.stores[&home], op, body).unwrap()
     };
     let [first, second] = [world.id(), world.id()];

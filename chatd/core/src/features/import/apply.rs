@@ -1,7 +1,7 @@
 //! Stores imported messages and read marks.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::Code,
     event::{Header, Kind},

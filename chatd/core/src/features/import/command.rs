@@ -1,6 +1,6 @@
 //! The commands of an import, and the ids of its messages.
 
-use chat_wire::ids::{ConversationId, MsgId, UserId};
+use chat_proto::ids::{ConversationId, MsgId, UserId};
 
 /// The most messages of one conversation with the same millisecond.
 pub const ORDINALS: u16 = 512;

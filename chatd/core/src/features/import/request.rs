@@ -1,7 +1,7 @@
 //! Validates what the server API imports, and builds its requests.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::{Code, Refusal},
     frame,

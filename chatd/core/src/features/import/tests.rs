@@ -1,6 +1,6 @@
 //! Tests imports beside live messages.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, content::Kind},
     ids::{ConversationId, GroupId, MSG_ID_EPOCH_MS, MsgId, UserId},
@@ -159,7 +159,7 @@ fn imported_ids_keep_their_time_and_their_order_across_the_start_of_2025() {
         .collect();
     assert!(ids.is_sorted_by(|a, b| a < b) && ids.iter().all(|it| it.is_imported()));
     assert!(ids.iter().step_by(2).map(|it| it.unix_ms()).eq(times));
-    let live = MsgId::new(IN_2025 - MSG_ID_EPOCH_MS, chat_wire::ids::ShardId(1), 0);
+    let live = MsgId::new(IN_2025 - MSG_ID_EPOCH_MS, chat_proto::ids::ShardId(1), 0);
     assert!(!live.is_imported() && ids[13] < live && live < MsgId::imported(IN_2025 + 1, 0));
 }
 

@@ -3,7 +3,7 @@
 //! A file has a removal row unless it is stored. Its own row is deleted only after its bytes, so the store
 //! never holds a file that no row names.
 
-use chat_wire::latest::{error::Code, ids::UserId};
+use chat_proto::{error::Code, ids::UserId};
 use prost::Message;
 
 use super::{

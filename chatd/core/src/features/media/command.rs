@@ -2,7 +2,7 @@
 //! are in a folder or a bucket, and never in the log.
 
 use bytes::Bytes;
-use chat_wire::media::Address;
+use chat_proto::media::Address;
 
 /// A file of a user, as its row stores it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -1,6 +1,6 @@
 //! The reads of uploaded files, their reply, and the rule for a user's quota.
 
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 
 use super::command::MediaFile;
 

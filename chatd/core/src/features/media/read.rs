@@ -1,6 +1,6 @@
 //! Reads a user's files, and the files whose removal is due.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 use prost::Message;
 
 use super::{

@@ -1,6 +1,6 @@
 //! Validates and charges a client's media requests, and hands them to the daemon, which has the store.
 
-use chat_wire::latest::{
+use chat_proto::{
     capability::Capability,
     error::{Code, Refusal},
     frame::{self, Body},

@@ -1,6 +1,6 @@
 //! The keys and values of the rows of files.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 use prost::Message;
 
 use super::command::MediaFile;

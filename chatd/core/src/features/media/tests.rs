@@ -1,7 +1,7 @@
 //! Tests of quotas, expiry and repeated commands, on one shard in memory.
 
 use bytes::Bytes;
-use chat_wire::latest::{error::Code, ids::ShardId};
+use chat_proto::{error::Code, ids::ShardId};
 
 use super::{
     command::{MediaChange, MediaReservation, MediaState, MediaStep},

@@ -1,7 +1,7 @@
 //! Records the mentions in a message or an edit.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, operation::Kind},
     ids::{MsgId, UserId},
 };

@@ -1,6 +1,6 @@
 //! Counts a user's unread mentions, and decides whether a mention is notified in a muted group.
 
-use chat_wire::latest::{
+use chat_proto::{
     ids::{ConversationId, MsgId, UserId},
     limits::MENTIONS_COUNTED,
 };

@@ -1,6 +1,6 @@
 //! The row of a mention.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 use prost::Message;
 
 use crate::{

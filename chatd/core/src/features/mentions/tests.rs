@@ -1,6 +1,6 @@
 //! Tests the counts of mentions through sessions.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::{ConversationId, UserId},
 };

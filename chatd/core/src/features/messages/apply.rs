@@ -3,7 +3,7 @@
 //! outbox.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::{Header, Kind},
     frame,

@@ -3,7 +3,7 @@
 //! whole page in one batch, so the cost does not multiply conversations by runs.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     error::Code,
     frame::{self, Body},

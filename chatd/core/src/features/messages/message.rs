@@ -1,6 +1,6 @@
 //! The position of a page of history.
 
-use chat_wire::ids::MsgId;
+use chat_proto::ids::MsgId;
 
 use crate::codec::codec_enum;
 

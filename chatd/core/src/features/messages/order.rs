@@ -17,7 +17,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{ClientId, ConversationId},
 };

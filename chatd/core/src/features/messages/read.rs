@@ -1,7 +1,7 @@
 //! Reads of an inbox: events by sequence number, a conversation's history by message id, and the lookups
 //! that the host needs for cursors, marks and presence.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     event::Event,
     frame,

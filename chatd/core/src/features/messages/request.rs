@@ -2,7 +2,7 @@
 //! digests and seals bodies.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{self, target::To},

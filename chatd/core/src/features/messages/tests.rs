@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::Kind,
     frame,

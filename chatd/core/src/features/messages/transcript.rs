@@ -1,7 +1,7 @@
 //! Reads single messages of a conversation exactly as HISTORY shows them, for the features that refer to
 //! messages by id.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     event::{Header, Kind},
     frame,

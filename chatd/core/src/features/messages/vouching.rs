@@ -4,7 +4,7 @@
 //! arrive after the reply. The replying session, however, has delivered the original, or learned at its
 //! start that the user's own shard had assigned an id at least as high.
 
-use chat_wire::latest::{frame::Body, ids::MsgId};
+use chat_proto::{frame::Body, ids::MsgId};
 
 use crate::message::ToSession;
 

@@ -12,7 +12,7 @@ pub(crate) mod directory;
 pub(crate) mod key_packages;
 pub(crate) mod members;
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 
 use crate::{
     features::groups::rows::Group,

@@ -2,7 +2,7 @@
 //! MLS data: it keeps key packages, commits and welcomes as opaque bytes.
 
 use bytes::Bytes;
-use chat_wire::latest::frame::MlsDevice;
+use chat_proto::frame::MlsDevice;
 
 /// What makes a group operation an MLS commit, or a device's request to be added.
 #[derive(Clone, PartialEq, prost::Message)]

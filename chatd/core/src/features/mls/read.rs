@@ -1,6 +1,6 @@
 //! Lists the devices of an encrypted group.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, MlsDevice},
     ids::GroupId,

@@ -1,7 +1,7 @@
 //! Validates and submits a client's requests for end-to-end encryption.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{self, Body, MlsDevice, target::To},

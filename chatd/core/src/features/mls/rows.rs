@@ -1,7 +1,7 @@
 //! The keys and values of the rows for end-to-end encryption.
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
     ids::{DeviceId, GroupId, UserId},
     limits::ENCRYPTED_GROUP_DEVICES,
 };

@@ -3,7 +3,7 @@
 mod rare_paths;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, MlsDevice, Role, group_change::Kind as Change},
     ids::GroupId,

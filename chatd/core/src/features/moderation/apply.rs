@@ -4,7 +4,7 @@ pub(crate) mod deletion;
 pub(crate) mod reports;
 pub(crate) mod sanctions;
 
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 
 use super::command::Veto;
 use crate::{

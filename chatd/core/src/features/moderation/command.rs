@@ -1,6 +1,6 @@
 //! The commands of moderation, and its parts of other commands.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame,
     ids::{ConversationId, GroupId, InboxKey, UserId},

@@ -4,7 +4,7 @@
 //! A command keeps the digest of what the client has sent, so a retry is recognized whatever the hook answers.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     frame::{self, operation::Kind},
     ids::{ClientId, ConversationId},

@@ -8,7 +8,7 @@ use std::{
     },
 };
 
-use chat_wire::latest::{error::Refusal, frame};
+use chat_proto::{error::Refusal, frame};
 
 use super::rows::Reported;
 use crate::codec::{codec_enum, codec_protobuf};

@@ -1,6 +1,6 @@
 //! What a session asks its app's hook.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{ClientId, ConversationId},
 };

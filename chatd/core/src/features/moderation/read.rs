@@ -1,7 +1,7 @@
 //! Reads bans, mutes and reports, and the message that a report is about.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::Code,
     frame::{self, event::What},

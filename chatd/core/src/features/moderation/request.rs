@@ -1,7 +1,7 @@
 //! Serves REPORT and SANCTIONS in a session, and applies the user's ban or mute in the app.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     capability::Capability,
     error::{Code, Refusal},

@@ -1,6 +1,6 @@
 //! The keys and values of the rows of moderation. A ban or a mute in an app is in the user's profile row.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::Sanction,
     ids::{GroupId, UserId},
 };

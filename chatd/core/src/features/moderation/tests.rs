@@ -2,7 +2,7 @@
 
 mod limits;
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::{Code, Refusal},
     frame::{self, Body, GroupPermissions, content::Kind, target::To},

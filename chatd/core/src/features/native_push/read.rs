@@ -1,6 +1,6 @@
 //! Reads a recipient's app, which selects the credentials, and the badge count.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::push_subscribe::To,
     ids::{ConversationId, MsgId, UserId},
 };

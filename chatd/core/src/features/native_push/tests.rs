@@ -1,6 +1,6 @@
 //! Tests the badge count, and which notifications name their recipient's app.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::UserId,
 };

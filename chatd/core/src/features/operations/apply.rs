@@ -11,7 +11,7 @@ pub(crate) mod home;
 mod overlay;
 pub(crate) mod own;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::Header,
     frame,

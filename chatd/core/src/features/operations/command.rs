@@ -1,7 +1,7 @@
 //! The command and the outbox entry of an edit, a deletion or a reaction.
 
 use bytes::Bytes;
-use chat_wire::ids::{ConversationId, GroupId, MsgId, UserId};
+use chat_proto::ids::{ConversationId, GroupId, MsgId, UserId};
 
 use crate::{features::moderation::command::Veto, level::Feature};
 

@@ -1,7 +1,7 @@
 //! Serves EDIT, DELETE, REACT and PIN in a session.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{self, Body, operation::Kind},

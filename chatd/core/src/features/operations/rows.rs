@@ -6,7 +6,7 @@
 
 use std::ops::RangeInclusive;
 
-use chat_wire::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId};
+use chat_proto::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId};
 use prost::Message;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Tests edits, deletions and reactions through sessions.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body},
     limits::{CONTENT_BYTES, EMOJI_BYTES, REACTIONS},

@@ -1,6 +1,6 @@
 //! Stores an app's policy in every shard, changes a group's permissions, and keeps the times of slow mode.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{Allowed, GroupPermissions},
     ids::UserId,

@@ -1,6 +1,6 @@
 //! The command that changes an app's policy.
 
-use chat_wire::ids::{InboxKey, UserId};
+use chat_proto::ids::{InboxKey, UserId};
 
 /// The command that changes what the users of an app may do. Repeating it sends the policy to every shard
 /// again.

@@ -2,7 +2,7 @@
 //! HISTORY reads the inbox from the join on, and the log at the group's home before it. A channel needs
 //! none of this, because its members read only the log.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::{Header, Kind},
     frame,

@@ -1,6 +1,6 @@
 //! The permissions of a group: their defaults, their validation, and how a request changes them.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{Allowed, GroupPermissions},
     limits::SLOW_MODE_SECONDS,

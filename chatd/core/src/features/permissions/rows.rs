@@ -1,6 +1,6 @@
 //! The keys and values of the rows of permissions. A group's permissions are in the group's own row.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{GroupId, UserId},
 };

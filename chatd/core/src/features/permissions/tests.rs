@@ -1,7 +1,7 @@
 //! Tests permissions through sessions, and their rare paths against shards in memory.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Allowed, Body, GroupPermissions, group_change::Kind},
     ids::GroupId,

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{MsgId, UserId},
     limits::PINS,

@@ -1,6 +1,6 @@
 //! Answers PINS.
 
-use chat_wire::latest::{frame, ids::MsgId};
+use chat_proto::{frame, ids::MsgId};
 
 use super::rows::{self, Pins};
 use crate::{

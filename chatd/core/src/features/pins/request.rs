@@ -1,6 +1,6 @@
 //! Serves PINS in a session.
 
-use chat_wire::latest::{frame, ids::MsgId};
+use chat_proto::{frame, ids::MsgId};
 
 use crate::{
     level::Feature,

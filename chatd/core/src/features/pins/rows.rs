@@ -1,6 +1,6 @@
 //! The list of a conversation's pins. Its row is written after their messages, and so expires after them.
 
-use chat_wire::latest::{ids::MsgId, limits::PINS};
+use chat_proto::{ids::MsgId, limits::PINS};
 use prost::Message;
 
 use crate::{features::operations::rows::Target, rows::family, store::Key};

@@ -1,6 +1,6 @@
 //! Tests pins through sessions.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Allowed, Body, GroupPermissions, event::What, operation::Kind},
     limits::PINS,

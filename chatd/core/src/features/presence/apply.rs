@@ -3,7 +3,7 @@
 //! The Attach of a foreground session stores its own time. The end of a user's last foreground session is
 //! stored with the shard's next batch of ACKs. If that batch is lost, the time of the Attach remains.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 
 use super::rows::{LastSeen, key};
 use crate::{

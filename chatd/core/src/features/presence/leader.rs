@@ -1,7 +1,7 @@
 //! Updates presence subscriptions when a session subscribes or ends, its user gets a message, or a
 //! block changes.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::{SessionId, UserId},
 };

@@ -1,6 +1,6 @@
 //! Serves PRESENCE_SUBSCRIBE and TYPING in a session.
 
-use chat_wire::latest::frame;
+use chat_proto::frame;
 
 use crate::{
     cost,

@@ -1,6 +1,6 @@
 //! The row with the time at which a user was last online.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 
 use crate::{
     features::erasure,

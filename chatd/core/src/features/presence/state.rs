@@ -20,7 +20,7 @@ use std::{
     ops::Bound::{Excluded, Unbounded},
 };
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, PresenceState},
     ids::{SessionId, ShardId, UserId},
 };

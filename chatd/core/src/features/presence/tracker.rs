@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{SessionId, ShardId, UserId},
 };

@@ -1,7 +1,7 @@
 //! Routes TYPING from the sender's shard to the receiver's, or through a group's home to the shards of
 //! its members. The signal is lossy, so anything beyond a thread's pace is dropped.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body},
     ids::{ConversationId, GroupId, SessionId, ShardId, UserId},
 };

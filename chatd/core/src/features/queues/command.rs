@@ -100,7 +100,7 @@ impl Subscription {
     /// The hash by which an app is named. No user has this id, because user names are not empty.
     #[must_use]
     pub fn hash_of(app: &str) -> u64 {
-        chat_wire::ids::UserId::of(app, "").0
+        chat_proto::ids::UserId::of(app, "").0
     }
 }
 
@@ -213,7 +213,7 @@ pub struct PushChange {
     pub device: u64,
     /// The subscription, or `None` to remove it.
     #[prost(message, optional, tag = "3")]
-    pub subscription: Option<chat_wire::latest::frame::PushSubscribe>,
+    pub subscription: Option<chat_proto::frame::PushSubscribe>,
 }
 
 /// An outbox entry that tells a shard which of its users a channel's message mentions.

@@ -5,7 +5,7 @@
 //! when it ends. A lane holds no durable state. If it is lost, or two run at once after a leader change,
 //! some events are delivered twice.
 
-use chat_wire::latest::frame::push_subscribe::To;
+use chat_proto::frame::push_subscribe::To;
 
 use super::{
     command::{Outcome, Settle},

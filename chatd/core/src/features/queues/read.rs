@@ -1,6 +1,6 @@
 //! Reads queues: their counters, the events that are due, and the dead letters.
 
-use chat_wire::ids::InboxKey;
+use chat_proto::ids::InboxKey;
 
 use super::{
     command::ClaimTokens,

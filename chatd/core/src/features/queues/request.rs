@@ -1,6 +1,6 @@
 //! Serves PUSH_SUBSCRIBE and PUSH_UNSUBSCRIBE in a session.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, push_subscribe::To},
 };

@@ -1,6 +1,6 @@
 //! The keys and values of the rows of queues, endpoints and push subscriptions.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{DeviceId, InboxKey, UserId},
 };

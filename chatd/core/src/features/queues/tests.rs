@@ -4,7 +4,7 @@ mod leases;
 mod owners;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     frame::{NativePush, PushSubscribe, push_subscribe::To},
     ids::ShardId,

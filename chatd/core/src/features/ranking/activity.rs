@@ -4,7 +4,7 @@
 //! Changes of a group have the same postings as the user's own messages, and so count as sent. Channels
 //! have no postings in an inbox and are not ranked.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{ConversationId, InboxKey, MsgId, UserId},
 };

@@ -1,6 +1,6 @@
 //! Stores each app's ranking model in shard 0 (family 137), under the hash of the app.
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 use prost::Message as _;
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::latest::{frame, ids::UserId};
+use chat_proto::{frame, ids::UserId};
 
 use super::{
     activity::{self, OwnSend},

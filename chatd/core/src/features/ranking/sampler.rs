@@ -8,7 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use chat_wire::{
+use chat_proto::{
     event::{Header, Kind},
     ids::UserId,
 };
@@ -90,7 +90,7 @@ impl Sampler {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::{ConversationId, MsgId, ShardId};
+    use chat_proto::ids::{ConversationId, MsgId, ShardId};
 
     use super::*;
 

@@ -11,7 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::{
+use chat_proto::{
     ids::{ConversationId, DeviceId, GroupId, InboxKey, MsgId, UserId},
     limits::ID_AHEAD_MS,
 };
@@ -281,7 +281,7 @@ fn raise_own(
         _ => false,
     };
     if !is_withheld {
-        let destination = shard.shard_of(InboxKey(chat_wire::ids::mix64(conversation.0)));
+        let destination = shard.shard_of(InboxKey(chat_proto::ids::mix64(conversation.0)));
         book.changes.put(
             rows::pending_mark(destination, remote.target, user),
             &MemberMark {
@@ -422,7 +422,7 @@ pub(crate) fn confirm(
     changes: &mut Changes,
 ) -> Stepped<()> {
     for mark in &confirm.marks {
-        let home = InboxKey(chat_wire::ids::mix64(mark.target));
+        let home = InboxKey(chat_proto::ids::mix64(mark.target));
         let key = rows::pending_mark(shard.shard_of(home), mark.target, UserId(mark.user));
         let sent = MemberMark {
             delivered: mark.delivered,

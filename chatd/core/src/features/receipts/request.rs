@@ -1,6 +1,6 @@
 //! Serves MARK and MARKS in a session.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame,
     ids::MsgId,

@@ -1,6 +1,6 @@
 //! The keys and values of marks.
 
-use chat_wire::ids::{ConversationId, GroupId, InboxKey, ShardId, UserId};
+use chat_proto::ids::{ConversationId, GroupId, InboxKey, ShardId, UserId};
 use prost::Message;
 
 use crate::{

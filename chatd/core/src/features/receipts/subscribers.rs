@@ -12,7 +12,7 @@ use std::{
     ops::Bound::{Excluded, Unbounded},
 };
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame,
     ids::{GroupId, SessionId, UserId},

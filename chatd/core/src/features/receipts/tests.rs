@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use chat_wire::latest::{frame::group_change, ids::ShardId};
+use chat_proto::{frame::group_change, ids::ShardId};
 
 use super::{
     command::{ConversationMark, RemoteMark},

@@ -1,9 +1,9 @@
 //! The position of a search. A cursor grants nothing, because each page is authorized again.
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
+    frame::SearchPage,
     ids::{ConversationId, GroupId},
-    latest::frame::SearchPage,
 };
 
 use crate::codec::{Codec as _, codec_enum, codec_struct};
@@ -114,7 +114,7 @@ codec_struct! {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::latest::frame::{self, Body};
+    use chat_proto::frame::{self, Body};
 
     use super::*;
     use crate::fixtures::simulated::{requests::group_state, team::Team};

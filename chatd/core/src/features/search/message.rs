@@ -1,6 +1,6 @@
 //! A search on its way to a shard.
 
-use chat_wire::latest::{
+use chat_proto::{
     event::Header,
     search::{Query, QueryError},
 };

@@ -4,7 +4,7 @@
 //! does not reveal whether a text that the user may not see has matched.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     frame,
     ids::{ConversationId, GroupId, UserId},

@@ -1,6 +1,6 @@
 //! Serves SEARCH in a session.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::{Code, Refusal},
     frame,

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{
+use chat_proto::{
     body,
     event::Header,
     frame::{self, content, operation},

@@ -1,7 +1,7 @@
 //! Tests search through sessions. Pages cover 4 KiB in these tests.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     codec::Encoding,
     error::Code,
@@ -133,7 +133,7 @@ fn a_forged_cursor_finds_nothing_for_a_stranger_another_app_or_a_member_without_
         team.open(false);
         team.join(team.sue).unwrap();
         let node = &mut team.node;
-        let group = chat_wire::ids::GroupId(team.group);
+        let group = chat_proto::ids::GroupId(team.group);
         for who in [
             team.sue,
             User::attach(node, "eve", 1),

@@ -1,6 +1,6 @@
 //! Checks and indexes the replies in threads, and stores read marks.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::Kind,
     ids::{ConversationId, GroupId, MsgId, UserId},

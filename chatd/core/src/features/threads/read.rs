@@ -1,6 +1,6 @@
 //! Answers THREADS and THREAD. Counts are sums over postings, so they follow expiry.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{MsgId, UserId},
 };

@@ -1,6 +1,6 @@
 //! Serves THREADS, THREAD and THREAD_MARK in a session.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, thread_get::From},
     ids::{GroupId, MsgId},

@@ -1,6 +1,6 @@
 //! The rows of threads. A reply's postings are written with it, so both expire together.
 
-use chat_wire::ids::{MsgId, UserId, mix64};
+use chat_proto::ids::{MsgId, UserId, mix64};
 use prost::Message;
 
 use crate::{

@@ -1,6 +1,6 @@
 //! Tests threads through sessions.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, event::What, thread_get::From},
 };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body, floor::End},
     ids::{ConversationId, GroupId, SessionId, UserId},

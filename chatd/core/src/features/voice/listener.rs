@@ -1,7 +1,7 @@
 //! Follows the floors to which a session listens: it drops stale and late audio, records the ends of
 //! grants, and renews the listening after a leader change.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec,
     frame::{self, Body, floor::End},
     ids::{ConversationId, ShardId},

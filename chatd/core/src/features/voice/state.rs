@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{error::Refusal, frame::Body, ids::ConversationId};
+use chat_proto::{error::Refusal, frame::Body, ids::ConversationId};
 
 use crate::{
     bucket::Bucket,

@@ -1,6 +1,6 @@
 //! A leader's state of its shard's cuts.
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use crate::{compaction::Hold, message::ShardPayload, plant::is_planted, shard::backup::CutRow};
 

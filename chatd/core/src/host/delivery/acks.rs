@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::{ConversationId, DeviceId, MsgId, UserId};
+use chat_proto::ids::{ConversationId, DeviceId, MsgId, UserId};
 
 use crate::{
     features::{

@@ -1,7 +1,7 @@
 //! Routes the effects of applied commands: answers, events, outbox entries and marks. Only the leader
 //! does this.
 
-use chat_wire::latest::{
+use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{Body, Done},

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{ConversationId, DeviceId, MsgId, SessionId, UserId},
     limits::{EVENT_BATCH, Limits},

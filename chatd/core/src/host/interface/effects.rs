@@ -1,6 +1,6 @@
 //! The effects that a host's poll returns.
 
-use chat_wire::ids::{NodeId, SessionId, ShardId};
+use chat_proto::ids::{NodeId, SessionId, ShardId};
 
 use crate::{
     features::search::scan::Scan,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::ids::{NodeId, ShardId};
+use chat_proto::ids::{NodeId, ShardId};
 
 use crate::{
     features::search::scan::Scanned, message::ShardMessage, replica::PeerMessage, request::ToShard,

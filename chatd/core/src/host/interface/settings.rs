@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::AtomicU64};
 
-use chat_wire::{ids::NodeId, limits::Limits};
+use chat_proto::{ids::NodeId, limits::Limits};
 
 use crate::{
     command::{MAX_ENTRY_BYTES, settings::Bootstrap},

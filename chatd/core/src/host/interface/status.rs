@@ -1,6 +1,6 @@
 //! The counters of a host, and the status of its shards.
 
-use chat_wire::ids::{NodeId, ReplicaId, ShardId};
+use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 
 use crate::level::Level;
 

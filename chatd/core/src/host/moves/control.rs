@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chat_wire::ids::{ReplicaId, ShardId};
+use chat_proto::ids::{ReplicaId, ShardId};
 
 use crate::{
     host::Host,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::shard::Shard;
 use crate::{host::shared::Shared, store::ShardStore};

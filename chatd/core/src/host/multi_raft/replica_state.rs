@@ -1,6 +1,6 @@
 //! The state that every replica of a shard has, whether it leads or follows.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::ShardId,
 };

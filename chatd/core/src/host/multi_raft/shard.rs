@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     ids::{NodeId, ReplicaId, SessionId, ShardId},
 };

@@ -3,7 +3,7 @@
 //! Only shards that miss their leader get every tick. The others are visited once in each heartbeat
 //! interval, because these visits are most of an idle node's work (decision 27).
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shard::Shard;

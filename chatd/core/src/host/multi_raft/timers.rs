@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 /// One deadline for each shard, so that a pass updates only the shards that it touched.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::ids::{ShardId, UserId};
+use chat_proto::ids::{ShardId, UserId};
 
 use super::{
     mark_relay,

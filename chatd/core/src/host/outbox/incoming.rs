@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use crate::{
     command::outbox::Deliver,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use crate::{
     features::receipts::command::RemoteMark, host::interface::HostSettings, store::Unreadable,
@@ -135,7 +135,7 @@ pub(super) fn in_messages(
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::NodeId;
+    use chat_proto::ids::NodeId;
     use std::sync::Arc;
 
     use super::*;

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use crate::{
     command::outbox::{Handshake, OutboxConfirm},

@@ -2,7 +2,7 @@
 //! when the disk or the WAL is full.
 
 use bytes::Bytes;
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 
 use super::queue::Waiter;
 use crate::{

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use chat_wire::ids::SessionId;
+use chat_proto::ids::SessionId;
 
 use crate::{
     command::Command,

@@ -3,7 +3,7 @@
 //! Entries are charged after they are proposed. While the bucket is overdrawn, requests are refused as
 //! OVERLOADED, and deliveries from other shards wait in their outboxes.
 
-use chat_wire::latest::error::{Code, Refusal};
+use chat_proto::error::{Code, Refusal};
 
 /// The burst, as the time in which the rate refills it.
 const BURST_MS: u64 = 200;

@@ -1,6 +1,6 @@
 //! Charges what a session has spent to its user's buckets, and tells the user's sessions to wait.
 
-use chat_wire::ids::{DeviceId, SessionId, UserId};
+use chat_proto::ids::{DeviceId, SessionId, UserId};
 
 use crate::{
     host::{leader::Leading, shared::Shared},

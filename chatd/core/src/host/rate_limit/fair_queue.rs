@@ -18,7 +18,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use chat_wire::ids::{NodeId, SessionId, UserId};
+use chat_proto::ids::{NodeId, SessionId, UserId};
 
 use crate::request::{Class, Description, Request, ToShard};
 
@@ -266,7 +266,7 @@ fn bytes_of(to: &ToShard) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::ShardId;
+    use chat_proto::ids::ShardId;
 
     use super::*;
     use crate::fixtures::simulated::{nth, requests::short_read};

@@ -13,7 +13,7 @@
 //! has at most [`MAX_LEFT`] more accounts than connected users. One more evicts the account without a
 //! session that the sweep visited longest ago, together with its overdraft.
 
-use chat_wire::ids::{DeviceId, UserId};
+use chat_proto::ids::{DeviceId, UserId};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -269,7 +269,7 @@ impl UserRateLimiter {
 mod tests {
     use super::*;
     use crate::placement::map::ShardMap;
-    use chat_wire::ids::NodeId;
+    use chat_proto::ids::NodeId;
     use std::sync::Arc;
 
     /// A failover must not refill a bucket that was empty.

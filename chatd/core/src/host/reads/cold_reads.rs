@@ -5,7 +5,7 @@
 //! as OVERLOADED, while catch-up pages and attaching sessions wait in a FIFO queue. A cancelled read
 //! keeps its slot until the reader thread has finished it.
 
-use chat_wire::ids::{DeviceId, GroupId, NodeId, SessionId, ShardId, UserId};
+use chat_proto::ids::{DeviceId, GroupId, NodeId, SessionId, ShardId, UserId};
 use std::collections::{BTreeMap, VecDeque};
 
 use super::lookup::Lookup;

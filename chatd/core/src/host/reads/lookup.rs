@@ -1,7 +1,7 @@
 //! Describes the reads for sessions as values. The shard thread runs a lookup for its result, and a
 //! reader thread runs the same lookup to load its blocks into the cache.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Refusal,
     frame::{self, Body},

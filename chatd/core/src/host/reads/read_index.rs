@@ -99,7 +99,7 @@ impl ReadIndex {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::UserId;
+    use chat_proto::ids::UserId;
 
     use super::*;
     use crate::fixtures::simulated::{nth, requests::short_read};

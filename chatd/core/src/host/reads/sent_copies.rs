@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 
 use crate::request::Request;
 

@@ -1,7 +1,7 @@
 //! Serves reads of applied state: pages for requests and for catching up, and the rows that an
 //! attaching session needs. Cached data is read at once, and other reads wait for a reader thread.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::{Code, Refusal},
     frame::Body,

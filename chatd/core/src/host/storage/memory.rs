@@ -5,7 +5,7 @@
 //! (decision 28). Known limit: the budget starts flushes but refuses no writes. While the disk is
 //! slower than the writers, memtables grow to `flush_bytes`.
 
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use crate::{
@@ -107,7 +107,7 @@ fn largest_first(mut held: Vec<Held>, settings: &HostSettings) -> impl Iterator<
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::NodeId;
+    use chat_proto::ids::NodeId;
     use std::sync::Arc;
 
     use super::*;

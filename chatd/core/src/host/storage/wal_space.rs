@@ -23,7 +23,7 @@
 //!
 //! [`Host::poll`]: super::Host::poll
 
-use chat_wire::limits::{FRAME_FIELDS, Limits, NAME_BYTES};
+use chat_proto::limits::{FRAME_FIELDS, Limits, NAME_BYTES};
 
 use crate::command::{BATCH_HEADER_BYTES, COMMAND_HEADER_BYTES};
 

@@ -8,7 +8,7 @@ mod messages;
 mod mls;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Code,
     frame::{self, Body, DESCRIPTORS, group_change::Kind as Change},

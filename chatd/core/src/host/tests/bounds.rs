@@ -1,7 +1,7 @@
 //! Tests the bound of every queue and what happens at it, and that nothing is sent before its sync.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     codec::Encoding,
     error::Code,

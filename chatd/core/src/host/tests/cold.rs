@@ -1,6 +1,6 @@
 //! Tests that uncached reads complete later and do not block their shard.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Code,
     frame::{self, Body},

@@ -2,7 +2,7 @@
 
 mod apps;
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Code,
     frame::{self, Body, target::To},
@@ -539,7 +539,7 @@ fn accounts_of_users_who_left_are_bounded() {
         let request = Request::Spent {
             session: nth(1_000_000 + user),
             user: UserId(1 + user),
-            device: chat_wire::ids::DeviceId(1),
+            device: chat_proto::ids::DeviceId(1),
             units: 1_000,
             inboxes: 1,
         };

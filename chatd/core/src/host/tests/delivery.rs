@@ -1,6 +1,6 @@
 //! Tests cursors, credits, resuming and receipts.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::Code,
     frame::{self, Body},
@@ -12,7 +12,7 @@ use crate::{
     fixtures::simulated::{Node, requests::history_get},
 };
 
-fn resumed(node: &Node, session: chat_wire::ids::SessionId) -> Option<Body> {
+fn resumed(node: &Node, session: chat_proto::ids::SessionId) -> Option<Body> {
     node.find(session, |frame| match &frame.body {
         Some(body @ (Body::Resumed(_) | Body::Gap(_))) => Some(body.clone()),
         _ => None,
@@ -575,7 +575,7 @@ fn a_page_of_conversations_in_json_is_cut_by_what_it_takes_in_json() {
         };
         node.frame(bobs, req, Body::Conversations(get));
         let answer = node.wait(bobs, req);
-        let encoded = chat_wire::latest::codec::encode(Encoding::Json, &answer.clone().into());
+        let encoded = chat_proto::codec::encode(Encoding::Json, &answer.clone().into());
         assert!(encoded.len() < 140_000, "{} bytes", encoded.len());
         let Body::ConversationsPage(page) = answer else {
             panic!()

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use chat_wire::{
+use chat_proto::{
     body,
     event::{Event, Header, Kind},
     ids::{ConversationId, GroupId, MsgId, NodeId, ReplicaId, SessionId, ShardId, UserId},

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, Frame, target::To},
     ids::{ClientId, SessionId, UserId},
 };
@@ -93,7 +93,7 @@ impl World {
     fn connect(&mut self, at: usize, device: usize) {
         let person = &mut self.people[at];
         let resume = Node::resume_from(person.cursor(device));
-        let session = self.node.open(chat_wire::latest::codec::Encoding::Proto);
+        let session = self.node.open(chat_proto::codec::Encoding::Proto);
         let mut hello = Node::hello(person.name, person.devices[device].number, resume);
         hello.event_credits = Some(20);
         self.node.frame(session, 0, Body::Hello(hello));

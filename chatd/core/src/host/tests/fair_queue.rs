@@ -2,7 +2,7 @@
 //! request.
 
 use bytes::Bytes;
-use chat_wire::ids::{ShardId, UserId};
+use chat_proto::ids::{ShardId, UserId};
 
 use crate::{
     features::groups,
@@ -239,14 +239,14 @@ fn a_large_change_in_many_shards_is_applied_over_many_polls() {
     let mut node = Node::with(64, 1, |host, _| host.short_cut = true);
     let ann = node.attach("ann", 1, None);
     let members = (0..1_023).map(|n| format!("member-{n}")).collect();
-    let create = chat_wire::latest::frame::GroupCreate {
+    let create = chat_proto::frame::GroupCreate {
         op_id: Bytes::copy_from_slice(&node.id().0),
         name: "all".into(),
         members,
         channel: false,
         ..Default::default()
     };
-    node.frame(ann, 1, chat_wire::latest::frame::Body::GroupCreate(create));
+    node.frame(ann, 1, chat_proto::frame::Body::GroupCreate(create));
     let applied = |node: &Node| -> Vec<(ShardId, u64)> {
         let status = node.host.status();
         status

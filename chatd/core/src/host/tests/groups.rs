@@ -1,6 +1,6 @@
 //! Tests groups that span several shards, through sessions.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, group_change::Kind as Change, target::To},
     ids::{SessionId, UserId},
@@ -209,7 +209,7 @@ fn another_apps_users_and_groups_are_not_found() {
     let mut node = Node::new(8, 3);
     let ann = node.attach("ann", 1, None);
     let group = group_of(&mut node, ann, 1, &["bob"]).group;
-    let spy = node.open(chat_wire::latest::codec::Encoding::Proto);
+    let spy = node.open(chat_proto::codec::Encoding::Proto);
     let hello = frame::Hello {
         token: "other/ann".into(),
         ..Node::hello("", 1, None)
@@ -281,7 +281,7 @@ fn who_follows_a_groups_marks_gets_receipts_until_it_stops_leaves_or_goes() {
     // Who is gone is followed nowhere.
     node.lose(bobs);
     node.run(100);
-    let shard = crate::router::of_group(&node.settings.map, chat_wire::ids::GroupId(group));
+    let shard = crate::router::of_group(&node.settings.map, chat_proto::ids::GroupId(group));
     assert_eq!(node.host.receipt_subscribers(shard), 0);
 }
 
@@ -378,7 +378,7 @@ fn who_followed_a_group_and_was_told_to_ask_again_follows_it_still() {
     let (group, shard) = loop {
         req += 1;
         let group = group_of(&mut node, ann, req, &["bob"]).group;
-        let home = crate::router::of_group(&node.settings.map, chat_wire::ids::GroupId(group));
+        let home = crate::router::of_group(&node.settings.map, chat_proto::ids::GroupId(group));
         if home != anns {
             break (group, home);
         }

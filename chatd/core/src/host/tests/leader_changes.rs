@@ -1,6 +1,6 @@
 //! Messages between shards that were lost while their destination changed its leader.
 
-use chat_wire::ids::{SessionId, ShardId};
+use chat_proto::ids::{SessionId, ShardId};
 
 use super::groups::hundred_online;
 use crate::{

@@ -1,6 +1,6 @@
 //! Tests how one user's fan-out affects the other users of a shard.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, target::To},
     ids::{SessionId, UserId},
 };

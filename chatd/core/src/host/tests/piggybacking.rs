@@ -1,6 +1,6 @@
 //! Tests that piggybacking sent copies changes only their latency.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body},
     ids::SessionId,

@@ -1,6 +1,6 @@
 //! Tests presence and typing.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, PresenceState},
     ids::UserId,

@@ -1,7 +1,7 @@
 //! Tests crashes, flushes, corruption and determinism.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{Body, target::To},
     ids::{ReplicaId, ShardId, UserId},
@@ -603,7 +603,7 @@ fn more_marks_than_a_page_for_a_shard_that_is_down_held_up_those_for_the_others(
 #[test]
 fn who_waits_for_a_shard_that_stops_before_it_serves_is_told() {
     let mut node = Node::unborn(1, 1, |_, _| {});
-    let ann = node.open(chat_wire::latest::codec::Encoding::Proto);
+    let ann = node.open(chat_proto::codec::Encoding::Proto);
     node.frame(ann, 0, Body::Hello(Node::hello("ann", 1, None)));
     assert_eq!(node.closed(ann), None);
     let shard = node.shard_of("ann");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, Floor, floor::End, target::To},
     ids::{ConversationId, SessionId, UserId},

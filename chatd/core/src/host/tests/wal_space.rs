@@ -1,7 +1,7 @@
 //! Tests WAL backpressure: every proposal has space, work that frees space never waits for it, and
 //! waiting clients are refused in time.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{Body, Error, target::To},
     ids::ShardId,
@@ -26,7 +26,7 @@ fn of(node: &Node, shard: ShardId) -> super::super::ShardStatus {
     status[usize::from(shard.0)].clone()
 }
 
-fn error(node: &mut Node, session: chat_wire::ids::SessionId, req: u32) -> Error {
+fn error(node: &mut Node, session: chat_proto::ids::SessionId, req: u32) -> Error {
     match node.wait(session, req) {
         Body::Error(error) => error,
         other => panic!("{other:?}"),
@@ -65,7 +65,7 @@ fn without_wal_space_a_request_waits_a_moment_and_is_then_overloaded_with_a_time
     node.run(2000);
     node.host.lend(NONE);
     let id = node.text(ann, 2, "bob", "waits");
-    let late = node.open(chat_wire::latest::codec::Encoding::Proto);
+    let late = node.open(chat_proto::codec::Encoding::Proto);
     node.frame(late, 0, Body::Hello(Node::hello("late", 1, None)));
     node.run(MAX_WAIT_MS - 100);
     assert_eq!((node.answer(ann, 2), node.closed(late)), (None, None));
@@ -241,7 +241,7 @@ fn a_shards_first_commands_need_no_wal_space_whatever_follows_them() {
     let shard = node.shard_of("ann");
     // A start after an accepted loss, with a full log, and a device that connects at once.
     assert!(node.host.renew(node.now, shard, 77, Some(5)));
-    let ann = node.open(chat_wire::latest::codec::Encoding::Proto);
+    let ann = node.open(chat_proto::codec::Encoding::Proto);
     node.frame(ann, 0, Body::Hello(Node::hello("ann", 1, None)));
     node.run(50);
     assert_eq!(of(&node, shard).generation, 77);

@@ -1,6 +1,6 @@
 //! Tests that a session keeps its position across leader changes.
 
-use chat_wire::ids::{MsgId, SessionId, ShardId};
+use chat_proto::ids::{MsgId, SessionId, ShardId};
 
 use super::*;
 use crate::{

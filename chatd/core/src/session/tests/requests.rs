@@ -1,6 +1,6 @@
 //! Tests the feature level that a request needs, its charge and its retries.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body, Frame, target::To},
     ids::SessionId,

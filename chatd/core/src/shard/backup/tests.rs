@@ -1,7 +1,7 @@
 //! Tests the cut of one shard in memory, and what a restore makes of it.
 
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::*;
 use crate::{

@@ -1,7 +1,7 @@
 //! The Merge and Expire commands, and what other commands and reads do at the retention floor.
 
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::*;
 use crate::{
@@ -218,7 +218,7 @@ fn the_layout_takes_few_reads_for_many_pending_and_executed_plans() {
     let executed = (100_001..150_000).map(|position| vec![id(position, 0)]);
     let pairs = runs.chunks(2).map(|it| vec![it[0].id, it[1].id]);
     let rewrites = runs.chunks(2).map(|it| vec![id(it[1].id.position, 2)]);
-    let mut store = MemoryStore::new(chat_wire::ids::ReplicaId(1));
+    let mut store = MemoryStore::new(chat_proto::ids::ReplicaId(1));
     store.overwrite(executed.chain(pairs).chain(rewrites).map(|inputs| {
         let plan = StoredPlan {
             inputs: inputs.iter().map(|run| (*run).into()).collect(),

@@ -2,7 +2,7 @@
 //! because they were validated where they entered, and are compared and passed on without a copy.
 
 use bytes::Bytes;
-use chat_wire::latest::frame::Sanction;
+use chat_proto::frame::Sanction;
 use prost::Message;
 
 use crate::command::outbox::OutboxEffect;

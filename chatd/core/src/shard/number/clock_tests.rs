@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::frame;
+use chat_proto::frame;
 use proptest::prelude::*;
 
 use super::*;

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use chat_wire::latest::frame;
+use chat_proto::frame;
 use proptest::prelude::*;
 
 use super::*;

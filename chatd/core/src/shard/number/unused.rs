@@ -6,7 +6,7 @@
 //! Invariants of [`Last`]: the ranges are sorted, disjoint and below `msg_id`, and no id of this
 //! shard lies in one. Forgetting a range is always safe.
 
-use chat_wire::ids::{MsgId, ShardId};
+use chat_proto::ids::{MsgId, ShardId};
 
 use super::{Stamp, above};
 use crate::shard::keys::{Last, UnusedIds};

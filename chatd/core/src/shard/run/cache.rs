@@ -1,6 +1,6 @@
 //! A cache of the rows that nearly every command reads.
 
-use chat_wire::ids::mix64;
+use chat_proto::ids::mix64;
 use smallvec::SmallVec;
 
 use crate::{rows::family, store::Key};
@@ -107,7 +107,7 @@ const fn is_cached(family: u8) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use chat_wire::ids::InboxKey;
+    use chat_proto::ids::InboxKey;
 
     use super::*;
     use crate::shard::keys;

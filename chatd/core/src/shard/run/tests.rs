@@ -1,4 +1,4 @@
-use chat_wire::ids::{InboxKey, ReplicaId};
+use chat_proto::ids::{InboxKey, ReplicaId};
 use proptest::{collection::vec, prelude::*};
 
 use super::*;

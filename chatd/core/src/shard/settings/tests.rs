@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use chat_wire::ids::ShardId;
+use chat_proto::ids::ShardId;
 
 use super::*;
 use crate::{

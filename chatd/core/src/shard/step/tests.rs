@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, ShardId},
 };

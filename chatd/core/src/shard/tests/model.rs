@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Role, group_change::Kind as Change},
     ids::{ConversationId, GroupId, MsgId, ShardId},
     limits::AFTER_AHEAD_MS,

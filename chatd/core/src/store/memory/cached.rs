@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use chat_wire::ids::InboxKey;
+use chat_proto::ids::InboxKey;
 
 use super::{
     super::{CachedRead, GroupHead, Key, Range, ReadRows, Row, Unreadable},

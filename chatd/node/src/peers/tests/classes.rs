@@ -1,7 +1,7 @@
 //! Frames, classes and the budget of a link.
 
 use bytes::{Buf as _, Bytes};
-use chat_wire::latest::frame::{Body, ConversationsPage};
+use chat_proto::frame::{Body, ConversationsPage};
 use chatd_core::peer::{NoFrame, Segments};
 
 use super::*;
@@ -292,7 +292,7 @@ fn a_frame_that_lacks_its_last_byte_waits_for_it() {
 
 #[test]
 fn typing_does_not_break_a_link() {
-    let typing = ToSession::Signal(Body::Typing(chat_wire::latest::frame::Typing::default()));
+    let typing = ToSession::Signal(Body::Typing(chat_proto::frame::Typing::default()));
     let typing = ToNode::Session(session(B), typing);
     let (peers, [to_b, ..]) = connected();
     assert!(peers.send_to_node(B, &typing) && peers.send_to_node(B, &data(LONG)));
@@ -318,7 +318,7 @@ fn typing_between_shards_is_dropped_as_early_as_that_for_sessions() {
 #[test]
 fn audio_overtakes_other_classes_and_is_dropped_when_its_own_is_full() {
     use chatd_core::features::voice::message::{Audio, Packet};
-    let voice = chat_wire::latest::frame::Voice {
+    let voice = chat_proto::frame::Voice {
         data: filling(1_000).into(),
         ..Default::default()
     };

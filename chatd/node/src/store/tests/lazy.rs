@@ -1,7 +1,7 @@
 //! Tests that a follower which applies entries in batches flushes the same rows as its leader, wherever the
 //! batches end.
 
-use chat_wire::ids::{NodeId, SessionId, UserId};
+use chat_proto::ids::{NodeId, SessionId, UserId};
 use chatd_core::{
     command::{compaction::Flush, settings::Settings},
     features::messages::command::Send,
@@ -94,7 +94,7 @@ impl Pair {
         let request = Request::Send {
             origin: Origin { session, req: 1 },
             send: Box::new(send),
-            body: chat_wire::body::seal(0, [0; 16], &vec![number; usize::from(number)]),
+            body: chat_proto::body::seal(0, [0; 16], &vec![number; usize::from(number)]),
         };
         let (leader, now) = &mut self.0[0];
         leader.step(

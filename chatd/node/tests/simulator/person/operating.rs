@@ -2,10 +2,8 @@
 //! requires each copy to show exactly the acknowledged operations, whether it was kept up to date live,
 //! read from history or read by a new device.
 
-use chat_wire::latest::{
-    frame::{content, event, operation},
-    overlay,
-};
+use chat_proto::frame::{content, event, operation};
+use chat_wire::overlay;
 
 use super::*;
 use crate::changes::Facts;

@@ -1,6 +1,6 @@
 //! Handles the frames that a device with a channel and an account receives, and checks each.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body, Frame, event::What, group_change::Kind},
 };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::frame::{self, event::What, group_change::Kind, operation};
+use chat_proto::frame::{self, event::What, group_change::Kind, operation};
 
 use super::user_id;
 

@@ -1,6 +1,6 @@
 //! Chooses the requests of a device that uses a channel and an account.
 
-use chat_wire::latest::frame::{self, Body, history_get::From};
+use chat_proto::frame::{self, Body, history_get::From};
 use chatd_core::message::Now;
 
 use super::{SECOND_DEVICE, Subscriber, TWO_DEVICES, name, record::Record, user_id};

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::restore::Restore;
-use chat_wire::event::Header;
+use chat_proto::event::Header;
 use chatd_core::{
     command::{
         Command,
@@ -79,7 +79,7 @@ impl Backups {
     }
 
     /// Records a SENT that leaves a node.
-    pub(super) fn acknowledges(&mut self, sent: &chat_wire::latest::frame::Sent) {
+    pub(super) fn acknowledges(&mut self, sent: &chat_proto::frame::Sent) {
         self.acknowledged.extend(self.is_on.then_some(sent.msg_id));
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use chat_node::peers::{Forwarded, InFlightRequests};
-use chat_wire::{body, ids::UserId};
+use chat_proto::{body, ids::UserId};
 use chatd_core::{
     features::messages, host::ShardStatus, message::Origin, plant::Plant, router,
     topology::MoveLimits,

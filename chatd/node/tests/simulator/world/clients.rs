@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::codec::Encoding;
+use chat_proto::codec::Encoding;
 use chatd_core::session::{Input, Session};
 
 use super::*;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use chat_node::peers::InFlightRequests;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     error::Code,
     frame::{self, Body, Frame, Lane, event::What},

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use chat_node::peers::InFlightRequests;
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{InboxKey, UserId},

@@ -2,7 +2,7 @@
 //! any node may hold an erased text, all replicas must have the same segments, and the people must read
 //! what they read before the rewrites.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, content, target::To},
     ids::UserId,
 };

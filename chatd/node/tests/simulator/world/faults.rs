@@ -43,7 +43,7 @@ impl Ailments {
 impl World {
     /// Whether the clock of a node is ahead by more than the skew that the cluster tolerates.
     pub(super) fn has_clock_far_ahead(&self) -> bool {
-        let tolerated_ms = chat_wire::limits::AFTER_AHEAD_MS.cast_signed();
+        let tolerated_ms = chat_proto::limits::AFTER_AHEAD_MS.cast_signed();
         self.ailments
             .iter()
             .any(|it| it.clock_ahead_ms > tolerated_ms)

@@ -1,6 +1,6 @@
 //! Checks that a new leader shows the last-seen times that its predecessor has stored.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, PresenceState, target::To},
     ids::UserId,
 };

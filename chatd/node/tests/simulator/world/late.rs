@@ -2,7 +2,7 @@
 //! late, and a disk that fills up in the middle of a WAL frame. Each runs with and without an injected bug.
 
 use chat_node::segments::Written;
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 use chatd_core::{host::PeerMessage, plant::Plant, request::Read};
 
 use super::{catch_up::SHARD, *};

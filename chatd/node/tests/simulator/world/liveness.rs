@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::peers::{Forwarded, InFlightRequests};
-use chat_wire::{body, ids::UserId};
+use chat_proto::{body, ids::UserId};
 use chatd_core::{features::messages, message::Origin, router};
 
 use super::*;

@@ -122,7 +122,7 @@ fn an_age_limit_keeps_younger_messages_and_deletes_older_ones() {
     for (number, person) in (0..).zip(&world.people) {
         for (seq, (_, msg_id)) in &person.history.given {
             let key = keys::event(crate::person::user(number).key(), *seq);
-            let sent_ms = chat_wire::ids::MsgId(*msg_id).ms() + chat_wire::ids::MSG_ID_EPOCH_MS;
+            let sent_ms = chat_proto::ids::MsgId(*msg_id).ms() + chat_proto::ids::MSG_ID_EPOCH_MS;
             let age_ms = world.now.unix_ms.saturating_sub(sent_ms);
             if rows.iter().any(|(stored, _)| *stored == key) {
                 assert!(age_ms < AGE_MS + 3_000, "a message of {age_ms} ms is kept");

@@ -251,7 +251,7 @@ fn a_node_that_ends_in_order_or_is_short_of_memory_loses_nothing_and_no_room() {
 
 /// Requests of one session, a message of so many bytes each.
 fn sends(shard: ShardId, map: &ShardMap, count: u32, bytes: usize) -> Vec<ToShard> {
-    use chat_wire::{body, ids::UserId};
+    use chat_proto::{body, ids::UserId};
     use chatd_core::{message::Origin, router};
     let name = (0..)
         .map(|number| format!("u{number}"))

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::peers::{Forwarded, InFlightRequests};
-use chat_wire::ids::{MsgId, UserId};
+use chat_proto::ids::{MsgId, UserId};
 use chatd_core::{
     features::queues::{
         command::{Endpoint, EventKind, Replay, WebhookChange},
@@ -106,7 +106,7 @@ impl Webhooks {
         &mut self,
         at: usize,
         process: &Process,
-        sent: &chat_wire::latest::frame::Sent,
+        sent: &chat_proto::frame::Sent,
     ) {
         let shard = MsgId(sent.msg_id).shard();
         if sent.duplicate || !self.sends.contains(&sent.client_msg_id) {
@@ -149,7 +149,7 @@ impl Webhooks {
                 let place = (shard, item.number);
                 let first = *self.received.entry(item.event.msg_id).or_insert(place);
                 assert_eq!(first, place, "webhooks: a message has two event ids");
-                let body = chat_wire::body::open(item.body());
+                let body = chat_proto::body::open(item.body());
                 assert!(
                     body.is_ok() || self.targets.contains(&item.event.msg_id),
                     "webhooks: an event has lost its body"

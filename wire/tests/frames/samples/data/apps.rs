@@ -1,7 +1,7 @@
 //! The frames of the samples for the capabilities `edits`, `accounts`, `push` and `channels`.
 
 use bytes::Bytes;
-use chat_wire::latest::frame::{self, Body, Event, Frame, event::What, operation::Kind};
+use chat_proto::frame::{self, Body, Event, Frame, event::What, operation::Kind};
 
 use super::{DEVICE, alice, bob, client_id, group, member, msg_id, received, target, text};
 
@@ -35,9 +35,7 @@ fn operation_events() -> Vec<Event> {
             ..received(41)
         },
         Event {
-            what: Some(What::Message(chat_wire::latest::overlay::placeholder(
-                &message,
-            ))),
+            what: Some(What::Message(chat_proto::overlay::placeholder(&message))),
             deleted: true,
             hidden: true,
             as_of_seq: 45,

@@ -1,6 +1,6 @@
 //! The frames of the samples for the capability `e2ee`.
 
-use chat_wire::latest::frame::{self, Body, Event, Frame, MlsDevice, event::What, target::To};
+use chat_proto::frame::{self, Body, Event, Frame, MlsDevice, event::What, target::To};
 
 use super::{DEVICE, alice, bob, client_id, group, received};
 

@@ -1,6 +1,6 @@
 //! The frames of the samples for the capability `moderation`.
 
-use chat_wire::latest::frame::{self, Body, Frame, target::To};
+use chat_proto::frame::{self, Body, Frame, target::To};
 
 use super::{alice, group, permissions::OP_ID};
 

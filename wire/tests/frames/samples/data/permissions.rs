@@ -1,7 +1,7 @@
 //! The frames of the samples for the capability `permissions`.
 
 use bytes::Bytes;
-use chat_wire::latest::frame::{self, Allowed, Body, Frame};
+use chat_proto::frame::{self, Allowed, Body, Frame};
 
 use super::group;
 

@@ -1,7 +1,7 @@
 //! The frames of the samples for the capabilities `search`, `threads` and `pins`.
 
 use bytes::Bytes;
-use chat_wire::latest::frame::{self, Body, Frame};
+use chat_proto::frame::{self, Body, Frame};
 
 use super::{alice, group, permissions::OP_ID};
 

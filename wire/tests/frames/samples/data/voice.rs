@@ -1,7 +1,7 @@
 //! The frames of the samples for the capability `voice`.
 
 use bytes::Bytes;
-use chat_wire::latest::frame::{self, Body, Frame, floor::End};
+use chat_proto::frame::{self, Body, Frame, floor::End};
 
 use super::{alice, group};
 

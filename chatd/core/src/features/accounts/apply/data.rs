@@ -3,7 +3,7 @@
 //! Every change takes the next version, and one index row per key records its latest version. A
 //! scan from a version therefore returns exactly what a device at that version has missed.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame,
     ids::{ConversationId, UserId},

@@ -2,7 +2,7 @@
 //!
 //! A revoked device leaves a tombstone, because a device without a row could attach as a new one.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{DeviceId, UserId},
     limits::REVOKED_DEVICES,

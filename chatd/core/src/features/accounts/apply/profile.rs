@@ -1,6 +1,6 @@
 //! Stores the profile fields of a user.
 
-use chat_wire::latest::{frame, ids::UserId};
+use chat_proto::{frame, ids::UserId};
 
 use crate::{
     access::permissions::check_right,

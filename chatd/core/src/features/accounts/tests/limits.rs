@@ -1,7 +1,7 @@
 //! Tests that a user cannot grow the stored state of an account without limit.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body},
     limits::{ACCOUNT_DATA_KEYS, CREATED_GROUPS, REVOKED_DEVICES},

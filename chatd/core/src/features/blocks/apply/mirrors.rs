@@ -1,6 +1,6 @@
 //! Keeps the mirror rows of blocks correct when an inbox is deleted.
 
-use chat_wire::ids::UserId;
+use chat_proto::ids::UserId;
 
 use crate::{
     command::outbox::Effect,

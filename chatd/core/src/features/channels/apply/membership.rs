@@ -2,7 +2,7 @@
 //! because nothing is fanned out to a channel's members and only a user's own channels are looked up.
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
     event::Kind,
     ids::{GroupId, UserId},
 };

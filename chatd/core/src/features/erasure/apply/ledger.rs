@@ -1,6 +1,6 @@
 //! Shard 0's record of erasures and purge rounds, from which receipts are derived.
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 
 use crate::{
     features::erasure::{

@@ -1,7 +1,7 @@
 //! Keeps an erased name off the disks until a new account takes it. Every shard knows whether the name is
 //! vacant, because any of them can be the home of a group to which somebody adds it.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{MsgId, UserId},
     limits::AFTER_AHEAD_MS,

@@ -6,7 +6,7 @@ mod erasure;
 mod moderation;
 mod rare;
 
-use chat_wire::ids::{ClientId, ConversationId, MsgId};
+use chat_proto::ids::{ClientId, ConversationId, MsgId};
 
 use super::*;
 use crate::{

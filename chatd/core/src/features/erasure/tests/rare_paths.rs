@@ -1,6 +1,6 @@
 //! Tests erasures that overlap, stop halfway, or cover more than one page.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     error::{Code, Refusal},
     ids::{GroupId, ShardId, UserId},

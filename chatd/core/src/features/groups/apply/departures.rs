@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::ids::{GroupId, UserId};
+use chat_proto::ids::{GroupId, UserId};
 use prost::Message;
 
 use crate::{

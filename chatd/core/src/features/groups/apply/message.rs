@@ -2,7 +2,7 @@
 //! outbox entry goes to each shard that has members.
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
     event::{Header, Kind},
     ids::{GroupId, MsgId, ShardId, UserId},
 };

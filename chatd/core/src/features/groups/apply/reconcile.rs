@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::{
+use chat_proto::{
     frame,
     ids::{GroupId, InboxKey, ShardId, UserId},
 };

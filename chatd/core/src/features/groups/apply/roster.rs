@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     body,
     event::{Header, Kind},
     frame::{self, Member},

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::MAX_NAME_BYTES,
     frame::{self, Role, group_change},

@@ -1,4 +1,4 @@
-use chat_wire::latest::frame::group_change;
+use chat_proto::frame::group_change;
 use prost::Message as _;
 
 use super::*;
@@ -257,7 +257,7 @@ fn the_deletion_of_an_expired_message_is_not_subtracted_from_the_unread_count() 
             },
             ..Operation::default()
         };
-        let body = chat_wire::body::seal(chat_wire::body::SCHEME_OPERATION, [0; 16], &[]);
+        let body = chat_proto::body::seal(chat_proto::body::SCHEME_OPERATION, [0; 16], &[]);
         world.apply(shard, deletion, &body);
     }
     assert_eq!(names(&list(&world, "bob", &Bytes::new(), 5)), [("ann", 1)]);

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, MlsDevice},
     ids::{GroupId, UserId},

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use chat_wire::ids::{GroupId, ShardId, UserId};
+use chat_proto::ids::{GroupId, ShardId, UserId};
 
 use crate::{
     command::outbox::Effect,

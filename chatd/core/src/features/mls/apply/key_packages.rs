@@ -1,7 +1,7 @@
 //! Stores and hands out key packages at their user's shard. A package is handed out once, except for the
 //! last-resort package, which covers exhaustion.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     frame,
     ids::{DeviceId, UserId},

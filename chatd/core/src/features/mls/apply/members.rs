@@ -1,7 +1,7 @@
 //! Tracks the devices of an encrypted group at its home: which are in the MLS group, and which a commit
 //! must remove or add.
 
-use chat_wire::ids::{GroupId, UserId};
+use chat_proto::ids::{GroupId, UserId};
 
 use crate::{
     access::{masks, relations},

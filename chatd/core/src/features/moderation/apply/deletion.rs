@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::group_change::Kind,
     ids::{GroupId, ShardId},
 };

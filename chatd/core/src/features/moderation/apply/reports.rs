@@ -1,6 +1,6 @@
 //! Stores reports with the reported message, and deletes them when they are resolved.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     event::{Header, Kind},
     ids::{ConversationId, MsgId},

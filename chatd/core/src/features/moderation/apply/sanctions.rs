@@ -1,6 +1,6 @@
 //! Stores the bans and mutes of groups and of apps.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame,
     ids::{GroupId, UserId},

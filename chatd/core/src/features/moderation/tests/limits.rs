@@ -1,7 +1,7 @@
 //! Tests the limits of bans, mutes and reports, and their rare paths, against shards in memory.
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     frame::{Role, group_change},
     ids::GroupId,
     limits::{GROUP_SANCTIONS, OPEN_REPORTS},

@@ -3,7 +3,7 @@
 //! history, reorder conversations or count as unread.
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
     event::{FLAG_OPERATION, Header, Kind},
     ids::{ConversationId, MsgId, UserId},
 };

@@ -1,7 +1,7 @@
 //! Commits an operation on a direct message in the inbox that received the message, and copies it to
 //! the author's inbox.
 
-use chat_wire::ids::{MsgId, UserId};
+use chat_proto::ids::{MsgId, UserId};
 
 use super::{Committed, copies, may_have_expired, no_such_message, unordered};
 use crate::{

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::{
+use chat_proto::{
     event::{Header, Kind},
     ids::{GroupId, MsgId, UserId},
     limits::ID_AHEAD_MS,

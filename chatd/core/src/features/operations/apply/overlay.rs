@@ -1,6 +1,6 @@
 //! Writes the effect of an operation into the overlay of its message.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     ids::{MsgId, UserId},
     limits::REACTIONS,

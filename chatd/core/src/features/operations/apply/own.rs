@@ -1,6 +1,6 @@
 //! Commits a deletion for oneself, which only the actor sees.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::{Code, Refusal},
     event::Kind,
     ids::{ConversationId, GroupId, MsgId, UserId},

@@ -3,7 +3,7 @@
 //! A change of an endpoint also rewrites the subscriptions in the settings, which shard 0 then sends to
 //! every shard.
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 use prost::Message;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::{
+use chat_proto::{
     event::Kind,
     ids::{DeviceId, InboxKey, UserId},
 };

@@ -4,7 +4,7 @@
 //! the group's home otherwise. A repeated command has no event, nor has an import, or an MLS commit that
 //! changes no member.
 
-use chat_wire::ids::{ConversationId, MsgId, UserId};
+use chat_proto::ids::{ConversationId, MsgId, UserId};
 
 use super::Queue;
 use crate::{

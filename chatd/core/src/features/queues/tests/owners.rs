@@ -1,6 +1,6 @@
 //! Tests that a notification reaches only the device that owns its token, and only while it is needed.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, WebPush},
     ids::UserId,

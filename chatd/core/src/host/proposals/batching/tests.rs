@@ -1,6 +1,6 @@
 //! Tests which commands go into which entry, and who waits for them.
 
-use chat_wire::ids::{ReplicaId, ShardId};
+use chat_proto::ids::{ReplicaId, ShardId};
 
 use super::*;
 use crate::{

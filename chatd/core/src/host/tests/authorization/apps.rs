@@ -1,6 +1,6 @@
 //! The rows and frames of the capabilities of feature level 4.
 
-use chat_wire::latest::frame::{self, Body};
+use chat_proto::frame::{self, Body};
 
 use super::{ADMINS, ALL_OK, MEMBERS, Node, Row, SERVERS, user};
 

@@ -1,6 +1,6 @@
 //! Tests every operation on a message, by every role, on every kind of target.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body},
 };

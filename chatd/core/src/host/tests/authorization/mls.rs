@@ -2,7 +2,7 @@
 //! UNSUPPORTED. `shard::mls` tests the rules within an encrypted group.
 
 use bytes::Bytes;
-use chat_wire::latest::frame::{self, Body, target::To};
+use chat_proto::frame::{self, Body, target::To};
 
 pub(super) const MEMBERS_UNSUPPORTED: [&str; 6] = [
     "UNSUPPORTED",

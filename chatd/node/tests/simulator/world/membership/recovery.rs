@@ -9,10 +9,10 @@ use chat_node::{
     recovery::{RecoveryError, Survivor},
     worker::Worker,
 };
-use chat_wire::{
+use chat_proto::{
     event::Header,
+    frame::target::To,
     ids::{MsgId, UserId},
-    latest::frame::target::To,
 };
 use chatd_core::{
     command::{
@@ -374,7 +374,7 @@ fn recover(seed: u64) -> usize {
     world.force(at);
     let is_home = |(key, event): &(&Key, &Header)| {
         let map = &world.nodes[at].config.host.map;
-        map.shard_of(chat_wire::ids::InboxKey(key.inbox)) == event.msg_id.shard()
+        map.shard_of(chat_proto::ids::InboxKey(key.inbox)) == event.msg_id.shard()
     };
     let committed: BTreeSet<_> = kept.iter().filter(is_home).map(|it| it.1.msg_id).collect();
     (world.webhooks).recover(&world.scenario, |id| committed.contains(&MsgId(*id)));

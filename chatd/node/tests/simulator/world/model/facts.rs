@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, fmt};
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::{self, Encoding},
     frame::{self, Body, Frame, PresenceState, event::What},
     ids::mix64,

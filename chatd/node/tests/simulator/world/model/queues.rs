@@ -1,7 +1,7 @@
 //! The read paths of push notifications and webhooks. Each app has an endpoint that fails every
 //! attempt, so all of its events stay as dead letters and are checked again after every step.
 
-use chat_wire::latest::frame::push_subscribe::To;
+use chat_proto::frame::push_subscribe::To;
 use chatd_core::{
     access::queued::Item,
     features::{

@@ -1,7 +1,7 @@
 //! The read paths. Each one reads what a client or a backend would, also where it has no access, and
 //! names the facts that it is owed.
 
-use chat_wire::latest::{
+use chat_proto::{
     codec::Encoding,
     frame::{self, Body, history_get::From},
     ids::{ConversationId, DeviceId, GroupId, MsgId, UserId},

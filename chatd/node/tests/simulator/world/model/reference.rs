@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_wire::latest::frame::{GroupPermissions, GroupState};
+use chat_proto::frame::{GroupPermissions, GroupState};
 
 use super::{facts::Marker, steps::permissions::DEFAULTS};
 

@@ -1,7 +1,7 @@
 //! The rules of the reference model: who may see what, what each user must see, who may act on a
 //! message, and what must have left the disks.
 
-use chat_wire::latest::error::Code;
+use chat_proto::error::Code;
 
 use super::{
     facts::{Fact, Facts, Marker},

@@ -1,6 +1,6 @@
 //! The read path of SEARCH. Its results must equal a plain filter over the same user's HISTORY.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{self, Body, content, event::What},
     ids::mix64,
 };

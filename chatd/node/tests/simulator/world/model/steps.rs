@@ -1,7 +1,7 @@
 //! The table of steps, and what they share. A step picks its actors, makes its requests, checks their
 //! answers, and changes the model. It returns `None` before any request if it does not apply.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Code,
     frame::{self, Body},
 };

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use chat_wire::latest::frame::{self, Body, thread_get::From};
+use chat_proto::frame::{self, Body, thread_get::From};
 
 use super::{
     reference::{Kind, Message, Place, Version},

@@ -1,4 +1,4 @@
-use chat_wire::latest::{frame::group_change::Kind as Change, ids::ShardId};
+use chat_proto::{frame::group_change::Kind as Change, ids::ShardId};
 
 use super::*;
 use crate::{

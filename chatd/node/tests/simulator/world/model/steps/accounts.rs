@@ -1,6 +1,6 @@
 //! The steps that create accounts, and change their blocks, profiles, files and phones.
 
-use chat_wire::latest::{
+use chat_proto::{
     frame::{push_subscribe, target::To},
     ids::UserId,
 };

@@ -1,7 +1,7 @@
 //! The steps that create groups under an app's own ids and set their custom data, and the reads of an app's
 //! lists. A group that is created again is a new group of the model, with the id of the deleted one.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     frame::{GroupPermissions, target::To},
     ids::MsgId,

@@ -1,7 +1,7 @@
 //! The steps that create groups and change their members. MLS data is opaque to the server, so a
 //! commit only has to declare the right devices.
 
-use chat_wire::latest::frame::Role;
+use chat_proto::frame::Role;
 use chatd_core::features::permissions::rows::Right;
 
 use super::{

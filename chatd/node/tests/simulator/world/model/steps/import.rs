@@ -1,6 +1,6 @@
 //! The steps that import messages and groups with times of the past, also repeatedly.
 
-use chat_wire::latest::{frame::content, ids::ConversationId, limits::Limits};
+use chat_proto::{frame::content, ids::ConversationId, limits::Limits};
 use chatd_core::features::import::request::{Importer, Stamp};
 
 use super::{

@@ -1,6 +1,6 @@
 //! The steps that send messages, operate on them and mark them as seen.
 
-use chat_wire::latest::frame::{content, target::To};
+use chat_proto::frame::{content, target::To};
 
 use super::{
     super::reference::{Message, Operation, Secret},

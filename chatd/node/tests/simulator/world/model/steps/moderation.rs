@@ -1,7 +1,7 @@
 //! The steps of moderation, the rules that predict what bans, mutes and the hook do to the other steps, and
 //! the reads of reports and sanctions. No ban or mute ends by itself, because the clocks jump.
 
-use chat_wire::latest::{
+use chat_proto::{
     error::Refusal,
     frame::{Allowed, content, target::To},
     ids::UserId,

@@ -1,7 +1,7 @@
 //! The steps that change an app's policy and a group's permissions, join open groups and act on earlier
 //! history, and the rules that predict what the permissions allow in the other steps.
 
-use chat_wire::latest::frame::{Allowed, GroupPermissions};
+use chat_proto::frame::{Allowed, GroupPermissions};
 use chatd_core::{
     features::{
         erasure::procedure::Cluster as _,

@@ -1,6 +1,6 @@
 //! The steps that remove data: erasures, retention and purge rounds.
 
-use chat_wire::latest::frame::{Role, target::To};
+use chat_proto::frame::{Role, target::To};
 use chatd_core::features::{
     erasure::procedure::{self, Cluster as _},
     permissions::rows::Right,

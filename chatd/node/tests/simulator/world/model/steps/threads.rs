@@ -1,6 +1,6 @@
 //! The steps that reply in threads, mark them as read, and pin messages.
 
-use chat_wire::latest::frame::target::To;
+use chat_proto::frame::target::To;
 
 use super::{
     super::reference::{Message, Operation},

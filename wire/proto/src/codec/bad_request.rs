@@ -7,10 +7,10 @@ use bytes::Bytes;
 use prost::Message;
 use serde_json::value::RawValue;
 
-use super::{Encoding, latest::decode, scan, spelling, without_value};
+use super::{Encoding, decode, scan, spelling, without_value};
 use crate::{
     error::{Code, Refusal},
-    frame::latest::{Body, Frame},
+    frame::{Body, Frame},
     ids::ClientId,
 };
 
@@ -77,22 +77,83 @@ fn json(bytes: &[u8]) -> Option<BadRequest> {
         None => 0,
     };
     let plain = spelling::plain(bytes);
-    let mut reader = serde_json::Deserializer::from_slice(&plain);
-    let error = serde_path_to_error::deserialize::<_, Frame>(&mut reader).err()?;
+    let error = serde_json::from_slice::<Frame>(&plain).err()?;
     // The syntax was checked above, except for the pairing of surrogates and the size of numbers.
-    let is_surrogate = error.inner().is_syntax() && !error.inner().to_string().contains("number");
+    let is_surrogate = error.is_syntax() && !error.to_string().contains("number");
     let problem = if is_surrogate {
         "it holds half of a UTF-16 surrogate pair; cut text between characters, not inside an emoji"
             .to_owned()
     } else {
-        without_value(error.inner())
+        without_value(&error)
     };
-    let message = format!("`{}` is invalid: {problem}", error.path());
+    let path = invalid_path(str::from_utf8(&plain).ok()?);
+    let message = format!("`{path}` is invalid: {problem}");
     Some(BadRequest {
         req,
         client_id: json_client_id(&members),
         refusal: Refusal::new(Code::InvalidArgument, message),
     })
+}
+
+/// The path of the first invalid value in a frame, such as `send.mentions[2]`.
+///
+/// It decodes frames that hold only one member or element, and descends into the first that fails. Each level
+/// of the schema thus reads the input once more. A decoder that tracks the path would be a second copy of
+/// the generated one, which takes as long to compile.
+fn invalid_path(frame: &str) -> String {
+    let (mut path, mut value) = (String::new(), frame);
+    let (mut before, mut after) = (String::new(), String::new());
+    while let Some((open, close, children)) = children(value) {
+        before.push(open);
+        after.insert(0, close);
+        let fails = |key: &str, value: &str| {
+            let probe = [&before, key, value, &after].concat();
+            serde_json::from_slice::<Frame>(probe.as_bytes()).is_err()
+        };
+        // If even the empty object or array fails, the field has another type.
+        if fails("", "") {
+            break;
+        }
+        let Some(child) = children.into_iter().find(|it| fails(&it.key, it.value)) else {
+            break;
+        };
+        path += &child.step;
+        before += &child.key;
+        value = child.value;
+    }
+    path.strip_prefix('.').unwrap_or(".").to_owned()
+}
+
+/// A member of a JSON object, or an element of an array.
+struct Child<'a> {
+    /// Its part of a path: `.name` or `[index]`.
+    step: String,
+    /// The JSON before its value: `"name":`, or nothing.
+    key: String,
+    value: &'a str,
+}
+
+/// The brackets of an object or an array, and its children in the order of the text.
+fn children(json: &str) -> Option<(char, char, Vec<Child<'_>>)> {
+    if let Ok(elements) = serde_json::from_str::<Vec<&RawValue>>(json) {
+        let children = elements
+            .into_iter()
+            .enumerate()
+            .map(|(index, value)| Child {
+                step: format!("[{index}]"),
+                key: String::new(),
+                value: value.get(),
+            });
+        return Some(('[', ']', children.collect()));
+    }
+    let members: Members<'_> = serde_json::from_str(json).ok()?;
+    let mut children = Vec::from_iter(members.into_iter().map(|(name, value)| Child {
+        step: format!(".{name}"),
+        key: format!("{}:", serde_json::Value::String(name)),
+        value: value.get(),
+    }));
+    children.sort_by_key(|child| child.value.as_ptr());
+    Some(('{', '}', children))
 }
 
 fn json_client_id(frame: &Members<'_>) -> Option<ClientId> {
@@ -147,6 +208,31 @@ mod tests {
     }
 
     #[test]
+    fn the_path_is_that_of_a_decoder_that_tracks_it() {
+        let frames = [
+            r#"{"send":X}"#,
+            r#"{"ping":{},"send":{}}"#,
+            r#"{"send":{"silent":X,"after":X}}"#,
+            r#"{"send":{"un\"known":X,"clientMsgId":X}}"#,
+            r#"{"send":{"content":{"media":{"url":X}}}}"#,
+            r#"{"groupCreate":{"members":X}}"#,
+            r#"{"groupCreate":{"members":[{"name":"a"},{"name":X},X]}}"#,
+        ];
+        let values = r#"1 -1 1e999 true "!" "\ud83d" {} [] [1] {"a":[1]} {"name":"a","name":"b"}"#;
+        let mut paths = std::collections::BTreeSet::new();
+        for frame in frames {
+            for text in values.split(' ').map(|value| frame.replace('X', value)) {
+                let mut reader = serde_json::Deserializer::from_slice(text.as_bytes());
+                if let Err(error) = serde_path_to_error::deserialize::<_, Frame>(&mut reader) {
+                    assert_eq!(invalid_path(&text), error.path().to_string(), "{text}");
+                    paths.insert(error.path().to_string());
+                }
+            }
+        }
+        assert!(paths.contains("groupCreate.members[1].name"), "{paths:?}");
+    }
+
+    #[test]
     fn a_protobuf_text_that_is_not_utf8_is_attributed_to_its_message() {
         let id = [1, 2, 3, 4, 5, 6, 0x70, 8, 0x80, 10, 11, 12, 13, 14, 15, 16];
         let send = frame::Send {
@@ -156,7 +242,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        let mut bytes = Frame::new(9, Body::Send(send.into())).encode_to_vec();
+        let mut bytes = Frame::new(9, Body::Send(send)).encode_to_vec();
         *bytes.last_mut().unwrap() = b' ';
         let bad = BadRequest::find(Encoding::Proto, &bytes.into(), 1_000).unwrap();
         assert_eq!((bad.req, bad.client_id), (9, Some(ClientId(id))));

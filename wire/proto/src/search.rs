@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn the_shared_cases_match_as_listed() {
         let cases: Vec<(String, String, bool)> =
-            serde_json::from_str(include_str!("../tests/search.json")).unwrap();
+            serde_json::from_str(include_str!("../../tests/search.json")).unwrap();
         for (query, text, expected) in cases {
             let kind = Some(Kind::Text(text.clone()));
             let matches = Query::parse(&query).unwrap().matches(&Content { kind });

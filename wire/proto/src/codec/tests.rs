@@ -1,10 +1,6 @@
-use super::{
-    latest::{decode, encode},
-    *,
-};
+use super::*;
 use crate::{
     body,
-    error::latest::Code,
     event::{Header, Kind},
     ids::{ConversationId, MsgId, ShardId, UserId},
 };
@@ -33,7 +29,7 @@ fn stored_event() -> Event {
 fn events_written_without_decoding_equal_those_written_by_prost() {
     let events = vec![stored_event(), stored_event()];
     let expected: Frame = Body::Event(EventBatch {
-        events: events.iter().map(|e| e.to_latest().unwrap()).collect(),
+        events: events.iter().map(|e| e.to_frame().unwrap()).collect(),
     })
     .into();
     for encoding in [Encoding::Proto, Encoding::Json] {
@@ -106,7 +102,7 @@ fn an_enum_value_of_a_later_version_has_a_json_form() {
 /// Clients read longer frames than servers do, with more fields in proportion.
 #[test]
 fn a_long_page_may_have_more_fields_than_a_request() {
-    let events = vec![stored_event().to_latest().unwrap(); 2_000];
+    let events = vec![stored_event().to_frame().unwrap(); 2_000];
     let frame: Frame = Body::Event(EventBatch { events }).into();
     let limit = |bytes: u32| usize::try_from(bytes).unwrap();
     for encoding in [Encoding::Proto, Encoding::Json] {
