@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
 PAGES = Path(__file__).resolve().parents[3] / "docs" / "reference" / "protocol"
-TEXT = "".join(page.read_text(encoding="utf-8") for page in sorted(PAGES.glob("*.md")))
+TEXT = "".join(page.read_text(encoding="utf-8") for page in sorted(PAGES.rglob("*.md")))
 
 PACKAGE = "page"
 Field = descriptor_pb2.FieldDescriptorProto
@@ -51,7 +51,7 @@ def add_field(message, name, number, kind, note, enum_types):
     field = message.field.add(name=name, json_name=name, number=int(number))
     scalar = kind.removeprefix("list of ")
     field.label = Field.LABEL_OPTIONAL if scalar == kind else Field.LABEL_REPEATED
-    link = re.fullmatch(r"\[(\w+)\]\(#\w+\)", scalar)
+    link = re.fullmatch(r"\[(\w+)\]\([\w.-]+#\w+\)", scalar)
     if link:
         field.type, field.type_name = Field.TYPE_MESSAGE, f".{PACKAGE}.{link[1]}"
     elif scalar in enum_types:
@@ -74,9 +74,12 @@ def add_field(message, name, number, kind, note, enum_types):
 def messages():
     """A class for each message of the page, by name."""
     file = descriptor_pb2.FileDescriptorProto(name="page", package=PACKAGE, syntax="proto3")
-    head, *sections = re.split(r"^#### ", generated("frames"), flags=re.MULTILINE)
-    sections = dict(section.split("\n", 1) for section in sections)
-    top = add_enums(file.enum_type, f".{PACKAGE}", sections.pop("Enums"))
+    frames, sections = [], {}
+    for page in sorted(PAGES.glob("frames/*.md")):
+        head, *parts = re.split(r"^## ", generated(f"frames/{page.stem}"), flags=re.MULTILINE)
+        frames += rows(head)
+        sections.update(part.split("\n", 1) for part in parts)
+    top = add_enums(file.enum_type, f".{PACKAGE}", generated("frames"))
     for name, text in sections.items():
         message = file.message_type.add(name=name)
         own = add_enums(message.enum_type, f".{PACKAGE}.{name}", text)
@@ -84,7 +87,7 @@ def messages():
             add_field(message, field.strip("`"), number, kind, note, {**top, **own})
     frame = file.message_type.add(name="Frame")
     add_field(frame, "req", 1, "uint32", "", {})
-    for field, number, kind in rows(head):
+    for field, number, kind in frames:
         add_field(frame, field.strip("`"), number, kind, "(body: one of these)", {})
     pool = descriptor_pool.DescriptorPool()
     pool.Add(file)

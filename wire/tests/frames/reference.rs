@@ -4,10 +4,10 @@
 //! Each stands between two markers. `CHAT_WIRE_WRITE_DOCS=1` rewrites what is between
 //! them; without it a difference fails the test.
 
-use std::{env, fmt::Write as _, fs, path::PathBuf};
+use std::{collections::BTreeSet, env, fmt::Write as _, fs, path::PathBuf};
 
 use bytes::Bytes;
-use chat_wire::latest::{
+use chat_proto::{
     codec::{Encoding, decode, encode},
     error::Code,
     limits::{self, Limits},
@@ -18,6 +18,28 @@ use prost_types::{
 };
 
 use crate::generator::SCHEMA;
+
+/// The first message of each section of the schema, and the topic whose page lists that section.
+/// A new topic needs a page with markers in `docs/reference/protocol/frames/`.
+const SECTIONS: &[(&str, &str)] = &[
+    ("Hello", "sessions"),
+    ("Target", "sending"),
+    ("EventBatch", "receiving"),
+    ("Member", "groups"),
+    ("PresenceSubscribe", "presence"),
+    ("Edit", "edits"),
+    ("Block", "blocking"),
+    ("DevicesGet", "accounts"),
+    ("PushSubscribe", "push-notifications"),
+    ("KeyPackagesPut", "encryption"),
+    ("VoiceListen", "push-to-talk"),
+    ("MediaCreate", "media"),
+    ("GroupHead", "groups"),
+    ("PermissionsGet", "permissions"),
+    ("Report", "moderation"),
+    ("Search", "search"),
+    ("ThreadsGet", "threads"),
+];
 
 fn page(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/reference/protocol/{name}.md"))
@@ -57,16 +79,34 @@ fn comment(path: &[i32]) -> String {
         .join(" ")
 }
 
-/// `fixed64` as a client sees it in both encodings.
+/// The topic whose page lists a message. `Frame` precedes the first section and has none.
+fn topic_of(name: &str) -> Option<&'static str> {
+    let mut topic = None;
+    for message in &SCHEMA.file[0].message_type {
+        if let Some((_, next)) = SECTIONS.iter().find(|(first, _)| *first == message.name()) {
+            topic = Some(*next);
+        }
+        if message.name() == name {
+            return topic;
+        }
+    }
+    None
+}
+
+/// The name of a field's message or enum, without its package.
+fn type_name(field: &FieldDescriptorProto) -> &str {
+    field.type_name().rsplit('.').next().unwrap_or_default()
+}
+
+/// A field's type as the tables show it. A message is a link to its definition.
 fn kind(field: &FieldDescriptorProto) -> String {
-    let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
+    let name = type_name(field);
     let one = match field.r#type() {
-        Type::Message => format!(
-            "[{0}](#{1})",
-            last(field.type_name()),
-            last(field.type_name()).to_lowercase()
-        ),
-        Type::Enum => last(field.type_name()),
+        Type::Message => {
+            let topic = topic_of(name).expect("the message is in a section");
+            format!("[{name}]({topic}.md#{})", name.to_lowercase())
+        }
+        Type::Enum => name.to_owned(),
         other => format!("{other:?}").to_lowercase(),
     };
     match field.label() {
@@ -112,24 +152,30 @@ fn values(out: &mut String, one: &EnumDescriptorProto) {
     writeln!(out, "{}: {}.\n", one.name(), values.join(", ")).expect("a String grows");
 }
 
-#[test]
-fn the_frames_in_the_page_are_those_of_the_schema() {
-    let file = &SCHEMA.file[0];
-    let mut out = String::new();
-    let frame = &file.message_type[0];
+/// The fields of `Frame` whose messages belong to a topic.
+fn frames_of(topic: &str) -> Vec<&'static FieldDescriptorProto> {
+    let frame = &SCHEMA.file[0].message_type[0];
     assert_eq!(frame.name(), "Frame");
-    out.push_str("| frame | no. in `Frame` | message |\n| --- | --- | --- |\n");
-    for field in frame
+    frame
         .field
         .iter()
-        .filter(|field| field.oneof_index.is_some())
-    {
+        .filter(|field| topic_of(type_name(field)) == Some(topic))
+        .collect()
+}
+
+/// The table of a topic's frames, followed by the definitions of its messages.
+fn describe_topic(topic: &str) -> String {
+    let mut out = String::from("| frame | no. in `Frame` | message |\n| --- | --- | --- |\n");
+    for field in frames_of(topic) {
         let (name, number) = (field.json_name(), field.number());
         writeln!(out, "| `{name}` | {number} | {} |", kind(field)).expect("a String grows");
     }
     out.push('\n');
-    for (at, message) in (0..).zip(&file.message_type).skip(1) {
-        writeln!(out, "#### {}\n", message.name()).expect("a String grows");
+    for (at, message) in (0..).zip(&SCHEMA.file[0].message_type) {
+        if topic_of(message.name()) != Some(topic) {
+            continue;
+        }
+        writeln!(out, "## {}\n", message.name()).expect("a String grows");
         let content = comment(&[4, at]);
         assert!(
             !content.is_empty(),
@@ -142,7 +188,29 @@ fn the_frames_in_the_page_are_those_of_the_schema() {
             values(&mut out, one);
         }
     }
-    out.push_str("#### Enums\n\n");
+    out
+}
+
+#[test]
+fn the_frames_in_the_page_are_those_of_the_schema() {
+    let file = &SCHEMA.file[0];
+    assert_eq!(
+        file.message_type[1].name(),
+        SECTIONS[0].0,
+        "a message before the first section would be on no page"
+    );
+    let topics: BTreeSet<&str> = SECTIONS.iter().map(|(_, topic)| *topic).collect();
+    let mut out = String::from("| page | frames |\n| --- | --- |\n");
+    for topic in topics {
+        check(&format!("frames/{topic}"), &describe_topic(topic));
+        let names: Vec<_> = frames_of(topic)
+            .iter()
+            .map(|field| format!("`{}`", field.json_name()))
+            .collect();
+        let names = names.join(", ");
+        writeln!(out, "| [{topic}](frames/{topic}.md) | {names} |").expect("a String grows");
+    }
+    out.push_str("\n## Enums\n\n");
     for one in &file.enum_type {
         values(&mut out, one);
     }
