@@ -57,10 +57,7 @@ test("the example on the SDK's page is short, and sends and receives a message",
 });
 
 test("the example of encryption on the SDK's page works, also with the keys of its first run", async () => {
-  writeFileSync(
-    join(project, "secret.mjs"),
-    blocks("apps/sdk.md", "js").find((it) => it.includes("chatd-client/e2ee")) ?? "",
-  );
+  writeFileSync(join(project, "secret.mjs"), blocks("apps/sdk/encryption.md", "js")[0] ?? "");
   const printed = await shell("node secret.mjs");
   assert.match(printed, /^Only Dave can read this\.\n\d{5}( \d{5}){11}\n$/);
   assert.equal(await shell("node secret.mjs"), printed);
