@@ -56,6 +56,11 @@ test("the example on the SDK's page is short, and sends and receives a message",
   assert.equal(await shell("node hello.mjs"), "alice: Hello, Bob!\n");
 });
 
+test("the example in the README sends and receives a group message", async () => {
+  writeFileSync(join(project, "chat.mjs"), blocks("../README.md", "js")[0] ?? "");
+  assert.equal(await shell("node chat.mjs"), "Has it shipped?\n");
+});
+
 test("the example of encryption on the SDK's page works, also with the keys of its first run", async () => {
   writeFileSync(join(project, "secret.mjs"), blocks("apps/sdk/encryption.md", "js")[0] ?? "");
   const printed = await shell("node secret.mjs");

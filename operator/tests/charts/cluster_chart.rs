@@ -88,6 +88,15 @@ fn the_spec_of_every_example_is_a_valid_values_file() {
     assert_ne!(checked, 0);
 }
 
+/// The examples are checked against the chart here, and against a real API server in `e2e`.
+#[test]
+fn the_resource_in_the_readme_is_the_minimal_example() {
+    let readme = read("README.md");
+    let block = readme.split("```").find_map(|it| it.strip_prefix("yaml\n"));
+    let shown = yaml(block.expect("the README has a YAML block"));
+    assert_eq!(shown, yaml(&read("crds/examples/minimal.yaml")));
+}
+
 #[test]
 fn a_pod_monitor_opens_the_admin_port_to_prometheus_and_keeps_other_peers() {
     let Some(helm) = Helm::find() else { return };
