@@ -31,7 +31,7 @@ impl Level {
     /// The level of the releases that had no feature levels. The levels 1 and 2 do not exist.
     pub const INITIAL: Self = Self(0);
     /// The highest level that this binary supports.
-    pub const SUPPORTED: Self = Self(4);
+    pub const SUPPORTED: Self = Self(5);
 
     /// Whether a feature may be used at this level.
     #[must_use]
@@ -39,13 +39,15 @@ impl Level {
         self.0 >= feature.since().0
     }
 
-    /// The oldest peer protocol that carries the messages of this level.
+    /// The oldest peer protocol that carries the messages of this level. Each level has its own, so that
+    /// a finalized node refuses an older binary in the handshake.
     #[must_use]
     pub const fn peer_protocol(self) -> u32 {
         match self.0 {
             ..3 => 6,
             3 => 7,
-            4.. => 8,
+            4 => 8,
+            5.. => 9,
         }
     }
 }

@@ -10,7 +10,7 @@ use super::*;
 const TOKEN: &str = "the token of an administrator";
 /// The last release without feature levels.
 const UNFINALIZED: &str = "156a033";
-const LEVEL: u64 = 4;
+const LEVEL: u64 = 5;
 
 fn builds() -> Result<Vec<String>> {
     let mut builds = Vec::new();

@@ -56,6 +56,7 @@ events! {
     MixedLink: "a connection between an old and a new version",
     RolledBack: "a node that is rolled back",
     FinalizedFromInitial: "a finalization from the initial level",
+    FinalizedFromLevel3: "a finalization from level 3",
     FinalizedFromReleased: "a finalization from the level of the previous release",
     OldNodeRefused: "an old node that a finalized one refuses",
     LearnerAdded: "a learner that is added",

@@ -10,7 +10,9 @@ use chatd_core::level::Level;
 use crate::chance::Chance;
 
 /// The feature level of the previous release.
-pub(crate) const RELEASED_LEVEL: Level = Level(3);
+const RELEASED_LEVEL: Level = Level(4);
+/// The first feature level above the initial one.
+pub(crate) const LEVEL_3: Level = Level(3);
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,11 +128,11 @@ pub(crate) struct Scenario {
     /// So long a connection may be silent before its ends give it up.
     pub(crate) silent_ms: u64,
     /// The feature level at which the run begins. Of eleven seeds, one is upgraded from the initial level
-    /// and one from that of the previous release.
+    /// one from level 3, and one from that of the previous release.
     pub(crate) first_level: Level,
     /// The app of the simulated users has a webhook endpoint. About one seed in four has one.
     pub(crate) webhooks: bool,
-    /// The run takes backups. One seed in seven does, unless it begins on the previous release.
+    /// The run takes backups. One seed in seven does, unless it begins on an earlier release.
     pub(crate) backups: bool,
     /// About one of five seeds has them.
     pub(crate) changes: Option<Changes>,
@@ -151,7 +153,8 @@ impl Scenario {
         };
         let first_level = match seed % 11 {
             8 => Level::INITIAL,
-            10 => RELEASED_LEVEL,
+            9 => RELEASED_LEVEL,
+            10 => LEVEL_3,
             _ => Level::SUPPORTED,
         };
         let upgrades = first_level < Level::SUPPORTED;

@@ -23,7 +23,7 @@ use rules::Reader;
 use super::{driven::Driven, *};
 use crate::{
     run::{BySeed, Run, Summary, Verdict, in_parallel},
-    scenario::RELEASED_LEVEL,
+    scenario::LEVEL_3,
 };
 
 mod facts;
@@ -153,9 +153,8 @@ impl Play<'_> {
     fn play(&mut self) {
         let cluster = self.cluster;
         cluster.run(FAULTS_PER_STEP_MS, self.begin());
-        // The data that the previous release stores must get the same protection after the upgrade.
-        while self.model.step < STEPS_BEFORE_UPGRADE
-            && cluster.world().level_of_shards() < Level::SUPPORTED
+        // The data that level 3 stores must get the same protection after the upgrade.
+        while self.model.step < STEPS_BEFORE_UPGRADE && cluster.world().level_of_shards() <= LEVEL_3
         {
             self.take_random();
         }
@@ -177,7 +176,7 @@ pub(crate) fn scenario(seed: u64) -> Scenario {
         // Each step reads the queues of every shard.
         shards: scenario.shards.min(8),
         // The initial level has almost none of the features.
-        first_level: scenario.first_level.max(RELEASED_LEVEL),
+        first_level: scenario.first_level.max(LEVEL_3),
         // Their checks expect that no message is erased or expires.
         backups: false,
         webhooks: false,

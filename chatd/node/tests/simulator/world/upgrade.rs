@@ -18,14 +18,16 @@ use chatd_core::{
 };
 
 use super::*;
-use crate::{process::all_rows, scenario::RELEASED_LEVEL};
+use crate::{process::all_rows, scenario::LEVEL_3};
 
 /// The highest kind of command that the initial level has.
 const LAST_INITIAL_KIND: u8 = 15;
-/// The further kinds that the previous release has.
-const RELEASED_KINDS: [u8; 20] = [
+/// The further kinds that level 3 has.
+const LEVEL_3_KINDS: [u8; 20] = [
     16, 17, 18, 19, 24, 25, 28, 36, 37, 38, 39, 40, 41, 48, 58, 60, 61, 62, 63, 64,
 ];
+/// The further kinds that level 4 has.
+const LEVEL_4_KINDS: [u8; 8] = [70, 72, 73, 74, 75, 76, 77, 78];
 /// The mean time between two restarts that may change a node's version.
 const RESTART_INTERVAL_MS: u64 = 2_000;
 /// The same for old nodes once finalization is due, and for all nodes while a request is under way.
@@ -125,6 +127,7 @@ impl World {
             self.raise_level(at);
             self.happened.once(match self.scenario.first_level {
                 Level::INITIAL => Event::FinalizedFromInitial,
+                LEVEL_3 => Event::FinalizedFromLevel3,
                 _ => Event::FinalizedFromReleased,
             });
         }
@@ -185,8 +188,8 @@ impl World {
             "upgrade: a link carries a message that its protocol lacks"
         );
         assert!(
-            message.protocol() <= RELEASED_LEVEL.peer_protocol() || self.is_finalized(from),
-            "upgrade: a message of the newest protocol is sent before finalization\n{message:?}"
+            message.protocol() <= self.level(from).get().max(LEVEL_3).peer_protocol(),
+            "upgrade: a message of a newer protocol is sent before finalization\n{message:?}"
         );
     }
 
@@ -243,9 +246,9 @@ impl Upgrade {
                     entry.kind == 0 && is_initial(&command::decode(&entry.payload).unwrap())
                 })
         } else {
-            commands
-                .filter(|entry| entry.kind == 0)
-                .all(|entry| is_released(&command::decode(&entry.payload).unwrap()))
+            commands.filter(|entry| entry.kind == 0).all(|entry| {
+                is_readable_at(self.old_level, &command::decode(&entry.payload).unwrap())
+            })
         };
         assert!(
             status.level <= self.old_level && is_readable,
@@ -254,13 +257,17 @@ impl Upgrade {
     }
 }
 
-/// Whether the previous release can read a batch, and its messages keep the format of that release.
-fn is_released(batch: &command::Batch) -> bool {
-    let rules = Rules::written_at(RELEASED_LEVEL);
+/// Whether the release of a level can read a batch, and its messages keep the format of that release.
+fn is_readable_at(level: Level, batch: &command::Batch) -> bool {
+    let rules = Rules::written_at(level);
     let is_known = |item: &command::Item| match &item.command {
-        Command::Settings(settings) => settings.level() <= RELEASED_LEVEL,
+        Command::Settings(settings) => settings.level() <= level,
         Command::Send(_) => batch.rules == rules,
-        other => other.kind() <= LAST_INITIAL_KIND || RELEASED_KINDS.contains(&other.kind()),
+        other => {
+            other.kind() <= LAST_INITIAL_KIND
+                || LEVEL_3_KINDS.contains(&other.kind())
+                || (level > LEVEL_3 && LEVEL_4_KINDS.contains(&other.kind()))
+        }
     };
     let mut items = batch.items.iter();
     batch.rules <= rules && items.all(|item| item.as_ref().is_some_and(is_known))

@@ -40,7 +40,7 @@ use super::{
     },
     *,
 };
-use crate::{run::in_parallel, scenario::RELEASED_LEVEL};
+use crate::{run::in_parallel, scenario::LEVEL_3};
 
 /// The retention limit. The cluster stays down for longer.
 const AGE_MS: u64 = 60_000;
@@ -358,7 +358,7 @@ fn recover(seed: u64) -> usize {
     let mut scenario = Scenario::by_hand(seed, 6, &faults);
     (scenario.changes, scenario.silent_ms) = (Some(Changes::Scale), 5_000);
     if seed.is_multiple_of(4) {
-        scenario.first_level = RELEASED_LEVEL;
+        scenario.first_level = LEVEL_3;
     }
     let mut world = World::new(scenario, None);
     world.upgrade = None;

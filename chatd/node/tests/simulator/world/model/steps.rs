@@ -31,7 +31,7 @@ pub(super) struct Step {
     pub(super) name: &'static str,
     /// How often it is picked, relative to the others.
     pub(super) weight: usize,
-    /// Whether it is also taken at the level of the previous release.
+    /// Whether it is also taken at level 3.
     pub(super) is_before_upgrade: bool,
     pub(super) take: Take,
 }
@@ -45,7 +45,7 @@ const fn step(name: &'static str, weight: usize, take: Take) -> Step {
     }
 }
 
-/// A step whose allowed requests have the same results at the level of the previous release.
+/// A step whose allowed requests have the same results at level 3.
 const fn old(name: &'static str, weight: usize, take: Take) -> Step {
     Step {
         is_before_upgrade: true,
