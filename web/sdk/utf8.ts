@@ -5,8 +5,11 @@ import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire"
 /** With the flag `u`, this matches only a surrogate that has no partner. */
 const LONE_SURROGATE = /[\ud800-\udfff]/gu;
 
-// Protobuf-ES uses the same functions for the strings of frames.
-if (typeof TextDecoder === "undefined" || typeof TextEncoder === "undefined") {
+ensureTextEncoding();
+
+/** Gives Protobuf-ES a substitute for the Text Encoding API if the runtime lacks it. */
+export function ensureTextEncoding(): void {
+  if (typeof TextDecoder !== "undefined" && typeof TextEncoder !== "undefined") return;
   configureTextEncoding({
     checkUtf8: (text) => text.search(LONE_SURROGATE) < 0,
     encodeUtf8(text) {

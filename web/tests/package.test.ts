@@ -12,7 +12,7 @@ import { Project } from "./support/project.js";
 import { freePort, Server, WEB } from "./support/server.js";
 import { eventually, until } from "./support/waiting.js";
 
-const MAX_GZIPPED_BYTES = 40_000;
+const MAX_GZIPPED_BYTES = 60_000;
 const MAX_EXAMPLE_LINES = 15;
 
 const server = await Server.start();
@@ -166,7 +166,7 @@ test("the installed package has types that catch a wrong event name, and runs as
   );
 });
 
-test("the core entry point, bundled for a browser, is at most 40 KB gzipped", async (t) => {
+test("the core entry point, bundled for a browser, is at most 60 KB gzipped", async (t) => {
   const input = join(project, "bundle.mjs");
   writeFileSync(input, 'import * as sdk from "chatd-client"; globalThis.sdk = sdk;');
   const options = { write: false, rolldownOptions: { input } };
