@@ -3,13 +3,11 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use chat_proto::{
     capability::Capabilities,
-    codec::Encoding,
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{DeviceId, UserId},
     limits::{Limits, VERSIONS},
 };
-use prost::{Message as _, encoding};
 
 use super::{
     interface::Output,
@@ -24,10 +22,6 @@ use crate::{
 
 /// Bytes of a resume token: a generation (u32) and 16 bytes of MAC.
 const RESUME_TOKEN_BYTES: usize = 20;
-
-/// The numbers of `Frame.welcome` and `Welcome.capabilities` in the schema.
-const WELCOME_FIELD: u32 = 6;
-const CAPABILITIES_FIELD: u32 = 12;
 
 impl Session {
     pub(super) fn hello(&mut self, now: Now, hello: frame::Hello, out: &mut Vec<Output>) {
@@ -233,14 +227,14 @@ impl Session {
             inbox_head: attached.inbox_head,
             generation: attached.generation,
             resume_token: self.resume_token(identity.user, attached.generation),
-            capabilities: Vec::new(),
+            capabilities: self.offered_capabilities(),
             marks_version: attached.marks_version,
             push_public_key: (self.settings.web_push.as_ref())
                 .filter(|_| self.has(Feature::Push))
                 .map_or_else(Bytes::new, |it| it.public_key.clone()),
         };
         self.state = State::Live;
-        self.write_welcome(welcome, out);
+        self.write(0, Body::Welcome(welcome), out);
         match attached.resumed {
             Resumed::Fresh => {}
             Resumed::From(from) => self.write(0, Body::Resumed(frame::Resumed { from }), out),
@@ -250,23 +244,11 @@ impl Session {
         }
     }
 
-    /// Writes WELCOME with the capabilities, each of which waits for the level of its feature.
-    fn write_welcome(&self, mut welcome: frame::Welcome, out: &mut Vec<Output>) {
-        let is_usable = |name: &&String| Feature::of_capability(name).is_none_or(|it| self.has(it));
-        let offered = self.settings.capabilities.iter().filter(is_usable);
-        if self.encoding == Encoding::Json {
-            welcome.capabilities = offered.cloned().collect();
-            return self.write(0, Body::Welcome(welcome), out);
-        }
-        // Appending the names to the encoded fields spares every connection an allocation for each.
-        let (mut fields, mut frame) = (Vec::with_capacity(512), Vec::with_capacity(512));
-        welcome.encode(&mut fields).expect("a Vec grows");
-        offered.for_each(|name| encoding::string::encode(CAPABILITIES_FIELD, name, &mut fields));
-        encoding::bytes::encode(WELCOME_FIELD, &fields, &mut frame);
-        out.push(Output::Write {
-            bytes: frame.into(),
-            bulk: false,
-        });
+    /// The configured capabilities whose feature level the cluster has reached.
+    fn offered_capabilities(&self) -> Vec<String> {
+        let mut names = self.settings.capabilities.clone();
+        names.retain(|name| Feature::of_capability(name).is_none_or(|it| self.has(it)));
+        names
     }
 
     /// generation · MAC(user, device, generation).
