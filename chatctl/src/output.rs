@@ -17,6 +17,7 @@ use chat_client::{
 };
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
+use jiff::civil;
 use serde_json::Value;
 
 use crate::{failure::Failure, options::Format};
@@ -305,8 +306,11 @@ pub(crate) const fn kind(conversation: u64) -> &'static str {
 
 /// `2026-01-31 12:34:56Z`.
 pub(crate) fn time(unix_ms: u64) -> String {
-    let (year, month, day) = date(unix_ms / 86_400_000);
-    format!("{year:04}-{month:02}-{day:02} {}Z", clock(unix_ms))
+    // jiff ends with the year 9999, but the calendar repeats every 400 years.
+    const CYCLE_MS: u64 = 146_097 * 86_400_000;
+    let date = civil::date(1970, 1, 1).at(0, 0, 0, 0) + Duration::from_millis(unix_ms % CYCLE_MS);
+    let year = u64::from(date.year().unsigned_abs()) + unix_ms / CYCLE_MS * 400;
+    format!("{year}-{}Z", date.strftime("%m-%d %H:%M:%S"))
 }
 
 /// `12:34:56`, in UTC.
@@ -318,22 +322,6 @@ pub(crate) fn clock(unix_ms: u64) -> String {
         seconds / 60 % 60,
         seconds % 60
     )
-}
-
-/// Days since 1970 as a date of the Gregorian calendar. Source: Howard Hinnant,
-/// "chrono-Compatible Low-Level Date Algorithms", `civil_from_days`.
-fn date(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let day_of_era = shifted % 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    (year, month, day)
 }
 
 /// A duration in its two largest units, such as `1h 59m`.
@@ -409,6 +397,7 @@ mod tests {
             (951_825_600_000, "2000-02-29 12:00:00Z"),
             (1_735_689_600_000, "2025-01-01 00:00:00Z"),
             (4_107_542_399_999, "2100-02-28 23:59:59Z"),
+            (u64::MAX, "584556019-04-03 14:25:51Z"),
         ] {
             assert_eq!(time(unix_ms), text);
         }

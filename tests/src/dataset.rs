@@ -245,22 +245,8 @@ pub fn parse(json: &[u8]) -> Result<Dataset, DatasetError> {
 
 /// Seconds since 1970 of `YYYY-MM-DDThh:mm:ssZ`.
 fn seconds(stamp: &str) -> Option<u64> {
-    let number = |from: usize, to: usize| stamp.get(from..to)?.parse::<u64>().ok();
-    if stamp.len() != 20 || !stamp.ends_with('Z') {
-        return None;
-    }
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    if year < 1970 || !(1..=12).contains(&month) {
-        return None;
-    }
-    // Days from a March-based year: Howard Hinnant, "chrono-compatible low-level date
-    // algorithms", days_from_civil.
-    let march_year = if month <= 2 { year - 1 } else { year };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let days =
-        march_year * 365 + march_year / 4 - march_year / 100 + march_year / 400 + day_of_year
-            - 719_468;
-    Some(days * 86_400 + number(11, 13)? * 3_600 + number(14, 16)? * 60 + number(17, 19)?)
+    let time: jiff::Timestamp = stamp.parse().ok()?;
+    u64::try_from(time.as_second()).ok()
 }
 
 /// A small dataset of the same shape: most conversations of two, some of one, pairs
