@@ -1,12 +1,11 @@
 //! The options and the client of the server API, for the commands that use it.
 
-use std::fmt::Write as _;
-
 use chat_client::{
     admin::{Admin, AdminError},
     ids::UserId,
 };
 use clap::{Args, Subcommand};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::{
@@ -172,14 +171,8 @@ impl Api {
 
 /// Percent-encodes a path segment or a query value.
 pub(crate) fn encode(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if byte.is_ascii_alphanumeric() || b"-_".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            write!(encoded, "%{byte:02X}").expect("writing to a String cannot fail");
-        }
-        encoded
-    })
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 pub(crate) fn items(page: Value) -> Vec<Value> {

@@ -1,9 +1,8 @@
 //! The admin routes for backups. A request starts a job and returns at once, and
 //! [`Admin::backup_status`] follows the job.
 
-use std::fmt::Write as _;
-
 use chat_admin::{BackupJob, BackupRequest, BackupStatus, Backups};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Admin, AdminError, typed::json};
 
@@ -64,13 +63,6 @@ impl Admin {
 
 /// Percent-encodes everything that a backup's ID cannot contain.
 fn path_segment(id: &str) -> String {
-    let mut encoded = String::new();
-    for byte in id.bytes() {
-        if byte.is_ascii_alphanumeric() || byte == b'-' {
-            encoded.push(char::from(byte));
-        } else {
-            write!(encoded, "%{byte:02X}").expect("a String grows");
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
+    utf8_percent_encode(id, ESCAPED).to_string()
 }

@@ -4,6 +4,7 @@ use chat_admin::{
     AddNodeRequest, ClusterSettings, DecommissionRequest, Moves, Placement, PlacementChange,
     PlacementRequest, PreviewRequest, RebalanceRequest,
 };
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Admin, AdminError, typed::json};
 
@@ -135,11 +136,7 @@ impl Admin {
 
 /// The path of a member. Everything but letters and digits is escaped, so the ID stays one segment.
 fn member(node: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    format!("/v1/nodes/{}", node.bytes().map(escape).collect::<String>())
+    format!("/v1/nodes/{}", utf8_percent_encode(node, NON_ALPHANUMERIC))
 }
 
 fn decommission(node: &str) -> String {
