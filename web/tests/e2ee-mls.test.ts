@@ -142,7 +142,7 @@ test("a commit that leaves the root blank is followed, with or without the corre
   }
 });
 
-/** Whether ts-mls follows a commit by itself, as in chatd-client 0.1.0. */
+/** Whether ts-mls follows a commit by itself, as in chatd-client 0.1.3. */
 async function followsUncorrected(reader: MlsGroup, commit: Uint8Array): Promise<boolean> {
   const [stored] = decodeGroupState(reader.encode(), 0) ?? assert.fail();
   const [message, state] = [unwrap(commit, "mls_public_message"), { ...stored, clientConfig: defaultClientConfig }];
@@ -152,7 +152,7 @@ async function followsUncorrected(reader: MlsGroup, commit: Uint8Array): Promise
   );
 }
 
-test("commits under a blank root stay uncorrected for a device of chatd-client 0.1.0, and corrected otherwise", async () => {
+test("commits under a blank root stay uncorrected for a device of chatd-client 0.1.3, and corrected otherwise", async () => {
   for (const isReleased of [true, false]) {
     const devices = [await newDevice(), await newDevice()] as const;
     if (isReleased) {

@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// The longest remaining lifetime of a package that is accepted (RFC 9420, section 7.2). Packages of
-/// chat-e2ee 0.1.0 begin with it.
+/// chat-e2ee 0.1.3 begin with it.
 const MAX_LIFETIME_S: u64 = 730 * DAY_S;
-/// Packages of chatd-client 0.1.0 state this as their end, and count as valid until 2029.
+/// Packages of chatd-client 0.1.3 state this as their end, and count as valid until 2029.
 const UNLIMITED_S: u64 = u64::MAX >> 1;
 const UNLIMITED_ENDS_S: u64 = 1_861_920_000;
 

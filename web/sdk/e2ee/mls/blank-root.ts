@@ -4,7 +4,7 @@
  * RFC 9420 (section 12.4.1) and mls-rs derive the commit secret from the last secret of the update path. ts-mls first
  * derives a secret for the blank root, so the right value is the one from which it has derived its own.
  *
- * chatd-client 0.1.0 follows only the uncorrected secret, and every other client but this one only the corrected secret.
+ * chatd-client 0.1.3 follows only the uncorrected secret, and every other client but this one only the corrected secret.
  * A device that cannot follow a commit loses messages until it is added again, which fills the left half.
  */
 
@@ -20,7 +20,7 @@ export function shouldCorrect(before: GroupState, after: GroupState, wasCorrecte
   const { ratchetTree: tree } = before;
   // The devices that still have keys have followed the last commit.
   if (tree.slice(0, (tree.length - 1) / 2).every((node) => node?.nodeType !== "leaf")) return wasCorrected;
-  // Only its lifetime reveals a leaf of chatd-client 0.1.0, and only until that device commits new keys.
+  // Only its lifetime reveals a leaf of chatd-client 0.1.3, and only until that device commits new keys.
   return !after.ratchetTree.some(
     (node) =>
       node?.nodeType === "leaf" &&

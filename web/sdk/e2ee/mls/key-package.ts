@@ -16,9 +16,9 @@ const CAPABILITIES: Capabilities = {
 const DAY_S = 86_400n;
 /** The lifetime of this device's packages. It begins a day early, for devices whose clocks are behind. */
 const LIFETIME_S = 90n * DAY_S;
-/** The longest lifetime that is accepted (RFC 9420, section 7.2). Packages of chat-e2ee 0.1.0 have it. */
+/** The longest lifetime that is accepted (RFC 9420, section 7.2). Packages of chat-e2ee 0.1.3 have it. */
 const MAX_LIFETIME_S = 730n * DAY_S;
-/** Packages of chatd-client 0.1.0 state this as their end, and count as valid until 2029. */
+/** Packages of chatd-client 0.1.3 state this as their end, and count as valid until 2029. */
 export const UNLIMITED_S = 2n ** 63n - 1n;
 const UNLIMITED_ENDS_S = BigInt(Date.UTC(2029, 0) / 1000);
 
