@@ -8,7 +8,7 @@ import { after, afterEach, test } from "node:test";
 import { crc32, deflateSync } from "node:zlib";
 import { buildSync } from "esbuild";
 import type { Page } from "playwright-core";
-import { download, preparePicture, upload } from "../sdk/media.js";
+import { download, upload } from "../sdk/media.js";
 import { ErrorCode } from "../sdk/node.js";
 import { Browsers, withoutChromium } from "./support/browser.js";
 import { Server, WEB } from "./support/server.js";
@@ -18,9 +18,8 @@ import { until } from "./support/waiting.js";
 declare const sdk: typeof import("../sdk/index.js") & typeof import("../sdk/media.js");
 
 const LOCATION = "48.8584 N, 2.2945 E.";
-/** Little-endian EXIF that turns a picture by a quarter, and the big-endian form that the SDK writes. */
+/** Little-endian EXIF that turns a picture by a quarter. */
 const EXIF = `II*\0\x08\0\0\0\x01\0\x12\x01\x03\0\x01\0\0\0\x06\0\0\0\0\0\0\0${LOCATION}`;
-const ORIENTATION = "MM\0*\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0\x06\0\0\0\0\0\0";
 
 async function serve(listener: RequestListener): Promise<string> {
   const http = createServer(listener).listen(0, "127.0.0.1").unref();
@@ -100,22 +99,6 @@ test("a download also works if the server only redirects, and a file is never ta
   const realFetch = fetch;
   t.mock.method(globalThis, "fetch", (url: string) => realFetch(url));
   assert.equal(await (await download(cy, media)).text(), app);
-});
-
-test("a PNG or WebP picture keeps of its metadata only the orientation and the colours", async () => {
-  const prepared = async (file: Buffer<ArrayBuffer>): Promise<Buffer> =>
-    Buffer.from(await (await preparePicture(new Blob([file]))).blob.arrayBuffer());
-  const profile: [string, Buffer] = ["iCCP", latin1("P3\0\0")];
-  assert.deepEqual(await prepared(png(profile, ["eXIf", latin1(EXIF)])), png(profile, ["eXIf", latin1(ORIENTATION)]));
-
-  const chunk = (kind: string, data: string): string => `${kind}${String.fromCharCode(data.length)}\0\0\0${data}`;
-  const webp = (flags: string, metadata: string): Buffer<ArrayBuffer> =>
-    latin1(chunk("RIFF", `WEBP${chunk("VP8X", flags.padEnd(10, "\0"))}${chunk("ICCP", "P3")}${metadata}`));
-  for (const exif of [EXIF, `Exif\0\0${EXIF}`]) {
-    const original = webp("\x2c", chunk("EXIF", exif) + chunk("XMP ", LOCATION));
-    assert.deepEqual(await prepared(original), webp("\x28", chunk("EXIF", ORIENTATION)));
-  }
-  assert.deepEqual(await prepared(webp("\x28", chunk("EXIF", LOCATION))), webp("\x20", ""));
 });
 
 test("a thumbnail is turned and coloured as the browser shows its picture", inChromium, async () => {

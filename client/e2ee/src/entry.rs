@@ -155,3 +155,23 @@ fn count(all: &mut Vec<frame::Reaction>, reacted: frame::Reacted, is_mine: bool)
     }
     all.retain(|it| it.count > 0);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The TypeScript SDK runs the same cases. Each has a log, and the message that user 2 then sees.
+    #[test]
+    fn edits_and_reactions_apply_as_the_shared_cases_say() {
+        let cases: Vec<(String, Vec<frame::Event>, frame::Event)> =
+            serde_json::from_str(include_str!("../tests/overlays.json")).unwrap();
+        let entry = |event| Entry {
+            event,
+            ..Entry::default()
+        };
+        for (name, log, expected) in cases {
+            let log = log.into_iter().map(entry).collect();
+            assert_eq!(fold(log, UserId(2)), [entry(expected)], "{name}");
+        }
+    }
+}

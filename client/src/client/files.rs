@@ -147,3 +147,20 @@ impl Client {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The TypeScript SDK runs the same cases.
+    #[test]
+    fn a_content_names_the_files_that_the_shared_cases_say() {
+        let cases: Vec<(String, frame::Content, Vec<String>)> =
+            serde_json::from_str(include_str!("../../tests/files.json")).unwrap();
+        for (name, content, expected) in cases {
+            let found = addresses(Some(&content));
+            let found: Vec<_> = found.iter().map(Address::to_string).collect();
+            assert_eq!(found, expected, "{name}");
+        }
+    }
+}

@@ -60,7 +60,8 @@ export async function deleteFiles(request: Requester, files: readonly string[]):
   }
 }
 
-function addresses(content: Content | undefined): string[] {
+/** The stored files of a content. */
+export function addresses(content: Content | undefined): string[] {
   const media = content?.kind.case === "media" ? content.kind.value : undefined;
   return [media?.url, media?.thumbnailUrl].flatMap((url) => ADDRESS.exec(url ?? "")?.[1] ?? []);
 }

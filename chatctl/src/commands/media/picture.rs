@@ -264,34 +264,15 @@ mod tests {
         assert!(matches!(small, DynImage::Png(png) if png.chunks().contains(&linear)));
     }
 
+    /// The TypeScript SDK runs the same cases. Each has a percent-encoded file before and after.
     #[test]
-    fn a_webp_picture_keeps_its_profile_and_rotation_and_announces_only_those() {
-        let exif = orientation_only(Orientation::Rotate90).unwrap();
-        let webp = |flags: u8, exif: &[u8], xmp: &[u8]| {
-            let chunk = |kind: &[u8], data: &[u8]| {
-                [
-                    kind,
-                    &u32::try_from(data.len()).unwrap().to_le_bytes(),
-                    data,
-                ]
-                .concat()
-            };
-            let header = chunk(b"WEBPVP8X", &[flags, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-            let picture = [chunk(b"ICCP", b"P3"), chunk(b"VP8L", b"/\0\0\0\0\0")].concat();
-            chunk(
-                b"RIFF",
-                &[&header, &picture, &chunk(b"EXIF", exif), xmp].concat(),
-            )
-        };
-        let original = webp(0x2c, &[&exif, SECRET, b" "].concat(), b"XMP \x02\0\0\0me");
-        assert_eq!(
-            Picture::new(original.into()).unwrap().bytes,
-            webp(0x28, &exif, b"")
-        );
-    }
-
-    #[test]
-    fn a_malformed_picture_is_refused() {
-        assert!(Picture::new(Bytes::from_static(b"\xff\xd8\xff\xe1\xff\xffExif")).is_err());
+    fn pictures_are_cleaned_as_the_shared_cases_say() {
+        let cases: Vec<(String, String, Option<String>)> =
+            serde_json::from_str(include_str!("../../../tests/pictures.json")).unwrap();
+        let decode = |text: String| percent_encoding::percent_decode_str(&text).collect::<Bytes>();
+        for (name, original, expected) in cases {
+            let cleaned = Picture::new(decode(original)).ok().map(|it| it.bytes);
+            assert_eq!(cleaned, expected.map(decode), "{name}");
+        }
     }
 }
