@@ -2,6 +2,7 @@
 
 use std::{path::Path, pin::pin, time::Duration};
 
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_client::{Client, Config, Events, Start, Token, Trust};
 
 use crate::{
@@ -74,35 +75,13 @@ fn subject(token: &str) -> Option<String> {
     if let Some(name) = token.strip_prefix("dev:") {
         return Some(name.to_owned());
     }
-    let payload = token.split('.').nth(1)?;
-    let claims: serde_json::Value = serde_json::from_slice(&base64url(payload)?).ok()?;
+    let payload = token.split('.').nth(1)?.trim_end_matches('=');
+    let payload = URL_SAFE_NO_PAD.decode(payload).ok()?;
+    let claims: serde_json::Value = serde_json::from_slice(&payload).ok()?;
     match claims.get("sub")? {
         serde_json::Value::Number(number) => Some(number.to_string()),
         other => other.as_str().map(str::to_owned),
     }
-}
-
-fn base64url(text: &str) -> Option<Vec<u8>> {
-    let mut out = Vec::with_capacity(text.len() * 3 / 4);
-    let (mut bits, mut count) = (0_u32, 0);
-    for byte in text.bytes() {
-        let value = match byte {
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'-' => 62,
-            b'_' => 63,
-            b'=' => break,
-            _ => return None,
-        };
-        bits = bits << 6 | u32::from(value);
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            out.push(u8::try_from(bits >> count & 0xff).ok()?);
-        }
-    }
-    Some(out)
 }
 
 pub(crate) fn config(global: &Global, token: Token, device: u64) -> Config {
