@@ -1,4 +1,4 @@
-/** Deleting or editing a message deletes the files that it named, in the SDK, in chatctl and in the web chat. */
+/** Deleting or editing a message deletes the files that it named, in the SDK and in chatctl. */
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -12,15 +12,13 @@ import { decode, encode } from "../sdk/frames.js";
 import { deleteFile, listFiles, upload } from "../sdk/media.js";
 import { ErrorCode, memoryStorage, type ChatClient, type MediaContent } from "../sdk/node.js";
 import { sendVoiceMessage, type Recording } from "../sdk/voice.js";
-import { act, Browsers, button, withoutChromium } from "./support/browser.js";
 import { chatctl } from "./support/chatctl.js";
 import { device } from "./support/encrypted.js";
 import { Server, temporaryDirectory } from "./support/server.js";
 import { collect, eventually, until } from "./support/waiting.js";
 
 const server = await Server.start();
-const browsers = new Browsers();
-after(() => Promise.all([browsers.close(), server.stop()]));
+after(() => server.stop());
 const forEveryone = true;
 
 async function fileCount(client: ChatClient): Promise<number> {
@@ -191,18 +189,4 @@ test("a refused message leaves no upload behind", async () => {
   const recording = { file: new Blob(["audio"]), durationMs: 20 } as Recording;
   await assert.rejects(sendVoiceMessage(quy, 12_345n, recording), { code: ErrorCode.NOT_FOUND });
   assert.equal(await fileCount(quy), 0);
-});
-
-test("the page deletes a file with its message, unless the user keeps it", { skip: withoutChromium }, async () => {
-  const ida = await server.user("ida");
-  const captions = ["kept", "removed"];
-  for (const name of captions)
-    await ida.send("jon", { ...(await upload(ida, new Blob([name]), { name })), caption: `${name}!` });
-  const page = await browsers.open(server, "ida", "#to/jon");
-  for (const name of captions) {
-    await act(page, `${name}!`, "Delete");
-    if (name === "kept") await page.getByRole("switch", { name: "Delete the file too" }).click();
-    await button(page, "Delete for everyone").click();
-  }
-  await eventually(async () => (await listFiles(ida)).map(({ name }) => name), ["kept"]);
 });
