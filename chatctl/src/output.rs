@@ -99,7 +99,7 @@ impl Write for Log {
     }
 }
 
-/// A reader that has gone (`| head`) ends the command quietly.
+/// Prints a line, and exits quietly if the pipe is closed, as after `| head`.
 fn print(line: &str) {
     let mut out = std::io::stdout().lock();
     if writeln!(out, "{line}").and_then(|()| out.flush()).is_err() {
@@ -135,7 +135,7 @@ pub(crate) fn is_hidden(character: char) -> bool {
         )
 }
 
-/// Whether a selector makes a picture of the symbol before it, as in ❤️: that is seen.
+/// Whether a variation selector visibly turns the preceding symbol into an emoji, as in ❤️.
 const fn makes_picture(before: char, selector: char) -> bool {
     selector == '\u{fe0f}' && matches!(before, '\u{2190}'..='\u{27bf}' | '\u{2900}'..='\u{2bff}')
 }
@@ -413,7 +413,7 @@ mod tests {
         assert_eq!(clean("bob\u{fe0f}"), "bob\\u{fe0f}");
     }
 
-    /// The classes as Unicode has them, said again and otherwise than above.
+    /// The hidden characters, listed independently of `is_hidden`.
     fn dangerous() -> impl Iterator<Item = char> {
         let ranges: [(u32, u32); 30] = [
             (0x00, 0x1f),

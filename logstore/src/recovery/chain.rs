@@ -35,13 +35,13 @@ pub(crate) struct At {
 /// The frames that recovery replays.
 #[derive(Debug, Default)]
 pub(crate) struct Chain {
-    /// In order.
+    /// The frames in the order of their LSNs.
     pub(crate) frames: Vec<At>,
     /// The holes in order, each with the index in `frames` before which it belongs.
     pub(crate) holes: Vec<(usize, Hole)>,
-    /// Frames up to here were durable.
+    /// The highest LSN that is known to be durable.
     pub(crate) proof: u64,
-    /// How many sound frames were cut as torn.
+    /// The number of valid frames that were truncated with a torn write.
     pub(crate) torn: usize,
     highest: u64,
     highest_epoch: u64,
@@ -74,7 +74,7 @@ impl Chain {
             chain.proof = 0;
         }
         chain.link(&all, header);
-        // Without the torn frame, frames that it would have replaced count again.
+        // Without the torn frame, the frames that it would have replaced rejoin the chain.
         while let Some(torn) = chain.torn_body(files) {
             let lsn = header(&torn).lsn;
             let sound = all.partition_point(|at| header(at).lsn < lsn);
@@ -180,7 +180,7 @@ impl Chain {
     pub(crate) fn numbers(&self, files: &[ScannedFile], checkpoint: &Checkpoint) -> Numbers {
         let proven = self.frames.len() - self.unproven(files).len();
         let lsn = |at: &At| files[at.file].frames[at.frame].header.lsn;
-        // A hole at the very end stays a hole: the next frame names it.
+        // The next frame names a missing last frame as its predecessor, so the hole stays detectable.
         let hole = self
             .holes
             .last()

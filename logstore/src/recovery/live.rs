@@ -22,11 +22,11 @@ pub(crate) struct LiveFile {
     pub(crate) last_lsn: u64,
     /// The frames in the file that recovery does not replay.
     pub(crate) cut: BTreeSet<u64>,
-    /// Those of them that were rewritten elsewhere because they were not known to be durable.
+    /// The frames in `cut` that were rewritten elsewhere because they were not known to be durable.
     unproven: BTreeSet<u64>,
     /// Whether the file has frames that recovery replays.
     counted: bool,
-    /// The highest position of each replica that its frames leave in it.
+    /// For each replica, the highest position in this file that the file itself does not truncate.
     claims: BTreeMap<ReplicaKey, u64>,
     /// For each replica, the position from which this file's entries truncate those of earlier files.
     cuts: BTreeMap<ReplicaKey, u64>,
@@ -96,7 +96,7 @@ impl Live {
         &self.files
     }
 
-    /// A file is written from here on.
+    /// Adds the file that receives the frames from `first_lsn` on.
     pub(crate) fn begin(&mut self, number: u32, first_lsn: u64) {
         self.files.push_back(LiveFile {
             number,
@@ -106,7 +106,7 @@ impl Live {
         });
     }
 
-    /// A frame was written to the last file.
+    /// Records that a frame was written to the last file.
     pub(crate) fn wrote(&mut self, lsn: u64) {
         let file = self.files.back_mut();
         let file = file.expect("a frame was written to some file");
@@ -114,7 +114,7 @@ impl Live {
         file.counted = true;
     }
 
-    /// What a record of a frame in the last file does; the frame names the one before it.
+    /// Accounts for a record in the last file. `previous_lsn` is the predecessor of the record's frame.
     pub(crate) fn note(&mut self, previous_lsn: u64, header: &RecordHeader) {
         let key = ReplicaKey::of(header);
         let (cut, left) = match header.kind {
@@ -125,8 +125,8 @@ impl Live {
         };
         let file = self.files.back_mut().expect("a record stands in some file");
         let highest = self.highest.entry(key).or_insert(0);
-        // A copy from before this frame stands where its origin stood: it cuts nothing of
-        // what was written since. One of the torn tail has no other place.
+        // A moved record keeps the place of its origin, so it truncates nothing written since. A copy
+        // from the torn tail has no origin in the chain, and is treated as a new record.
         let copied = header.flags & MOVED != 0 && header.origin.lsn <= previous_lsn;
         if copied {
             let claim = file.claims.entry(key).or_insert(0);
@@ -175,12 +175,12 @@ impl Live {
         }
     }
 
-    /// Takes the oldest files out.
+    /// Removes and returns the `count` oldest files.
     pub(crate) fn take(&mut self, count: usize) -> impl Iterator<Item = LiveFile> {
         self.files.drain(..count)
     }
 
-    /// The file that is written is the newest; it counts from the start.
+    /// Registers the file that the writer continues after recovery, which must be the newest.
     pub(crate) fn adopt(&mut self, number: u32, next_lsn: u64) {
         match self.files.iter().position(|file| file.number == number) {
             None => self.begin(number, next_lsn),

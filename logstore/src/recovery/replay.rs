@@ -30,11 +30,11 @@ pub(crate) struct Replayed {
     pub(crate) logs: BTreeMap<ReplicaKey, LogIndex>,
     /// Replicas whose corruption no record names yet.
     pub(crate) new_damage: BTreeSet<ReplicaKey>,
-    /// What this replay found; the first of each replica.
+    /// The first corruption that this replay found in each replica.
     found: BTreeMap<ReplicaKey, Damage>,
-    /// Positions that are not there so far.
+    /// The positions that each log lacks at this point of the replay.
     gaps: BTreeMap<ReplicaKey, Gap>,
-    /// Frames that are missing, or in which a control record is wrong.
+    /// Frames that are missing, or that have a corrupt control record.
     pub(crate) holes: Vec<Hole>,
     accepted: Acceptances,
     checkpoint_lsn: u64,
@@ -54,9 +54,10 @@ struct Gap {
 #[derive(Clone, Debug)]
 struct Acceptance {
     lsn: u64,
-    /// The log ended here: what was behind it, corrupt or not, is given up.
+    /// The last position that was kept. All later entries were discarded, corrupt or not.
     position: u64,
-    /// The holes of which it was known; `None` in records of older versions: all of them.
+    /// The holes that were known when the loss was accepted. Records of older versions have `None`,
+    /// which covers every earlier hole.
     holes: Option<Vec<Hole>>,
 }
 
@@ -66,7 +67,7 @@ struct Acceptances(BTreeMap<ReplicaKey, Vec<Acceptance>>);
 
 impl Acceptances {
     fn take(&mut self, lsn: u64, header: &RecordHeader, body: &[u8]) {
-        // One that cannot be read accepts nothing.
+        // A record that cannot be decoded accepts no loss.
         if let Some(HoleList(holes)) = HoleList::decode(body) {
             let of_replica = self.0.entry(ReplicaKey::of(header)).or_default();
             of_replica.push(Acceptance {
@@ -82,12 +83,12 @@ impl Acceptances {
         all.filter(move |acceptance| acceptance.lsn > lsn)
     }
 
-    /// Something of a replica was given up later.
+    /// Whether a loss of this replica was accepted after frame `lsn`.
     fn has_any(&self, key: ReplicaKey, lsn: u64) -> bool {
         self.after(key, lsn).next().is_some()
     }
 
-    /// What is at a position in a frame was given up later.
+    /// Whether a loss that was accepted after frame `lsn` discarded the entry at `position`.
     fn has_position(&self, key: ReplicaKey, lsn: u64, position: u64) -> bool {
         self.after(key, lsn)
             .any(|acceptance| acceptance.position < position)
@@ -193,7 +194,7 @@ fn replay_with(
             if is_moved(record) && in_order {
                 continue;
             }
-            // A copy stands in for its original, whose body may be wrong.
+            // A moved copy replaces its original, whose body may be corrupt.
             let copy = moved.remove(&Origin { lsn, index });
             let copy = copy.filter(|copy| copy.body.is_some());
             sum.record(lsn, copy.unwrap_or(record))?;
@@ -316,7 +317,7 @@ impl Replayed {
         let needed = if header.kind == kind::ENTRY {
             let log = self.logs.entry(key).or_default();
             let (compacted, _) = log.compacted();
-            // It cut what stood there and behind, whatever it said.
+            // Even with a corrupt body, the entry truncates its own position and all later ones.
             if position <= log.last_position() + 1 {
                 log.truncate_after(compacted.max(position - 1));
                 self.gaps.remove(&key);
@@ -365,7 +366,7 @@ impl Replayed {
             }
             Err(Unfit::UnknownKind) => unreachable!("a known kind is folded in"),
             Err(Unfit::NoReplica) => {
-                // What is left of it is collected.
+                // The replica is recreated, so that its remaining records still apply.
                 self.replicas.all.entry(key).or_default();
                 if !self.accepted.has_any(key, lsn) {
                     let what = "the record that created the replica is not there".to_owned();
@@ -385,7 +386,7 @@ impl Replayed {
         }
     }
 
-    /// What a record does to the entries.
+    /// Applies a record to its replica's log.
     fn log(&mut self, lsn: u64, key: ReplicaKey, header: &RecordHeader, body: &Bytes) {
         if !self.replicas.all.contains_key(&key) {
             return;
@@ -417,9 +418,9 @@ impl Replayed {
             payload: body.clone(),
         };
         match log.append([entry]) {
-            // It cut all that came after it.
+            // The entry has truncated all later positions, including any gap.
             Ok(()) => drop(self.gaps.remove(&key)),
-            // It is not needed, but it cut, too.
+            // The entry is already compacted, but it still truncates all later positions.
             Err(AppendError::Compacted { compacted, .. }) => {
                 log.truncate_after(compacted);
                 self.gaps.remove(&key);
@@ -480,7 +481,7 @@ impl Replayed {
         self.logs.retain(|key, _| replicas.contains_key(key));
         for (key, state) in replicas {
             let log = self.logs.entry(*key).or_default();
-            // Whoever reads the state is told where its log begins.
+            // The reported compaction point must not be past the start of the recovered log.
             state.compacted = state.compacted.min(log.compacted());
             if let Some(damage) = &mut state.damage {
                 damage.kept_to = log.last_position();

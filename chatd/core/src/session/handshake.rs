@@ -264,8 +264,8 @@ impl Session {
         token.freeze()
     }
 
-    /// The generation a client resumes from: what it says, or what its token says. A
-    /// token that does not verify says nothing.
+    /// The generation from which a client resumes, as stated directly or in its resume token. An
+    /// invalid token is ignored.
     fn resume_generation(&self, user: UserId, resume: &frame::Resume) -> u32 {
         let token = &resume.resume_token;
         if resume.generation != 0 || token.len() != RESUME_TOKEN_BYTES {

@@ -41,7 +41,7 @@ impl History {
         self.frame(positions.into_iter().map(entry))
     }
 
-    /// What it adds up to with nothing but it.
+    /// Replays this file alone.
     fn replayed(self) -> Replayed {
         self.replayed_from(&Checkpoint {
             first_lsn: 1,
@@ -49,7 +49,7 @@ impl History {
         })
     }
 
-    /// An empty frame at the end proves those before it.
+    /// A final empty frame shows that the earlier frames were durable.
     fn replayed_from(self, checkpoint: &Checkpoint) -> Replayed {
         let files = [self.frame([]).file];
         let chain = Chain::new(&files, checkpoint, Planted::default());
@@ -82,7 +82,7 @@ fn corrupted(record: FoundRecord) -> FoundRecord {
     }
 }
 
-/// With right checksums, and not what the kind says.
+/// A record whose checksums are valid, but whose body does not match its kind.
 fn invalid_record(kind: u8) -> FoundRecord {
     FoundRecord {
         body: Some(Bytes::from_static(&[1])),
@@ -106,7 +106,7 @@ fn flushed(position: u64) -> [FoundRecord; 2] {
     [segments, control(kind::COMPACTED_TO, position)]
 }
 
-/// (Frame, kept to, seen to, what) of the corruption of [`A`].
+/// The `lsn`, `kept_to`, `seen_to` and `reason` of the corruption of [`A`].
 fn damage(replayed: &Replayed) -> Option<(u64, u64, u64, &str)> {
     let damage = replayed.replicas.all[&A].damage.as_ref();
     assert_eq!(damage.is_some(), replayed.new_damage.contains(&A));
@@ -133,7 +133,7 @@ fn entries_that_were_compacted_or_given_up_may_rot() {
     let log = || History::new().frame([entry(1), entry(2), corrupted(entry(3))]);
     let given_up = log().frame([control(kind::LOSS_ACCEPTED, 2)]).replayed();
     assert_eq!(damage(&given_up), None);
-    // What was kept then is missed, by the frame that held it.
+    // Corruption of an entry that the accepted loss kept is reported with its frame.
     let kept = log().frame([control(kind::LOSS_ACCEPTED, 3)]).replayed();
     let what = "record at position 3 in frame 2: wrong checksum";
     assert_eq!(damage(&kept), Some((2, 2, 3, what)));
@@ -177,7 +177,7 @@ fn positions_that_are_missing_are_damage_unless_they_are_cut_or_given_up() {
     assert_eq!(damage(&log().frame([installed]).replayed()), None);
     let given_up = log().frame([control(kind::LOSS_ACCEPTED, 1)]);
     assert_eq!(damage(&given_up.replayed()), None);
-    // An accepted loss says nothing of what came after it.
+    // An accepted loss does not cover later corruption.
     let before = History::new().frame([control(kind::LOSS_ACCEPTED, 0)]);
     let replayed = before.entries([1]).entries([4]).replayed();
     assert_eq!(damage(&replayed), Some((4, 1, 4, what)));
@@ -260,7 +260,7 @@ fn nothing_is_left_of_a_replica_that_has_retired() {
     assert!(replayed.logs.is_empty());
     assert!(replayed.new_damage.is_empty());
 
-    // The checkpoint has forgotten it; the record that says so can no longer be read.
+    // The checkpoint no longer has the replica, and the record that retired it is unreadable.
     let checkpoint = Checkpoint {
         first_lsn: 1,
         lsn: 3,
