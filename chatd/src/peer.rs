@@ -32,6 +32,6 @@ pub(crate) use topology::{
 };
 pub(crate) use transport::{
     certificate::{Certificates, Files},
-    link::Links,
+    link::{Links, NodeParts},
     listener::PeerListener,
 };

@@ -70,7 +70,7 @@ use crate::{
     media::Media,
     metrics::Metrics,
     overload,
-    peer::Membership,
+    peer::{Membership, NodeParts},
     private_dir::PrivateDir,
     settings::Settings,
     shards::{Join, Shards},
@@ -173,7 +173,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         Watchdog::new(move |ended| crash_reporter.end(ended))
     };
     let workers = tokio::runtime::Handle::current().metrics().num_workers();
-    let connections = connections(settings, workers)?;
+    let (connections, tcp) = connections(settings, workers)?;
     let certificate = certificate(settings, data.folder())?;
     let bind = || bind(settings, workers, certificate.is_some());
     let bound = bind()?;
@@ -186,7 +186,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let (authenticator, source) = authentication::authenticator(settings, workers, &metrics)?;
     count_task_panics(&metrics);
     let admission = Arc::new(Admission::new(
-        caps(settings, connections),
+        caps(settings, connections, tcp),
         Arc::clone(&metrics),
     ));
     let drain_timeout = Duration::from_millis(settings.drain_timeout_ms());
@@ -215,7 +215,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     }
     let entered = cluster::enter(settings, &data, &watchdog).await?;
     let membership = entered.as_ref().map(|it| Arc::clone(&it.membership));
-    let Some(bound) = when_named(entered.as_ref(), &admin, stop, (bound, bind)).await? else {
+    let Some(bound) = when_named(entered.as_ref(), &admin, stop, bound, bind).await? else {
         return Ok(None);
     };
     let panicked = crash_reporter.down();
@@ -237,7 +237,8 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         &shards,
         &admin,
         heartbeat,
-        (authenticator, &apps),
+        authenticator,
+        &apps,
         membership.is_some(),
     )?;
     apps.serve(settings, &admin, &shards, &shared)?;
@@ -288,7 +289,11 @@ async fn open_shards(
         watchdog,
         ..
     } = &admin.parts;
-    let parts = (sessions, metrics, watchdog);
+    let parts = NodeParts {
+        sessions,
+        metrics,
+        watchdog,
+    };
     snapshot::note(data)?;
     let (shards, join, topology) = cluster::start(settings, data, entered, parts, panicked).await?;
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
@@ -348,7 +353,8 @@ async fn when_named(
     entered: Option<&cluster::Entered>,
     admin: &Admin,
     stop: &mut Stop,
-    (bound, bind): (Vec<Bound>, impl FnOnce() -> Result<Vec<Bound>>),
+    bound: Vec<Bound>,
+    bind: impl FnOnce() -> Result<Vec<Bound>>,
 ) -> Result<Option<Vec<Bound>>> {
     let Some(entered) = entered else {
         return Ok(Some(bound));
@@ -469,7 +475,7 @@ fn bounds(settings: &Settings) -> Bounds {
     }
 }
 
-fn caps(settings: &Settings, (connections, tcp): (usize, usize)) -> Caps {
+fn caps(settings: &Settings, connections: usize, tcp: usize) -> Caps {
     Caps {
         connections,
         tcp,
@@ -501,7 +507,8 @@ fn shared(
     shards: &Shards,
     admin: &Admin,
     heartbeat: Arc<Heartbeat>,
-    (authenticator, apps): (Arc<Authenticator>, &apps::Apps),
+    authenticator: Arc<Authenticator>,
+    apps: &apps::Apps,
     is_cluster: bool,
 ) -> Result<Arc<Shared>> {
     let (sessions, metrics) = (&admin.parts.sessions, &admin.parts.metrics);

@@ -364,11 +364,11 @@ impl Shards {
             threads,
             down,
             self.shared.failure.get().cloned(),
-            self.shared.disk_full.load(Ordering::Relaxed),
-            (
-                self.disk_hangs(),
-                self.shared.renews.load(Ordering::Acquire),
-            ),
+            status::Conditions {
+                disk_full: self.shared.disk_full.load(Ordering::Relaxed),
+                disk_hangs: self.disk_hangs(),
+                owes_generation: self.shared.renews.load(Ordering::Acquire),
+            },
         );
         let status = status.with_corrupt(self.shared.corrupt.problems());
         status.show(&self.shared.metrics);

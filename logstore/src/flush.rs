@@ -201,8 +201,8 @@ impl FlushJob {
             },
         };
         let file = storage::create_replacing(storage, &unfinished).map_err(disk)?;
-        let options = (&self.options, self.frozen.format);
-        let built = builder::build(rows, name, options, heads, file.clone());
+        let (options, format) = (&self.options, self.frozen.format);
+        let built = builder::build(rows, name, options, format, heads, file.clone());
         let built = built.map_err(|error| match error {
             BuildError::Disk(error) => disk(error),
             BuildError::Read(error) => FlushError::Older(error),

@@ -234,7 +234,7 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
     if let Some((member, target)) = reachable.first() {
         let ordinal = cluster.ordinal(&member.name);
         let ordinal = ordinal.expect("members are named after the pods");
-        let retention = retention::observe(nodes, cluster, (ordinal, target));
+        let retention = retention::observe(nodes, cluster, ordinal, target);
         let (overview, placement, retention) =
             join3(nodes.overview(target), nodes.placement(target), retention).await;
         (observed.overview, observed.retention) = (overview.ok(), retention);

@@ -30,7 +30,8 @@ fn desired(cluster: &Cluster) -> Result<Retention, String> {
 pub(crate) async fn observe(
     nodes: &dyn Nodes,
     cluster: &Cluster,
-    (ordinal, target): (usize, &Target),
+    ordinal: usize,
+    target: &Target,
 ) -> Option<ObservedRetention> {
     let status = nodes.retention(target).await.ok()?;
     let mut pending = None;

@@ -44,7 +44,7 @@ impl Response {
 /// # Errors
 /// As for [`request`].
 pub fn get(address: SocketAddr, path: &str, headers: &str) -> io::Result<(u16, String)> {
-    let response = request_within(PROBE_TIMEOUT, address, ("GET", path), headers, b"")?;
+    let response = request_within(PROBE_TIMEOUT, address, "GET", path, headers, b"")?;
     Ok((response.status, response.text()))
 }
 
@@ -59,7 +59,7 @@ pub fn request(
     headers: &str,
     body: &[u8],
 ) -> io::Result<Response> {
-    request_within(TIMEOUT, address, (method, path), headers, body)
+    request_within(TIMEOUT, address, method, path, headers, body)
 }
 
 /// Like [`request`], with a timeout for each read and write.
@@ -69,7 +69,8 @@ pub fn request(
 pub fn request_within(
     timeout: Duration,
     address: SocketAddr,
-    (method, path): (&str, &str),
+    method: &str,
+    path: &str,
     headers: &str,
     body: &[u8],
 ) -> io::Result<Response> {

@@ -104,13 +104,7 @@ impl Members {
     #[must_use]
     pub fn member_with(&self, index: usize, certificate: &str, peer: &str) -> Options {
         let join: Vec<_> = (0..self.ports.len()).map(|it| self.address(it)).collect();
-        let own = settings(
-            self.folder(),
-            self.shards,
-            (&join, index),
-            certificate,
-            peer,
-        );
+        let own = settings(self.folder(), self.shards, &join, index, certificate, peer);
         self.with_settings(&own)
     }
 
@@ -200,7 +194,8 @@ pub fn write_credentials(folder: &Path, names: &[&str]) -> Result<()> {
 pub fn settings(
     folder: &Path,
     shards: u16,
-    (join, index): (&[String], usize),
+    join: &[String],
+    index: usize,
     certificate: &str,
     peer: &str,
 ) -> String {

@@ -226,7 +226,7 @@ pub(crate) fn read_inbox(
         EVENT_BATCH_BYTES,
         measure,
     )?;
-    let mut part = channels::parts::without_channels(rows, user, (cursor, limit), &mut page)?;
+    let mut part = channels::parts::without_channels(rows, user, cursor, limit, &mut page)?;
     match (ranker, &mut part) {
         (None, _) => {}
         (Some(ranker), Some(Part::Inbox { page, .. })) => ranker.rank_part(rows, user, page)?,
@@ -275,7 +275,8 @@ pub(crate) fn read_group(
         } => Body::SanctionsPage(moderation::read::sanctions(
             rows,
             &access,
-            (cursor, limit as usize),
+            cursor,
+            limit as usize,
             now_ms,
         )?),
         GroupRead::Conversation { read, encoding } => read_conversation(
@@ -314,12 +315,13 @@ fn read_conversation(
             limit,
         } => Body::ThreadsPage(threads::read::list(
             of,
-            (before, after),
+            before,
+            after,
             limit as usize,
             space,
         )?),
         ConversationRead::Thread { root, from, limit } => Body::ThreadPage(Box::new(
-            threads::read::page(of, root, (from, limit as usize), space)?,
+            threads::read::page(of, root, from, limit as usize, space)?,
         )),
         ConversationRead::Pins { before } => Body::PinsPage(pins::read::page(of, before, space)?),
     })
@@ -359,7 +361,7 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
             list,
             below,
             limit,
-        } => directory::read::page(store, (app, list), below, limit as usize).map(Reply::Directory),
+        } => directory::read::page(store, app, list, below, limit as usize).map(Reply::Directory),
         Query::Unlisted => directory::read::unlisted(store).map(Reply::Unlisted),
         Query::Badge { user } => native_push::read::badge(store, user).map(Reply::Count),
         Query::Settings => Ok(Reply::Settings(Box::new(

@@ -47,7 +47,8 @@ impl ToShard {
         map: &ShardMap,
         origin: Origin,
         identity: &Identity,
-        (conversation, encoding): (ConversationId, Encoding),
+        conversation: ConversationId,
+        encoding: Encoding,
         read: ConversationRead,
     ) -> Self {
         if let Some(group) = conversation.group() {

@@ -94,7 +94,8 @@ impl Resend {
     pub fn offer(
         self,
         session: SessionId,
-        (user, device): (UserId, DeviceId),
+        user: UserId,
+        device: DeviceId,
         shard: chat_proto::ids::ShardId,
     ) -> Vec<ToShard> {
         let mut offers: Vec<_> = self.attach.into_iter().collect();
@@ -177,7 +178,7 @@ mod tests {
         let mut resend = resend(vec![credit, spent(7), detach.clone(), spent(-3)]);
         assert!(!resend.is_empty());
         resend.only_detach();
-        let sent = resend.offer(session, WHO, SHARD);
+        let sent = resend.offer(session, WHO.0, WHO.1, SHARD);
         let sent: Vec<_> = sent.into_iter().map(|to| to.request).collect();
         let both = Request::Spent {
             session,
@@ -198,7 +199,7 @@ mod tests {
             user,
             events,
         };
-        let message = resend(vec![credit(5), credit(3)]).offer(session, WHO, SHARD);
+        let message = resend(vec![credit(5), credit(3)]).offer(session, WHO.0, WHO.1, SHARD);
         assert_eq!(message[0].request, credit(8));
     }
 
@@ -262,7 +263,7 @@ mod tests {
         };
         assert!(keep(mark(1, 9)) && keep(mark(1, 7)));
         assert!(!keep(mark(1_000, 1)));
-        let message = resend.offer(session, WHO, SHARD);
+        let message = resend.offer(session, WHO.0, WHO.1, SHARD);
         assert_eq!(message[0].request, mark(1, 9));
     }
 }

@@ -111,7 +111,8 @@ impl Repairs {
         &mut self,
         now_ms: u64,
         host: &Host<RaftStore>,
-        (from, id): (NodeId, ShardId),
+        from: NodeId,
+        id: ShardId,
         message: RepairMessage,
     ) -> bool {
         let (Some(shard), Some(replica)) = (local(host, id), self.replicas.get_mut(&id)) else {

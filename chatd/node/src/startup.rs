@@ -211,8 +211,14 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
     let all_shards = || [SYSTEM].into_iter().chain(map.shards());
     let worker = |index| {
         let own = all_shards().filter(|shard| worker_of(*shard, count) == index);
-        let files = (Arc::clone(&files), config.segments);
-        let replicas = ReplicaSet::new(config.host.node, own.collect(), files, hooks.applies);
+        let files = Arc::clone(&files);
+        let replicas = ReplicaSet::new(
+            config.host.node,
+            own.collect(),
+            files,
+            config.segments,
+            hooks.applies,
+        );
         let host = Host::new(HostSettings {
             map: Arc::clone(&map),
             entry_bytes: most_bytes,

@@ -197,7 +197,7 @@ impl Worker {
                 self.flush(shard, out);
             }
             ToWorker::Merge(shard, lane, outcome) => {
-                self.merge_ended(now.mono_ms, (shard, lane), outcome);
+                self.merge_ended(now.mono_ms, shard, lane, outcome);
             }
             ToWorker::FlushBlocked(shard, error) => self.flush_blocked(now, shard, &error, out),
             ToWorker::Repair(shard, done) => self.repairs.job_done(now.mono_ms, shard, *done),

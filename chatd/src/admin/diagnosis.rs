@@ -31,7 +31,7 @@ pub(super) async fn diagnose(
         let own = statuses
             .iter()
             .filter_map(|(node, it)| Some((node, it.as_ref().ok()?)));
-        let findings = own.flat_map(|(node, summary)| local((node, "this node"), summary, false));
+        let findings = own.flat_map(|(node, summary)| local(node, "this node", summary, false));
         return findings.collect();
     };
     let own = membership.node_info();
@@ -50,8 +50,12 @@ pub(super) async fn diagnose(
     findings.extend(silent.into_iter().chain(unresolved));
     let summary = |member: &Member| statuses.get(&member.node)?.as_ref().ok();
     for (member, reported) in members.iter().filter_map(|it| Some((it, summary(it)?))) {
-        let node = (&*member.node, &*member.address);
-        findings.extend(local(node, reported, topology.replication > 1));
+        findings.extend(local(
+            &member.node,
+            &member.address,
+            reported,
+            topology.replication > 1,
+        ));
         // One missing link for each node bounds the list.
         let mut running = members.iter().filter(|other| summary(other).is_some());
         if let Some(other) = running.find(|other| reported.unlinked.contains_key(&other.node)) {
@@ -129,7 +133,7 @@ async fn unlinked(membership: &Membership, member: &Member, trouble: &str) -> Fi
 }
 
 /// The faults that a node reports about itself.
-fn local((node, name): (&str, &str), summary: &Summary, is_replicated: bool) -> Vec<Finding> {
+fn local(node: &str, name: &str, summary: &Summary, is_replicated: bool) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |cause, found: String, advice: &str| {
         findings.push(finding(cause, node, format!("{name}: {found}"), advice));

@@ -82,7 +82,8 @@ impl Survey {
     /// Refuses a change that gives replicas to a node that is down or lacks the space for them.
     pub(super) fn check_targets(
         &self,
-        (before, after): (&Topology, &Topology),
+        before: &Topology,
+        after: &Topology,
         min_free_percent: Option<u8>,
     ) -> Result<(), ApiError> {
         let moves = self.moves(after).moves;
@@ -217,7 +218,7 @@ mod tests {
             };
             let survey = Survey([(id(1), Ok(source)), (id(2), target)].into());
             assert_eq!(survey.moves(&after).seconds_left, 480);
-            format!("{:?}", survey.check_targets((&before, &after), percent))
+            format!("{:?}", survey.check_targets(&before, &after, percent))
         };
         let disk = |free: u64, cannot_write| Summary {
             disk_free_bytes: free << 30,

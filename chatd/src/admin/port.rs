@@ -118,7 +118,8 @@ pub(crate) async fn serve(
     listener: TcpListener,
     tls: Option<TlsAcceptor>,
     router: Router,
-    (profile, head_bytes): (Profile, usize),
+    profile: Profile,
+    head_bytes: usize,
     metrics: Arc<Metrics>,
 ) {
     let places = Arc::new(Semaphore::new(profile.connections));
@@ -153,7 +154,8 @@ pub(crate) async fn serve(
             stream,
             tls.clone(),
             router.clone(),
-            (profile, head_bytes),
+            profile,
+            head_bytes,
             Arc::clone(&busy),
         );
         let metrics = Arc::clone(&metrics);
@@ -228,7 +230,8 @@ async fn connection(
     stream: TcpStream,
     tls: Option<TlsAcceptor>,
     router: Router,
-    (profile, head_bytes): (Profile, usize),
+    profile: Profile,
+    head_bytes: usize,
     busy: Arc<AtomicUsize>,
 ) -> io::Result<()> {
     let address = stream.peer_addr()?;
@@ -241,7 +244,7 @@ async fn connection(
         timeout_at(by, stream.peek(&mut first)).await??;
         if first == [TLS_HANDSHAKE] {
             let stream = timeout_at(by, tls.accept(stream)).await??;
-            return answer(stream, caller(true), router, (profile, head_bytes), busy).await;
+            return answer(stream, caller(true), router, profile, head_bytes, busy).await;
         }
     }
     let is_private = address.ip().to_canonical().is_loopback();
@@ -249,7 +252,8 @@ async fn connection(
         stream,
         caller(is_private),
         router,
-        (profile, head_bytes),
+        profile,
+        head_bytes,
         busy,
     )
     .await
@@ -259,7 +263,8 @@ async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     caller: Caller,
     router: Router,
-    (profile, head_bytes): (Profile, usize),
+    profile: Profile,
+    head_bytes: usize,
     busy: Arc<AtomicUsize>,
 ) -> io::Result<()> {
     let routes = TowerToHyperService::new(router);
@@ -375,7 +380,8 @@ mod tests {
             listener,
             None,
             router,
-            (ADMIN, HEAD_BYTES),
+            ADMIN,
+            HEAD_BYTES,
             Arc::new(Metrics::new()),
         ));
         let mut stream = TcpStream::connect(address).await.unwrap();

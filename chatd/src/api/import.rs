@@ -263,8 +263,10 @@ pub(super) async fn import_messages(
             .iter()
             .flat_map(|it| it.users.iter().map(|user| (&*it.emoji, &**user)));
         if let Ok(sent) = sent {
-            let target = (&*message.from, sent.conversation, sent.msg_id);
-            reactions.extend(all.map(|reaction| react(&context, at, target, reaction)));
+            let (author, to, msg_id) = (&*message.from, sent.conversation, sent.msg_id);
+            reactions.extend(
+                all.map(|(emoji, name)| react(&context, at, author, to, msg_id, emoji, name)),
+            );
         }
     }
     let outcomes: Vec<_> = stream::iter(reactions)
@@ -332,17 +334,15 @@ fn check(
     importer: &Importer<'_>,
     message: &ImportedMessage,
 ) -> Result<Checked, Error> {
-    let (sender, to) = (
-        context.user("from", &message.from)?,
-        message.to.resolve(context)?,
-    );
+    let sender = context.user("from", &message.from)?;
+    let (to, to_name) = message.to.resolve(context)?;
     let id_of = |parent: &ImportedParent| {
         let stamp = Stamp {
             unix_ms: parent.ts_ms,
             ordinal: parent.ordinal,
             sender: &parent.from,
         };
-        importer.id(stamp, (sender, to.0)).map(|id| id.0)
+        importer.id(stamp, sender, to).map(|id| id.0)
     };
     let thread = message.thread.as_ref().map_or(Ok(0), id_of)?;
     for user in message.reactions.iter().flat_map(|it| &it.users) {
@@ -362,7 +362,7 @@ fn check(
         ordinal: message.ordinal,
         sender: &message.from,
     };
-    let checked = importer.message(stamp, to, &message.key, frame)?;
+    let checked = importer.message(stamp, to, to_name, &message.key, frame)?;
     if thread == checked.command.msg_id {
         return Err(Error::invalid(
             "`thread` is this message itself: leave it out of a thread's first message",
@@ -418,8 +418,11 @@ async fn store(context: &Context, messages: &[&Checked]) -> Vec<Result<frame::Se
 async fn react(
     context: &Context,
     at: usize,
-    (author, to, msg_id): (&str, u64, i64),
-    (emoji, name): (&str, &str),
+    author: &str,
+    to: u64,
+    msg_id: i64,
+    emoji: &str,
+    name: &str,
 ) -> Option<(usize, Refusal)> {
     let is_receiver = ConversationId(to).user() == Some(UserId::of(&context.app, name));
     let conversation = if is_receiver {

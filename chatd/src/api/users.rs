@@ -194,7 +194,7 @@ pub(super) async fn issue_token(
     let expires_s = now_ms.div_ceil(1000) + u64::from(seconds);
     let device = device.map(|device| DeviceId(device.0));
     Ok(Json(Token {
-        token: issuer.issue((&context.app, name), device, now_ms, expires_s),
+        token: issuer.issue(&context.app, name, device, now_ms, expires_s),
         expires_ms: expires_s * 1000,
     }))
 }

@@ -277,7 +277,7 @@ impl Admission {
         };
         self.connections.fetch_add(1, Ordering::Relaxed);
         self.tcp.fetch_add(is_tcp.into(), Ordering::Relaxed);
-        let seat = state.unauthenticated.enter(ip, (proven, is_tcp), now_ms);
+        let seat = state.unauthenticated.enter(ip, proven, is_tcp, now_ms);
         drop(state);
         if let Some((limit, ousted)) = ousted {
             ousted.wake();

@@ -257,7 +257,8 @@ impl Authenticator {
             app,
             &name,
             claims.device,
-            (claims.issued_ms, claims.expires_ms),
+            claims.issued_ms,
+            claims.expires_ms,
         )
     }
 
@@ -297,7 +298,7 @@ impl Authenticator {
             });
         }
         // Anyone can make a dev token at any time, so it counts as issued now.
-        identity(app, name, None, (Some(now.unix_ms), u64::MAX))
+        identity(app, name, None, Some(now.unix_ms), u64::MAX)
     }
 
     /// Whether this issuer counts, and whether it or its key may speak for this app: a
@@ -429,7 +430,8 @@ fn identity(
     app: &str,
     name: &str,
     device: Option<DeviceId>,
-    (issued_ms, expires_ms): (Option<u64>, u64),
+    issued_ms: Option<u64>,
+    expires_ms: u64,
 ) -> Result<Identity, Rejection> {
     for (what, text) in [("sub", name), ("app", app)] {
         if text.is_empty() || text.len() > MAX_NAME_BYTES || text.chars().any(char::is_control) {

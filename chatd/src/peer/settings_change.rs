@@ -110,7 +110,7 @@ async fn at_leader(membership: Option<&Membership>, shards: &Shards, request: Re
         return Reply::Retry;
     };
     let body = serde_json::to_vec(&request).expect("numbers are valid JSON");
-    let reply = fan_out::request(membership, &member, (Method::POST, "/settings"), &body).await;
+    let reply = fan_out::request(membership, &member, Method::POST, "/settings", &body).await;
     reply.unwrap_or(Reply::Retry)
 }
 

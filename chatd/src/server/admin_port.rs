@@ -70,7 +70,7 @@ pub(super) fn serve(settings: &Settings, listener: TcpListener, admin: &Arc<Admi
     let router = routes::router(Arc::clone(admin), access);
     let metrics = Arc::clone(&admin.parts.metrics);
     let head_bytes = settings.admin.http_header_bytes;
-    let port = port::serve(listener, tls, router, (port::ADMIN, head_bytes), metrics);
+    let port = port::serve(listener, tls, router, port::ADMIN, head_bytes, metrics);
     tokio::spawn(watchdog.task("admin port", port));
     Ok(())
 }

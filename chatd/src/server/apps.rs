@@ -242,7 +242,8 @@ impl Apps {
             listener,
             tls,
             router,
-            (api::PROFILE, head_bytes),
+            api::PROFILE,
+            head_bytes,
             Arc::clone(metrics),
         );
         tokio::spawn(watchdog.task("server API", port));

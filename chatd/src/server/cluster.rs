@@ -24,11 +24,9 @@ use super::{data::Data, snapshot, volume};
 use crate::{
     edge::{listeners, tls},
     file_descriptors,
-    mailboxes::Sessions,
-    metrics::Metrics,
     peer::{
         BootstrapParameters, Certificates, ClusterConfig, Files, Links, Membership, NodeInfo,
-        PeerListener, TopologyHandle, TopologySync, bootstrap::cluster_config,
+        NodeParts, PeerListener, TopologyHandle, TopologySync, bootstrap::cluster_config,
         fence_former_members, register_address,
     },
     private_dir::PrivateDir,
@@ -45,9 +43,6 @@ pub(super) struct Entered {
     pub(super) membership: Arc<Membership>,
     peer_listener: Arc<PeerListener>,
 }
-
-/// The parts of the node that the shards need.
-pub(super) type Parts<'a> = (&'a Arc<Sessions>, &'a Arc<Metrics>, &'a Arc<Watchdog>);
 
 /// Opens the peer listener. Returns `None` for a standalone node.
 ///
@@ -217,7 +212,7 @@ pub(super) async fn start(
     settings: &Settings,
     data: &Data,
     entered: Option<Entered>,
-    parts: Parts<'_>,
+    parts: NodeParts<'_>,
     panicked: Vec<Panicked>,
 ) -> Result<(Shards, Join, Option<TopologyHandle>)> {
     let record = entered
@@ -244,14 +239,15 @@ pub(super) async fn start(
     };
     // The marker must be durable before any peer can receive a vote.
     cluster_config::note_votes(data.folder())?;
-    let (sessions, metrics, watchdog) = parts;
+    let watchdog = parts.watchdog;
     let topology = TopologySync::open(&entered.membership, &data.level, &shards, watchdog);
-    let linked = (&peers, &shards, sessions);
     let links = Links::open(
         &entered.membership,
-        (record.cluster, &topology),
-        linked,
-        (metrics, watchdog),
+        record.cluster,
+        &topology,
+        &peers,
+        &shards,
+        parts,
         restored,
     )?;
     entered.peer_listener.leads_to(&links);
@@ -276,9 +272,14 @@ async fn start_shards(
     data: &Data,
     record: Option<&ClusterConfig>,
     peers: &Arc<Peers>,
-    (sessions, metrics, watchdog): Parts<'_>,
+    parts: NodeParts<'_>,
     panicked: Vec<Panicked>,
 ) -> Result<(Shards, Join)> {
+    let NodeParts {
+        sessions,
+        metrics,
+        watchdog,
+    } = parts;
     let config = shards::Config {
         node: node_config(settings, data, record, panicked)?,
         scrub_bytes_per_second: settings.scrub.bytes_per_second,

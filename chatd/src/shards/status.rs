@@ -45,6 +45,14 @@ pub struct NodeStatus {
     pub owes_generation: bool,
 }
 
+/// The flags of a [`NodeStatus`] that no shard thread reports.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Conditions {
+    pub(super) disk_full: bool,
+    pub(super) disk_hangs: bool,
+    pub(super) owes_generation: bool,
+}
+
 impl NodeStatus {
     /// `threads` has each shard thread's answer, or `None` if it did not answer.
     pub(super) fn new(
@@ -53,9 +61,13 @@ impl NodeStatus {
         threads: Vec<Option<Vec<ShardStatus>>>,
         down: Vec<DownShard>,
         failed: Option<String>,
-        disk_full: bool,
-        (disk_hangs, owes_generation): (bool, bool),
+        conditions: Conditions,
     ) -> Self {
+        let Conditions {
+            disk_full,
+            disk_hangs,
+            owes_generation,
+        } = conditions;
         let silent_threads = threads.iter().filter(|answer| answer.is_none()).count();
         // The system shard learns a new generation first.
         let known = threads.iter().flatten().flatten();
@@ -335,8 +347,7 @@ mod tests {
             threads,
             Vec::new(),
             None,
-            false,
-            (false, false),
+            Conditions::default(),
         )
     }
 

@@ -84,7 +84,7 @@ impl Notifier {
             let (provider, token) = self.native.provider(item, target)?;
             let alert = alert.get_or_init(|| self.native.alert(caller, item));
             let pushed = self
-                .push_native(item, target.device, (provider, token), alert)
+                .push_native(item, target.device, provider, token, alert)
                 .await;
             Some((
                 target.device,
@@ -128,11 +128,14 @@ impl Notifier {
         &self,
         item: &Item,
         device: u64,
-        (provider, token): (&Provider, &str),
+        provider: &Provider,
+        token: &str,
         alert: impl Future<Output = &Alert>,
     ) -> Pushed {
-        let (throttle, owner) = (&self.native_throttle, (item.event.recipient, device));
-        let turn = throttle.turn(owner, provider.name().to_owned()).await;
+        let (throttle, user) = (&self.native_throttle, item.event.recipient);
+        let turn = throttle
+            .turn(user, device, provider.name().to_owned())
+            .await;
         let notification = format!("{} {token}", item.event.msg_id);
         let paused_ms = |key| throttle.paused_ms(key, clock::mono_ms());
         let paused_ms = paused_ms(token).max(paused_ms(&notification));
@@ -171,8 +174,8 @@ impl Notifier {
                 return Pushed::Rejected;
             }
         };
-        let (origin, owner) = (url.origin(), (item.event.recipient, device));
-        let turn = self.throttle.turn(owner, origin.clone()).await;
+        let (origin, user) = (url.origin(), item.event.recipient);
+        let turn = self.throttle.turn(user, device, origin.clone()).await;
         let paused_ms = self.throttle.paused_ms(endpoint, clock::mono_ms());
         if turn.is_none() || paused_ms > 0 {
             return Pushed::Throttled(paused_ms);

@@ -53,7 +53,8 @@ impl Throttle {
     /// The permits for one request, or `None` if they are not free in time.
     pub(super) async fn turn(
         &self,
-        (user, device): (u64, u64),
+        user: u64,
+        device: u64,
         origin: String,
     ) -> Option<Vec<OwnedSemaphorePermit>> {
         // The narrowest limit comes first, so that a request which waits holds nothing of other users.
@@ -120,7 +121,8 @@ mod tests {
         let mut admitted = |of: fn(u64) -> (u64, u64), origin: &str| {
             let before = held.len();
             for at in 0..100 {
-                let turn = tokio::task::unconstrained(throttle.turn(of(at), origin.into()));
+                let (user, device) = of(at);
+                let turn = tokio::task::unconstrained(throttle.turn(user, device, origin.into()));
                 held.extend(turn.now_or_never().flatten());
             }
             held.len() - before
@@ -131,7 +133,7 @@ mod tests {
         assert_eq!(admitted(|at| (at, 0), "b"), 32);
         assert_eq!(admitted(|at| (at, 0), "c"), 0);
         held.clear();
-        assert!(throttle.turn((1, 1), "a".into()).await.is_some());
+        assert!(throttle.turn(1, 1, "a".into()).await.is_some());
     }
 
     #[test]

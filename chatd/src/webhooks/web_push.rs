@@ -120,7 +120,8 @@ pub(super) fn encrypt(
     encrypt_with(
         &PrivateKey::generate(&ECDH_P256)?,
         rand::random(),
-        (p256dh, auth),
+        p256dh,
+        auth,
         plaintext,
     )
 }
@@ -128,7 +129,8 @@ pub(super) fn encrypt(
 fn encrypt_with(
     ephemeral: &PrivateKey,
     salt: [u8; 16],
-    (p256dh, auth): (&[u8], &[u8]),
+    p256dh: &[u8],
+    auth: &[u8],
     plaintext: &[u8],
 ) -> Result<Vec<u8>, Unspecified> {
     let public = ephemeral.compute_public_key()?;
@@ -190,7 +192,8 @@ mod tests {
         let message = encrypt_with(
             &PrivateKey::from_private_key(&ECDH_P256, &ephemeral).unwrap(),
             bytes("DGv6ra1nlYgDCS1FRnbzlw").try_into().unwrap(),
-            (&p256dh, &bytes("BTBZMqHH6r4Tts7J_aSIgg")),
+            &p256dh,
+            &bytes("BTBZMqHH6r4Tts7J_aSIgg"),
             b"When I grow up, I want to be a watermelon",
         );
         let expected = "DGv6ra1nlYgDCS1FRnbzlwAAEABBBP4z9KsN6nGRTbVYI_c7VJSPQTBtkgcy27mlmlMoZIIgDll6e3vCYLocInmYWAmS6TlzAC8wEqKK6PBru3jl7A_yl95bQpu6cVPTpK4Mqgkf1CXztLVBSt2Ks3oZwbuwXPXLWyouBWLVWGNWQexSgSxsj_Qulcy4a-fN";

@@ -71,7 +71,7 @@ impl Device {
     /// [`Error::Storage`].
     pub fn transcript(&self, group: GroupId) -> Result<Vec<Entry>, Error> {
         let log = self.load(group)?.state.log;
-        let entries = self.store.entries(group, &log, (0, log.bytes))?;
+        let entries = self.store.entries(group, &log, 0, log.bytes)?;
         Ok(entry::fold(entries, self.client.user()))
     }
 

@@ -148,7 +148,8 @@ impl Store {
         &self,
         group: GroupId,
         log: &Log,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
     ) -> Result<Vec<Entry>, Error> {
         if from >= to {
             return Ok(Vec::new());
@@ -218,7 +219,7 @@ mod tests {
             .append(group, &mut lost, &[entry("before a crash")])
             .unwrap();
         store.append(group, &mut log, &[entry("second")]).unwrap();
-        let read = store.entries(group, &log, (0, log.bytes)).unwrap();
+        let read = store.entries(group, &log, 0, log.bytes).unwrap();
         assert_eq!(read, [entry("first"), entry("second")]);
     }
 

@@ -156,7 +156,8 @@ impl Channels {
     /// Takes the answer to a read.
     pub(super) fn page(
         &mut self,
-        (ticket, user): (u64, u64),
+        ticket: u64,
+        user: u64,
         page: frame::HistoryPage,
         out: &mut Vec<ChannelItem>,
     ) {

@@ -340,7 +340,7 @@ impl Session {
             let (mut items, Body::HistoryPage(page)) = (Vec::new(), body) else {
                 return self.channels.refused(ticket);
             };
-            self.channels.page((ticket, self.user), page, &mut items);
+            self.channels.page(ticket, self.user, page, &mut items);
             self.pass_on(items, out);
         } else if ticket != 0 {
             out.push(Output::Answered {

@@ -118,7 +118,8 @@ pub(crate) fn parts(rows: &Rows<'_>, target_bytes: u64) -> Vec<Range<usize>> {
 pub(crate) fn build(
     rows: &Rows<'_>,
     name: Name,
-    (options, format): (&SegmentOptions, Format),
+    options: &SegmentOptions,
+    format: Format,
     heads: &mut Heads<'_>,
     file: Arc<dyn File>,
 ) -> Result<(SegmentMeta, Option<(u64, inbox::Head)>), BuildError> {

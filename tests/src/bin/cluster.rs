@@ -162,7 +162,7 @@ impl Cluster {
         let peer = |node| format!("{}:{}", self.host(node), port(node, 2));
         let join: Vec<_> = (0..self.nodes).map(peer).collect();
         let certificate = format!("peer-certs/{}", name(node));
-        let settings = members::settings(&self.folder, 8, (&join, node), &certificate, "");
+        let settings = members::settings(&self.folder, 8, &join, node, &certificate, "");
         let log = "log: {file_bytes: 16777216, budget_bytes: 268435456, ballast_bytes: 0}\n";
         let network = self.network.as_ref();
         Options {

@@ -206,7 +206,7 @@ fn reads_as_it_did_and_goes_on(build: &str) {
     // It goes on: above what stands there, behind it, and through further flushes.
     let text = "m".repeat(1_000);
     let mut alice = write::writer(&node, "alice");
-    let mut send_text = |number| write::send_text(&mut alice, ("alice", "bob"), number, &text);
+    let mut send_text = |number| write::send_text(&mut alice, "alice", "bob", number, &text);
     let new: Vec<Acknowledged> = (0..300).map(&mut send_text).collect();
     drop(alice);
     node.kill();

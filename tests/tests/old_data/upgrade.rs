@@ -91,7 +91,7 @@ fn assert_reads_as_written(build: &str, node: &Node, answers: &Answers) {
 /// Writes enough for flushes, between users whom the fixture does not know.
 fn write_more(node: &Node) -> Vec<Acknowledged> {
     let (mut ivan, text) = (write::writer(node, "ivan"), "m".repeat(10_000));
-    let send_text = |number| write::send_text(&mut ivan, ("ivan", "judy"), number, &text);
+    let send_text = |number| write::send_text(&mut ivan, "ivan", "judy", number, &text);
     (0..30).map(send_text).collect()
 }
 

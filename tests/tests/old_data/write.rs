@@ -69,7 +69,8 @@ pub(crate) fn writer(node: &Node, name: &str) -> Device {
 /// One text from one person to another, acknowledged.
 pub(crate) fn send_text(
     device: &mut Device,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
     number: u64,
     text: &str,
 ) -> Acknowledged {
@@ -190,7 +191,7 @@ fn fill(node: &Node) -> anyhow::Result<Vec<Acknowledged>> {
     let mut grace = writer(node, "grace");
     for (number, to) in (41_000..).zip(PEOPLE) {
         let text = "after the one from tomorrow";
-        acknowledged.push(send_text(&mut grace, ("grace", to), number, text));
+        acknowledged.push(send_text(&mut grace, "grace", to, number, text));
     }
 
     marks(node, group, &to_bob)?;

@@ -38,7 +38,8 @@ pub(super) async fn look(global: &Global, report: &mut Report) -> Result<Option<
             "node is ready",
             answer.text.trim().to_owned(),
             unready_advice(
-                (answer.code, phase),
+                answer.code,
+                phase,
                 has_corrupt_segment,
                 overview.as_ref().ok(),
             ),
@@ -75,7 +76,8 @@ pub(super) async fn look(global: &Global, report: &mut Report) -> Result<Option<
 
 /// The overview is missing without a token, and the code is missing from an older node.
 fn unready_advice(
-    (code, phase): (Option<ErrorCode>, Option<Phase>),
+    code: Option<ErrorCode>,
+    phase: Option<Phase>,
     has_corrupt_segment: bool,
     overview: Option<&Overview>,
 ) -> &'static str {

@@ -206,7 +206,7 @@ impl<'a> Plan<'a> {
             Record::Group(group) => self.check_group(group),
             Record::Message(message) => self.check_message(message),
             Record::Read(read) => check_names("user", [&read.user])
-                .and(self.check_target(("with", read.with.as_ref()), &mut read.group))
+                .and(self.check_target("with", read.with.as_ref(), &mut read.group))
                 .and(self.check_time(read.time)),
         };
         if let Err(cause) = checked {
@@ -319,11 +319,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    fn check_target(
-        &self,
-        (field, user): (&str, Option<&Name>),
-        group: &mut Option<Name>,
-    ) -> Checked {
+    fn check_target(&self, field: &str, user: Option<&Name>, group: &mut Option<Name>) -> Checked {
         match (user, group) {
             (Some(user), None) => check_names(field, [user]),
             (None, Some(group)) => {
@@ -361,7 +357,7 @@ impl<'a> Plan<'a> {
 
     fn check_message(&self, message: &mut Message) -> Checked {
         check_names("from", [&message.from])?;
-        self.check_target(("to", message.to.as_ref()), &mut message.group)?;
+        self.check_target("to", message.to.as_ref(), &mut message.group)?;
         self.check_time(message.time)?;
         // Many sources give a root its own id as its thread.
         message

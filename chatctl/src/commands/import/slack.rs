@@ -140,7 +140,7 @@ pub(super) fn read(
     for (root, list) in in_roots(&LISTS) {
         entries(&mut export, &format!("{root}{list}"), plan, |entry| {
             let id = text(entry, &["/id"]).ok_or("a conversation has no `id`")?;
-            let (target, record) = conversation(&users, (list, id), entry)?;
+            let (target, record) = conversation(&users, list, id, entry)?;
             let name = text(entry, &["/name"]).unwrap_or(id);
             // Slack hides the name of a private channel from readers who are not its members.
             if list == PUBLIC {
@@ -236,7 +236,8 @@ fn entries(
 
 fn conversation(
     users: &Users,
-    (list, id): (&str, &str),
+    list: &str,
+    id: &str,
     entry: &Value,
 ) -> Result<(Target, Option<Record>), &'static str> {
     let members = users.names(&entry["members"]);

@@ -201,7 +201,7 @@ impl Upload<'_> {
                 Some((ms, ordinal)) if ordinal + 1 < ORDINALS => (ms, ordinal + 1),
                 Some((ms, _)) => (ms + 1, 0),
             };
-            let item = self.item(spool, (&conversation, stamp), &message)?;
+            let item = self.item(spool, &conversation, stamp.0, stamp.1, &message)?;
             self.push(
                 "messages",
                 place,
@@ -231,7 +231,9 @@ impl Upload<'_> {
     fn item(
         &mut self,
         spool: &mut Spool<'_>,
-        (conversation, (ts_ms, ordinal)): (&str, (u64, u16)),
+        conversation: &str,
+        ts_ms: u64,
+        ordinal: u16,
         message: &Message,
     ) -> Result<Value, Failure> {
         let mut item = json!({"from": message.from, "ts_ms": ts_ms, "ordinal": ordinal});

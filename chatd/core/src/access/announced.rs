@@ -90,7 +90,8 @@ impl Decoded {
     pub(crate) fn for_member(
         self,
         rows: &impl ReadRows,
-        (user, membership): (UserId, &Membership),
+        user: UserId,
+        membership: &Membership,
         is_new: bool,
     ) -> Result<Option<frame::Event>, Unreadable> {
         let Self(event) = self;

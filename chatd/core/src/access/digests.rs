@@ -31,7 +31,8 @@ pub(crate) enum Subject {
 /// Classifies the row of `sender` at `home`. `group` is the row of that home, if it is a group.
 pub(crate) fn subject(
     masks: &Masks<'_, impl Values>,
-    (home, group): (InboxKey, Option<&Group>),
+    home: InboxKey,
+    group: Option<&Group>,
     sender: UserId,
     row: &Answered,
 ) -> Result<Subject, Unreadable> {

@@ -208,7 +208,8 @@ impl<V: Values> Masks<'_, V> {
     /// erased user, or of an erased `member`. `since_id` is the event at which the group had that name.
     pub(crate) fn encrypted_name(
         &self,
-        (app, member): (&[u8], UserId),
+        app: &[u8],
+        member: UserId,
         name: &mut Bytes,
         since_id: i64,
     ) -> Result<(), Unreadable> {
@@ -231,7 +232,7 @@ impl<V: Values> Masks<'_, V> {
     /// Masks the name in a group's row.
     pub(crate) fn group(&self, row: &mut Group) -> Result<(), Unreadable> {
         if row.is_encrypted() {
-            self.encrypted_name((&row.app, UserId(row.creator)), &mut row.name, row.named_id)?;
+            self.encrypted_name(&row.app, UserId(row.creator), &mut row.name, row.named_id)?;
         }
         Ok(())
     }
@@ -239,7 +240,8 @@ impl<V: Values> Masks<'_, V> {
     /// Masks the name in the row that the inbox of `owner` has for a group.
     pub(crate) fn conversation(
         &self,
-        (owner, group): (InboxKey, ConversationId),
+        owner: InboxKey,
+        group: ConversationId,
         row: &mut Conversation,
     ) -> Result<(), Unreadable> {
         if self.is_deleted(group, row.since_id.max(1))? {
@@ -247,11 +249,7 @@ impl<V: Values> Masks<'_, V> {
         } else if row.encrypted
             && let Some(owner) = self.rows.load::<Profile>(&keys::profile(owner))?
         {
-            self.encrypted_name(
-                (&owner.app, UserId(owner.user)),
-                &mut row.name,
-                row.since_id,
-            )?;
+            self.encrypted_name(&owner.app, UserId(owner.user), &mut row.name, row.since_id)?;
         }
         Ok(())
     }

@@ -34,7 +34,7 @@ pub(super) fn apply(
     } else if event.header.kind == Kind::GroupChange {
         Ok(None)
     } else {
-        message(rows, log, reader, (event, is_erased))
+        message(rows, log, reader, event, is_erased)
     }
 }
 
@@ -72,7 +72,8 @@ fn message(
     rows: &impl ReadRows,
     log: Log,
     reader: UserId,
-    (event, is_erased): (&Event, bool),
+    event: &Event,
+    is_erased: bool,
 ) -> Result<Option<frame::Event>, Unreadable> {
     let (conversation, msg_id) = (event.header.conversation, event.header.msg_id);
     let target = Target::new(log, conversation, msg_id);
@@ -131,7 +132,7 @@ fn reactions(
     mut overlay: Overlay,
 ) -> Result<Vec<frame::Reaction>, Unreadable> {
     let masks = masks::of(rows);
-    recount(&masks, (target, &mut overlay), |range| rows.range(range))?;
+    recount(&masks, target, &mut overlay, |range| rows.range(range))?;
     if overlay.reactions.is_empty() {
         return Ok(Vec::new());
     }

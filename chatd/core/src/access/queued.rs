@@ -91,7 +91,7 @@ pub(crate) fn mask(
     if let Some(target) = target_of(event, opened.as_ref()) {
         let overlay = masks.rows.load::<Overlay>(&target.key())?;
         loses_text = if has_privacy {
-            is_outdated(masks, event, (&target, overlay))?
+            is_outdated(masks, event, &target, overlay)?
         } else {
             event.queued_ms < state.queued_before_ms && overlay.is_some_and(|it| it.deleted)
         };
@@ -146,7 +146,8 @@ fn target_of(event: &QueuedEvent, body: Option<&Body>) -> Option<Target> {
 fn is_outdated(
     masks: &Masks<'_, impl Values>,
     event: &QueuedEvent,
-    (target, overlay): (&Target, Option<Overlay>),
+    target: &Target,
+    overlay: Option<Overlay>,
 ) -> Result<bool, Unreadable> {
     let is_edit = event.kind() == EventKind::MessageEdited;
     let is_removed = match &overlay {

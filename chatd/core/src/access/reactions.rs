@@ -32,7 +32,8 @@ pub(crate) fn are_erased(
 /// Corrects the counts, unless that was done since the last erasure. `range` reads rows of the shard.
 pub(crate) fn recount<E: From<Unreadable>>(
     masks: &Masks<'_, impl Values>,
-    (target, overlay): (&Target, &mut Overlay),
+    target: &Target,
+    overlay: &mut Overlay,
     range: impl FnOnce(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<(), E> {
     let counts = &mut overlay.reactions;

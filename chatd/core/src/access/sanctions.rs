@@ -80,7 +80,8 @@ pub(crate) fn check_not_muted(
 pub(crate) fn check_not_banned(
     rows: &impl Values,
     group: &Group,
-    (user, name): (UserId, &str),
+    user: UserId,
+    name: &str,
     actor: UserId,
     now_ms: u64,
 ) -> Stepped<()> {

@@ -32,7 +32,8 @@ impl Layout {
         &self,
         limits: Limits,
         retention: Retention,
-        (steady_ms, clock_ms): (u64, u64),
+        steady_ms: u64,
+        clock_ms: u64,
     ) -> Option<Step> {
         // An earlier leader has planned with runs that this replica has not written yet.
         if self.flushed < self.progress.planned_through {

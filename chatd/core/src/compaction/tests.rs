@@ -162,7 +162,7 @@ fn runs_from_before_finalization_count_their_age_from_the_first_dated_flush() {
 fn a_size_limit_expires_the_oldest_runs_but_no_recent_ids() {
     let now_ms = 3 * HOUR_MS;
     let retention = Retention::new(0, 8 * MIB, 4);
-    let step = layout(&[3; 5]).next_step(Limits::default(), retention, (now_ms, now_ms));
+    let step = layout(&[3; 5]).next_step(Limits::default(), retention, now_ms, now_ms);
     let expire = Expire {
         number: 1,
         through: 3,
@@ -194,7 +194,7 @@ fn messages_keep_a_quarter_of_the_size_limit_when_other_state_fills_it() {
 fn a_backup_holds_its_runs_until_the_disk_is_full() {
     let step = |layout: &Layout, through, is_disk_full| {
         let held = layout.clone().holding(Hold::new(through, is_disk_full));
-        held.next_step(Limits::default(), Retention::default(), (0, 0))
+        held.next_step(Limits::default(), Retention::default(), 0, 0)
     };
     let mut layout = layout(&[1; 10]);
     let after_cut = step(&layout, 2, false);
@@ -208,7 +208,7 @@ fn a_backup_holds_its_runs_until_the_disk_is_full() {
 #[test]
 fn a_leader_that_has_not_flushed_the_planned_runs_plans_nothing() {
     let mut layout = layout(&[1; 8]);
-    let step = |it: &Layout| it.next_step(Limits::default(), Retention::default(), (0, 0));
+    let step = |it: &Layout| it.next_step(Limits::default(), Retention::default(), 0, 0);
     assert!(matches!(step(&layout), Some(Step::Merge(_))));
     layout.progress.planned_through = 9;
     assert_eq!(step(&layout), None);
@@ -234,13 +234,13 @@ fn a_pending_purge_holds_up_the_next_purge_but_not_the_merges_of_younger_runs() 
         rewrite_through: 0,
         is_format_2: true,
     });
-    let step = layout.next_step(Limits::default(), Retention::default(), (0, 0));
+    let step = layout.next_step(Limits::default(), Retention::default(), 0, 0);
     assert!(matches!(step, Some(Step::Merge(merge)) if merge.inputs.len() == 8));
     (
         layout.progress.expired_through,
         layout.progress.planned_through,
     ) = (3, 3);
-    let step = |it: &Layout| it.next_step(Limits::default(), Retention::new(0, MIB, 1), (0, 0));
+    let step = |it: &Layout| it.next_step(Limits::default(), Retention::new(0, MIB, 1), 0, 0);
     assert_eq!(step(&layout), None);
     layout.pending.clear();
     assert!(matches!(step(&layout), Some(Step::Purge(merge)) if merge.inputs.len() == 2));

@@ -130,7 +130,8 @@ impl Leader {
         &mut self,
         shared: &mut Shared,
         shard: ShardId,
-        (position, term): (u64, u64),
+        position: u64,
+        term: u64,
     ) -> Vec<Waiter> {
         let mut lost = Vec::new();
         let waiters = self.proposals.take(position, term, &mut lost);

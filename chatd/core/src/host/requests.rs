@@ -25,7 +25,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 device,
                 units,
                 inboxes,
-            } => self.spent(shared, session, (user, device), units, inboxes),
+            } => self.spent(shared, session, user, device, units, inboxes),
 
             Request::GroupOp { origin, op, body } => self.group_op(shared, origin, *op, body),
 
@@ -76,7 +76,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 let (features, mut cx) = self.features(shared);
                 features
                     .channels
-                    .read_tail(&mut cx, origin, group, (after_seq, limit));
+                    .read_tail(&mut cx, origin, group, after_seq, limit);
             }
             read
             @ (Request::Read { .. } | Request::ReadGroup { .. } | Request::ReadPart { .. }) => {
@@ -176,7 +176,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 to,
                 on,
             } => {
-                let typed = typing::arrives(&mut cx, from, sender, (conversation, to), on);
+                let typed = typing::arrives(&mut cx, from, sender, conversation, to, on);
                 self.stop_unless(typed);
             }
         }

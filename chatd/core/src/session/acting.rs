@@ -106,7 +106,8 @@ impl<'a> Actor<'a> {
             search,
             self.map,
             origin,
-            (&self.identity, Encoding::Proto),
+            &self.identity,
+            Encoding::Proto,
         ))
     }
 
@@ -118,8 +119,14 @@ impl<'a> Actor<'a> {
         read: ConversationRead,
         origin: Origin,
     ) -> ToShard {
-        let of = (conversation, Encoding::Proto);
-        ToShard::read_conversation(self.map, origin, &self.identity, of, read)
+        ToShard::read_conversation(
+            self.map,
+            origin,
+            &self.identity,
+            conversation,
+            Encoding::Proto,
+            read,
+        )
     }
 
     /// The request for THREAD_MARK, which needs [`Feature::Threads`].

@@ -119,10 +119,10 @@ impl Session {
                 inboxes,
                 ..
             } => {
-                self.sent(now, (req, sent), (members, inboxes), out);
+                self.sent(now, req, sent, members, inboxes, out);
             }
             ToSession::Part { req, shard, part } => {
-                if let Some(body) = self.take_part(now, req, (shard, *part), out) {
+                if let Some(body) = self.take_part(now, req, shard, *part, out) {
                     self.write_answer(now, req, body, out);
                 }
             }
@@ -163,8 +163,10 @@ impl Session {
     fn sent(
         &mut self,
         now: Now,
-        (req, sent): (u32, frame::Sent),
-        (members, inboxes): (u32, u32),
+        req: u32,
+        sent: frame::Sent,
+        members: u32,
+        inboxes: u32,
         out: &mut Vec<Output>,
     ) {
         let Some(work) = &mut self.work else { return };

@@ -166,12 +166,12 @@ impl Exchange<'_> {
     /// Admits and submits a read of a conversation's threads or pins.
     pub(crate) fn ask_conversation(&mut self, conversation: u64, read: ConversationRead) -> Served {
         let (session, conversation) = (&*self.session, check::conversation(conversation)?);
-        let of = (conversation, session.encoding);
         self.ask_page(ToShard::read_conversation(
             &session.map,
             self.origin(),
             self.identity(),
-            of,
+            conversation,
+            session.encoding,
             read,
         ))
     }

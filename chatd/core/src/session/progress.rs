@@ -92,7 +92,8 @@ impl Progress {
         &mut self,
         now: Now,
         led_ms: u64,
-        (conversation, seen): (ConversationId, MsgId),
+        conversation: ConversationId,
+        seen: MsgId,
     ) {
         let written_ms = led_ms.saturating_sub(MARK_MS);
         let subscriptions = self.subscriptions.get_or_insert_default();

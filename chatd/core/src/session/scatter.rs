@@ -49,7 +49,8 @@ impl Session {
         &mut self,
         now: Now,
         req: u32,
-        (shard, part): (ShardId, Part),
+        shard: ShardId,
+        part: Part,
         out: &mut Vec<Output>,
     ) -> Option<Body> {
         let work = self.work.as_mut()?;

@@ -354,7 +354,7 @@ impl Session {
         let shard = router::of_user(&self.map, user);
         out.extend(
             resend
-                .offer(self.id, (user, self.device), shard)
+                .offer(self.id, user, self.device, shard)
                 .into_iter()
                 .map(Output::Submit),
         );

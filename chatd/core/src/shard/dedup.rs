@@ -111,7 +111,7 @@ impl Attempt {
             if !is_same {
                 let group = shard.load(&group_at(self.home))?;
                 let subject =
-                    digests::subject(&masks, (self.home, group.as_ref()), self.sender, &first)?;
+                    digests::subject(&masks, self.home, group.as_ref(), self.sender, &first)?;
                 is_same = first.digest == digests::FORGOTTEN || subject == Subject::RemovedMessage;
             }
         }

@@ -102,7 +102,7 @@ pub(crate) fn apply(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) 
             channels::apply::membership::change(shard, change, changes)
         }
         Some(Effect::GroupChange(change)) => match &change.list {
-            Some(list) => reconcile::list_arrives(shard, (change, list), changes),
+            Some(list) => reconcile::list_arrives(shard, change, list, changes),
             None => group_change(shard, change, changes),
         },
         Some(Effect::Operation(copy)) if copy.group().is_none() => {

@@ -44,12 +44,12 @@ fn index(shard: &View<'_>, command: &Command, changes: &mut Changes) -> Stepped<
         if posted.thread != 0 {
             threads::apply::replied(shard, command, &posted, changes)?;
         }
-        return mentions::apply::record(shard, command, (&posted.mentions, None), changes);
+        return mentions::apply::record(shard, command, &posted.mentions, None, changes);
     };
     match action.verb() {
         Verb::Edit => {
             let mentions = mentions::apply::of_edit(&content());
-            mentions::apply::record(shard, command, (&mentions, Some(action)), changes)
+            mentions::apply::record(shard, command, &mentions, Some(action), changes)
         }
         Verb::Delete => changed_targets(&changes.writes)
             .iter()
@@ -59,7 +59,7 @@ fn index(shard: &View<'_>, command: &Command, changes: &mut Changes) -> Stepped<
             changed_targets(&changes.writes)
                 .iter()
                 .try_for_each(|target| {
-                    pins::apply::change(shard, (target, action), may_refuse, changes)
+                    pins::apply::change(shard, target, action, may_refuse, changes)
                 })
         }
         Verb::Hide | Verb::React | Verb::Unreact => Ok(()),

@@ -67,7 +67,7 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
             };
             let new = match masks.erase(&mut header, &body).ok()? {
                 Some(erased) => erased,
-                None => deleted(&masks, (log, key.number(0)), &header, &body).ok()??,
+                None => deleted(&masks, log, key.number(0), &header, &body).ok()??,
             };
             Some(Row {
                 header: header.encode(),
@@ -102,7 +102,7 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
             }),
             None => changed(header, |row: &mut Conversation| {
                 let group = ConversationId(key.number(offset));
-                masks.conversation((InboxKey(key.inbox), group), row)
+                masks.conversation(InboxKey(key.inbox), group, row)
             }),
         },
         Mask::GroupName => changed(header, |row| masks.group(row)),
@@ -110,7 +110,7 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
             // Only the inbox key of the log matters for the keys of a message.
             let (log, msg_id) = (Log::Inbox(InboxKey(key.inbox)), key.number(8).cast_signed());
             let target = Target::new(log, ConversationId(key.number(0)), MsgId(msg_id));
-            recount(&masks, (&target, row), |range| {
+            recount(&masks, &target, row, |range| {
                 let found = rows.range(&range.from, &range.to, range.limit);
                 found.ok_or_else(|| Unreadable("the reactions cannot be read".into()))
             })
@@ -191,15 +191,11 @@ fn answer(masks: &Masks<'_, Source<'_>>, key: &Key, row: &mut Answered) -> Resul
     }
     let (home, sender) = (InboxKey(key.inbox), UserId(key.number(0)));
     let group = masks.rows.load::<Group>(&group_at(home))?;
-    if digests::subject(masks, (home, group.as_ref()), sender, row)? != Subject::Current {
+    if digests::subject(masks, home, group.as_ref(), sender, row)? != Subject::Current {
         row.digest = digests::FORGOTTEN;
     }
     if let (Some(op), Some(group)) = (&mut row.op, group.filter(Group::is_encrypted)) {
-        masks.encrypted_name(
-            (&group.app, UserId(group.creator)),
-            &mut op.name,
-            row.msg_id,
-        )?;
+        masks.encrypted_name(&group.app, UserId(group.creator), &mut op.name, row.msg_id)?;
     }
     Ok(())
 }
@@ -208,7 +204,8 @@ fn answer(masks: &Masks<'_, Source<'_>>, key: &Key, row: &mut Answered) -> Resul
 /// applying the overlay.
 fn deleted(
     masks: &Masks<'_, Source<'_>>,
-    (log, seq): (Log, u64),
+    log: Log,
+    seq: u64,
     header: &Header,
     body: &dyn Fn() -> Option<Body>,
 ) -> Result<Option<Body>, Unreadable> {

@@ -137,8 +137,11 @@ impl InboundStream {
     /// Offers again what a full queue has not taken. True if something is left.
     pub fn offer(&mut self, here: &mut impl LocalDispatcher) -> bool {
         while let Some(((shard, session), waiting)) = self.waiting.pop_first() {
-            let who = waiting.who;
-            let mut offers = waiting.resend.offer(session, who, shard).into_iter();
+            let who @ (user, device) = waiting.who;
+            let mut offers = waiting
+                .resend
+                .offer(session, user, device, shard)
+                .into_iter();
             while let Some(to) = offers.next() {
                 if let Err(to) = here.submit(to) {
                     let mut resend = Resend::default();

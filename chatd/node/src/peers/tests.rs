@@ -353,7 +353,8 @@ fn every_worker_hears_once_that_a_nodes_sessions_are_gone() {
 /// entry, and what is committed; and the entry behind that one, with its term.
 pub(crate) fn of_replica(
     shard: ShardId,
-    (kind, numbers): (u8, [u64; 6]),
+    kind: u8,
+    numbers: [u64; 6],
     entry: Option<(u64, &[u8])>,
 ) -> ToNode {
     let mut frame = vec![1];

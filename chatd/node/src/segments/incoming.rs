@@ -189,7 +189,8 @@ impl Incoming {
     pub(crate) fn offered(
         &mut self,
         now_ms: u64,
-        (shard, from): (ShardId, NodeId),
+        shard: ShardId,
+        from: NodeId,
         encoded: &[u8],
         begin: impl FnOnce(SegmentList) -> Result<Arrival, ArrivalError>,
     ) -> Result<Option<u64>, ArrivalError> {
@@ -247,8 +248,10 @@ impl Incoming {
     pub(crate) fn came(
         &mut self,
         now_ms: u64,
-        (shard, from): (ShardId, NodeId),
-        (position, at): (u64, Wanted),
+        shard: ShardId,
+        from: NodeId,
+        position: u64,
+        at: Wanted,
         piece: Bytes,
     ) {
         let arriving = self.arriving.get_mut(&shard);

@@ -152,7 +152,8 @@ impl Outgoing {
     pub(crate) fn wants(
         &mut self,
         now_ms: u64,
-        (shard, to): (ShardId, NodeId),
+        shard: ShardId,
+        to: NodeId,
         position: u64,
         wanted: Wanted,
     ) -> Option<Copying> {

@@ -142,7 +142,7 @@ fn arrived(now: Now) -> (Node, u64, ToWorker) {
         match out.pop().expect("it goes on") {
             worker::FromWorker::Segments(_, _, output) => {
                 let (position, wanted) = wanted(&output);
-                let copying = from.wants(OFFER_MS, (SHARD, B), position, wanted).unwrap();
+                let copying = from.wants(OFFER_MS, SHARD, B, position, wanted).unwrap();
                 let (_, piece) = copying.read().unwrap();
                 node.workers[0].take(now, payload(piece), &mut out);
             }
@@ -161,7 +161,7 @@ fn arrived(now: Now) -> (Node, u64, ToWorker) {
 /// The second node's replica says something to the first one's.
 fn peer(kind: u8, [log_term, position]: [u64; 2], entry: Option<(u64, &[u8])>) -> ToWorker {
     let numbers = [308, 307, 5, log_term, position, 0];
-    match of_replica(SHARD, (kind, numbers), entry) {
+    match of_replica(SHARD, kind, numbers, entry) {
         ToNode::Replica(shard, message) => ToWorker::Host(ToHost::Peer { shard, message }),
         other => panic!("{other:?}"),
     }
@@ -287,7 +287,7 @@ fn entries_kept_for_a_down_node_are_released_when_memory_is_short() {
     let (flush, mut out) = (flush.finish(), Vec::new());
     for (position, behind_term, payload) in [(1, 0, &[][..]), (2, 5, &flush[..])] {
         let numbers = [308, 307, 5, behind_term, position - 1, position];
-        let append = of_replica(SHARD, (1, numbers), Some((5, payload)));
+        let append = of_replica(SHARD, 1, numbers, Some((5, payload)));
         let ToNode::Replica(shard, message) = append else {
             unreachable!()
         };

@@ -54,12 +54,12 @@ impl Worker {
         for lane in Lane::ALL {
             let pace = self.host.compaction_limits().bytes_per_second;
             if pace > 0 && matches!(self.merges.stages[lane as usize], Stage::Idle) {
-                self.start_in(now_ms, (lane, pace), out);
+                self.start_in(now_ms, lane, pace, out);
             }
         }
     }
 
-    fn start_in(&mut self, now_ms: u64, (lane, pace): (Lane, u64), out: &mut Vec<FromWorker>) {
+    fn start_in(&mut self, now_ms: u64, lane: Lane, pace: u64, out: &mut Vec<FromWorker>) {
         let due = self.merges.retry_ms.extract_if(.., |_, ms| *ms <= now_ms);
         self.merges.changed.extend(due.map(|(shard, _)| shard));
         while let Some(shard) = self.merges.changed.pop_first() {
@@ -120,7 +120,8 @@ impl Worker {
     pub(super) fn merge_ended(
         &mut self,
         now_ms: u64,
-        (shard, lane): (ShardId, Lane),
+        shard: ShardId,
+        lane: Lane,
         outcome: MergeOutcome,
     ) {
         let stage = std::mem::take(&mut self.merges.stages[lane as usize]);

@@ -93,7 +93,7 @@ impl Worker {
         shard: ShardId,
         message: RepairMessage,
     ) {
-        if (self.repairs).receive(now_ms, &self.host, (from, shard), message) {
+        if (self.repairs).receive(now_ms, &self.host, from, shard, message) {
             // The snapshot may hold a corrupt file that a merge has removed from the shard.
             self.outgoing.withdraw(shard, from);
         }

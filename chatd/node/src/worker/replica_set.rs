@@ -65,7 +65,8 @@ impl ReplicaSet {
     pub(crate) fn new(
         node: NodeId,
         shards: Vec<ShardId>,
-        (files, options): (Arc<SegmentFiles>, SegmentOptions),
+        files: Arc<SegmentFiles>,
+        options: SegmentOptions,
         applies: fn(ShardId, u64),
     ) -> Self {
         Self {

@@ -74,7 +74,8 @@ impl Worker {
                     store.shard_mut().receive(list)
                 };
                 // A refused offer is repeated by its sender.
-                if let Ok(Some(position)) = self.incoming.offered(now_ms, key, &list, begin) {
+                if let Ok(Some(position)) = self.incoming.offered(now_ms, shard, from, &list, begin)
+                {
                     self.host.has_up_to(shard, position);
                     out.push(FromWorker::Segments(
                         from,
@@ -95,7 +96,7 @@ impl Worker {
                 offset,
             } => {
                 let wanted = Wanted { segment, offset };
-                let copying = self.outgoing.wants(now_ms, key, position, wanted);
+                let copying = self.outgoing.wants(now_ms, shard, from, position, wanted);
                 out.extend(copying.map(|copying| FromWorker::Flusher(ToFlusher::Copy(copying))));
             }
             Segments::Piece {
@@ -105,7 +106,7 @@ impl Worker {
                 piece,
             } => {
                 let at = Wanted { segment, offset };
-                self.incoming.came(now_ms, key, (position, at), piece);
+                self.incoming.came(now_ms, shard, from, position, at, piece);
             }
         }
     }

@@ -112,7 +112,7 @@ impl Configurations {
     }
 
     /// A replica must have the configuration of its applied index. A new one has none until it is named.
-    pub(crate) fn check(&self, (shard, at): (ShardId, usize), applied: u64, has: &Members) {
+    pub(crate) fn check(&self, shard: ShardId, at: usize, applied: u64, has: &Members) {
         let (_, due) = self.all.range(..=applied).next_back().unwrap();
         let is_named = nodes(&due.learners).contains(&at) && self.all.len() > 1;
         let is_equal = (nodes(has.voters()), nodes(has.learners()))

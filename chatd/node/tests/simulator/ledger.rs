@@ -277,7 +277,7 @@ impl Ledger {
         if self.changes > 0 && status.stopped.is_none() {
             let host = process.worker(shard).unwrap().host();
             let members = host.members(shard).unwrap();
-            book.configurations.check((shard, at), now.applied, members);
+            book.configurations.check(shard, at, now.applied, members);
             let highest = book.appended.keys().next_back().map_or(0, |it| it.0);
             assert!(
                 members.all().count() == 1 || host.everywhere(shard) <= highest,

@@ -104,7 +104,8 @@ impl Subscriber {
     /// sometimes tried again.
     pub(crate) fn hello(
         &mut self,
-        (id, session): (SessionId, Session),
+        id: SessionId,
+        session: Session,
         retries: bool,
         record: &mut Record,
     ) -> Frame {

@@ -217,7 +217,7 @@ async fn commit(
     let (before, survey) = (before?, survey?);
     let change = change(&before, &survey.shard_bytes(&before));
     let mut after = Arc::new(before.apply(&change)?);
-    survey.check_targets((&before, &after), checks.min_free_percent)?;
+    survey.check_targets(&before, &after, checks.min_free_percent)?;
     survey.check_quorums(&before, &after)?;
     if !checks.dry_run && after != before {
         after = handle.change(change).await?;

@@ -74,12 +74,7 @@ impl Unauthenticated {
         self.addresses.get(&key).map_or(0, |of| of.claimed)
     }
 
-    pub(super) fn enter(
-        &mut self,
-        ip: IpAddr,
-        (proven, is_tcp): (bool, bool),
-        now_ms: u64,
-    ) -> Seat {
+    pub(super) fn enter(&mut self, ip: IpAddr, proven: bool, is_tcp: bool, now_ms: u64) -> Seat {
         let key = key(ip);
         self.entered += 1;
         self.count += 1;

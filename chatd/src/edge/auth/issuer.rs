@@ -36,7 +36,8 @@ impl Issuer {
     /// A token that is valid from `now_ms` until `expires_s`.
     pub(crate) fn issue(
         &self,
-        (app, name): (&str, &str),
+        app: &str,
+        name: &str,
         device: Option<DeviceId>,
         now_ms: u64,
         expires_s: u64,

@@ -114,8 +114,8 @@ impl Membership {
         {
             let has_zones = !zones.is_empty();
             let body = serde_json::to_vec(&Forwarded::new(&chosen, zones)).expect("texts");
-            let bootstrap = (Method::POST, "/founding");
-            let answered = match self.tell(*place, bootstrap, body, BOOTSTRAP_TIMEOUT).await {
+            let request = self.tell(*place, Method::POST, "/founding", body, BOOTSTRAP_TIMEOUT);
+            let answered = match request.await {
                 Err(error) if has_zones && error.status == StatusCode::UNPROCESSABLE_ENTITY => {
                     let text = format!(
                         "the node at {} coordinates this bootstrap and is too old for `zones`: \
@@ -182,8 +182,8 @@ impl Membership {
         let reservation = serde_json::to_vec(&reservation).expect("names and numbers");
         let mut progress = Progress::new(places.len());
         while let Step::Reserve(member) = progress.step() {
-            let (place, asked) = (places[member], (Method::PUT, "/promise"));
-            self.tell(place, asked, reservation.clone(), RESERVATION_TIMEOUT)
+            let (place, body) = (places[member], reservation.clone());
+            self.tell(place, Method::PUT, "/promise", body, RESERVATION_TIMEOUT)
                 .await?;
             progress.granted(member);
         }

@@ -271,7 +271,8 @@ impl Discovery {
         let answered = call_peer(
             &tls,
             address,
-            (Method::GET, "/node"),
+            Method::GET,
+            "/node",
             Vec::new(),
             QUERY_TIMEOUT,
         )

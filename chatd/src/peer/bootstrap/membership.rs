@@ -298,7 +298,7 @@ impl Membership {
     ) -> Result<(), Refused> {
         let record = serde_json::to_vec(record).expect("names and numbers");
         let answered = self
-            .tell(place, (Method::PUT, "/record"), record, QUERY_TIMEOUT)
+            .tell(place, Method::PUT, "/record", record, QUERY_TIMEOUT)
             .await;
         answered.map(drop)
     }
@@ -306,7 +306,8 @@ impl Membership {
     pub(in crate::peer) async fn tell(
         &self,
         place: SocketAddr,
-        what: (Method, &str),
+        method: Method,
+        path: &str,
         body: Vec<u8>,
         within: std::time::Duration,
     ) -> Result<bytes::Bytes, Refused> {
@@ -315,7 +316,7 @@ impl Membership {
             refused(StatusCode::BAD_GATEWAY, text)
         };
         let tls = self.certificates.current();
-        let answered = call_peer(&tls, place, what, body, within)
+        let answered = call_peer(&tls, place, method, path, body, within)
             .await
             .map_err(silent)?;
         if answered.status.is_success() {

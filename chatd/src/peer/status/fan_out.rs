@@ -118,14 +118,15 @@ pub(in crate::peer) async fn get<T: DeserializeOwned>(
     member: &Member,
     path: &str,
 ) -> Result<T, String> {
-    request(membership, member, (Method::GET, path), &[]).await
+    request(membership, member, Method::GET, path, &[]).await
 }
 
 /// Sends one request with a JSON body to a member, and decodes its answer.
 pub(in crate::peer) async fn request<T: DeserializeOwned>(
     membership: &Membership,
     member: &Member,
-    route: (Method, &str),
+    method: Method,
+    path: &str,
     body: &[u8],
 ) -> Result<T, String> {
     let text = |error: io::Error| error.to_string();
@@ -133,7 +134,15 @@ pub(in crate::peer) async fn request<T: DeserializeOwned>(
     let mut trouble = "its name has no address".to_owned();
     for place in places.map_err(text)? {
         let tls = membership.certificates().current();
-        let asked = call_peer(&tls, place, route.clone(), body.to_vec(), QUERY_TIMEOUT).await;
+        let asked = call_peer(
+            &tls,
+            place,
+            method.clone(),
+            path,
+            body.to_vec(),
+            QUERY_TIMEOUT,
+        )
+        .await;
         trouble = match asked {
             Ok(told) if !member.has_shown(&told.by) => "another node answers there".into(),
             Ok(told) if told.status == StatusCode::OK => {

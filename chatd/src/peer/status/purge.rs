@@ -24,7 +24,7 @@ pub(crate) async fn purge_nodes(
         for (_, member) in others.filter(|(node, _)| *node != membership.node()) {
             asked.push(async move {
                 let path = format!("/purges/{round}");
-                let told = request::<()>(membership, &member, (Method::POST, &path), &[]);
+                let told = request::<()>(membership, &member, Method::POST, &path, &[]);
                 let told = timeout(WITHIN, told).await;
                 let why = told.unwrap_or_else(|late| Err(late.to_string())).err()?;
                 Some(format!("node {}: {why}", member.node))

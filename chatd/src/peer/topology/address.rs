@@ -85,9 +85,14 @@ async fn announce(membership: &Membership, own: &NodeInfo) -> Result<(), String>
     }
     let body = &serde_json::to_vec(own).expect("names and numbers");
     let answers = fetch::at_each(membership, names, |place| async move {
-        let route = (Method::PUT, "/address");
         match membership
-            .tell(place, route, body.clone(), ANNOUNCE_TIMEOUT)
+            .tell(
+                place,
+                Method::PUT,
+                "/address",
+                body.clone(),
+                ANNOUNCE_TIMEOUT,
+            )
             .await
         {
             Ok(_) => Some(Ok(())),

@@ -44,14 +44,7 @@ pub(super) fn at_each<T, F: Future<Output = Option<T>>>(
 async fn ask(membership: &Membership, address: SocketAddr) -> Option<Arc<Topology>> {
     let path = format!("/record/{}", membership.topology().revision);
     let tls = membership.certificates().current();
-    let answer = call_peer(
-        &tls,
-        address,
-        (Method::GET, &path),
-        Vec::new(),
-        QUERY_TIMEOUT,
-    )
-    .await;
+    let answer = call_peer(&tls, address, Method::GET, &path, Vec::new(), QUERY_TIMEOUT).await;
     let theirs = ClusterConfig::parse(&answer.ok()?.body).ok()?;
     let is_own_cluster = membership.record()?.is_same_cluster(&theirs);
     is_own_cluster.then(|| theirs.topology())

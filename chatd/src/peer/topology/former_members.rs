@@ -42,7 +42,7 @@ async fn tell(membership: &Membership, record: &ClusterConfig, place: SocketAddr
         return None;
     }
     let body = serde_json::to_vec(record).expect("names and numbers");
-    let told = membership.tell(place, (Method::PUT, "/removal"), body, QUERY_TIMEOUT);
+    let told = membership.tell(place, Method::PUT, "/removal", body, QUERY_TIMEOUT);
     told.await.ok().map(drop)
 }
 

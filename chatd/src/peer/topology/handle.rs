@@ -140,7 +140,7 @@ impl TopologyHandle {
             return Reply::Retry;
         };
         let body = serde_json::to_vec(request).expect("a string is valid JSON");
-        let reply = fan_out::request(membership, &member, (Method::POST, "/topology"), &body).await;
+        let reply = fan_out::request(membership, &member, Method::POST, "/topology", &body).await;
         reply.unwrap_or(Reply::Retry)
     }
 }

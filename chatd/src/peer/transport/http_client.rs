@@ -78,7 +78,8 @@ fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Err
 pub(in crate::peer) async fn call_peer(
     tls: &Tls,
     address: SocketAddr,
-    (method, path): (Method, &str),
+    method: Method,
+    path: &str,
     body: Vec<u8>,
     within: Duration,
 ) -> io::Result<Answered> {

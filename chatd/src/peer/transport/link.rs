@@ -77,6 +77,14 @@ const UNSENT_BYTES: u32 = 128 * 1024;
 /// An accepted outbound connection, the peer's boot nonce, and the negotiated protocol.
 type Established = (client::TlsStream<TcpStream>, u64, Negotiated);
 
+/// The parts of the node that the shards and the links need.
+#[derive(Clone, Copy)]
+pub(crate) struct NodeParts<'a> {
+    pub(crate) sessions: &'a Arc<Sessions>,
+    pub(crate) metrics: &'a Arc<Metrics>,
+    pub(crate) watchdog: &'a Arc<Watchdog>,
+}
+
 /// The links to all other members.
 pub struct Links {
     peers: Arc<Peers>,
@@ -125,13 +133,20 @@ impl LocalDispatcher for &Links {
 impl Links {
     /// Spawns the tasks that keep dialling the other nodes. Inbound connections come from the peer
     /// listener. If all nodes were `restored` together, their WALs may be shorter than recorded.
-    pub fn open(
+    pub(crate) fn open(
         membership: &Arc<Membership>,
-        (cluster, topology): (u64, &Arc<TopologySync>),
-        (peers, shards, sessions): (&Arc<Peers>, &Shards, &Arc<Sessions>),
-        (metrics, watchdog): (&Arc<Metrics>, &Arc<Watchdog>),
+        cluster: u64,
+        topology: &Arc<TopologySync>,
+        peers: &Arc<Peers>,
+        shards: &Shards,
+        parts: NodeParts<'_>,
         restored: bool,
     ) -> Result<Arc<Self>> {
+        let NodeParts {
+            sessions,
+            metrics,
+            watchdog,
+        } = parts;
         let folder = PrivateDir::open(membership.folder())?;
         let process = Process {
             nonce: rand::random(),
@@ -266,7 +281,7 @@ impl Links {
         let connection = self.peers.begins_with(node, Way::In, negotiated);
         let mut inbound = InboundStream::new(node);
         // The clean-up below must run even after a panic, or the peer's sessions would stay attached.
-        let heard = self.hear_all((node, connection), stream, &mut inbound);
+        let heard = self.hear_all(node, connection, stream, &mut inbound);
         let heard = AssertUnwindSafe(heard).catch_unwind();
         let ended = tokio::select! {
             ended = heard => ended.unwrap_or_else(|_| Err(anyhow!("a message from the peer caused a panic"))),
@@ -283,7 +298,8 @@ impl Links {
 
     async fn hear_all(
         &self,
-        (node, connection): (NodeId, Connection),
+        node: NodeId,
+        connection: Connection,
         stream: &mut server::TlsStream<TcpStream>,
         inbound: &mut InboundStream,
     ) -> Result<()> {

@@ -108,9 +108,7 @@ impl Device {
     pub fn take_new(&mut self, group: GroupId) -> Result<Vec<Entry>, Error> {
         let mut conversation = self.load(group)?;
         let log = &mut conversation.state.log;
-        let entries = self
-            .store
-            .entries(group, log, (log.taken_bytes, log.bytes))?;
+        let entries = self.store.entries(group, log, log.taken_bytes, log.bytes)?;
         if !entries.is_empty() {
             log.taken_bytes = log.bytes;
             self.save(&mut conversation)?;
@@ -125,8 +123,8 @@ impl Device {
             number: old.number + 1,
             ..Log::default()
         };
-        for part in [(0, old.taken_bytes), (old.taken_bytes, old.bytes)] {
-            let mut entries = self.store.entries(group, &old, part)?;
+        for (from, to) in [(0, old.taken_bytes), (old.taken_bytes, old.bytes)] {
+            let mut entries = self.store.entries(group, &old, from, to)?;
             entries.retain(
                 |it| !matches!(&it.event.what, Some(What::Operation(op)) if op.target == msg_id),
             );

@@ -58,7 +58,7 @@ fn a_lost_head_is_made_up_by_a_read_and_nothing_comes_twice() {
     assert_eq!(read(&mut channels), None);
     channels.head(head(6, &[6]), &mut out);
     assert_eq!(read(&mut channels), Some(4));
-    channels.page((1, ME), page(&[5, 6, 7], 7), &mut out);
+    channels.page(1, ME, page(&[5, 6, 7], 7), &mut out);
     channels.head(head(8, &[7, 8]), &mut out);
     assert_eq!(seqs(&out), [4, 5, 6, 7, 8]);
 }
@@ -68,7 +68,7 @@ fn expired_entries_are_reported_as_a_gap() {
     let (mut channels, mut out) = (Channels::new(&[(GROUP, 3)].into(), 100), Vec::new());
     channels.head(head(9, &[]), &mut out);
     read(&mut channels);
-    channels.page((1, ME), page(&[9], 9), &mut out);
+    channels.page(1, ME, page(&[9], 9), &mut out);
     let gap = ChannelItem::Gap {
         group: GROUP,
         next_seq: 9,

@@ -69,7 +69,7 @@ fn expect(node: &Node, folder: &Path, arguments: &str, (code, message): (i32, &s
     exits(retention(node, folder, arguments)?, code, &[message]).context(arguments.to_owned())
 }
 
-fn attach(node: &Node, (name, device): (&str, u64), resume: Option<Resume>) -> Socket {
+fn attach(node: &Node, name: &str, device: u64, resume: Option<Resume>) -> Socket {
     let hello = Hello {
         device,
         resume,
@@ -177,7 +177,7 @@ fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<(
     // This dates the id 4.7 hours back, because young ids are never too old.
     let id = u128::from_be_bytes(old.client_msg_id[..].try_into()?) - (1 << 104);
     old.client_msg_id = id.to_be_bytes().to_vec().into();
-    let send_old = |node: &Node| attach(node, ("ann", 1), None).ask(2, Body::Send(old.clone()));
+    let send_old = |node: &Node| attach(node, "ann", 1, None).ask(2, Body::Send(old.clone()));
     assert!(matches!(send_old(&node), Body::Sent(_)));
     assert_eq!(write(&node, 1, 6 * MIB), Ok(()));
     let stored = |node: &Node| folder_bytes(node.data());
@@ -206,7 +206,7 @@ fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<(
         matches!(&too_old, Body::Error(it) if it.code == code),
         "{too_old:?}"
     );
-    let mut reader = attach(&node, ("r0", 1), Some(Resume::default()));
+    let mut reader = attach(&node, "r0", 1, Some(Resume::default()));
     let Some(Body::Gap(gap)) = reader.next().body else {
         bail!("the device got no GAP");
     };

@@ -141,7 +141,7 @@ impl Node {
 
     /// The status and the body of a GET on the admin port.
     pub(crate) fn get(&self, path: &str) -> (u16, String) {
-        let response = http::request_within(TIMEOUT, self.admin, ("GET", path), "", b"").unwrap();
+        let response = http::request_within(TIMEOUT, self.admin, "GET", path, "", b"").unwrap();
         (response.status, response.text())
     }
 
@@ -198,7 +198,7 @@ impl Node {
 
 /// The status, and the head and body of a GET. The status is 0 if the server does not respond.
 pub(crate) fn get(address: SocketAddr, path: &str, headers: &str) -> (u16, String) {
-    let response = http::request_within(TIMEOUT, address, ("GET", path), headers, b"");
+    let response = http::request_within(TIMEOUT, address, "GET", path, headers, b"");
     let response = response.unwrap_or_default();
     (response.status, response.head.clone() + &response.text())
 }

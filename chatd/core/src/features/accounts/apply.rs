@@ -70,8 +70,8 @@ pub(crate) fn apply(shard: &View<'_>, account: &Account, changes: &mut Changes) 
     match change {
         AccountChange::Profile(set) => {
             // Only the server API names the user.
-            let set = (set, !account.name.is_empty());
-            let profiles = vec![profile::set(shard, &owner, set, changes)?];
+            let by_server = !account.name.is_empty();
+            let profiles = vec![profile::set(shard, &owner, set, by_server, changes)?];
             answer = Body::ProfilesPage(frame::ProfilesPage { profiles });
         }
         AccountChange::RevokeDevice(revoke) => devices::revoke(shard, user, revoke, changes)?,

@@ -22,7 +22,8 @@ use crate::{
 /// Tells a session all restrictions. A new one knows of none, so `is_new` saves an empty message.
 pub(crate) fn tell_all<S: ShardStore>(
     cx: &mut LeaderContext<'_, S>,
-    (session, user): (SessionId, UserId),
+    session: SessionId,
+    user: UserId,
     is_new: bool,
 ) -> Result<(), Unreadable> {
     if !cx.shard.level().has(Feature::Privacy) {
@@ -56,7 +57,7 @@ pub(crate) fn tell_everybody<S: ShardStore>(
 ) -> Result<(), Unreadable> {
     for session in cx.delivery.sessions().collect::<Vec<_>>() {
         if let Some(user) = cx.delivery.feed(session).map(|feed| feed.user) {
-            tell_all(cx, (session, user), true)?;
+            tell_all(cx, session, user, true)?;
         }
     }
     Ok(())

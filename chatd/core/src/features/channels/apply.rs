@@ -32,7 +32,8 @@ pub(crate) const fn of_message(sender: UserId) -> [Index; 2] {
 /// Takes a message that was deleted for everyone out of the unread counts.
 pub(crate) fn deleted(
     group: GroupId,
-    (author, msg_id): (UserId, MsgId),
+    author: UserId,
+    msg_id: MsgId,
     seq: u64,
     changes: &mut Changes,
 ) {

@@ -174,8 +174,7 @@ impl Channels {
                 if feed.is_some_and(|feed| is_told(feed, followed, membership)) {
                     let is_busy = cx.shared.too_busy_for(bytes).contains(&session.node);
                     let inline = events.iter().filter(|_| !is_busy).cloned();
-                    let shown =
-                        inline.map(|it| it.for_member(cx.store(), (*user, membership), true));
+                    let shown = inline.map(|it| it.for_member(cx.store(), *user, membership, true));
                     let events: Vec<_> = shown
                         .filter_map(Result::transpose)
                         .collect::<Result<_, _>>()?;
@@ -199,10 +198,11 @@ impl Channels {
         cx: &mut LeaderContext<'_, S>,
         origin: Origin,
         group: GroupId,
-        (after_seq, limit): (u64, u32),
+        after_seq: u64,
+        limit: u32,
     ) {
         let Origin { session, req } = origin;
-        let message = match self.cached_page(cx, session, group, (after_seq, limit)) {
+        let message = match self.cached_page(cx, session, group, after_seq, limit) {
             Some(page) => ToSession::Answer {
                 req,
                 body: Body::HistoryPage(page),
@@ -225,7 +225,8 @@ impl Channels {
         cx: &mut LeaderContext<'_, S>,
         session: SessionId,
         group: GroupId,
-        (after_seq, limit): (u64, u32),
+        after_seq: u64,
+        limit: u32,
     ) -> Option<frame::HistoryPage> {
         let feed = cx.delivery.feed(session)?;
         let followed = self.audience.get(group)?;
@@ -234,15 +235,18 @@ impl Channels {
         if followed.checked_seq < followed.seq {
             return None;
         }
-        let (now_ms, of) = (cx.shared.now.mono_ms, (group, followed.generation));
-        let cached = cx.shared.channel_tails.events(now_ms, of, first_seq)?;
+        let (now_ms, generation) = (cx.shared.now.mono_ms, followed.generation);
+        let cached = cx
+            .shared
+            .channel_tails
+            .events(now_ms, group, generation, first_seq)?;
         let measure = |event: &frame::Event| codec::event_len(feed.encoding, event);
         let mut page = Page::new(group, limit, &measure);
         for event in cached.take_while(|it| it.header().group_seq <= followed.checked_seq) {
             // The home reports a row that cannot be read.
             let shown = event
                 .decode()?
-                .for_member(cx.store(), (feed.user, membership), false);
+                .for_member(cx.store(), feed.user, membership, false);
             if !page.push(shown.ok()??) {
                 break;
             }

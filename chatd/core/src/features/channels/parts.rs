@@ -45,7 +45,8 @@ pub(crate) fn redirect(
 pub(crate) fn without_channels(
     rows: &impl ReadRows,
     user: UserId,
-    (cursor, limit): (&Bytes, u32),
+    cursor: &Bytes,
+    limit: u32,
     page: &mut frame::ConversationsPage,
 ) -> Result<Option<Part>, Unreadable> {
     for entry in &mut page.conversations {

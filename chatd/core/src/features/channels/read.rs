@@ -120,7 +120,8 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
     fn postings(
         &self,
         list: Index,
-        (low, high): (i64, i64),
+        low: i64,
+        high: i64,
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<(i64, u64)>, Unreadable> {
@@ -159,17 +160,16 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
     /// The messages and changes with ids in `low ..= high`.
     fn page_by_id(
         &self,
-        (low, high): (i64, i64),
+        low: i64,
+        high: i64,
         direction: Direction,
         page: &mut Page<'_>,
     ) -> Result<(), Unreadable> {
-        let ids = (
-            low.max(self.join.first_id())
-                .max(self.row.deleted_through + 1),
-            high,
-        );
-        let mut found = self.postings(Index::Messages, ids, direction, page.limit + 1)?;
-        found.extend(self.postings(Index::Changes, ids, direction, page.limit + 1)?);
+        let low = low
+            .max(self.join.first_id())
+            .max(self.row.deleted_through + 1);
+        let mut found = self.postings(Index::Messages, low, high, direction, page.limit + 1)?;
+        found.extend(self.postings(Index::Changes, low, high, direction, page.limit + 1)?);
         found.retain(|(_, seq)| *seq >= self.join.seq || self.join.sees_earlier);
         found.sort_unstable();
         if direction == Direction::Falling {
@@ -189,13 +189,24 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
 
     /// The id and sequence number of the newest message, or else of the member's join.
     fn newest(&self) -> Result<Option<(i64, u64)>, Unreadable> {
-        let (all, join) = ((self.join.id, i64::MAX), (self.join.id, self.join.id));
         match self
-            .postings(Index::Messages, all, Direction::Falling, 1)?
+            .postings(
+                Index::Messages,
+                self.join.id,
+                i64::MAX,
+                Direction::Falling,
+                1,
+            )?
             .pop()
         {
             None => Ok(self
-                .postings(Index::Changes, join, Direction::Falling, 1)?
+                .postings(
+                    Index::Changes,
+                    self.join.id,
+                    self.join.id,
+                    Direction::Falling,
+                    1,
+                )?
                 .pop()),
             newest => Ok(newest),
         }
@@ -203,10 +214,10 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
 
     /// The messages of others after the member's join and read mark that were not deleted.
     fn unread(&self, seen: MsgId) -> Result<u64, Unreadable> {
-        let after = (seen.0.max(self.join.id).saturating_add(1), i64::MAX);
+        let after = seen.0.max(self.join.id).saturating_add(1);
         // The postings of deletions outlive those of their messages, so counting starts at a message.
         let Some((first, _)) = self
-            .postings(Index::Messages, after, Direction::Rising, 1)?
+            .postings(Index::Messages, after, i64::MAX, Direction::Rising, 1)?
             .pop()
         else {
             return Ok(0);
@@ -217,8 +228,14 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
         };
         let own = Index::WrittenBy(self.user);
         let mut read = count(Index::Deleted)? + count(own)?;
-        let (hidden, ids) = (Index::HiddenBy(self.user), (first, i64::MAX));
-        for (id, _) in self.postings(hidden, ids, Direction::Falling, MAX_HIDDEN_UNREAD)? {
+        let hidden = Index::HiddenBy(self.user);
+        for (id, _) in self.postings(
+            hidden,
+            first,
+            i64::MAX,
+            Direction::Falling,
+            MAX_HIDDEN_UNREAD,
+        )? {
             let is_counted = !self.lists(own, id)? && !self.lists(Index::Deleted, id)?;
             read += u64::from(is_counted && self.lists(Index::Messages, id)?);
         }
@@ -230,7 +247,7 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
     fn newest_shown(&self, before_id: i64) -> Result<Option<frame::Event>, Unreadable> {
         // An event that fills the page ends it.
         let mut page = Page::new(self.group, HIDDEN_PER_READ, &|_| EVENT_BATCH_BYTES);
-        self.page_by_id((0, before_id - 1), Direction::Falling, &mut page)?;
+        self.page_by_id(0, before_id - 1, Direction::Falling, &mut page)?;
         Ok(page.out.events.pop())
     }
 
@@ -316,11 +333,10 @@ pub(crate) fn history(
         ChannelFrom::AfterSeq(seq) => reader.page_by_seq(seq, &mut page)?,
         ChannelFrom::Before(MsgId(id)) => {
             let high = if id == 0 { i64::MAX } else { id - 1 };
-            reader.page_by_id((0, high), Direction::Falling, &mut page)?;
+            reader.page_by_id(0, high, Direction::Falling, &mut page)?;
         }
         ChannelFrom::After(MsgId(id)) => {
-            let ids = (id.saturating_add(1), i64::MAX);
-            reader.page_by_id(ids, Direction::Rising, &mut page)?;
+            reader.page_by_id(id.saturating_add(1), i64::MAX, Direction::Rising, &mut page)?;
         }
     }
     Ok(page.out)

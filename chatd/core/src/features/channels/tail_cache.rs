@@ -107,7 +107,8 @@ impl TailCache {
     pub(crate) fn events(
         &self,
         now_ms: u64,
-        (group, generation): (GroupId, u32),
+        group: GroupId,
+        generation: u32,
         first_seq: u64,
     ) -> Option<impl Iterator<Item = &Announced>> {
         let tail = self.tails.get(&group)?;

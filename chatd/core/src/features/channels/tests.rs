@@ -532,7 +532,7 @@ fn an_announcement_has_no_deleted_text_and_nothing_from_before_the_join() {
     let head = channels::read::announcement(home, group, 1, Some(0)).unwrap();
     let inbox = store(node.shard_of("bob"));
     let events = head.events.iter().filter_map(|it| it.decode());
-    let shown = events.filter_map(|it| it.for_member(inbox, (bob, &membership), true).unwrap());
+    let shown = events.filter_map(|it| it.for_member(inbox, bob, &membership, true).unwrap());
     assert_eq!(
         Vec::from_iter(shown.filter_map(|it| text_of(&it))),
         ["late"]

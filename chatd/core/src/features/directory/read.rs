@@ -15,7 +15,8 @@ const BACKFILL_INBOXES: usize = 256;
 /// The newest entries below a cursor.
 pub(crate) fn page(
     store: &impl ReadRows,
-    (app, list): (u64, List),
+    app: u64,
+    list: List,
     below: Option<Entry>,
     limit: usize,
 ) -> Result<Listed, Unreadable> {

@@ -144,7 +144,7 @@ fn listed(world: &World, app: &str, list: List) -> Option<Vec<u64>> {
     for store in world.stores.values() {
         let mut below = None;
         loop {
-            let page = read::page(store, (Subscription::hash_of(app), list), below, 7).unwrap();
+            let page = read::page(store, Subscription::hash_of(app), list, below, 7).unwrap();
             (!page.is_incomplete).then_some(())?;
             assert!(below.iter().chain(&page.entries).is_sorted_by(|a, b| a > b));
             let Some(last) = page.entries.last() else {

@@ -48,7 +48,7 @@ pub(crate) fn text_removed(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let mut state = rows::state(shard)?;
-    removed::record((shard, &state), ids, changes)?;
+    removed::record(shard, &state, ids, changes)?;
     state.count_deletion(shard.context.ts_ms);
     changes.put(state_key(), &state);
     Ok(())
@@ -198,7 +198,7 @@ fn rewrite(shard: &View<'_>, step: Rewrite, changes: &mut Changes) -> Stepped<()
     }
     state.round = step.round;
     if state.deleted_ms != 0 {
-        removed::begin_round((shard, &state), step.deletions, changes)?;
+        removed::begin_round(shard, &state, step.deletions, changes)?;
         state.rewrites_next_flush = true;
         state.rewrites_with_privacy = shard.context.rules.has_privacy();
         state.queued_before_ms = state.queued_before_ms.max(now_ms + 1);

@@ -266,7 +266,8 @@ async fn leave(
 pub async fn is_round_due(
     cluster: &impl Cluster,
     ledger: &Ledger,
-    (now_ms, deadline_ms): (u64, u64),
+    now_ms: u64,
+    deadline_ms: u64,
 ) -> Result<bool, Refusal> {
     // A time far in the future was written by a wrong clock, and must not delay the round.
     let is_due = |ms: u64| ms != 0 && now_ms.abs_diff(ms) >= deadline_ms / ROUNDS_PER_DEADLINE;

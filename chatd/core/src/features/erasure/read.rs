@@ -97,7 +97,7 @@ fn groups(store: &impl ReadRows, user: UserId, after: u64) -> Result<Vec<GroupOf
     for (key, row) in rows.iter().filter(|(key, _)| key.number(0) > after) {
         let group = GroupId(key.number(0));
         let mut row: Conversation = keys::decode(key, row)?;
-        masks::of(store).conversation((user.key(), group.into()), &mut row)?;
+        masks::of(store).conversation(user.key(), group.into(), &mut row)?;
         groups.push(GroupOfUser {
             group: group.0,
             name: String::from_utf8_lossy(&row.name).into_owned(),

@@ -171,18 +171,13 @@ impl Shards {
         })
     }
 
-    fn operate(&self, (actor, peer): (&Person, &Person), target: i64, edit: Option<&str>) {
+    fn operate(&self, actor: &Person, peer: &Person, target: i64, edit: Option<&str>) {
         let verb = edit.map_or(Verb::Delete, |_| Verb::Edit);
-        sent(self.commit(
-            actor,
-            peer.user().0,
-            (target, verb),
-            edit.unwrap_or_default(),
-        ));
+        sent(self.commit(actor, peer.user().0, target, verb, edit.unwrap_or_default()));
     }
 
     /// Commits an edit, a reaction or a deletion. `text` is the new content or the emoji.
-    fn commit(&self, actor: &Person, to: u64, (target, verb): (i64, Verb), text: &str) -> Effects {
+    fn commit(&self, actor: &Person, to: u64, target: i64, verb: Verb, text: &str) -> Effects {
         let emoji = if verb == Verb::React {
             text.to_owned()
         } else {
@@ -262,7 +257,7 @@ fn messages_and_the_name_are_hidden_at_once_and_then_leave_every_row() {
     let (shards, alice, bob) = (Shards::new(), person("alice"), person("bob"));
     let group = shards.world().create(&alice, &[&bob]);
     let target = shards.world().send(&alice, &bob, "secret").msg_id;
-    shards.operate((&alice, &bob), target, Some("secret edit"));
+    shards.operate(&alice, &bob, target, Some("secret edit"));
     shards.world().send(&bob, &alice, "the answer");
     shards.world().send_group(&alice, group, "secret for all");
     shards.world().settle();
@@ -349,18 +344,12 @@ fn a_new_account_keeps_its_messages_when_the_old_erasure_is_applied_again() {
 fn a_deletion_makes_a_round_due_which_removes_the_text_and_its_edits() {
     let (shards, alice, bob) = (Shards::new(), person("alice"), person("bob"));
     let [deleted, edited] = ["secret", "typo"].map(|it| shards.world().send(&alice, &bob, it));
-    shards.operate((&alice, &bob), deleted.msg_id, Some("secret edit"));
-    shards.operate((&alice, &bob), edited.msg_id, Some("current"));
-    shards.operate((&alice, &bob), deleted.msg_id, None);
+    shards.operate(&alice, &bob, deleted.msg_id, Some("secret edit"));
+    shards.operate(&alice, &bob, edited.msg_id, Some("current"));
+    shards.operate(&alice, &bob, deleted.msg_id, None);
     let start_ms = shards.world().ts_ms;
     let ledger = || run(ask(&shards, Query::Open)).ledger;
-    let is_due = |after_ms| {
-        run(is_round_due(
-            &shards,
-            &ledger(),
-            (start_ms + after_ms, 4_000),
-        ))
-    };
+    let is_due = |after_ms| run(is_round_due(&shards, &ledger(), start_ms + after_ms, 4_000));
     assert!(!is_due(999) && is_due(1_000));
     // The outbox still holds the text.
     assert!(shards.keeps("secret"));

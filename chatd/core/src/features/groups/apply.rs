@@ -127,8 +127,8 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
         plan.idle &=
             !mls::apply::commit::apply(&operation, op.mls.as_ref(), &mut plan.row, changes)?;
     }
-    if let Some(sanction) = op.members.first().zip(op.sanction.as_ref()) {
-        moderation::apply::sanctions::in_group(shard, &mut plan.row, sanction, changes)?;
+    if let Some((target, change)) = op.members.first().zip(op.sanction.as_ref()) {
+        moderation::apply::sanctions::in_group(shard, &mut plan.row, target, change, changes)?;
     }
     directory::apply::changed(shard, op, &plan.row, changes)?;
     let state = apply(&found, &attempt, plan, changes)?;
@@ -164,15 +164,16 @@ fn apply(
         // Operations are not in the log, but their ids are below this one too.
         let mut outboxes = moderation::apply::deletion::outboxes(
             shard,
-            (op, &mut plan.row),
+            op,
+            &mut plan.row,
             destinations,
             msg_id.0 - 1,
             changes,
         )?;
-        reconcile::once_per_generation(shard, (&plan.row, &mut head), &mut outboxes, changes)?;
+        reconcile::once_per_generation(shard, &plan.row, &mut head, &mut outboxes, changes)?;
         if head.seq > 1 && !plan.row.channel && shard.context.rules.reconciles_members() {
             for new in after.keys().filter(|it| !before.contains_key(it)) {
-                reconcile::send_list(shard, &plan.row, (*new, &[]), &mut outboxes, changes)?;
+                reconcile::send_list(shard, &plan.row, *new, &[], &mut outboxes, changes)?;
             }
         }
         store_shards(&mut plan.row, &after);
@@ -185,9 +186,9 @@ fn apply(
         } else {
             0
         };
-        write_members(group, &plan, (head.seq, joined_id), changes);
+        write_members(group, &plan, head.seq, joined_id, changes);
         if shard.context.rules.records_departures() && !plan.row.channel {
-            departures::record(shard, (group, head.seq), &plan.left, changes)?;
+            departures::record(shard, group, head.seq, &plan.left, changes)?;
         }
         let event = GroupMessage {
             group: group.0,
@@ -264,7 +265,8 @@ pub(crate) fn next(
 fn write_members(
     group: GroupId,
     plan: &Plan,
-    (joined_seq, joined_id): (u64, i64),
+    joined_seq: u64,
+    joined_id: i64,
     changes: &mut Changes,
 ) {
     for member in &plan.joined {
@@ -344,7 +346,8 @@ fn tell(
                 found,
                 destination,
                 &change,
-                (joined, &left),
+                joined,
+                &left,
                 outboxes,
                 changes,
             )?;
@@ -373,7 +376,8 @@ fn tell_of_channel(
     found: &Asked<'_>,
     destination: ShardId,
     change: &GroupChanged,
-    (joined, left): (Vec<frame::Member>, &[u64]),
+    joined: Vec<frame::Member>,
+    left: &[u64],
     outboxes: &mut Outboxes,
     changes: &mut Changes,
 ) -> Stepped<()> {

@@ -73,7 +73,7 @@ pub(crate) fn group_op(
 ) -> Result<GroupOp, Refusal> {
     let unnamed = |change, members| (change, String::new(), members);
     let mut details = GroupOp::default();
-    let (op_id, group, change) = match frame {
+    let (op_id, group, (change, name, members)) = match frame {
         Body::GroupCreate(create) => return group_create(create, identity, limits),
         Body::GroupUpdate(it) => {
             check::name("name", &it.name)?;
@@ -144,7 +144,7 @@ pub(crate) fn group_op(
         }
     };
     details.group = check::group("group", group)?.0;
-    op(&op_id, details, change, identity, limits)
+    op(&op_id, details, change, name, members, identity, limits)
 }
 
 /// The command that deletes a group and removes these members, of whom there may be none.
@@ -168,7 +168,9 @@ pub(crate) fn deletion(
     op(
         &remove.op_id,
         details,
-        (Change::Removed, String::new(), members.collect()),
+        Change::Removed,
+        String::new(),
+        members.collect(),
         identity,
         &limits,
     )
@@ -197,14 +199,21 @@ fn group_create(
         named_members(&create.members, identity)?
     };
     members.retain(|member| member.user != identity.user.0);
-    let change = (Change::Created, create.name, members);
     let details = GroupOp {
         group: GroupId::of(identity.user, check::client_id("opId", &create.op_id)?).0,
         channel: create.channel,
         permissions: create.permissions,
         ..GroupOp::default()
     };
-    op(&create.op_id, details, change, identity, limits)
+    op(
+        &create.op_id,
+        details,
+        Change::Created,
+        create.name,
+        members,
+        identity,
+        limits,
+    )
 }
 
 fn with_role(frame: &frame::GroupRole) -> Result<frame::Member, Refusal> {
@@ -222,7 +231,9 @@ fn with_role(frame: &frame::GroupRole) -> Result<frame::Member, Refusal> {
 fn op(
     op_id: &Bytes,
     details: GroupOp,
-    (change, name, members): (Change, String, Vec<frame::Member>),
+    change: Change,
+    name: String,
+    members: Vec<frame::Member>,
     identity: &Identity,
     limits: &Limits,
 ) -> Result<GroupOp, Refusal> {

@@ -37,7 +37,8 @@ fn members(
     group: GroupId,
     who: &Person,
     cursor: &Bytes,
-    (limit, bytes): (usize, usize),
+    limit: usize,
+    bytes: usize,
 ) -> Result<frame::MembersPage, Code> {
     world.read_group(who, group, |store, access| {
         read::members(store, access, cursor, limit, bytes)
@@ -558,7 +559,7 @@ fn members_are_read_in_pages_with_their_roles() {
     let mut cursor = Bytes::new();
     let mut all = Vec::new();
     loop {
-        let page = members(&world, group, &carol, &cursor, (2, 1 << 20)).unwrap();
+        let page = members(&world, group, &carol, &cursor, 2, 1 << 20).unwrap();
         all.extend(page.members.iter().map(|m| (m.name.clone(), m.role())));
         cursor = page.next;
         if !page.more {
@@ -574,11 +575,11 @@ fn members_are_read_in_pages_with_their_roles() {
             ("carol".into(), Role::Member)
         ]
     );
-    let short = members(&world, group, &carol, &Bytes::new(), (3, 1)).unwrap();
+    let short = members(&world, group, &carol, &Bytes::new(), 3, 1).unwrap();
     assert_eq!((short.members.len(), short.more), (1, true));
-    let refusal = members(&world, group, &person("eve"), &Bytes::new(), (3, 1));
+    let refusal = members(&world, group, &person("eve"), &Bytes::new(), 3, 1);
     assert_eq!(refusal, Err(Code::NotMember));
-    let wrong = members(&world, group, &carol, &Bytes::from_static(b"x"), (3, 1));
+    let wrong = members(&world, group, &carol, &Bytes::from_static(b"x"), 3, 1);
     assert_eq!(wrong, Err(Code::InvalidArgument));
 }
 
@@ -645,7 +646,7 @@ fn pages_that_end_at_their_bytes_leave_no_member_out() {
 
     let (mut cursor, mut all) = (Bytes::new(), std::collections::BTreeSet::new());
     loop {
-        let page = members(&world, group, &carol, &cursor, (3, 1)).unwrap();
+        let page = members(&world, group, &carol, &cursor, 3, 1).unwrap();
         all.extend(page.members.into_iter().map(|member| member.user));
         cursor = page.next;
         if !page.more {

@@ -52,8 +52,8 @@ pub(crate) fn message(
     }
     messages::apply::fits(shard)?;
     let (permit, is_new) = match to.group() {
-        Some(group) => to_group(shard, message, (sender, group), changes)?,
-        None => to_user(shard, message, (sender, user(to.0)?), changes)?,
+        Some(group) => to_group(shard, message, sender, group, changes)?,
+        None => to_user(shard, message, sender, user(to.0)?, changes)?,
     };
     let sent = frame::Sent {
         msg_id: msg_id.0,
@@ -74,7 +74,8 @@ fn is_erased(shard: &View<'_>, user: UserId, message: &ImportMessage) -> Stepped
 fn to_group(
     shard: &View<'_>,
     message: &ImportMessage,
-    (sender, group): (UserId, GroupId),
+    sender: UserId,
+    group: GroupId,
     changes: &mut Changes,
 ) -> Stepped<(Permit, bool)> {
     let server = Actor {
@@ -119,7 +120,7 @@ fn to_group(
         sender: sender.0,
         sender_name: message.sender_name.clone(),
     };
-    groups::apply::message::append(shard, (&access.row, &head), &event, &mut outboxes, changes)?;
+    groups::apply::message::append(shard, &access.row, &head, &event, &mut outboxes, changes)?;
     outboxes.finish(changes);
     Ok((permit, true))
 }
@@ -127,7 +128,8 @@ fn to_group(
 fn to_user(
     shard: &View<'_>,
     message: &ImportMessage,
-    (sender, receiver): (UserId, UserId),
+    sender: UserId,
+    receiver: UserId,
     changes: &mut Changes,
 ) -> Stepped<(Permit, bool)> {
     let (inbox, msg_id, actor) = (

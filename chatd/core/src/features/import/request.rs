@@ -80,7 +80,8 @@ impl Importer<'_> {
     pub fn id(
         &self,
         stamp: Stamp<'_>,
-        (reader, other): (UserId, ConversationId),
+        reader: UserId,
+        other: ConversationId,
     ) -> Result<MsgId, Refusal> {
         check::name("from", stamp.sender)?;
         if stamp.ordinal >= ORDINALS {
@@ -107,11 +108,12 @@ impl Importer<'_> {
     pub fn message(
         &self,
         stamp: Stamp<'_>,
-        (to, to_name): (ConversationId, &str),
+        to: ConversationId,
+        to_name: &str,
         key: &str,
         mut message: frame::Message,
     ) -> Result<Checked, Refusal> {
-        let msg_id = self.id(stamp, (UserId::of(self.app, stamp.sender), to))?;
+        let msg_id = self.id(stamp, UserId::of(self.app, stamp.sender), to)?;
         check::content(message.content.as_ref())?;
         check::count("mentions", message.mentions.len(), self.limits.mentions)?;
         if message

@@ -51,7 +51,7 @@ fn import(
         limits: &limits,
         now_ms: node.now.unix_ms,
     };
-    let to = to.parse().map_or_else(
+    let (to, to_name) = to.parse().map_or_else(
         |_| (UserId::of("default", to).into(), to),
         |id| (ConversationId(id), ""),
     );
@@ -68,6 +68,7 @@ fn import(
             sender,
         },
         to,
+        to_name,
         text,
         message,
     );

@@ -38,7 +38,8 @@ pub(crate) fn of_edit(content: &Bytes) -> Vec<u64> {
 pub(crate) fn record(
     shard: &View<'_>,
     command: &Command,
-    (mentions, edit): (&[u64], Option<&Action>),
+    mentions: &[u64],
+    edit: Option<&Action>,
     changes: &mut Changes,
 ) -> Stepped<()> {
     if mentions.is_empty() {

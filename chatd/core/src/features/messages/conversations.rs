@@ -179,8 +179,8 @@ fn entries(
     let marks = marks(store, user, &ids)?;
     let reader = Reader::owner(store, user, head.operation_seq)?;
     let has_erasures = reader.has_erasures(store)?;
-    let unread = unread(store, (user, head, &reader), &ids, &marks)?;
-    let names = names(store, (user, &reader, has_erasures), &ids, &events)?;
+    let unread = unread(store, user, head, &reader, &ids, &marks)?;
+    let names = names(store, user, &reader, has_erasures, &ids, &events)?;
     let mut entries = Vec::with_capacity(ids.len());
     for (
         at,
@@ -231,18 +231,15 @@ pub(crate) fn unread_of(
 ) -> Result<Vec<u64>, Unreadable> {
     let head = read_head(store, user.key())?;
     let reader = Reader::owner(store, user, head.operation_seq)?;
-    unread(
-        store,
-        (user, &head, &reader),
-        ids,
-        &marks(store, user, ids)?,
-    )
+    unread(store, user, &head, &reader, ids, &marks(store, user, ids)?)
 }
 
 /// The unread messages of each conversation, whose marks are given.
 fn unread(
     store: &impl ReadRows,
-    (user, head, reader): (UserId, &Head, &Reader),
+    user: UserId,
+    head: &Head,
+    reader: &Reader,
     ids: &[ConversationId],
     marks: &[(Mark, Mark)],
 ) -> Result<Vec<u64>, Unreadable> {
@@ -380,7 +377,9 @@ fn last_events(
 /// the first own message wrote. A group's name is in the row that every join and rename writes.
 fn names(
     store: &impl ReadRows,
-    (user, reader, has_erasures): (UserId, &Reader, bool),
+    user: UserId,
+    reader: &Reader,
+    has_erasures: bool,
     ids: &[ConversationId],
     last_events: &[Option<Stored>],
 ) -> Result<Vec<Conversation>, Unreadable> {
@@ -403,7 +402,7 @@ fn names(
                 if has_erasures {
                     reader
                         .masks(store)
-                        .conversation((user.key(), *id), &mut row)?;
+                        .conversation(user.key(), *id, &mut row)?;
                 }
                 return Ok(row);
             }

@@ -37,7 +37,8 @@ const SANCTIONS_PER_PAGE: usize = 100;
 pub(crate) fn sanctions(
     rows: &impl ReadRows,
     group: &GroupAccess,
-    (cursor, limit): (&Bytes, usize),
+    cursor: &Bytes,
+    limit: usize,
     now_ms: u64,
 ) -> Stepped<frame::SanctionsPage> {
     let (home, limit) = (group.id.key(), limit.min(SANCTIONS_PER_PAGE));

@@ -50,7 +50,8 @@ fn lifted(ban: bool) -> SanctionChange {
 
 fn in_group(
     team: &mut Team,
-    (actor, target): (User, User),
+    actor: User,
+    target: User,
     change: SanctionChange,
 ) -> Result<(), Code> {
     let sanction = frame::GroupSanction {
@@ -154,20 +155,20 @@ fn a_ban_from_a_group_removes_the_member_and_refuses_a_return_until_it_ends() {
             ..Default::default()
         });
         assert_eq!(
-            in_group(team, (adm, ann), terms(true, 0)),
+            in_group(team, adm, ann, terms(true, 0)),
             Err(Code::NotAllowed)
         );
         assert_eq!(
-            in_group(team, (adm, ann), terms(false, 0)),
+            in_group(team, adm, ann, terms(false, 0)),
             Err(Code::NotAllowed)
         );
         assert_eq!(
-            in_group(team, (ann, ann), terms(false, 0)),
+            in_group(team, ann, ann, terms(false, 0)),
             Err(Code::InvalidArgument)
         );
-        in_group(team, (adm, bob), terms(true, 0)).unwrap();
+        in_group(team, adm, bob, terms(true, 0)).unwrap();
         assert_eq!(listed(team), [("bob".into(), true)]);
-        in_group(team, (adm, sue), terms(true, 2)).unwrap();
+        in_group(team, adm, sue, terms(true, 2)).unwrap();
         assert_eq!(team.say(bob, "x"), Err(Code::NotMember));
         assert_eq!(
             (team.join(bob), team.join(sue)),
@@ -191,7 +192,7 @@ fn a_ban_from_a_group_removes_the_member_and_refuses_a_return_until_it_ends() {
         team.node
             .run(last_error(&team.node, sue.session).retry_after_ms.into());
         assert_eq!(team.join(sue).unwrap().members, 4);
-        in_group(team, (adm, bob), lifted(true)).unwrap();
+        in_group(team, adm, bob, lifted(true)).unwrap();
         team.join(bob).unwrap();
         assert_eq!(listed(team), []);
         team.configure(GroupPermissions {
@@ -199,7 +200,7 @@ fn a_ban_from_a_group_removes_the_member_and_refuses_a_return_until_it_ends() {
             ..Default::default()
         });
         assert_eq!(
-            in_group(team, (adm, sue), lifted(true)),
+            in_group(team, adm, sue, lifted(true)),
             Err(Code::NotAllowed)
         );
     }
@@ -218,7 +219,7 @@ fn a_mute_refuses_new_content_but_answers_retries_and_ends_by_itself() {
         let id = bob.write(&mut team.node, first.clone()).unwrap().msg_id;
         let mute = |team: &mut Team, change| match is_in_app {
             true => in_app(&mut team.node, "bob", change),
-            false => in_group(team, (team.adm, bob), change).unwrap(),
+            false => in_group(team, team.adm, bob, change).unwrap(),
         };
         mute(team, terms(false, 3));
         team.leave(bob);
@@ -474,10 +475,10 @@ fn members_who_may_add_and_remove_neither_ban_nor_learn_the_reason_of_a_ban() {
         ..Default::default()
     });
     assert_eq!(
-        in_group(team, (bob, cid), terms(true, 0)),
+        in_group(team, bob, cid, terms(true, 0)),
         Err(Code::NotAllowed)
     );
-    in_group(team, (adm, cid), terms(true, 0)).unwrap();
+    in_group(team, adm, cid, terms(true, 0)).unwrap();
     let add = Body::GroupAdd(frame::GroupAdd {
         op_id: team.node.op_id(),
         group: team.group,
@@ -490,7 +491,7 @@ fn members_who_may_add_and_remove_neither_ban_nor_learn_the_reason_of_a_ban() {
 #[test]
 fn a_user_is_listed_until_both_the_ban_and_the_mute_in_the_app_are_lifted() {
     let node = &mut Team::new(false).node;
-    let list = (Subscription::hash_of("default"), List::Sanctioned);
+    let (app, list) = (Subscription::hash_of("default"), List::Sanctioned);
     for (change, count) in [
         (terms(true, 0), 1),
         (terms(false, 0), 1),
@@ -499,7 +500,7 @@ fn a_user_is_listed_until_both_the_ban_and_the_mute_in_the_app_are_lifted() {
     ] {
         in_app(node, "bob", change);
         let store = node.host.store(node.shard_of("bob")).unwrap();
-        let page = directory::read::page(store, list, None, 9).unwrap();
+        let page = directory::read::page(store, app, list, None, 9).unwrap();
         assert_eq!(page.entries.len(), count);
     }
 }

@@ -29,7 +29,8 @@ use crate::{
 /// conversation, so a user can pass the limit there, until the row is full.
 pub(crate) fn change(
     shard: &View<'_>,
-    (target, action): (&Target, &Action),
+    target: &Target,
+    action: &Action,
     may_refuse: bool,
     changes: &mut Changes,
 ) -> Stepped<()> {

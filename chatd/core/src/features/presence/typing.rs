@@ -69,7 +69,8 @@ pub(crate) fn arrives<S: ShardStore>(
     cx: &mut LeaderContext<'_, S>,
     from: ShardId,
     sender: UserId,
-    (conversation, to): (ConversationId, Option<UserId>),
+    conversation: ConversationId,
+    to: Option<UserId>,
     on: bool,
 ) -> Result<(), Unreadable> {
     let body = |conversation: ConversationId| {

@@ -67,7 +67,8 @@ fn features(
     store: &impl ReadRows,
     inbox: InboxKey,
     candidates: &[Candidate],
-    (up_to, now_ms): (MsgId, u64),
+    up_to: MsgId,
+    now_ms: u64,
 ) -> Result<Vec<Features>, Unreadable> {
     let since = |window_ms| {
         let ms = now_ms.saturating_sub(window_ms + MsgId(0).unix_ms());
@@ -108,7 +109,8 @@ pub(crate) fn ranked(
     store: &impl ReadRows,
     user: UserId,
     page: &[frame::Conversation],
-    (weights, now_ms): (&[f64], u64),
+    weights: &[f64],
+    now_ms: u64,
 ) -> Result<Vec<u64>, Unreadable> {
     let (inbox, up_to) = (user.key(), MsgId(i64::MAX));
     let mut candidates = Vec::with_capacity(CANDIDATES);
@@ -117,7 +119,7 @@ pub(crate) fn ranked(
         // A group whose events have all expired stays last.
         candidates.extend(candidate.order().map(|_| candidate));
     }
-    let features = features(store, inbox, &candidates, (up_to, now_ms))?;
+    let features = features(store, inbox, &candidates, up_to, now_ms)?;
     let order = ranking::order(weights, &features);
     Ok(order.into_iter().map(|at| candidates[at].id.0).collect())
 }
@@ -163,7 +165,7 @@ pub fn sample(
     let Some((chosen, _)) = chosen.filter(|_| candidates.len() > 1) else {
         return Ok(None);
     };
-    let features = features(store, inbox, &candidates, (up_to, now_ms))?;
+    let features = features(store, inbox, &candidates, up_to, now_ms)?;
     let sample = Sample::new(&policy.app, send.user.0, &features, chosen);
     Ok(Some(sample))
 }

@@ -48,8 +48,13 @@ impl Ranker {
         let Some(policy) = policy.filter(|it| !it.weights.is_empty()) else {
             return Ok(());
         };
-        let model = (&policy.weights[..], self.now_ms);
-        let ranked = activity::ranked(rows, user, &page.conversations, model)?;
+        let ranked = activity::ranked(
+            rows,
+            user,
+            &page.conversations,
+            &policy.weights,
+            self.now_ms,
+        )?;
         permute(&mut page.conversations, |entry| {
             ranked.iter().position(|id| *id == entry.conversation)
         });

@@ -78,7 +78,8 @@ impl<'a> Book<'a> {
         inbox: UserId,
         conversation: ConversationId,
         user: UserId,
-        (delivered, seen): (i64, i64),
+        delivered: i64,
+        seen: i64,
     ) -> Stepped<Raised> {
         let key = (inbox, conversation, user);
         let old = match self.marks.get(&key) {
@@ -222,8 +223,8 @@ fn own_mark(
             .first()
             .map_or(0, |(key, _)| claimed.min(key.number(8).cast_signed())))
     };
-    let at_most = (at_most(claimed.delivered)?, at_most(claimed.seen)?);
-    raise_own(shard, book, (user, conversation), at_most)
+    let (delivered, seen) = (at_most(claimed.delivered)?, at_most(claimed.seen)?);
+    raise_own(shard, book, user, conversation, delivered, seen)
 }
 
 /// Raises a user's read mark without looking for its message, which an import may still have in flight. Only the
@@ -244,7 +245,7 @@ pub(crate) fn read_up_to(
         None => true,
     };
     if is_shared {
-        raise_own(shard, &mut book, (user, conversation), (0, seen))?;
+        raise_own(shard, &mut book, user, conversation, 0, seen)?;
     } else {
         let mark = ConversationMark {
             conversation: conversation.0,
@@ -261,10 +262,12 @@ pub(crate) fn read_up_to(
 fn raise_own(
     shard: &View<'_>,
     book: &mut Book<'_>,
-    (user, conversation): (UserId, ConversationId),
-    marks: (i64, i64),
+    user: UserId,
+    conversation: ConversationId,
+    delivered: i64,
+    seen: i64,
 ) -> Stepped<()> {
-    let raised = book.raise(user, conversation, user, marks)?;
+    let raised = book.raise(user, conversation, user, delivered, seen)?;
     if !raised.changed {
         return Ok(());
     }
@@ -310,7 +313,7 @@ fn channel_mark(
         MsgId(claimed.seen).unix_ms() <= shard.context.ts_ms.saturating_add(ID_AHEAD_MS);
     if is_credible
         && book
-            .raise(user, conversation, user, (0, claimed.seen))?
+            .raise(user, conversation, user, 0, claimed.seen)?
             .changed
     {
         book.tell(user, conversation, user)?;
@@ -347,17 +350,18 @@ pub(crate) fn remote(
         if !shard.has(&keys::profile(inbox.key()))? {
             continue;
         }
-        let mut claimed = (mark.delivered, mark.seen);
+        let (mut delivered, mut seen) = (mark.delivered, mark.seen);
         if shard.context.rules.has_privacy()
             && book.head(inbox)?.dedup_before_ms != 0
             && let Some(erased) = erasure::rows::erased(shard, inbox)?
         {
-            claimed = (
-                erased.of_new_account(claimed.0),
-                erased.of_new_account(claimed.1),
-            );
+            delivered = erased.of_new_account(delivered);
+            seen = erased.of_new_account(seen);
         }
-        if book.raise(inbox, user.into(), user, claimed)?.changed {
+        if book
+            .raise(inbox, user.into(), user, delivered, seen)?
+            .changed
+        {
             book.tell(inbox, user.into(), user)?;
         }
     }

@@ -31,7 +31,7 @@ pub(crate) fn mark(ex: &mut Exchange<'_>, mark: frame::Mark) -> Served {
     let led_ms = ex.session.led_ms(ex.now);
     ex.session
         .progress
-        .marked(ex.now, led_ms, (conversation, seen));
+        .marked(ex.now, led_ms, conversation, seen);
     let (session, user) = (ex.session.id, ex.user());
     ex.signal(Request::Mark {
         session,

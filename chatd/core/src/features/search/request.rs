@@ -29,7 +29,8 @@ pub(crate) fn serve(ex: &mut Exchange<'_>, frame: frame::Search) -> Served {
         search,
         &session.map,
         ex.origin(),
-        (ex.identity(), session.encoding),
+        ex.identity(),
+        session.encoding,
     ))
 }
 
@@ -59,7 +60,8 @@ pub(crate) fn route(
     search: Box<Search>,
     map: &ShardMap,
     origin: Origin,
-    (identity, encoding): (&Identity, Encoding),
+    identity: &Identity,
+    encoding: Encoding,
 ) -> ToShard {
     if let Some(group) = search.cursor.home() {
         return ToShard::read_group(

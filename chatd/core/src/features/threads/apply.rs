@@ -51,7 +51,7 @@ pub(crate) fn replied(
     let root = MsgId(reply.thread);
     match command {
         Command::Send(send) => match ConversationId(send.to).group() {
-            Some(group) => in_group(shard, send, (group, reply), changes)?,
+            Some(group) => in_group(shard, send, group, reply, changes)?,
             None => check_direct(shard, send, root, changes)?,
         },
         Command::ImportMessage(message) => {
@@ -77,7 +77,7 @@ pub(crate) fn replied(
             );
             list(&root, id, seq, changes);
             if is_read {
-                update(shard, (&root, owner), changes, |it| {
+                update(shard, &root, owner, changes, |it| {
                     it.seen = it.seen.max(id.0)
                 })?;
             }
@@ -107,7 +107,8 @@ fn list_in_group(group: GroupId, root: MsgId, changes: &mut Changes) -> Stepped<
 fn in_group(
     shard: &View<'_>,
     send: &Send,
-    (group, reply): (GroupId, &Posted),
+    group: GroupId,
+    reply: &Posted,
     changes: &mut Changes,
 ) -> Stepped<()> {
     let (sender, root) = (UserId(send.sender), MsgId(reply.thread));
@@ -143,14 +144,14 @@ fn in_group(
     let author = (!has_new_account).then_some(message.sender);
     for other in reply.mentions.iter().copied().map(UserId).chain(author) {
         if relations::is_member(shard, group, other)? {
-            update(shard, (&root, other), changes, |it| {
+            update(shard, &root, other, changes, |it| {
                 if !it.takes_part {
                     (it.takes_part, it.seen) = (true, it.seen.max(id - 1));
                 }
             })?;
         }
     }
-    update(shard, (&root, sender), changes, |it| {
+    update(shard, &root, sender, changes, |it| {
         (it.takes_part, it.seen) = (true, id)
     })
 }
@@ -199,7 +200,8 @@ fn check_is_no_reply(shard: &View<'_>, root: &Target) -> Stepped<()> {
 
 fn update(
     shard: &View<'_>,
-    (root, user): (&Target, UserId),
+    root: &Target,
+    user: UserId,
     changes: &mut Changes,
     change: impl FnOnce(&mut Mark),
 ) -> Stepped<()> {
@@ -236,11 +238,11 @@ pub(crate) fn mark(shard: &View<'_>, mark: &ThreadMark, changes: &mut Changes) -
     };
     changes.answer(permit, Answer::Done);
     let root = Target::new(log, conversation, MsgId(mark.root));
-    let newest = shard.range(&rows::replies(&root, (0, mark.seen), Direction::Falling, 1))?;
+    let newest = shard.range(&rows::replies(&root, 0, mark.seen, Direction::Falling, 1))?;
     let Some(MsgId(seen)) = newest.first().map(|(key, _)| rows::id_in(key)) else {
         return Ok(());
     };
-    update(shard, (&root, reader), changes, |it| {
+    update(shard, &root, reader, changes, |it| {
         it.seen = it.seen.max(seen)
     })
 }

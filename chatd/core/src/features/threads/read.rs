@@ -37,7 +37,7 @@ pub(super) fn mark(rows: &impl Values, root: &Target, user: UserId) -> Result<Ma
 /// The replies from an id on that are not deleted, or `None` if there is not even a deleted one.
 fn count(rows: &impl ReadRows, root: &Target, from: i64) -> Result<Option<u64>, Unreadable> {
     // The posting of a deletion outlives that of its reply, so counting starts at a reply.
-    let oldest = rows.range(&rows::replies(root, (from, i64::MAX), Direction::Rising, 1))?;
+    let oldest = rows.range(&rows::replies(root, from, i64::MAX, Direction::Rising, 1))?;
     let Some(MsgId(first)) = oldest.first().map(|(key, _)| rows::id_in(key)) else {
         return Ok(None);
     };
@@ -84,7 +84,7 @@ fn last_reply(
     root: &Target,
     from: i64,
 ) -> Result<Option<frame::Event>, Unreadable> {
-    let newest = rows::replies(root, (from, i64::MAX), Direction::Falling, LAST_REPLIES);
+    let newest = rows::replies(root, from, i64::MAX, Direction::Falling, LAST_REPLIES);
     for (key, row) in of.rows.range(&newest)? {
         if let Some(reply) = of
             .at(keys::posting_seq(&key, &row)?)?
@@ -109,7 +109,8 @@ const fn between(before: MsgId, after: MsgId) -> (i64, i64) {
 /// A page of a conversation's threads.
 pub(crate) fn list(
     of: &Transcript<'_, impl ReadRows>,
-    (before, after): (MsgId, MsgId),
+    before: MsgId,
+    after: MsgId,
     limit: usize,
     mut space: Space,
 ) -> Result<frame::ThreadsPage, Unreadable> {
@@ -145,7 +146,8 @@ pub(crate) fn list(
 pub(crate) fn page(
     of: &Transcript<'_, impl ReadRows>,
     root: MsgId,
-    (from, limit): (HistoryFrom, usize),
+    from: HistoryFrom,
+    limit: usize,
     mut space: Space,
 ) -> Stepped<frame::ThreadPage> {
     let (message, root) = (of.find(root)?, of.target(root));
@@ -157,7 +159,7 @@ pub(crate) fn page(
         HistoryFrom::Before(id) => (between(id, MsgId(0)), Direction::Falling),
         HistoryFrom::After(id) => (between(MsgId(0), id), Direction::Rising),
     };
-    let replies = rows::replies(&root, (low.max(of.first_id), high), direction, limit + 1);
+    let replies = rows::replies(&root, low.max(of.first_id), high, direction, limit + 1);
     let replies = of.rows.range(&replies)?;
     let mut page = frame::ThreadPage {
         conversation: of.conversation.0,

@@ -33,7 +33,8 @@ pub(super) fn posting(root: &Target, list: List, reply: i64) -> Key {
 /// The first replies with ids in `low ..= high`.
 pub(super) fn replies(
     root: &Target,
-    (low, high): (i64, i64),
+    low: i64,
+    high: i64,
     direction: Direction,
     limit: usize,
 ) -> Range {

@@ -67,8 +67,7 @@ impl Rooms {
                     ..frame::Floor::default()
                 };
                 room_of_speaker(cx, who, call.app, &floor)?.map(|key| {
-                    let asker = (session, origin.req, conversation);
-                    self.request(now_ms, &key, asker, floor, &mut notices);
+                    self.request(now_ms, &key, origin, conversation, floor, &mut notices);
                     Some(key)
                 })
             }
@@ -76,7 +75,7 @@ impl Rooms {
         announce(cx.shared, notices);
         match served {
             Ok(Some(key)) => {
-                let floor = self.state((now_ms, term), &key, (session, conversation));
+                let floor = self.state(now_ms, term, &key, session, conversation);
                 let message = match (origin.req, Body::Floor(floor)) {
                     (0, body) => ToSession::Signal(body),
                     (req, body) => ToSession::Answer { req, body },

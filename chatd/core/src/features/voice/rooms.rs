@@ -11,6 +11,8 @@ use chat_proto::{
     limits::{FLOOR_MS, FLOOR_SILENCE_MS, VOICE_LISTENERS},
 };
 
+use crate::message::Origin;
+
 /// The FLOOR frames that a change causes, each with its receiver.
 pub(crate) type Notices = Vec<(SessionId, frame::Floor)>;
 
@@ -113,9 +115,11 @@ impl Rooms {
     /// so that every earlier grant is stale for the receiver.
     pub(crate) fn state(
         &self,
-        (now_ms, term): (u64, u64),
+        now_ms: u64,
+        term: u64,
         key: &RoomKey,
-        (session, conversation): (SessionId, ConversationId),
+        session: SessionId,
+        conversation: ConversationId,
     ) -> frame::Floor {
         match self.rooms.get(key).and_then(|room| room.held.as_ref()) {
             Some(held) => held.frame(now_ms, session, conversation),
@@ -173,10 +177,12 @@ impl Rooms {
         &mut self,
         now_ms: u64,
         key: &RoomKey,
-        (session, req, conversation): (SessionId, u32, ConversationId),
+        origin: Origin,
+        conversation: ConversationId,
         floor: frame::Floor,
         notices: &mut Notices,
     ) {
+        let Origin { session, req } = origin;
         if self.held_by(session).is_some_and(|held| held.req != req) {
             // The session has given up its earlier grant, and that release was lost.
             self.end(now_ms, session, End::Released, notices);

@@ -85,7 +85,8 @@ impl Acks {
     pub(super) fn seen(
         &mut self,
         now_ms: u64,
-        (user, device): (UserId, DeviceId),
+        user: UserId,
+        device: DeviceId,
         conversation: ConversationId,
         seen: MsgId,
     ) -> bool {
@@ -238,7 +239,7 @@ mod tests {
     fn a_lower_mark_does_not_take_back_one_that_waits() {
         let (mut acks, conversation) = (Acks::default(), ConversationId(5));
         for seen in [9, 4] {
-            acks.seen(0, (UserId(1), DeviceId(1)), conversation, MsgId(seen));
+            acks.seen(0, UserId(1), DeviceId(1), conversation, MsgId(seen));
         }
         assert_eq!(acks.next().unwrap().1.seen[&conversation], MsgId(9));
     }

@@ -210,12 +210,11 @@ impl<S: ShardStore> Leading<'_, S> {
             let refusal = Refusal::new(Code::StaleLeader, ahead);
             return shared.tell(session, ToSession::Close(refusal));
         };
-        let device = (user, attach.device);
         let left = attach.reattach.map(|again| again.units);
-        let allowance = self
-            .leader
-            .rate_limiter
-            .begin(&shared.settings, shared.now, device, left);
+        let allowance =
+            self.leader
+                .rate_limiter
+                .begin(&shared.settings, shared.now, user, attach.device, left);
 
         let attached = Attached {
             attachment: attach.attachment,
@@ -231,7 +230,7 @@ impl<S: ShardStore> Leading<'_, S> {
         // A client may have sent requests behind its HELLO, and they are served once it is attached.
         let is_new = attach.reattach.is_none();
         let (_, mut cx) = self.features(shared);
-        let told = blocks::leader::tell_all(&mut cx, (session, user), is_new)
+        let told = blocks::leader::tell_all(&mut cx, session, user, is_new)
             .and_then(|()| accounts::leader::attaching(&mut cx, attach));
         self.stop_unless(told);
         shared.tell(session, ToSession::Attached(attached));
@@ -373,12 +372,12 @@ impl<S: ShardStore> Leading<'_, S> {
         let Some(feed) = self.leader.delivery.feed(session) else {
             return;
         };
-        let (now_ms, who) = (shared.now.mono_ms, (feed.user, feed.device));
+        let (now_ms, user, device) = (shared.now.mono_ms, feed.user, feed.device);
         if !self
             .leader
             .sessions
             .acks
-            .seen(now_ms, who, conversation, seen)
+            .seen(now_ms, user, device, conversation, seen)
         {
             let many =
                 format!("more than {MAX_MARKS} MARKs at once: connect again and repeat them");

@@ -374,7 +374,7 @@ impl<S: ShardStore> Shard<S> {
                 break;
             }
             let leader = self.leader.as_mut();
-            let waiters = leader.map(|leader| leader.take_waiters(shared, shard, (position, term)));
+            let waiters = leader.map(|leader| leader.take_waiters(shared, shard, position, term));
             if let Applied::Ran {
                 batch,
                 effects,

@@ -161,7 +161,8 @@ impl Proposals {
     pub(in crate::host) fn propose<S: ShardStore>(
         &mut self,
         state: &mut ReplicaState<S>,
-        (now, epoch): (Now, u32),
+        now: Now,
+        epoch: u32,
         entry_bytes: usize,
         wal_space: &mut WalSpace,
     ) -> u32 {
@@ -312,7 +313,8 @@ impl Proposals {
         &mut self,
         state: &mut ReplicaState<S>,
         command: &Command,
-        (now, epoch): (Now, u32),
+        now: Now,
+        epoch: u32,
         wal_space: &mut WalSpace,
     ) -> bool {
         let mut batch = BatchBuilder::with_rules(state.rules(), now.unix_ms, epoch);

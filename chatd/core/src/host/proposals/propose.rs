@@ -124,7 +124,7 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Proposes the queued commands, after a flush if one is due.
     pub(in crate::host) fn propose(&mut self, shared: &mut Shared) {
-        let now = (shared.now, shared.settings.map.epoch);
+        let (now, epoch) = (shared.now, shared.settings.map.epoch);
         // A backup's cut takes the place of the next flush, and is as urgent as a full memtable.
         let cut = self.wanted_cut();
         let gain = cut.map_or_else(|| self.gain_of_flush(shared), |_| Gain::Memory);
@@ -132,12 +132,13 @@ impl<S: ShardStore> Leading<'_, S> {
         let proposals = &mut self.leader.proposals;
         if is_due && !shared.finishing {
             let flush = cut.map_or(Command::Flush(Flush {}), Command::Cut);
-            if proposals.propose_alone(self.state, &flush, now, &mut shared.wal_space) {
+            if proposals.propose_alone(self.state, &flush, now, epoch, &mut shared.wal_space) {
                 self.leader.flush.proposed();
             }
         }
         let entry_bytes = shared.settings.entry_bytes;
-        let commands = proposals.propose(self.state, now, entry_bytes, &mut shared.wal_space);
+        let commands =
+            proposals.propose(self.state, now, epoch, entry_bytes, &mut shared.wal_space);
         if commands > 0 {
             shared.counters.entries += 1;
             shared.counters.commands += u64::from(commands);

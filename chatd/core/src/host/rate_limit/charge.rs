@@ -15,13 +15,14 @@ impl<S: ShardStore> Leading<'_, S> {
         &mut self,
         shared: &mut Shared,
         session: SessionId,
-        (user, device): (UserId, DeviceId),
+        user: UserId,
+        device: DeviceId,
         units: i64,
         inboxes: u32,
     ) {
         let (settings, now) = (&shared.settings, shared.now);
         let rate_limiter = &mut self.leader.rate_limiter;
-        for (what, ms) in rate_limiter.spent(settings, now, (user, device), units, inboxes) {
+        for (what, ms) in rate_limiter.spent(settings, now, user, device, units, inboxes) {
             for of_user in self.leader.delivery.of_user(user) {
                 shared.tell(*of_user, ToSession::Wait { what, ms });
             }

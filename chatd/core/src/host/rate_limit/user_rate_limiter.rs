@@ -180,7 +180,8 @@ impl UserRateLimiter {
         &mut self,
         settings: &HostSettings,
         now: Now,
-        (user, device): (UserId, DeviceId),
+        user: UserId,
+        device: DeviceId,
         left: Option<i64>,
     ) -> Allowance {
         *self.sessions.entry(user).or_default() += 1;
@@ -211,7 +212,8 @@ impl UserRateLimiter {
         &mut self,
         settings: &HostSettings,
         now: Now,
-        (user, device): (UserId, DeviceId),
+        user: UserId,
+        device: DeviceId,
         units: i64,
         inboxes: u32,
     ) -> impl Iterator<Item = (Wait, u32)> + use<> {
@@ -278,10 +280,8 @@ mod tests {
         let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
         let (now, user) = (Now::default(), UserId(1));
         let mut rate_limiter = UserRateLimiter::default();
-        let mut goes_on = |device, left| {
-            let device = (user, DeviceId(device));
-            rate_limiter.begin(&settings, now, device, Some(left))
-        };
+        let mut goes_on =
+            |device, left| rate_limiter.begin(&settings, now, user, DeviceId(device), Some(left));
         let debt = -i64::try_from(user_rate(&settings).burst).unwrap();
         assert_eq!(goes_on(1, 5).device_units, 5);
         // It is known by now, and its old leader may have known more.
@@ -297,7 +297,7 @@ mod tests {
         let (mut rate_limiter, mut now) = (UserRateLimiter::default(), Now::default());
         for user in 1..=100 {
             now.mono_ms += 1_000;
-            rate_limiter.begin(&settings, now, (UserId(user), DeviceId(1)), None);
+            rate_limiter.begin(&settings, now, UserId(user), DeviceId(1), None);
         }
         assert_eq!(rate_limiter.len(), 1);
         rate_limiter.left(UserId(2));
@@ -314,7 +314,7 @@ mod tests {
         let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
         let (mut rate_limiter, user) = (UserRateLimiter::default(), UserId(1));
         for device in [1, 2] {
-            rate_limiter.begin(&settings, Now::default(), (user, DeviceId(device)), None);
+            rate_limiter.begin(&settings, Now::default(), user, DeviceId(device), None);
         }
         for is_there in [true, false] {
             rate_limiter.left(user);
@@ -349,8 +349,9 @@ mod tests {
     fn devices_that_all_have_nothing_left_make_no_debt_at_a_new_leader() {
         let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
         let mut rate_limiter = UserRateLimiter::default();
-        for device in (1..=5).map(|device| (UserId(1), DeviceId(device))) {
-            let allowance = rate_limiter.begin(&settings, Now::default(), device, Some(0));
+        for device in (1..=5).map(DeviceId) {
+            let allowance =
+                rate_limiter.begin(&settings, Now::default(), UserId(1), device, Some(0));
             assert!(allowance.wait_ms <= 1, "{}", allowance.wait_ms);
         }
     }

@@ -76,13 +76,13 @@ impl<S: ShardStore> Leading<'_, S> {
                 app,
                 group,
                 read,
-            } => self.read_group(shared, origin, (user, app), group, read),
+            } => self.read_group(shared, origin, user, app, group, read),
             Request::ReadPart {
                 origin,
                 user,
                 app,
                 read,
-            } => self.read_part(shared, origin, (user, app), read),
+            } => self.read_part(shared, origin, user, app, read),
             Request::Service { origin, call, .. } => match *call {
                 Call::Read(query) => self.query(shared, origin, query),
                 other => unreachable!("{other:?} is no read"),

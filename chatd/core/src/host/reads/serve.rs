@@ -94,7 +94,8 @@ impl<S: ShardStore> Leading<'_, S> {
         &mut self,
         shared: &mut Shared,
         origin: Origin,
-        (user, app): (UserId, String),
+        user: UserId,
+        app: String,
         read: PartRead,
     ) {
         let lookup = Lookup::Part { user, app, read };
@@ -115,7 +116,8 @@ impl<S: ShardStore> Leading<'_, S> {
         &mut self,
         shared: &mut Shared,
         origin: Origin,
-        (user, app): (UserId, String),
+        user: UserId,
+        app: String,
         group: GroupId,
         read: GroupRead,
     ) {

@@ -59,7 +59,8 @@ impl<S: ShardStore> Leading<'_, S> {
         let (number, command, frees_space) = match layout.next_step(
             shared.settings.compaction,
             retention,
-            (steady_ms, now.unix_ms),
+            steady_ms,
+            now.unix_ms,
         ) {
             None => return Ok(()),
             Some(Step::Flush) => {
@@ -72,9 +73,11 @@ impl<S: ShardStore> Leading<'_, S> {
             Some(Step::Merge(merge)) => (merge.number, Command::Merge(merge), false),
         };
         let may_propose = frees_space || shared.wal_space.fits_beside_requests(PLAN_BYTES);
-        let at = (now, shared.settings.map.epoch);
+        let epoch = shared.settings.map.epoch;
         let proposals = &mut self.leader.proposals;
-        if may_propose && proposals.propose_alone(self.state, &command, at, &mut shared.wal_space) {
+        if may_propose
+            && proposals.propose_alone(self.state, &command, now, epoch, &mut shared.wal_space)
+        {
             planner.proposed(number);
         } else {
             planner.retry_at(now.mono_ms + RETRY_MS);

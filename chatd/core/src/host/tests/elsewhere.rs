@@ -97,7 +97,8 @@ fn who_was_at_a_node_that_is_gone_follows_no_group() {
 
 /// What the second replica says to the first one, as it stands on a link.
 fn payload_of(
-    (kind, term): (u8, u64),
+    kind: u8,
+    term: u64,
     [log_term, position, committed]: [u64; 3],
     context: &Bytes,
     entries: Vec<LogEntry>,
@@ -127,7 +128,7 @@ fn append(behind: u64, bytes: usize) -> PeerMessage {
         payload: vec![1; bytes].into(),
     };
     let log_term = u64::from(behind > 0);
-    payload_of((1, 1), [log_term, behind, 0], &Bytes::new(), vec![entry])
+    payload_of(1, 1, [log_term, behind, 0], &Bytes::new(), vec![entry])
 }
 
 /// What a replica says in answer that grants everything, and the kind of what it is told.
@@ -147,7 +148,7 @@ fn answer(message: &PeerMessage) -> (u8, Option<PeerMessage>) {
         5 => (6, 0),
         _ => return (told, None),
     };
-    let payload = payload_of((kind, numbers[2]), [0, position, 0], &context, Vec::new());
+    let payload = payload_of(kind, numbers[2], [0, position, 0], &context, Vec::new());
     (told, Some(payload))
 }
 
@@ -238,7 +239,7 @@ fn a_follower_asks_for_votes_after_the_timeout_and_at_once_if_the_leader_is_gone
             one.told.clear();
             for _ in 0..9 {
                 one.run(300);
-                let message = Box::new(payload_of((5, 9), [0, 0, 0], &Bytes::new(), Vec::new()));
+                let message = Box::new(payload_of(5, 9, [0, 0, 0], &Bytes::new(), Vec::new()));
                 let shard = ShardId(0);
                 one.host.step(one.now, ToHost::Peer { shard, message });
             }
@@ -285,7 +286,7 @@ fn commits(shard: &mut Shard<MemoryStore>, shared: &mut Shared, command: Command
         payload: batch.finish(),
     };
     let places = [u64::from(behind > 0), behind, behind + 1];
-    shard.hear(payload_of((1, 1), places, &Bytes::new(), vec![entry]));
+    shard.hear(payload_of(1, 1, places, &Bytes::new(), vec![entry]));
     shard.advance(shared);
     for effect in std::mem::take(&mut shared.effects) {
         if let Effect::Persist(_, persist) = effect {
@@ -413,7 +414,7 @@ fn an_answer_from_which_nothing_follows_leaves_a_shard_alone() {
     leads.host.poll(leads.now, &mut Vec::new());
     assert!(leads.host.deadline_ms() > Some(leads.now.mono_ms));
     let term = leads.host.status()[0].term;
-    let message = Box::new(payload_of((6, term), [0, 0, 0], &Bytes::new(), Vec::new()));
+    let message = Box::new(payload_of(6, term, [0, 0, 0], &Bytes::new(), Vec::new()));
     let shard = ShardId(0);
     leads.host.step(leads.now, ToHost::Peer { shard, message });
     assert!(leads.host.deadline_ms() > Some(leads.now.mono_ms));
@@ -463,7 +464,7 @@ fn one_poll_has_no_more_events_for_a_node_than_its_link_takes() {
 fn raft_messages_do_not_overtake_waiting_entries() {
     let (mut shard, mut shared) = one_of_three();
     shard.hear(append(0, 10));
-    shard.hear(payload_of((3, 2), [0, 0, 0], &Bytes::new(), Vec::new()));
+    shard.hear(payload_of(3, 2, [0, 0, 0], &Bytes::new(), Vec::new()));
     shard.advance(&mut shared);
     assert_eq!(shard.state.replica.positions().0, 1);
 }
@@ -473,7 +474,7 @@ fn raft_messages_do_not_overtake_waiting_entries() {
 fn a_replica_that_a_heartbeat_stops_is_looked_at() {
     let (mut shard, mut shared) = one_of_three();
     shard.advance(&mut shared);
-    let beyond_its_log = payload_of((5, 1), [0, 0, 9], &Bytes::new(), Vec::new());
+    let beyond_its_log = payload_of(5, 1, [0, 0, 9], &Bytes::new(), Vec::new());
     assert!(shard.hear(beyond_its_log) && shard.state.stopped.is_some());
 }
 
@@ -508,7 +509,7 @@ fn first_entries(entries: Vec<(u8, Bytes)>) -> PeerMessage {
         payload,
     };
     let entries: Vec<_> = entries.into_iter().zip(1..).map(entry).collect();
-    payload_of((1, 1), [0, 0, entries.len() as u64], &Bytes::new(), entries)
+    payload_of(1, 1, [0, 0, entries.len() as u64], &Bytes::new(), entries)
 }
 
 #[test]

@@ -268,8 +268,8 @@ fn long_messages_sent_during_a_reattach_are_answered() {
 fn a_lower_mark_does_not_replace_a_higher_one() {
     let (mut place, now) = (Progress::default(), Now::default());
     let conversation = ConversationId(5);
-    place.marked(now, 0, (conversation, MsgId(10)));
-    place.marked(now, 0, (conversation, MsgId(7)));
+    place.marked(now, 0, conversation, MsgId(10));
+    place.marked(now, 0, conversation, MsgId(7));
     assert_eq!(
         place.marks_to_resend(now, 0),
         Some(vec![(conversation, MsgId(10))])
@@ -283,11 +283,11 @@ fn marks_that_wait_long_for_a_leader_are_kept() {
     let at = |mono_ms| monotonic(mono_ms);
     let mut place = Progress::default();
     let marks = |numbers: std::ops::Range<u64>| numbers.map(|it| (ConversationId(it), MsgId(1)));
-    for mark in marks(0..100) {
-        place.marked(at(50_000), 50_000, mark);
+    for (conversation, seen) in marks(0..100) {
+        place.marked(at(50_000), 50_000, conversation, seen);
     }
     let led_ms = 51_000;
-    place.marked(at(90_000), led_ms, (ConversationId(100), MsgId(1)));
+    place.marked(at(90_000), led_ms, ConversationId(100), MsgId(1));
     let again = place.marks_to_resend(at(120_000), led_ms);
     assert_eq!(again, Some(marks(0..101).collect()));
     // The next leader may be gone as well. Then all is in a log.
@@ -296,8 +296,8 @@ fn marks_that_wait_long_for_a_leader_are_kept() {
         place.marks_to_resend(at(200_000), 200_000),
         Some(Vec::new())
     );
-    for mark in marks(0..1_000) {
-        place.marked(at(201_000), 201_000, mark);
+    for (conversation, seen) in marks(0..1_000) {
+        place.marked(at(201_000), 201_000, conversation, seen);
     }
     let again = place.marks_to_resend(at(202_000), 202_000);
     assert_eq!(again, None, "the client repeats them");

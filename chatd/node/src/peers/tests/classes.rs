@@ -18,7 +18,7 @@ fn filling(bytes: usize) -> Vec<u8> {
 }
 
 fn append(bytes: usize) -> ToNode {
-    of_replica(SHARD, (1, NUMBERS), Some((1, &filling(bytes))))
+    of_replica(SHARD, 1, NUMBERS, Some((1, &filling(bytes))))
 }
 
 fn control(bytes: usize) -> ToNode {
@@ -122,7 +122,7 @@ fn short_pages_do_not_end_a_link_either() {
 #[test]
 fn an_empty_append_does_not_overtake_earlier_entries() {
     let (peers, [to_b, ..]) = connected();
-    let [empty, vote] = [1, 3].map(|kind| of_replica(SHARD, (kind, NUMBERS), None));
+    let [empty, vote] = [1, 3].map(|kind| of_replica(SHARD, kind, NUMBERS, None));
     for message in [&append(LONG), &empty, &vote] {
         assert!(peers.send_to_node(B, message));
     }
@@ -250,7 +250,7 @@ fn a_link_that_refuses_what_comes_once_ends() {
 #[test]
 fn an_append_of_many_entries_arrives_whole_through_vectored_writes() {
     let mut bytes = BytesMut::new();
-    of_replica(SHARD, (1, NUMBERS), None).encode(&mut bytes);
+    of_replica(SHARD, 1, NUMBERS, None).encode(&mut bytes);
     // It ends with the count of its entries.
     bytes.truncate(bytes.len() - 4);
     bytes.put_u32_le(5);

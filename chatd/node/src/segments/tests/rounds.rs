@@ -32,7 +32,7 @@ impl Receiver {
     /// Takes an offer, and returns the requests that follow.
     fn is_offered(&mut self, now_ms: u64, from: NodeId, list: &[u8]) -> Vec<Segments> {
         let begin = |list| self.replica.shard.receive(list);
-        let has = self.incoming.offered(now_ms, (SHARD, from), list, begin);
+        let has = self.incoming.offered(now_ms, SHARD, from, list, begin);
         match has.unwrap() {
             Some(position) => vec![Segments::Has { position }],
             None => self.poll(now_ms),
@@ -59,12 +59,12 @@ impl Receiver {
     /// Answers requests from node `A`, and returns the next ones.
     fn is_served(&mut self, now_ms: u64, by: &mut Outgoing, asked: &[Segments]) -> Vec<Segments> {
         for (position, at) in asked.iter().map(wanted) {
-            let copying = by.wants(now_ms, (SHARD, B), position, at);
+            let copying = by.wants(now_ms, SHARD, B, position, at);
             let (_, piece) = copying.expect("it was offered").read().unwrap();
             let Segments::Piece { piece, .. } = piece else {
                 panic!("{piece:?}")
             };
-            (self.incoming).came(now_ms, (SHARD, A), (position, at), piece);
+            (self.incoming).came(now_ms, SHARD, A, position, at, piece);
         }
         self.poll(now_ms)
     }
@@ -152,7 +152,7 @@ fn a_list_stays_what_it_is_for_as_long_as_its_pieces_are_asked_for() {
     for second in (2..60).step_by(2) {
         sender.flush(1);
         let now_ms = second * OFFER_MS;
-        assert!(outgoing.wants(now_ms, (SHARD, B), position, at).is_some());
+        assert!(outgoing.wants(now_ms, SHARD, B, position, at).is_some());
         // Whoever asks has the list; one who is silent may have missed what came last.
         assert_eq!(sender.offers(&mut outgoing, now_ms), None);
         let offered = sender.offers(&mut outgoing, now_ms + OFFER_MS);
@@ -166,11 +166,15 @@ fn a_list_stays_what_it_is_for_as_long_as_its_pieces_are_asked_for() {
 fn a_reply_about_an_older_list_does_not_affect_the_current_one() {
     let (sender, mut outgoing, _) = offering(&[3]);
     let ((position, at), key) = (first_piece(&sender), (SHARD, B));
-    assert!(outgoing.wants(OFFER_MS, key, position - 1, at).is_none());
+    assert!(
+        outgoing
+            .wants(OFFER_MS, SHARD, B, position - 1, at)
+            .is_none()
+    );
     assert!(!outgoing.is_there(OFFER_MS, key, position - 1));
-    assert!(outgoing.wants(OFFER_MS, key, position, at).is_some());
+    assert!(outgoing.wants(OFFER_MS, SHARD, B, position, at).is_some());
     assert!(outgoing.is_there(OFFER_MS, key, position));
-    assert!(outgoing.wants(OFFER_MS, key, position, at).is_none());
+    assert!(outgoing.wants(OFFER_MS, SHARD, B, position, at).is_none());
 }
 
 #[test]
@@ -197,7 +201,7 @@ fn a_silent_receiver_pins_the_log_and_the_files_for_a_while_only() {
     assert_eq!(outgoing.pins(OFFER_MS + GONE_MS).count(), 0);
     let now_ms = OFFER_MS + 2 * SILENT_MS;
     outgoing.poll(now_ms, |_, _| Some(follower));
-    assert!(outgoing.wants(now_ms, (SHARD, B), position, at).is_none());
+    assert!(outgoing.wants(now_ms, SHARD, B, position, at).is_none());
 }
 
 /// The sender is gone, or has restarted and forgotten its list. The shard may have no majority meanwhile.
@@ -299,7 +303,7 @@ fn a_piece_of_another_list_or_node_is_ignored_and_one_of_a_wrong_length_is_refus
     receiver.is_offered(0, A, &list);
     for (from, of, given_up) in [(A, position - 1, 0), (OTHER, position, 0), (A, position, 1)] {
         let piece = Bytes::from_static(b"short");
-        receiver.incoming.came(0, (SHARD, from), (of, at), piece);
+        receiver.incoming.came(0, SHARD, from, of, at, piece);
         receiver.poll(0);
         assert_eq!(receiver.given_up, given_up);
     }

@@ -76,7 +76,7 @@ impl Subscriber {
             }
             body if frame.req != 0 => {
                 let is_page = matches!(body, Body::HistoryPage(_) | Body::ConversationsPage(_));
-                self.answered(now, (frame.req, body), record);
+                self.answered(now, frame.req, body, record);
                 return Vec::from_iter(is_page.then(|| credit(frame::Lane::Bulk, 1)));
             }
             _ => {}
@@ -114,7 +114,7 @@ impl Subscriber {
         self.is_data_stale |= page.more;
     }
 
-    fn answered(&mut self, now: Now, (req, answer): (u32, Body), record: &mut Record) {
+    fn answered(&mut self, now: Now, req: u32, answer: Body, record: &mut Record) {
         let is_asked = |it: &Option<Pending>| it.as_ref().is_some_and(|it| it.asked.req == req);
         let follows = is_asked(&self.catching_up);
         let slot = if follows {

@@ -129,7 +129,7 @@ impl World {
             devices,
             record,
         } = &mut self.subscribers;
-        let hello = devices[at].hello((id, session), chat && chance.permille(600), record);
+        let hello = devices[at].hello(id, session, chat && chance.permille(600), record);
         self.subscriber_input(at, Input::Frame(hello));
     }
 

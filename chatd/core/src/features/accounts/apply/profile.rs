@@ -20,7 +20,8 @@ use crate::{
 pub(crate) fn set(
     shard: &View<'_>,
     owner: &Profile,
-    (set, by_server): (&frame::ProfileSet, bool),
+    set: &frame::ProfileSet,
+    by_server: bool,
     changes: &mut Changes,
 ) -> Stepped<frame::Profile> {
     let key = profile_fields(UserId(owner.user));

@@ -16,7 +16,8 @@ use crate::{
 
 /// Changes the row. A shard without it has not recorded which messages its earlier deletions concerned.
 fn update(
-    (shard, state): (&View<'_>, &State),
+    shard: &View<'_>,
+    state: &State,
     changes: &mut Changes,
     change: impl FnOnce(&mut Removed),
 ) -> Stepped<()> {
@@ -46,11 +47,12 @@ fn update(
 
 /// Records the ids of the next deletion. `state` does not count that deletion yet.
 pub(super) fn record(
-    (shard, state): (&View<'_>, &State),
+    shard: &View<'_>,
+    state: &State,
     ids: impl IntoIterator<Item = RangeInclusive<i64>>,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    update((shard, state), changes, |removed| {
+    update(shard, state, changes, |removed| {
         removed.waiting.extend(ids.into_iter().map(|ids| Ids {
             first: *ids.start(),
             last: *ids.end(),
@@ -63,11 +65,12 @@ pub(super) fn record(
 /// Gives a new round the waiting ids, and those of a round that it interrupts. The outboxes were drained only
 /// of the first `drained` deletions, so later ones wait for the next round too.
 pub(super) fn begin_round(
-    (shard, state): (&View<'_>, &State),
+    shard: &View<'_>,
+    state: &State,
     drained: u64,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    update((shard, state), changes, |removed| {
+    update(shard, state, changes, |removed| {
         if !state.rewrites_next_flush && !state.has_unplanned_rewrites() {
             removed.round.clear();
         }

@@ -119,7 +119,7 @@ impl Shards {
     }
 
     fn act(&self, who: &Person, to: u64, target: i64, verb: Verb, text: &str) -> Result<(), Code> {
-        let effects = self.commit(who, to, (target, verb), text);
+        let effects = self.commit(who, to, target, verb, text);
         self.world().settle();
         code(&effects)
     }
@@ -156,12 +156,7 @@ impl Shards {
         answer
     }
 
-    fn send_as(
-        &self,
-        (from, to): (&Person, &Person),
-        id: ClientId,
-        digest: u64,
-    ) -> Result<(), Code> {
+    fn send_as(&self, from: &Person, to: &Person, id: ClientId, digest: u64) -> Result<(), Code> {
         let mut world = self.world();
         let send = Send {
             to_name: Some(to.name.clone()),

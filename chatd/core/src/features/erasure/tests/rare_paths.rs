@@ -148,7 +148,7 @@ fn a_deletion_during_the_drain_needs_another_round() {
     let state = || run(at(&shards, home, read(Query::Shard))).state;
     let delete = || {
         let target = shards.world().send(&alice, &bob, "secret").msg_id;
-        shards.operate((&alice, &bob), target, None);
+        shards.operate(&alice, &bob, target, None);
     };
     delete();
     let (round, deletions) = (1, state().deletions);

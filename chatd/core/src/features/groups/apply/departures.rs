@@ -41,7 +41,8 @@ pub(crate) fn former_member(group: GroupId, user: UserId) -> Key {
 /// Records that these users left with the event `group_seq`.
 pub(crate) fn record(
     shard: &View<'_>,
-    (group, group_seq): (GroupId, u64),
+    group: GroupId,
+    group_seq: u64,
     users: &[UserId],
     changes: &mut Changes,
 ) -> Stepped<()> {

@@ -82,7 +82,7 @@ pub(crate) fn send(
         sender: sender.0,
         sender_name: send.sender_name.clone(),
     };
-    append(shard, (&row, &head), &message, &mut outboxes, changes)?;
+    append(shard, &row, &head, &message, &mut outboxes, changes)?;
     outboxes.finish(changes);
     let answered = Answered {
         seq: head.seq,
@@ -109,14 +109,15 @@ pub(crate) fn open(
     changes: &mut Changes,
 ) -> Stepped<Outboxes> {
     let mut outboxes = Outboxes::read(shard, destinations(row))?;
-    apply::reconcile::once_per_generation(shard, (row, head), &mut outboxes, changes)?;
+    apply::reconcile::once_per_generation(shard, row, head, &mut outboxes, changes)?;
     Ok(outboxes)
 }
 
 /// Writes the command's body as the message that `head` now names, and copies it to the members' shards.
 pub(crate) fn append(
     shard: &View<'_>,
-    (row, head): (&Group, &GroupHead),
+    row: &Group,
+    head: &GroupHead,
     message: &GroupMessage,
     outboxes: &mut Outboxes,
     changes: &mut Changes,

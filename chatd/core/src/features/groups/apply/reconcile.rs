@@ -40,7 +40,8 @@ const MEMBERS_PER_ENTRY: usize = 16;
 /// has changed.
 pub(crate) fn once_per_generation(
     shard: &View<'_>,
-    (row, head): (&Group, &mut GroupHead),
+    row: &Group,
+    head: &mut GroupHead,
     outboxes: &mut Outboxes,
     changes: &mut Changes,
 ) -> Stepped<bool> {
@@ -62,7 +63,7 @@ pub(crate) fn once_per_generation(
         // A refusal would be repeated for ever if the list alone exceeds the limit.
         outboxes.lift_limit();
         let members = members.remove(&destination).unwrap_or_default();
-        send_list(shard, &row, (destination, &members), outboxes, changes)?;
+        send_list(shard, &row, destination, &members, outboxes, changes)?;
     }
     Ok(true)
 }
@@ -71,7 +72,8 @@ pub(crate) fn once_per_generation(
 pub(super) fn send_list(
     shard: &View<'_>,
     row: &Group,
-    (destination, members): (ShardId, &[Member]),
+    destination: ShardId,
+    members: &[Member],
     outboxes: &mut Outboxes,
     changes: &mut Changes,
 ) -> Stepped<()> {
@@ -111,7 +113,8 @@ pub(super) fn send_list(
 /// Makes this shard's roster equal to a list, within a range of keys.
 pub(crate) fn list_arrives(
     shard: &View<'_>,
-    (change, list): (&GroupChanged, &CompleteList),
+    change: &GroupChanged,
+    list: &CompleteList,
     changes: &mut Changes,
 ) -> Stepped<()> {
     let group = GroupId(change.group);

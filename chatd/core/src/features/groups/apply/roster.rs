@@ -188,7 +188,7 @@ pub(crate) fn fan_out(
         }
         let mut head: Head = shard.load(&keys::head(inbox))?.unwrap_or_default();
         if shard.context.rules.has_privacy() {
-            if kind == Kind::Message && is_blocked(shard, (*user, &head), &theirs)? {
+            if kind == Kind::Message && is_blocked(shard, *user, &head, &theirs)? {
                 continue;
             }
             if theirs.group_seq == 1 && *user == theirs.sender {
@@ -216,7 +216,7 @@ pub(crate) fn fan_out(
 
 /// Whether a block keeps a message out of an inbox. An encrypted group may be a direct conversation, which
 /// the server cannot tell from others, so a block applies to all of them.
-fn is_blocked(shard: &View<'_>, (owner, head): (UserId, &Head), message: &Header) -> Stepped<bool> {
+fn is_blocked(shard: &View<'_>, owner: UserId, head: &Head, message: &Header) -> Stepped<bool> {
     let group = GroupId(message.conversation.0);
     Ok(relations::blocks(shard, owner, head, message.sender)?
         && shard.has(&mls::rows::encrypted_group(owner, group))?)

@@ -227,11 +227,15 @@ fn add(found: &Asked<'_>, mut plan: Plan) -> Stepped<Plan> {
     let mut already = Vec::new();
     for member in named(found)? {
         if !relations::is_member(found.shard, found.group, UserId(member.user))? {
-            let (user, now_ms) = (
-                (UserId(member.user), &*member.name),
-                found.shard.context.ts_ms,
-            );
-            sanctions::check_not_banned(found.shard, &plan.row, user, found.actor, now_ms)?;
+            let (user, now_ms) = (UserId(member.user), found.shard.context.ts_ms);
+            sanctions::check_not_banned(
+                found.shard,
+                &plan.row,
+                user,
+                &member.name,
+                found.actor,
+                now_ms,
+            )?;
             joined.insert(member.user, as_member(member));
         } else {
             already.push(member.user);

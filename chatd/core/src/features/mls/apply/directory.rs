@@ -39,7 +39,7 @@ pub(crate) fn added(
 ) -> Stepped<()> {
     let groups = groups_by_home(shard, user)?;
     let outboxes = Outboxes::read(shard, groups.keys().copied())?;
-    store(shard, (user, list), &groups, outboxes, changes)
+    store(shard, user, list, &groups, outboxes, changes)
 }
 
 /// Stores a list that has lost a device. A revocation must not fail, so it ignores the outbox limit.
@@ -51,12 +51,13 @@ pub(crate) fn removed(
 ) -> Stepped<()> {
     let groups = groups_by_home(shard, user)?;
     let outboxes = Outboxes::read(shard, groups.keys().copied())?.without_limit();
-    store(shard, (user, list), &groups, outboxes, changes)
+    store(shard, user, list, &groups, outboxes, changes)
 }
 
 fn store(
     shard: &View<'_>,
-    (user, list): (UserId, &Directory),
+    user: UserId,
+    list: &Directory,
     groups: &BTreeMap<ShardId, Vec<u64>>,
     mut outboxes: Outboxes,
     changes: &mut Changes,

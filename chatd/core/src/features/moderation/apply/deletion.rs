@@ -28,7 +28,8 @@ use crate::{
 /// hidden here, at the `destinations` and at the shards of former members.
 pub(crate) fn outboxes(
     shard: &View<'_>,
-    (op, row): (&GroupOp, &mut Group),
+    op: &GroupOp,
+    row: &mut Group,
     mut destinations: BTreeSet<ShardId>,
     through: i64,
     changes: &mut Changes,

@@ -38,7 +38,8 @@ const SWEPT_ROWS: usize = 128;
 pub(crate) fn in_group(
     shard: &View<'_>,
     row: &mut Group,
-    (target, change): (&frame::Member, &SanctionChange),
+    target: &frame::Member,
+    change: &SanctionChange,
     changes: &mut Changes,
 ) -> Stepped<()> {
     let (group, user) = (GroupId(row.group), UserId(target.user));

@@ -71,7 +71,7 @@ fn a_full_list_of_mutes_is_read_in_pages_and_takes_another_once_some_have_ended(
     let (mut users, mut cursor) = (Vec::new(), Some(Bytes::new()));
     while let Some(from) = cursor {
         let page = world.read_group(&ann, group, |store, access| {
-            read::sanctions(store, access, (&from, 200), world.ts_ms)
+            read::sanctions(store, access, &from, 200, world.ts_ms)
         });
         let page = page.unwrap();
         users.extend(page.sanctions.iter().map(|it| it.user));

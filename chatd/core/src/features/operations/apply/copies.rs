@@ -108,7 +108,7 @@ pub(crate) fn to_inbox(
             changes.put(target.key(), &overlay);
         } else if action.verb().is_about_pins() {
             // The peer's limit still counts it. The inbox that has received the message is the one that commits.
-            pins::apply::change(shard, (&target, action), is_incoming, changes)?;
+            pins::apply::change(shard, &target, action, is_incoming, changes)?;
         }
         return Ok(());
     }

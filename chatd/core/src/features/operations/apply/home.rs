@@ -77,7 +77,7 @@ pub(crate) fn commit(
     } else {
         access.first_seq()
     };
-    let Some(message) = find(shard, row, (first_seq, head.seq), msg_id)? else {
+    let Some(message) = find(shard, row, first_seq, head.seq, msg_id)? else {
         // An id is at most a little older than the clock at which it was given out.
         let is_possible = !row.channel && msg_id.unix_ms() + ID_AHEAD_MS >= row.created_ms;
         let is_expired =
@@ -107,7 +107,7 @@ pub(crate) fn commit(
         if !overlay.fold(shard, &target, &op.action, seq, changes)? || op.is_imported {
             return Ok((permit, unordered(shard, changes)?));
         }
-        let committed = append(shard, op, (group, head), author, changes)?;
+        let committed = append(shard, op, group, head, author, changes)?;
         overlay.record_edit(shard, &target, &op.action, committed.msg_id, changes);
         return Ok((permit, committed));
     }
@@ -157,7 +157,7 @@ pub(crate) fn received(
     let head: GroupHead = shard
         .load(&groups::rows::group_head(access.id))?
         .unwrap_or_default();
-    Ok(match find(shard, &access.row, (1, head.seq), msg_id)? {
+    Ok(match find(shard, &access.row, 1, head.seq, msg_id)? {
         Some(message) if has_had(shard, access, user, &message)? => Some(message),
         _ => None,
     })
@@ -256,7 +256,7 @@ fn fan_out(
     let mut outboxes = Outboxes::read(shard, entries.iter().map(|(to, _)| *to))?;
     let group = GroupId(row.group);
     let mut head: GroupHead = (shard.load(&groups::rows::group_head(group))?).unwrap_or_default();
-    if reconcile::once_per_generation(shard, (row, &mut head), &mut outboxes, changes)? {
+    if reconcile::once_per_generation(shard, row, &mut head, &mut outboxes, changes)? {
         changes.put(groups::rows::group_head(group), &head);
     }
     for (to, former) in entries {
@@ -274,7 +274,8 @@ fn fan_out(
 fn append(
     shard: &View<'_>,
     op: &Operation,
-    (of, mut head): (GroupId, GroupHead),
+    of: GroupId,
+    mut head: GroupHead,
     author: UserId,
     changes: &mut Changes,
 ) -> Stepped<Committed> {
@@ -292,7 +293,7 @@ fn append(
     );
     changes.put(groups::rows::group_head(of), &head);
     if op.action.verb() == Verb::Delete {
-        channels::apply::deleted(of, (author, MsgId(op.action.target)), head.seq, changes);
+        channels::apply::deleted(of, author, MsgId(op.action.target), head.seq, changes);
     }
     channels::apply::appended(of, &head, &[], changes);
     Ok(Committed {
@@ -307,7 +308,8 @@ fn append(
 fn find(
     shard: &View<'_>,
     row: &Group,
-    (first_seq, newest_seq): (u64, u64),
+    first_seq: u64,
+    newest_seq: u64,
     msg_id: MsgId,
 ) -> Stepped<Option<Header>> {
     if msg_id.0 <= row.deleted_through {

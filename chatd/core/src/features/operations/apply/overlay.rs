@@ -33,7 +33,7 @@ impl Overlay {
             .as_mut()
             .filter(|_| shard.context.rules.has_privacy())
         {
-            recount(&masks::of(shard), (target, overlay), |range| {
+            recount(&masks::of(shard), target, overlay, |range| {
                 shard.range(range)
             })?;
         }

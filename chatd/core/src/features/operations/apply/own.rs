@@ -32,12 +32,12 @@ pub(crate) fn hide(shard: &View<'_>, op: &Operation, changes: &mut Changes) -> S
     if let Some(group) = conversation.group()
         && let Some(joined) = shard.load::<Membership>(&membership(actor, group))?
     {
-        return hide_in_log(shard, op, (group, joined.first_id()), changes);
+        return hide_in_log(shard, op, group, joined.first_id(), changes);
     }
     if let Some(group) = conversation.group()
         && target.0 < earlier::join_id(shard, actor, conversation)?
     {
-        return hide_in_log(shard, op, (group, 0), changes);
+        return hide_in_log(shard, op, group, 0, changes);
     }
     let Some(header) = message_in(shard, actor, conversation, target)? else {
         return missing(shard, target);
@@ -63,7 +63,8 @@ pub(crate) fn hide(shard: &View<'_>, op: &Operation, changes: &mut Changes) -> S
 fn hide_in_log(
     shard: &View<'_>,
     op: &Operation,
-    (group, first_id): (GroupId, i64),
+    group: GroupId,
+    first_id: i64,
     changes: &mut Changes,
 ) -> Stepped<Committed> {
     let is_future = MsgId(op.action.target).unix_ms() > shard.context.ts_ms + ID_AHEAD_MS;

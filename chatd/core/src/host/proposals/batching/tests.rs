@@ -81,7 +81,7 @@ fn what_raft_refuses_stays_queued_in_its_order() {
         assert!(proposals.push(flush, body, waiter(req)).is_ok());
     }
     let now = Now::default();
-    let count = proposals.propose(&mut copy, (now, 0), 8 << 20, &mut wal_space);
+    let count = proposals.propose(&mut copy, now, 0, 8 << 20, &mut wal_space);
     assert_eq!((count, proposals.queued(), copy.unsent.bytes()), (0, 3, 0));
     assert!(proposals.is_short() && proposals.in_flight.is_empty());
     assert_eq!(reqs(&proposals.take_waiters()), [1, 2, 3]);
@@ -102,8 +102,8 @@ fn requests_do_not_wait_behind_copies_for_a_group() {
         block: 1,
     };
     let mut wal_space = WalSpace::new(cost);
-    let now = (Now::default(), 0);
-    let count = proposals.propose(&mut copy, now, 512 << 10, &mut wal_space);
+    let (now, epoch) = (Now::default(), 0);
+    let count = proposals.propose(&mut copy, now, epoch, 512 << 10, &mut wal_space);
     // It goes first, and the rest of the entry is for what waited longer.
     assert!(count > 5, "{count}");
     assert_eq!(reqs(&proposals.take_waiters()), [1]);
@@ -115,13 +115,13 @@ fn requests_do_not_wait_behind_copies_for_a_group() {
         capacity: 100 << 20,
     });
     assert_eq!(
-        proposals.propose(&mut copy, now, 512 << 10, &mut wal_space),
+        proposals.propose(&mut copy, now, epoch, 512 << 10, &mut wal_space),
         0
     );
     let asked = proposals.push(flush(), Bytes::from(vec![7; 64 << 10]), waiter(2));
     assert!(asked.is_ok());
     assert_eq!(
-        proposals.propose(&mut copy, now, 512 << 10, &mut wal_space),
+        proposals.propose(&mut copy, now, epoch, 512 << 10, &mut wal_space),
         1
     );
 }
@@ -137,7 +137,7 @@ fn what_nobody_waits_for_took_entries_of_its_own() {
     let mut proposals = Proposals::default();
     let mut propose = |proposals: &mut Proposals, mono_ms| {
         let now = monotonic(mono_ms);
-        proposals.propose(&mut copy, (now, 0), 512 << 10, &mut wal_space)
+        proposals.propose(&mut copy, now, 0, 512 << 10, &mut wal_space)
     };
     let marks = receipts::command::Marks::default;
     assert!(proposals.push_own(marks(), Bytes::new()));
@@ -180,7 +180,7 @@ fn background_commands_do_not_restart_the_wait_of_a_request_for_wal_space() {
         });
         assert!(proposals.push_own(flush(), Bytes::new()));
         let now = monotonic(mono_ms);
-        let count = proposals.propose(&mut copy, (now, 0), 512 << 10, &mut wal_space);
+        let count = proposals.propose(&mut copy, now, 0, 512 << 10, &mut wal_space);
         assert_eq!((count, proposals.short_since_ms()), (1, Some(1_000)));
     }
 }
@@ -222,9 +222,9 @@ fn what_raft_refuses_and_nobody_waits_for_keeps_its_order_too() {
         assert!(proposals.push_own(Flush {}, Bytes::from(vec![number; 100])));
     }
     let mut wal_space = WalSpace::new(crate::host::ENTRY_COST);
-    let now = (Now::default(), 0);
+    let (now, epoch) = (Now::default(), 0);
     assert_eq!(
-        proposals.propose(&mut copy, now, 8 << 20, &mut wal_space),
+        proposals.propose(&mut copy, now, epoch, 8 << 20, &mut wal_space),
         0
     );
     let queued = proposals.own.commands.iter();
@@ -251,12 +251,7 @@ fn next_entry(proposals: &mut Proposals, entry_bytes: usize, lent: u64) -> u32 {
         free: u64::MAX,
         capacity: 100 << 20,
     });
-    proposals.propose(
-        &mut leads(),
-        (Now::default(), 0),
-        entry_bytes,
-        &mut wal_space,
-    )
+    proposals.propose(&mut leads(), Now::default(), 0, entry_bytes, &mut wal_space)
 }
 
 #[test]

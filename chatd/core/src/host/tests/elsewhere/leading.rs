@@ -119,7 +119,7 @@ fn confirmed_reads_end_with_their_session() {
 fn confirmed_reads_that_wait_are_refused_when_another_one_leads() {
     let (mut leads, mut sent) = with_confirmed_reads(2_000);
     // A heartbeat of a later term.
-    let message = Box::new(payload_of((5, 9), [0; 3], &Bytes::new(), Vec::new()));
+    let message = Box::new(payload_of(5, 9, [0; 3], &Bytes::new(), Vec::new()));
     let shard = ShardId(0);
     leads.host.step(leads.now, ToHost::Peer { shard, message });
     leads.is_cut_off = true;
@@ -239,7 +239,7 @@ fn a_read_that_has_waited_for_a_copy_still_needs_a_majority() {
 fn a_read_that_waits_for_a_copy_hears_that_another_one_leads() {
     let mut leads = with_a_held_read();
     // A heartbeat of a later term.
-    let message = Box::new(payload_of((5, 9), [0; 3], &Bytes::new(), Vec::new()));
+    let message = Box::new(payload_of(5, 9, [0; 3], &Bytes::new(), Vec::new()));
     let shard = ShardId(0);
     leads.host.step(leads.now, ToHost::Peer { shard, message });
     assert_eq!(leads.run(100), [ToSession::NotLed(shard)]);

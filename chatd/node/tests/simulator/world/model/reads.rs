@@ -437,7 +437,8 @@ impl Play<'_> {
     /// A read of the server API at a group's home. The user 0 is the backend itself.
     async fn api_read_group(
         &self,
-        (app, user): (&str, u64),
+        app: &str,
+        user: u64,
         group: GroupId,
         read: GroupRead,
     ) -> Option<ToSession> {
@@ -471,7 +472,7 @@ impl Play<'_> {
                     limit,
                     encoding: Encoding::Proto,
                 };
-                self.api_read_group((account.app, account.id), group, read)
+                self.api_read_group(account.app, account.id, group, read)
                     .await
             }
             answer => answer,
@@ -508,7 +509,7 @@ impl Play<'_> {
             for read in [GroupRead::State, members] {
                 reads.push(Box::pin(async move {
                     let answer =
-                        body_of(self.api_read_group((app, 0), GroupId(group.id), read).await);
+                        body_of(self.api_read_group(app, 0, GroupId(group.id), read).await);
                     if let Some(Body::GroupState(state)) = &answer {
                         group.check_data(state);
                     }

@@ -48,7 +48,8 @@ impl Model {
     fn allows_marker(
         &self,
         reader: Reader,
-        (app, who): (&str, Option<Who>),
+        app: &str,
+        who: Option<Who>,
         marker: Marker,
         knows: impl Fn(usize) -> bool,
     ) -> bool {
@@ -95,7 +96,7 @@ impl Model {
             group.app == app && who.is_none_or(|who| group.known_to.contains(&who))
         };
         match *fact {
-            Fact::Marker(marker) => self.allows_marker(reader, (app, who), marker, knows),
+            Fact::Marker(marker) => self.allows_marker(reader, app, who, marker, knows),
             Fact::Conversation(id) => match (self.group_of(id), who) {
                 (Some(_), Some(who)) => self.has_been_in(who, id),
                 (Some(group), None) => knows(group),
@@ -130,8 +131,9 @@ impl Model {
                 user,
                 message,
                 is_seen,
-            } => who
-                .is_some_and(|who| self.may_see_mark(who, (conversation, user), message, is_seen)),
+            } => {
+                who.is_some_and(|who| self.may_see_mark(who, conversation, user, message, is_seen))
+            }
             Fact::Presence(id) => who.zip(user(id)).is_some_and(|(who, other)| {
                 self.has_written(other, who) && !self.are_separated(who, other)
             }),
@@ -211,13 +213,7 @@ impl Model {
     }
 
     /// A direct receipt goes to the author's account, and a blocked user gets none from after the block.
-    fn may_see_mark(
-        &self,
-        who: Who,
-        (conversation, user): (u64, u64),
-        id: i64,
-        is_seen: bool,
-    ) -> bool {
+    fn may_see_mark(&self, who: Who, conversation: u64, user: u64, id: i64, is_seen: bool) -> bool {
         let (Some(marker), Some(message)) = (self.account_of(user), self.message_of(id)) else {
             return false;
         };

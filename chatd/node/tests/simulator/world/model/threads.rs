@@ -89,7 +89,8 @@ impl Model {
     fn check_summary(
         &self,
         who: Who,
-        (root, replies): (&Message, &[&Message]),
+        root: &Message,
+        replies: &[&Message],
         thread: &frame::Thread,
     ) {
         let count = |above: i64| {
@@ -214,7 +215,7 @@ impl Play<'_> {
         }
         let reads = threads.iter().map(|(root, replies)| {
             let root = &model.messages[*root];
-            self.thread(who, conversation, (root, replies), listed.remove(&root.id))
+            self.thread(who, conversation, root, replies, listed.remove(&root.id))
         });
         driven::all(reads.collect::<Vec<_>>()).await;
         assert!(listed.is_empty(), "model: THREADS shows u{who} {listed:?}");
@@ -225,7 +226,8 @@ impl Play<'_> {
         &self,
         who: Who,
         conversation: u64,
-        (root, replies): (&Message, &[&Message]),
+        root: &Message,
+        replies: &[&Message],
         listed: Option<frame::Thread>,
     ) {
         let model = &self.model;
@@ -239,7 +241,7 @@ impl Play<'_> {
                 root.id
             );
         };
-        model.check_summary(who, (root, replies), &listed);
+        model.check_summary(who, root, replies, &listed);
         let shown = replies
             .iter()
             .copied()
@@ -259,7 +261,7 @@ impl Play<'_> {
             let Ok(Body::ThreadPage(page)) = answer else {
                 panic!("model: THREAD of u{who} gets {answer:?}");
             };
-            model.check_summary(who, (root, replies), &page.thread.unwrap());
+            model.check_summary(who, root, replies, &page.thread.unwrap());
             let is_reply = |event: &frame::Event| replies.iter().any(|it| it.id == event.msg_id);
             assert!(
                 page.events.iter().all(is_reply),

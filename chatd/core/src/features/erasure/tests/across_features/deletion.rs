@@ -43,13 +43,13 @@ fn a_wrong_guess_of_a_removed_text_gets_the_answer_of_the_right_one() {
     let guesses = at_both_levels(|shards| {
         let [kept, deleted] = [(); 2].map(|()| shards.world().id());
         for id in [kept, deleted] {
-            shards.send_as((&alice, &bob), id, 4711).unwrap();
+            shards.send_as(&alice, &bob, id, 4711).unwrap();
         }
         let target = shards.world().inbox(&bob)[1].header.msg_id.0;
         shards
             .act(&alice, bob.user().0, target, Verb::Delete, "")
             .unwrap();
-        let guess = |id| shards.send_as((&alice, &bob), id, 4712);
+        let guess = |id| shards.send_as(&alice, &bob, id, 4712);
         let at_once = [guess(kept), guess(deleted)];
         shards.purge();
         assert_eq!([guess(kept), guess(deleted)], at_once);
@@ -113,7 +113,7 @@ fn only_the_blocker_keeps_a_text_whose_edit_the_block_has_dropped() {
     shards.sign_in(&bob);
     register_webhook(&shards, &bob);
     let id = shards.world().id();
-    shards.send_as((&alice, &bob), id, 4711).unwrap();
+    shards.send_as(&alice, &bob, id, 4711).unwrap();
     shards.world().settle();
     let target = shards.world().inbox(&alice)[0].header.msg_id.0;
     let before = shards.shown(&bob, alice.user().0);
@@ -124,7 +124,7 @@ fn only_the_blocker_keeps_a_text_whose_edit_the_block_has_dropped() {
         .unwrap();
     assert_eq!(has_queued_text(&shards, &bob), [false, true]);
     assert!(queued(&shards, &bob)[1].event.blocked);
-    assert_eq!(shards.send_as((&alice, &bob), id, 4712), Ok(()));
+    assert_eq!(shards.send_as(&alice, &bob, id, 4712), Ok(()));
     shards.purge();
     assert_eq!(shards.shown(&bob, alice.user().0), before);
 }
@@ -357,13 +357,13 @@ fn the_digest_of_a_message_that_a_block_has_dropped_ends_with_an_edit() {
     shards.sign_in(&bob);
     block(&shards, &bob, &alice);
     let id = shards.world().id();
-    shards.send_as((&alice, &bob), id, 4711).unwrap();
+    shards.send_as(&alice, &bob, id, 4711).unwrap();
     shards.world().settle();
     let target = shards.world().inbox(&alice)[0].header.msg_id.0;
     shards
         .act(&alice, bob.user().0, target, Verb::Edit, "oops")
         .unwrap();
-    assert_eq!(shards.send_as((&alice, &bob), id, 4712), Ok(()));
+    assert_eq!(shards.send_as(&alice, &bob, id, 4712), Ok(()));
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn an_erased_name_is_not_stored_again_until_it_signs_in() {
         let reach = || {
             let id = shards.world().id();
             let added = code(&shards.world().op(&bob, group, Kind::Added, &[&alice]));
-            [shards.send_as((&bob, &alice), id, 1), added]
+            [shards.send_as(&bob, &alice, id, 1), added]
         };
         let reached = reach();
         shards.purge();
@@ -174,7 +174,7 @@ fn an_erasure_is_not_revealed_to_another_app() {
     let old_id = shards.world().id();
     shards.sign_in(&alice);
     let probe = |user: UserId| {
-        let operated = shards.commit(&spy, user.0, (1, Verb::React), "+1").answer;
+        let operated = shards.commit(&spy, user.0, 1, Verb::React, "+1").answer;
         let mut world = shards.world();
         let send = world.send_command(&spy, user.0, old_id);
         (world.commit_send(&send, "x").answer, operated)
@@ -191,7 +191,7 @@ fn a_reaction_that_is_in_flight_is_erased_with_its_user() {
     let (shards, [alice, bob, _]) = (Shards::at(4), people());
     let group = shards.world().create(&bob, &[&alice]);
     let target = shards.post(&bob, group, "text");
-    sent(shards.commit(&alice, group.0, (target, Verb::React), "+1"));
+    sent(shards.commit(&alice, group.0, target, Verb::React, "+1"));
     shards.erase(&alice, false);
     assert_eq!(shards.shown(&bob, group.0), ["text"]);
 }

@@ -46,7 +46,7 @@ fn a_stranger_learns_nothing_by_deleting_in_an_empty_group() {
     shards.world().op(&alice, group, Kind::Left, &[]);
     let real = [target, target + 1].map(|it| shards.act(&carol, group.0, it, Verb::Delete, ""));
     shards.expire(group.key());
-    let bogus = shards.commit(&carol, group.0, (1, Verb::Delete), "");
+    let bogus = shards.commit(&carol, group.0, 1, Verb::Delete, "");
     assert_eq!(
         (real, code(&bogus), bogus.outbox.len()),
         ([Err(Code::NotMember); 2], Err(Code::NotMember), 0)

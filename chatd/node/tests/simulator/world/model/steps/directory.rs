@@ -43,7 +43,8 @@ impl Play<'_> {
     /// Changes a group as the server API does, together with its data. `imported` is 0 outside an import.
     async fn act_with(
         &self,
-        (app, name): (&str, &str),
+        app: &str,
+        name: &str,
         frame: Body,
         data: GroupData,
         imported: MsgId,
@@ -141,9 +142,7 @@ impl Play<'_> {
             custom: custom.map(|it| it.to_string()),
         };
         let id = imported_ms.map_or(MsgId(0), |it| MsgId::imported(it - 500, 0));
-        let answer = self
-            .act_with((app, &name_of(&owner)), create, data, id)
-            .await;
+        let answer = self.act_with(app, &name_of(&owner), create, data, id).await;
         let answer = answer.map_err(|it| it.code);
         if let Some(group) = existing {
             let differs = group.kind != kind || !known.contains(&named);
@@ -191,7 +190,7 @@ impl Play<'_> {
             custom: Some(custom.to_string()),
         };
         let answer = self
-            .act_with((group.app, "@server"), change, data, MsgId(0))
+            .act_with(group.app, "@server", change, data, MsgId(0))
             .await;
         let expected = moderation::refused_if(group.is_deleted, Code::NotFound, Expected::Accepted);
         if let Some(state) = self.judge(answer.map_err(|it| it.code), expected) {

@@ -52,9 +52,7 @@ impl Play<'_> {
             ..frame::Message::default()
         };
         let to = ConversationId(model.conversation(from, from, place));
-        let checked = importer
-            .message(stamp, (to, &to_name), "", message)
-            .unwrap();
+        let checked = importer.message(stamp, to, &to_name, "", message).unwrap();
         let request = |origin| checked.request(0, &self.cluster.map, origin);
         let answer = self.cluster.request(request).await;
         let is_being_erased = |(who, _): &(Who, _)| model.accounts[*who].id == to.0;
