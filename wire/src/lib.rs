@@ -10,7 +10,7 @@
 )]
 
 #[doc(inline)]
-pub use chat_proto::{body, ids, limits, media, search};
+pub use chat_proto::{body, ids, limits, media};
 
 pub mod capability;
 pub mod codec;
@@ -20,3 +20,4 @@ pub mod frame;
 #[doc(hidden)]
 pub mod latest;
 pub mod overlay;
+pub mod search;

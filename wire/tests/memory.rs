@@ -6,7 +6,7 @@
 use std::alloc::System;
 
 use bytes::Bytes;
-use chat_wire::{
+use chat_proto::{
     codec::{Encoding, decode},
     error::Code,
     limits,

@@ -2,7 +2,7 @@
 //!
 //! Its frames, error codes and capabilities grow in any release, so they must not appear in the public API of
 //! another crate. Programs use `chat-wire`, which has frozen forms of them. It re-exports [`body`], [`ids`],
-//! [`limits`], [`media`], [`search`], [`codec::Encoding`] and the header of an [`event`], so those are stable.
+//! [`limits`], [`media`], and parts of [`codec`], [`event`] and [`search`], so those are stable.
 
 pub mod body;
 pub mod capability;

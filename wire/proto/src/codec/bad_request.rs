@@ -1,10 +1,11 @@
 //! Identifies the request in a well-formed frame that holds an invalid value, so that the server
 //! can refuse this request and keep the session.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use bytes::Bytes;
 use prost::Message;
+use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 use super::{Encoding, decode, scan, spelling, without_value};
@@ -86,7 +87,7 @@ fn json(bytes: &[u8]) -> Option<BadRequest> {
     } else {
         without_value(&error)
     };
-    let path = invalid_path(str::from_utf8(&plain).ok()?);
+    let path = invalid_path(str::from_utf8(&plain).ok()?, error.column());
     let message = format!("`{path}` is invalid: {problem}");
     Some(BadRequest {
         req,
@@ -95,12 +96,14 @@ fn json(bytes: &[u8]) -> Option<BadRequest> {
     })
 }
 
-/// The path of the first invalid value in a frame, such as `send.mentions[2]`.
+/// The path of the value at which the decoding of a one-line frame has failed, such as `send.mentions[2]`.
 ///
 /// It decodes frames that hold only one member or element, and descends into the first that fails. Each level
-/// of the schema thus reads the input once more. A decoder that tracks the path would be a second copy of
+/// of the schema thus reads the input again. A decoder that tracks the path would be a second copy of
 /// the generated one, which takes as long to compile.
-fn invalid_path(frame: &str) -> String {
+fn invalid_path(frame: &str, error_column: usize) -> String {
+    let was_reached =
+        |child: &Child<'_>| child.value.as_ptr().addr() - frame.as_ptr().addr() <= error_column;
     let (mut path, mut value) = (String::new(), frame);
     let (mut before, mut after) = (String::new(), String::new());
     while let Some((open, close, children)) = children(value) {
@@ -114,7 +117,11 @@ fn invalid_path(frame: &str) -> String {
         if fails("", "") {
             break;
         }
-        let Some(child) = children.into_iter().find(|it| fails(&it.key, it.value)) else {
+        let Some(child) = children
+            .into_iter()
+            .take_while(was_reached)
+            .find(|it| fails(&it.key, it.value))
+        else {
             break;
         };
         path += &child.step;
@@ -146,14 +153,31 @@ fn children(json: &str) -> Option<(char, char, Vec<Child<'_>>)> {
             });
         return Some(('[', ']', children.collect()));
     }
-    let members: Members<'_> = serde_json::from_str(json).ok()?;
-    let mut children = Vec::from_iter(members.into_iter().map(|(name, value)| Child {
-        step: format!(".{name}"),
-        key: format!("{}:", serde_json::Value::String(name)),
-        value: value.get(),
-    }));
-    children.sort_by_key(|child| child.value.as_ptr());
-    Some(('{', '}', children))
+    let members = serde_json::Deserializer::from_str(json).deserialize_map(MemberList);
+    Some(('{', '}', members.ok()?))
+}
+
+/// Lists the members of an object. Unlike a map, it keeps their order and repeated names.
+struct MemberList;
+
+impl<'a> Visitor<'a> for MemberList {
+    type Value = Vec<Child<'a>>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<M: MapAccess<'a>>(self, mut members: M) -> Result<Self::Value, M::Error> {
+        let mut children = Vec::new();
+        while let Some((name, value)) = members.next_entry::<String, &RawValue>()? {
+            children.push(Child {
+                step: format!(".{name}"),
+                key: format!("{}:", serde_json::Value::String(name)),
+                value: value.get(),
+            });
+        }
+        Ok(children)
+    }
 }
 
 fn json_client_id(frame: &Members<'_>) -> Option<ClientId> {
@@ -211,7 +235,8 @@ mod tests {
     fn the_path_is_that_of_a_decoder_that_tracks_it() {
         let frames = [
             r#"{"send":X}"#,
-            r#"{"ping":{},"send":{}}"#,
+            r#"{"ping":{},"send":{"silent":X}}"#,
+            r#"{"send":{"silent":X,"silent":true}}"#,
             r#"{"send":{"silent":X,"after":X}}"#,
             r#"{"send":{"un\"known":X,"clientMsgId":X}}"#,
             r#"{"send":{"content":{"media":{"url":X}}}}"#,
@@ -224,7 +249,11 @@ mod tests {
             for text in values.split(' ').map(|value| frame.replace('X', value)) {
                 let mut reader = serde_json::Deserializer::from_slice(text.as_bytes());
                 if let Err(error) = serde_path_to_error::deserialize::<_, Frame>(&mut reader) {
-                    assert_eq!(invalid_path(&text), error.path().to_string(), "{text}");
+                    let message = find(&text.replace(',', ",\n ")).unwrap().refusal.message;
+                    assert!(
+                        message.starts_with(&format!("`{}` ", error.path())),
+                        "{text}: {message}"
+                    );
                     paths.insert(error.path().to_string());
                 }
             }
