@@ -41,7 +41,7 @@ pub(crate) struct Chain {
     pub(crate) holes: Vec<(usize, Hole)>,
     /// The highest LSN that is known to be durable.
     pub(crate) proof: u64,
-    /// The number of valid frames that were truncated with a torn write.
+    /// The number of frames that were truncated with a torn write.
     pub(crate) torn: usize,
     highest: u64,
     highest_epoch: u64,

@@ -79,10 +79,10 @@ type Established = (client::TlsStream<TcpStream>, u64, Negotiated);
 
 /// The parts of the node that the shards and the links need.
 #[derive(Clone, Copy)]
-pub(crate) struct NodeParts<'a> {
-    pub(crate) sessions: &'a Arc<Sessions>,
-    pub(crate) metrics: &'a Arc<Metrics>,
-    pub(crate) watchdog: &'a Arc<Watchdog>,
+pub struct NodeParts<'a> {
+    pub sessions: &'a Arc<Sessions>,
+    pub metrics: &'a Arc<Metrics>,
+    pub watchdog: &'a Arc<Watchdog>,
 }
 
 /// The links to all other members.
@@ -133,7 +133,7 @@ impl LocalDispatcher for &Links {
 impl Links {
     /// Spawns the tasks that keep dialling the other nodes. Inbound connections come from the peer
     /// listener. If all nodes were `restored` together, their WALs may be shorter than recorded.
-    pub(crate) fn open(
+    pub fn open(
         membership: &Arc<Membership>,
         cluster: u64,
         topology: &Arc<TopologySync>,

@@ -6,6 +6,7 @@ use mls_rs::MlsMessage;
 use super::*;
 use crate::{
     Plaintext,
+    entry::fold,
     keys::{DAY_S, Secrets},
     safety_number,
 };
@@ -194,6 +195,33 @@ fn a_device_with_an_invalid_package_is_skipped() {
     });
     assert!(numbers[0] == numbers[1] && numbers[0] != before);
     assert_eq!(before.len(), 60 + 11);
+}
+
+#[test]
+fn only_the_author_edits_and_each_user_reacts_once() {
+    let mut all = three();
+    let text = chat_client::Content::text;
+    let mut log = Vec::new();
+    for (author, plaintext) in [
+        (0, Plaintext::text("first")),
+        (0, Plaintext::edit(2, text("second"))),
+        (1, Plaintext::edit(2, text("forged"))),
+        (1, Plaintext::reaction(2, "+", false)),
+        (1, Plaintext::reaction(2, "+", false)),
+        (2, Plaintext::reaction(2, "+", true)),
+    ] {
+        let event = all[author].message(plaintext);
+        log.extend(all.each_mut().map(|it| it.take(&event)).into_iter().take(1));
+    }
+    let [shown] = &fold(log, chat_wire::ids::UserId(2))[..] else {
+        panic!("there is one message");
+    };
+    let Some(What::Message(message)) = &shown.event.what else {
+        panic!("{shown:?}");
+    };
+    assert_eq!(message.content, Some(text("second").into_frame()));
+    let reaction = &shown.event.reactions[0];
+    assert_eq!((reaction.count, reaction.mine), (1, true));
 }
 
 #[test]
