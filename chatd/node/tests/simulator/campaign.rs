@@ -119,7 +119,7 @@ fn seeds() {
 }
 
 #[test]
-#[ignore = "one seed, to be read: cargo xtask sim --seed 7 --trace"]
+#[ignore = "not a test: cargo xtask sim --seed 7 --trace"]
 fn one() {
     let seed = number("SEED").unwrap();
     let bug = argument("PLANT").map(|name| Planted::named(&name).bug);

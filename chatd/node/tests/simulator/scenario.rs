@@ -127,7 +127,7 @@ pub(crate) struct Scenario {
     pub(crate) log_files: u64,
     /// So long a connection may be silent before its ends give it up.
     pub(crate) silent_ms: u64,
-    /// The feature level at which the run begins. Of eleven seeds, one is upgraded from the initial level
+    /// The feature level at which the run begins. Of eleven seeds, one is upgraded from the initial level,
     /// one from level 3, and one from that of the previous release.
     pub(crate) first_level: Level,
     /// The app of the simulated users has a webhook endpoint. About one seed in four has one.

@@ -22,7 +22,7 @@ type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 /// The node's own is among them.
 const VERSIONS: RangeInclusive<u32> = 1..=99;
 /// The level of a new cluster, which follows the greeting.
-const FEATURE_LEVEL: u32 = 4;
+const FEATURE_LEVEL: u32 = 5;
 /// Answers to a greeting.
 const WELCOME: u8 = 1;
 const TWICE: u8 = 6;
