@@ -241,7 +241,7 @@ mod tests {
             r#"{"send":{"un\"known":X,"clientMsgId":X}}"#,
             r#"{"send":{"content":{"media":{"url":X}}}}"#,
             r#"{"groupCreate":{"members":X}}"#,
-            r#"{"groupCreate":{"members":[{"name":"a"},{"name":X},X]}}"#,
+            r#"{"membersPage":{"members":[{"name":"a"},{"name":X},X]}}"#,
         ];
         let values = r#"1 -1 1e999 true "!" "\ud83d" {} [] [1] {"a":[1]} {"name":"a","name":"b"}"#;
         let mut paths = std::collections::BTreeSet::new();
@@ -258,7 +258,7 @@ mod tests {
                 }
             }
         }
-        assert!(paths.contains("groupCreate.members[1].name"), "{paths:?}");
+        assert!(paths.contains("membersPage.members[1].name"), "{paths:?}");
     }
 
     #[test]
