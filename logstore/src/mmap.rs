@@ -372,7 +372,7 @@ mod tests {
 
     /// Run by the test below in a process of its own, which it ends.
     #[test]
-    #[ignore = "it ends its process with SIGBUS"]
+    #[ignore = "not a test: a subprocess that ends with SIGBUS"]
     fn read_behind_the_end_of_a_file() {
         let directory = std::env::var_os("FAULT_DIRECTORY").unwrap();
         let directory = std::path::Path::new(&directory);

@@ -2,7 +2,7 @@
  * Writes `tests/fixtures/<commit>/sdk.tar.gz`, which `tests/old-data.test.ts` opens: the stores that a release's SDK
  * leaves for two test users, and the data directory of that release's node.
  *
- *     CHATD=<its chatd> npx tsx scripts/fixture.ts <commit> <its folder web, after npm ci>
+ *     cargo xtask fixtures sdk COMMIT
  */
 
 import assert from "node:assert/strict";

@@ -11,10 +11,10 @@ import { reads } from "./support/encrypted.js";
 import { Server, WEB } from "./support/server.js";
 import { collect, eventually, texts, until } from "./support/waiting.js";
 
-/** The first stores with drafts, refused messages and offline copies. */
-const WITH_DRAFTS = "0d4027be";
+/** These stores have no drafts, refused messages or offline copies. */
+const WITHOUT_DRAFTS = "9f094fe6";
 
-for (const release of ["9f094fe6", WITH_DRAFTS]) {
+for (const release of [WITHOUT_DRAFTS, "0d4027be", "89dee699"]) {
   test(`the stores of ${release} resume, send their queue and decrypt`, async (context) => {
     const server = await Server.start();
     context.after(() => server.stop());
@@ -23,7 +23,7 @@ for (const release of ["9f094fe6", WITH_DRAFTS]) {
     rmSync(server.dataDirectory, { recursive: true });
     const archive = resolve(WEB, "../tests/fixtures", release, "sdk.tar.gz");
     execFileSync("tar", ["--no-same-owner", "-C", folder, "-xzf", archive]);
-    if (release === WITH_DRAFTS) {
+    if (release !== WITHOUT_DRAFTS) {
       const offline = server.client("ben", { storage: fileStorage(join(folder, "ben")), encryption, cache: true });
       const [timeline, list] = [offline.timeline("ann"), offline.conversations()];
       await eventually(() => [texts(timeline.entries), list.items.length], [["before the cursor"], 3]);

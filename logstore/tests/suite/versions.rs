@@ -83,11 +83,13 @@ fn trimmed(mut bytes: Vec<u8>) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "writes the samples of a new version, once"]
+#[ignore = "not a test: cargo xtask fixtures log"]
 fn write_the_samples() {
     let disk = written();
     for path in FILES {
-        fs::write(sample(VERSION, path), trimmed(disk.bytes(path).unwrap())).unwrap();
+        let file = sample(VERSION, path);
+        assert!(!file.exists(), "{file:?} exists, and never changes");
+        fs::write(file, trimmed(disk.bytes(path).unwrap())).unwrap();
     }
 }
 

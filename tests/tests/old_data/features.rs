@@ -11,7 +11,7 @@
 //! This command writes the files of another release. Add that release to [`RELEASES`] afterwards.
 //!
 //! ```sh
-//! CHAT_TESTS_WRITE_FEATURES=<commit>:<absolute folder of its chatd and chatctl> cargo test --workspace --test old_data features::write
+//! cargo xtask fixtures features COMMIT
 //! ```
 //!
 //! The tests must pass on any date. The fixtures therefore have no age limit, the answers omit what a
@@ -31,7 +31,7 @@ use self::run::{Build, Run};
 use crate::read::{self, Everything};
 
 /// The commits that have written these fixtures, at the feature levels 3 and 4.
-const RELEASES: [&str; 2] = ["9f094fe6", "89a7d9f5"];
+const RELEASES: [&str; 2] = ["9f094fe6", "89dee699"];
 /// The content of the file that alice sends to bob.
 const FILE: &str = "the route of the hike\n";
 /// The message that waits in the send queue of `chatctl`.

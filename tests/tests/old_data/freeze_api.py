@@ -1,122 +1,177 @@
 #!/usr/bin/env python3
-"""Prints the table `api.rs` that `programs.rs` compiles, from rustdoc's view of a release.
-
-Run it in a checkout of the release:
-
-    python3 tests/tests/old_data/freeze_api.py > tests/fixtures/<commit>/api.rs
-"""
+"""Prints the table `api.rs` that `programs.rs` compiles. `cargo xtask fixtures api` passes it the rustdoc JSON."""
 
 import json
-import os
-import subprocess
 import sys
 from collections import deque
+from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 Json = dict[str, Any]
-CRATES = ["chat_wire", "chat_admin", "chat_client", "chat_e2ee", "chat_voice", "logstore_types", "logstore"]
-CONTAINERS = {"Option", "Result", "Vec", "Box"}
-# The modules whose types have a changing namesake in `chat_wire::latest`.
-TWINNED = ("chat_wire::frame::", "chat_wire::error::", "chat_wire::capability::")
 KEYWORDS = {"type", "match", "ref", "in"}
+# The types of other crates that the table names, by the path of their definition. The rest is left to inference.
+FOREIGN_TYPES = {
+    "alloc::boxed::Box": "Box",
+    "alloc::collections::btree::map::BTreeMap": "std::collections::BTreeMap",
+    "alloc::collections::btree::set::BTreeSet": "std::collections::BTreeSet",
+    "alloc::string::String": "String",
+    "alloc::sync::Arc": "std::sync::Arc",
+    "alloc::vec::Vec": "Vec",
+    "bytes::bytes::Bytes": "bytes::Bytes",
+    "core::option::Option": "Option",
+    "core::result::Result": "Result",
+    "core::time::Duration": "std::time::Duration",
+    "std::io::error::Result": "std::io::Result",
+    "std::path::Path": "std::path::Path",
+    "std::path::PathBuf": "std::path::PathBuf",
+}
+# `programs.rs` imports these.
+TRAITS = {"Clone", "Copy", "Debug", "Default", "Display", "Eq", "Error", "From", "FromStr", "Hash", "Ord", "PartialEq"}
+TRAITS |= {"PartialOrd", "Serialize", "TryFrom"}
 
 
-def act_as_rustdoc(arguments: list[str]) -> None:
-    """Writes JSON for the stable crates. Only rustdoc gets unstable options, so nothing is rebuilt."""
-    if "--crate-name" in arguments:
-        if arguments[arguments.index("--crate-name") + 1] not in CRATES:
-            return
-        arguments += ["-Zunstable-options", "--output-format=json"]
-    subprocess.run(["rustdoc", *arguments], env={**os.environ, "RUSTC_BOOTSTRAP": "1"}, check=True)
-
-
-def public_paths(name: str, crate: Json) -> dict[int, str]:
-    """The shortest public path of each item that the crate defines."""
-    paths: dict[int, str] = {}
-    queue = deque([(crate["root"], name)])
+def public_items(crate: Json) -> Iterator[tuple[str, Json | None]]:
+    """Every public path, shortest first, and its item if this crate defines it."""
+    index = crate["index"]
+    root = index[str(crate["root"])]
+    queue = deque([(root["name"], root)])
     while queue:
-        number, path = queue.popleft()
-        if number in paths or str(number) not in crate["index"]:
+        path, item = queue.popleft()
+        # The injected bugs are for the project's own tests.
+        if path == "logstore::plant":
             continue
-        paths[number] = path
-        for child in crate["index"][str(number)]["inner"].get("module", {}).get("items", []):
-            item = crate["index"][str(child)]
-            use = item["inner"].get("use")
-            queue.append((use["id"], f"{path}::{use['name']}") if use else (child, f"{path}::{item['name']}"))
-    return paths
+        yield path, item
+        numbers = item["inner"].get("module", {}).get("items", []) if item else []
+        for child in (index[str(number)] for number in numbers):
+            use = child["inner"].get("use")
+            is_hidden = "doc(hidden)" in str(child["attrs"]) and (path, child["name"]) != ("chat_wire", "latest")
+            if child["visibility"] == "public" and not is_hidden and not (use and use["is_glob"]):
+                queue.append((f"{path}::{(use or child)['name']}", index.get(str(use["id"])) if use else child))
 
 
-def twinned(kind: Json | None, crate: Json) -> str:
-    """A type in which everything but the twinned types and their containers is `_`."""
-    path = (kind or {}).get("resolved_path")
-    if not path:
+def definition(crate: Json, number: int) -> str:
+    """The path at which an item is defined, which identifies it across crates."""
+    return "::".join(crate["paths"].get(str(number), {}).get("path", []))
+
+
+def is_generic(inner: Json) -> bool:
+    """Whether an item has a named type parameter, which the table cannot fill in."""
+    kinds = (it["kind"] for it in inner["generics"]["params"])
+    return any("lifetime" not in kind and not kind.get("type", {}).get("is_synthetic") for kind in kinds)
+
+
+@dataclass
+class Table:
+    """Writes the lines of one crate."""
+
+    crate: Json
+    # The public path of each type, by its definition.
+    names: dict[str, str]
+
+    def items(self, numbers: list[int]) -> list[Json]:
+        return [self.crate["index"][str(number)] for number in numbers]
+
+    def arguments(self, path: Json) -> str:
+        listed = (path["args"] or {}).get("angle_bracketed", {}).get("args", [])
+        types = ["'_" if "lifetime" in it else self.type(it.get("type", {})) for it in listed]
+        return f"<{', '.join(types)}>" if types else ""
+
+    def type(self, kind: Json) -> str:
+        """A type as Rust code, with `_` for each part that cannot be named."""
+        match kind:
+            case {"primitive": str(name)}:
+                return name
+            case {"generic": "Self"}:
+                return "T"
+            case {"borrowed_ref": it}:
+                return "&" + "mut " * bool(it["is_mutable"]) + self.type(it["type"])
+            case {"slice": it}:
+                return f"[{self.type(it)}]"
+            case {"array": it}:
+                return f"[{self.type(it['type'])}; {it['len'] if it['len'].isdigit() else '_'}]"
+            case {"tuple": parts}:
+                return f"({''.join(self.type(it) + ',' for it in parts)})"
+            case {"resolved_path": it} if definition(self.crate, it["id"]) in self.names:
+                return self.names[definition(self.crate, it["id"])] + self.arguments(it)
         return "_"
-    parts = crate["paths"].get(str(path["id"]), {}).get("path", ["_"])
-    if "::".join(parts).startswith(TWINNED):
-        return "::".join(parts)
-    arguments = (path["args"] or {}).get("angle_bracketed", {}).get("args", [])
-    inner = [twinned(argument.get("type"), crate) for argument in arguments]
-    is_known = parts[-1] in CONTAINERS and set(inner) - {"_"}
-    return f"{parts[-1]}<{', '.join(inner)}>" if is_known else "_"
 
+    def call(self, owner: str, name: str, function: Json) -> Iterator[str]:
+        inputs = []
+        for _, kind in function["sig"]["inputs"]:
+            match kind:
+                case {"impl_trait": [{"trait_bound": {"trait": {"path": "Into"} as to}}]} if self.arguments(to) != "<_>":
+                    inputs.append(self.arguments(to)[1:-1])
+                case _ if "impl_trait" not in str(kind):
+                    inputs.append(self.type(kind))
+        if is_generic(function) or len(inputs) < len(function["sig"]["inputs"]):
+            return
+        wait = " await" * function["header"]["is_async"]
+        output = self.type(function["sig"]["output"] or {"tuple": []})
+        yield f"call!{{ {owner}, {name}({', '.join(inputs)}){wait} -> {output} }}"
 
-def fields(shape: Json | str, crate: Json, typed: bool) -> str | None:
-    """The fields of a struct or a variant as `{ name, name: Type }`, or None if one is private."""
-    if isinstance(shape, str):
-        return "{}"
-    named = shape.get("plain") or shape.get("struct")
-    numbers = named["fields"] if named else shape["tuple"]
-    if None in numbers or (named and named["has_stripped_fields"]):
-        return None
-    names = []
-    for item in (crate["index"][str(number)] for number in numbers):
-        kind = twinned(item["inner"]["struct_field"], crate) if typed else "_"
-        name = "r#" * (item["name"] in KEYWORDS) + item["name"]
-        names.append(name if kind == "_" else f"{name}: {kind}")
-    return f"{{ {', '.join(names)} }}"
+    def member(self, owner: str, name: str, inner: Json) -> Iterator[str]:
+        """The line for a function or a constant of a module or a type."""
+        if "function" in inner:
+            yield from self.call(owner, name, inner["function"])
+        elif constant := inner.get("constant") or inner.get("assoc_const"):
+            yield f"constant!{{ {owner}, {name}: {self.type(constant['type'])} }}"
 
+    def fields(self, shape: Json | str) -> str | None:
+        """The fields of a struct or a variant as `{ name: Type }`, or None if one is private."""
+        if isinstance(shape, str):
+            return "{}"
+        named = shape.get("plain") or shape.get("struct")
+        fields = self.items(named["fields"] if named else shape["tuple"])
+        if any(it["visibility"] not in ("public", "default") for it in fields):
+            return None
+        listed = (
+            f"{'r#' * (it['name'] in KEYWORDS)}{it['name']}: {self.type(it['inner']['struct_field'])}" for it in fields
+        )
+        return f"{{ {', '.join(listed)} }}"
 
-def describe(path: str, item: Json, crate: Json) -> list[str]:
-    """The lines for one public type."""
-    index, lines = crate["index"], []
-    struct, enum = item["inner"].get("struct"), item["inner"].get("enum")
-    # The injected bugs are for the project's own tests, and their types depend on a feature.
-    if not (struct or enum) or path.startswith("logstore::plant::"):
-        return []
-    typed, is_open = not path.startswith(TWINNED), "non_exhaustive" in item["attrs"]
-    if struct and not is_open and (listed := fields(struct["kind"], crate, typed)):
-        lines.append(f"literal!{{ {path} {listed} }}")
-    if enum:
-        variants = [index[str(number)] for number in enum["variants"]]
-        arms = [f"{it['name']} {fields(it['inner']['variant']['kind'], crate, typed)}" for it in variants]
-        lines.append(f"arms!{{ {path} {{ {' '.join(arms)} }}{' _' * is_open} }}")
-    blocks = [index[str(number)]["inner"]["impl"] for number in (struct or enum)["impls"]]
-    methods = [index[str(number)] for block in blocks if not block["trait"] for number in block["items"]]
-    for method in methods if typed else []:
-        function = method["inner"].get("function")
-        if function and not function["generics"]["params"]:
-            inputs = [twinned(kind, crate) for _, kind in function["sig"]["inputs"]]
-            output = twinned(function["sig"]["output"], crate)
-            if {output, *inputs} != {"_"}:
-                wait = " await" * function["header"]["is_async"]
-                lines.append(f"call!{{ {path}, {method['name']}({', '.join(inputs)}){wait} -> {output} }}")
-    return lines
+    def describe(self, path: str, item: Json) -> Iterator[str]:
+        owner, _, name = path.rpartition("::")
+        yield from self.member(owner, name, item["inner"])
+        struct, enum = item["inner"].get("struct"), item["inner"].get("enum")
+        if not (struct or enum) or is_generic(struct or enum):
+            return
+        is_open = "non_exhaustive" in item["attrs"]
+        if struct and not is_open and (listed := self.fields(struct["kind"])):
+            yield f"literal!{{ {path} {listed} }}"
+        if enum:
+            variants = [it for it in self.items(enum["variants"]) if "non_exhaustive" not in it["attrs"]]
+            arms = [f"{it['name']} {self.fields(it['inner']['variant']['kind'])}" for it in variants]
+            yield f"arms!{{ {path} {{ {' '.join(arms)} }}{' _' * is_open} }}"
+        traits = []
+        for block in (it["inner"]["impl"] for it in self.items((struct or enum)["impls"])):
+            trait = block["trait"]
+            if not trait:
+                for it in self.items(block["items"]):
+                    if it["visibility"] == "public":
+                        yield from self.member(path, it["name"], it["inner"])
+            elif not block["generics"]["params"] and block["for"].get("resolved_path", {}).get("id") == item["id"]:
+                traits += [trait["path"] + self.arguments(trait)] * (trait["path"] in TRAITS)
+        # cargo-semver-checks covers the traits of the other crates, but does not follow the re-exports of this one.
+        if traits and path.startswith("chat_wire::"):
+            yield f"implements!{{ {path}, {' + '.join(sorted(traits))} }}"
 
 
 def main() -> None:
-    doc = ["cargo", "doc", "--locked", "--workspace", "--lib", "--no-deps"]
-    subprocess.run(doc, env={**os.environ, "RUSTDOC": str(Path(__file__).resolve())}, check=True)
+    crates = [json.loads(Path(file).read_text()) for file in sys.argv[1:]]
+    names = dict(FOREIGN_TYPES)
+    for crate in crates:
+        for path, item in public_items(crate):
+            if item and definition(crate, item["id"]):
+                names.setdefault(definition(crate, item["id"]), path)
     print("// Generated by freeze_api.py from the release that names this folder. Never edit it.")
-    for name in CRATES:
-        crate = json.loads(Path(os.environ.get("CARGO_TARGET_DIR", "target"), "doc", f"{name}.json").read_text())
-        for number, path in sorted(public_paths(name, crate).items(), key=lambda pair: pair[1]):
-            for line in describe(path, crate["index"][str(number)], crate):
-                print(line)
+    for crate in crates:
+        for path, item in sorted(public_items(crate), key=lambda pair: pair[0]):
+            is_shortest = item and names.get(definition(crate, item["id"])) == path
+            lines = list(Table(crate, names).describe(path, item)) if item and is_shortest else []
+            print("\n".join(lines) or f"use {path} as _;")
 
 
 if __name__ == "__main__":
-    if len(sys.argv) > 1:
-        act_as_rustdoc(sys.argv[1:])
-    else:
-        main()
+    main()

@@ -5,7 +5,7 @@
 //! and three-node fixtures of another build, which the tests in `upgrade` then open:
 //!
 //! ```sh
-//! CHAT_TESTS_WRITE_OLD_DATA=<commit>:<absolute path of its chatd> cargo test --workspace --test old_data fixtures_are_written
+//! cargo xtask fixtures cluster COMMIT
 //! ```
 //!
 //! [`features`] has the fixtures of releases with every feature, and its own writer.
@@ -27,10 +27,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use chat_tests::{
-    node::{Node, Options},
-    skip::skipped,
-};
+use chat_tests::node::{Node, Options};
 use chat_wire::frame::{Body, Frame, Send};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -278,25 +275,28 @@ fn a_node_of_the_first_release_whose_log_is_full_gets_out_by_itself() {
     assert!(node.terminate().expect("it ends").success());
 }
 
-/// Writes the fixtures of the build that `CHAT_TESTS_WRITE_OLD_DATA` names. It is skipped otherwise.
+/// The commit and the folder of its programs, as `cargo xtask fixtures` passes them.
+fn release_to_write() -> anyhow::Result<(String, PathBuf)> {
+    let variable = |name| std::env::var(name).context("run `cargo xtask fixtures`");
+    Ok((
+        variable("CHAT_FIXTURE_COMMIT")?,
+        variable("CHAT_FIXTURE_PROGRAMS")?.into(),
+    ))
+}
+
 #[test]
-fn fixtures_are_written_by_the_build_that_is_named() -> anyhow::Result<()> {
-    let Ok(build) = std::env::var("CHAT_TESTS_WRITE_OLD_DATA") else {
-        skipped(
-            "fixtures_are_written_by_the_build_that_is_named",
-            "it writes samples of another build, once (CHAT_TESTS_WRITE_OLD_DATA)",
-        );
-        return Ok(());
-    };
-    let (name, binary) = build.split_once(':').context("<build>:<its chatd>")?;
-    let folder = fixtures(name);
-    anyhow::ensure!(!folder.exists(), "{name} stands already, and never changes");
+#[ignore = "not a test: cargo xtask fixtures cluster"]
+fn write_fixtures() -> anyhow::Result<()> {
+    let (name, programs) = release_to_write()?;
+    let (folder, binary) = (fixtures(&name), programs.join("chatd"));
+    let exists = folder.join("node.json.gz").exists();
+    anyhow::ensure!(!exists, "the fixtures of {name} exist, and never change");
     std::fs::create_dir_all(&folder)?;
-    write::whole(&folder, Path::new(binary))?;
-    write::cluster(&folder, Path::new(binary))?;
+    write::whole(&folder, &binary)?;
+    write::cluster(&folder, &binary)?;
     if name == FIRST {
         // Later ones do not get stuck.
-        write::stuck(&folder, Path::new(binary))?;
+        write::stuck(&folder, &binary)?;
     }
     Ok(())
 }

@@ -1,15 +1,30 @@
 //! Compiles code that was written against a release, so that a break of the stable Rust API fails the build.
 //!
 //! `api.rs` has a struct literal or an exhaustive match for each public type of the seven stable crates. It
-//! also pins the fields and methods that carry protocol types, which `chat_wire::latest` must not replace.
-//! `freeze_api.py` writes that table for another release. An error here means that the change must become
+//! also pins the types of fields, constants and functions, which cargo-semver-checks does not compare.
+//! `cargo xtask fixtures api` writes that table for another release. An error here means that the change must become
 //! an addition: see `docs/decisions/0060-released-rust-types-are-frozen.md`.
 
 #![allow(dead_code, deprecated, reason = "the code is compiled, and never run")]
-#![allow(unused_qualifications, clippy::all, reason = "the table is generated")]
+#![allow(
+    unused_imports,
+    elided_lifetimes_in_paths,
+    unused_qualifications,
+    clippy::all,
+    reason = "the table is generated"
+)]
 
 #[path = "../../fixtures/9f094fe6/program.rs"]
 mod program;
+
+use std::{
+    error::Error,
+    fmt::{Debug, Display},
+    hash::Hash,
+    str::FromStr,
+};
+
+use serde::Serialize;
 
 fn any<T>() -> T {
     unreachable!("the code is never run")
@@ -37,7 +52,7 @@ macro_rules! arms {
     };
 }
 
-/// Calls a method with arguments and a result of these types.
+/// Calls a function of a type or a module with arguments and a result of these types.
 macro_rules! call {
     ($path:path, $method:ident($($argument:ty),*) $($await:ident)? -> $result:ty) => {
         const _: () = {
@@ -49,16 +64,28 @@ macro_rules! call {
     };
 }
 
-include!("../../fixtures/9f094fe6/api.rs");
+/// Reads a constant of a type or a module.
+macro_rules! constant {
+    ($path:path, $name:ident: $type:ty) => {
+        const _: fn() = || {
+            use $path as T;
+            let _value: $type = T::$name;
+        };
+    };
+}
 
-/// The functions and constants that have a counterpart in `chat_wire::latest`.
-const _: () = {
-    use chat_wire::{capability::Capability, codec, codec::Encoding, error::Refusal, frame};
-    let _decode: fn(Encoding, &_, usize) -> Result<frame::Frame, Refusal> = codec::decode;
-    let _encode: fn(Encoding, &frame::Frame) -> _ = codec::encode;
-    let _length: fn(Encoding, &frame::Event) -> usize = codec::event_len;
-    let _all: [Capability; 8] = Capability::ALL;
-};
+/// Requires traits of a type.
+macro_rules! implements {
+    ($path:path, $($traits:tt)*) => {
+        const _: fn() = || {
+            fn require<T: $($traits)*>() {}
+            require::<$path>();
+        };
+    };
+}
+
+include!("../../fixtures/9f094fe6/api.rs");
+include!("../../fixtures/89dee699/api.rs");
 
 #[test]
 fn the_stable_descriptors_keep_their_file_name() {

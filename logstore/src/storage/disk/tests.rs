@@ -133,7 +133,7 @@ thread_local! {
 
 /// Run by the test below in a process of its own, which has no descriptors left.
 #[test]
-#[ignore = "it takes all descriptors of its process"]
+#[ignore = "not a test: a subprocess that takes all its descriptors"]
 fn write_a_log_without_descriptors() {
     let disk = Disk::new(std::env::var_os("DATA_DIRECTORY").unwrap()).unwrap();
     let disk = disk.reporting_shortages(|_| SHORTAGES.set(SHORTAGES.get() + 1));

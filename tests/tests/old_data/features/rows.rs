@@ -25,10 +25,12 @@ const FEATURE_ROWS: &str = "0 1 2 3 4 5 6 7 8 10/00 10/01 11 12 13 14 15 16 18 1
 const BACKGROUND_ROWS: &str = "121 122 123 124 125 125/01 125/02 125/03 125/04 125/05 125/06 125/07 125/08 \
     125/09 125/10 125/11 125/12 125/20 125/21 125/28 126 127 128 129 130 131 132 135 137 138 140 141/00 \
     141/01 141/02 141/03";
+/// The further kinds of rows that users and apps write at feature level 4.
+const LEVEL_4_ROWS: &str = "21 44 51 52 53 54 55 56 103 104 105";
 /// The kinds of rows that each of [`RELEASES`] has besides.
-const ADDED_ROWS: [&str; RELEASES.len()] = [
-    "",
-    "21 44 51 52 53 54 55 56 103 104 105 125/29 150 151 152 153 154 155 156 157",
+const ADDED_ROWS: [&[&str]; RELEASES.len()] = [
+    &[],
+    &[LEVEL_4_ROWS, "125/29 150 151 152 153 154 155 156 157"],
 ];
 /// The kinds of rows that no fixture holds, each with the reason.
 const ABSENT_ROWS: [(&str, &str); 3] = [
@@ -93,7 +95,8 @@ pub(super) fn replay(build: &Build, release: &str) -> Result<Digests> {
     let mut digests = Digests::new();
     for (key, row) in new.into_values().flatten() {
         let kind = kind(&key);
-        if key.inbox != uploader && FEATURE_ROWS.split(' ').any(|it| it == kind) {
+        let mut kinds = FEATURE_ROWS.split(' ').chain(LEVEL_4_ROWS.split(' '));
+        if key.inbox != uploader && kinds.any(|it| it == kind) {
             let name = format!("{kind} {:016x} {}", key.inbox, hex(key.sub()));
             digests.insert(name, row.map_or_else(|| "deleted".into(), digest));
         }
@@ -113,8 +116,9 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn the_segments_hold_every_kind_of_row() -> Result<()> {
     for (release, added) in RELEASES.into_iter().zip(ADDED_ROWS) {
-        let kinds = [FEATURE_ROWS, BACKGROUND_ROWS, added]
+        let kinds = [FEATURE_ROWS, BACKGROUND_ROWS]
             .into_iter()
+            .chain(added.iter().copied())
             .flat_map(str::split_whitespace);
         let present = kinds.filter(|kind| ABSENT_ROWS.iter().all(|(absent, _)| absent != kind));
         let expected: BTreeSet<String> = present.map(String::from).collect();

@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use chat_tests::{members::Members, node::Options, skip::skipped, socket::Socket};
+use chat_tests::{members::Members, node::Options, socket::Socket};
 use chat_wire::{
     codec::Encoding,
     frame::{Body, Hello, MediaCreate},
@@ -37,6 +37,7 @@ const FEATURES: &str = "
     --as alice@APP send bob größer 😀 with a tpyo
     --as alice@APP edit bob ID größer 😀 without a typo
     --as bob@APP react alice ID 👍
+    --as bob@APP pin alice ID
     --as alice@APP react bob ID 👍
     --as alice@APP react bob ID 🎉
     --as alice@APP react bob ID 🎉 --remove
@@ -48,6 +49,7 @@ const FEATURES: &str = "
     --as alice@APP media send bob route.txt --caption route
     --as bob@APP block dave
     --as dave@APP send bob blocked
+    --as dave@APP pin bob ID
     --as bob@APP block carol
     --as bob@APP unblock carol
     --as bob@APP account-data set theme dark
@@ -134,6 +136,8 @@ const QUERIES: &str = "
     --as bob@APP history group:book-club
     --as alice@APP thread list group:hikers
     --as alice@APP pins group:hikers
+    --as alice@APP pins bob
+    --as dave@APP pins bob
     --as bob@APP search the
     --as bob@APP history group:news
     --as bob@APP group members hikers
@@ -351,18 +355,12 @@ fn record(run: &Run, apps: &[&str]) -> Result<Answers> {
 }
 
 #[test]
-fn the_named_release_writes_its_fixtures() -> Result<()> {
-    let Ok(named) = std::env::var("CHAT_TESTS_WRITE_FEATURES") else {
-        skipped(
-            "the_named_release_writes_its_fixtures",
-            "it writes the fixtures of a release, once (CHAT_TESTS_WRITE_FEATURES)",
-        );
-        return Ok(());
-    };
-    let (release, programs) = named.split_once(':').context("<commit>:<folder>")?;
+#[ignore = "not a test: cargo xtask fixtures features"]
+fn write_fixtures() -> Result<()> {
+    let (release, programs) = &crate::release_to_write()?;
     let build = Build {
-        chatd: Path::new(programs).join("chatd"),
-        chatctl: Path::new(programs).join("chatctl"),
+        chatd: programs.join("chatd"),
+        chatctl: programs.join("chatctl"),
     };
     let folder = crate::fixtures(release);
     let exists = folder.join("features.json.gz").exists();
