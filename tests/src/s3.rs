@@ -34,7 +34,7 @@ const FILER: u16 = 4;
 const S3: u16 = 6;
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The `weed` program: `WEED`, or one on the PATH, or the one that `cargo xtask test` installs.
+/// The `weed` program: `WEED`, or one on the PATH, or the one that `cargo xtask test-heavy` installs.
 pub fn program() -> Option<PathBuf> {
     if let Some(program) = env::var_os("WEED") {
         return Some(program.into());

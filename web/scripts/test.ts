@@ -1,6 +1,6 @@
 /**
  * Runs the test files of one suite, or of both without an argument. `sdk` needs only Node.js, chatd and chatctl.
- * `browser` has every file that drives Chromium, packs the SDK or runs a system tool.
+ * `browser` has every file that drives Chromium, packs the SDK or runs a system tool other than tar.
  */
 
 import assert from "node:assert/strict";
@@ -8,7 +8,7 @@ import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 
 /** An import of the helpers for Chromium or the package, or the start of a program by its name in `PATH`. */
-const NEEDS_TOOLS = /support\/(browser|project)\.js"|\b(execFile|spawn)(Sync)?\)?\(\s*"(?!node")/;
+const NEEDS_TOOLS = /support\/(browser|project)\.js"|\b(execFile|spawn)(Sync)?\)?\(\s*"(?!node"|tar")/;
 const FLAGS = [
   "--test",
   "--test-concurrency=1",

@@ -6,6 +6,7 @@
 mod api_fuzz;
 mod cluster;
 mod e2e;
+mod fixtures;
 mod generate;
 mod histories;
 mod image;
@@ -15,13 +16,16 @@ mod native;
 mod npm;
 mod package;
 mod release;
+mod released;
 mod replay;
 mod seaweedfs;
+mod semver_checks;
 mod sim;
 mod soak;
 mod steps;
 mod tests;
 mod upgrade;
+mod version;
 
 use std::{path::Path, process::ExitCode};
 
@@ -36,12 +40,11 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Runs all checks and tests. The last line is `N passed, N failed, N skipped`.
-    Test {
-        /// Runs the tests at their full size: more seeds, crash points, nodes and conversations.
-        #[arg(long)]
-        long: bool,
-    },
+    /// Tests every crate, the SDK and a cluster of three nodes. It needs no root, and installs no system package.
+    Test(tests::Arguments),
+    /// Runs the lints and all other tests: browsers, proxies, faults, Kubernetes and most simulator seeds.
+    /// As root it installs the packages that they need.
+    TestHeavy(tests::Arguments),
     /// Runs a local cluster and injects faults into it: `cluster 3`, then for example `cluster kill 2`.
     Cluster(cluster::Arguments),
     /// Replays real conversations through a real node and verifies what every device received.
@@ -69,6 +72,16 @@ enum Command {
     Release(image::Options),
     /// Runs the end-to-end scenarios on a real Kubernetes cluster.
     E2e(e2e::Arguments),
+    /// Raises the version of the crates, the charts and the npm package.
+    Version {
+        /// The new version, such as 1.2.3.
+        version: String,
+    },
+    /// Checks with cargo-semver-checks that the stable crates are compatible with the previous release.
+    Semver,
+    /// Writes the fixtures of a release, which later versions must open.
+    #[command(subcommand)]
+    Fixtures(fixtures::Kind),
     /// Writes the files that are generated from code.
     Generate {
         /// Writes nothing, and fails if a generated file is out of date.
@@ -79,7 +92,8 @@ enum Command {
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().command {
-        Command::Test { long } => tests::run(long),
+        Command::Test(arguments) => tests::run(tests::Part::Light, &arguments),
+        Command::TestHeavy(arguments) => tests::run(tests::Part::Heavy, &arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Sim(arguments) => sim::run(&arguments),
@@ -93,6 +107,9 @@ fn main() -> ExitCode {
         Command::Image(arguments) => image::run(&arguments),
         Command::Release(options) => release::run(&options),
         Command::E2e(arguments) => e2e::run(&arguments),
+        Command::Version { version } => version::run(&version),
+        Command::Semver => semver_checks::run(),
+        Command::Fixtures(kind) => fixtures::run(&kind),
         Command::Generate { check } => generate::run(check),
     };
     match result {

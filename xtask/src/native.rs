@@ -41,6 +41,16 @@ const TOOLS: &[Need] = &[
     ("golang-go", "go", &["version"]),
 ];
 
+/// Fails with the command that installs what the build lacks. It installs nothing itself.
+pub(crate) fn check_compilers() -> anyhow::Result<()> {
+    let missing = missing_packages(COMPILERS).join(" ");
+    anyhow::ensure!(
+        missing.is_empty(),
+        "the build needs more packages; on Debian or Ubuntu, run: sudo apt-get install --yes {missing}"
+    );
+    Ok(())
+}
+
 /// Installs or names the missing packages that the build needs.
 pub(crate) fn ensure_compilers() {
     install(COMPILERS);
@@ -51,11 +61,15 @@ pub(crate) fn ensure() {
     install(&[COMPILERS, TOOLS].concat());
 }
 
-fn install(needs: &[Need]) {
+fn missing_packages(needs: &[Need]) -> Vec<&'static str> {
     let missing = needs
         .iter()
         .filter(|(_, program, arguments)| !answers(program, arguments));
-    let missing: Vec<&str> = missing.map(|(package, ..)| *package).collect();
+    missing.map(|(package, ..)| *package).collect()
+}
+
+fn install(needs: &[Need]) {
+    let missing = missing_packages(needs);
     if missing.is_empty() {
         return;
     }
@@ -128,18 +142,26 @@ pub(crate) fn cargo_deny() -> anyhow::Result<Option<PathBuf>> {
     if let Some(program) = from_conda_forge("cargo-deny", COMPILED_CARGO_DENY)? {
         return Ok(Some(program));
     }
-    let tools = root().join("target/tools");
-    let program = tools.join("bin/cargo-deny");
+    from_cargo("cargo-deny", CARGO_DENY)
+}
+
+/// Builds a program into `target/tools`, unless it is there.
+///
+/// # Errors
+/// If cargo does not start.
+pub(crate) fn from_cargo(name: &str, version: &str) -> anyhow::Result<Option<PathBuf>> {
+    let prefix = root().join(format!("target/tools/{name}-{version}"));
+    let program = prefix.join("bin").join(name);
     if !program.is_file() {
-        // An optimised build would take two minutes longer, and save a second.
-        let mut install = cargo(&["install", "cargo-deny", "--version", CARGO_DENY]);
+        // An optimised build would take minutes longer, and save seconds.
+        let mut install = cargo(&["install", name, "--version", version]);
         install
             .args(["--locked", "--debug", "--quiet", "--root"])
-            .arg(&tools)
-            .env("CARGO_TARGET_DIR", tools.join("build"));
-        step("installing cargo-deny", &mut install)?;
-        // The build directory takes half a gigabyte, and does no harm if it stays.
-        drop(std::fs::remove_dir_all(tools.join("build")));
+            .arg(&prefix)
+            .arg("--config=profile.dev.package.'*'.opt-level=0")
+            .env("CARGO_PROFILE_DEV_DEBUG", "false")
+            .env_remove("CARGO_TARGET_DIR");
+        step(&format!("installing {name}"), &mut install)?;
     }
     Ok(program.is_file().then_some(program))
 }

@@ -16,13 +16,18 @@ use crate::{
     e2e::local,
     image, npm, root,
     steps::{answers, must_pass, target},
+    version::{self, CURRENT as VERSION},
 };
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 const CHARTS: [&str; 2] = ["chat-operator", "chat-cluster"];
 
 pub(crate) fn run(options: &image::Options) -> Result<ExitCode> {
-    check_versions(root(), &options.tag)?;
+    ensure!(
+        options.tag == VERSION,
+        "the tag is {}, but Cargo.toml has the version {VERSION}",
+        options.tag
+    );
+    version::check(root())?;
     let helm = helm()?;
     if let Some(missing) = npm::install()? {
         bail!(missing);
@@ -55,31 +60,6 @@ pub(crate) fn run(options: &image::Options) -> Result<ExitCode> {
     fs::write(folder.join("SHA256SUMS"), &sums)?;
     print!("The release is in {}:\n{sums}", folder.display());
     Ok(ExitCode::SUCCESS)
-}
-
-/// The charts find the images by their `appVersion`, so everything must have one version.
-fn check_versions(root: &Path, tag: &str) -> Result<()> {
-    ensure!(
-        tag == VERSION,
-        "the tag is {tag}, but Cargo.toml has the version {VERSION}"
-    );
-    let of_charts = CHARTS.into_iter().flat_map(|chart| {
-        let file = format!("charts/{chart}/Chart.yaml");
-        [
-            (file.clone(), format!("version: {VERSION}")),
-            (file, format!("appVersion: \"{VERSION}\"")),
-        ]
-    });
-    let of_sdk = format!("  \"version\": \"{VERSION}\",");
-    for (file, line) in of_charts.chain([("web/package.json".into(), of_sdk)]) {
-        let text = fs::read_to_string(root.join(&file)).with_context(|| file.clone())?;
-        ensure!(
-            text.lines().any(|it| it == line),
-            "{file} must have the version of Cargo.toml, in the line `{}`",
-            line.trim()
-        );
-    }
-    Ok(())
 }
 
 fn helm() -> Result<PathBuf> {
@@ -126,22 +106,6 @@ fn checksums(folder: &Path) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_crates_the_charts_and_the_sdk_have_one_version() {
-        check_versions(root(), VERSION).unwrap();
-        assert!(check_versions(root(), "99.0.0").is_err());
-
-        let copy = tempfile::tempdir().unwrap();
-        copy_chart(&root().join("charts"), &copy.path().join("charts"), "x").unwrap();
-        fs::write(
-            copy.path().join("charts/chat-cluster/Chart.yaml"),
-            "version: 0.0.1",
-        )
-        .unwrap();
-        let error = check_versions(copy.path(), VERSION).unwrap_err();
-        assert!(error.to_string().starts_with("charts/chat-cluster/"));
-    }
 
     #[test]
     fn a_released_chart_names_no_local_image() {

@@ -1,4 +1,5 @@
-//! `cargo xtask test`: runs every check that must pass before a merge, with one build profile.
+//! `cargo xtask test` and `cargo xtask test-heavy`: together they run every check that must pass before a
+//! merge, with one build profile.
 //!
 //! The tools are installed while the programs are built that the process tests need. Those tests mostly
 //! wait and have timeouts, so they start first and run one job at a time. The rest of the build, the
@@ -29,6 +30,7 @@ use crate::{
     native, root, seaweedfs,
     steps::{answers, cargo, exit_code},
 };
+pub(crate) use schedule::Part;
 use tally::Tally;
 
 /// Builds the process tests and the programs that they start. One command gives them all the features of
@@ -56,6 +58,13 @@ const KEPT_ERROR_LINES: usize = 10_000;
 
 const ACTIONLINT: &str = "1.7.12";
 
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Runs the tests at their full size: more crash points, nodes and conversations.
+    #[arg(long)]
+    long: bool,
+}
+
 struct Job {
     name: String,
     command: Command,
@@ -76,15 +85,20 @@ struct Suite {
     tally: Mutex<Tally>,
 }
 
-pub(crate) fn run(is_long: bool) -> Result<ExitCode> {
+pub(crate) fn run(part: Part, arguments: &Arguments) -> Result<ExitCode> {
+    let is_long = arguments.long;
     let suite = Suite {
         start: Instant::now(),
         tally: Mutex::default(),
     };
-    suite.timed("installing the compilers", native::ensure_compilers);
+    // A fresh CI machine has nobody to run the printed command.
+    if part == Part::Heavy || env::var_os("CHAT_TESTS_INSTALL").is_some() {
+        native::ensure_compilers();
+    }
+    native::check_compilers()?;
     let (first, tools) = thread::scope(|scope| {
         let tools =
-            scope.spawn(|| suite.timed("installing the tools", || install(&suite, is_long)));
+            scope.spawn(|| suite.timed("installing the tools", || install(&suite, part, is_long)));
         let first = suite.build("building the process tests", cargo(&[]), BUILD_FIRST);
         (
             first,
@@ -98,7 +112,7 @@ pub(crate) fn run(is_long: bool) -> Result<ExitCode> {
     if first.is_empty() {
         waiting.clear();
     }
-    waiting.splice(..0, test_jobs(&first, &variables)?);
+    waiting.splice(..0, test_jobs(part, &first, &variables)?);
     let (sender, later) = mpsc::sync_channel(1);
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -113,9 +127,10 @@ pub(crate) fn run(is_long: bool) -> Result<ExitCode> {
         }
         let mut rest = suite.build("building the other tests", cargo, BUILD_REST)?;
         rest.retain(|source, _| !first.contains_key(source));
-        let (with_timeouts, without) = split(test_jobs(&rest, &variables)?);
+        let (with_timeouts, without) = split(test_jobs(part, &rest, &variables)?);
         drop(sender.send(with_timeouts));
-        computing.splice(..0, CHECKS.iter().copied().map(check).chain(without));
+        let checks = if part == Part::Heavy { CHECKS } else { &[] };
+        computing.splice(..0, checks.iter().copied().map(check).chain(without));
         suite.run_all(computing, COMPUTING_JOBS);
         anyhow::Ok(())
     })?;
@@ -132,7 +147,10 @@ type Variables = Vec<(&'static str, OsString)>;
 
 /// Installs what is missing. Returns the jobs of those tools and the doc checks, and the variables that tell the
 /// test programs where their tools are.
-fn install(suite: &Suite, is_long: bool) -> Result<(Vec<Job>, Variables)> {
+fn install(suite: &Suite, part: Part, is_long: bool) -> Result<(Vec<Job>, Variables)> {
+    if part == Part::Light {
+        return Ok((web::jobs(suite, part), Variables::new()));
+    }
     native::ensure();
     seaweedfs::ensure();
     let mut jobs = Vec::new();
@@ -163,10 +181,11 @@ fn install(suite: &Suite, is_long: bool) -> Result<(Vec<Job>, Variables)> {
     } else {
         (suite.tally()).skip("ruff and mypy: python3-venv is not installed");
     }
-    jobs.extend(web::jobs(suite));
+    jobs.extend(web::jobs(suite, part));
     jobs.extend(kubernetes::scenarios(suite, is_long)?);
     jobs.push(check(DOC_TESTS));
     jobs.extend(is_long.then(|| check(LONG_CHECK)));
+    jobs.extend(is_long.then(|| check("xtask semver")));
     Ok((jobs, kubernetes::chart_tools()))
 }
 
@@ -245,7 +264,7 @@ fn test_program(message: &Value) -> Option<(String, Program)> {
     Some((source.display().to_string(), program))
 }
 
-fn test_jobs(programs: &Programs, variables: &Variables) -> Result<Vec<Job>> {
+fn test_jobs(part: Part, programs: &Programs, variables: &Variables) -> Result<Vec<Job>> {
     let mut jobs = Vec::new();
     for (source, program) in programs {
         let has_timeouts = schedule::has_timeouts(&program.crate_folder);
@@ -264,12 +283,8 @@ fn test_jobs(programs: &Programs, variables: &Variables) -> Result<Vec<Job>> {
                 has_timeouts,
             }
         };
-        if source == "tests/tests/system/main.rs" {
-            let runs = schedule::system_runs(&program.executable)?;
-            jobs.extend(runs.map(|(name, arguments)| job(format!("{source}: {name}"), &arguments)));
-        } else {
-            jobs.push(job(source.clone(), &[]));
-        }
+        let runs = schedule::runs(part, source, &program.executable)?;
+        jobs.extend(runs.into_iter().map(|run| job(run.name, &run.arguments)));
     }
     Ok(jobs)
 }

@@ -96,13 +96,15 @@ fn ports(settings: &Settings, node: &Listening, lines: &mut Vec<String>) {
     lines.push(format!("  data        {}", node.data.display()));
 }
 
-/// How the user runs chatctl: through cargo only if `cargo run` started this process.
+/// How the user runs chatctl: through cargo only if `cargo run` started this process. A `quick` build
+/// suggests its own profile, so that the dependencies are not built again.
 fn chatctl_command() -> &'static str {
-    let package = std::env::var_os("CARGO_PKG_NAME");
-    if package.is_some_and(|name| name == env!("CARGO_PKG_NAME")) {
-        "cargo run --release --bin chatctl --"
-    } else {
+    if std::env::var_os("CARGO_PKG_NAME").is_none_or(|name| name != env!("CARGO_PKG_NAME")) {
         "chatctl"
+    } else if std::env::current_exe().is_ok_and(|path| path.ends_with("quick/chatd")) {
+        "cargo run --profile quick --bin chatctl --"
+    } else {
+        "cargo run --release --bin chatctl --"
     }
 }
 

@@ -52,7 +52,7 @@ macro_rules! with_three_and_five_nodes {
             async fn of_five() -> anyhow::Result<()> {
                 if !super::size::is_long() {
                     let test = concat!(stringify!($scenario), "::of_five");
-                    chat_tests::skip::skipped(test, "cargo xtask test --long");
+                    chat_tests::skip::skipped(test, "cargo xtask test-heavy --long");
                     return Ok(());
                 }
                 super::$scenario(5).await

@@ -116,12 +116,24 @@ fn the_code_map_names_every_crate_and_major_folder() {
     );
 }
 
+/// Runs `.ci/run` with a shell function in place of cargo, which would start this suite again.
 #[test]
-fn ci_only_calls_the_one_command() {
-    let script = read(".ci/run");
-    let commands: Vec<&str> = script
-        .lines()
-        .filter(|line| !line.starts_with('#') && !line.trim().is_empty())
-        .collect();
-    assert_eq!(commands, ["cargo xtask test"]);
+fn ci_runs_both_parts_and_fails_if_either_does() {
+    let passes = "echo '2 passed, 0 failed, 1 skipped'";
+    let fails = "echo '5 passed, 3 failed, 0 skipped'; false";
+    for (light, heavy, total) in [
+        (passes, passes, "4 passed, 0 failed, 2 skipped"),
+        (fails, passes, "7 passed, 3 failed, 1 skipped"),
+        (passes, "false", "2 passed, 1 failed, 1 skipped"),
+    ] {
+        let cargo = format!("cargo() {{ case $2 in test) {light};; test-heavy) {heavy};; esac; }}");
+        let output = std::process::Command::new("bash")
+            .args(["-c", &format!("{cargo}; export -f cargo; bash .ci/run")])
+            .current_dir(root())
+            .output()
+            .unwrap();
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(printed.lines().last(), Some(total));
+        assert_eq!(output.status.success(), light == heavy);
+    }
 }

@@ -1,4 +1,4 @@
-//! The parts of `cargo xtask test` that need Kubernetes tools.
+//! The parts of `cargo xtask test-heavy` that need Kubernetes tools.
 
 use std::{env, ffi::OsString, process::Command};
 

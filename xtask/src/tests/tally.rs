@@ -1,7 +1,8 @@
 //! Counts passed, failed and skipped tests from libtest's output.
 //!
 //! A test that cannot run here prints `SKIPPED: name: why`. Libtest counts it as passed, but this module
-//! counts it as skipped. A failed job that is not a test, such as a lint, counts as one failure.
+//! counts it as skipped. A failed job that is not a test, such as a lint, counts as one failure. An ignored function
+//! whose reason begins with `not a test` is the entry point of a command or a subprocess, and is not counted.
 
 use std::{ops::Range, time::Duration};
 
@@ -121,6 +122,14 @@ impl Reader {
             tally.skip(reason);
             self.skipped_here += 1;
         }
+        if let Some((name, reason)) = line
+            .strip_prefix("test ")
+            .and_then(|it| it.split_once(" ... ignored"))
+            && !self.quiet
+            && !reason.starts_with(", not a test")
+        {
+            tally.skip(&format!("{name}{}", reason.replacen(',', ":", 1)));
+        }
         if let Some(counts) = line.strip_prefix("test result: ") {
             self.quiet = false;
             for part in counts.split([';', '.']) {
@@ -132,7 +141,6 @@ impl Reader {
                         // libtest has those that said SKIPPED among the passed.
                         "passed" => tally.passed += count.saturating_sub(self.skipped_here),
                         "failed" => tally.failed += count,
-                        "ignored" => tally.skipped += count,
                         _ => {}
                     }
                 }
@@ -171,14 +179,16 @@ mod unit {
             test a ... ok\ntest b ... FAILED\ntest c ... ok\n\nsuccesses:\n\n---- c stdout ----\n\
             SKIPPED: c: no ptrace here\n\n\nsuccesses:\n    a\n    c\n\nfailures:\n\n---- b stdout ----\n\
             boom\n\ntest result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; \
-            finished in 0.11s\n\ntest result: ok. 40 passed; 0 failed; 2 ignored; 0 measured; 0 filtered \
+            finished in 0.11s\n\ntest d ... ignored\ntest e ... ignored, it is slow\n\
+            test f ... ignored, not a test: a command\n\
+            test result: ok. 40 passed; 0 failed; 3 ignored; 0 measured; 0 filtered \
             out; finished in 1.00s\n";
         let mut tally = Tally::default();
         let shown = tally.count("both", false, output);
         assert_eq!(tally.line(), "41 passed, 1 failed, 3 skipped");
         assert!(!tally.conclude(Duration::ZERO));
         assert_eq!(tally.failures, ["b"]);
-        assert_eq!(tally.skips, ["c: no ptrace here"]);
+        assert_eq!(tally.skips, ["c: no ptrace here", "d", "e: it is slow"]);
         assert!(shown.contains(&"boom") && !shown.contains(&"---- c stdout ----"));
     }
 

@@ -1,13 +1,13 @@
 //! The jobs for `web/`: its tests against the chatd that was just built, its lints, and the check of its
 //! generated files.
 
-use super::{Job, Suite, low_priority};
+use super::{Job, Part, Suite, low_priority};
 use crate::{npm, root, steps::target};
 
 /// The scripts of `web/package.json` that only compute.
 const CHECKS: [&str; 3] = ["check:types", "check:lint", "check:generated"];
 
-pub(super) fn jobs(suite: &Suite) -> Vec<Job> {
+pub(super) fn jobs(suite: &Suite, part: Part) -> Vec<Job> {
     match npm::install() {
         Ok(None) => {}
         Ok(Some(missing)) => {
@@ -21,15 +21,19 @@ pub(super) fn jobs(suite: &Suite) -> Vec<Job> {
             return Vec::new();
         }
     }
+    let (script, checks) = match part {
+        Part::Light => ("test:sdk", &[][..]),
+        Part::Heavy => ("test:browser", &CHECKS[..]),
+    };
     // Its reporter prints the lines that `Tally` counts.
-    let mut command = npm::script("test");
+    let mut command = npm::script(script);
     command.env("CHATD", target().join("debug/chatd"));
     let mut jobs = vec![Job {
-        name: "web: npm test".to_owned(),
+        name: format!("web: npm run {script}"),
         command,
         has_timeouts: true,
     }];
-    for script in CHECKS {
+    for script in checks {
         let mut command = low_priority("npm".as_ref());
         command
             .args(["run", "--silent", script])
