@@ -338,7 +338,12 @@ fn member(build: &Build, folder: &Path) -> Result<()> {
     }
     leaves.node.restart()?;
     stays.chatctl("cluster settings moves_per_node=3")?;
-    stays.chatctl(&format!("cluster decommission {}", members.address(1)))?;
+    // The restarted node can be ready before the other one has a link to it.
+    let decommission = format!("cluster decommission {}", members.address(1));
+    let dry_run = format!("{decommission} --dry-run");
+    (stays.node).wait_until(TIMEOUT, |_| Ok(stays.chatctl(&dry_run).is_ok()))?;
+    stays.chatctl(&decommission)?;
+    stays.node.wait_ready(TIMEOUT)?;
     wait_for_outboxes(&stays)?;
     stays.chatctl("backup create")?;
     stays.node.terminate()?;
