@@ -22,7 +22,9 @@ const LIGHT_TESTS: &[(&str, &[&str])] = &[
         "chatd/node/tests/simulator/main.rs",
         &["requests_that_come_twice", "world::regressions::"],
     ),
+    ("logstore/tests/suite/main.rs", &["engine::", "versions::"]),
     ("operator/tests/charts/main.rs", &[]),
+    ("operator/tests/reconcile/main.rs", &[]),
     ("tests/tests/protocol_rules.rs", &[]),
     (
         SYSTEM,
