@@ -152,16 +152,20 @@ async fn try_rollback(node: &mut Node, load: &mut Chatter) -> Result<()> {
     restart(node, New, load).await
 }
 
-/// The old binary exits with a reason, and changes no byte except its process ID in the lock file.
+/// The old binary exits with a reason, and changes no byte except in the lock file and in the crash note, which
+/// each version resets for itself.
 fn old_binary_refuses(node: &mut Node) -> Result<()> {
-    let before = contents(node.data())?;
+    let mut before = contents(node.data())?;
     select(node, Old)?;
     node.launch()?;
     ensure!(node.wait_exit(WITHIN)?.code() == Some(1), "{}", node.log());
     // Release 156a033 words the reason differently.
     let (log, reasons) = (node.log(), ["it has version", "it is of version"]);
     ensure!(reasons.iter().any(|it| log.contains(it)), "{log}");
-    let after = contents(node.data())?;
+    let mut after = contents(node.data())?;
+    for files in [&mut before, &mut after] {
+        files.retain(|(path, _)| !path.ends_with("PANIC"));
+    }
     ensure!(before == after, "the old binary changed the data directory");
     Ok(())
 }
