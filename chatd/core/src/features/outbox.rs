@@ -8,7 +8,7 @@ use chat_proto::{
 use super::{groups, messages};
 use crate::{
     command::outbox::{Deliver, Effect},
-    conversation::{action::Verb, channel::hiding_key, roster::read_members},
+    conversation::{action::Verb, hidings, roster::read_members},
     features::{
         blocks, channels,
         groups::apply::{
@@ -49,12 +49,7 @@ pub(crate) fn apply_entry(
         }
         Some(Effect::Operation(copy)) if copy.action.verb() == Verb::Hide => {
             let (user, msg_id) = (UserId(copy.action.actor), MsgId(copy.action.target));
-            // The log gets no entry, because every member would read it.
-            changes.put_number(
-                hiding_key(shard, GroupId(copy.conversation), user, msg_id)?,
-                0,
-            );
-            Ok(())
+            hidings::record(shard, GroupId(copy.conversation), user, msg_id, changes)
         }
         Some(Effect::Operation(copy)) => {
             let members = match &copy.former[..] {

@@ -87,7 +87,8 @@ families! {
     41 OWN: User, None, WithRun, [WithInbox, Keeps("the id, in the inboxes of peers")], Internal;
     /// `conversation u64 · msg_id u64`. The inbox_seq of the deletion of an incoming message.
     42 WITHDRAWN: User, Some(Edits), WithRun, [WithInbox, Keeps("the id, in the inboxes of peers")], Internal;
-    /// `list u64 · msg_id u64`. The group_seq. Other groups than channels have only the lists of hidden messages.
+    /// `list u64 · msg_id u64`. The group_seq. Other groups than channels have only the lists of hidden messages,
+    /// and from level 5 `list u64 · user u64` of those who have hidden one message.
     43 CHANNEL_INDEX: Group, Some(Channels), WithRun, [Keeps("the id, in the lists of own and hidden messages")], Internal;
     /// `list u64 · msg_id u64` of a reply. A thread has a list with the numbers of its replies and one of the deleted
     /// replies, and a conversation has one with the root of each reply.

@@ -87,13 +87,24 @@ pub(crate) fn take_verdict(
             (request, verdict) => apply_verdict(request, verdict),
         }
     }
-    while let Some(mut held) =
+    while let Some(held) =
         (session.work.as_mut()).and_then(|work| work.held.pop_front_if(|it| it.is_decided))
     {
-        apply_mute(session, now, &mut held.to.request);
-        session.forward(now, held.req, held.to, out);
+        forward_unless_muted(session, now, held.req, held.to, out);
     }
     served
+}
+
+/// Submits a request that has waited in the session. A muted user's request carries its refusal to the shard.
+pub(super) fn forward_unless_muted(
+    session: &mut Session,
+    now: Now,
+    req: u32,
+    mut to: ToShard,
+    out: &mut Vec<Output>,
+) {
+    apply_mute(session, now, &mut to.request);
+    session.forward(now, req, to, out);
 }
 
 fn apply_mute(session: &Session, now: Now, request: &mut Request) {

@@ -547,6 +547,33 @@ fn a_report_shows_no_edit_from_the_inbox_of_an_erased_reporter() {
 }
 
 #[test]
+fn a_muted_user_pins_no_own_copy_of_a_message_to_an_erased_user() {
+    let Team {
+        mut node, bob, cid, ..
+    } = Team::new(false);
+    let node = &mut node;
+    let msg_id = bob.say(node, cid.id, "hello");
+    let step = Some(EraseStep::Close(Erasure {
+        id: 1,
+        user: cid.id,
+        ..Erasure::default()
+    }));
+    node.call(node.shard_of("cid"), Call::Erase(Erase { step }))
+        .unwrap();
+    let answers = [terms(false, 0), lifted(false)].map(|change| {
+        in_app(node, "bob", change);
+        let pin = frame::Pin {
+            op_id: node.op_id(),
+            conversation: cid.id,
+            msg_id,
+            remove: false,
+        };
+        bob.write(node, Body::Pin(pin)).map(drop)
+    });
+    assert_eq!(answers, [Err(Code::Muted), Ok(())]);
+}
+
+#[test]
 fn a_report_keeps_no_file_of_a_third_user() {
     let Team {
         mut node,

@@ -101,6 +101,9 @@ pub struct OperationCopy {
     /// then the user who must have written it, or 0 for anybody.
     #[prost(bool, tag = "6")]
     pub is_unchecked: bool,
+    /// The users of the destination who have deleted the target for themselves.
+    #[prost(fixed64, repeated, tag = "80")]
+    pub hidden_by: Vec<u64>,
 }
 
 impl OperationCopy {
@@ -113,6 +116,7 @@ impl OperationCopy {
             msg_id: msg_id.0,
             former: Vec::new(),
             is_unchecked: false,
+            hidden_by: Vec::new(),
         }
     }
 

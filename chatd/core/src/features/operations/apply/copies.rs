@@ -104,6 +104,7 @@ pub(crate) fn to_inbox(
         // Any other member who joined after the message must not read its edits.
         _ => return Ok(()),
     };
+    overlay.hidden |= copy.hidden_by.contains(&owner.0);
     let mut head: Head = shard.load(&keys::head(inbox))?.unwrap_or_default();
     let fact = |outcome| Fact::of_operation(action, MsgId(copy.msg_id), target, outcome);
     // A blocked user can still take something back. A hidden message shows no edit, but must record it.

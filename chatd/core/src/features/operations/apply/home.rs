@@ -19,6 +19,7 @@ use crate::{
         channel_index, departures,
         fact::{Fact, Outcome},
         group::{self, Group, GroupHead},
+        hidings,
         log::{Log, Target},
         overlay::Overlay,
         received::{self, has_had, search_log},
@@ -125,7 +126,10 @@ pub(crate) fn commit(
     }
     overlay.record_edit(shard, &target, &op.action, committed.msg_id, changes);
     changes.record(fact(committed, Outcome::Logged));
-    let copy = OperationCopy::new(op, group.0, author, committed.msg_id);
+    let copy = OperationCopy {
+        hidden_by: hidings::read_hiders(shard, group, msg_id)?,
+        ..OperationCopy::new(op, group.0, author, committed.msg_id)
+    };
     keep_edit(shard, &target, &copy, message.group_seq, changes)?;
     let mut former = BTreeSet::new();
     if verb == Verb::Delete || verb == Verb::Unreact && op.by_server {
@@ -300,8 +304,10 @@ fn fan_out(
         changes.put(group::head_key(group), &head);
     }
     for (to, former) in entries {
+        let is_there = |user: &u64| shard.shard_of(UserId(*user).key()) == to;
         let effect = Effect::Operation(OperationCopy {
             former: former.to_vec(),
+            hidden_by: copy.hidden_by.iter().copied().filter(is_there).collect(),
             ..copy.clone()
         });
         outboxes.push(shard.context.shard, to, effect, body, changes)?;

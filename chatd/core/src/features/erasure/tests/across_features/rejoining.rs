@@ -1,6 +1,7 @@
 //! Tests users who return to a group or to a name, at the feature levels 4 and 5.
 
 use super::*;
+use crate::conversation::history;
 
 fn share_history(shards: &Shards, owner: &Person, others: &[&Person]) -> GroupId {
     let mut world = shards.world();
@@ -153,4 +154,32 @@ fn a_newcomer_answers_in_a_thread_only_from_level_5_on() {
         })
     });
     assert_eq!(answers, [[false, true, false], [false, true, true]]);
+}
+
+#[test]
+fn a_hidden_message_of_the_earlier_history_takes_no_edit_after_the_inbox_has_expired() {
+    let (shards, [alice, bob, carol]) = (Shards::at(5), people());
+    let is_apart = |it: &GroupId| shards.home(it.key()) != shards.home(bob.user().key());
+    let mut groups = (0..100).map(|_| share_history(&shards, &alice, &[]));
+    let group = groups.find(is_apart).unwrap();
+    let [hidden, shown] = ["hidden", "shown"].map(|it| shards.post(&alice, group, it));
+    shards
+        .world()
+        .op(&alice, group, Kind::Added, &[&bob, &carol]);
+    shards.world().settle();
+    shards.act(&bob, group.0, hidden, Verb::Hide, "").unwrap();
+    shards.expire(bob.user().key());
+    let heads = || {
+        [&bob, &carol].map(|it| {
+            let head = history::read_head(shards.world().store_of(it.user()), it.user().key());
+            head.unwrap().seq
+        })
+    };
+    let [of_bob, of_carol] = heads();
+    for target in [hidden, shown] {
+        shards
+            .act(&alice, group.0, target, Verb::Edit, "new")
+            .unwrap();
+    }
+    assert_eq!(heads(), [of_bob + 1, of_carol + 2]);
 }
