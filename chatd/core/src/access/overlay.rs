@@ -33,7 +33,7 @@ pub(super) fn apply(
     is_erased: bool,
 ) -> Result<Option<frame::Event>, Unreadable> {
     if event.header.is_operation() {
-        outdated_edit(rows, log, event)
+        outdated_operation(rows, log, event)
     } else if event.header.kind == Kind::GroupChange {
         Ok(None)
     } else {
@@ -41,29 +41,36 @@ pub(super) fn apply(
     }
 }
 
-/// The event without its content, if it is an edit that no longer counts.
-fn outdated_edit(
+/// The event without its content, if it is an edit that no longer counts or a reaction to a deleted message.
+fn outdated_operation(
     rows: &impl ReadRows,
     log: Log,
     event: &Event,
 ) -> Result<Option<frame::Event>, Unreadable> {
     let mut operation: frame::Operation = content(event)?;
-    let Some(operation::Kind::Edited(edited)) = &mut operation.kind else {
-        return Ok(None);
-    };
     let (conversation, msg_id) = (event.header.conversation, MsgId(operation.target));
-    let target = Target::new(log, conversation, msg_id);
-    let overlay: Overlay = rows.load(&target.key())?.unwrap_or_default();
+    let (target, masks) = (Target::new(log, conversation, msg_id), masks::of(rows));
+    let overlay = || rows.load::<Overlay>(&target.key());
     let seq = match log {
         Log::Inbox(_) => event.inbox_seq,
         Log::Group(_) => event.header.group_seq,
     };
-    if overlay.shows_edit(seq) && !masks::of(rows).has_expired(&target)?
-        || is_planted!(ServesDeletedEdits)
-    {
-        return Ok(None);
+    match &mut operation.kind {
+        Some(operation::Kind::Edited(edited)) => {
+            if overlay()?.unwrap_or_default().shows_edit(seq) && !masks.has_expired(&target)?
+                || is_planted!(ServesDeletedEdits)
+            {
+                return Ok(None);
+            }
+            *edited = frame::Edited::default();
+        }
+        Some(operation::Kind::Reacted(_))
+            if overlay()?.is_some_and(|it| it.deleted) && masks.has_privacy()? =>
+        {
+            operation.kind = None;
+        }
+        _ => return Ok(None),
     }
-    *edited = frame::Edited::default();
     Ok(Some(frame::Event {
         what: Some(What::Operation(operation)),
         ..frame::Event::default()

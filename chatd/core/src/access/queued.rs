@@ -8,7 +8,10 @@ use chat_proto::{
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
 
-use super::masks::{Masks, redacted, without_edit};
+use super::{
+    masks::{Masks, redacted, without_edit, without_reaction},
+    reactions::are_deleted,
+};
 use crate::{
     command::subscription::EventKind,
     conversation::{
@@ -97,6 +100,11 @@ pub(crate) fn mask(
             event.queued_ms < state.queued_before_ms && overlay.is_some_and(|it| it.deleted)
         };
     }
+    if event.kind() == EventKind::MessageReacted
+        && let Some(reaction) = opened.as_ref().and_then(without_reaction)
+    {
+        loses_text = are_deleted(masks, &locate(event, reaction.target))?;
+    }
     if state.has_erasures {
         let sender = masks.erased(UserId(event.sender))?;
         let is_reaction = has_privacy && event.kind() == EventKind::MessageReacted;
@@ -131,17 +139,18 @@ fn target_of(event: &QueuedEvent, body: Option<&Body>) -> Option<Target> {
         EventKind::MessageEdited => without_edit(body?)?.target,
         _ => return None,
     };
+    Some(locate(event, msg_id))
+}
+
+/// A message of a queued event's conversation, in the log of the queue's shard.
+fn locate(event: &QueuedEvent, msg_id: i64) -> Target {
     let inbox = Log::Inbox(UserId(event.recipient).key());
     let (log, conversation) = match (event.recipient, event.group) {
         (0, group) => (Log::Group(GroupId(group)), group),
         (_, 0) => (inbox, event.sender),
         (_, group) => (inbox, group),
     };
-    Some(Target::new(
-        log,
-        ConversationId(conversation),
-        MsgId(msg_id),
-    ))
+    Target::new(log, ConversationId(conversation), MsgId(msg_id))
 }
 
 /// Whether the text of a queued event was deleted for everyone, was replaced, or has expired.

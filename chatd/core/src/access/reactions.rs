@@ -1,5 +1,5 @@
-//! Takes the reactions of erased users out of an overlay's counts. Reads, commands and rewrites all do so
-//! from the rows of the single users, so they agree whichever comes first.
+//! Takes the reactions of erased users and of deleted messages out of an overlay's counts. Reads, commands and
+//! rewrites all do so from the same rows, so they agree whichever comes first.
 
 use chat_proto::ids::{MsgId, UserId};
 
@@ -9,7 +9,8 @@ use crate::{
         log::Target,
         overlay::{Overlay, Reactions},
     },
-    rows::erasure,
+    level::Feature,
+    rows::{erasure, level::has_feature},
     shard::keys::{self, Values},
     store::{Key, Range, Row, Unreadable},
 };
@@ -33,6 +34,18 @@ pub(crate) fn are_erased(
     }))
 }
 
+/// Whether a message was deleted for everyone or with its group, and its reactions with it. Before feature level 5,
+/// commands and rewrites keep them.
+pub(crate) fn are_deleted(
+    masks: &Masks<'_, impl Values>,
+    target: &Target,
+) -> Result<bool, Unreadable> {
+    let overlay = masks.rows.load::<Overlay>(&target.key())?;
+    let is_deleted = overlay.is_some_and(|it| it.deleted)
+        || masks.is_deleted(target.conversation, target.msg_id.0)?;
+    Ok(is_deleted && has_feature(masks.rows, Feature::OwnCopies)?)
+}
+
 /// Corrects the counts, unless that was done since the last erasure. `range` reads rows of the shard.
 pub(crate) fn recount<E: From<Unreadable>>(
     masks: &Masks<'_, impl Values>,
@@ -41,6 +54,9 @@ pub(crate) fn recount<E: From<Unreadable>>(
     range: impl FnOnce(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<(), E> {
     let counts = &mut overlay.reactions;
+    if !counts.is_empty() && are_deleted(masks, target)? {
+        counts.clear();
+    }
     if counts.is_empty() && !masks.is_rewrite {
         overlay.counted_at = 0;
     }

@@ -93,7 +93,8 @@ pub(crate) fn mask_report(
     body: &mut Bytes,
 ) -> Result<(), Unreadable> {
     let author = masks.erased(UserId(report.author))?;
-    if author.covers(report.id.msg_id) || author.hides(report.id.msg_id) {
+    let is_erased_since = author.is_closed || author.erasure != report.author_erasure;
+    if is_erased_since && author.covers(report.id.msg_id) || author.hides(report.id.msg_id) {
         report.author_name.clear();
         body.clear();
     }

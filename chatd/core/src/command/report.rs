@@ -26,6 +26,9 @@ pub struct Report {
     /// The leader has found the report, and the body adds a later version of the message to it.
     #[prost(bool, tag = "7")]
     pub(crate) adds_version: bool,
+    /// The revision of the stored report that the leader has read, or 0 if it found none.
+    #[prost(uint32, tag = "8")]
+    pub(crate) revision: u32,
 }
 
 /// What a report needs of a message beside its content.

@@ -72,6 +72,14 @@ fn screen_send(rows: &impl Values, deleted_inboxes: &InboxFloors, send: &mut Sen
             send.sender_name.clear();
         }
     }
+    // This message is refused, so it gives its sender no account.
+    if send.by_server
+        && send.to_name.is_none()
+        && ConversationId(send.to).user().is_some()
+        && !rows.has(&keys::profile(receiver.key()))?
+    {
+        clear_if_vacant(rows, send.sender, &mut send.sender_name)?;
+    }
     Ok(())
 }
 

@@ -97,7 +97,7 @@ families! {
     /// dropped_edit_id and a count for each emoji.
     48 OVERLAY: UserOrGroup, Some(Edits), WithRun, [WithInbox, Masked(Mask::Counts), Keeps("the counts of a message with over 1,000 reactions")], As("event");
     /// `conversation u64 · msg_id u64 · user u64`. That user's emoji and latest erasure. The export omits
-    /// reactions to the channel messages of others.
+    /// reactions to channel messages that were not imported.
     49 REACTIONS: UserOrGroup, Some(Edits), WithRun, [WithInbox, Masked(Mask::Reactions), Keeps("the id, in other logs")], As("event");
     /// `group_seq u64 · user u64` of a member who left then, and still gets deletions. joined_seq.
     50 DEPARTURE: Group, Some(Edits), WithRun, [Keeps("the id")], Internal;
@@ -208,10 +208,10 @@ families! {
     /// `hash of the app u64`. What the app's users may not do, and the version. Every shard has a copy.
     152 APP_POLICY: Shard, Some(Permissions), Never, [NotPersonal], Internal;
     /// `hash of the app u64 · msg_id u64 · reporter u64 · conversation u64`. The author, both names, the reason,
-    /// created_ms, is_verified, edited_ms, files and the reporter's latest erasure, with the message as its body. It stays until
+    /// created_ms, is_verified, edited_ms, files, changes and the latest erasure of each user, with the message as its body. It stays until
     /// it is resolved.
     153 REPORT: Shard, Some(Moderation), Never, [Masked(Mask::Report), Keeps("the ids")], Omitted;
-    /// `reporter u64`. The number of that user's reports in this shard.
+    /// `reporter u64`. The number of that user's reports in this shard, and the user's latest erasure.
     154 REPORT_COUNT: Shard, Some(Moderation), Never, [Keeps("the id, until the reports are resolved")], Internal;
     /// `group u64`. The message ids up to which the group's events and its names are deleted.
     155 DELETED_GROUP: Shard, Some(Moderation), Never, [NotPersonal], Internal;

@@ -56,6 +56,19 @@ pub struct Reported {
     /// The addresses of the files that the report keeps.
     #[prost(string, repeated, tag = "10")]
     pub files: Vec<String>,
+    /// The id of the author's latest finished erasure at that time. It is 0 before feature level 5.
+    #[prost(uint64, tag = "11")]
+    pub(crate) author_erasure: u64,
+    /// How often the report has changed.
+    #[prost(uint32, tag = "12")]
+    pub(crate) changes: u32,
+}
+
+impl Reported {
+    /// A number that differs for each state of the report, and is never 0.
+    pub(crate) const fn revision(&self) -> u32 {
+        self.changes.saturating_add(1)
+    }
 }
 
 pub(crate) fn report_key(app: u64, id: ReportId) -> Key {
@@ -68,6 +81,9 @@ pub(crate) fn report_key(app: u64, id: ReportId) -> Key {
 pub(crate) struct ReportCount {
     #[prost(uint32, tag = "1")]
     pub(crate) open: u32,
+    /// The id of the user's latest erasure at that time. It is 0 before feature level 5.
+    #[prost(uint64, tag = "2")]
+    pub(crate) erasure: u64,
 }
 
 pub(crate) fn report_count_key(reporter: u64) -> Key {

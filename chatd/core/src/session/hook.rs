@@ -71,7 +71,7 @@ pub(crate) fn take_verdict(
     verdict: Verdict,
     out: &mut Vec<Output>,
 ) -> Served {
-    let mut served = Ok(());
+    let (mut served, unmuted) = (Ok(()), check_not_muted(session, now));
     if let Some(work) = &mut session.work
         && let Some(at) = work
             .held
@@ -80,6 +80,10 @@ pub(crate) fn take_verdict(
     {
         work.held[at].is_decided = true;
         match (&mut work.held[at].to.request, verdict) {
+            (Request::Account { .. }, _) if unmuted.is_err() => {
+                work.held.remove(at);
+                served = unmuted;
+            }
             (Request::Account { .. }, Verdict::Refuse(refusal)) => {
                 work.held.remove(at);
                 served = Err(refusal);

@@ -16,9 +16,9 @@ use super::keys::{self, Answered, Conversation, OutboxRow, Values, values::Named
 use crate::{
     access::{
         digests::{self, Subject},
-        masks::{self, Masks, redacted, without_edit},
+        masks::{self, Masks, redacted, without_edit, without_reaction},
         queued,
-        reactions::{are_erased, recount},
+        reactions::{are_deleted, are_erased, recount},
         sanctions,
     },
     command::{rules::Rules, settings::Settings},
@@ -107,17 +107,16 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
         },
         Mask::GroupName => changed(header, |row| masks.group(row)),
         Mask::Counts => changed(header, |row| {
-            // Only the inbox key of the log matters for the keys of a message.
-            let (log, msg_id) = (Log::Inbox(InboxKey(key.inbox)), key.number(8).cast_signed());
-            let target = Target::new(log, ConversationId(key.number(0)), MsgId(msg_id));
-            recount(&masks, &target, row, |range| {
+            recount(&masks, &target_of(key), row, |range| {
                 let found = rows.range(&range.from, &range.to, range.limit);
                 found.ok_or_else(|| Unreadable("the reactions cannot be read".into()))
             })
         }),
         Mask::Reactions => changed(header, |row: &mut Reactions| {
-            let (msg_id, user) = (MsgId(key.number(8).cast_signed()), UserId(key.number(16)));
-            if are_erased(&source, user, msg_id, row)? && masks.has_privacy()? {
+            let (target, user) = (target_of(key), UserId(key.number(16)));
+            if are_erased(&source, user, target.msg_id, row)? && masks.has_privacy()?
+                || are_deleted(&masks, &target)?
+            {
                 row.emoji.clear();
             }
             Ok(())
@@ -170,6 +169,12 @@ pub fn subject(key: &Key, header: &[u8]) -> Option<u64> {
     (msg_id > 0).then_some(msg_id.cast_unsigned())
 }
 
+/// The message of an overlay or of a user's reactions. Only the inbox key of the log matters for its keys.
+fn target_of(key: &Key) -> Target {
+    let (log, msg_id) = (Log::Inbox(InboxKey(key.inbox)), key.number(8).cast_signed());
+    Target::new(log, ConversationId(key.number(0)), MsgId(msg_id))
+}
+
 /// The row with the value that `mask` makes of it, if that differs.
 fn changed<M: Message + Default + Clone + PartialEq>(
     header: &[u8],
@@ -210,8 +215,8 @@ fn answer(masks: &Masks<'_, Source<'_>>, key: &Key, row: &mut Answered) -> Resul
     Ok(())
 }
 
-/// The new body of a deleted or edited message, or of an edit that no longer counts. Reads show the same by
-/// applying the overlay.
+/// The new body of a deleted or edited message, or of an edit or a reaction that no longer counts. Reads show the
+/// same by applying the overlay.
 fn deleted(
     masks: &Masks<'_, Source<'_>>,
     log: Log,
@@ -222,8 +227,14 @@ fn deleted(
     let target = |msg_id| Target::new(log, header.conversation, msg_id);
     let overlay = |msg_id| masks.rows.load::<Overlay>(&target(msg_id).key());
     if header.is_operation() {
-        let Some((old, new)) = body().and_then(|old| Some((old.clone(), without_edit(&old)?)))
-        else {
+        let Some(old) = body() else {
+            return Ok(None);
+        };
+        if let Some(new) = without_reaction(&old) {
+            let is_deleted = are_deleted(masks, &target(MsgId(new.target)))?;
+            return Ok(is_deleted.then(|| redacted(&old, new.encode_to_vec())));
+        }
+        let Some(new) = without_edit(&old) else {
             return Ok(None);
         };
         let counts = overlay(MsgId(new.target))?.is_some_and(|it| it.shows_edit(seq))

@@ -95,9 +95,10 @@ pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) 
                 changes.notice(Notice::PrivacyBegins);
             } else if had_edits.is_some_and(|it| !purges_names(it))
                 && purges_names(merged.level())
-                && erasure::load_state(shard)?.has_erasures
+                && erasure::load_state(shard).map(|it| it.has_erasures || it.deletions > 0)?
             {
-                // The runs may hold the names of deleted groups, and the WAL those of erased users.
+                // The runs may hold the reactions of deleted messages and the names of deleted groups, and the WAL
+                // the names of erased users.
                 purge::schedule_texts(shard, [ALL_IDS], changes)?;
             }
             if merged.level().has(Feature::PublicTexts)

@@ -1,4 +1,4 @@
-//! Finds a user's imported messages for an export. Their author needs neither an account nor a membership, and no
+//! Finds a user's imported messages, and reactions to such messages, for an export. The user needs neither an account nor a membership, and no
 //! row lists them, so the logs that begin with an imported event are searched.
 
 use chat_proto::{
@@ -10,10 +10,16 @@ use chat_proto::{
 
 use super::message::LogPlace;
 use crate::{
-    access::{Reader, Stored, visible},
+    access::{
+        Reader, Stored, masks,
+        reactions::{are_deleted, are_erased},
+        visible,
+    },
     conversation::{
         group::{Member, is_channel, log_key, member_key},
         locate::{has_text, is_message},
+        log::Target,
+        overlay::Reactions,
     },
     rows::{
         directory::{self, Entry, List},
@@ -58,10 +64,11 @@ pub(super) fn search(
             continue;
         }
         for header in read_headers(store, group, seq, ENTRIES + 1 - entries)? {
-            if entries == ENTRIES || events.len() == EVENT_BATCH || bytes >= EVENT_BATCH_BYTES {
+            if entries == ENTRIES || events.len() >= EVENT_BATCH || bytes >= EVENT_BATCH_BYTES {
                 return Ok(Some(place(header.group_seq)));
             }
             entries += 1;
+            events.extend(read_reactions(store, group, user, &header)?);
             if header.sender == user && is_exported(store, group, &header)? {
                 let stored = Stored::read(store, &log_key(group, header.group_seq))?;
                 let shown = visible(store, &Reader::Log { group, user }, stored)?;
@@ -99,4 +106,39 @@ fn is_exported(store: &impl ReadRows, group: GroupId, header: &Header) -> Result
         return Ok(member.is_none());
     }
     Ok(member.is_none_or(|it| header.group_seq < it.joined_seq) && has_text(store, group, header)?)
+}
+
+/// A user's reactions to an imported message as operations, unless the user's inbox has those.
+fn read_reactions(
+    store: &impl ReadRows,
+    group: GroupId,
+    user: UserId,
+    header: &Header,
+) -> Result<Vec<frame::Event>, Unreadable> {
+    let target = Target::in_group(group, header.msg_id);
+    let Some(row) = store.load::<Reactions>(&target.reactions_key(user))? else {
+        return Ok(Vec::new());
+    };
+    let member = store.load::<Member>(&member_key(group, user.key()))?;
+    if !header.msg_id.is_imported()
+        || member.is_some_and(|it| it.joined_seq <= header.group_seq) && !is_channel(store, group)?
+        || are_erased(store, user, header.msg_id, &row)?
+        || are_deleted(&masks::of(store), &target)?
+    {
+        return Ok(Vec::new());
+    }
+    let event = |emoji| frame::Event {
+        conversation: group.0,
+        sender: user.0,
+        what: Some(frame::event::What::Operation(frame::Operation {
+            target: header.msg_id.0,
+            kind: Some(frame::operation::Kind::Reacted(frame::Reacted {
+                emoji,
+                removed: false,
+            })),
+            ..frame::Operation::default()
+        })),
+        ..frame::Event::default()
+    };
+    Ok(row.emoji.into_iter().map(event).collect())
 }

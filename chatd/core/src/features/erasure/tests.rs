@@ -179,7 +179,7 @@ impl Shards {
 
     /// Commits an edit, a reaction or a deletion. `text` is the new content or the emoji.
     fn commit(&self, actor: &Person, to: u64, target: i64, verb: Verb, text: &str) -> Effects {
-        let emoji = if verb == Verb::React {
+        let emoji = if matches!(verb, Verb::React | Verb::Unreact) {
             text.to_owned()
         } else {
             String::new()
@@ -191,9 +191,9 @@ impl Shards {
                 }),
                 ..frame::Edited::default()
             }),
-            Verb::React => frame::operation::Kind::Reacted(frame::Reacted {
+            Verb::React | Verb::Unreact => frame::operation::Kind::Reacted(frame::Reacted {
                 emoji: emoji.clone(),
-                removed: false,
+                removed: verb == Verb::Unreact,
             }),
             _ => frame::operation::Kind::Deleted(frame::Deleted::default()),
         };

@@ -138,11 +138,14 @@ pub struct MediaReservation {
     pub timeout_ms: u64,
 }
 
-/// The address in a URL. Its sender may have added a query or a fragment to it.
+/// The last address in a URL's path. Browsers also follow a URL with spaces around it, with tabs and line ends
+/// in it, or with backslashes for slashes.
 #[must_use]
 pub fn find_address(url: &str) -> Option<Address> {
     let path = url.split(['?', '#']).next()?;
-    path.rsplit('/').find_map(|part| part.parse().ok())
+    let path = path.replace(['\t', '\n', '\r'], "");
+    let mut parts = path.rsplit(|it: char| !it.is_ascii_alphanumeric());
+    parts.find_map(|part| part.parse().ok())
 }
 
 /// An outbox entry that tells a file's shard that a report names the file, or no longer does.

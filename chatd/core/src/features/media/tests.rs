@@ -4,7 +4,7 @@ use bytes::Bytes;
 use chat_proto::{error::Code, ids::ShardId};
 
 use super::{
-    command::{MediaChange, MediaReservation, MediaState, MediaStep},
+    command::{MediaChange, MediaReservation, MediaState, MediaStep, find_address},
     message::{MAX_UPLOADS, MediaQuery, MediaRows},
     read::query,
 };
@@ -110,4 +110,19 @@ fn unfinished_uploads_are_limited_and_pages_list_each_file_once() {
         listed.extend(page.iter().map(|file| file.id));
     }
     assert_eq!(listed, ids);
+}
+
+#[test]
+fn an_address_is_found_in_each_spelling_that_a_browser_follows() {
+    let [address, other] = [7, 8].map(|id| format!("{:016x}{id:016x}{:032x}", 1, 9));
+    let (start, end) = address.split_at(20);
+    for url in [
+        format!(" https://chat.example/v1/media/{address} "),
+        format!("/v1/media\\{address}"),
+        format!("/v1/media/{start}\t{end}\r\n"),
+        format!("/v1/media/{other}/../{address}?file={other}#{other}"),
+    ] {
+        let found = find_address(&url).map(|it| it.to_string());
+        assert_eq!(found.as_ref(), Some(&address), "{url}");
+    }
 }

@@ -199,6 +199,11 @@ pub(crate) fn evidence(
 ) -> Result<Bytes, Unreadable> {
     let group = ConversationId(report.id.conversation).group();
     let group = group.map_or(Ok(None), |it| store.load::<Group>(&group::group_key(it)))?;
+    let mut stored = None;
+    if has_feature(store, Feature::OwnCopies)? {
+        stored = find_report(store, report)?;
+        report.revision = stored.as_ref().map_or(0, |it| it.report.revision());
+    }
     let content = if report.seen.is_some() || group.is_some_and(|it| it.is_encrypted()) {
         Evidence::open(&supplied).content
     } else if let Some(What::Message(message)) =
@@ -217,7 +222,9 @@ pub(crate) fn evidence(
             .filter_map(|it| find_address(it));
         report.files = files.map(|it| it.to_string()).collect();
     }
-    let extended = extend_evidence(store, report, content.as_ref())?;
+    let reporter = masks::of(store).erased(UserId(report.id.reporter))?;
+    let own = stored.filter(|it| it.report.reporter_erasure == reporter.erasure);
+    let extended = own.and_then(|it| extend_evidence(it, content.as_ref()?));
     report.adds_version = extended.is_some();
     Ok(extended
         .unwrap_or(Evidence {
@@ -227,35 +234,23 @@ pub(crate) fn evidence(
         .seal())
 }
 
-/// The body of an unresolved report with one more version, if the report exists and lacks that version.
-fn extend_evidence(
-    rows: &impl ReadRows,
-    report: &Report,
-    new: Option<&frame::Content>,
-) -> Result<Option<Evidence>, Unreadable> {
+/// The unresolved report that a new one repeats.
+fn find_report(rows: &impl ReadRows, new: &Report) -> Result<Option<ShownReport>, Unreadable> {
+    let mut page = reports(rows, Subscription::hash_of(&new.app), new.id, 1)?;
+    Ok(page.items.pop().filter(|it| it.report.id == new.id))
+}
+
+/// The body of a report with one more version, if it has a text and lacks that version.
+fn extend_evidence(stored: ShownReport, new: &frame::Content) -> Option<Evidence> {
+    let (content, mut later) = (Some(stored.content?), stored.later);
     let deleted = placeholder(&frame::Message::default()).content;
-    if new == deleted.as_ref() || !has_feature(rows, Feature::OwnCopies)? {
-        return Ok(None);
-    }
-    let old = reports(rows, Subscription::hash_of(&report.app), report.id, 1)?
-        .items
-        .pop();
-    let old = old.filter(|it| it.report.id == report.id && it.content.is_some());
-    let Some((
-        ShownReport {
-            content, mut later, ..
-        },
-        new,
-    )) = old.zip(new)
-    else {
-        return Ok(None);
-    };
-    if content.iter().chain(&later).any(|it| it == new) {
-        return Ok(None);
+    let mut known = content.iter().chain(&later).chain(&deleted);
+    if known.any(|it| it == new) {
+        return None;
     }
     later.truncate(LATER_VERSIONS - 1);
     later.push(new.clone());
-    Ok(Some(Evidence { content, later }))
+    Some(Evidence { content, later })
 }
 
 /// The reported message as the shard of the report has it now.

@@ -3,7 +3,10 @@
 use chat_proto::ids::{GroupId, MsgId, UserId};
 
 use crate::{
-    access::reactions::are_erased,
+    access::{
+        masks,
+        reactions::{are_deleted, are_erased},
+    },
     conversation::{log::Target, overlay::Reactions},
     shard::keys,
     store::{ReadRows, Unreadable},
@@ -20,6 +23,9 @@ pub(crate) fn list_reactions(
     after: UserId,
 ) -> Result<Vec<(UserId, Vec<String>)>, Unreadable> {
     let target = Target::in_group(group, msg_id);
+    if are_deleted(&masks::of(rows), &target)? {
+        return Ok(Vec::new());
+    }
     let mut range = target.all_reactions(PAGE_USERS);
     range.from = target.reactions_key(UserId(after.0.saturating_add(1)));
     let mut users = Vec::new();

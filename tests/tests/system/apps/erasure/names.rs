@@ -16,12 +16,14 @@ const SETTINGS: [&str; 3] = [
     "erase.deadline_s=4",
 ];
 
-/// Imports a group with one message of its owner and one of [`NAME`].
+/// Imports a group with one message of its owner, to which [`NAME`] has reacted, and one of [`NAME`].
 fn import(node: &Node, api: &Api, id: &str, members: &[&str]) {
     let post = |from: &str, time: u64, text: &str| json!({"type": "message", "from": from, "group": id, "time": time, "text": text});
+    let mut first = post("ann", 1_560_000_000, "of the owner");
+    first["reactions"] = json!([{"emoji": "marker-reaction", "users": [NAME]}]);
     let records = [
         json!({"type": "group", "id": id, "name": "Team", "owner": "ann", "members": members}),
-        post("ann", 1_560_000_000, "of the owner"),
+        first,
         post(NAME, 1_560_000_001, TEXT),
     ];
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -41,12 +43,22 @@ fn no_request_writes_an_erased_name_to_the_disk() {
     until("the erasure is complete", || {
         api.get(&format!("/erasures/{}", text(&receipt["id"])))["stage"] == "complete"
     });
+    let other = api.post("/users/other/erasures", json!({"messages": true}));
+    until("the other erasure is complete", || {
+        api.get(&format!("/erasures/{}", text(&other["id"])))["stage"] == "complete"
+    });
     let post = json!({"from": NAME, "to": {"group": id}, "content": {"text": "hello"}});
     for (method, path, body, status) in [
         (
             "POST",
             "/messages".to_owned(),
             message("bob", NAME, "hello"),
+            404,
+        ),
+        (
+            "POST",
+            "/messages".to_owned(),
+            message(NAME, "other", "hello"),
             404,
         ),
         ("POST", "/messages".to_owned(), post, 409),
@@ -81,13 +93,14 @@ fn an_imported_author_is_exported_with_or_without_an_account() {
     let (node, api) = one_node(folder.path(), &SETTINGS);
     let count = || {
         let export = api.chatctl(&node, &["user", "export", NAME]);
-        [TEXT, "of the owner"].map(|it| export.matches(it).count())
+        [TEXT, "of the owner", "marker-reaction"].map(|it| export.matches(it).count())
     };
     import(&node, &api, "first", &[]);
     import(&node, &api, "second", &[]);
-    assert_eq!(count(), [2, 0]);
+    assert_eq!(count(), [2, 0, 2]);
     import(&node, &api, "joined", &[NAME]);
-    until("the export has each message once", || count() == [3, 1]);
+    // The inbox has the reaction as an operation, and in the counts of its message.
+    until("the export has each message once", || count() == [3, 1, 4]);
     api.post(&format!("/users/{NAME}/erasures"), json!({}));
     let path = format!("/users/{NAME}/export");
     assert_eq!(api.error("GET", &path, &Value::Null).0, 404);

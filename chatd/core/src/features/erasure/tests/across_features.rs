@@ -5,7 +5,9 @@ mod deletion;
 mod erasure;
 mod moderation;
 mod rare;
+mod reactions;
 mod rejoining;
+mod reports;
 
 use chat_proto::ids::{ClientId, ConversationId, MsgId};
 

@@ -24,7 +24,6 @@ use crate::{
         queues,
     },
     rows::{
-        erasure,
         moderation::{ReportCount, Reported, report_count_key, report_key},
         queue::QueuedEvent,
     },
@@ -37,7 +36,6 @@ use crate::{
         purge,
         view::{Stepped, View, answer_of, refuse, user},
     },
-    store::Key,
 };
 
 /// Applies a Report command. While the report is unresolved, repeating it adds at most a version of the message.
@@ -48,14 +46,23 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
     let (permit, ()) = authorize(shard, actor, UseInbox, reporter)?;
     changes.answer(permit, Answer::Done);
     let key = report_key(Subscription::hash_of(&report.app), id);
-    if report.adds_version {
-        return add_version(shard, actor, report, key, changes);
+    let (stored, revises) = (
+        shard.load::<Reported>(&key)?,
+        shard.context.rules.revises_reports(),
+    );
+    if revises && stored.as_ref().map_or(0, Reported::revision) != report.revision {
+        return refuse(Code::Unavailable, "the report has just changed: try again");
     }
-    if shard.has(&key)? {
-        return Ok(());
-    }
+    let account = masks::of(shard).erased(reporter)?;
+    let inherited = match stored {
+        // A new account's report replaces that of the erased one.
+        Some(it) if revises && it.reporter_erasure != account.erasure => Some(it),
+        Some(it) if report.adds_version => return add_version(shard, actor, report, it, changes),
+        Some(_) => return Ok(()),
+        None => None,
+    };
     let (message, is_verified) = reported(shard, actor, report)?;
-    if message.author == id.reporter {
+    if message.author == id.reporter && !(revises && account.covers(id.msg_id)) {
         return refuse(
             Code::InvalidArgument,
             "users cannot report their own messages",
@@ -64,34 +71,28 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
     if shard.context.body.is_empty() {
         return no_such_message();
     }
-    let count: ReportCount = shard
-        .load(&report_count_key(id.reporter))?
-        .unwrap_or_default();
-    if count.open >= OPEN_REPORTS {
-        let many =
-            format!("{OPEN_REPORTS} of your reports are unresolved: wait for the app's moderators");
-        return refuse(Code::LimitExceeded, many);
+    count_report(shard, reporter, account.erasure, changes)?;
+    if inherited.is_some() {
+        purge::schedule_texts(shard, [id.msg_id..=id.msg_id], changes)?;
     }
-    changes.put(
-        report_count_key(id.reporter),
-        &ReportCount {
-            open: count.open + 1,
-        },
-    );
-    let files = keep_files(shard, report, UserId(message.author), &[], changes)?;
-    let value = changes.encode(&Reported {
+    let (kept, revision) = inherited.map_or((Vec::new(), 0), |it| (it.files, report.revision));
+    let author = masks::of(shard).erased(UserId(message.author))?;
+    let is_after_erasure = revises && !author.is_closed;
+    let row = Reported {
         id,
         reporter_name: report.reporter_name.clone(),
         author: message.author,
         author_name: message.author_name,
         edited_ms: message.edited_ms,
-        files,
+        files: keep_files(shard, report, UserId(message.author), &kept, changes)?,
         reason: report.reason.clone(),
         created_ms: shard.context.ts_ms,
         is_verified,
-        reporter_erasure: erasure::load_erased(shard, reporter)?.map_or(0, |it| it.erasure),
-    });
-    changes.put_bytes(key, value, Some(shard.body(id.reporter, MsgId(id.msg_id))));
+        reporter_erasure: account.erasure,
+        author_erasure: if is_after_erasure { author.erasure } else { 0 },
+        changes: revision,
+    };
+    store(shard, report, &row, changes);
     // The event has only ids, so that no text outlives the report in a queue.
     let event = QueuedEvent {
         kind: EventKind::ReportCreated.into(),
@@ -104,30 +105,56 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
     queues::apply::webhooks::queue(shard, &report.app, &event, changes)
 }
 
+/// Counts a new report of the account that follows this erasure, unless it has too many.
+fn count_report(
+    shard: &View<'_>,
+    reporter: UserId,
+    mut erasure: u64,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    if !shard.context.rules.revises_reports() {
+        erasure = 0;
+    }
+    let key = report_count_key(reporter.0);
+    let count = shard.load::<ReportCount>(&key)?;
+    let own = count.filter(|it| it.erasure == erasure);
+    let open = own.map_or(0, |it| it.open) + 1;
+    if open > OPEN_REPORTS {
+        let many =
+            format!("{OPEN_REPORTS} of your reports are unresolved: wait for the app's moderators");
+        return refuse(Code::LimitExceeded, many);
+    }
+    changes.put(key, &ReportCount { open, erasure });
+    Ok(())
+}
+
 /// Replaces the body of a report with one that has a further version, if the reporter has had the message.
 fn add_version(
     shard: &View<'_>,
     actor: Actor<'_>,
     report: &Report,
-    key: Key,
+    mut row: Reported,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let Some(mut row) = shard.load::<Reported>(&key)? else {
-        return refuse(Code::Unavailable, "the report was not stored: try again");
-    };
     let Ok((message, _)) = answer_of(reported(shard, actor, report))? else {
         return Ok(());
     };
     // A rewrite may have masked the row on some replicas.
     sanctions::mask_report(&masks::of(shard), &mut row, &mut Bytes::new())?;
-    row.edited_ms = row.edited_ms.max(message.edited_ms);
+    (row.edited_ms, row.changes) = (row.edited_ms.max(message.edited_ms), row.revision());
     row.files = keep_files(shard, report, UserId(row.author), &row.files, changes)?;
+    store(shard, report, &row, changes);
+    Ok(())
+}
+
+/// Writes a report's row with the command's body.
+fn store(shard: &View<'_>, report: &Report, row: &Reported, changes: &mut Changes) {
+    let key = report_key(Subscription::hash_of(&report.app), row.id);
     let (value, body) = (
-        changes.encode(&row),
+        changes.encode(row),
         shard.body(row.id.reporter, MsgId(row.id.msg_id)),
     );
     changes.put_bytes(key, value, Some(body));
-    Ok(())
 }
 
 /// Adds a report's files to those that it has `kept`. Nobody can keep the files of a third user from being deleted.
@@ -229,9 +256,14 @@ pub(crate) fn resolve(
     tell_files(shard, UserId(report.author), &report.files, true, changes)?;
     changes.delete(report_key(app, id));
     let key = report_count_key(id.reporter);
-    match shard.load::<ReportCount>(&key)?.map_or(0, |it| it.open) {
-        0 | 1 => changes.delete(key),
-        open => changes.put(key, &ReportCount { open: open - 1 }),
+    match shard.load::<ReportCount>(&key)?.unwrap_or_default() {
+        // The row counts the reports of a newer account.
+        count if count.erasure > report.reporter_erasure => {}
+        ReportCount { open: 0 | 1, .. } => changes.delete(key),
+        mut count => {
+            count.open -= 1;
+            changes.put(key, &count);
+        }
     }
     purge::schedule_texts(shard, [id.msg_id..=id.msg_id], changes)
 }

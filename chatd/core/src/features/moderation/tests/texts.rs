@@ -327,3 +327,24 @@ fn a_session_from_before_the_finalization_applies_the_new_rules() {
     node.run(3_000);
     assert_eq!(ann.ask(node, set), Err(Code::Muted));
 }
+
+#[test]
+fn a_profile_that_waits_for_the_hook_meets_a_mute() {
+    let Team { mut node, bob, .. } = Team::new(false);
+    let node = &mut node;
+    add_hook(node, EventKind::BeforePublish.bit());
+    let hooks = [("default".into(), true)];
+    node.session_settings.hooks.set(hooks.into());
+    let set = frame::ProfileSet {
+        display_name: Some("rude".into()),
+        ..Default::default()
+    };
+    node.frame(bob.session, 101, Body::ProfileSet(set));
+    in_app(node, "bob", terms(false, 0));
+    let (req, verdict) = (101, Verdict::Allow.into());
+    node.input(
+        bob.session,
+        Input::Host(ToSession::Verdict { req, verdict }),
+    );
+    assert_eq!(node.wait_error(bob.session, 101), Code::Muted);
+}

@@ -132,8 +132,11 @@ pub(crate) fn commit(
     };
     keep_edit(shard, &target, &copy, message.group_seq, changes)?;
     let mut former = BTreeSet::new();
-    if verb == Verb::Delete || verb == Verb::Unreact && op.by_server {
+    if verb == Verb::Delete || verb == Verb::Unreact && shard.context.rules.removes_reactions() {
         former = departures::read_since(shard, group, message.group_seq)?;
+    }
+    if verb == Verb::Unreact {
+        changes.effects.reach.members += u32::try_from(former.len()).expect("it is bounded");
     }
     fan_out(shard, row, &copy, former, changes)?;
     Ok((permit, committed))

@@ -1,9 +1,11 @@
 //! Writes the effect of an operation into the overlay of its message.
 
+use std::ops::RangeInclusive;
+
 use chat_proto::{
     error::Code,
-    ids::{MsgId, UserId},
-    limits::REACTIONS,
+    ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId, UserId},
+    limits::{ID_AHEAD_MS, REACTIONS},
 };
 
 use crate::{
@@ -71,7 +73,10 @@ impl Overlay {
         seq: u64,
         changes: &mut Changes,
     ) -> Stepped<bool> {
-        let texts = self.texts(target);
+        let mut texts: Vec<_> = self.texts(target).collect();
+        if action.verb() == Verb::Delete && *self != Self::default() {
+            texts.extend(find_reaction_ids(shard, target)?);
+        }
         match action.verb() {
             Verb::Hide if self.hidden => return Ok(false),
             Verb::Hide => self.hidden = true,
@@ -152,4 +157,17 @@ impl Overlay {
         changes.put(key, &own);
         Ok(true)
     }
+}
+
+/// The ids that the reactions to a message can have, if there have been any.
+fn find_reaction_ids(shard: &View<'_>, target: &Target) -> Stepped<Option<RangeInclusive<i64>>> {
+    if !shard.context.rules.removes_reactions() || shard.range(&target.all_reactions(1))?.is_empty()
+    {
+        return Ok(None);
+    }
+    // The clock of the shard that numbered them may be ahead of this one.
+    let newest_ms = shard.context.ts_ms.max(target.msg_id.unix_ms()) + ID_AHEAD_MS;
+    let newest_ms = newest_ms.saturating_sub(MSG_ID_EPOCH_MS).min(MSG_ID_MAX_MS);
+    let newest = MsgId::new(newest_ms, ShardId(0), 0);
+    Ok(Some(target.msg_id.0..=newest.0.max(target.msg_id.0)))
 }

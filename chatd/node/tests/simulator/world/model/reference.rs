@@ -267,6 +267,8 @@ pub(super) struct Report {
     pub(super) text: Option<Marker>,
     /// That text may have expired before, or be an edit from before the upgrade.
     pub(super) may_lack_text: bool,
+    /// The finished erasures of the author's name at that time.
+    pub(super) author_erasures: usize,
     /// The other texts that were reported since, and whether the report is certain to have each.
     pub(super) later: Vec<(Marker, bool)>,
 }
@@ -448,11 +450,10 @@ impl Model {
         let (author, place) = (message.author, message.place);
         let follows =
             |who: Who| self.takes_part(who, author, place) && !self.drops(who, actor, place);
-        // A blocked user can still take a reaction back.
+        // A reaction that is taken back also leaves the copies of blockers and of former members.
         let is_withdrawal = matches!(operation, Operation::React { remove: true, .. });
-        let copies = message.copies.iter_mut().filter(|(who, _)| {
-            follows(**who) || (is_withdrawal && self.takes_part(**who, author, place))
-        });
+        let copies = message.copies.iter_mut();
+        let copies = copies.filter(|(who, _)| is_withdrawal || follows(**who));
         for version in copies.map(|(_, it)| it).chain(&mut message.latest) {
             match operation.clone() {
                 Operation::Edit(text) => version.text = text,
@@ -531,11 +532,21 @@ impl Model {
         }
     }
 
-    /// The text that a report keeps, until its author is erased with or without the messages.
+    /// How often the name of an account has been erased.
+    pub(super) fn count_erasures(&self, who: Who) -> usize {
+        let id = self.accounts[who].id;
+        let accounts = self.accounts.iter().filter(|it| it.id == id);
+        accounts.filter(|it| it.erased.is_some()).count()
+    }
+
+    /// Whether a report keeps what its author has contributed, which it does until the next erasure of that name.
+    pub(super) fn keeps_author(&self, report: &Report) -> bool {
+        self.count_erasures(self.messages[report.at].author) == report.author_erasures
+    }
+
+    /// The text that a report keeps.
     pub(super) fn evidence(&self, report: &Report) -> Option<Marker> {
-        report
-            .text
-            .filter(|_| self.is_active(self.messages[report.at].author))
+        report.text.filter(|_| self.keeps_author(report))
     }
 
     pub(super) fn delete_group(&mut self, at: usize) {

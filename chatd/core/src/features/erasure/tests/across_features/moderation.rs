@@ -13,7 +13,7 @@ use crate::{
     rows::moderation::ReportId,
 };
 
-fn command(shards: &Shards, group: GroupId, kind: Kind, people: &[&Person]) -> GroupOp {
+pub(super) fn command(shards: &Shards, group: GroupId, kind: Kind, people: &[&Person]) -> GroupOp {
     let id = shards.world().id();
     let members = people
         .iter()

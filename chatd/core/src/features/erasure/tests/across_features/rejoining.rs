@@ -3,7 +3,7 @@
 use super::*;
 use crate::conversation::history;
 
-fn share_history(shards: &Shards, owner: &Person, others: &[&Person]) -> GroupId {
+pub(super) fn share_history(shards: &Shards, owner: &Person, others: &[&Person]) -> GroupId {
     let mut world = shards.world();
     let (group, id) = (world.create(owner, others), world.id());
     let op = groups::command::GroupOp {

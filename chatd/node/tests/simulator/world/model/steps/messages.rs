@@ -240,7 +240,11 @@ impl Play<'_> {
         }
         let is_by_former = matches!(operation, Operation::Delete)
             && !model.takes_part(actor, message.author, message.place);
-        if !self.is_finalized && (expected != Expected::Accepted || is_by_former) {
+        // Only feature level 5 tells former members that a reaction was taken back.
+        let is_for_former = matches!(operation, Operation::React { remove: true, .. })
+            && (message.copies.keys())
+                .any(|it| !model.takes_part(*it, message.author, message.place));
+        if !self.is_finalized && (expected != Expected::Accepted || is_by_former || is_for_former) {
             return None;
         }
         // A deletion may find its message expired, but only if nobody can read that any more.

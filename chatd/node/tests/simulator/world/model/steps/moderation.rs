@@ -75,7 +75,7 @@ impl Model {
         };
         if reporter.app != author.app || is_deleted && !self.is_replaced(message.place) {
             Expected::NotFound
-        } else if is_deleted || reporter.id == author.id || !has_had && !may_be_dropped {
+        } else if is_deleted || who == message.author || !has_had && !may_be_dropped {
             Expected::Refused
         } else if message.is_shown(who) {
             Expected::Accepted
@@ -292,7 +292,8 @@ impl Play<'_> {
             self.report_id(at, reporter),
         );
         let mut reports = self.model.reports.iter();
-        let first = reports.position(|it| self.report_id(it.at, it.reporter) == id);
+        let stored = reports.position(|it| self.report_id(it.at, it.reporter) == id);
+        let first = stored.filter(|it| self.model.reports[*it].reporter == reporter);
         let is_repeated = first.is_some();
         let expected = match is_repeated {
             true => Expected::Accepted,
@@ -329,7 +330,14 @@ impl Play<'_> {
         if self.request(reporter, request, expected).await.is_none() || is_repeated {
             return Some(());
         }
+        if let Some(of_erased_account) = stored {
+            self.model.reports.remove(of_erased_account);
+        }
+        let author = self.model.accounts[message.author].id;
+        let is_closed =
+            (self.erasure.as_ref()).is_some_and(|it| self.model.accounts[it.0].id == author);
         self.model.reports.push(Report {
+            author_erasures: self.model.count_erasures(message.author) - usize::from(is_closed),
             at,
             reporter,
             reason,
@@ -587,10 +595,10 @@ impl Play<'_> {
             let parts = [
                 (reporter, report.reason),
                 (reporter, model.accounts[reporter].name),
-                (author, model.accounts[author].name),
             ];
             let kept = parts.into_iter().filter(|it| model.is_active(it.0));
             let mut owed: BTreeSet<_> = kept.map(|it| it.1).collect();
+            owed.extend(Some(model.accounts[author].name).filter(|_| model.keeps_author(report)));
             let is_missing = report.may_lack_text && shown.content.is_none();
             if let Some(text) = model.evidence(report).filter(|_| !is_missing) {
                 let message = &model.messages[report.at];
