@@ -148,6 +148,15 @@ impl Api {
                 Failure::new(UNREACHABLE, format!("no server API at {address}: {reason}"))
                     .hint("check --api, --ca-file and the node's api.listen")
             }
+            AdminError::NotAdmin { address, reason } => {
+                let cause =
+                    format!("no complete answer from the server API at {address}: {reason}");
+                let mut failure =
+                    Failure::new(FAILED, cause).hint("check that the node runs, and --api");
+                // A node that stops closes its connections without an answer.
+                failure.is_transient = true;
+                failure
+            }
             error => error.into(),
         })?;
         if matches!(answer.status, 200 | 204) {
@@ -212,6 +221,23 @@ pub(crate) fn list(global: &Global, items: &[Value], columns: &[&str]) {
 
 #[cfg(test)]
 mod tests {
+    use tokio::{io::AsyncReadExt as _, net::TcpListener};
+
+    #[tokio::test]
+    async fn a_request_can_be_repeated_after_the_node_has_closed_its_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let api = super::Api {
+            client: super::Admin::new(&listener.local_addr().unwrap().to_string(), None),
+            prefix: String::new(),
+        };
+        let (answer, ()) = tokio::join!(api.call("GET", "/import", None), async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert_ne!(stream.read(&mut [0; 4096]).await.unwrap(), 0);
+        });
+        let failure = answer.unwrap_err();
+        assert!(failure.is_transient && !failure.message().contains("admin"));
+    }
+
     #[test]
     fn a_name_cannot_become_another_name_or_path() {
         assert_eq!(
