@@ -2,6 +2,7 @@
 //! time, and causes no webhook and no notification.
 
 mod access;
+mod existing;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -102,6 +103,9 @@ pub(super) struct ImportedGroup {
     #[serde(default)]
     #[schema(max_items = 1000)]
     former_owners: Vec<String>,
+    /// So does one with the same type and `created_ms`, if this request names one of its members.
+    #[serde(default)]
+    match_created_ms: bool,
     /// An existing group gets this request's name, owner and permissions. Its members in the range are removed or
     /// lose their role, unless the request has them.
     #[schema(nullable = false)]
@@ -111,7 +115,7 @@ pub(super) struct ImportedGroup {
 }
 
 /// A range of user names, in the order of their bytes. `{}` is all names.
-#[derive(Debug, Deserialize, ToSchema)]
+#[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ImportedRange {
     /// The first name in the range.
@@ -125,7 +129,9 @@ pub(super) struct ImportedRange {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ImportCheck {
-    /// Each has one of `user` as in `POST /users`, `group` as in `POST /import/groups`, and a message's `content`.
+    /// Each has one of `user` as in `POST /users`, `group` as in `POST /import/groups`, a message's `content`, a
+    /// `message` as in `POST /import/messages`, and a user's `name`. A message is a fault if its group has no
+    /// place for it, and a name gets `NOT_FOUND` if it was ever erased.
     #[schema(value_type = Vec<Object>, min_items = 1, max_items = 1000)]
     parts: Vec<serde_json::Value>,
 }
@@ -141,6 +147,8 @@ enum Part {
     },
     Group(Box<ImportedGroup>),
     Content(Box<Content>),
+    Message(Box<ImportedMessage>),
+    Name(String),
 }
 
 /// The parts that an import would refuse.
@@ -281,16 +289,19 @@ pub(super) async fn check_import(
         limits: &limits,
         ..importer(&context)?
     };
+    let checks = parts.iter().map(|it| check_part(&context, &importer, it));
+    let results: Vec<_> = stream::iter(checks.collect::<Vec<_>>())
+        .buffered(BATCH_CONCURRENCY)
+        .collect()
+        .await;
     let mut faults = Vec::new();
-    for (index, part) in (0..).zip(&parts) {
-        if let Err(error) = check_part(&context, &importer, part) {
-            faults.push(ImportFault { index, error });
-        }
+    for (index, result) in (0..).zip(results) {
+        faults.extend(result.err().map(|error| ImportFault { index, error }));
     }
     Ok(Json(ImportFaults { faults }))
 }
 
-fn check_part(
+async fn check_part(
     context: &Context,
     importer: &Importer<'_>,
     part: &serde_json::Value,
@@ -314,6 +325,15 @@ fn check_part(
         }
         Part::Group(group) => check_group(context, *group).map(drop),
         Part::Content(content) => Ok(importer.check_content(Some(&content.into_frame()?))?),
+        Part::Message(message) => {
+            // The part reaches the log, so it must not carry the text.
+            let message = ImportedMessage {
+                content: Content::Text("?".into()),
+                ..*message
+            };
+            Ok(existing::check_place(context, &check(context, importer, &message)?).await?)
+        }
+        Part::Name(name) => Ok(existing::check_not_erased(context, &name).await?),
     }
 }
 

@@ -15,7 +15,7 @@ use chatd_core::{
     request::GroupRead,
 };
 
-use super::{ImportedGroup, ImportedRange, importer};
+use super::{ImportedGroup, ImportedRange, existing, importer};
 use crate::{
     api::{
         error::Error,
@@ -79,7 +79,7 @@ impl GroupImport<'_> {
         group_of(Body::GroupState(state))
     }
 
-    /// Only the name of its creator finds an existing group, because another owner suggests another source.
+    /// Its creator or its time of creation finds an existing group. Without either, it suggests another source.
     async fn find_or_create(&self) -> Result<frame::GroupState, Refusal> {
         let (context, source) = (self.context, &self.source);
         let group = GroupId::of_external(&context.app, &source.external_id).0;
@@ -87,6 +87,11 @@ impl GroupImport<'_> {
         let mut found = self
             .submit(&source.owner, create(), self.data.clone())
             .await;
+        if found.as_ref().is_err_and(|it| it.code == Code::Conflict)
+            && let Some(state) = self.find_by_creation(group).await?
+        {
+            return Ok(state);
+        }
         for owner in &source.former_owners {
             if !found.as_ref().is_err_and(|it| it.code == Code::Conflict) {
                 break;
@@ -100,6 +105,32 @@ impl GroupImport<'_> {
             found = self.submit(owner, create(), self.data.clone()).await;
         }
         found
+    }
+
+    /// The existing group, if it was created at the same time as the source's and shares a member with it.
+    async fn find_by_creation(&self, group: u64) -> Result<Option<frame::GroupState>, Refusal> {
+        let (context, source) = (self.context, &self.source);
+        if !source.match_created_ms
+            || !existing::is_created_at(context, group, source.created_ms).await?
+        {
+            return Ok(None);
+        }
+        let state = match read_of(context, group, GroupRead::State).await {
+            Ok(Body::GroupState(state)) if state.channel == source.channel => state,
+            Err(it) if it.code != Code::NotFound => return Err(it),
+            _ => return Ok(None),
+        };
+        let members = self.read_members(group, &ImportedRange::default()).await?;
+        let is_named = |name: &String| {
+            *name == source.owner
+                || source.members.contains(name)
+                || source.former_owners.contains(name)
+        };
+        let is_shared = members.iter().any(|it| is_named(&it.name));
+        Ok(is_shared.then_some(frame::GroupState {
+            duplicate: true,
+            ..state
+        }))
     }
 
     /// Whether the group has an event that is later than the export, whose members may have no right to read it.
