@@ -3,6 +3,7 @@
 //! The whole input is first checked and sorted in a temporary file, so a malformed record changes nothing, and the
 //! memory does not grow with the number of messages. The server stores each message once, so a repeated import resumes.
 
+mod existing;
 mod export;
 mod lines;
 mod markup;
@@ -26,8 +27,9 @@ use crate::{
     server_api::{self, Api},
 };
 use export::Export;
-use plan::Plan;
+use plan::{Counts, Plan};
 use requests::Terms;
+use slack::Accounts;
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -54,14 +56,18 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         .map_err(|_| Failure::new(FAILED, "this is not the server API: check --api"))?;
     let file = spool::File::create()?;
     let (mut plan, bar) = (
-        Plan::new(file.spool()?, terms, options.id_prefix),
+        Plan::new(file.spool()?, terms, options.id_prefix.clone()),
         output::byte_bar(global.output),
     );
     bar.set_message("checking");
     let export = Export::open(&options.path)?;
     let is_slack = export.is_some();
     match export {
-        Some(export) => slack::read(export, &mut plan, &bar)?,
+        Some(mut export) => {
+            let names = slack::list_names(&mut export)?;
+            let accounts = Accounts::fetch(&api, terms, &names, &options.id_prefix).await?;
+            slack::read(export, accounts, &mut plan, &bar)?;
+        }
         None => lines::read(&options.path, &mut plan, &bar)?,
     }
     bar.finish_and_clear();
@@ -72,27 +78,26 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             "this server cannot validate the input in advance, remove members, or import roles and pins: upgrade it first to get those",
         );
     }
-    let (spool, counts) = plan.finish()?;
-    let mut value = output::value(&counts)?;
-    value["retention_age_seconds"] = terms.retention_age_seconds.into();
-    value["retention_bytes"] = terms.retention_bytes.into();
+    let erased = existing::find_erased(&api, terms, &plan.names).await?;
+    let (spool, mut counts) = plan.finish()?;
     let print = |lines: &[String], value: &Value| match global.output {
         Format::Json => output::json(value),
         Format::Table => lines.iter().for_each(|it| output::say(it)),
     };
     if options.dry_run {
-        print(
-            &[format!("would import {counts}"), terms.retention()],
-            &value,
-        );
-        return Ok(());
+        let lines = [format!("would import {counts}"), terms.retention()];
+        print(&lines, &summarize(&counts, terms)?);
+        return existing::check_places(&api, terms, &spool, &erased).await;
     }
     let bar = output::bar(global.output, counts.messages, "importing");
-    let done = upload::run(&api, terms, is_slack, counts.newest_ms, spool, &bar).await;
+    let done = upload::run(&api, terms, is_slack, counts.newest_ms, erased, spool, &bar).await;
     bar.finish_and_clear();
     let done = done.map_err(|it| {
         it.hint("run the same command again to resume: no message is stored twice")
     })?;
+    counts.take_back_pins(done.lost_pins);
+    counts.leave_out("reactions", done.lost_reactions);
+    let mut value = summarize(&counts, terms)?;
     value["result"] = json!(done);
     let read = format!("read {counts}");
     print(&[read, done.to_string(), terms.retention()], &value);
@@ -103,4 +108,11 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
             format!("the server has refused {refused} of the records"),
         )),
     }
+}
+
+fn summarize(counts: &Counts, terms: Terms) -> Result<Value, Failure> {
+    let mut value = output::value(counts)?;
+    value["retention_age_seconds"] = terms.retention_age_seconds.into();
+    value["retention_bytes"] = terms.retention_bytes.into();
+    Ok(value)
 }

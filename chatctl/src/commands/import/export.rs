@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fmt::Display,
+    fmt::{Display, Write as _},
     fs::{self, File},
     io::{self, BufReader, Read},
     path::{Path, PathBuf},
@@ -16,6 +16,8 @@ use crate::failure::Failure;
 const MAX_FILE_BYTES: u64 = 256 << 20;
 /// The levels of folders that are searched.
 const MAX_DEPTH: usize = 4;
+/// The characters of code page 437 from 128 on.
+const CP437: &str = "ÇüéâäàåçêëèïîìÄÅÉæÆôöòûùÿÖÜ¢£¥₧ƒáíóúñÑªº¿⌐¬½¼¡«»░▒▓│┤╡╢╖╕╣║╗╝╜╛┐└┴┬├─┼╞╟╚╔╩╦╠═╬╧╨╤╥╙╘╒╓╫╪┘┌█▄▌▐▀αßΓπΣσµτΦΘΩδ∞φε∩≡±≥≤⌠⌡÷≈°∙·√ⁿ²■\u{a0}";
 
 pub(super) struct Export {
     path: PathBuf,
@@ -131,8 +133,37 @@ impl Export {
             ),
         };
         let halves = replace_lone_surrogates(&mut text);
-        Ok((text, broken + halves))
+        Ok((escape_controls(text), broken + halves))
     }
+}
+
+/// Restores a name whose UTF-8 bytes a zip tool has read as code page 437.
+pub(super) fn repair_name(name: &str) -> Option<String> {
+    let byte = |it: char| match CP437.chars().position(|other| other == it) {
+        Some(at) => u8::try_from(at + 128).ok(),
+        None => u8::try_from(it).ok().filter(u8::is_ascii),
+    };
+    String::from_utf8(name.chars().map(byte).collect::<Option<_>>()?).ok()
+}
+
+/// Escapes the control characters within strings, which JSON forbids. A raw line break stays an error, because it
+/// suggests a missing quote.
+fn escape_controls(json: String) -> String {
+    let is_control = |it: char| it < ' ' && it != '\n';
+    if !json.contains(is_control) {
+        return json;
+    }
+    let (mut escaped, mut is_in_string, mut follows_backslash) = (String::new(), false, false);
+    for it in json.chars() {
+        is_in_string ^= it == '"' && !follows_backslash;
+        follows_backslash = it == '\\' && !follows_backslash;
+        if is_in_string && is_control(it) {
+            let _ = write!(escaped, "\\u{:04x}", u32::from(it));
+        } else {
+            escaped.push(it);
+        }
+    }
+    escaped
 }
 
 /// Replaces and counts the escapes that are half a character, as in a text that was cut within an emoji.

@@ -11,12 +11,12 @@ static SLACK_NAMES: LazyLock<HashMap<&str, &str>> = LazyLock::new(|| {
 });
 
 /// The modifiers of Slack's skin tones 2 to 6.
-const TONES: [char; 5] = [
-    '\u{1f3fb}',
-    '\u{1f3fc}',
-    '\u{1f3fd}',
-    '\u{1f3fe}',
-    '\u{1f3ff}',
+const TONES: [&str; 5] = [
+    "\u{1f3fb}",
+    "\u{1f3fc}",
+    "\u{1f3fd}",
+    "\u{1f3fe}",
+    "\u{1f3ff}",
 ];
 
 /// The emoji of a short name such as `+1::skin-tone-2`.
@@ -25,20 +25,28 @@ pub(super) fn emoji(name: &str) -> Option<&'static str> {
     let base = SLACK_NAMES
         .get(name)
         .copied()
-        .or_else(|| github_emoji(name))?;
+        .or_else(|| github_emoji(name))
+        .or_else(|| tone_of(name.strip_prefix("skin-tone-")?))?;
     Some(apply_tone(base, tone).unwrap_or(base))
+}
+
+fn tone_of(number: &str) -> Option<&'static str> {
+    TONES
+        .get(number.parse::<usize>().ok()?.checked_sub(2)?)
+        .copied()
 }
 
 /// The variant of an emoji for `skin-tone-2`, or for `skin-tone-2-5` if it shows two people.
 fn apply_tone(base: &str, tone: &str) -> Option<&'static str> {
     let mut wanted = Vec::new();
     for number in tone.strip_prefix("skin-tone-")?.split('-') {
-        wanted.push(*TONES.get(number.parse::<usize>().ok()?.checked_sub(2)?)?);
+        wanted.push(tone_of(number)?);
     }
     wanted.dedup();
     let variants = emojis::get(base)?.skin_tones()?;
     variants.map(emojis::Emoji::as_str).find(|variant| {
-        let mut tones: Vec<char> = variant.chars().filter(|it| TONES.contains(it)).collect();
+        let characters = variant.matches(|_| true);
+        let mut tones: Vec<_> = characters.filter(|it| TONES.contains(it)).collect();
         tones.dedup();
         tones == wanted
     })
@@ -83,7 +91,11 @@ pub(super) fn plain(
                 (Some(("#", id)), "") => format!("#{}", channels.get(id).map_or(id, |it| it)),
                 (_, "") => target.to_owned(),
                 (Some(("#", _)), _) => format!("#{label}"),
-                (Some(("!", _)), _) => label.to_owned(),
+                // A date is `!date^TIME^FORMAT^LINK`, where the link is optional.
+                (Some(("!", word)), _) => match word.splitn(4, '^').nth(3) {
+                    Some(link) => format!("{label} ({link})"),
+                    None => label.to_owned(),
+                },
                 // Slack adds these schemes to an address that was typed without one.
                 _ if matches!(
                     target.strip_suffix(label),
@@ -101,7 +113,10 @@ pub(super) fn plain(
             // Colons within a word, as in `10:100:5`, stay.
             && !(plain.ends_with(is_in_word) && after.starts_with(is_in_word))
         {
-            plain.push_str(emoji);
+            // The skin tone of a custom emoji shows nothing.
+            if !(plain.ends_with(':') && TONES.contains(&emoji)) {
+                plain.push_str(emoji);
+            }
             text = after;
         } else {
             plain.push_str(sign);
@@ -122,10 +137,10 @@ const fn is_in_word(it: char) -> bool {
 /// Given the text after a colon, the emoji that it names and the text that follows.
 fn split_emoji(text: &str) -> Option<(&'static str, &str)> {
     let (name, after) = text.split_once(':')?;
-    // A skin tone that follows no standard emoji shows nothing.
-    let base = emoji(name).or(name.starts_with("skin-tone-").then_some(""))?;
+    let base = emoji(name)?;
     let next = after.strip_prefix(':').and_then(|it| it.split_once(':'));
-    let toned = next.and_then(|(tone, rest)| Some((apply_tone(base, tone)?, rest)));
+    let next = next.filter(|it| it.0.starts_with("skin-tone-"));
+    let toned = next.map(|(tone, rest)| (apply_tone(base, tone).unwrap_or(base), rest));
     Some(toned.unwrap_or((base, after)))
 }
 

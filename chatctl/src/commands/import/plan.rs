@@ -74,6 +74,12 @@ impl Counts {
         }
     }
 
+    /// Counts pins that the server has not stored as left out.
+    pub(super) fn take_back_pins(&mut self, count: usize) {
+        self.pins = self.pins.saturating_sub(count as u64);
+        self.leave_out("pins", count);
+    }
+
     /// Shortens a list, and counts the rest as left out.
     pub(super) fn truncate<T>(&mut self, kind: &'static str, list: &mut Vec<T>, most: usize) {
         self.leave_out(kind, list.len().saturating_sub(most));
@@ -136,6 +142,12 @@ impl Message {
     pub(super) fn conversation(&self) -> String {
         conversation(&self.from, self.to.as_ref(), self.group.as_ref())
     }
+
+    fn users(&self) -> impl Iterator<Item = &Name> {
+        let reactors = self.reactions.iter().flat_map(|it| &it.users);
+        let others = reactors.chain(&self.to).chain(&self.pinned_by);
+        others.chain([&self.from])
+    }
 }
 
 impl Read {
@@ -153,6 +165,8 @@ pub(super) struct Plan<'a> {
     spool: Spool<'a>,
     pub(super) terms: Terms,
     pub(super) counts: Counts,
+    /// The users who have written, received, pinned or reacted to a message.
+    pub(super) names: BTreeSet<Name>,
     id_prefix: String,
     now: Time,
     errors: usize,
@@ -206,6 +220,7 @@ impl<'a> Plan<'a> {
             spool,
             terms,
             counts: Counts::default(),
+            names: BTreeSet::new(),
             id_prefix,
             now: terms
                 .now_ms
@@ -244,6 +259,7 @@ impl<'a> Plan<'a> {
                 }
             }
             Record::Message(message) => {
+                self.names.extend(message.users().cloned());
                 let (conversation, ms) = (message.conversation(), message.time.ms());
                 if let Some(Name(id)) = &message.id {
                     let key = format!("{IDS}{conversation}{id}");
@@ -399,16 +415,18 @@ impl<'a> Plan<'a> {
                 )?;
             }
         }
+        self.check_errors()?;
+        let counts = &self.counts;
+        if counts.users + counts.groups + counts.messages + counts.reads == 0 {
+            return Err(Failure::usage("the input has no records"));
+        }
+        Ok((self.spool, self.counts))
+    }
+
+    /// Fails if any record so far was malformed.
+    pub(super) fn check_errors(&self) -> Result<(), Failure> {
         match self.errors {
-            0 if self.counts.users
-                + self.counts.groups
-                + self.counts.messages
-                + self.counts.reads
-                == 0 =>
-            {
-                Err(Failure::usage("the input has no records"))
-            }
-            0 => Ok((self.spool, self.counts)),
+            0 => Ok(()),
             1 => Err(Failure::usage(
                 "the input has an error, and nothing was imported",
             )),

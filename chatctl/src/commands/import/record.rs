@@ -62,6 +62,9 @@ pub(super) struct Group {
     pub(super) owner: Name,
     #[serde(default, deserialize_with = "or_default")]
     pub(super) former_owners: Vec<Name>,
+    /// An existing group with the same `time` and a member in common is the same group, whoever has created it.
+    #[serde(default, deserialize_with = "or_default")]
+    pub(super) match_time: bool,
     /// An existing group follows this record, and does not only gain its members.
     #[serde(default, deserialize_with = "or_default")]
     pub(super) replace: bool,

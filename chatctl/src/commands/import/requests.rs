@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::record::Group;
+use super::record::{Group, Message};
 use crate::{failure::Failure, output, server_api::Api};
 
 /// The most items in a request, and about the most bytes.
@@ -13,6 +13,8 @@ pub(super) const BATCH: usize = 1_000;
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// How often a request that makes no progress is repeated, once a second.
 pub(super) const RETRIES: usize = 30;
+/// The messages of one conversation that fit into a millisecond.
+const ORDINALS: u16 = 512;
 
 /// The cluster's answer to `GET /import`.
 #[derive(Clone, Copy, Deserialize)]
@@ -77,6 +79,25 @@ pub(super) fn group_request(group: &Group, created_ms: u64, terms: Terms) -> Val
     }
     if terms.is_complete() {
         body["former_owners"] = json!(group.former_owners);
+        body["match_created_ms"] = group.match_time.into();
     }
     body
+}
+
+/// The time and the ordinal of a message at the server, given those of the one before it.
+pub(super) fn next_stamp(previous: Option<(u64, u16)>, ms: u64) -> (u64, u16) {
+    match previous.filter(|it| it.0 >= ms) {
+        None => (ms, 0),
+        Some((ms, ordinal)) if ordinal + 1 < ORDINALS => (ms, ordinal + 1),
+        Some((ms, _)) => (ms + 1, 0),
+    }
+}
+
+/// The key by which the server tells a repetition from another message with the same stamp.
+pub(super) fn key_of_message(message: &Message, ordinal: u16) -> String {
+    let identity = match &message.id {
+        Some(id) => json!([message.conversation(), id]),
+        None => json!([message.conversation(), ordinal, message.content]),
+    };
+    blake3::hash(identity.to_string().as_bytes()).to_hex()[..24].into()
 }

@@ -8,9 +8,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
+    existing,
     plan::{self, GROUPS, MAX_REACTIONS, MESSAGES, PARENTS, READS, REFUSED, USERS},
     record::{Group, Message, Name, Place, Read, User},
-    requests::{BATCH, BATCH_BYTES, RETRIES, Terms, group_request, post},
+    requests::{
+        BATCH, BATCH_BYTES, RETRIES, Terms, group_request, key_of_message, next_stamp, post,
+    },
     spool::{Cursor, Spool},
     time::Time,
 };
@@ -23,8 +26,6 @@ use crate::{
 /// About the most reactions in a request, each of which takes longer than a message.
 const BATCH_REACTIONS: usize = MAX_REACTIONS / 10;
 const GROUPS_AT_ONCE: usize = 16;
-/// The messages of one conversation that fit into a millisecond.
-const ORDINALS: u16 = 512;
 /// The most refused records that are named.
 const MAX_NAMED: u64 = 20;
 
@@ -39,7 +40,13 @@ pub(super) struct Done {
     passed_over: u64,
     messages_of_refused_groups: u64,
     erased_users: u64,
+    messages_of_erased_users: u64,
     groups_with_more_access: u64,
+    /// The pins and reactions that are not stored, because their message is not or their user was erased.
+    #[serde(skip)]
+    pub(super) lost_pins: usize,
+    #[serde(skip)]
+    pub(super) lost_reactions: usize,
 }
 
 impl fmt::Display for Done {
@@ -59,6 +66,7 @@ impl fmt::Display for Done {
                 "messages of refused groups",
             ),
             (self.erased_users, "erased users"),
+            (self.messages_of_erased_users, "messages of erased users"),
         ] {
             if count > 0 {
                 write!(f, "; {count} {kind} are left out")?;
@@ -95,6 +103,7 @@ struct Upload<'a> {
     terms: Terms,
     /// The first reply takes the place of a thread's missing root.
     replaces_roots: bool,
+    erased: BTreeSet<Name>,
     bar: &'a ProgressBar,
     done: Done,
     batch: Batch,
@@ -116,6 +125,7 @@ pub(super) async fn run(
     terms: Terms,
     replaces_roots: bool,
     newest_ms: Option<u64>,
+    erased: BTreeSet<Name>,
     mut spool: Spool<'_>,
     bar: &ProgressBar,
 ) -> Result<Done, Failure> {
@@ -123,6 +133,7 @@ pub(super) async fn run(
         api,
         terms,
         replaces_roots,
+        erased,
         bar,
         done: Done::default(),
         batch: Batch::default(),
@@ -232,6 +243,7 @@ impl Upload<'_> {
             }
             if position.is_none() && is_refused(spool, &conversation)? {
                 self.done.messages_of_refused_groups += 1;
+                self.count_losses(&json!(message), false);
                 self.bar.inc(1);
                 continue;
             }
@@ -244,11 +256,8 @@ impl Upload<'_> {
                 self.bar.inc(1);
                 continue;
             }
-            let stamp = match position.as_ref().map(|it| it.stamp).filter(|it| it.0 >= ms) {
-                None => (ms, 0),
-                Some((ms, ordinal)) if ordinal + 1 < ORDINALS => (ms, ordinal + 1),
-                Some((ms, _)) => (ms + 1, 0),
-            };
+            let stamp = next_stamp(position.as_ref().map(|it| it.stamp), ms);
+            self.recall_root(spool, &message).await?;
             let item = self.item(spool, &conversation, stamp.0, stamp.1, &message)?;
             self.push_message(spool, place, item, &message).await?;
             let mut ids = position
@@ -267,6 +276,42 @@ impl Upload<'_> {
             mark_as_read(spool, &ended)?;
         }
         self.flush("messages").await
+    }
+
+    /// Looks at the server for the root of a Slack reply if the export lacks it. A Slack message's id is its time.
+    async fn recall_root(&self, spool: &mut Spool<'_>, reply: &Message) -> Result<(), Failure> {
+        let root = reply.thread.as_ref().filter(|_| self.replaces_roots);
+        let Some(root) = root.and_then(|it| it.0.parse().ok()).map(Time) else {
+            return Ok(());
+        };
+        let key = format!("{PARENTS}{}{}", reply.conversation(), root.0);
+        if spool.get::<Value>(&key)?.is_some_and(|it| !it.is_null()) {
+            return Ok(());
+        }
+        let group = reply.group.as_ref().map(|id| format!("{GROUPS}{}", id.0));
+        let group = group.map(|key| spool.get::<(Place, Group)>(&key));
+        let owner = group.transpose()?.flatten().map(|it| it.1.owner);
+        let reader = owner.as_ref().unwrap_or(&reply.from);
+        if let Some(stamp) = existing::find_root(self.api, reader, reply, root).await? {
+            spool.put(&key, &stamp)?;
+        }
+        Ok(())
+    }
+
+    fn is_erased(&self, name: &Value) -> bool {
+        name.as_str()
+            .is_some_and(|it| self.erased.contains(&Name(it.into())))
+    }
+
+    /// Counts the pin and the reactions of a message that the server has not taken.
+    fn count_losses(&mut self, item: &Value, is_stored: bool) {
+        let is_lost = |user: &&Value| user.is_string() && (!is_stored || self.is_erased(user));
+        let reactions = item["reactions"].as_array().into_iter().flatten();
+        let users = reactions.filter_map(|it| it["users"].as_array()).flatten();
+        let (reactions, is_pin_lost) =
+            (users.filter(is_lost).count(), is_lost(&&item["pinned_by"]));
+        self.done.lost_reactions += reactions;
+        self.done.lost_pins += usize::from(is_pin_lost);
     }
 
     /// Adds a message to the batch. An optional one with replies is sent alone, so that they know whether it exists.
@@ -333,11 +378,7 @@ impl Upload<'_> {
             }
             None => {}
         }
-        let identity = match &message.id {
-            Some(id) => json!([conversation, id]),
-            None => json!([conversation, ordinal, message.content]),
-        };
-        item["key"] = blake3::hash(identity.to_string().as_bytes()).to_hex()[..24].into();
+        item["key"] = key_of_message(message, ordinal).into();
         item["to"] = recipient(message.to.as_ref(), message.group.as_ref());
         item["content"] = json!(message.content);
         item["mentions"] = json!(message.mentions);
@@ -415,6 +456,11 @@ impl Upload<'_> {
                             open.push(item);
                             continue;
                         }
+                        // The server answers for a message that an erasure covers as for a duplicate.
+                        let is_erased = result["duplicate"] == true
+                            && (self.is_erased(&item.1["from"])
+                                || self.is_erased(&item.1["to"]["user"]));
+                        self.count_losses(&item.1, !result.is_null() && !is_erased);
                         match (result.is_null(), is_users) {
                             (true, true) if error["code"] == "NOT_FOUND" => {
                                 self.done.erased_users += 1
@@ -424,6 +470,7 @@ impl Upload<'_> {
                             }
                             (true, _) => self.refused(&item.0, message),
                             (_, true) => {}
+                            _ if is_erased => self.done.messages_of_erased_users += 1,
                             _ if result["duplicate"] == true => self.done.duplicates += 1,
                             _ => self.done.stored += 1,
                         }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{each, text};
+use super::{Directory, each, text};
 use crate::commands::import::plan::Counts;
 
 /// The fields of a block or an attachment that Slack shows, in their order, each with the field of its link.
@@ -33,15 +33,21 @@ const SHOWN: [(&str, &str); 23] = [
 ];
 
 /// The whole text of a message. Files are only named, because their URLs need a Slack token.
-pub(super) fn gather(entry: &Value, counts: &mut Counts) -> String {
+pub(super) fn gather(entry: &Value, directory: &Directory, counts: &mut Counts) -> String {
     let own = text(entry, &["/text"]).unwrap_or_default();
     let mut lines = vec![own.to_owned()];
     // Slack repeats what a person has typed as rich text.
     let is_new = |it: &&Value| own.is_empty() || it["type"] != "rich_text" || !is_within(it, own);
     let blocks = each(&entry["blocks"]).filter(is_new).map(render);
-    lines.extend(blocks.filter(|it| it != own));
+    lines.extend(blocks.filter(|it| !has_phrase(own, it)));
     for attachment in each(&entry["attachments"]) {
-        let source = text(attachment, &["/original_url", "/from_url"]).map(escape);
+        if text(attachment, &["/author_id"])
+            .is_some_and(|id| directory.is_erased(&directory.name(id)))
+        {
+            counts.leave_out("quotes of erased users", 1);
+            continue;
+        }
+        let source = text(attachment, &["/original_url", "/from_url"]).map(escape_url);
         let is_linked = source.as_ref().is_some_and(|it| own.contains(it.as_str()));
         let is_message = attachment["is_share"] == true || attachment["is_msg_unfurl"] == true;
         if is_linked && !is_message && entry["bot_id"].is_null() {
@@ -55,15 +61,28 @@ pub(super) fn gather(entry: &Value, counts: &mut Counts) -> String {
         let source = source.filter(|it| !is_linked && !shown.contains(it.as_str()));
         lines.push(shown);
         lines.extend(source.map(|it| format!("<{it}>")));
+        lines.extend(each(&attachment["files"]).map(|it| name_file(it, counts)));
     }
     // An old export has a single `file`.
     let is_old = entry["subtype"] == "file_share" && entry["files"].is_null();
     for file in each(&entry["files"]).chain(entry.get("file").filter(|_| is_old)) {
-        counts.leave_out("files", 1);
-        let name = text(file, &["/name", "/title"]).unwrap_or("not exported");
-        lines.push(format!("[file: {}]", escape(name)));
+        lines.push(name_file(file, counts));
     }
     join(lines, "\n")
+}
+
+fn name_file(file: &Value, counts: &mut Counts) -> String {
+    counts.leave_out("files", 1);
+    let name = text(file, &["/name", "/title"]).unwrap_or("not exported");
+    format!("[file: {}]", escape(name))
+}
+
+/// Whether `whole` has this text, and not only within a longer word.
+fn has_phrase(whole: &str, phrase: &str) -> bool {
+    whole.match_indices(phrase).any(|(at, _)| {
+        !whole[..at].ends_with(char::is_alphanumeric)
+            && !whole[at + phrase.len()..].starts_with(char::is_alphanumeric)
+    })
 }
 
 /// Whether a message has text in one of the basic places, which every version of this command reads.
@@ -106,6 +125,14 @@ fn render(value: &Value) -> String {
         "usergroup" => format!("@{}", field("usergroup_id")),
         "broadcast" => format!("@{}", field("range")),
         "date" => render(value.get("fallback").unwrap_or(&value["timestamp"])),
+        "call" => {
+            let part = |pointer| text(&value["call"]["v1"], &[pointer]).unwrap_or_default();
+            link(escape(part("/name")), part("/join_url"))
+        }
+        "table" => {
+            let row = |cells| each(cells).map(render).collect::<Vec<_>>().join(" | ");
+            join(each(&value["rows"]).map(row), "\n")
+        }
         "rich_text_section" => join(elements(), ""),
         "rich_text_quote" => format!("&gt; {}", join(elements(), "")),
         "rich_text_preformatted" => format!("```{}```", join(elements(), "")),
@@ -122,11 +149,16 @@ fn render(value: &Value) -> String {
 }
 
 fn link(label: String, target: &str) -> String {
-    match escape(target).replace('|', "%7C") {
+    match escape_url(target).replace('|', "%7C") {
         target if target.is_empty() => label,
         target if label.is_empty() || label == target => format!("<{target}>"),
         target => format!("{label} (<{target}>)"),
     }
+}
+
+/// Slack escapes the ampersands in some addresses, and not in others.
+fn escape_url(url: &str) -> String {
+    escape(&url.replace("&amp;", "&"))
 }
 
 fn escape(text: &str) -> String {

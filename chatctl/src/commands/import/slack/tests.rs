@@ -30,7 +30,13 @@ fn read(files: &Value) -> [Vec<Value>; 3] {
     );
     let mut plan = Plan::new(file.spool().unwrap(), terms, String::new());
     let export = Export::open(folder.path()).unwrap().unwrap();
-    super::read(export, &mut plan, &ProgressBar::hidden()).unwrap();
+    super::read(
+        export,
+        super::Accounts::default(),
+        &mut plan,
+        &ProgressBar::hidden(),
+    )
+    .unwrap();
     let (spool, _) = plan.finish().unwrap();
     [USERS, GROUPS, MESSAGES].map(|prefix| {
         let mut cursor = Cursor::<(Place, Value)>::new(prefix);
@@ -227,4 +233,103 @@ fn nobody_gets_a_channel_that_slack_kept_from_them() {
         ])
     );
     assert!(messages.is_empty());
+}
+
+#[test]
+fn a_guest_or_an_external_user_never_owns_a_channel() {
+    let [_, groups, _] = read(&json!({
+        "users.json": [
+            {"id": "U1", "name": "ann"},
+            {"id": "U2", "name": "guest", "is_restricted": true},
+            {"id": "U3", "name": "external", "is_stranger": true},
+        ],
+        "groups.json": [
+            {"id": "G1", "creator": "U2", "members": ["U2", "U1"]},
+            {"id": "G2", "creator": "U3", "members": ["U3", "U1"]},
+            {"id": "G3", "creator": "U9", "members": ["U9", "U2"]},
+        ],
+    }));
+    assert_eq!(
+        Vec::from_iter(groups.iter().map(|it| &it["owner"])),
+        ["ann", "ann", "slackbot"]
+    );
+}
+
+#[test]
+fn an_external_user_whom_no_list_of_users_has_closes_public_channels_and_keeps_the_name() {
+    let profile = json!({"name": "ext", "real_name": "Ext Person"});
+    for (member, is_open) in [("U9", false), ("USLACKBOT", true)] {
+        let [users, groups, _] = read(&json!({
+            "users.json": [{"id": "U1", "name": "ann"}],
+            "channels.json": [{"id": "C1", "members": ["U1"]}],
+            "dms.json": [{"id": "D1", "members": ["U1", member]}],
+            "D1/2019-06-08.json": day(json!([{"user": member, "text": "hi", "user_profile": profile}])),
+        }));
+        assert_eq!(groups[0]["permissions"]["open"], is_open);
+        assert_eq!(users[0]["display_name"] == "Ext Person", !is_open);
+    }
+}
+
+#[test]
+fn a_third_person_in_a_direct_conversation_is_left_out() {
+    let messages = json!([{"user": "U9", "text": "one"}, {"user": "USLACKBOT", "text": "two"}]);
+    assert_eq!(in_folder("D1", messages), ["bob ann [USLACKBOT] two"]);
+}
+
+#[test]
+fn an_active_user_gets_a_name_before_a_deactivated_one() {
+    let [_, groups, _] = read(&json!({
+        "users.json": [{"id": "U1", "name": "ann", "deleted": true}, {"id": "U2", "name": "ann"}],
+        "groups.json": [{"id": "G1", "members": ["U1"]}],
+    }));
+    assert_eq!(groups[0]["members"], json!(["U1"]));
+}
+
+#[test]
+fn only_the_backend_manages_a_group_direct_message() {
+    let [_, groups, _] = read(&json!({
+        "users.json": [{"id": "U1", "name": "ann"}],
+        "mpims.json": [{"id": "G1", "creator": "U1", "members": ["U1"]}],
+    }));
+    for permission in ["add", "remove", "rename", "manage"] {
+        assert_eq!(groups[0]["permissions"][permission], "backend");
+    }
+}
+
+#[test]
+fn a_folder_whose_name_was_read_as_code_page_437_is_found() {
+    let [_, _, messages] = read(&json!({
+        "users.json": [{"id": "U1", "name": "ann"}],
+        "channels.json": [{"id": "C1", "name": "größe-がぎ"}],
+        "gr├╢├ƒe-πüîπüÄ/2019-06-08.json": day(json!([{"user": "U1", "text": "hi"}])),
+    }));
+    assert_eq!(lines(&messages), ["C1 ann hi"]);
+}
+
+#[test]
+fn forwarded_files_calls_dates_and_tables_keep_what_they_showed() {
+    let cell = |text: &str| json!({"type": "raw_text", "text": text});
+    let section = |text: &str| json!({"type": "section", "text": {"type": "mrkdwn", "text": text}});
+    let messages = json!([
+        {"user": "U1", "attachments": [{"is_share": true, "text": "fwd", "files": [{"name": "a.pdf"}]}]},
+        {"user": "U1", "text": "call", "blocks": [{"type": "call", "call": {"v1": {"name": "Zoom", "join_url": "https://z.example"}}}]},
+        {"user": "U1", "text": "<!date^1^{date}^https://d.example|Feb 18>"},
+        {"user": "U1", "attachments": [{"title": "T", "title_link": "https://t.example/?a&amp;b"}]},
+        {"user": "U1", "text": "Builder is down", "blocks": [section("is down"), section("Build")]},
+        {"user": "U1", "text": "table", "blocks": [{"type": "table", "rows": [[cell("a"), cell("b")], [cell(""), cell("2")]]}]},
+        {"user": "U1", "text": ":skin-tone-2: :own::skin-tone-2:"},
+    ]);
+    let texts = [
+        "fwd\n[file: a.pdf]",
+        "call\nZoom (https://z.example)",
+        "Feb 18 (https://d.example)",
+        "T (https://t.example/?a&b)",
+        "Builder is down\nBuild",
+        "table\na | b\n | 2",
+        "\u{1f3fb} :own:",
+    ];
+    assert_eq!(
+        in_folder("general", messages),
+        texts.map(|it| format!("C1 ann {it}"))
+    );
 }

@@ -7,7 +7,7 @@ use chat_tests::programs::{exits, stdout};
 use serde_json::{Value, json};
 
 use super::{assert_empty, history, import, in_app};
-use crate::apps::backend::one_node;
+use crate::apps::backend::{one_node, text, until};
 
 /// The files of an export. Each of its four conversations has the same messages.
 fn export() -> Vec<(String, Value)> {
@@ -100,8 +100,8 @@ fn an_export_keeps_senders_times_threads_reactions_and_mentions() -> Result<()> 
         assert_eq!(api.get("/users/ann")["display_name"], "Ann Lee");
         assert_eq!(api.get("/users/bob/unread")["messages"], 0);
     }
-    write("My export/secret/2019-06-10.json", b"[\n{\"text\": \"x\"}]")?;
-    let named = ["secret/2019-06-10.json:2: a message has no valid `ts`"];
+    write("My export/secret/2019-06-10.json", b"[\n{\"text\": ")?;
+    let named = ["secret/2019-06-10.json:2: EOF"];
     exits(import(&node, &api, &paths[0], &[])?, 2, &named)?;
     assert_empty(&api);
     Ok(())
@@ -113,6 +113,7 @@ fn write_room(path: &Path, mut room: Value, messages: &Value) -> Result<()> {
     for (field, value) in [("id", "C1"), ("name", "room"), ("creator", "U1")] {
         room[field] = value.into();
     }
+    room["created"] = 1_550_000_000.into();
     fs::create_dir_all(path.join("room"))?;
     fs::write(path.join("users.json"), users.to_string())?;
     fs::write(path.join("channels.json"), json!([room]).to_string())?;
@@ -217,5 +218,139 @@ fn an_import_that_kept_less_is_repeated_without_a_conflict_or_a_double() -> Resu
         history(&api, "ann", "external:C1", 1),
         ["1560000001000 ann: one | 🤩 1"]
     );
+    Ok(())
+}
+
+/// A message in the given second of the day.
+fn said(second: u64, user: &str, text: &str) -> Value {
+    json!({"user": user, "ts": format!("{}.0", 1_560_000_000 + second), "text": text})
+}
+
+#[test]
+fn a_later_export_finds_a_channel_whose_first_owner_was_not_its_creator() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api) = one_node(folder.path(), &[]);
+    let path = &folder.path().join("export");
+    for members in [&["U3", "U9"][..], &["U9", "U2"], &["U1", "U2"]] {
+        write_room(
+            path,
+            json!({"members": members}),
+            &json!([said(0, "U1", "x")]),
+        )?;
+        exits(import(&node, &api, path, &[])?, 0, &[])?;
+        assert_eq!(api.get("/groups/external:C1")["members"], 2);
+    }
+    let other = json!([{"id": "C1", "name": "room", "created": 1_550_000_001, "members": ["U2"]}]);
+    fs::write(path.join("channels.json"), other.to_string())?;
+    exits(import(&node, &api, path, &[])?, 1, &["another owner"])?;
+    Ok(())
+}
+
+#[test]
+fn an_erased_user_is_not_named_again_and_is_counted() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api) = one_node(folder.path(), &[]);
+    let receipt = api.post("/users/ann/erasures", json!({"messages": true}));
+    until("the user is removed", || {
+        api.get(&format!("/erasures/{}", text(&receipt["id"])))["removed_ms"].is_u64()
+    });
+    let path = &folder.path().join("export");
+    let room = json!({"members": ["U1", "U3"], "pins": [{"id": "1560000001.0", "user": "U1"}]});
+    let mut mention = said(1, "U3", "hi <@U1>");
+    mention["attachments"] = json!([{"author_id": "U1", "author_name": "ann", "text": "mine"}]);
+    write_room(path, room, &json!([said(0, "U1", "mine"), mention]))?;
+    let counted = [
+        "found 0 stored",
+        "1 messages of erased users",
+        "1 pins are left out",
+    ];
+    exits(import(&node, &api, path, &[])?, 0, &counted)?;
+    assert_eq!(
+        history(&api, "cid", "external:C1", 1),
+        ["1560000001000 cid: hi @[erased]"]
+    );
+    Ok(())
+}
+
+#[test]
+fn a_renamed_user_keeps_the_account_and_a_name_that_another_has_taken_is_refused() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api) = one_node(folder.path(), &[]);
+    let path = &folder.path().join("export");
+    write_room(
+        path,
+        json!({"members": ["U1"]}),
+        &json!([said(0, "U1", "x")]),
+    )?;
+    exits(import(&node, &api, path, &[])?, 0, &[])?;
+    let renamed = json!({"id": "U1", "name": "anna"});
+    fs::write(path.join("users.json"), json!([renamed]).to_string())?;
+    exits(
+        import(&node, &api, path, &[])?,
+        0,
+        &["keeps the name \"ann\""],
+    )?;
+    let users = json!([renamed, {"id": "U4", "name": "ann"}]);
+    fs::write(path.join("users.json"), users.to_string())?;
+    for flags in [&["--dry-run"][..], &[]] {
+        let said = ["belongs to the Slack user U1", "nothing was imported"];
+        exits(import(&node, &api, path, flags)?, 2, &said)?;
+    }
+    assert_eq!(api.all("/users").len(), 3);
+    Ok(())
+}
+
+#[test]
+fn an_odd_day_does_not_stop_the_import_but_a_broken_list_of_users_does() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api) = one_node(folder.path(), &[]);
+    let path = &folder.path().join("export");
+    let timeless = json!([{"user": "U1", "text": "x"}, {"user": "U1", "text": "x", "ts": "0.0"}]);
+    write_room(path, json!({"members": ["U1"]}), &timeless)?;
+    let escape = "[{\"user\": \"U1\",\n\"ts\": \"1560000000.0\", \"text\": \"\\\"\x1b\"}]";
+    for (day, text) in [(10, ""), (11, "null\n"), (12, escape)] {
+        fs::write(path.join(format!("room/2019-06-{day}.json")), text)?;
+    }
+    fs::write(path.join("integration_logs.json"), "[]")?;
+    let done = import(&node, &api, path, &[])?;
+    assert!(!done.1.contains("integration_logs"), "{}", done.1);
+    exits(
+        done,
+        0,
+        &["2 messages without a valid time", "3 JSON files"],
+    )?;
+    let stored = history(&api, "ann", "external:C1", 1);
+    assert_eq!(stored, ["1560000000000 ann: \"\x1b"]);
+    fs::write(path.join("users.json"), "[{},]")?;
+    exits(
+        import(&node, &api, path, &[])?,
+        2,
+        &["the input has an error"],
+    )?;
+    Ok(())
+}
+
+#[test]
+fn a_later_range_continues_a_thread_and_a_dry_run_refuses_an_earlier_one() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api) = one_node(folder.path(), &[]);
+    let (path, room) = (&folder.path().join("export"), json!({"members": ["U1"]}));
+    for second in [5, 6] {
+        let mut message = said(second, "U1", &second.to_string());
+        message["thread_ts"] = "1560000005.0".into();
+        write_room(path, room.clone(), &json!([message]))?;
+        exits(import(&node, &api, path, &["--dry-run"])?, 0, &[])?;
+        exits(import(&node, &api, path, &[])?, 0, &["stored 1 messages"])?;
+    }
+    exits(import(&node, &api, path, &["--dry-run"])?, 0, &[])?;
+    let stored = history(&api, "ann", "external:C1", 2);
+    assert_eq!(stored[1], "1560000006000 ann: 6 | re 5");
+    write_room(path, room, &json!([said(0, "U1", "0"), said(7, "U1", "7")]))?;
+    exits(
+        import(&node, &api, path, &["--dry-run"])?,
+        1,
+        &["newer events"],
+    )?;
+    assert_eq!(history(&api, "ann", "external:C1", 2), stored);
     Ok(())
 }
