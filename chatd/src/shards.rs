@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     thread::JoinHandle,
 };
@@ -93,6 +93,8 @@ pub struct Config {
     pub scrub_bytes_per_second: u64,
     /// A file that receives the size of each WAL write, one per line.
     pub trace_log_writes: Option<PathBuf>,
+    /// The most bytes of messages and log entries that wait for the shard threads.
+    pub max_queued_bytes: usize,
     /// The watchdog that monitors the threads.
     pub watchdog: Arc<Watchdog>,
     /// The other nodes of the cluster.
@@ -234,6 +236,11 @@ impl Shards {
                     _ => unreachable!("what comes back is what was sent"),
                 }
             })
+    }
+
+    /// The bytes of the messages and log entries that wait for the shard threads.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.shared.queued_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the longest queueing delay of a shard thread in ms, and the percentage of the WAL
@@ -484,6 +491,7 @@ impl Parts {
             node: mut config,
             scrub_bytes_per_second,
             trace_log_writes,
+            max_queued_bytes,
             watchdog,
             peers,
         } = config;
@@ -504,6 +512,8 @@ impl Parts {
         let (bounds, log_began_at) = (node.queues, node.log.stats().next_lsn.saturating_sub(2));
         let shared = Arc::new(Shared {
             memory: Arc::clone(&memory),
+            queued_bytes: AtomicUsize::new(0),
+            max_queued_bytes,
             scrub_positions: scrub_positions::ScrubPositions::default(),
             node: config.host.node,
             sessions,

@@ -55,6 +55,8 @@ pub struct Peers {
     /// Whether this node is partitioned, so that other nodes may have leaders which it cannot reach.
     cut_off: AtomicBool,
     level: NodeLevel,
+    /// The memory for the queues of all links.
+    memory_bytes: usize,
 }
 
 /// The last announced leader of each shard.
@@ -164,6 +166,7 @@ impl Peers {
             }),
             cut_off: AtomicBool::new(false),
             level: NodeLevel::default(),
+            memory_bytes: usize::MAX,
         }
     }
 
@@ -210,6 +213,15 @@ impl Peers {
     #[must_use]
     pub fn with_level(self, level: NodeLevel) -> Self {
         Self { level, ..self }
+    }
+
+    /// Shortens the queues of the links if they would take more memory than this.
+    #[must_use]
+    pub fn with_memory(self, memory_bytes: usize) -> Self {
+        Self {
+            memory_bytes,
+            ..self
+        }
     }
 
     /// The feature level that a peer must reach before this node sends to it.
@@ -276,9 +288,12 @@ impl Peers {
     /// Nodes for which much is waiting: sessions there get fewer events until it is less.
     pub fn busy(&self) -> impl Iterator<Item = (NodeId, Backlog)> {
         let links = self.links.load();
-        let busy = links.iter();
-        let busy =
-            busy.filter_map(|(node, link)| Some((*node, budget::backlog(&lock(link).waiting)?)));
+        let (busy, scale) = (
+            links.iter(),
+            budget::find_scale(self.memory_bytes, links.len()),
+        );
+        let busy = busy
+            .filter_map(|(node, link)| Some((*node, budget::backlog(&lock(link).waiting, scale)?)));
         busy.collect::<Vec<_>>().into_iter()
     }
 
@@ -419,17 +434,18 @@ impl Peers {
         let Some(link) = links.get(&node) else {
             return false;
         };
+        let scale = budget::find_scale(self.memory_bytes, links.len());
         let mut link = lock(link);
         // The peer may see the link as complete first and send requests. Their answers wait for the
         // outbound connection.
         let is_open = link.is_whole() || (link.hears && matches!(message, ToNode::Session(..)));
         if !is_open
             || message.protocol() > link.protocol
-            || !budget::has_room(&link.waiting, message)
+            || !budget::has_room(&link.waiting, scale, message)
         {
             return false;
         }
-        let instead = budget::instead_of_page(&link.waiting, message);
+        let instead = budget::instead_of_page(&link.waiting, scale, message);
         link.waiting.push(instead.as_ref().unwrap_or(message));
         let waker = link.waker.take();
         drop(link);

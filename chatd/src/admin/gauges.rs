@@ -85,6 +85,7 @@ pub(super) fn measure_memory(shards: &Shards, sessions: &Sessions, metrics: &Met
     let others = [
         ("block_cache", shards.files.cache().bytes()),
         ("sessions", sessions.queued_bytes()),
+        ("shard_queues", shards.queued_bytes()),
         ("peers", shards.peers().queued_bytes()),
     ];
     let of_hosts = MemoryUse::PARTS.into_iter().zip(shards.memory.bytes());

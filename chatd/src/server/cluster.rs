@@ -219,7 +219,9 @@ pub(super) async fn start(
         .as_ref()
         .and_then(|entered| entered.membership.record());
     let clients = client_address(settings);
-    let mut peers = Peers::new(data.node, []).with_clients_at(clients.unwrap_or_default());
+    let mut peers = Peers::new(data.node, [])
+        .with_clients_at(clients.unwrap_or_default())
+        .with_memory(super::memory::sizes(settings, settings.cluster.shards).peer_bytes);
     if let Some(record) = &record {
         peers = peers.in_cluster();
         peers.follow(&record.topology());
@@ -284,6 +286,7 @@ async fn start_shards(
         node: node_config(settings, data, record, panicked)?,
         scrub_bytes_per_second: settings.scrub.bytes_per_second,
         trace_log_writes: settings.log.trace_writes.clone(),
+        max_queued_bytes: super::memory::sizes(settings, settings.cluster.shards).queue_bytes,
         watchdog: Arc::clone(watchdog),
         peers: Arc::clone(peers),
     };

@@ -42,6 +42,10 @@ pub(super) struct Sizes {
     pub(super) outbound_bytes: usize,
     /// For the bodies of the server API's requests, and as much again for the work on short ones and on long ones.
     pub(super) api_bytes: usize,
+    /// For what waits for the shard threads.
+    pub(super) queue_bytes: usize,
+    /// For what waits to be sent to other nodes.
+    pub(super) peer_bytes: usize,
     pub(super) connections: usize,
 }
 
@@ -115,6 +119,8 @@ fn derive(
         recovery_bytes: limit / 100 * RECOVERY_PERCENT,
         outbound_bytes: edge.outbound_total_bytes.min(size(limit / 6)),
         api_bytes: size((budget / 16).clamp(8 * MIB, 2_048 * MIB)),
+        queue_bytes: size(budget / 16),
+        peer_bytes: size(budget / 6),
         connections: edge.max_connections.unwrap_or(connections),
     }
 }
@@ -208,6 +214,8 @@ mod tests {
                 it.max_unflushed_bytes,
                 it.outbound_bytes,
                 it.api_bytes,
+                it.queue_bytes,
+                it.peer_bytes,
                 it.connections,
             )
         };

@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     thread::JoinHandle,
     time::Duration,
@@ -70,6 +70,16 @@ pub(super) enum ToThread {
     Stop,
 }
 
+impl ToThread {
+    /// The bytes that the message counts in [`Shared::queued_bytes`].
+    pub(super) fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Work(ToWorker::Host(to)) => to.payload_bytes(),
+            _ => 0,
+        }
+    }
+}
+
 /// Why the shards of a node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
@@ -96,6 +106,9 @@ pub(super) struct Shared {
     pub(super) queues: Vec<Sender<ToThread>>,
     /// The bounds of the queues.
     pub(super) bounds: Queues,
+    /// The bytes of the messages and log entries in all queues, and their bound.
+    pub(super) queued_bytes: AtomicUsize,
+    pub(super) max_queued_bytes: usize,
     pub(super) sleepers: Sleepers,
     pub(super) disk_full: AtomicBool,
     /// A restore or an accepted data loss has not yet been announced to clients by a new generation.
@@ -219,17 +232,22 @@ impl Shared {
     )]
     pub(super) fn offer(&self, thread: usize, to: ToWorker) -> Result<(), ToWorker> {
         let queue = &self.queues[thread];
-        let is_resent_data = match &to {
-            ToWorker::Host(ToHost::Peer { message, .. }) => message.has_entries(),
-            ToWorker::Host(ToHost::Shard(_)) => true,
-            _ => false,
+        let (bytes, is_request) = match &to {
+            ToWorker::Host(to) => (to.payload_bytes(), matches!(to, ToHost::Session(_))),
+            _ => (0, false),
         };
-        // A thread that waits for the disk refuses nothing itself. One that keeps up must still get its flush entries.
-        let lacks_memory = is_resent_data && self.memory.is_exhausted() && !queue.is_empty();
-        if lacks_memory || !self.bounds.take(&to, queue.len()) {
+        // Requests leave half of the bytes to replication, which does not slow down when it is refused.
+        let max_bytes = self.max_queued_bytes >> u8::from(is_request);
+        let lacks_memory = bytes > 0
+            && (self.memory.is_exhausted()
+                || self.queued_bytes.load(Ordering::Relaxed) > max_bytes);
+        // A thread that keeps up must still get its flush entries.
+        if lacks_memory && !queue.is_empty() || !self.bounds.take(&to, queue.len()) {
             return Err(to);
         }
+        self.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
         queue.try_send(ToThread::Work(to)).map_err(|error| {
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
             let (TrySendError::Full(to) | TrySendError::Disconnected(to)) = error;
             match to {
                 ToThread::Work(to) => to,

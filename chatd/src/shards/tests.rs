@@ -103,6 +103,7 @@ fn config(storage: Arc<dyn Storage>, flush_bytes: u64) -> Config {
         },
         scrub_bytes_per_second: 0,
         trace_log_writes: None,
+        max_queued_bytes: usize::MAX,
         watchdog: Watchdog::new(|ended| eprintln!("{ended}")),
         peers: Arc::new(Peers::new(node, [])),
     }

@@ -149,6 +149,8 @@ impl Thread {
 
     /// Handles one message from the queue.
     pub(super) fn take(&mut self, now: Now, event: ToThread) {
+        let bytes = event.payload_bytes();
+        self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         match event {
             ToThread::Work(to) => {
                 self.worker.take(now, to, &mut self.outputs);

@@ -85,6 +85,17 @@ pub enum ShardPayload {
     Rebuild(u64),
 }
 
+impl ShardPayload {
+    /// The bytes of the bodies that it carries from an outbox.
+    pub(crate) fn body_bytes(&self) -> usize {
+        match self {
+            Self::Outbox(items) => items.iter().map(|it| it.body.len()).sum(),
+            Self::AfterCut(_, payload) => payload.body_bytes(),
+            _ => 0,
+        }
+    }
+}
+
 /// A destination's report that an outbox is applied up to `number`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutboxApplied {

@@ -1,6 +1,6 @@
 //! Bounds the bytes that are queued for a peer, and decides what happens to a message beyond the bound.
 //! Each class has its own share of one budget, so a follower that catches up fills only the share of
-//! appends and causes no request to be refused.
+//! appends and causes no request to be refused. A node with little memory divides the shares by a `scale`.
 
 use chat_proto::{
     error::{Code, Refusal},
@@ -47,9 +47,22 @@ const LONG_BYTES: usize = 32 * 1024;
 /// When a page that found no room is asked for again.
 const RETRY_MS: u32 = 200;
 
+/// The smallest shares still hold a few of the longest messages.
+const MAX_SCALE: usize = 4;
+
+/// The number by which the shares are divided, so that this many links fit into `memory_bytes`.
+pub(super) fn find_scale(memory_bytes: usize, links: usize) -> usize {
+    let scale = (BUDGET_BYTES * links).div_ceil(memory_bytes.max(1));
+    scale.clamp(1, MAX_SCALE)
+}
+
 /// The refusal that replaces a page for which the queue has no space. Small requests yield large pages, so
 /// clients could otherwise fill the budget. A read has no effect, so it can be refused after it has run.
-pub(super) fn instead_of_page(waiting: &Outgoing, message: &ToNode) -> Option<ToNode> {
+pub(super) fn instead_of_page(
+    waiting: &Outgoing,
+    scale: usize,
+    message: &ToNode,
+) -> Option<ToNode> {
     let (session, req, body) = match message {
         ToNode::Session(session, ToSession::Answer { req, body }) => (session, req, Some(body)),
         ToNode::Session(session, ToSession::Part { req, .. }) => (session, req, None),
@@ -64,7 +77,7 @@ pub(super) fn instead_of_page(waiting: &Outgoing, message: &ToNode) -> Option<To
                 | Body::MembersPage(_)
         )
     });
-    let bytes = waiting.bytes_of(Class::Data);
+    let bytes = waiting.bytes_of(Class::Data) * scale;
     let is_full = bytes > PAGE_BYTES
         || (bytes > LONG_PAGE_BYTES && body.is_none_or(|it| it.encoded_len() >= LONG_BYTES));
     (is_page && is_full).then(|| {
@@ -80,20 +93,20 @@ pub(super) fn instead_of_page(waiting: &Outgoing, message: &ToNode) -> Option<To
 }
 
 /// Whether this may wait, too.
-pub(super) fn has_room(waiting: &Outgoing, message: &ToNode) -> bool {
+pub(super) fn has_room(waiting: &Outgoing, scale: usize, message: &ToNode) -> bool {
     let class = Class::of(message);
     let is_refusable = |to: &ToShard| !matches!(to.request, Request::Detach { .. });
     let share = match (class, message) {
         (Class::Appends, _) => APPEND_BYTES,
         (Class::Control, _) => CONTROL_BYTES,
         (Class::Bulk, _) => BULK_BYTES,
-        (Class::Audio, _) => AUDIO_BYTES,
+        (Class::Audio, _) => AUDIO_BYTES * scale,
         (Class::Data, _) if is_typing(message) => TYPING_BYTES,
         (Class::Data, ToNode::Shard(_)) => SHARD_BYTES,
         (Class::Data, ToNode::Request(to)) if is_refusable(to) => REQUEST_BYTES,
-        (Class::Data, _) => BUDGET_BYTES,
+        (Class::Data, _) => BUDGET_BYTES * scale,
     };
-    waiting.bytes_of(class) <= share && !is_exceeded(waiting)
+    waiting.bytes_of(class) * scale <= share && !is_exceeded(waiting)
 }
 
 fn is_typing(to_node: &ToNode) -> bool {
@@ -111,8 +124,8 @@ pub(super) fn is_exceeded(waiting: &Outgoing) -> bool {
 }
 
 /// Whether events have to stay in their inboxes, and which.
-pub(super) const fn backlog(waiting: &Outgoing) -> Option<Backlog> {
-    match waiting.bytes_of(Class::Data) {
+pub(super) const fn backlog(waiting: &Outgoing, scale: usize) -> Option<Backlog> {
+    match waiting.bytes_of(Class::Data) * scale {
         bytes if bytes > JAMMED_BYTES => Some(Backlog::Jammed),
         bytes if bytes > BUSY_BYTES => Some(Backlog::Busy),
         _ => None,

@@ -10,6 +10,7 @@ use super::*;
 
 mod housekeeping;
 mod losses;
+mod queues;
 mod scrub;
 
 fn flushed(node: &Stepped, shard: ShardId) -> u64 {
@@ -17,6 +18,7 @@ fn flushed(node: &Stepped, shard: ShardId) -> u64 {
 }
 
 const SHARDS: u16 = 4;
+const MAX_QUEUED_BYTES: usize = 64 << 20;
 /// Passes in which whatever the node waits for has come: a virtual millisecond each.
 const SOON: usize = 20_000;
 
@@ -97,6 +99,7 @@ fn parts_of(node: startup::Config) -> (Parts, Arc<Sessions>) {
         node,
         scrub_bytes_per_second: 0,
         trace_log_writes: None,
+        max_queued_bytes: MAX_QUEUED_BYTES,
         watchdog: Watchdog::new(|ended| eprintln!("{ended}")),
         peers: Arc::new(Peers::new(id, [])),
     };

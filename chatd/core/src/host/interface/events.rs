@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use chat_proto::ids::{NodeId, ShardId};
 
 use crate::{
-    features::scan::Scanned, message::ShardMessage, replica::PeerMessage, request::ToShard,
+    features::scan::Scanned,
+    message::ShardMessage,
+    replica::PeerMessage,
+    request::{Request, ToShard},
     store::Unreadable,
 };
 
@@ -92,4 +95,24 @@ pub enum ToHost {
     /// Whether other nodes should lead if they can: this node is drained, has a wrong clock, or is
     /// partially partitioned.
     BetterNotLead(bool),
+}
+
+impl ToHost {
+    /// The bytes of the messages and log entries in the event. Everything else in it is short.
+    #[must_use]
+    pub fn payload_bytes(&self) -> usize {
+        match self {
+            Self::Session(to) => match &to.request {
+                Request::Send { body, .. }
+                | Request::GroupOp { body, .. }
+                | Request::Operation { body, .. }
+                | Request::Report { body, .. }
+                | Request::Import { body, .. } => body.len(),
+                _ => 0,
+            },
+            Self::Shard(message) => message.payload.body_bytes(),
+            Self::Peer { message, .. } => message.payloads().map(<[u8]>::len).sum(),
+            _ => 0,
+        }
+    }
 }

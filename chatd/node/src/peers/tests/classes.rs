@@ -213,6 +213,20 @@ fn consensus_and_bulk_stop_at_their_shares_and_take_nothing_from_data() {
     assert_eq!(lock(&peers.links.load()[&B]).waiting.bytes(), 0);
 }
 
+#[test]
+fn the_links_of_a_node_with_little_memory_have_smaller_shares() {
+    for (memory_bytes, scale) in [(2 * BUDGET_BYTES, 1), (BUDGET_BYTES, 2), (0, 4)] {
+        let peers = connected().0.with_memory(memory_bytes);
+        let message = append(LONG);
+        let taken = (0..100).filter(|_| peers.send_to_node(B, &message)).count();
+        assert_eq!(taken, APPEND_BYTES / LONG / scale);
+        assert!(peers.send_to_node(B, &data(2 * LONG)));
+        assert_eq!(peers.busy().count(), usize::from(scale > 1));
+        // An answer is never resent, so only the whole budget refuses it.
+        assert!((0..30).all(|_| peers.send_to_node(B, &data(LONG))));
+    }
+}
+
 /// They filled the budget, and the link ended with all that was on its way.
 #[test]
 fn requests_for_a_node_that_does_not_read_come_back_before_the_link_breaks() {

@@ -59,6 +59,7 @@ fn start(disk: &SimulatedDisk) -> Stepped {
         node: config_of(disk, options(BUDGET_FILES), 16 << 20),
         scrub_bytes_per_second: BYTES_PER_SECOND,
         trace_log_writes: None,
+        max_queued_bytes: usize::MAX,
         watchdog: Watchdog::new(|ended| eprintln!("{ended}")),
         peers: Arc::new(Peers::new(NodeId(7), [])),
     };
