@@ -103,7 +103,15 @@ pub(crate) fn mask(
     if event.kind() == EventKind::MessageReacted
         && let Some(reaction) = opened.as_ref().and_then(without_reaction)
     {
-        loses_text = are_deleted(masks, &locate(event, reaction.target))?;
+        let target = locate(event, reaction.target);
+        // The receiver's shard queues the reactions of both users of a direct conversation.
+        let of_reactor = Target::new(
+            Log::Inbox(UserId(event.sender).key()),
+            ConversationId(event.recipient),
+            target.msg_id,
+        );
+        loses_text =
+            are_deleted(masks, &target)? || event.group == 0 && are_deleted(masks, &of_reactor)?;
     }
     if state.has_erasures {
         let sender = masks.erased(UserId(event.sender))?;

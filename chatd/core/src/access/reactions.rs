@@ -35,7 +35,7 @@ pub(crate) fn are_erased(
 }
 
 /// Whether a message was deleted for everyone or with its group, and its reactions with it. Before feature level 5,
-/// commands and rewrites keep them.
+/// commands, rewrites and queued webhooks keep them.
 pub(crate) fn are_deleted(
     masks: &Masks<'_, impl Values>,
     target: &Target,

@@ -49,6 +49,9 @@ pub(crate) fn record(
 
 /// The users whose current accounts have hidden a message.
 pub(crate) fn read_hiders(shard: &View<'_>, group: GroupId, msg_id: MsgId) -> Stepped<Vec<u64>> {
+    if !shard.context.rules.names_hiders() {
+        return Ok(Vec::new());
+    }
     let [from, to] = [0, u64::MAX].map(|user| hider_key(group, msg_id, user));
     let mut users = Vec::new();
     for (key, _) in shard.range(&keys::headers(from, to, MAX_HIDERS))? {

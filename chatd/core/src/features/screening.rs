@@ -72,7 +72,7 @@ fn screen_send(rows: &impl Values, deleted_inboxes: &InboxFloors, send: &mut Sen
             send.sender_name.clear();
         }
     }
-    // This message is refused, so it gives its sender no account.
+    // A message to an unnamed receiver without an inbox is refused, so it gives its sender no account.
     if send.by_server
         && send.to_name.is_none()
         && ConversationId(send.to).user().is_some()

@@ -5,6 +5,7 @@ use chat_proto::{
     frame,
     ids::{ConversationId, GroupId, SessionId, ShardId, UserId},
 };
+use prost::Message as _;
 
 use crate::{
     command::{marks::RemoteMark, outbox::Deliver, settings::Settings},
@@ -86,11 +87,14 @@ pub enum ShardPayload {
 }
 
 impl ShardPayload {
-    /// The bytes of the bodies that it carries from an outbox.
-    pub(crate) fn body_bytes(&self) -> usize {
+    /// The bytes of the outbox entries that it carries.
+    pub(crate) fn outbox_bytes(&self) -> usize {
         match self {
-            Self::Outbox(items) => items.iter().map(|it| it.body.len()).sum(),
-            Self::AfterCut(_, payload) => payload.body_bytes(),
+            Self::Outbox(items) => items
+                .iter()
+                .map(|it| it.deliver.encoded_len() + it.body.len())
+                .sum(),
+            Self::AfterCut(_, payload) => payload.outbox_bytes(),
             _ => 0,
         }
     }

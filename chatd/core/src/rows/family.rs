@@ -208,7 +208,7 @@ families! {
     /// `hash of the app u64`. What the app's users may not do, and the version. Every shard has a copy.
     152 APP_POLICY: Shard, Some(Permissions), Never, [NotPersonal], Internal;
     /// `hash of the app u64 · msg_id u64 · reporter u64 · conversation u64`. The author, both names, the reason,
-    /// created_ms, is_verified, edited_ms, files, changes and the latest erasure of each user, with the message as its body. It stays until
+    /// created_ms, is_verified, edited_ms, files, revisions and the latest erasure of each user, with the message as its body. It stays until
     /// it is resolved.
     153 REPORT: Shard, Some(Moderation), Never, [Masked(Mask::Report), Keeps("the ids")], Omitted;
     /// `reporter u64`. The number of that user's reports in this shard, and the user's latest erasure.

@@ -61,13 +61,13 @@ pub struct Reported {
     pub(crate) author_erasure: u64,
     /// How often the report has changed.
     #[prost(uint32, tag = "12")]
-    pub(crate) changes: u32,
+    pub(crate) revisions: u32,
 }
 
 impl Reported {
     /// A number that differs for each state of the report, and is never 0.
     pub(crate) const fn revision(&self) -> u32 {
-        self.changes.saturating_add(1)
+        self.revisions.saturating_add(1)
     }
 }
 

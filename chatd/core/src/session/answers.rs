@@ -51,7 +51,7 @@ impl Session {
         {
             let (_, fallback) = work.fallbacks.swap_remove(at);
             work.unanswered.answered(req);
-            return hook::forward_unless_muted(self, now, req, fallback, out);
+            return hook::apply_mute_and_forward(self, now, req, fallback, out);
         }
         // Otherwise the session has forgotten the request, and nothing waits for it.
         let Some(pending) = work.answered(req) else {

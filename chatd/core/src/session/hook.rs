@@ -71,7 +71,7 @@ pub(crate) fn take_verdict(
     verdict: Verdict,
     out: &mut Vec<Output>,
 ) -> Served {
-    let (mut served, unmuted) = (Ok(()), check_not_muted(session, now));
+    let (mut served, mute) = (Ok(()), check_not_muted(session, now).err());
     if let Some(work) = &mut session.work
         && let Some(at) = work
             .held
@@ -79,11 +79,9 @@ pub(crate) fn take_verdict(
             .position(|it| it.req == req && !it.is_decided)
     {
         work.held[at].is_decided = true;
-        match (&mut work.held[at].to.request, verdict) {
-            (Request::Account { .. }, _) if unmuted.is_err() => {
-                work.held.remove(at);
-                served = unmuted;
-            }
+        let request = &mut work.held[at].to.request;
+        let mute = mute.filter(|_| matches!(request, Request::Account { .. }));
+        match (request, mute.map_or(verdict, Verdict::Refuse)) {
             (Request::Account { .. }, Verdict::Refuse(refusal)) => {
                 work.held.remove(at);
                 served = Err(refusal);
@@ -94,13 +92,13 @@ pub(crate) fn take_verdict(
     while let Some(held) =
         (session.work.as_mut()).and_then(|work| work.held.pop_front_if(|it| it.is_decided))
     {
-        forward_unless_muted(session, now, held.req, held.to, out);
+        apply_mute_and_forward(session, now, held.req, held.to, out);
     }
     served
 }
 
 /// Submits a request that has waited in the session. A muted user's request carries its refusal to the shard.
-pub(super) fn forward_unless_muted(
+pub(super) fn apply_mute_and_forward(
     session: &mut Session,
     now: Now,
     req: u32,

@@ -1,5 +1,5 @@
-//! Finds a user's imported messages, and reactions to such messages, for an export. The user needs neither an account nor a membership, and no
-//! row lists them, so the logs that begin with an imported event are searched.
+//! Finds a user's imported messages, and reactions to such messages, for an export. The user needs neither an account
+//! nor a membership, and no row lists them, so the logs that begin with an imported event are searched.
 
 use chat_proto::{
     event::Header,
@@ -33,7 +33,7 @@ use crate::{
 const GROUPS: usize = 256;
 const ENTRIES: usize = 4_096;
 
-/// Adds the messages from a place on to `events`. Returns where to continue if it reaches a bound.
+/// Adds the messages and reactions from a place on to `events`. Returns where to continue if it reaches a bound.
 pub(super) fn search(
     store: &impl ReadRows,
     app: u64,
@@ -115,13 +115,15 @@ fn read_reactions(
     user: UserId,
     header: &Header,
 ) -> Result<Vec<frame::Event>, Unreadable> {
+    if !header.msg_id.is_imported() {
+        return Ok(Vec::new());
+    }
     let target = Target::in_group(group, header.msg_id);
     let Some(row) = store.load::<Reactions>(&target.reactions_key(user))? else {
         return Ok(Vec::new());
     };
     let member = store.load::<Member>(&member_key(group, user.key()))?;
-    if !header.msg_id.is_imported()
-        || member.is_some_and(|it| it.joined_seq <= header.group_seq) && !is_channel(store, group)?
+    if member.is_some_and(|it| it.joined_seq <= header.group_seq) && !is_channel(store, group)?
         || are_erased(store, user, header.msg_id, &row)?
         || are_deleted(&masks::of(store), &target)?
     {

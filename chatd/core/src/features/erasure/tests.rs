@@ -179,6 +179,24 @@ impl Shards {
 
     /// Commits an edit, a reaction or a deletion. `text` is the new content or the emoji.
     fn commit(&self, actor: &Person, to: u64, target: i64, verb: Verb, text: &str) -> Effects {
+        let (op, sealed) = self.build_operation(actor, to, target, verb, text);
+        let owner = if verb == Verb::Hide {
+            actor.user().0
+        } else {
+            to
+        };
+        let home = self.home(InboxKey(chat_proto::ids::mix64(owner)));
+        self.world().apply(home, op, &sealed)
+    }
+
+    fn build_operation(
+        &self,
+        actor: &Person,
+        to: u64,
+        target: i64,
+        verb: Verb,
+        text: &str,
+    ) -> (Operation, Bytes) {
         let emoji = if matches!(verb, Verb::React | Verb::Unreact) {
             text.to_owned()
         } else {
@@ -218,13 +236,7 @@ impl Shards {
             ..Default::default()
         };
         let sealed = body::seal(body::SCHEME_OPERATION, [3; 16], &content.encode_to_vec());
-        let owner = if verb == Verb::Hide {
-            actor.user().0
-        } else {
-            to
-        };
-        let home = world.home(InboxKey(chat_proto::ids::mix64(owner)));
-        world.apply(home, op, &sealed)
+        (op, sealed)
     }
 }
 

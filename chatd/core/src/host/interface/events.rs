@@ -110,7 +110,7 @@ impl ToHost {
                 | Request::Import { body, .. } => body.len(),
                 _ => 0,
             },
-            Self::Shard(message) => message.payload.body_bytes(),
+            Self::Shard(message) => message.payload.outbox_bytes(),
             Self::Peer { message, .. } => message.payloads().map(<[u8]>::len).sum(),
             _ => 0,
         }

@@ -54,7 +54,7 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
         return refuse(Code::Unavailable, "the report has just changed: try again");
     }
     let account = masks::of(shard).erased(reporter)?;
-    let inherited = match stored {
+    let replaced = match stored {
         // A new account's report replaces that of the erased one.
         Some(it) if revises && it.reporter_erasure != account.erasure => Some(it),
         Some(it) if report.adds_version => return add_version(shard, actor, report, it, changes),
@@ -72,12 +72,13 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
         return no_such_message();
     }
     count_report(shard, reporter, account.erasure, changes)?;
-    if inherited.is_some() {
+    if replaced.is_some() {
         purge::schedule_texts(shard, [id.msg_id..=id.msg_id], changes)?;
     }
-    let (kept, revision) = inherited.map_or((Vec::new(), 0), |it| (it.files, report.revision));
+    let (kept, revision) = replaced.map_or((Vec::new(), 0), |it| (it.files, report.revision));
     let author = masks::of(shard).erased(UserId(message.author))?;
-    let is_after_erasure = revises && !author.is_closed;
+    // An erasure that is under way must still remove the text.
+    let records_author = revises && !author.is_closed;
     let row = Reported {
         id,
         reporter_name: report.reporter_name.clone(),
@@ -89,8 +90,8 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
         created_ms: shard.context.ts_ms,
         is_verified,
         reporter_erasure: account.erasure,
-        author_erasure: if is_after_erasure { author.erasure } else { 0 },
-        changes: revision,
+        author_erasure: if records_author { author.erasure } else { 0 },
+        revisions: revision,
     };
     store(shard, report, &row, changes);
     // The event has only ids, so that no text outlives the report in a queue.
@@ -141,7 +142,7 @@ fn add_version(
     };
     // A rewrite may have masked the row on some replicas.
     sanctions::mask_report(&masks::of(shard), &mut row, &mut Bytes::new())?;
-    (row.edited_ms, row.changes) = (row.edited_ms.max(message.edited_ms), row.revision());
+    (row.edited_ms, row.revisions) = (row.edited_ms.max(message.edited_ms), row.revision());
     row.files = keep_files(shard, report, UserId(row.author), &row.files, changes)?;
     store(shard, report, &row, changes);
     Ok(())

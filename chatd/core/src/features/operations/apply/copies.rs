@@ -175,7 +175,11 @@ pub(crate) fn hide_unstored(
         conversation,
         MsgId(copy.action.target),
     );
-    let mut overlay: Overlay = shard.load(&target.key())?.unwrap_or_default();
+    let overlay = match shard.context.rules.removes_reactions() {
+        true => Overlay::load(shard, &target)?,
+        false => shard.load(&target.key())?,
+    };
+    let mut overlay = overlay.unwrap_or_default();
     let mut head: Head = shard.load(&keys::head(owner.key()))?.unwrap_or_default();
     let Some(seq) = inbox::take_seq(&mut head) else {
         changes.notice(Notice::Undeliverable { user: owner });

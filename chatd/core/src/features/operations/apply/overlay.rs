@@ -11,7 +11,7 @@ use chat_proto::{
 use crate::{
     access::{
         masks,
-        reactions::{are_erased, recount},
+        reactions::{are_deleted, are_erased, recount},
     },
     conversation::{
         action::{Action, Verb},
@@ -121,6 +121,10 @@ impl Overlay {
         action: &Action,
         changes: &mut Changes,
     ) -> Stepped<bool> {
+        // A rewrite may have emptied the rows of a deleted group on some replicas.
+        if are_deleted(&masks::of(shard), target)? {
+            return Ok(false);
+        }
         let (key, emoji) = (target.reactions_key(UserId(action.actor)), &action.emoji);
         let mut own: Reactions = shard.load(&key)?.unwrap_or_default();
         let (actor, rules) = (UserId(action.actor), shard.context.rules);

@@ -287,3 +287,71 @@ fn an_expired_message_takes_no_pin_below_level_5() {
         assert_eq!(shards.act(&alice, group.0, id, Verb::Pin, ""), expected);
     }
 }
+
+/// Has the backend create a group of Alice and `other` under an id of its own.
+pub(super) fn create_external(shards: &Shards, other: &Person) -> GroupId {
+    let group = GroupId::of_external("default", "room");
+    let mut op = command(shards, group, Kind::Created, &[other]);
+    (op.name, op.by_server) = ("room".into(), true);
+    op.data = Some(groups::command::GroupData {
+        external_id: Some("room".into()),
+        ..Default::default()
+    });
+    code(&shards.world().commit_op(&op)).unwrap();
+    shards.world().settle();
+    group
+}
+
+pub(super) fn delete_and_create(shards: &Shards, group: GroupId, other: &Person) {
+    let mut op = command(shards, group, Kind::Removed, &[&person("alice"), other]);
+    (op.deletes, op.by_server) = (true, true);
+    code(&shards.world().commit_op(&op)).unwrap();
+    create_external(shards, other);
+}
+
+#[test]
+fn deleting_the_names_of_a_recreated_group_keeps_its_earlier_messages_deleted() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let group = create_external(&shards, &bob);
+    shards.post(&alice, group, "secret");
+    delete_and_create(&shards, group, &bob);
+    let mut rename = command(&shards, group, Kind::Renamed, &[]);
+    (rename.name, rename.by_server) = ("polite".into(), true);
+    rename.data = Some(groups::command::GroupData {
+        deletes_earlier_names: true,
+        ..Default::default()
+    });
+    code(&shards.world().commit_op(&rename)).unwrap();
+    shards.purge();
+    assert!(!shards.stores("secret"));
+}
+
+#[test]
+fn a_muted_admin_renames_the_group_below_level_5() {
+    let [alice, bob, _] = people();
+    for (level, expected) in [(4, Ok(())), (5, Err(Code::Muted))] {
+        let shards = Shards::at(level);
+        let group = shards.world().create(&alice, &[&bob]);
+        shards.world().role(&alice, group, &bob, frame::Role::Admin);
+        let mut mute = command(&shards, group, Kind::Unspecified, &[&bob]);
+        mute.sanction = Some(SanctionChange::default());
+        code(&shards.world().commit_op(&mute)).unwrap();
+        let id = shards.world().id();
+        let mut rename = shards.world().op_command(&bob, group, id, Kind::Renamed);
+        rename.name = "rude".into();
+        assert_eq!(code(&shards.world().commit_op(&rename)), expected);
+    }
+}
+
+#[test]
+fn the_own_copy_of_a_deleted_message_takes_no_pin() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let id = shards.world().send(&alice, &bob, "text").msg_id;
+    shards.operate(&alice, &bob, id, None);
+    shards.world().settle();
+    let (mut op, body) = shards.build_operation(&alice, bob.user().0, id, Verb::Pin, "");
+    op.is_local = true;
+    let home = shards.home(alice.user().key());
+    let answer = code(&shards.world().apply(home, op, &body));
+    assert_eq!(answer, Err(Code::MessageDeleted));
+}

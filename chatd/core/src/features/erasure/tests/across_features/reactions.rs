@@ -2,6 +2,15 @@
 
 use super::{moderation::command, *};
 use crate::{
+    command::subscription::Subscription,
+    conversation::{
+        history,
+        log::{Log, Target},
+    },
+    features::{
+        erasure::imported, import::command::ImportMessage, operations::read::list_reactions,
+    },
+    fixtures::world::message,
     rows::removed::{self, Removed},
     shard::keys::Values as _,
 };
@@ -88,4 +97,165 @@ fn the_deletion_of_a_message_schedules_the_ids_of_its_reactions_for_the_purge() 
     let waiting = row.unwrap().unwrap().waiting;
     let covers = |id| waiting.iter().any(|it| (it.first..=it.last).contains(&id));
     assert!(covers(reaction) && !covers(target - 1), "{waiting:?}");
+}
+
+fn subscribe_to_reactions(shards: &Shards, home: InboxKey) {
+    let endpoint = Endpoint {
+        id: 9,
+        app: "default".into(),
+        events: EventKind::MessageReacted.bit(),
+        ..Endpoint::default()
+    };
+    let change = WebhookChange {
+        endpoint,
+        ..WebhookChange::default()
+    };
+    let home = shards.home(home);
+    shards.world().apply(home, change, &Bytes::new());
+}
+
+#[test]
+fn a_queued_reaction_to_a_direct_message_goes_with_that_message() {
+    let [alice, bob, _] = people();
+    let kept = [&alice, &bob].map(|actor| {
+        let shards = Shards::at(5);
+        subscribe_to_reactions(&shards, bob.user().key());
+        let target = shards.world().send(&alice, &bob, "text").msg_id;
+        shards.world().settle();
+        // The receiver's shard commits the operations of both users.
+        let act = |who: &Person, verb, text: &str| {
+            let peer = if who.name == "bob" { &alice } else { &bob };
+            let op = shards.build_operation(who, peer.user().0, target, verb, text);
+            let home = shards.home(bob.user().key());
+            code(&shards.world().apply(home, op.0, &op.1)).unwrap();
+            shards.world().settle();
+        };
+        act(actor, Verb::React, "insult");
+        act(&alice, Verb::Delete, "");
+        shards.purge();
+        shards.stores("insult")
+    });
+    assert_eq!(kept, [false, false]);
+}
+
+#[test]
+fn hiding_a_message_of_the_earlier_history_writes_the_same_row_before_and_after_a_rewrite() {
+    let [alice, bob, carol] = people();
+    let rows = [false, true].map(|is_rewritten| {
+        let shards = Shards::at(5);
+        let group = rejoining::share_history(&shards, &alice, &[&carol]);
+        let target = shards.post(&alice, group, "text");
+        shards.world().op(&alice, group, Kind::Added, &[&bob]);
+        shards.world().settle();
+        let reacted = shards.act(&carol, group.0, target, Verb::React, "rare");
+        reacted.unwrap();
+        shards.erase(&carol, false);
+        if is_rewritten {
+            shards.purge();
+        }
+        shards.act(&bob, group.0, target, Verb::Hide, "").unwrap();
+        let log = Log::Inbox(bob.user().key());
+        let key = Target::new(log, group.into(), MsgId(target)).key();
+        shards.world().row(&key, bob.user().key()).unwrap().header
+    });
+    assert_eq!(rows[0], rows[1]);
+}
+
+#[test]
+fn a_reaction_after_its_groups_deletion_has_the_same_effect_before_and_after_a_rewrite() {
+    let [alice, bob, _] = people();
+    let events = [false, true].map(|is_rewritten| {
+        let shards = Shards::at(5);
+        let group = shards.group_apart(&alice, &[&bob]);
+        let target = shards.post(&alice, group, "text");
+        let act = |verb| shards.act(&bob, group.0, target, verb, "rare").unwrap();
+        act(Verb::React);
+        // The member's shard has a deletion that the home has lost.
+        let deleted = rows::moderation::DeletedGroup {
+            group: group.0,
+            through: target,
+            ..Default::default()
+        };
+        let key = rows::moderation::deleted_key(group);
+        let (shard, header) = (shards.home(bob.user().key()), deleted.encode_to_vec());
+        let mut store = shards.world().stores[&shard].clone();
+        let (header, body) = (header.into(), None);
+        store.overwrite([(key, Row { header, body })]);
+        let old = store.clone();
+        store.overwrite(
+            old.rows()
+                .filter(|_| is_rewritten)
+                .filter_map(|(key, row)| {
+                    Some((*key, redact(key, &row.header, &Source(&old, row))?))
+                }),
+        );
+        shards.world().replace(shard, store);
+        act(Verb::Unreact);
+        let world = shards.world();
+        let head = history::read_head(world.store_of(bob.user()), bob.user().key());
+        head.unwrap().seq
+    });
+    assert_eq!(events[0], events[1]);
+}
+
+#[test]
+fn the_backend_lists_no_reaction_of_a_deleted_message() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let group = shards.group_apart(&alice, &[&bob]);
+    let target = shards.post(&alice, group, "text");
+    let counts = [Verb::React, Verb::Delete].map(|verb| {
+        shards.act(&alice, group.0, target, verb, "rude").unwrap();
+        let (home, world) = (shards.home(group.key()), shards.world());
+        let users = list_reactions(&world.stores[&home], group, MsgId(target), UserId(0));
+        users.unwrap().len()
+    });
+    assert_eq!(counts, [1, 0]);
+}
+
+#[test]
+fn a_finalization_purges_the_reactions_of_messages_whose_own_round_has_ended() {
+    let (shards, [alice, bob, _]) = (Shards::at(4), people());
+    let group = shards.group_apart(&alice, &[&bob]);
+    let target = shards.post(&alice, group, "text");
+    for (verb, text) in [(Verb::React, "insult"), (Verb::Delete, "")] {
+        shards.act(&alice, group.0, target, verb, text).unwrap();
+    }
+    shards.purge();
+    run(async {
+        shards.pause().await;
+        Ok(())
+    });
+    shards.finalize_at(5);
+    shards.purge();
+    assert!(!shards.stores("insult"));
+}
+
+#[test]
+fn an_export_has_the_imported_reactions_of_a_user_without_an_account() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let (id, imported_id) = (shards.world().id(), MsgId::imported(1_600_000_000_000, 0).0);
+    let group = GroupId::of(bob.user(), id);
+    let create = groups::command::GroupOp {
+        name: "team".into(),
+        by_server: true,
+        imported_id,
+        ..shards.world().op_command(&bob, group, id, Kind::Created)
+    };
+    code(&shards.world().commit_op(&create)).unwrap();
+    let (home, msg_id) = (shards.home(group.key()), imported_id + 2);
+    let import = ImportMessage {
+        app: bob.app.into(),
+        sender_name: bob.name.clone(),
+        to: group.0,
+        msg_id,
+        ..Default::default()
+    };
+    code(&shards.world().apply(home, import, &message("text"))).unwrap();
+    let (mut op, body) = shards.build_operation(&alice, group.0, msg_id, Verb::React, "rare");
+    (op.is_imported, op.by_server) = (true, true);
+    code(&shards.world().apply(home, op, &body)).unwrap();
+    let (app, mut events) = (Subscription::hash_of(bob.app), Vec::new());
+    let store = &shards.world().stores[&home];
+    imported::search(store, app, alice.user(), Default::default(), &mut events).unwrap();
+    assert!(format!("{events:?}").contains("rare"), "{events:?}");
 }

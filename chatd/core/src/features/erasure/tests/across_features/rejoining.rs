@@ -183,3 +183,86 @@ fn a_hidden_message_of_the_earlier_history_takes_no_edit_after_the_inbox_has_exp
     }
     assert_eq!(heads(), [of_bob + 1, of_carol + 2]);
 }
+
+#[test]
+fn a_home_lists_who_has_hidden_a_message_only_from_level_5_on() {
+    let [alice, bob, _] = people();
+    let counts = [4, 5].map(|level| {
+        let shards = Shards::at(level);
+        let group = shards.world().create(&alice, &[&bob]);
+        let target = shards.post(&alice, group, "text");
+        shards.act(&bob, group.0, target, Verb::Hide, "").unwrap();
+        let (home, world) = (shards.home(group.key()), shards.world());
+        let rows = world.stores[&home].rows();
+        rows.filter(|it| it.0.family == family::CHANNEL_INDEX)
+            .count()
+    });
+    assert_eq!(counts, [1, 2]);
+}
+
+#[test]
+fn a_new_account_gets_the_edits_of_a_message_that_the_erased_one_had_hidden() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let group = share_history(&shards, &alice, &[&bob]);
+    let target = shards.post(&alice, group, "text");
+    shards.act(&bob, group.0, target, Verb::Hide, "").unwrap();
+    shards.erase(&bob, false);
+    shards.sign_in(&bob);
+    shards.world().op(&alice, group, Kind::Added, &[&bob]);
+    let edited = shards.act(&alice, group.0, target, Verb::Edit, "the edit");
+    edited.unwrap();
+    let last = shards.world().inbox(&bob).pop().unwrap();
+    assert!(format!("{:?}", last.to_frame()).contains("the edit"));
+}
+
+#[test]
+fn the_leader_takes_erased_names_and_covered_texts_out_of_the_backends_messages() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    shards.sign_in(&alice);
+    shards.erase(&alice, true);
+    let mut world = shards.world();
+    let id = world.id();
+    let send = Send {
+        by_server: true,
+        ..world.send_command(&alice, bob.user().0, id)
+    };
+    let import = crate::features::import::command::ImportMessage {
+        app: alice.app.into(),
+        sender_name: alice.name.clone(),
+        to: bob.user().0,
+        to_name: bob.name.clone(),
+        msg_id: MsgId::imported(1_600_000_000_000, 0).0,
+        ..Default::default()
+    };
+    let store = world.store_of(bob.user());
+    let floors = rows::erasure::read_tombstones(store).unwrap();
+    let has_bodies = [send.into(), import.into()].map(|mut command| {
+        let mut body = crate::fixtures::world::message("secret");
+        crate::features::screening::omit_erased_names(store, &floors, &mut command, &mut body)
+            .unwrap();
+        assert!(!format!("{command:?}").contains("alice"), "{command:?}");
+        !body.is_empty()
+    });
+    assert_eq!(has_bodies, [true, false]);
+}
+
+#[test]
+fn a_direct_reply_names_no_future_root_after_an_expiry() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let root = shards.world().send(&alice, &bob, "root").msg_id;
+    shards.world().settle();
+    shards.expire(bob.user().key());
+    let mut world = shards.world();
+    world.ts_ms += 60_000;
+    let answers = [root, i64::MAX / 2].map(|thread| {
+        let message = frame::Message {
+            thread,
+            ..Default::default()
+        };
+        let sealed = body::seal_short(body::SCHEME_MESSAGE, &message.encode_to_vec());
+        let (id, home) = (world.id(), world.home(bob.user().key()));
+        let send = world.send_command(&alice, bob.user().0, id);
+        code(&world.apply(home, send, &sealed))
+    });
+    assert_eq!(answers, [Ok(()), Err(Code::NotFound)]);
+}

@@ -120,3 +120,102 @@ fn a_repetition_that_has_missed_a_version_is_refused_until_it_is_sent_again() {
     }
     assert_eq!(list(&shards, group)[0].later.len(), 3);
 }
+
+#[test]
+fn the_report_of_a_new_account_has_no_version_of_the_one_that_it_replaces() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let group = share_history(&shards, &alice, &[&bob]);
+    let msg_id = shards.post(&alice, group, "the insult");
+    report(&shards, &bob, group, msg_id).unwrap();
+    let edited = shards.act(&alice, group.0, msg_id, Verb::Edit, "polite");
+    edited.unwrap();
+    renew(&shards, &alice, group, &bob);
+    let count_deletions = || {
+        let home = shards.home(group.key());
+        let state = rows::erasure::load_state(&shards.world().stores[&home]);
+        state.unwrap().deletions
+    };
+    let before = count_deletions();
+    report(&shards, &bob, group, msg_id).unwrap();
+    let shown = list(&shards, group).remove(0);
+    assert!(format!("{:?}", shown.content).contains("polite") && shown.later.is_empty());
+    // An older run still has the replaced report.
+    assert_eq!(count_deletions(), before + 1);
+}
+
+#[test]
+fn a_report_and_its_count_get_no_new_field_below_level_5() {
+    let (shards, [alice, bob, carol]) = (Shards::at(4), people());
+    let group = share_history(&shards, &alice, &[&bob, &carol]);
+    let msg_id = shards.post(&carol, group, "the insult");
+    renew(&shards, &alice, group, &bob);
+    renew(&shards, &alice, group, &carol);
+    report(&shards, &bob, group, msg_id).unwrap();
+    let key = rows::moderation::report_count_key(bob.user().0);
+    let count = shards.world().row(&key, group.key()).unwrap().header;
+    assert_eq!(count[..], [8, 1]);
+    assert_eq!(list(&shards, group)[0].report.author_erasure, 0);
+}
+
+#[test]
+fn a_report_during_the_erasure_of_its_author_loses_its_text() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let group = shards.world().create(&alice, &[&bob]);
+    let msg_id = shards.post(&bob, group, "the insult");
+    let erasure = shards.request(&bob, false);
+    report(&shards, &alice, group, msg_id).unwrap();
+    run(remove(&shards, erasure));
+    assert_eq!(list(&shards, group)[0].content, None);
+}
+
+#[test]
+fn a_further_version_writes_the_same_report_before_and_after_a_rewrite() {
+    let [alice, bob, _] = people();
+    let rows = [false, true].map(|is_rewritten| {
+        let shards = Shards::at(5);
+        let group = shards.world().create(&alice, &[&bob]);
+        let msg_id = shards.post(&bob, group, "first");
+        report(&shards, &alice, group, msg_id).unwrap();
+        let edited = shards.act(&bob, group.0, msg_id, Verb::Edit, "second");
+        edited.unwrap();
+        let proposal = propose(&shards, &alice, group, msg_id);
+        let key = rows::moderation::report_key(Subscription::hash_of("default"), proposal.0.id);
+        shards.erase(&bob, false);
+        if is_rewritten {
+            shards.purge();
+        }
+        commit(&shards, proposal).unwrap();
+        shards.world().row(&key, group.key()).unwrap().header
+    });
+    assert_eq!(rows[0], rows[1]);
+}
+
+#[test]
+fn a_file_of_two_versions_is_kept_once() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let group = shards.world().create(&alice, &[&bob]);
+    let msg_id = shards.post(&alice, group, "first");
+    let address = format!("{:016x}{:016x}{:032x}", alice.user().0, 1, 7);
+    for text in ["second", "third"] {
+        let edited = shards.act(&alice, group.0, msg_id, Verb::Edit, text);
+        edited.unwrap();
+        let mut proposal = propose(&shards, &bob, group, msg_id);
+        proposal.0.files = vec![address.clone()];
+        commit(&shards, proposal).unwrap();
+    }
+    assert_eq!(list(&shards, group)[0].report.files, [address]);
+}
+
+#[test]
+fn an_own_copy_is_not_reported_after_the_deletion_of_its_group() {
+    let (shards, [alice, bob, _]) = (Shards::at(5), people());
+    let group = moderation::create_external(&shards, &bob);
+    let msg_id = shards.post(&alice, group, "the insult");
+    let mut proposal = propose(&shards, &bob, group, msg_id);
+    proposal.0.seen = Some(crate::command::report::Seen {
+        author: alice.user().0,
+        ..Default::default()
+    });
+    moderation::delete_and_create(&shards, group, &bob);
+    assert_eq!(commit(&shards, proposal), Err(Code::NotFound));
+}
