@@ -36,6 +36,8 @@ pub(crate) struct Failure {
     pub(crate) code: u8,
     /// The same request to the server API can succeed later.
     pub(crate) is_transient: bool,
+    /// The API key lacks a scope.
+    pub(crate) is_forbidden: bool,
     message: String,
     hint: Option<String>,
 }
@@ -45,6 +47,7 @@ impl Failure {
         Self {
             code,
             is_transient: code == UNREACHABLE,
+            is_forbidden: false,
             message: message.into(),
             hint: None,
         }

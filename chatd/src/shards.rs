@@ -481,6 +481,11 @@ struct Parts {
     searchers_queue: Receiver<Read>,
 }
 
+const HOOKS: Hooks = Hooks {
+    opens: watchdog::about,
+    applies: planted::apply,
+};
+
 impl Parts {
     fn new(
         config: Config,
@@ -496,11 +501,7 @@ impl Parts {
             peers,
         } = config;
         config.storage = Arc::new(Observed::new(config.storage, Arc::new(DiskCalls)));
-        let hooks = Hooks {
-            opens: watchdog::about,
-            applies: planted::apply,
-        };
-        let mut node = startup::open(&config, clock::now(), hooks)?;
+        let mut node = startup::open(&config, clock::now(), HOOKS)?;
         scrub_positions::resume(&mut node.workers, scrub_bytes_per_second, &*config.storage);
         report_removed(node.removed.len());
         let memory = Arc::clone(&node.workers[0].host().settings().memory);

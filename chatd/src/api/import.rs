@@ -103,7 +103,7 @@ pub(super) struct ImportedGroup {
     #[serde(default)]
     #[schema(max_items = 1000)]
     former_owners: Vec<String>,
-    /// So does one with the same type and `created_ms`, if this request names one of its members.
+    /// An existing group with the same type and `created_ms` counts as the same group if this request names one of its members.
     #[serde(default)]
     match_created_ms: bool,
     /// An existing group gets this request's name, owner and permissions. Its members in the range are removed or
@@ -326,7 +326,8 @@ async fn check_part(
         Part::Group(group) => check_group(context, *group).map(drop),
         Part::Content(content) => Ok(importer.check_content(Some(&content.into_frame()?))?),
         Part::Message(message) => {
-            // The part reaches the log, so it must not carry the text.
+            check(context, importer, &message)?;
+            // The probe is written to the Raft log, so it must not carry the text.
             let message = ImportedMessage {
                 content: Content::Text("?".into()),
                 ..*message

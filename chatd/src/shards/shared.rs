@@ -241,7 +241,7 @@ impl Shared {
         let lacks_memory = bytes > 0
             && (self.memory.is_exhausted()
                 || self.queued_bytes.load(Ordering::Relaxed) > max_bytes);
-        // A thread that keeps up must still get its flush entries.
+        // An empty queue takes any message, so that a thread that keeps up gets its flush entries.
         if lacks_memory && !queue.is_empty() || !self.bounds.take(&to, queue.len()) {
             return Err(to);
         }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{
     plan::{EARLIEST, MESSAGES},
     record::{Message, Name, Place},
-    requests::{BATCH, Terms, key_of_message, next_stamp, post},
+    requests::{BATCH, Terms, call, key_of_message, next_stamp, post},
     spool::{Cursor, Spool},
     time::Time,
 };
@@ -132,7 +132,7 @@ pub(super) async fn find_root(
         encode(&reader.0),
         MsgId::imported(root.ms(), counters).0
     );
-    let page = match api.call("GET", &path, None).await {
+    let page = match call(api, "GET", &path, None).await {
         Err(failure) if failure.is_transient => return Err(failure),
         // The conversation can be new, and the key need not have the scope `messages:read`.
         page => page.unwrap_or_default(),

@@ -158,7 +158,7 @@ fn escape_controls(json: String) -> String {
         is_in_string ^= it == '"' && !follows_backslash;
         follows_backslash = it == '\\' && !follows_backslash;
         if is_in_string && is_control(it) {
-            let _ = write!(escaped, "\\u{:04x}", u32::from(it));
+            write!(escaped, "\\u{:04x}", u32::from(it)).expect("a string takes any text");
         } else {
             escaped.push(it);
         }

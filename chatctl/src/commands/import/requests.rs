@@ -57,15 +57,25 @@ impl Terms {
 
 /// Makes a request, and repeats it while the server is away or unavailable.
 pub(super) async fn post(api: &Api, path: &str, body: Value) -> Result<Value, Failure> {
+    call(api, "POST", path, Some(body)).await
+}
+
+/// Makes a request, and repeats it while it fails for a passing reason.
+pub(super) async fn call(
+    api: &Api,
+    method: &str,
+    path: &str,
+    body: Option<Value>,
+) -> Result<Value, Failure> {
     for _ in 0..RETRIES {
-        match api.call("POST", path, Some(body.clone())).await {
+        match api.call(method, path, body.clone()).await {
             Err(failure) if failure.is_transient => {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
             answer => return answer,
         }
     }
-    api.call("POST", path, Some(body)).await
+    api.call(method, path, body).await
 }
 
 /// A group as the server API takes it, without its members.
@@ -79,7 +89,7 @@ pub(super) fn group_request(group: &Group, created_ms: u64, terms: Terms) -> Val
     }
     if terms.is_complete() {
         body["former_owners"] = json!(group.former_owners);
-        body["match_created_ms"] = group.match_time.into();
+        body["match_created_ms"] = (group.match_time && group.time.is_some()).into();
     }
     body
 }

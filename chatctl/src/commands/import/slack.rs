@@ -326,7 +326,9 @@ fn read_day(
         let profile = &entry["user_profile"];
         let author =
             text(&entry, &["/user"]).filter(|_| profile.is_object() && entry["bot_id"].is_null());
-        if let Some(id) = author.filter(|id| directory.note_stranger(id)) {
+        if let Some(id) = author.filter(|id| directory.note_stranger(id))
+            && directory.described_strangers.insert(id.to_owned())
+        {
             let user = directory::build_stranger(directory.name(id), profile);
             plan.add(place, Record::User(user))?;
         }

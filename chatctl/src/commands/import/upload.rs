@@ -439,7 +439,9 @@ impl Upload<'_> {
                     parts.push(open.split_off(sent / 2))
                 }
                 Err(invalid) if invalid.code == USAGE => {
-                    self.refused(&open.remove(0).0, invalid.message())
+                    let item = open.remove(0);
+                    self.count_losses(&item.1, false);
+                    self.refused(&item.0, invalid.message())
                 }
                 answer => {
                     let answer = answer?;

@@ -99,7 +99,8 @@ pub(super) fn has_room(waiting: &Outgoing, scale: usize, message: &ToNode) -> bo
     let share = match (class, message) {
         (Class::Appends, _) => APPEND_BYTES,
         (Class::Control, _) => CONTROL_BYTES,
-        (Class::Bulk, _) => BULK_BYTES,
+        // A smaller share would not hold the pieces that one transfer asks for at once.
+        (Class::Bulk, _) => BULK_BYTES * scale,
         (Class::Audio, _) => AUDIO_BYTES * scale,
         (Class::Data, _) if is_typing(message) => TYPING_BYTES,
         (Class::Data, ToNode::Shard(_)) => SHARD_BYTES,

@@ -79,7 +79,7 @@ impl GroupImport<'_> {
         group_of(Body::GroupState(state))
     }
 
-    /// Its creator or its time of creation finds an existing group. Without either, it suggests another source.
+    /// Finds an existing group by its creator or its time of creation. A group that matches neither belongs to another source.
     async fn find_or_create(&self) -> Result<frame::GroupState, Refusal> {
         let (context, source) = (self.context, &self.source);
         let group = GroupId::of_external(&context.app, &source.external_id).0;

@@ -8,7 +8,11 @@ use serde_json::{Value, json};
 
 use super::{each, text};
 use crate::{
-    commands::import::{existing, record::Name, requests::Terms},
+    commands::import::{
+        existing,
+        record::Name,
+        requests::{Terms, call},
+    },
     failure::Failure,
     output,
     server_api::{Api, encode},
@@ -41,7 +45,7 @@ impl Accounts {
             ..Self::default()
         };
         match accounts.read_profiles(api, names).await {
-            Err(failure) if !failure.is_transient => output::remark(&format!(
+            Err(failure) if failure.is_forbidden => output::remark(&format!(
                 "this import cannot notice a Slack name that has changed hands: {}",
                 failure.message()
             )),
@@ -54,7 +58,7 @@ impl Accounts {
         let (mut with_custom, mut cursor) = (BTreeSet::new(), Some(String::new()));
         while let Some(after) = cursor {
             let path = format!("/users?limit=200&cursor={}", encode(&after));
-            let page = api.call("GET", &path, None).await?;
+            let page = call(api, "GET", &path, None).await?;
             for user in each(&page["items"]) {
                 let Some((name, custom)) = text(user, &["/name"]).zip(text(user, &["/custom"]))
                 else {

@@ -29,6 +29,8 @@ enum Rank {
     Guest,
     /// A bot or a deactivated user does not sign in.
     Inactive,
+    /// A deactivated guest, who could be activated again.
+    InactiveGuest,
 }
 
 #[derive(Default)]
@@ -38,6 +40,8 @@ pub(super) struct Directory {
     bots: BTreeSet<String>,
     /// The members and authors whom no list of users has. They belong to other organizations.
     strangers: BTreeSet<Name>,
+    /// The ids of those among them whose profile was found in a message.
+    pub(super) described_strangers: BTreeSet<String>,
     /// The names of users by their ids.
     pub(super) users: HashMap<String, Name>,
     /// The id of the first user with each name.
@@ -141,9 +145,13 @@ impl Directory {
         }
         self.users.insert(id.to_owned(), name.clone());
         let has_any = |flags: &[&str]| flags.iter().any(|it| user[*it] == true);
-        let rank = if has_any(&["deleted", "is_bot"]) || id == SLACKBOT {
+        let is_guest = has_any(&["is_restricted", "is_ultra_restricted", "is_stranger"]);
+        let is_inactive = has_any(&["deleted", "is_bot"]) || id == SLACKBOT;
+        let rank = if is_inactive && is_guest {
+            Rank::InactiveGuest
+        } else if is_inactive {
             Rank::Inactive
-        } else if has_any(&["is_restricted", "is_ultra_restricted", "is_stranger"]) {
+        } else if is_guest {
             Rank::Guest
         } else if has_any(&["is_admin", "is_owner", "is_primary_owner"]) {
             Rank::Admin
@@ -182,13 +190,14 @@ impl Directory {
         // A workspace of Enterprise Grid can lack a list of its own.
         let has_list = self.ranks.contains_key(root);
         let mut roots = self.ranks.keys().filter(|it| !has_list || *it == root);
-        !self.is_erased(user) && roots.any(|it| self.rank(it, user) != Rank::Guest)
+        let is_guest = |root| matches!(self.rank(root, user), Rank::Guest | Rank::InactiveGuest);
+        !self.is_erased(user) && roots.any(|it| !is_guest(it))
     }
 
     /// The users of the export who cannot join the public channels of a workspace.
     pub(super) fn guests(&self, root: &str) -> BTreeSet<Name> {
         let all = self.ranks.values().flatten();
-        all.filter(|(name, rank)| **rank != Rank::Inactive && self.rank(root, name) == Rank::Guest)
+        all.filter(|(name, rank)| **rank < Rank::Inactive && self.rank(root, name) == Rank::Guest)
             .map(|(name, _)| name)
             .chain(&self.strangers)
             .cloned()

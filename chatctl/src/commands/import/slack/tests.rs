@@ -242,16 +242,18 @@ fn a_guest_or_an_external_user_never_owns_a_channel() {
             {"id": "U1", "name": "ann"},
             {"id": "U2", "name": "guest", "is_restricted": true},
             {"id": "U3", "name": "external", "is_stranger": true},
+            {"id": "U4", "name": "gone", "is_restricted": true, "deleted": true},
         ],
         "groups.json": [
             {"id": "G1", "creator": "U2", "members": ["U2", "U1"]},
             {"id": "G2", "creator": "U3", "members": ["U3", "U1"]},
             {"id": "G3", "creator": "U9", "members": ["U9", "U2"]},
+            {"id": "G4", "creator": "U4", "members": ["U4", "U1"]},
         ],
     }));
     assert_eq!(
         Vec::from_iter(groups.iter().map(|it| &it["owner"])),
-        ["ann", "ann", "slackbot"]
+        ["ann", "ann", "slackbot", "ann"]
     );
 }
 

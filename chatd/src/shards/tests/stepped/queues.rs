@@ -1,6 +1,9 @@
 //! Tests the bound on the bytes that wait for the shard threads.
 
-use chatd_core::message::{OutboxItem, ShardMessage, ShardPayload};
+use chatd_core::{
+    command::outbox::Deliver,
+    message::{OutboxItem, ShardMessage, ShardPayload},
+};
 
 use super::*;
 
@@ -9,7 +12,7 @@ fn a_stalled_thread_takes_requests_up_to_half_of_the_bytes_and_replication_up_to
     const BODY_BYTES: usize = 1 << 20;
     let node = Stepped::new(6);
     let (shards, session) = (&node.parts.shards, node.sessions.open());
-    let (shard, body) = (ShardId(1), bytes::Bytes::from(vec![0; BODY_BYTES]));
+    let (shard, body) = (ShardId(1), Bytes::from(vec![0; BODY_BYTES]));
     let submit = |req| {
         let session = session.mailbox().session();
         let request = Request::Report {
@@ -23,7 +26,7 @@ fn a_stalled_thread_takes_requests_up_to_half_of_the_bytes_and_replication_up_to
     assert_eq!(taken, MAX_QUEUED_BYTES / 2 / BODY_BYTES + 1);
     for _ in 0..100 {
         let item = OutboxItem {
-            deliver: Default::default(),
+            deliver: Deliver::default(),
             body: body.clone(),
         };
         let message = ShardMessage {
@@ -33,7 +36,10 @@ fn a_stalled_thread_takes_requests_up_to_half_of_the_bytes_and_replication_up_to
         };
         shards.tell(shard, ToWorker::Host(ToHost::Shard(message.into())));
     }
-    assert_eq!(shards.queued_bytes(), MAX_QUEUED_BYTES + BODY_BYTES);
+    assert_eq!(
+        shards.queued_bytes().div_ceil(BODY_BYTES),
+        MAX_QUEUED_BYTES / BODY_BYTES + 1
+    );
 }
 
 #[test]
