@@ -54,7 +54,11 @@ pub(crate) fn recount<E: From<Unreadable>>(
     range: impl FnOnce(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<(), E> {
     let counts = &mut overlay.reactions;
-    if !counts.is_empty() && are_deleted(masks, target)? {
+    // A deletion of the message clears the counts, so only a rewrite can meet an older row that has them.
+    if !counts.is_empty()
+        && (masks.is_rewrite || masks.is_deleted(target.conversation, target.msg_id.0)?)
+        && are_deleted(masks, target)?
+    {
         counts.clear();
     }
     if counts.is_empty() && !masks.is_rewrite {
