@@ -56,7 +56,8 @@ pub(in crate::peer) async fn summary(
     Ok(with_links(summary, membership, shards))
 }
 
-/// Adds this node's host and address change, and the members to which it has no link, to its summary.
+/// Adds this node's host and address change, and the current and former members to which it has no link, to
+/// its summary.
 pub(crate) fn with_links(
     mut summary: Summary,
     membership: &Membership,
@@ -69,6 +70,10 @@ pub(crate) fn with_links(
     for (_, member) in members.filter(|(node, _)| !linked.contains(node)) {
         let trouble = membership.discovery().trouble(&member.address);
         summary.unlinked.insert(member.node.clone(), trouble);
+    }
+    // A reader with an older topology would otherwise count these as linked members.
+    for removed in &membership.topology().removed {
+        summary.unlinked.insert(format!("{removed:016x}"), None);
     }
     summary
 }
