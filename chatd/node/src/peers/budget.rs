@@ -52,7 +52,9 @@ const MAX_SCALE: usize = 4;
 
 /// The number by which the shares are divided, so that this many links fit into `memory_bytes`.
 pub(super) fn find_scale(memory_bytes: usize, links: usize) -> usize {
-    let scale = (BUDGET_BYTES * links).div_ceil(memory_bytes.max(1));
+    // The share of segments does not shrink.
+    let room = (memory_bytes / links.max(1)).saturating_sub(BULK_BYTES);
+    let scale = (BUDGET_BYTES - BULK_BYTES).div_ceil(room.max(1));
     scale.clamp(1, MAX_SCALE)
 }
 
