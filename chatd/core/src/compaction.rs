@@ -12,6 +12,7 @@ mod tiers;
 
 pub(crate) use layout::Hold;
 pub use layout::{Layout, Pending};
+pub(crate) use retention::CACHED_MS;
 pub use retention::Retention;
 pub(crate) use steps::Step;
 pub use tiers::Limits;

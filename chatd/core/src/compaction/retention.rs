@@ -17,6 +17,9 @@ const MIN_ID_AGE_MS: u64 = 10 * 60 * 1_000;
 /// Messages keep at least this fraction of the size limit, however large the other state is.
 const MIN_MESSAGE_SHARE: u64 = 4;
 const MIN_FLUSH_INTERVAL_MS: u64 = 1_000;
+/// Other shards may serve a message from a cache for this long after its announcement. A younger run does
+/// not expire, because a deletion would no longer find its messages and could not clear those caches.
+pub(crate) const CACHED_MS: u64 = 2_000;
 
 /// The retention limits of one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,7 +88,12 @@ impl Layout {
     }
 
     pub(super) fn expire(&self, retention: Retention, now_ms: u64) -> Option<Expire> {
-        let expiring = self.expiring(retention, now_ms);
+        let mut expiring = self.expiring(retention, now_ms);
+        let is_cached = |index: &usize| {
+            let flushed_ms = self.flushed_ms(*index);
+            flushed_ms.is_some_and(|ms| ms.abs_diff(now_ms) < CACHED_MS)
+        };
+        expiring.end = expiring.clone().find(is_cached).unwrap_or(expiring.end);
         let flushed_ms = self.flushed_ms(expiring.clone().next_back()?);
         let runs = &self.planned[expiring];
         let newest_id_ms = runs.iter().filter_map(|run| run.highest_ms).max();

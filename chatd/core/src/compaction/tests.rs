@@ -160,7 +160,7 @@ fn runs_from_before_finalization_count_their_age_from_the_first_dated_flush() {
 
 #[test]
 fn a_size_limit_expires_the_oldest_runs_but_no_recent_ids() {
-    let now_ms = 3 * HOUR_MS;
+    let now_ms = 3 * HOUR_MS + CACHED_MS;
     let retention = Retention::new(0, 8 * MIB, 4);
     let step = layout(&[3; 5]).next_step(Limits::default(), retention, now_ms, now_ms);
     let expire = Expire {
@@ -169,6 +169,20 @@ fn a_size_limit_expires_the_oldest_runs_but_no_recent_ids() {
         ids_before_ms: now_ms - 600_000,
     };
     assert_eq!(step, Some(Step::Expire(expire)));
+}
+
+#[test]
+fn a_size_limit_spares_runs_that_a_cache_may_still_serve() {
+    let expired_through = |hours: &[u64], now_ms| {
+        let expire = layout(hours).expire(Retention::new(0, 2 * MIB, 1), now_ms);
+        expire.map(|it| it.through)
+    };
+    let now_ms = 3 * HOUR_MS + CACHED_MS;
+    assert_eq!(expired_through(&[3; 5], now_ms - 1), None);
+    assert_eq!(expired_through(&[1, 3, 3, 3, 3], now_ms - 1), Some(1));
+    assert_eq!(expired_through(&[3; 5], now_ms), Some(3));
+    // A date from a clock that ran ahead does not suspend the limit.
+    assert_eq!(expired_through(&[9_000; 5], now_ms), Some(3));
 }
 
 #[test]

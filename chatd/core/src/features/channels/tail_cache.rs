@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use chat_proto::{ids::GroupId, limits::EVENT_BATCH};
 
 use super::message::ChannelHead;
-use crate::access::announced::Announced;
+use crate::{access::announced::Announced, compaction::CACHED_MS};
 
 /// The most bytes in the cache. The channel that was announced longest ago is evicted first.
 const MAX_BYTES: usize = 8 << 20;
@@ -19,7 +19,7 @@ const MAX_TAIL_BYTES: usize = 512 << 10;
 const EVENT_BYTES: usize = 256;
 /// An event is served for this long. Readers follow an announcement at once, and the cache learns
 /// of neither retention nor lost announcements.
-const LIFETIME_MS: u64 = 2_000;
+const LIFETIME_MS: u64 = CACHED_MS;
 
 #[derive(Debug, Default)]
 struct Tail {

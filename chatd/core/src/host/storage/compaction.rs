@@ -3,7 +3,7 @@
 
 use crate::{
     command::Command,
-    compaction::{Layout, Retention, Step},
+    compaction::{CACHED_MS, Layout, Retention, Step},
     host::{
         interface::Effect, leader::Leading, multi_raft::replica_state::ReplicaState, shared::Shared,
     },
@@ -56,6 +56,10 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let layout = Layout::read(store, store.runs(), store.flushed())?;
         let layout = layout.holding(hold).skipping_clean_runs(store)?;
+        if layout.expiring_bytes(retention, steady_ms) > 0 {
+            // The runs may still be too young to expire.
+            planner.retry_at(now.mono_ms + CACHED_MS);
+        }
         let (number, command, frees_space) = match layout.next_step(
             shared.settings.compaction,
             retention,

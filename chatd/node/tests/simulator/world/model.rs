@@ -38,9 +38,9 @@ mod steps;
 mod threads;
 
 /// The seeds of a test run. Together they take every step, and the last ones add the rarest steps and orders.
-const SEEDS: [u64; 29] = [
+const SEEDS: [u64; 30] = [
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 18, 69, 77, 1086, 1114, 1221, 1231, 1243, 2004, 2046, 2109,
-    2117, 2226, 2318, 2379, 2399, 3053, 3275,
+    2117, 2226, 2318, 2379, 2399, 3053, 3275, 8309,
 ];
 /// The number of steps of a run.
 const STEPS: usize = 90;
