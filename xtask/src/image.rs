@@ -78,16 +78,21 @@ impl Options {
 
     /// Builds the programs of the product and further Cargo targets.
     pub(crate) fn build(&self, targets: &[&str]) -> Result<()> {
-        if self.no_build {
-            return Ok(());
-        }
-        let mut build = cargo(&["build", "--locked", "--workspace", "--profile"]);
         let programs = PRODUCT.iter().flat_map(|(_, programs)| *programs);
-        build
-            .arg(&self.profile)
-            .args(programs.map(|program| format!("--bin={program}")))
-            .args(targets);
-        ensure!(step("build", &mut build)?, "the build failed");
+        let programs: Vec<_> = programs.map(|it| format!("--bin={it}")).collect();
+        let programs = programs.iter().map(String::as_str);
+        // An example turns on the features of the tests, which a release must not have.
+        let is_separate = |target: &&str| target.starts_with("--example") && !self.is_dev();
+        let (separate, together): (Vec<_>, Vec<_>) = programs
+            .chain(targets.iter().copied())
+            .partition(is_separate);
+        for targets in [together, separate] {
+            if !self.no_build && !targets.is_empty() {
+                let mut build = cargo(&["build", "--locked", "--workspace", "--profile"]);
+                build.arg(&self.profile).args(targets);
+                ensure!(step("build", &mut build)?, "the build failed");
+            }
+        }
         Ok(())
     }
 
