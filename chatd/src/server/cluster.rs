@@ -293,10 +293,13 @@ async fn start_shards(
     let (sessions, metrics) = (Arc::clone(sessions), Arc::clone(metrics));
     let (path, watchdog) = (settings.data.clone(), Arc::clone(watchdog));
     let start = move || watchdog.during(Role::Start, || Shards::start(config, sessions, metrics));
-    tokio::task::spawn_blocking(start)
+    let (shards, join) = tokio::task::spawn_blocking(start)
         .await?
         .map_err(|error| super::memory::explain(error.into()))
-        .with_context(|| format!("the data directory {} cannot be used", path.display()))
+        .with_context(|| format!("the data directory {} cannot be used", path.display()))?;
+    // The data of a standalone node may have more shards than its settings say.
+    super::memory::check(settings, shards.map().len().try_into()?, None)?;
+    Ok((shards, join))
 }
 
 /// The configuration of the storage engine and the shards. Without a record, the node is standalone.

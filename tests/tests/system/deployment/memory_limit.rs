@@ -86,6 +86,20 @@ fn a_node_with_too_little_memory_says_how_much_it_needs() -> Result<()> {
 }
 
 #[test]
+fn the_stored_shards_decide_how_much_memory_a_node_needs() -> Result<()> {
+    let Some(cgroup) = cgroup(128) else {
+        return Ok(());
+    };
+    let mut node = Node::start_with(options(None, &["cluster.shards=256"])?.0)?;
+    node.terminate()?;
+    *node.options_mut() = options(Some(&cgroup), &[])?.0;
+    node.launch()?;
+    assert_eq!(node.wait_exit(READY_WITHIN)?.code(), Some(1));
+    assert_contains!(node.log(), "with 256 shards a node needs at least 136 MiB");
+    Ok(())
+}
+
+#[test]
 fn a_burst_of_batches_above_the_limit_is_shed_and_the_node_recovers() -> Result<()> {
     let Some(cgroup) = cgroup(192) else {
         return Ok(());
