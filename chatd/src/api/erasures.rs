@@ -1,6 +1,6 @@
 //! The routes that erase a user and return the receipts.
 
-use axum::{Json, body::Bytes};
+use axum::{Extension, Json, body::Bytes};
 use chat_proto::{
     error::{Code, Refusal},
     limits::PAGE,
@@ -18,7 +18,7 @@ use super::{
     error::Error,
     input::{self, Context, Page, PageQuery},
 };
-use crate::{app_json::Id, clock, erasure::SERVER_NAME};
+use crate::{app_json::Id, clock, erasure::SERVER_NAME, logging::audit::Detail};
 
 /// What to erase beside the user's own data.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -71,7 +71,7 @@ pub(super) struct Receipt {
 pub(super) async fn erase_user(
     Access(context): Access<USERS_ERASE>,
     body: Bytes,
-) -> Result<Json<Receipt>, Error> {
+) -> Result<(Extension<Detail>, Json<Receipt>), Error> {
     let NewErasure { messages } = input::json(&body)?;
     if context.name("user")? == SERVER_NAME {
         return Err(Error::invalid(format!(
@@ -88,7 +88,8 @@ pub(super) async fn erase_user(
         ..Erasure::default()
     };
     let id = erasure::procedure::request(eraser, new).await?.id;
-    receipt(&context, id).await
+    let detail = Detail("messages", messages.into());
+    Ok((Extension(detail), receipt(&context, id).await?))
 }
 
 /// Returns the receipt of an erasure.

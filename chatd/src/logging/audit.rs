@@ -85,6 +85,10 @@ pub(crate) struct Entry {
     pub(crate) is_routine: bool,
 }
 
+/// A parameter that a handler adds to the line, as an extension of its response.
+#[derive(Clone)]
+pub(crate) struct Detail(pub(crate) &'static str, pub(crate) Value);
+
 impl Entry {
     /// Returns `None` if no audit log is written.
     pub(crate) fn begin(api: &'static str, address: IpAddr, request: &Request) -> Option<Self> {
@@ -115,6 +119,9 @@ impl Entry {
 
     pub(crate) fn finish(mut self, response: Response) -> Response {
         self.status = Some(response.status().as_u16());
+        if let Some(Detail(name, value)) = response.extensions().get() {
+            self.params.insert((*name).into(), value.clone());
+        }
         response
     }
 }

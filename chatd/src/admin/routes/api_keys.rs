@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{
-    Json,
+    Extension, Json,
     body::Bytes,
     extract::{Path, State},
     http::StatusCode,
@@ -22,6 +22,7 @@ use crate::{
     admin::{error::ApiError, state::Admin},
     api_key,
     caller::Caller,
+    logging::audit::Detail,
 };
 
 /// Lists the keys of the server API, without their secrets.
@@ -48,7 +49,7 @@ pub(super) async fn list_api_keys(
 pub(super) async fn create_api_key(
     State(admin): State<Arc<Admin>>,
     body: Bytes,
-) -> Result<Json<ApiKey>, ApiError> {
+) -> Result<(Extension<Detail>, Json<ApiKey>), ApiError> {
     let ApiKeyRequest { app, name, scopes } = parse(&body).map_err(invalid)?;
     let (id, text) = api_key::generate();
     let key = queues::command::ApiKey {
@@ -63,7 +64,7 @@ pub(super) async fn create_api_key(
     let mut key = stored.into_iter().next().unwrap_or_default();
     tracing::info!(id = key.id, app = key.app, scopes = ?key.scopes, "an API key was created");
     key.key = Some(text);
-    Ok(Json(key))
+    Ok((Extension(Detail("id", key.id.clone().into())), Json(key)))
 }
 
 /// Revokes a key. Every node refuses it within a second.

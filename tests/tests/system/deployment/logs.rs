@@ -108,6 +108,23 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     }
     let expected = json!([[null, 401, {}], ["admin.token_file", 200, {"devices": 9}]]);
     assert_eq!(brief(read(&node, &path, 2)?), expected);
+
+    let key = r#"{"app": "default", "name": "secret", "scopes": ["users:erase"]}"#;
+    call(
+        node.admin(),
+        "a-secret-admin-token",
+        "POST /v1/api-keys",
+        key,
+    );
+    call(
+        api,
+        "chatd_dev",
+        "POST ~/users/ann/erasures",
+        r#"{"messages": true}"#,
+    );
+    let lines = read(&node, &path, 4)?;
+    assert_eq!(lines[2]["params"]["id"].as_str().map(str::len), Some(16));
+    assert_eq!(lines[3]["params"]["messages"], true);
     Ok(())
 }
 
