@@ -12,7 +12,7 @@ use chatd_core::{
 use super::{
     contents::{Kind, List},
     destination::Destination,
-    encryption::Keys,
+    encryption::{BackupKeyError, Keys},
     layout::{self, Layout, PIECE_BYTES, Piece},
     manifest::Manifest,
     repository::{Repository, Sizes, Unusable},
@@ -33,6 +33,10 @@ pub(super) struct Plan {
     pub(super) base: Option<Manifest>,
     /// The layout of the previous backup, if that has another key or format.
     pub(super) earlier: Option<Layout>,
+    /// The layouts in which this cluster or an ancestor may have a copy of a lost media file.
+    pub(super) copies: Vec<Layout>,
+    /// This node cannot read the previous backup, which may have the last copy of such a file.
+    pub(super) missing_key: Option<BackupKeyError>,
 }
 
 /// The pieces that the destination is known to have, for the segments or the files of one shard.
@@ -81,11 +85,16 @@ impl Plan {
             Some(_) => Layout::format_2(cluster, key),
             None => Layout::format_1(cluster),
         };
+        let found = match &jobs.last_success {
+            Some(last) => repository.read(cluster, last.backup.clone()).await?,
+            None => None,
+        };
+        let (previous, missing_key) = match found.map(|it| it.manifest).transpose() {
+            Ok(previous) => (previous, None),
+            Err(error) => (None, error.downcast().ok()),
+        };
         let (mut base, mut earlier) = (None, None);
-        if let Some(last) = &jobs.last_success
-            && let Some(found) = repository.read(cluster, last.backup.clone()).await?
-            && let Ok(previous) = found.manifest
-        {
+        if let Some((last, previous)) = jobs.last_success.as_ref().zip(previous) {
             let is_cheap = repository.objects.is_folder() && last.total_bytes < SMALL_BACKUP_BYTES;
             let marker = layout::recheck_marker(cluster, &last.backup);
             if previous.layout != layout {
@@ -96,10 +105,16 @@ impl Plan {
                     .filter(|it| !is_check_due(it.checked_ms, job.started_ms, backups));
             }
         }
+        let mut copies = repository.layouts(&layout);
+        for ancestor in jobs.ancestors.iter().rev() {
+            copies.extend(repository.layouts(&Layout::format_1(*ancestor)));
+        }
         Ok(Self {
             layout,
             base,
             earlier,
+            copies,
+            missing_key,
         })
     }
 

@@ -141,6 +141,12 @@ impl<'a> MediaUpload<'a> {
                 progress.total_bytes -= file.stored_bytes();
                 // A file that its user has deleted since the cut is not a loss.
                 if self.has_row(&file).await? {
+                    if let Some(error) = &self.upload.plan.missing_key {
+                        return Err(error.clone()).context(format!(
+                            "the media file {} is lost, and the previous backup may have its last copy",
+                            &file.address[..32]
+                        ));
+                    }
                     missing += 1;
                     list.extend((!is_format_1).then_some(File {
                         is_missing: true,
@@ -209,8 +215,7 @@ impl<'a> MediaUpload<'a> {
                 content = self.read(file, &piece).await?;
             }
             if content.is_none() {
-                let layouts = repository.layouts(&plan.layout);
-                let copy = repository.any_copy(&layouts, self.shard, file, number);
+                let copy = repository.any_copy(&plan.copies, self.shard, file, number);
                 content = copy.await?.map(Vec::from);
             }
             let Some(content) = content else {

@@ -97,6 +97,31 @@ async fn encryption_covers_everything_and_its_key_can_be_replaced() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_not_given_up_while_its_last_copy_needs_a_missing_key() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let keys = manual.keys_file();
+    let setting = format!("backup.encryption_keys_file={}", keys.display());
+    fs::write(&keys, format!("{NEW_KEY}-old"))?;
+    let node = Node::start_with(
+        manual
+            .backing_up(&members)
+            .set(&["backup.media=true", &setting]),
+    )?;
+    upload(&manual, &node, "ann", "note.txt", b"note")?;
+    manual.run(&node, "chatctl backup create")?;
+    fs::remove_file(&files_below(&node.data().join("media/files"))?[0])?;
+    fs::write(&keys, NEW_KEY)?;
+    manual.fails(&node, "chatctl backup create", 1, "KEY_NEEDED")?;
+    fs::write(&keys, format!("{NEW_KEY}\n{NEW_KEY}-old"))?;
+    manual.run(
+        &node,
+        "chatctl backup create --keep-last 1; chatctl backup verify",
+    )?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn encrypted_erasures_outlast_a_missing_key_corruption_and_a_plain_list() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);

@@ -87,6 +87,22 @@ async fn media_files_are_copied_once_verified_restored_and_expired() -> Result<(
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_cluster_takes_a_lost_file_from_the_backups_of_its_ancestor() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let settings = manual.settings("Media files");
+    let old = Node::start_with(with_settings(members.standalone(), &settings))?;
+    upload(&manual, &old, "ann", "note.txt", b"note")?;
+    manual.run(&old, "chatctl backup create")?;
+    drop(old);
+    let new = Node::start_with(with_settings(manual.restoring(&members), &settings))?;
+    fs::remove_file(&files_below(&new.data().join("media/files"))?[0])?;
+    manual.run(&new, "chatctl backup create; chatctl backup verify")?;
+    ensure!(admin(&new).backup_report().await?.missing_media_files == 0);
+    Ok(())
+}
+
 /// Corrupts every unencrypted list of media files.
 pub(super) fn corrupt_media_lists(manual: &Manual) -> Result<()> {
     let mut lists = files_below(manual.folder())?;
