@@ -7,6 +7,7 @@ use axum::{
     response::Response,
 };
 use chat_proto::ids::{GroupId, UserId};
+use chatd_core::features::media::command::find_address;
 
 use super::access::{DEV_KEY, bearer_token};
 use crate::{admin::port::Caller, api_key, logging::audit::Entry};
@@ -36,6 +37,12 @@ pub(super) async fn record(
     let mut unchecked = Vec::new();
     for (name, value) in params {
         match (name, value.split_once(':')) {
+            // The second half of an address is its secret, and the rest of a URL can have the file's name.
+            ("file", _) => {
+                if let Some(address) = find_address(value) {
+                    entry.add(name, &address.to_string()[..32]);
+                }
+            }
             ("user", _) => entry.add(name, &UserId::of(app, value).0.to_string()),
             (_, Some(("user", user))) => entry.add(name, &UserId::of(app, user).0.to_string()),
             (_, Some(("external", id))) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{
     Extension, RequestExt as _,
     body::to_bytes,
-    extract::{RawPathParams, Request, State},
+    extract::{MatchedPath, RawPathParams, Request, State},
     http::{Method, StatusCode, header},
     middleware::Next,
     response::{IntoResponse as _, Response},
@@ -98,8 +98,14 @@ async fn logged(caller: Caller, request: Request, next: Next) -> Response {
     let agent = request.headers().get(header::USER_AGENT);
     let agent = agent.and_then(|it| it.to_str().ok()).unwrap_or_default();
     let agent: String = agent.chars().take(128).collect();
+    let route = request.extensions().get::<MatchedPath>().cloned();
     let response = next.run(request).await;
     let status = response.status().as_u16();
+    // The path of a failed request can have a key in place of its id.
+    let path = match response.status().is_success() {
+        true => path.as_str(),
+        false => route.as_ref().map_or("unknown", MatchedPath::as_str),
+    };
     tracing::info!(caller = %caller.address, agent, %method, path, status, "admin request");
     response
 }
@@ -138,6 +144,7 @@ pub(super) async fn audit(
     });
     let params = request.extract_parts::<RawPathParams>().await;
     let (head, body) = request.into_parts();
+    let has_input = !matches!(head.method, Method::GET | Method::HEAD);
     // The port has read the whole body already.
     let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
     let response = next
@@ -145,7 +152,9 @@ pub(super) async fn audit(
         .await;
     // The input of a failed request can be anything, such as a key in place of its id.
     if response.status().is_success() {
-        entry.params = serde_json::from_slice(&body).unwrap_or_default();
+        if has_input {
+            entry.params = serde_json::from_slice(&body).unwrap_or_default();
+        }
         entry.params.retain(|name, it| {
             matches!(&name[..], "app" | "scopes" | "mode") || it.is_number() || it.is_boolean()
         });

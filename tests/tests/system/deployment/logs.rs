@@ -125,6 +125,29 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     let lines = read(&node, &path, 4)?;
     assert_eq!(lines[2]["params"]["id"].as_str().map(str::len), Some(16));
     assert_eq!(lines[3]["params"]["messages"], true);
+
+    // Neither log takes text from a place that the server does not validate.
+    let address = "ab".repeat(32);
+    call(
+        api,
+        "chatd_dev",
+        &format!("DELETE ~/files/{address}%2Fzoe.txt"),
+        "",
+    );
+    for request in ["GET /v1/status", "DELETE /v1/api-keys/chatd_a_secret"] {
+        call(
+            node.admin(),
+            "a-secret-admin-token",
+            request,
+            r#"{"zoe": 1}"#,
+        );
+    }
+    let lines = read(&node, &path, 7)?;
+    assert_eq!(lines[4]["params"], json!({"file": address[..32]}));
+    assert_eq!(lines[5]["params"], json!({}));
+    node.wait_until(READY_WITHIN, |it| {
+        Ok(it.log().contains("/v1/api-keys/{id}"))
+    })?;
     Ok(())
 }
 
