@@ -12,7 +12,7 @@ mod files;
 mod groups;
 mod import;
 mod input;
-mod memory;
+pub(crate) mod memory;
 mod messages;
 mod openapi;
 mod permissions;

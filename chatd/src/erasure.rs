@@ -95,7 +95,7 @@ impl Cluster for Eraser {
     }
 
     async fn delete_media(&self, user: UserId) -> Result<(), Refusal> {
-        self.media()?.delete_all(user).await.map(drop)
+        self.media()?.delete_all(user).await
     }
 
     async fn purge_nodes(&self, round: u64) -> Vec<String> {

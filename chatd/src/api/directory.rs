@@ -16,7 +16,7 @@ use chatd_core::{
     rows::directory::{Entry, List},
     service::{Call, Query, Reply},
 };
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
     access::{Access, GROUPS_READ, USERS_READ},
@@ -126,13 +126,13 @@ async fn page<T, F: Future<Output = Result<Body, Refusal>>>(
         match caller.call(shard, Call::Read(query)).await? {
             Reply::Directory(part) if part.is_incomplete => {
                 let early = "the cluster is still listing the users and groups from before its upgrade: try again in a minute";
-                Err(Refusal::new(Code::Unavailable, early).into())
+                Err(Error::from(Refusal::new(Code::Unavailable, early)))
             }
             Reply::Directory(part) => Ok(part.entries),
             _ => Err(unexpected().into()),
         }
     });
-    let mut entries = parts.await?.concat();
+    let mut entries: Vec<Entry> = parts.try_concat().await?;
     entries.sort_unstable_by(|one, other| other.cmp(one));
     let more = entries.len() > limit as usize;
     entries.truncate(limit as usize);

@@ -57,7 +57,7 @@ impl Error {
     }
 
     pub(super) fn low_on_memory() -> Self {
-        let text = "this node has no memory for the request now, and has not begun it: wait for Retry-After, and send fewer requests at once";
+        let text = "this node has no memory for the request now, so it had no effect: wait for Retry-After, and send fewer requests at once";
         Self {
             retry_after_s: 1,
             retryable: true,

@@ -45,7 +45,7 @@ const PAGE_STEPS: usize = 64;
 /// Where an export continues. A number is the last item that was written, or 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cursor {
-    Account,
+    Files(u64),
     AccountData(u64),
     Blocks(u64),
     Groups(u64),
@@ -59,7 +59,7 @@ enum Cursor {
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Account => write!(f, "account.0"),
+            Self::Files(after) => write!(f, "files.{after}"),
             Self::AccountData(after) => write!(f, "data.{after}"),
             Self::Blocks(after) => write!(f, "blocks.{after}"),
             Self::Groups(after) => write!(f, "groups.{after}"),
@@ -93,6 +93,7 @@ impl Cursor {
         let (section, after) = text.split_once('.')?;
         let after = Id::parse(after)?.0;
         Some(match section {
+            "files" => Self::Files(after),
             "data" => Self::AccountData(after),
             "blocks" => Self::Blocks(after),
             "groups" => Self::Groups(after),
@@ -111,7 +112,8 @@ pub(super) async fn export_user(
     Access(context): Access<USERS_EXPORT>,
 ) -> Result<impl IntoResponse, Error> {
     let user = context.user("user", context.name("user")?)?;
-    let mut cursor = context.page(Cursor::parse)?.1.or(Some(Cursor::Account));
+    let given = context.page(Cursor::parse)?.1;
+    let mut cursor = given.or(Some(Cursor::Files(0)));
     let app = context.app.clone();
     let profile = read_of(&context, user, Read::Account(AccountRead::Profile { app })).await;
     let mut page = Export {
@@ -119,7 +121,7 @@ pub(super) async fn export_user(
         user,
         lines: String::new(),
     };
-    let (is_first, mut unknown) = (cursor == Some(Cursor::Account), None);
+    let (is_first, mut unknown) = (given.is_none(), None);
     match profile {
         Ok(profile) if is_first => page.line("profile", user_of(profile)?),
         Ok(_) => {}
@@ -169,10 +171,7 @@ impl Export<'_> {
     async fn step(&mut self, from: Cursor) -> Result<Option<Cursor>, Error> {
         let (eraser, user) = (&self.context.api.eraser, self.user);
         Ok(Some(match from {
-            Cursor::Account => {
-                self.files().await?;
-                self.devices().await?
-            }
+            Cursor::Files(after) => self.files(after).await?,
             Cursor::AccountData(after) => self.account_data(after).await?,
             Cursor::Blocks(after) => self.blocks(after).await?,
             Cursor::Groups(after) => {
@@ -251,9 +250,11 @@ impl Export<'_> {
         }
     }
 
-    async fn files(&mut self) -> Result<(), Error> {
+    /// Writes a page of files, and the devices after the last one.
+    async fn files(&mut self, after: u64) -> Result<Cursor, Error> {
         let media = self.context.api.eraser.media()?;
-        for file in media.list(self.user).await? {
+        let (files, next) = media.list(self.user, after).await?;
+        for file in files {
             let fields = json!({
                 "id": Id(file.id),
                 "url": file.url,
@@ -265,7 +266,10 @@ impl Export<'_> {
             });
             self.line("file", fields);
         }
-        Ok(())
+        match next {
+            Some(after) => Ok(Cursor::Files(after)),
+            None => self.devices().await,
+        }
     }
 
     async fn devices(&mut self) -> Result<Cursor, Error> {

@@ -31,6 +31,7 @@ use chatd_core::{
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
 use utoipa::ToSchema;
 
@@ -133,7 +134,7 @@ pub(super) struct ImportCheck {
     /// `message` as in `POST /import/messages`, and a user's `name`. A message is a fault if its group has no
     /// place for it, and a name gets `NOT_FOUND` if it was ever erased.
     #[schema(value_type = Vec<Object>, min_items = 1, max_items = 1000)]
-    parts: Vec<serde_json::Value>,
+    parts: Vec<Box<RawValue>>,
 }
 
 #[derive(Deserialize)]
@@ -304,7 +305,7 @@ pub(super) async fn check_import(
 async fn check_part(
     context: &Context,
     importer: &Importer<'_>,
-    part: &serde_json::Value,
+    part: &RawValue,
 ) -> Result<(), Error> {
     let part: Part = serde_path_to_error::deserialize(part)
         .map_err(|it| Error::invalid(it.to_string().chars().take(300).collect::<String>()))?;

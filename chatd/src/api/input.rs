@@ -15,7 +15,7 @@ use chat_proto::{
     limits::PAGE,
 };
 use chatd_core::{features::acting::Actor, placement::map::ShardMap, session::check_name};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
@@ -155,16 +155,13 @@ impl Context {
         Actor::new(&self.app, name, &self.api.limits, map, level)
     }
 
-    /// Asks every shard that has inboxes, and returns the results in the order of the shards.
-    pub(super) async fn at_every_shard<T, F: Future<Output = Result<T, Error>>>(
+    /// Asks every shard that has inboxes, and yields the results in the order of the shards.
+    pub(super) fn at_every_shard<F: Future>(
         &self,
         ask: impl Fn(ShardId) -> F,
-    ) -> Result<Vec<T>, Error> {
+    ) -> impl Stream<Item = F::Output> {
         let pending: Vec<_> = self.api.caller.shards.map().shards().map(ask).collect();
-        stream::iter(pending)
-            .buffered(BATCH_CONCURRENCY)
-            .try_collect()
-            .await
+        stream::iter(pending).buffered(BATCH_CONCURRENCY)
     }
 
     /// The size of the page, and its cursor as `parse` reads it.

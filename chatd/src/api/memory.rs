@@ -3,13 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    body::HttpBody as _,
+    body::{Bytes, HttpBody as _, to_bytes},
     extract::{Request, State},
     http::Method,
     middleware::Next,
     response::Response,
 };
-use tokio::time::timeout;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::timeout,
+};
 
 use super::{error::Error, state::Api};
 use crate::metrics::memory::Charge;
@@ -24,6 +27,57 @@ const ITEM_FACTOR: u64 = 64;
 const BATCH_BYTES: u64 = 4 << 20;
 /// The parsed text and its commands.
 const COPIES: u64 = 2;
+/// The size of the smallest pool.
+pub(crate) const MIN_POOL_BYTES: u64 = 8 << 20;
+
+/// The free bytes of each kind of work. One kind therefore cannot delay another.
+pub(crate) struct Pools {
+    short: Arc<Semaphore>,
+    batches: Arc<Semaphore>,
+    /// The long responses to reads that their callers have not received yet.
+    pages: Arc<Semaphore>,
+}
+
+impl Pools {
+    pub(crate) fn new(bytes_each: usize) -> Self {
+        let pool = || Arc::new(Semaphore::new(bytes_each));
+        Self {
+            short: pool(),
+            batches: pool(),
+            pages: pool(),
+        }
+    }
+}
+
+type Reservation = (OwnedSemaphorePermit, Charge);
+
+/// A response body that keeps its memory reserved until it is sent.
+struct Unsent {
+    body: Bytes,
+    _reservation: Reservation,
+}
+
+impl AsRef<[u8]> for Unsent {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+async fn acquire(
+    api: &Api,
+    pool: &Arc<Semaphore>,
+    bytes: u64,
+    max_wait: Duration,
+) -> Result<Reservation, Error> {
+    let permits = u32::try_from(bytes.min(MIN_POOL_BYTES)).unwrap_or(u32::MAX);
+    match timeout(max_wait, Arc::clone(pool).acquire_many_owned(permits)).await {
+        Ok(Ok(permit)) if !api.caller.shards.memory.is_exhausted() => {
+            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+            Ok((permit, Charge::new(api.metrics.memory.part("api"), bytes)))
+        }
+        _ => Err(Error::low_on_memory()),
+    }
+}
 
 /// Runs a request once its memory is free.
 pub(super) async fn reserve(
@@ -32,18 +86,30 @@ pub(super) async fn reserve(
     next: Next,
 ) -> Result<Response, Error> {
     let body = request.body().size_hint().lower();
-    let least = if request.method() == Method::GET || request.uri().path().ends_with("/search") {
-        READ_BYTES
-    } else {
-        WRITE_BYTES
-    };
+    let is_read = request.method() == Method::GET || request.uri().path().ends_with("/search");
+    let least = if is_read { READ_BYTES } else { WRITE_BYTES };
     let bytes = COPIES * body + (ITEM_FACTOR * body).clamp(least, BATCH_BYTES);
-    let pool = &api.memory[usize::from(ITEM_FACTOR * body > READ_BYTES)];
-    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-    let reserved = timeout(MAX_WAIT, pool.acquire_many(bytes)).await;
-    if reserved.is_err() || api.caller.shards.memory.is_exhausted() {
-        return Err(Error::low_on_memory());
+    let pool = if ITEM_FACTOR * body > READ_BYTES {
+        &api.memory.batches
+    } else {
+        &api.memory.short
+    };
+    let mut reservation = acquire(&api, pool, bytes, MAX_WAIT).await?;
+    let response = next.run(request).await;
+    let response_bytes = response.body().size_hint().lower();
+    if response_bytes <= WRITE_BYTES {
+        return Ok(response);
     }
-    let _charge = Charge::new(api.metrics.memory.part("api"), bytes as usize);
-    Ok(next.run(request).await)
+    // A read has no effect, so it can be refused after it has run. It does not wait, because it still holds
+    // memory of the short requests.
+    if is_read {
+        reservation = acquire(&api, &api.memory.pages, response_bytes, Duration::ZERO).await?;
+    }
+    let (head, body) = response.into_parts();
+    let unsent = Unsent {
+        // The handler has produced the whole body already.
+        body: to_bytes(body, usize::MAX).await.unwrap_or_default(),
+        _reservation: reservation,
+    };
+    Ok(Response::from_parts(head, Bytes::from_owner(unsent).into()))
 }

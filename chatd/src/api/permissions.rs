@@ -14,6 +14,7 @@ use chatd_core::{
     rows::policy::{Policy, Right},
     service::{Call, Query, Reply},
 };
+use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -119,8 +120,9 @@ pub(super) async fn set_permissions(
             {
                 tokio::time::sleep(SPREAD_POLL).await;
             }
-            Ok(())
+            Ok::<_, Error>(())
         })
+        .try_collect::<()>()
         .await?;
     Ok(Json(policy.into()))
 }

@@ -19,7 +19,7 @@ use chatd_core::{
     rows::moderation::ReportId,
     service::{Call, Query, Reply},
 };
-use futures_util::future::try_join_all;
+use futures_util::{TryStreamExt as _, future::try_join_all};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -111,18 +111,18 @@ pub(super) async fn list_reports(
     Access(context): Access<MESSAGES_READ>,
 ) -> Result<Json<Page<Report>>, Error> {
     let (limit, from) = context.page(parse)?;
-    let pages = context
-        .at_every_shard(|shard| read(&context, shard, from.unwrap_or_default(), limit + 1))
-        .await?;
-    // Nothing is known of a shard beyond the last report of a page that is not its last.
-    let ends = pages
-        .iter()
-        .filter(|it| it.more)
-        .filter_map(|it| it.items.last());
-    let known = ends.map(|it| it.report.id).min();
-    let mut all: Vec<_> = pages.into_iter().flat_map(|it| it.items).collect();
-    all.retain(|it| known.is_none_or(|known| it.report.id <= known));
-    all.sort_unstable_by_key(|it| it.report.id);
+    let mut pages =
+        context.at_every_shard(|shard| read(&context, shard, from.unwrap_or_default(), limit + 1));
+    let (mut all, mut known) = (Vec::new(), None);
+    while let Some(page) = pages.try_next().await? {
+        // Nothing is known of a shard beyond the last report of a page that is not its last.
+        let end = page.items.last().filter(|_| page.more);
+        known = end.map(|it| it.report.id).into_iter().chain(known).min();
+        all.extend(page.items);
+        all.retain(|it| known.is_none_or(|known| it.report.id <= known));
+        all.sort_unstable_by_key(|it| it.report.id);
+        all.truncate(limit as usize + 1);
+    }
     let after = |id: ReportId| ReportId {
         conversation: id.conversation.saturating_add(1),
         ..id

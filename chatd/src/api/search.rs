@@ -23,6 +23,8 @@ use crate::{app_json::Event, caller::unexpected};
 
 /// The time after which a request returns what it has found so far.
 const TIME_BUDGET: Duration = Duration::from_secs(1);
+/// A page ends with the shard's answer that reaches this size.
+const PAGE_BYTES: usize = 128 << 10;
 
 /// What to search for. All fields but `limit` and `cursor` must stay the same in later pages.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -83,7 +85,8 @@ pub(super) async fn search_messages(
         events.extend(page.events);
         search.limit = search.limit.saturating_sub(found);
         search.cursor = next.unwrap_or_default();
-        if !more || search.limit == 0 || Instant::now() >= deadline {
+        let bytes: usize = events.iter().map(prost::Message::encoded_len).sum();
+        if !more || search.limit == 0 || bytes >= PAGE_BYTES || Instant::now() >= deadline {
             return Ok(Json(Page::of_shard(events, more, &search.cursor)));
         }
     }

@@ -37,8 +37,7 @@ pub(crate) struct Api {
     /// Whether other machines may call without TLS.
     pub allow_plain: bool,
     pub metrics: Arc<Metrics>,
-    /// The bytes that are free for the work on short requests, and on batches, which must not delay those.
-    pub memory: [tokio::sync::Semaphore; 2],
+    pub memory: super::memory::Pools,
     /// The limit of `api.requests_per_second`.
     pub rate_limiter: AppRateLimiter,
     /// The keys that were used within the last second, each with the time before it was read.

@@ -90,49 +90,49 @@ impl Media {
         }
     }
 
-    /// All rows of a user, of which there are at most `MAX_FILES`.
-    async fn all_rows(&self, user: UserId) -> Result<Vec<MediaFile>, Refusal> {
-        let mut all: Vec<MediaFile> = Vec::new();
-        loop {
-            let page = self
-                .page(user.0, all.last().map_or(0, |file| file.id))
-                .await?
-                .files;
-            let is_last = page.len() < PAGE_FILES;
-            all.extend(page);
-            if is_last {
-                return Ok(all);
-            }
-        }
+    /// A page of a user's rows, and the id after which the next one begins.
+    async fn rows_after(
+        &self,
+        user: UserId,
+        after: u64,
+    ) -> Result<(Vec<MediaFile>, Option<u64>), Refusal> {
+        let files = self.page(user.0, after).await?.files;
+        let next = files.get(PAGE_FILES - 1).map(|last| last.id);
+        Ok((files, next))
     }
 
-    /// The files and unfinished uploads of a user.
-    pub(crate) async fn list(&self, user: UserId) -> Result<Vec<frame::MediaFile>, Refusal> {
-        let all = self.all_rows(user).await?;
-        let kept = all.iter().filter(|file| !file.is_deleted());
-        Ok(kept.map(|file| self.shown(file)).collect())
+    /// A page of the files and unfinished uploads of a user, and the id after which the next one begins.
+    pub(crate) async fn list(
+        &self,
+        user: UserId,
+        after: u64,
+    ) -> Result<(Vec<frame::MediaFile>, Option<u64>), Refusal> {
+        let (files, next) = self.rows_after(user, after).await?;
+        let kept = files.iter().filter(|file| !file.is_deleted());
+        Ok((kept.map(|file| self.shown(file)).collect(), next))
     }
 
-    /// Deletes all files of a user, and returns their number. All become unreachable before the store is
-    /// asked, so the sweep completes the work if the store is down.
-    pub(crate) async fn delete_all(&self, user: UserId) -> Result<u64, Refusal> {
-        let all = self.all_rows(user).await?;
-        for files in all.chunks(PAGE_FILES) {
-            try_join_all(
-                files
-                    .iter()
-                    .map(|file| self.commit(file, MediaStep::Delete(()))),
-            )
-            .await?;
+    /// Deletes all files of a user. All become unreachable before the store is asked, so the sweep completes
+    /// the work if the store is down.
+    pub(crate) async fn delete_all(&self, user: UserId) -> Result<(), Refusal> {
+        let hide = |file| async move { self.commit(&file, MediaStep::Delete(())).await };
+        self.for_each_row(user, hide).await?;
+        let remove = |file| async move { self.remove(&file, MediaStep::Delete(())).await };
+        self.for_each_row(user, remove).await
+    }
+
+    /// Runs a step for all rows of a user, one page at a time.
+    async fn for_each_row<T, F: Future<Output = Result<T, Refusal>>>(
+        &self,
+        user: UserId,
+        step: impl Fn(MediaFile) -> F,
+    ) -> Result<(), Refusal> {
+        let mut next = Some(0);
+        while let Some(after) = next {
+            let files;
+            (files, next) = self.rows_after(user, after).await?;
+            try_join_all(files.into_iter().map(&step)).await?;
         }
-        for files in all.chunks(PAGE_FILES) {
-            try_join_all(
-                files
-                    .iter()
-                    .map(|file| self.remove(file, MediaStep::Delete(()))),
-            )
-            .await?;
-        }
-        Ok(all.len() as u64)
+        Ok(())
     }
 }

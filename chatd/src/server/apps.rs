@@ -226,7 +226,7 @@ impl Apps {
             .map(TlsAcceptor::from);
         let api_bytes = super::memory::sizes(settings, settings.cluster.shards).api_bytes;
         let router = api::router(Arc::new(Api {
-            memory: [api_bytes; 2].map(tokio::sync::Semaphore::new),
+            memory: api::memory::Pools::new(api_bytes),
             caller,
             eraser,
             limits: settings.protocol_limits(),

@@ -6,6 +6,7 @@ use anyhow::{Result, ensure};
 use logstore::{engine::OutOfMemory, segment::MapLimits};
 
 use crate::{
+    api::memory::MIN_POOL_BYTES,
     overload::{memory_limit, monitor::memory_budget_bytes},
     settings::Settings,
 };
@@ -40,7 +41,7 @@ pub(super) struct Sizes {
     pub(super) max_unflushed_bytes: u64,
     pub(super) recovery_bytes: u64,
     pub(super) outbound_bytes: usize,
-    /// For the bodies of the server API's requests, and as much again for the work on short ones and on long ones.
+    /// For the bodies of the server API's requests, and as much again for each pool of its work.
     pub(super) api_bytes: usize,
     /// For what waits for the shard threads.
     pub(super) queue_bytes: usize,
@@ -118,7 +119,7 @@ fn derive(
         max_unflushed_bytes: (budget / 2).max(3 * memtable_bytes).min(limit / 2),
         recovery_bytes: limit / 100 * RECOVERY_PERCENT,
         outbound_bytes: edge.outbound_total_bytes.min(size(limit / 6)),
-        api_bytes: size((budget / 16).clamp(8 * MIB, 2_048 * MIB)),
+        api_bytes: size((budget / 16).clamp(MIN_POOL_BYTES, 2_048 * MIB)),
         queue_bytes: size(budget / 16),
         peer_bytes: size(budget / 6),
         connections: edge.max_connections.unwrap_or(connections),

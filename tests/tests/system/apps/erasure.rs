@@ -310,3 +310,25 @@ fn the_page_on_data_deletion_runs_as_written() {
     );
     assert!(!history(&api, "carol", &receipt["user"]).is_empty());
 }
+
+#[test]
+fn more_than_a_page_of_files_is_exported_and_erased() {
+    let folder = tempfile::tempdir().unwrap();
+    let (node, api) = one_node(folder.path(), &[]);
+    for number in 0..33 {
+        let path = folder.path().join(format!("{number}.txt"));
+        std::fs::write(&path, "note").unwrap();
+        api.chatctl(
+            &node,
+            &["--as", "ann", "media", "upload", &path.to_string_lossy()],
+        );
+    }
+    let export = api.chatctl(&node, &["user", "export", "ann"]);
+    assert_eq!(export.matches(r#""type":"file""#).count(), 33);
+    api.chatctl(&node, &["user", "erase", "ann", "--yes"]);
+    until("the user is removed", || {
+        api.all("/erasures")[0]["stage"] == "removed"
+    });
+    let stored = chat_tests::disk::files_below(&node.data().join("media/files"));
+    assert_eq!(stored.unwrap().len(), 0);
+}

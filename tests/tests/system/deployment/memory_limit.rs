@@ -1,6 +1,10 @@
 //! A node in a real cgroup lives within the cgroup's limit.
 
-use std::{net::SocketAddr, thread};
+use std::{
+    io::Write as _,
+    net::{SocketAddr, TcpStream},
+    thread,
+};
 
 use anyhow::Result;
 use chat_tests::{
@@ -122,6 +126,46 @@ fn a_burst_of_batches_above_the_limit_is_shed_and_the_node_recovers() -> Result<
         "chatd_memory_part_bytes{part=\"request_bodies\"} 0\n"
     );
     Ok(())
+}
+
+#[test]
+fn a_body_of_many_small_objects_takes_little_memory() -> Result<()> {
+    let Some(cgroup) = cgroup(128) else {
+        return Ok(());
+    };
+    let (options, api) = options(Some(&cgroup), &[])?;
+    let _node = Node::start_with(options)?;
+    let body = format!(r#"{{"parts": [[{}0]]}}"#, r#"{"":0},"#.repeat(290_000));
+    let (status, answer) = call(api, "POST", "import/check", &body)?;
+    assert_eq!((status, &answer["faults"][0]["index"]), (200, &json!(0)));
+    Ok(())
+}
+
+#[test]
+fn pages_that_are_not_read_stay_within_their_share() -> Result<()> {
+    let (options, api) = options(None, &["edge.memory_bytes=128Mi"])?;
+    let node = Node::start_with(options)?;
+    // JSON takes six bytes for each of these characters.
+    let message =
+        json!({"from": "ann", "to": {"user": "bob"}, "content": {"text": "\u{1}".repeat(60_000)}});
+    for _ in 0..4 {
+        assert_eq!(call(api, "POST", "messages", &message.to_string())?.0, 200);
+    }
+    let page = "users/bob/conversations/user:ann/messages";
+    let request = format!(
+        "GET /server/v1/apps/default/{page} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer chatd_dev\r\n\r\n"
+    );
+    let mut unread = Vec::new();
+    while call(api, "GET", page, "")?.0 != 429 {
+        assert!(unread.len() < 60, "no read is refused");
+        let mut connection = TcpStream::connect(api)?;
+        // The kernel's buffers take the first few pages.
+        connection.write_all(request.repeat(16).as_bytes())?;
+        unread.push(connection);
+    }
+    assert_eq!(call(api, "GET", "users/bob/unread", "")?.0, 200);
+    drop(unread);
+    node.wait_until(READY_WITHIN, |_| Ok(call(api, "GET", page, "")?.0 == 200))
 }
 
 #[test]
