@@ -54,7 +54,7 @@ pub(crate) fn recount<E: From<Unreadable>>(
     range: impl FnOnce(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<(), E> {
     let counts = &mut overlay.reactions;
-    // A deletion of the message clears the counts, so only a rewrite can meet an older row that has them.
+    // A deletion clears the counts, so the lookup is needed only in a rewrite or for a message that is known as deleted.
     if !counts.is_empty()
         && (masks.is_rewrite || masks.is_deleted(target.conversation, target.msg_id.0)?)
         && are_deleted(masks, target)?
