@@ -38,7 +38,7 @@ use axum::{
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use crate::{admin::port::Profile, metrics::Reason};
-pub(crate) use state::Api;
+pub(crate) use state::{Api, MemoryPools};
 
 /// The bounds of the listener.
 pub(crate) const PROFILE: Profile = Profile {

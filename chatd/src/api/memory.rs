@@ -30,25 +30,6 @@ const COPIES: u64 = 2;
 /// The size of the smallest pool.
 pub(crate) const MIN_POOL_BYTES: u64 = 8 << 20;
 
-/// The free bytes of each kind of work. One kind therefore cannot delay another.
-pub(crate) struct Pools {
-    short: Arc<Semaphore>,
-    batches: Arc<Semaphore>,
-    /// The long responses to reads that their callers have not received yet.
-    pages: Arc<Semaphore>,
-}
-
-impl Pools {
-    pub(crate) fn new(bytes_each: usize) -> Self {
-        let pool = || Arc::new(Semaphore::new(bytes_each));
-        Self {
-            short: pool(),
-            batches: pool(),
-            pages: pool(),
-        }
-    }
-}
-
 type Reservation = (OwnedSemaphorePermit, Charge);
 
 /// A response body that keeps its memory reserved until it is sent.

@@ -14,6 +14,7 @@ use chatd_core::{
     service::{Call, Query, Reply},
     session::AppRateLimiter,
 };
+use tokio::sync::Semaphore;
 
 use crate::{
     caller::{Caller, unexpected},
@@ -37,7 +38,7 @@ pub(crate) struct Api {
     /// Whether other machines may call without TLS.
     pub allow_plain: bool,
     pub metrics: Arc<Metrics>,
-    pub memory: super::memory::Pools,
+    pub memory: MemoryPools,
     /// The limit of `api.requests_per_second`.
     pub rate_limiter: AppRateLimiter,
     /// The keys that were used within the last second, each with the time before it was read.
@@ -61,5 +62,24 @@ impl Api {
         keys.retain(|_, (at, _)| at.elapsed() < KEY_FRESH_FOR);
         keys.extend(key.clone().map(|key| (id, (asked, key))));
         Ok(key)
+    }
+}
+
+/// The free bytes of each kind of work. One kind therefore cannot delay another.
+pub(crate) struct MemoryPools {
+    pub short: Arc<Semaphore>,
+    pub batches: Arc<Semaphore>,
+    /// The long responses to reads that their callers have not received yet.
+    pub pages: Arc<Semaphore>,
+}
+
+impl MemoryPools {
+    pub(crate) fn new(bytes_each: usize) -> Self {
+        let pool = || Arc::new(Semaphore::new(bytes_each));
+        Self {
+            short: pool(),
+            batches: pool(),
+            pages: pool(),
+        }
     }
 }

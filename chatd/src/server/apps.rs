@@ -226,7 +226,7 @@ impl Apps {
             .map(TlsAcceptor::from);
         let api_bytes = super::memory::sizes(settings, settings.cluster.shards).api_bytes;
         let router = api::router(Arc::new(Api {
-            memory: api::memory::Pools::new(api_bytes),
+            memory: api::MemoryPools::new(api_bytes),
             caller,
             eraser,
             limits: settings.protocol_limits(),
