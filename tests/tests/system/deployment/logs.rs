@@ -1,6 +1,10 @@
 //! The audit log, and logs whose reader has stalled.
 
-use std::{fs, net::SocketAddr, path::Path};
+use std::{
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Result;
 use chat_tests::{
@@ -29,30 +33,37 @@ fn read(node: &Node, path: &Path, count: usize) -> Result<Vec<Value>> {
         .collect()
 }
 
-#[test]
-fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
-    let (folder, api) = (
-        tempfile::tempdir()?,
-        SocketAddr::from(([127, 0, 0, 1], own_port()?)),
-    );
-    let (path, token) = (folder.path().join("audit"), folder.path().join("token"));
-    fs::write(&token, "a-secret-admin-token")?;
+const TOKEN: &str = "a-secret-admin-token";
+
+/// A node, the address of its server API, and the path of its audit log.
+fn start_audited(folder: &Path) -> Result<(Node, SocketAddr, PathBuf)> {
+    let api = SocketAddr::from(([127, 0, 0, 1], own_port()?));
+    let (path, token) = (folder.join("audit"), folder.join("token"));
+    fs::write(&token, TOKEN)?;
     let node = Node::start_with(with_settings(&[
         "cluster.shards=2",
         &format!("api.listen={api}"),
         &format!("logging.audit={}", path.display()),
         &format!("admin.token_file={}", token.display()),
     ]))?;
-    let call = |address, key: &str, request: &str, body: &str| {
-        let (method, path) = request.split_once(' ').unwrap();
-        let (path, key) = (
-            path.replace('~', "/server/v1/apps/default"),
-            format!("Authorization: Bearer {key}\r\n"),
-        );
-        http::request(address, method, &path, &key, body.as_bytes())
-            .unwrap()
-            .status
-    };
+    Ok((node, api, path))
+}
+
+fn call(address: SocketAddr, key: &str, request: &str, body: &str) -> u16 {
+    let (method, path) = request.split_once(' ').unwrap();
+    let (path, key) = (
+        path.replace('~', "/server/v1/apps/default"),
+        format!("Authorization: Bearer {key}\r\n"),
+    );
+    http::request(address, method, &path, &key, body.as_bytes())
+        .unwrap()
+        .status
+}
+
+#[test]
+fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api, path) = start_audited(folder.path())?;
     let message = r#"{"from": "ann", "to": {"user": "zoe"}, "content": {"text": "secret"}}"#;
     assert_eq!(call(api, "chatd_dev", "POST ~/messages", message), 200);
     call(
@@ -98,7 +109,7 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     fs::rename(&path, folder.path().join("rotated"))?;
     signal(node.process().unwrap(), Signal::HUP);
     node.wait_until(READY_WITHIN, |node| Ok(node.log().contains("SIGHUP")))?;
-    for token in ["a-wrong-secret", "a-secret-admin-token"] {
+    for token in ["a-wrong-secret", TOKEN] {
         call(
             node.admin(),
             token,
@@ -110,12 +121,7 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     assert_eq!(brief(read(&node, &path, 2)?), expected);
 
     let key = r#"{"app": "default", "name": "secret", "scopes": ["users:erase"]}"#;
-    call(
-        node.admin(),
-        "a-secret-admin-token",
-        "POST /v1/api-keys",
-        key,
-    );
+    call(node.admin(), TOKEN, "POST /v1/api-keys", key);
     call(
         api,
         "chatd_dev",
@@ -125,8 +131,13 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     let lines = read(&node, &path, 4)?;
     assert_eq!(lines[2]["params"]["id"].as_str().map(str::len), Some(16));
     assert_eq!(lines[3]["params"]["messages"], true);
+    Ok(())
+}
 
-    // Neither log takes text from a place that the server does not validate.
+#[test]
+fn no_log_takes_text_that_the_server_does_not_validate() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api, path) = start_audited(folder.path())?;
     let address = "ab".repeat(32);
     call(
         api,
@@ -135,16 +146,11 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
         "",
     );
     for request in ["GET /v1/status", "DELETE /v1/api-keys/chatd_a_secret"] {
-        call(
-            node.admin(),
-            "a-secret-admin-token",
-            request,
-            r#"{"zoe": 1}"#,
-        );
+        call(node.admin(), TOKEN, request, r#"{"zoe": 1}"#);
     }
-    let lines = read(&node, &path, 7)?;
-    assert_eq!(lines[4]["params"], json!({"file": address[..32]}));
-    assert_eq!(lines[5]["params"], json!({}));
+    let lines = read(&node, &path, 3)?;
+    assert_eq!(lines[0]["params"], json!({"file": address[..32]}));
+    assert_eq!(lines[1]["params"], json!({}));
     node.wait_until(READY_WITHIN, |it| {
         Ok(it.log().contains("/v1/api-keys/{id}"))
     })?;

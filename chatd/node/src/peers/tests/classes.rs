@@ -215,7 +215,7 @@ fn consensus_and_bulk_stop_at_their_shares_and_take_nothing_from_data() {
 
 #[test]
 fn the_links_of_a_node_with_little_memory_have_smaller_shares() {
-    for (memory_mib, scale) in [(128, 1), (76, 2), (75, 3), (0, 4)] {
+    for (memory_mib, scale) in [(128, 1), (76, 2), (58, 4), (0, 4)] {
         let peers = connected().0.with_memory(memory_mib << 20);
         let message = append(LONG);
         let taken = (0..100).filter(|_| peers.send_to_node(B, &message)).count();
