@@ -50,13 +50,13 @@ fn start_audited(folder: &Path) -> Result<(Node, SocketAddr, PathBuf)> {
 }
 
 fn call(address: SocketAddr, key: &str, request: &str, body: &str) -> u16 {
-    let (method, path) = request.split_once(' ').unwrap();
+    let (method, path) = request.split_once(' ').expect("a method and a path");
     let (path, key) = (
         path.replace('~', "/server/v1/apps/default"),
         format!("Authorization: Bearer {key}\r\n"),
     );
     http::request(address, method, &path, &key, body.as_bytes())
-        .unwrap()
+        .expect("the node answers")
         .status
 }
 
