@@ -1,6 +1,6 @@
 //! Reads the marks that a device has missed, that follow from an ACK, or that wait for another shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::{
     event::{Header, Kind},
@@ -13,7 +13,7 @@ use crate::{
     command::marks::{ConversationMark, RemoteMark},
     rows::family,
     shard::keys::{self, Values as _},
-    store::{Direction, Key, Range, ReadRows, Row, ShardStore, Unreadable},
+    store::{Direction, Key, Range, ReadRows, Row, Unreadable},
 };
 
 pub(crate) const fn build_receipt(
@@ -33,9 +33,38 @@ pub(crate) const fn build_receipt(
     }
 }
 
+/// The destination, the target and the user of a mark that waits for another shard.
+pub(crate) type PendingKey = (ShardId, u64, u64);
+
+const fn pending(
+    (destination, target, user): PendingKey,
+    mark: &MemberMark,
+) -> (ShardId, RemoteMark) {
+    let remote = RemoteMark {
+        target,
+        user,
+        delivered: mark.delivered,
+        seen: mark.seen,
+    };
+    (destination, remote)
+}
+
+/// Those of the marks that still wait for their destinations.
+pub(crate) fn load_pending(
+    store: &impl ReadRows,
+    of: &BTreeSet<PendingKey>,
+) -> Result<Vec<(ShardId, RemoteMark)>, Unreadable> {
+    let mut found = Vec::new();
+    for key in of {
+        let mark = store.load(&marks::pending_mark_key(key.0, key.1, UserId(key.2)))?;
+        found.extend(mark.map(|mark| pending(*key, &mark)));
+    }
+    Ok(found)
+}
+
 /// Marks that wait for their destinations, at most `limit` behind `after`.
 pub(crate) fn read_pending(
-    store: &impl ShardStore,
+    store: &impl ReadRows,
     after: Option<(ShardId, RemoteMark)>,
     limit: usize,
 ) -> Result<Vec<(ShardId, RemoteMark)>, Unreadable> {
@@ -51,16 +80,9 @@ pub(crate) fn read_pending(
         .range(&range)?
         .iter()
         .map(|(key, row)| {
-            let mark: MemberMark = keys::decode(key, row)?;
-            let destination = key.number(0) >> 48;
-            let remote = RemoteMark {
-                target: key.number(2),
-                user: key.number(10),
-                delivered: mark.delivered,
-                seen: mark.seen,
-            };
-            let destination = ShardId(u16::try_from(destination).expect("16 bits"));
-            Ok((destination, remote))
+            let destination = ShardId(u16::try_from(key.number(0) >> 48).expect("16 bits"));
+            let of = (destination, key.number(2), key.number(10));
+            Ok(pending(of, &keys::decode(key, row)?))
         })
         .collect()
 }

@@ -61,7 +61,7 @@ impl OutboxState {
     /// Schedules resends to the new leaders of `shards`. Returns whether there are any.
     pub(super) fn leaders_changed(&mut self, now_ms: u64, shards: &BTreeSet<ShardId>) -> bool {
         let has_entries = self.outgoing.leaders_changed(now_ms, shards);
-        let has_marks = self.relay.leaders_changed(now_ms);
+        let has_marks = self.relay.leaders_changed(now_ms, shards);
         has_entries || has_marks
     }
 
@@ -72,7 +72,7 @@ impl OutboxState {
 
     /// The memory of the streams.
     pub(super) fn bytes(&self) -> usize {
-        self.outgoing.bytes() + self.incoming.bytes()
+        self.outgoing.bytes() + self.incoming.bytes() + self.relay.bytes()
     }
 
     /// When the next timer expires.

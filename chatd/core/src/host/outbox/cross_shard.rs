@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{
     command::marks::{Marks, MarksConfirm, RemoteMark},
-    conversation::receipts,
     host::{leader::Leading, shared::Shared},
     message::{OutboxApplied, OutboxItem, ShardPayload},
     router,
@@ -85,8 +84,7 @@ impl<S: ShardStore> Leading<'_, S> {
             // If the queue is full, the marks stay pending and are resent.
             proposals.push_own(MarksConfirm { marks }, Bytes::new());
         }
-        let read = |after, limit| receipts::read_pending(store, after, limit);
-        leader.outbox.relay.repeat(now_ms, settings, read)
+        leader.outbox.relay.repeat(now_ms, settings, store)
     }
 
     /// Whether deliveries from other shards may be proposed. If not, their source resends them.

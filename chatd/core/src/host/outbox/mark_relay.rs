@@ -1,12 +1,20 @@
 //! Sends marks to other shards. Marks are state that is merged by maximum, so they bypass the outbox. A
 //! mark is sent when it changes and resent until the destination confirms it, which deletes its pending
 //! row.
+//!
+//! A scan of the pending rows reads a block of every segment. A leader therefore remembers their keys, and
+//! scans only when it is new or has more than a page of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::ids::ShardId;
 
-use crate::{command::marks::RemoteMark, host::interface::HostSettings, store::Unreadable};
+use crate::{
+    command::marks::RemoteMark,
+    conversation::receipts::{self, PendingKey},
+    host::interface::HostSettings,
+    store::{ReadRows, Unreadable},
+};
 
 /// Marks in one message or command.
 const MARKS_PER_MESSAGE: usize = 256;
@@ -32,6 +40,8 @@ pub(super) struct MarkRelay {
     repeat_due_ms: Option<u64>,
     /// Where the next scan starts.
     repeat_from: Option<(ShardId, RemoteMark)>,
+    /// The keys of all rows that may be pending, or `None` if only a scan can tell.
+    keys: Option<BTreeSet<PendingKey>>,
 }
 
 impl MarkRelay {
@@ -42,6 +52,10 @@ impl MarkRelay {
 
     /// Marks changed; they are looked through again at `repeat_ms`.
     pub(super) fn add(&mut self, repeat_ms: u64, pending: Vec<(ShardId, RemoteMark)>) {
+        if let Some(keys) = &mut self.keys {
+            keys.extend(pending.iter().map(key_of));
+        }
+        self.keys.take_if(|keys| keys.len() >= REPEATED);
         for (destination, mark) in pending {
             let marks = self.out.entry(destination).or_default();
             marks.insert((mark.target, mark.user), mark);
@@ -49,8 +63,13 @@ impl MarkRelay {
         self.repeat_due_ms.get_or_insert(repeat_ms);
     }
 
-    /// Some shard has a new leader, which may have missed marks. Returns whether any are pending.
-    pub(super) fn leaders_changed(&mut self, now_ms: u64) -> bool {
+    /// These shards have new leaders, which may have missed marks. Returns whether any are pending.
+    pub(super) fn leaders_changed(&mut self, now_ms: u64, shards: &BTreeSet<ShardId>) -> bool {
+        let is_affected =
+            |keys: &BTreeSet<PendingKey>| keys.iter().any(|it| shards.contains(&it.0));
+        if !self.keys.as_ref().is_none_or(is_affected) {
+            return false;
+        }
         let soon_ms = now_ms + LEADER_CHANGE_DELAY_MS;
         self.repeat_due_ms = self.repeat_due_ms.map(|due_ms| due_ms.min(soon_ms));
         self.repeat_due_ms.is_some()
@@ -82,25 +101,26 @@ impl MarkRelay {
         in_messages(confirms.unwrap_or_default().into_values())
     }
 
-    /// Resends one page of pending rows when the timer has expired. `read` fetches the rows after a
-    /// given one.
+    /// Resends one page of pending rows when the timer has expired.
     pub(super) fn repeat(
         &mut self,
         now_ms: u64,
         settings: &HostSettings,
-        read: impl FnOnce(
-            Option<(ShardId, RemoteMark)>,
-            usize,
-        ) -> Result<Vec<(ShardId, RemoteMark)>, Unreadable>,
+        store: &impl ReadRows,
     ) -> Result<(), Unreadable> {
         if self.repeat_due_ms.is_none_or(|due| due > now_ms) {
             return Ok(());
         }
         let after = self.repeat_from.take();
         let from_the_start = after.is_none();
-        let rows = read(after, REPEATED)?;
+        let rows = match &self.keys {
+            Some(keys) => receipts::load_pending(store, keys)?,
+            None => receipts::read_pending(store, after, REPEATED)?,
+        };
         if rows.len() == REPEATED {
             self.repeat_from = rows.last().cloned();
+        } else if from_the_start {
+            self.keys = Some(rows.iter().map(key_of).collect());
         }
         let nothing = rows.is_empty() && from_the_start;
         for (destination, mark) in rows {
@@ -112,12 +132,21 @@ impl MarkRelay {
         Ok(())
     }
 
+    /// The nodes of a tree are about half full.
+    pub(super) fn bytes(&self) -> usize {
+        2 * self.keys.as_ref().map_or(0, BTreeSet::len) * size_of::<PendingKey>()
+    }
+
     pub(super) fn due_ms(&self) -> Option<u64> {
         self.confirm_due_ms
             .into_iter()
             .chain(self.repeat_due_ms)
             .min()
     }
+}
+
+const fn key_of((destination, mark): &(ShardId, RemoteMark)) -> PendingKey {
+    (*destination, mark.target, mark.user)
 }
 
 /// Cuts marks into messages or commands.
@@ -133,11 +162,16 @@ pub(super) fn in_messages(
 
 #[cfg(test)]
 mod tests {
-    use chat_proto::ids::NodeId;
+    use bytes::Bytes;
+    use chat_proto::ids::{NodeId, ReplicaId, UserId};
     use std::sync::Arc;
 
     use super::*;
-    use crate::placement::map::ShardMap;
+    use crate::{
+        conversation::marks::pending_mark_key,
+        placement::map::ShardMap,
+        store::{Row, memory::MemoryStore},
+    };
 
     /// A steady flow of confirmations must not postpone the deletion of pending rows.
     #[test]
@@ -149,19 +183,51 @@ mod tests {
         assert_eq!(relay.take_confirmed(2).count(), 1);
     }
 
+    /// A store with so many marks that wait for shard 2.
+    fn store_with(users: std::ops::Range<u64>) -> MemoryStore {
+        let mut store = MemoryStore::new(ReplicaId(1));
+        let row = Row {
+            header: Bytes::new(),
+            body: None,
+        };
+        store.overwrite(users.map(|it| (pending_mark_key(ShardId(2), 7, UserId(it)), row.clone())));
+        store
+    }
+
+    /// The number of marks that leave when the timer expires.
+    fn resent(relay: &mut MarkRelay, store: &MemoryStore) -> usize {
+        let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
+        let now_ms = relay.due_ms().expect("marks are pending");
+        relay.repeat(now_ms, &settings, store).unwrap();
+        relay.take_out().map(|(_, marks)| marks.len()).sum()
+    }
+
     /// The empty page after the last full one does not mean that nothing is pending.
     #[test]
     fn pending_rows_that_fill_a_page_are_sent_until_they_are_confirmed() {
-        let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(1)));
+        let (mut relay, store) = (MarkRelay::default(), store_with(0..REPEATED as u64));
+        relay.begin(0);
+        let pages = [(); 4].map(|()| resent(&mut relay, &store));
+        assert_eq!(pages, [REPEATED, 0, REPEATED, 0]);
+    }
+
+    /// A scan would also find the rows that the relay was never told of.
+    #[test]
+    fn a_leader_scans_once_and_then_reads_only_the_rows_that_it_knows() {
         let mut relay = MarkRelay::default();
         relay.begin(0);
-        for _ in 0..4 {
-            let now_ms = relay.due_ms().expect("there are such rows");
-            let read = |after: Option<_>, limit| {
-                let rows = if after.is_none() { limit } else { 0 };
-                Ok(vec![(ShardId(2), RemoteMark::default()); rows])
-            };
-            relay.repeat(now_ms, &settings, read).unwrap();
-        }
+        assert_eq!(resent(&mut relay, &store_with(0..3)), 3);
+        let added = RemoteMark {
+            target: 7,
+            user: 5,
+            ..RemoteMark::default()
+        };
+        relay.add(0, vec![(ShardId(2), added)]);
+        assert_eq!(relay.take_out().count(), 1);
+        assert_eq!(resent(&mut relay, &store_with(1..9)), 3);
+        assert!(!relay.leaders_changed(0, &[ShardId(3)].into()));
+        assert!(relay.leaders_changed(0, &[ShardId(2)].into()));
+        assert_eq!(resent(&mut relay, &store_with(0..0)), 0);
+        assert_eq!(relay.due_ms(), None);
     }
 }
