@@ -29,7 +29,6 @@ use chat_node::{
 use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{
     command::settings::SettingsChange,
-    compaction,
     host::{ChangeOutcome, Counters, MemoryUse, ToHost, TopologyOutcome},
     message::ToSession,
     placement::map::{SYSTEM, ShardMap},
@@ -106,7 +105,6 @@ pub struct Config {
 pub struct Shards {
     shared: Arc<Shared>,
     map: Arc<ShardMap>,
-    compaction: compaction::Limits,
     pub(crate) memory: Arc<MemoryUse>,
     pub(crate) files: Arc<SegmentFiles>,
 }
@@ -577,7 +575,6 @@ impl Parts {
             shards: Shards {
                 shared: Arc::clone(&shared),
                 map: node.map,
-                compaction: config.host.compaction,
                 memory,
                 files,
             },

@@ -2,8 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-use chat_node::worker::SegmentWrites;
-use chatd_core::compaction::{Layout, Limits};
+use chat_node::worker::{SegmentWrites, StorageUse};
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 
 use super::catalog::metrics;
@@ -36,18 +35,14 @@ impl Storage {
         }
     }
 
-    /// Sets the gauges from the layouts of all replicas on this node.
-    pub(crate) fn measure<'a>(
-        &self,
-        layouts: impl Iterator<Item = &'a Layout> + Clone,
-        limits: Limits,
-    ) {
-        let sum = |of: &dyn Fn(&Layout) -> u64| {
-            i64::try_from(layouts.clone().map(of).sum::<u64>()).unwrap_or(i64::MAX)
+    /// Sets the gauges from all replicas on this node.
+    pub(crate) fn measure(&self, replicas: &[StorageUse]) {
+        let sum = |of: fn(&StorageUse) -> u64| {
+            i64::try_from(replicas.iter().map(of).sum::<u64>()).unwrap_or(i64::MAX)
         };
-        self.segments.set(sum(&Layout::segments));
-        self.segment_bytes.set(sum(&Layout::stored_bytes));
-        self.backlog_bytes.set(sum(&|it| it.backlog_bytes(limits)));
+        self.segments.set(sum(|it| it.segments));
+        self.segment_bytes.set(sum(|it| it.bytes));
+        self.backlog_bytes.set(sum(|it| it.backlog_bytes));
         if let flushed @ 1.. = self.flushed_bytes.get() {
             let written = flushed + self.merged_bytes.get() + self.wal_bytes.get();
             self.write_amplification

@@ -16,6 +16,7 @@ use chat_node::{
     peers::Peers,
     queues::Queues,
     startup,
+    worker::StorageUse,
 };
 use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{
@@ -56,8 +57,10 @@ pub(super) enum ToThread {
     OpenCuts(Sender<Vec<chat_node::worker::OpenCut>>),
     /// Whether a shard is led here.
     Leads(ShardId, Sender<bool>),
-    /// The runs and pending merges of each replica.
-    Storage(Sender<Vec<(ShardId, Layout)>>),
+    /// The runs and pending merges of these replicas.
+    Layouts(Vec<ShardId>, Sender<Vec<(ShardId, Layout)>>),
+    /// What each replica stores.
+    StorageUse(Sender<Vec<StorageUse>>),
     /// A purge round, which the thread passes to the WAL thread.
     PurgeWal(u64),
     /// A change of the topology, for shard 0.

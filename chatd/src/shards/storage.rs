@@ -1,28 +1,37 @@
 //! Reports what the replicas on this node store.
 
 use chat_proto::ids::ShardId;
-use chatd_core::compaction::Layout;
+use chatd_core::{compaction::Layout, placement::map::SYSTEM};
 
 use super::{Shards, shared::ToThread};
+
+/// A layout takes a block of every segment, so a shard thread reads only so many between its other work.
+const LAYOUTS_PER_REQUEST: usize = 32;
 
 impl Shards {
     /// The layout of every readable replica on this node, or `None` if a shard thread does not
     /// answer in time. It waits for those threads, so call it off the event loop.
     #[must_use]
     pub fn storage(&self) -> Option<Vec<(ShardId, Layout)>> {
-        let ask = |thread| self.shared.ask(thread, ToThread::Storage);
-        let answers: Option<Vec<_>> = (0..self.threads()).map(ask).collect();
-        Some(answers?.into_iter().flatten().collect())
+        let (map, mut layouts) = (self.map(), Vec::new());
+        for thread in 0..self.threads() {
+            let shards = [SYSTEM].into_iter().chain(map.shards());
+            let shards = Vec::from_iter(shards.filter(|it| self.shared.thread_of(*it) == thread));
+            for page in shards.chunks(LAYOUTS_PER_REQUEST) {
+                let request = |answer| ToThread::Layouts(page.to_vec(), answer);
+                layouts.extend(self.shared.ask(thread, request)?);
+                // The thread would otherwise take the next request before it steps its shards.
+                std::thread::sleep(std::time::Duration::from_millis(1));
+            }
+        }
+        Some(layouts)
     }
 
     /// Updates the storage gauges. It waits as [`Shards::storage`] does.
     pub(crate) fn measure_storage(&self) {
-        if let Some(layouts) = self.storage() {
-            let layouts = layouts.iter().map(|(_, layout)| layout);
-            self.shared
-                .metrics
-                .storage
-                .measure(layouts, self.compaction);
+        let ask = |thread| self.shared.ask(thread, ToThread::StorageUse);
+        if let Some(answers) = (0..self.threads()).map(ask).collect::<Option<Vec<_>>>() {
+            self.shared.metrics.storage.measure(&answers.concat());
         }
     }
 }

@@ -13,10 +13,9 @@ use chat_node::{
     worker::{FromWorker, Worker},
 };
 use chatd_core::{
-    host::Counters,
+    host::{Counters, ToHost},
     message::{LIST_KEEPS, Now},
     peer::ToNode,
-    placement::map::SYSTEM,
     shard::walk::WalkPage,
 };
 use crossbeam_channel::{Receiver, Sender};
@@ -38,7 +37,8 @@ const STOP_AT_MOST_MS: u64 = 5_000;
 /// How long a stopping thread waits for leadership transfers, which spare the peers an election
 /// timeout.
 const HANDS_OVER_MS: u64 = 1_000;
-/// Events taken before the shards are stepped: larger batches cost latency.
+/// Events taken before the shards are stepped: larger batches cost latency. Raft messages do not count,
+/// because they are cheap to take, and one round of heartbeats can have more.
 const EVENTS_PER_PASS: usize = 1024;
 /// How often a thread without deadlines checks whether the node has failed.
 const LONGEST_WAIT_MS: u64 = 1_000;
@@ -106,11 +106,17 @@ impl Thread {
     fn pass_if_due(&mut self) -> u64 {
         let now = clock::now();
         if self.due_ms(now.mono_ms) <= now.mono_ms {
-            for _ in 0..EVENTS_PER_PASS {
+            let mut counted = 0;
+            for _ in 0..self.shared.bounds.worker {
                 let Ok(event) = self.queue.try_recv() else {
                     break;
                 };
+                let is_raft = matches!(event, ToThread::Work(ToWorker::Host(ToHost::Peer { .. })));
                 self.take(now, event);
+                counted += usize::from(!is_raft);
+                if counted == EVENTS_PER_PASS {
+                    break;
+                }
             }
             if !self.shared.failed.load(Ordering::Acquire) {
                 self.step(clock::now());
@@ -191,13 +197,11 @@ impl Thread {
             ToThread::Leads(shard, answer) => {
                 answer.try_send(self.worker.host().leads(shard)).ok();
             }
-            ToThread::Storage(answer) => {
-                let shards = [SYSTEM]
-                    .into_iter()
-                    .chain(self.worker.host().map().shards());
-                let layouts = shards.filter_map(|shard| Some((shard, self.worker.layout(shard)?)));
-                drop(answer.try_send(layouts.collect()));
+            ToThread::Layouts(shards, answer) => {
+                let layout = |shard| Some((shard, self.worker.layout(shard)?));
+                drop(answer.try_send(shards.into_iter().filter_map(layout).collect()));
             }
+            ToThread::StorageUse(answer) => drop(answer.try_send(self.worker.storage_use())),
             ToThread::PurgeWal(round) => {
                 self.shared.send_to_log(&self.log, ToLog::Purge(round));
             }

@@ -178,12 +178,6 @@ impl Layout {
         bytes(&self.stored)
     }
 
-    /// The number of this replica's segment files.
-    #[must_use]
-    pub fn segments(&self) -> u64 {
-        self.stored.iter().map(|run| u64::from(run.segments)).sum()
-    }
-
     /// The bytes that merges still have to read: those that are planned, and those that are due.
     #[must_use]
     pub fn backlog_bytes(&self, limits: Limits) -> u64 {

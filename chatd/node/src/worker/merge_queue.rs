@@ -17,6 +17,17 @@ pub struct SegmentWrites {
     pub merges: u64,
 }
 
+/// What a replica stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StorageUse {
+    /// The number of its segment files.
+    pub segments: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The bytes that planned and due merges still have to read.
+    pub backlog_bytes: u64,
+}
+
 /// Where the current merge of a lane is.
 #[derive(Default)]
 pub(super) enum Stage {
@@ -35,6 +46,8 @@ pub(super) struct Merges {
     /// Shards whose runs or plans have changed since `ready` was computed.
     pub(super) changed: BTreeSet<ShardId>,
     pub(super) ready: BTreeMap<ShardId, Pending>,
+    /// The result of [`Layout::backlog_bytes`](chatd_core::compaction::Layout::backlog_bytes) from that time.
+    pub(super) backlog_bytes: BTreeMap<ShardId, u64>,
     /// Shards whose last merge failed, and when they are tried again.
     pub(super) retry_ms: BTreeMap<ShardId, u64>,
 }
@@ -42,6 +55,7 @@ pub(super) struct Merges {
 impl Merges {
     /// The runs or the plans of a shard have changed.
     pub(super) fn changed(&mut self, shard: ShardId) {
+        self.ready.remove(&shard);
         self.changed.insert(shard);
     }
 

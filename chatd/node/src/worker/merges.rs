@@ -10,13 +10,14 @@ use chatd_core::{
     compaction::{Layout, Pending},
     host::ToHost,
     message::Now,
+    placement::map::SYSTEM,
     shard::redaction,
     store::ShardStore as _,
 };
 use logstore::{merge::MergeJob, shard::Shard};
 
 use super::{
-    merge_queue::{Merges, SegmentWrites, Stage},
+    merge_queue::{Merges, SegmentWrites, Stage, StorageUse},
     state::{FromWorker, Worker},
 };
 use crate::{
@@ -26,6 +27,8 @@ use crate::{
 
 /// How soon a merge that found no space, or a corrupt input, is tried again.
 const RETRY_MS: u64 = 1_000;
+/// A layout takes a block of every segment, and after a start all shards need theirs.
+const LAYOUTS_PER_PASS: usize = 32;
 
 fn job(shard: &Shard, pending: &Pending) -> Option<MergeJob> {
     let job = match pending.rewrite_through {
@@ -43,6 +46,21 @@ impl Worker {
         Layout::read(store, store.runs(), store.flushed()).ok()
     }
 
+    /// What each replica stores. It reads no rows, because every scrape of the metrics asks for it.
+    #[must_use]
+    pub fn storage_use(&self) -> Vec<StorageUse> {
+        let of = |shard: ShardId| {
+            let runs = self.host.store(shard)?.runs();
+            Some(StorageUse {
+                segments: runs.iter().map(|run| u64::from(run.segments)).sum(),
+                bytes: runs.iter().map(|run| run.bytes).sum(),
+                backlog_bytes: self.merges.backlog_bytes.get(&shard).map_or(0, |it| *it),
+            })
+        };
+        let shards = [SYSTEM].into_iter().chain(self.host.map().shards());
+        shards.filter_map(of).collect()
+    }
+
     /// What was written to segments since the last call.
     pub fn take_segment_writes(&mut self) -> SegmentWrites {
         std::mem::take(&mut self.segment_writes)
@@ -51,6 +69,7 @@ impl Worker {
     /// Starts the next merge of each idle lane. Small merges go first, because they remove
     /// the most runs for their cost.
     pub(super) fn start_merge(&mut self, now_ms: u64, out: &mut Vec<FromWorker>) {
+        self.read_layouts(now_ms);
         for lane in Lane::ALL {
             let pace = self.host.compaction_limits().bytes_per_second;
             if pace > 0 && matches!(self.merges.stages[lane as usize], Stage::Idle) {
@@ -59,16 +78,25 @@ impl Worker {
         }
     }
 
-    fn start_in(&mut self, now_ms: u64, lane: Lane, pace: u64, out: &mut Vec<FromWorker>) {
+    /// Finds the next merges of some shards that have changed, or whose retry is due.
+    fn read_layouts(&mut self, now_ms: u64) {
         let due = self.merges.retry_ms.extract_if(.., |_, ms| *ms <= now_ms);
         self.merges.changed.extend(due.map(|(shard, _)| shard));
-        while let Some(shard) = self.merges.changed.pop_first() {
-            let layout = self.layout(shard);
-            match layout.as_ref().and_then(Layout::next_merge) {
+        for _ in 0..LAYOUTS_PER_PASS {
+            let Some(shard) = self.merges.changed.pop_first() else {
+                break;
+            };
+            let layout = self.layout(shard).unwrap_or_default();
+            let backlog_bytes = layout.backlog_bytes(self.host.compaction_limits());
+            self.merges.backlog_bytes.insert(shard, backlog_bytes);
+            match layout.next_merge() {
                 Some(pending) => self.merges.ready.insert(shard, pending.clone()),
                 None => self.merges.ready.remove(&shard),
             };
         }
+    }
+
+    fn start_in(&mut self, now_ms: u64, lane: Lane, pace: u64, out: &mut Vec<FromWorker>) {
         let is_in_lane = |(_, it): &(&ShardId, &Pending)| Lane::of(it.bytes, pace) == lane;
         let ready = self.merges.ready.iter().filter(is_in_lane);
         let ready = ready.map(|(shard, _)| *shard);

@@ -205,6 +205,18 @@ fn reads_decodes_and_allocations_of_a_request_stay_within_their_bounds() {
     let (node, groups) = populated();
     let too_high = Vec::new();
     let mut meter = Meter { node, too_high };
+    // Every scrape of the metrics asks for this, on the shard thread.
+    let before = meter.totals();
+    let stored = meter.node.worker().storage_use();
+    assert_eq!(meter.totals()[..2], before[..2]);
+    let bytes = |shard| meter.node.worker().layout(shard).unwrap().stored_bytes();
+    let has_bytes = |shard| {
+        stored
+            .iter()
+            .any(|it| it.bytes == bytes(shard) && it.segments > 0)
+    };
+    assert!(data_shards().all(has_bytes));
+
     let sessions = meter.measure("connect", |node| node.connect_all(&names(0)));
 
     let list = Body::Conversations(frame::ConversationsGet::default());
