@@ -139,7 +139,11 @@ impl Leadership {
     pub(super) fn hand_over<S: ShardStore>(&mut self, node: &mut Raft<S>, ends: bool) -> bool {
         let others = node.raft.prs().iter();
         let others = others.filter(|(id, _)| node.store().1.is_voter(ReplicaId(**id)));
-        let there = others.filter(|(id, progress)| **id != node.raft.id && progress.recent_active);
+        // A follower that waits for a snapshot could not take over before the transfer times out.
+        let first = node.store().0.first_position();
+        let there = others.filter(|(id, progress)| {
+            **id != node.raft.id && progress.recent_active && progress.next_idx >= first
+        });
         let declines = |id: &u64| self.declining.contains(&ReplicaId(*id));
         let better = there.filter(|(id, _)| ends || !declines(id));
         let next = better.max_by_key(|(id, progress)| (!declines(id), progress.matched, **id));

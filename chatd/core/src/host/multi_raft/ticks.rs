@@ -16,7 +16,8 @@ pub const TICK_MS: u64 = 50;
 #[derive(Debug, Default)]
 pub(in crate::host) struct Ticks {
     due_ms: u64,
-    count: usize,
+    /// The ticks since the last heartbeats, including those that were skipped.
+    count: u64,
     /// Shards that count every tick.
     electing: BTreeSet<ShardId>,
 }
@@ -42,9 +43,11 @@ impl Ticks {
         shared: &mut Shared,
         dirty: &mut BTreeSet<ShardId>,
     ) {
-        // A long pause of the process must not cause a burst of ticks.
-        self.due_ms = (self.due_ms + TICK_MS).max(shared.now.mono_ms.saturating_sub(TICK_MS) + 1);
-        self.count += 1;
+        // A long pause of the process must not cause a burst of ticks. Skipped ticks still count towards
+        // the next heartbeats, or a busy thread would send them so rarely that it loses its shards.
+        let due_ms = (self.due_ms + TICK_MS).max(shared.now.mono_ms.saturating_sub(TICK_MS) + 1);
+        self.count += (due_ms - self.due_ms).div_ceil(TICK_MS);
+        self.due_ms = due_ms;
         self.electing.retain(|id| {
             let Some(shard) = shards.get_mut(id).filter(|it| it.misses_leader()) else {
                 return false;
@@ -52,7 +55,8 @@ impl Ticks {
             dirty.extend(shard.tick(shared, 1).then_some(*id));
             true
         });
-        if self.count.is_multiple_of(HEARTBEAT_TICKS) {
+        if self.count >= HEARTBEAT_TICKS as u64 {
+            self.count = 0;
             self.beat(shards, shared, dirty);
         }
         shared.panic_context.leave();

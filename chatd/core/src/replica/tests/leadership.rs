@@ -225,3 +225,17 @@ fn a_leader_that_ends_is_succeeded_by_one_that_does_not_decline_if_there_is_one(
     group.settle(&[]);
     assert!(group.member(1).replica.is_leader());
 }
+
+/// Raft would refuse proposals until the transfer times out.
+#[test]
+fn leadership_is_not_handed_to_a_replica_that_needs_a_snapshot() {
+    let mut group = Group::led_by(1);
+    group.member(2).replica.decline(true);
+    (0..HEARTBEAT_TICKS).for_each(|_| group.member(1).replica.tick());
+    group.settle(&[]);
+    let leader = &mut group.member(1).replica;
+    assert!(leader.hand_over(false));
+    let first = leader.store().first_position();
+    leader.raft.raft.mut_prs().get_mut(3).unwrap().next_idx = first - 1;
+    assert!(!leader.hand_over(false));
+}

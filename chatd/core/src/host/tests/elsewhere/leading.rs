@@ -331,3 +331,17 @@ fn a_new_leader_reports_nobody_offline() {
         matches!(&message[..], [(_, ShardPayload::Presences { presences, .. })] if presences.is_empty())
     );
 }
+
+/// Its followers count the real time, and would elect another leader.
+#[test]
+fn a_leader_with_long_passes_sends_heartbeats_in_each() {
+    const HEARTBEAT: u8 = 5;
+    let mut leads = OneOfThree::leads();
+    for _ in 0..20 {
+        leads.told.clear();
+        leads.now.mono_ms += 400;
+        leads.run(10);
+        assert!(leads.told.contains(&HEARTBEAT));
+    }
+    assert!(leads.host.status()[0].serves);
+}
