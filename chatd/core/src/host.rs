@@ -532,7 +532,7 @@ impl<S: ShardStore> Host<S> {
         if !std::mem::take(&mut self.interrupted) {
             self.shared.apply_bytes = MAX_APPLY_BYTES;
         }
-        self.shared.fanned_out = 0;
+        (self.shared.fanned_out, self.shared.layouts_read) = (0, 0);
         for _ in 0..MAX_PASSES {
             let mut dirty = std::mem::take(&mut self.dirty);
             let mut next = self.next_shard;

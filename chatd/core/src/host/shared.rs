@@ -72,6 +72,8 @@ pub(crate) struct Shared {
     pub(super) wal_space: WalSpace,
     /// The remaining apply budget of this poll.
     pub(super) apply_bytes: usize,
+    /// The leaders that have read their shard's layout in this poll.
+    pub(super) layouts_read: usize,
     /// Sessions that were given a group's message in this poll.
     pub(crate) fanned_out: usize,
     pub(super) panic_context: Arc<PanicContext>,
@@ -107,6 +109,7 @@ impl Shared {
             is_memory_full: false,
             better_not_lead: false,
             finishing: false,
+            layouts_read: 0,
             fanned_out: 0,
             apply_bytes: 0,
             panic_context: Arc::default(),

@@ -139,10 +139,8 @@ impl Leadership {
     pub(super) fn hand_over<S: ShardStore>(&mut self, node: &mut Raft<S>, ends: bool) -> bool {
         let others = node.raft.prs().iter();
         let others = others.filter(|(id, _)| node.store().1.is_voter(ReplicaId(**id)));
-        // A follower that waits for a snapshot could not take over before the transfer times out.
-        let first = node.store().0.first_position();
         let there = others.filter(|(id, progress)| {
-            **id != node.raft.id && progress.recent_active && progress.next_idx >= first
+            **id != node.raft.id && progress.recent_active && follows_log(node, **id)
         });
         let declines = |id: &u64| self.declining.contains(&ReplicaId(*id));
         let better = there.filter(|(id, _)| ends || !declines(id));
@@ -189,11 +187,17 @@ impl Leadership {
     pub(super) fn answered<S: ShardStore>(&mut self, node: &mut Raft<S>, from: ReplicaId) -> bool {
         let asked = self.successor.take_if(|asked| asked.replica == from);
         let may_lead = asked.is_some_and(|asked| asked.must || !self.declining.contains(&from));
-        if !may_lead || node.raft.state != StateRole::Leader {
+        if !may_lead || !follows_log(node, from.0) || node.raft.state != StateRole::Leader {
             return false;
         }
         let begins = node.raft.lead_transferee.is_none();
         node.transfer_leader(from.0);
         begins
     }
+}
+
+/// Whether a follower needs no snapshot. One that does could not take over before a transfer times out.
+fn follows_log<S: ShardStore>(node: &Raft<S>, id: u64) -> bool {
+    let progress = node.raft.prs().get(id);
+    progress.is_some_and(|it| it.next_idx >= node.store().0.first_position())
 }

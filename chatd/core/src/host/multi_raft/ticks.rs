@@ -45,9 +45,9 @@ impl Ticks {
     ) {
         // A long pause of the process must not cause a burst of ticks. Skipped ticks still count towards
         // the next heartbeats, or a busy thread would send them so rarely that it loses its shards.
-        let due_ms = (self.due_ms + TICK_MS).max(shared.now.mono_ms.saturating_sub(TICK_MS) + 1);
-        self.count += (due_ms - self.due_ms).div_ceil(TICK_MS);
-        self.due_ms = due_ms;
+        let ticks = (shared.now.mono_ms.saturating_sub(self.due_ms) / TICK_MS).max(1);
+        self.due_ms += ticks * TICK_MS;
+        self.count += ticks;
         self.electing.retain(|id| {
             let Some(shard) = shards.get_mut(id).filter(|it| it.misses_leader()) else {
                 return false;

@@ -3,7 +3,7 @@
 //! row.
 //!
 //! A scan of the pending rows reads a block of every segment. A leader therefore remembers their keys, and
-//! scans only when it is new or has more than a page of them.
+//! scans only when it is new or has had a page of them within one resend interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,7 @@ impl MarkRelay {
         self.repeat_due_ms.get_or_insert(repeat_ms);
     }
 
-    /// These shards have new leaders, which may have missed marks. Returns whether any are pending.
+    /// These shards have new leaders, which may have missed marks. Returns whether any may be for them.
     pub(super) fn leaders_changed(&mut self, now_ms: u64, shards: &BTreeSet<ShardId>) -> bool {
         let is_affected =
             |keys: &BTreeSet<PendingKey>| keys.iter().any(|it| shards.contains(&it.0));

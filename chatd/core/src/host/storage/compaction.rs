@@ -12,8 +12,10 @@ use crate::{
     store::{ShardStore, Unreadable},
 };
 
-/// How soon a proposal that Raft or the WAL refused is repeated.
+/// How soon a check is repeated that had to wait, or whose proposal Raft or the WAL refused.
 const RETRY_MS: u64 = 100;
+/// A layout takes a block of every segment, and after a failover hundreds of new leaders need theirs.
+const LAYOUTS_PER_POLL: usize = 32;
 /// The most that the entry of a plan takes.
 const PLAN_BYTES: usize = 2_048;
 
@@ -50,6 +52,11 @@ impl<S: ShardStore> Leading<'_, S> {
         if !planner.begin_check(now.mono_ms, self.state.layout_version, retention) {
             return Ok(());
         }
+        if shared.layouts_read >= LAYOUTS_PER_POLL {
+            planner.retry_at(now.mono_ms + RETRY_MS);
+            return Ok(());
+        }
+        shared.layouts_read += 1;
         let (store, steady_ms) = (self.state.replica.store(), planner.steady_ms(now));
         if planner.awaits_proposal(compaction::progress(store)?.number) {
             return Ok(());

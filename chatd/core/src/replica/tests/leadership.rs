@@ -238,4 +238,5 @@ fn leadership_is_not_handed_to_a_replica_that_needs_a_snapshot() {
     let first = leader.store().first_position();
     leader.raft.raft.mut_prs().get_mut(3).unwrap().next_idx = first - 1;
     assert!(!leader.hand_over(false));
+    assert!(!leader.leadership.answered(&mut leader.raft, ReplicaId(3)));
 }
