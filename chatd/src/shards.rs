@@ -548,7 +548,7 @@ impl Parts {
         let (log_sender, log_queue) = bounded(2 * bounds.log);
         let (flusher, flusher_queue) = bounded(2 * bounds.flusher);
         let (transfers, transfer_queue) = bounded(2 * bounds.flusher);
-        let (merger, merger_queue) = bounded(node.workers.len());
+        let (merger, merger_queue) = bounded(bounds.merger);
         let (pool, pool_queue) = bounded(bounds.preparer);
         let (readers, readers_queue) = bounded(bounds.readers);
         let (searchers, searchers_queue) = bounded(bounds.readers);

@@ -138,7 +138,7 @@ impl ToFlusher {
 
 /// One merge of each lane can run at a time, so that the flushes of all shards do not pile up behind a
 /// merge that takes minutes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Merges that take a few seconds at most.
     Small = 0,
@@ -159,7 +159,7 @@ impl Lane {
     }
 }
 
-/// A merge that a worker asks for. Each worker has at most one outstanding in each lane.
+/// A merge that a worker asks for. Each worker has at most [`MERGES_IN_FLIGHT`](crate::worker::MERGES_IN_FLIGHT).
 pub struct Merge {
     pub(crate) lane: Lane,
     pub(crate) job: Box<MergeJob>,

@@ -6,14 +6,17 @@
 
 use chatd_core::host::{MAX_WARMING, ToHost};
 
-use crate::{message::ToWorker, worker::COMMITS_IN_FLIGHT};
+use crate::{
+    message::ToWorker,
+    worker::{COMMITS_IN_FLIGHT, MERGES_IN_FLIGHT},
+};
 
 /// Events of sessions in a worker's queue.
 const SESSION_EVENTS: usize = 16 * 1024;
 /// Above this messages of shards are dropped, too.
 const SHARD_EVENTS: usize = 24 * 1024;
 /// The slots for single messages that a worker must always accept: disk full, low memory, shutdown, the
-/// result of its one merge and of its one scrub or repair job, and the daemon's queries.
+/// result of its one scrub or repair job, and the daemon's queries.
 const OTHERS: usize = 64;
 
 /// Pieces of segments that wait to be read for others; one more is asked for again.
@@ -35,6 +38,8 @@ pub struct Queues {
     pub flusher: usize,
     /// The length of the preparer's queue: one WAL file and one ballast file.
     pub preparer: usize,
+    /// Of the merger.
+    pub merger: usize,
     /// Of the readers.
     pub readers: usize,
 }
@@ -47,9 +52,14 @@ impl Queues {
         Self {
             sessions: SESSION_EVENTS,
             shards: SHARD_EVENTS,
-            // Commits that are done, reads that are warm, and of each shard one flush, which is entered, to
+            // Commits and merges that are done, reads that are warm, and of each shard one flush, which is entered, to
             // be tried again, or impossible, and a piece of what arrives.
-            worker: SHARD_EVENTS + COMMITS_IN_FLIGHT + MAX_WARMING + 2 * of_worker + OTHERS,
+            worker: SHARD_EVENTS
+                + COMMITS_IN_FLIGHT
+                + MERGES_IN_FLIGHT
+                + MAX_WARMING
+                + 2 * of_worker
+                + OTHERS,
             // Commits; of each shard the segments of a flush, what it gave free, and that it is stuck or
             // has no leader, and its creation or retirement; files that are prepared.
             log: workers * COMMITS_IN_FLIGHT + 5 * shards + 8,
@@ -57,6 +67,7 @@ impl Queues {
             // each worker a job of the scrub or of a repair.
             flusher: 4 * shards + PIECES + workers,
             preparer: 2,
+            merger: workers * MERGES_IN_FLIGHT,
             readers: workers * MAX_WARMING,
         }
     }

@@ -39,7 +39,7 @@ mod state;
 mod truncation;
 
 pub use cuts::OpenCut;
-pub use merge_queue::{SegmentWrites, StorageUse};
+pub use merge_queue::{MERGES_IN_FLIGHT, SegmentWrites, StorageUse};
 pub use replica_set::ReplicaChange;
 pub(crate) use replica_set::{ReplicaSet, Unopened};
 pub use state::{FromWorker, Worker};

@@ -276,7 +276,7 @@ impl Thread {
                         tracing::debug!("the {role} thread has ended: the node is stopping");
                     }
                 }
-                // The queue has a place for each worker, and a worker has one merge at a time.
+                // The queue has space for all merges that the workers may have under way.
                 FromWorker::Merger(merge) => {
                     if self.merger.try_send(merge).is_err() {
                         tracing::debug!("the compaction thread has ended: the node is stopping");

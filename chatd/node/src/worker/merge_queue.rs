@@ -6,6 +6,8 @@ use chat_proto::ids::ShardId;
 use chatd_core::compaction::Pending;
 use logstore::merge::Merged;
 
+use crate::message::Lane;
+
 /// The bytes that a worker's shards have written to segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SegmentWrites {
@@ -28,21 +30,24 @@ pub struct StorageUse {
     pub backlog_bytes: u64,
 }
 
-/// Where the current merge of a lane is.
-#[derive(Default)]
+/// The most merges that a worker has under way in one lane. Each waits for the worker's queue twice, so
+/// with only one, a busy worker would merge less, have more runs to read, and become still busier.
+const MERGES_PER_LANE: usize = 16;
+/// The most merges that a worker has under way.
+pub const MERGES_IN_FLIGHT: usize = Lane::ALL.len() * MERGES_PER_LANE;
+
+/// Where a merge is.
 pub(super) enum Stage {
-    #[default]
-    Idle,
-    /// The merger has the job.
-    Running,
+    /// The merger has the job, which reads so many bytes.
+    Running(u64),
     /// The record is in the commit with this number.
     Committing(Box<Merged>, usize),
 }
 
-/// The merges that a worker's shards owe. At most one of each lane is under way.
+/// The merges that a worker's shards owe. A shard has at most one of each lane under way.
 #[derive(Default)]
 pub(super) struct Merges {
-    pub(super) stages: [Stage; 2],
+    pub(super) stages: BTreeMap<(ShardId, Lane), Stage>,
     /// Shards whose runs or plans have changed since `ready` was computed.
     pub(super) changed: BTreeSet<ShardId>,
     pub(super) ready: BTreeMap<ShardId, Pending>,
@@ -59,27 +64,60 @@ impl Merges {
         self.changed.insert(shard);
     }
 
-    /// Whether the merger has a job of this worker.
-    pub(super) fn is_running(&self) -> bool {
-        self.stages.iter().any(|it| matches!(it, Stage::Running))
+    /// Whether a lane takes another merge. The merger gets about a second of work in advance.
+    pub(super) fn has_room(&self, lane: Lane, bytes_per_second: u64) -> bool {
+        let stages = self.stages.iter().filter(|((_, it), _)| *it == lane);
+        let bytes = |(_, stage): (_, &Stage)| match stage {
+            Stage::Running(bytes) => *bytes,
+            Stage::Committing(..) => 0,
+        };
+        stages.clone().count() < MERGES_PER_LANE
+            && stages.map(bytes).sum::<u64>() < bytes_per_second
+    }
+
+    fn of(&self, shard: ShardId) -> impl Iterator<Item = &Stage> {
+        let lanes = Lane::ALL.into_iter();
+        lanes.filter_map(move |lane| self.stages.get(&(shard, lane)))
+    }
+
+    /// Whether the merger has a job of this shard.
+    pub(super) fn is_running(&self, shard: ShardId) -> bool {
+        self.of(shard).any(|it| matches!(it, Stage::Running(_)))
     }
 
     /// Whether the record of a shard's merge is on its way to the WAL. No snapshot or repair may replace
     /// that shard's runs meanwhile.
     pub(super) fn is_committing(&self, shard: ShardId) -> bool {
-        self.stages.iter().any(|stage| stage.commits(shard))
+        self.of(shard).any(|it| matches!(it, Stage::Committing(..)))
     }
 
     /// The WAL drops the records of a shard whose log is corrupt, so the inputs must stay.
     pub(super) fn abandon(&mut self, shard: ShardId) {
-        for stage in self.stages.iter_mut().filter(|it| it.commits(shard)) {
-            *stage = Stage::Idle;
-        }
+        self.stages
+            .retain(|(of, _), stage| *of != shard || matches!(stage, Stage::Running(_)));
     }
 }
 
-impl Stage {
-    fn commits(&self, shard: ShardId) -> bool {
-        matches!(self, Self::Committing(merged, _) if merged.key().shard == shard.0)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lane_takes_many_small_merges_but_only_one_that_outlasts_a_second() {
+        let taken = |bytes| {
+            let mut merges = Merges::default();
+            merges
+                .stages
+                .insert((ShardId(0), Lane::Large), Stage::Running(u64::MAX));
+            let mut shards = (0..).map(ShardId);
+            while merges.has_room(Lane::Small, 1_000) {
+                let shard = shards.next().unwrap();
+                merges
+                    .stages
+                    .insert((shard, Lane::Small), Stage::Running(bytes));
+            }
+            merges.stages.len() - 1
+        };
+        assert_eq!([1, 300, 1_000].map(taken), [MERGES_PER_LANE, 4, 1]);
     }
 }

@@ -3,7 +3,7 @@
 //! The record of a merge travels in the worker's own commit. The WAL therefore sees merges,
 //! snapshots and repairs of a shard in the order in which the worker installs them.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
 
 use chat_proto::ids::ShardId;
 use chatd_core::{
@@ -14,7 +14,10 @@ use chatd_core::{
     shard::redaction,
     store::ShardStore as _,
 };
-use logstore::{merge::MergeJob, shard::Shard};
+use logstore::{
+    merge::{MergeJob, Merged},
+    shard::Shard,
+};
 
 use super::{
     merge_queue::{Merges, SegmentWrites, Stage, StorageUse},
@@ -66,13 +69,13 @@ impl Worker {
         std::mem::take(&mut self.segment_writes)
     }
 
-    /// Starts the next merge of each idle lane. Small merges go first, because they remove
+    /// Starts the next merges of each lane that has room. Small merges go first, because they remove
     /// the most runs for their cost.
     pub(super) fn start_merge(&mut self, now_ms: u64, out: &mut Vec<FromWorker>) {
         self.read_layouts(now_ms);
         for lane in Lane::ALL {
             let pace = self.host.compaction_limits().bytes_per_second;
-            if pace > 0 && matches!(self.merges.stages[lane as usize], Stage::Idle) {
+            if self.merges.has_room(lane, pace) {
                 self.start_in(now_ms, lane, pace, out);
             }
         }
@@ -97,37 +100,35 @@ impl Worker {
     }
 
     fn start_in(&mut self, now_ms: u64, lane: Lane, pace: u64, out: &mut Vec<FromWorker>) {
-        let is_in_lane = |(_, it): &(&ShardId, &Pending)| Lane::of(it.bytes, pace) == lane;
-        let ready = self.merges.ready.iter().filter(is_in_lane);
-        let ready = ready.map(|(shard, _)| *shard);
-        let delayed: Vec<_> = ready.filter(|it| self.delays_merge(now_ms, *it)).collect();
-        for shard in delayed {
-            self.merges.ready.remove(&shard);
-            self.merges.retry_ms.insert(shard, now_ms + RETRY_MS);
-        }
-        let Merges {
-            ready,
-            stages,
-            retry_ms,
-            ..
-        } = &mut self.merges;
-        let cheapest = |ready: &BTreeMap<ShardId, Pending>| {
-            let ready = ready.iter().filter(is_in_lane);
-            let first = ready.min_by_key(|(_, pending)| pending.priority());
-            first.map(|(shard, _)| *shard)
+        let Merges { ready, stages, .. } = &self.merges;
+        let can_start = |(shard, it): &(&ShardId, &Pending)| {
+            Lane::of(it.bytes, pace) == lane && !stages.contains_key(&(**shard, lane))
         };
-        while let Some((shard, pending)) = cheapest(ready).and_then(|it| ready.remove_entry(&it)) {
-            let store = self
-                .host
-                .store(shard)
-                .filter(|_| self.host.is_running(shard));
-            let mut inputs = pending.plan.inputs.iter();
-            if store.is_some_and(|store| inputs.any(|run| store.shard().is_run_corrupt(*run))) {
-                retry_ms.insert(shard, now_ms + RETRY_MS);
-            } else if let Some(job) = store.and_then(|store| job(store.shard(), &pending)) {
-                stages[lane as usize] = Stage::Running;
+        let ready = ready.iter().filter(can_start);
+        let mut ready =
+            Vec::from_iter(ready.map(|(shard, it)| (Reverse(it.priority()), Reverse(*shard))));
+        ready.sort_unstable();
+        while self.merges.has_room(lane, pace)
+            && let Some((_, Reverse(shard))) = ready.pop()
+            && let Some(pending) = self.merges.ready.remove(&shard)
+        {
+            let store = self.host.store(shard).map(|store| store.shard());
+            let Some(store) = store.filter(|_| self.host.is_running(shard)) else {
+                continue;
+            };
+            let is_corrupt = pending
+                .plan
+                .inputs
+                .iter()
+                .any(|run| store.is_run_corrupt(*run));
+            if is_corrupt || !pending.frees_space && self.holds_runs(now_ms, shard) {
+                self.merges.retry_ms.insert(shard, now_ms + RETRY_MS);
+            } else if let Some(job) = job(store, &pending) {
+                self.merges
+                    .stages
+                    .insert((shard, lane), Stage::Running(pending.bytes));
                 let (job, frees_space) = (Box::new(job), pending.frees_space);
-                return out.push(FromWorker::Merger(Merge {
+                out.push(FromWorker::Merger(Merge {
                     lane,
                     job,
                     frees_space,
@@ -136,12 +137,16 @@ impl Worker {
         }
     }
 
+    /// Whether a snapshot transfer or a repair needs the shard's runs unchanged.
+    fn holds_runs(&self, now_ms: u64, shard: ShardId) -> bool {
+        self.is_in_transfer(now_ms, shard) || self.repairs.is_fetching(shard)
+    }
+
     /// Whether the shard's next merge waits for a snapshot transfer or a repair. One that retention needs
     /// does not.
     fn delays_merge(&self, now_ms: u64, shard: ShardId) -> bool {
         let frees_space = |layout: Layout| layout.next_merge().is_some_and(|it| it.frees_space);
-        (self.is_in_transfer(now_ms, shard) || self.repairs.is_fetching(shard))
-            && !self.layout(shard).is_some_and(frees_space)
+        self.holds_runs(now_ms, shard) && !self.layout(shard).is_some_and(frees_space)
     }
 
     /// The merger has finished a job.
@@ -152,9 +157,9 @@ impl Worker {
         lane: Lane,
         outcome: MergeOutcome,
     ) {
-        let stage = std::mem::take(&mut self.merges.stages[lane as usize]);
+        let stage = self.merges.stages.remove(&(shard, lane));
         assert!(
-            matches!(stage, Stage::Running),
+            matches!(stage, Some(Stage::Running(_))),
             "a merge ended that was not started"
         );
         // The shard may have been retired meanwhile, and even created again.
@@ -169,8 +174,8 @@ impl Worker {
                 // No ready has the number 0: it only asks to be told that the commit is durable.
                 self.commit.readies.push((shard, 0));
                 self.commit.appends.push(merged.record());
-                self.merges.stages[lane as usize] =
-                    Stage::Committing(merged, self.commits_sent + 1);
+                let stage = Stage::Committing(merged, self.commits_sent + 1);
+                self.merges.stages.insert((shard, lane), stage);
                 return;
             }
             MergeOutcome::Unreadable(error) => {
@@ -185,23 +190,23 @@ impl Worker {
 
     /// Replaces the inputs by the output once the record is durable.
     pub(super) fn install_merge(&mut self, now: Now, out: &mut Vec<FromWorker>) {
-        for lane in Lane::ALL {
-            self.install_in(now, lane, out);
+        let done = self.commits_done;
+        let is_durable =
+            |_: &_, it: &mut Stage| matches!(it, Stage::Committing(_, commit) if *commit <= done);
+        for (_, stage) in Vec::from_iter(self.merges.stages.extract_if(.., is_durable)) {
+            if let Stage::Committing(merged, _) = stage {
+                self.install_merged(now, *merged, out);
+            }
         }
     }
 
-    fn install_in(&mut self, now: Now, lane: Lane, out: &mut Vec<FromWorker>) {
-        let stage = &mut self.merges.stages[lane as usize];
-        let merged = match std::mem::take(stage) {
-            Stage::Committing(merged, commit) if commit <= self.commits_done => merged,
-            other => return *stage = other,
-        };
+    fn install_merged(&mut self, now: Now, merged: Merged, out: &mut Vec<FromWorker>) {
         let shard = ShardId(merged.key().shard);
         let store = self.host.store_mut(shard);
         let store = store.expect("a shard is not taken out while its merge commits");
         self.segment_writes.merges += 1;
         self.segment_writes.merged_bytes += merged.bytes();
-        let retired = store.shard_mut().install_merge(*merged);
+        let retired = store.shard_mut().install_merge(merged);
         out.push(FromWorker::Flusher(ToFlusher::Free(retired)));
         self.merges.changed(shard);
         self.host.step(now, ToHost::Merged { shard });

@@ -155,7 +155,7 @@ impl Worker {
 
     fn is_drained(&self, shard: ShardId) -> bool {
         // The files of a corrupt replica are deleted by name, which a running merge would not survive.
-        let may_merge = self.replicas.corrupt.contains(&shard) && self.merges.is_running();
+        let may_merge = self.replicas.corrupt.contains(&shard) && self.merges.is_running(shard);
         self.host.has_stopped(shard)
             && !may_merge
             && !self.flushing.contains(&shard)
