@@ -46,6 +46,8 @@ pub(crate) use notifier::Notifier;
 const REFRESH: Duration = Duration::from_millis(500);
 /// How often the queues are measured, and those of deleted endpoints are purged.
 const SURVEY: Duration = Duration::from_secs(5);
+/// Each of these reads can take a block of every segment, so hundreds at once would stall a shard thread.
+const SURVEYED_AT_ONCE: usize = 32;
 const ERROR_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two steps of claiming the push tokens of a shard.
 const CLAIM_PAUSE: Duration = Duration::from_millis(50);
@@ -174,16 +176,10 @@ impl Dispatcher {
     /// Publishes the sizes of the queues that are led here, and purges those of deleted endpoints.
     async fn survey(&self) {
         let mut states: Vec<QueueState> = Vec::new();
-        let reads = self
-            .led_shards()
-            .into_iter()
-            .map(|shard| self.survey_shard(shard));
-        states.extend(
-            join_all(reads.collect::<Vec<_>>())
-                .await
-                .into_iter()
-                .flatten(),
-        );
+        for shards in self.led_shards().chunks(SURVEYED_AT_ONCE) {
+            let reads = shards.iter().map(|shard| self.survey_shard(*shard));
+            states.extend(join_all(Vec::from_iter(reads)).await.concat());
+        }
         let sum = |of: fn(&QueueState) -> u64| states.iter().map(of).sum::<u64>().cast_signed();
         let metrics = &self.webhooks.metrics.apps;
         metrics.pending.set(sum(QueueState::pending));

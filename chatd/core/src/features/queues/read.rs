@@ -44,12 +44,20 @@ pub(crate) fn state(store: &impl ReadRows, queue: u64) -> Result<QueueState, Unr
 pub(crate) fn queues(store: &impl ReadRows) -> Result<Reply, Unreadable> {
     let settings: Option<Settings> = store.load(&keys::settings())?;
     let mut queues = Vec::new();
-    for (key, row) in store.range(&keys::all(
-        keys::SHARD,
-        family::QUEUE,
-        &[],
-        8 * MAX_ENDPOINTS,
-    ))? {
+    let revision = settings.as_ref().map_or(0, |it| it.webhooks_revision);
+    // A range reads a block of every segment. A cluster that never had an endpoint has only one queue.
+    let rows = if revision == 0 {
+        let key = keys::of_shard(family::QUEUE, &[PUSH_QUEUE]);
+        Vec::from_iter(store.get(&key)?.map(|row| (key, row)))
+    } else {
+        store.range(&keys::all(
+            keys::SHARD,
+            family::QUEUE,
+            &[],
+            8 * MAX_ENDPOINTS,
+        ))?
+    };
+    for (key, row) in rows {
         let queue = key.number(0);
         queues.push(QueueStatus {
             queue,
@@ -57,7 +65,6 @@ pub(crate) fn queues(store: &impl ReadRows) -> Result<Reply, Unreadable> {
             is_orphaned: is_orphaned(settings.as_ref(), queue),
         });
     }
-    let revision = settings.map_or(0, |settings| settings.webhooks_revision);
     Ok(Reply::Queues { revision, queues })
 }
 
@@ -171,6 +178,10 @@ fn item(
 /// The next step in claiming the tokens of stored subscriptions, or `None` if nothing is left to do.
 pub(crate) fn unclaimed_tokens(store: &impl ReadRows) -> Result<Option<ClaimTokens>, Unreadable> {
     let scan: TokenScan = store.load(&queue::token_scan_key())?.unwrap_or_default();
+    // The next leader finds an empty shard without reading a block, so that result is not worth a write.
+    if scan.through == u64::MAX || keys::next_inbox(store, keys::SHARD.0)?.is_none() {
+        return Ok(None);
+    }
     let (mut through, mut inboxes) = (scan.through, Vec::new());
     for _ in 0..SCANNED_INBOXES {
         if through == u64::MAX {
@@ -184,9 +195,7 @@ pub(crate) fn unclaimed_tokens(store: &impl ReadRows) -> Result<Option<ClaimToke
             inboxes.push(through);
         }
     }
-    // A shard that one read covers is searched again by its next leader, which is cheaper than a write.
-    let is_done = through == u64::MAX && inboxes.is_empty() && [0, through].contains(&scan.through);
-    Ok((!is_done).then_some(ClaimTokens { inboxes, through }))
+    Ok(Some(ClaimTokens { inboxes, through }))
 }
 
 /// One API key, or all.
