@@ -12,6 +12,7 @@ mod files;
 mod groups;
 mod import;
 mod input;
+pub(crate) mod keys;
 pub(crate) mod memory;
 mod messages;
 mod openapi;

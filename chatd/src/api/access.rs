@@ -58,7 +58,7 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
         None
     } else {
         let stored = match api_key::id_of(text) {
-            Some(id) => api.key(id).await?,
+            Some(id) => api.keys.get(&api.caller, id).await?,
             None => None,
         };
         let key = stored.filter(|key| api_key::hash(text) == key.hash[..]);

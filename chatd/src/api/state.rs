@@ -1,29 +1,13 @@
-//! What the routes of the server API share, including the cache of API keys.
+//! What the routes of the server API share.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
-use chat_proto::{error::Refusal, limits::Limits};
-use chatd_core::{
-    address::Policy,
-    features::queues::command::ApiKey,
-    placement::map::SYSTEM,
-    service::{Call, Query, Reply},
-    session::AppRateLimiter,
-};
+use chat_proto::limits::Limits;
+use chatd_core::{address::Policy, session::AppRateLimiter};
 use tokio::sync::Semaphore;
 
-use crate::{
-    caller::{Caller, unexpected},
-    edge::auth::issuer::Issuer,
-    metrics::Metrics,
-};
-
-/// For how long a key that was read from shard 0 is trusted. It bounds the delay of a revocation.
-const KEY_FRESH_FOR: Duration = Duration::from_secs(1);
+use super::keys::Keys;
+use crate::{caller::Caller, edge::auth::issuer::Issuer, metrics::Metrics};
 
 /// The state of the server API on one node.
 pub(crate) struct Api {
@@ -41,28 +25,7 @@ pub(crate) struct Api {
     pub memory: MemoryPools,
     /// The limit of `api.requests_per_second`.
     pub rate_limiter: AppRateLimiter,
-    /// The keys that were used within the last second, each with the time before it was read.
-    pub keys: Mutex<HashMap<u64, (Instant, Arc<ApiKey>)>>,
-}
-
-impl Api {
-    /// The stored key with this id.
-    pub(super) async fn key(&self, id: u64) -> Result<Option<Arc<ApiKey>>, Refusal> {
-        let keys = || self.keys.lock().unwrap_or_else(PoisonError::into_inner);
-        let cached = keys().get(&id).cloned();
-        if let Some((_, key)) = cached.filter(|(at, _)| at.elapsed() < KEY_FRESH_FOR) {
-            return Ok(Some(key));
-        }
-        let (asked, read) = (Instant::now(), Call::Read(Query::ApiKeys(Some(id))));
-        let Reply::ApiKeys(mut found) = self.caller.call(SYSTEM, read).await? else {
-            return Err(unexpected());
-        };
-        let key = found.pop().map(Arc::new);
-        let mut keys = keys();
-        keys.retain(|_, (at, _)| at.elapsed() < KEY_FRESH_FOR);
-        keys.extend(key.clone().map(|key| (id, (asked, key))));
-        Ok(key)
-    }
+    pub keys: Arc<Keys>,
 }
 
 /// The free bytes of each kind of work. One kind therefore cannot delay another.

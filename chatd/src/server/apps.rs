@@ -225,6 +225,8 @@ impl Apps {
             .transpose()?
             .map(TlsAcceptor::from);
         let api_bytes = super::memory::sizes(settings, settings.cluster.shards).api_bytes;
+        let keys = Arc::new(api::keys::Keys::default());
+        tokio::spawn(watchdog.task("API keys", Arc::clone(&keys).follow(caller.clone())));
         let router = api::router(Arc::new(Api {
             memory: api::MemoryPools::new(api_bytes),
             caller,
@@ -236,7 +238,7 @@ impl Apps {
             allow_plain: settings.api.allow_plain,
             metrics: Arc::clone(metrics),
             rate_limiter: AppRateLimiter::new(settings.api.requests_per_second),
-            keys: std::sync::Mutex::default(),
+            keys,
         }));
         tracing::info!(address = %listener.local_addr()?, "the server API listens");
         let head_bytes = settings.admin.http_header_bytes;

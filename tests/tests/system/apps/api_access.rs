@@ -525,6 +525,32 @@ fn a_key_works_at_every_node_until_it_is_revoked_and_is_not_stored() {
 }
 
 #[test]
+fn a_key_in_use_outlasts_the_quorum_of_shard_0_unless_it_was_revoked_before() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut nodes, apis) = three_nodes(folder.path(), &[]);
+    let [kept, revoked] = [(); 2].map(|()| {
+        let new = json!({"app": "default", "name": "backend", "scopes": ["users:read"]});
+        let key = text(&admin(&nodes[0], "POST", "/v1/api-keys", &new).1["key"]).into();
+        Api {
+            key,
+            ..apis[0].clone()
+        }
+    });
+    // Only a known key is refused for its scope, and that needs no other shard.
+    let status = |api: &Api| api.call("GET", "/webhooks", &Value::Null).0;
+    assert_eq!([status(&kept), status(&revoked)], [403, 403]);
+    apis[1].chatctl(&nodes[1], &["api-key", "revoke", &revoked.key[6..22]]);
+    until("the node has noticed the revocation by itself", || {
+        nodes[0].log().contains("an API key in use was revoked")
+    });
+    nodes[1..].iter_mut().for_each(Node::kill);
+    until("the outage is noticed", || {
+        nodes[0].log().contains("shard 0 does not answer")
+    });
+    assert_eq!([status(&revoked), status(&kept)], [503, 403]);
+}
+
+#[test]
 fn an_app_over_its_rate_limit_gets_429_and_other_apps_do_not() {
     let folder = tempfile::tempdir().unwrap();
     let (_node, api) = one_node(folder.path(), &["api.requests_per_second=1"]);

@@ -1,0 +1,120 @@
+//! The API keys that are in use at this node. They are read from shard 0, and outlast its outage for a while.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use chat_proto::error::{Code, Refusal};
+use chatd_core::{
+    features::queues::command::ApiKey,
+    placement::map::SYSTEM,
+    service::{Call, Query, Reply},
+};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::caller::{Caller, unexpected};
+
+/// For how long a key that was read is trusted. It bounds the delay of a revocation.
+const FRESH_FOR: Duration = Duration::from_secs(1);
+/// For how long it is trusted while shard 0 does not answer, and how long it is followed after its last use.
+const KEPT_FOR: Duration = Duration::from_secs(600);
+/// Shard 0 counts as unavailable if a known key cannot be read within this time.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+struct Known {
+    key: Arc<ApiKey>,
+    /// The time before it was read.
+    read_at: Instant,
+    used_at: Instant,
+}
+
+/// The cache of one node.
+#[derive(Default)]
+pub(crate) struct Keys {
+    known: Mutex<HashMap<u64, Known>>,
+    is_shard_down: AtomicBool,
+}
+
+impl Keys {
+    fn known(&self) -> MutexGuard<'_, HashMap<u64, Known>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The stored key with this id.
+    pub(super) async fn get(
+        &self,
+        caller: &Caller,
+        id: u64,
+    ) -> Result<Option<Arc<ApiKey>>, Refusal> {
+        let usable = |max_age| {
+            let mut known = self.known();
+            let known = known.get_mut(&id)?;
+            known.used_at = Instant::now();
+            (known.read_at.elapsed() < max_age).then(|| Arc::clone(&known.key))
+        };
+        if let Some(key) = usable(FRESH_FOR) {
+            return Ok(Some(key));
+        }
+        if usable(KEPT_FOR).is_some() {
+            if !self.is_shard_down.load(Relaxed) {
+                self.refresh(caller, id).await?;
+            }
+            return Ok(usable(Duration::MAX));
+        }
+        self.read(caller, id).await
+    }
+
+    /// Reads the keys in use every second. An outage therefore revives no key that was revoked earlier.
+    pub(crate) async fn follow(self: Arc<Self>, caller: Caller) {
+        loop {
+            sleep(FRESH_FOR).await;
+            self.known().retain(|_, it| it.used_at.elapsed() < KEPT_FOR);
+            let ids: Vec<_> = self.known().keys().copied().collect();
+            join_all(ids.into_iter().map(|id| self.refresh(&caller, id))).await;
+        }
+    }
+
+    /// Reads a known key again. An outage of shard 0 is no error.
+    async fn refresh(&self, caller: &Caller, id: u64) -> Result<(), Refusal> {
+        match timeout(PATIENCE, self.read(caller, id)).await {
+            Ok(Err(refusal)) if refusal.code != Code::Unavailable => return Err(refusal),
+            Ok(Ok(_)) => {}
+            _ if self.is_shard_down.swap(true, Relaxed) => {}
+            _ => tracing::warn!(
+                "shard 0 does not answer, so the server API accepts the keys that are in use for up to 10 minutes"
+            ),
+        }
+        Ok(())
+    }
+
+    async fn read(&self, caller: &Caller, id: u64) -> Result<Option<Arc<ApiKey>>, Refusal> {
+        let read_at = Instant::now();
+        let read = Call::Read(Query::ApiKeys(Some(id)));
+        let Reply::ApiKeys(mut found) = caller.call(SYSTEM, read).await? else {
+            return Err(unexpected());
+        };
+        let key = found.pop().map(Arc::new);
+        self.is_shard_down.store(false, Relaxed);
+        let mut known = self.known();
+        let old = known.remove(&id);
+        if old.is_some() && key.is_none() {
+            tracing::info!(id = format!("{id:016x}"), "an API key in use was revoked");
+        }
+        let used_at = old.map_or(read_at, |it| it.used_at);
+        known.extend(key.clone().map(|key| {
+            let new = Known {
+                key,
+                read_at,
+                used_at,
+            };
+            (id, new)
+        }));
+        Ok(key)
+    }
+}
