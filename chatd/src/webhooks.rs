@@ -16,6 +16,7 @@ mod pushed;
 pub(crate) mod signature;
 mod throttle;
 pub(crate) mod web_push;
+mod window;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

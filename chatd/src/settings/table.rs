@@ -230,8 +230,9 @@ settings! {{
         allow_private: Option<bool> = "", "", words("true or false");
         /// CA certificates (PEM) to trust for webhooks and Web Push instead of the system's.
         ca_file: Option<PathBuf> = "", "", words("a path");
-        /// Maximum number of requests that this node has in flight to one endpoint.
-        concurrency: usize = "32", "", range(1, 4_096);
+        /// Maximum number of requests that this node has in flight to one endpoint. It begins with 32,
+        /// and has fewer while the endpoint struggles.
+        concurrency: usize = "384", "", range(1, 4_096);
     }
 
     /// Notifications through Web Push, APNs and FCM.
@@ -245,8 +246,8 @@ settings! {{
         /// so set it only in tests.
         allow_private: bool = "false", "", words("true or false");
         /// Maximum number of push requests that this node has in flight. One push service gets at most
-        /// half of them, one user an eighth, and one device 4.
-        concurrency: usize = "256", "", range(1, 16_384);
+        /// half of them, one user an eighth up to 32, and one device 4.
+        concurrency: usize = "768", "", range(1, 16_384);
         /// The `.p8` file of an APNs authentication key. It turns APNs on, and needs the next three settings.
         apns_key_file: Option<PathBuf> = "", "", words("a path");
         /// The ID of that key.

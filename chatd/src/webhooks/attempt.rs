@@ -10,9 +10,12 @@ use chatd_core::{
     access::queued::Item,
     features::queues::command::{Endpoint, Outcome},
 };
-use tokio::sync::Semaphore;
 
-use super::{client::Client, payload, signature};
+use super::{
+    client::Client,
+    payload, signature,
+    window::{Load, USUAL_SIZE, Window},
+};
 use crate::{
     clock,
     metrics::{Metrics, Reason},
@@ -21,8 +24,7 @@ use crate::{
 /// An endpoint, with the state that its lanes share.
 pub(super) struct Target {
     pub endpoint: Endpoint,
-    /// One permit for each request that this node may have in flight to the endpoint.
-    pub requests: Arc<Semaphore>,
+    pub requests: Arc<Window>,
     is_failing: Arc<AtomicBool>,
 }
 
@@ -39,7 +41,7 @@ impl Webhooks {
     pub(super) fn target(&self, known: Option<&Arc<Target>>, endpoint: Endpoint) -> Arc<Target> {
         let (requests, is_failing) = match known {
             Some(known) => (Arc::clone(&known.requests), Arc::clone(&known.is_failing)),
-            None => (Arc::new(Semaphore::new(self.concurrency)), Arc::default()),
+            None => (Window::new(USUAL_SIZE, self.concurrency), Arc::default()),
         };
         Arc::new(Target {
             endpoint,
@@ -65,7 +67,11 @@ impl Webhooks {
         let body = payload::body(&endpoint.app, item).to_string();
         let headers = signature::headers(&endpoint.secret, id, &body);
         let posted = self.client.post(&endpoint.url, headers, body.into_bytes());
-        let posted = posted.await;
+        let (began_ms, posted) = (clock::mono_ms(), posted.await);
+        let status = posted.as_ref().ok().map(|it| it.status.as_u16());
+        target
+            .requests
+            .record(Load::of(status, clock::mono_ms() - began_ms));
         let wait_ms = posted.as_ref().map_or(0, |it| it.retry_after_ms);
         let error = match posted.map(|response| response.status) {
             Ok(status) if status.is_success() => None,

@@ -71,8 +71,8 @@ impl Delivery {
         // or deleted while it waited.
         let (mut permit, mut free) = (None, u32::MAX);
         if let Some(Target { requests, .. }) = target.as_deref() {
-            permit = Arc::clone(requests).acquire_owned().await.ok();
-            free = u32::try_from(requests.available_permits() + 1).unwrap_or(free);
+            permit = Some(Arc::clone(requests).slot().await);
+            free = u32::try_from(requests.free_slots() + 1).unwrap_or(free);
         }
         let due = self.lane().due_at_most(clock::mono_ms(), free);
         let Reply::Batch(batch) = caller.call(shard, due).await? else {
@@ -89,11 +89,7 @@ impl Delivery {
         }
         let (mut outcomes, mut attempts) = (Vec::new(), FuturesUnordered::new());
         for (at, item) in batch.items.into_iter().enumerate() {
-            let another = || {
-                Arc::clone(&target.as_ref()?.requests)
-                    .try_acquire_owned()
-                    .ok()
-            };
+            let another = || target.as_ref()?.requests.try_slot();
             let permit = permit.take().or_else(another);
             if permit.is_none() && target.is_some() {
                 break;

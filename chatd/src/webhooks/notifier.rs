@@ -164,10 +164,11 @@ impl Notifier {
         let notification = format!("{} {token}", item.event.msg_id);
         let paused_ms = |key| throttle.paused_ms(key, clock::mono_ms());
         let paused_ms = paused_ms(token).max(paused_ms(&notification));
-        if turn.is_none() || paused_ms > 0 {
+        let Some(turn) = turn.filter(|_| paused_ms == 0) else {
             return Pushed::Throttled(paused_ms);
-        }
+        };
         let sent = self.native.send(provider, token, alert.await, tag).await;
+        turn.record(Some(sent.status).filter(|it| *it != 0));
         if let Pushed::Failed(wait_ms @ 1..) = sent.pushed {
             // Apple's wait after a server error concerns the refused payload, and not the device.
             let paused = match (provider, sent.status) {
@@ -205,16 +206,18 @@ impl Notifier {
         let (origin, user) = (url.origin(), item.event.recipient);
         let turn = self.throttle.turn(user, device, origin.clone()).await;
         let paused_ms = self.throttle.paused_ms(endpoint, clock::mono_ms());
-        if turn.is_none() || paused_ms > 0 {
+        let Some(turn) = turn.filter(|_| paused_ms == 0) else {
             return Pushed::Throttled(paused_ms);
-        }
+        };
         let plaintext = payload::notification(item).to_string();
         let Ok(body) = web_push::encrypt(p256dh, auth, plaintext.as_bytes()) else {
             return Pushed::Gone;
         };
         let topic = payload::topic(auth, tag);
         let headers = vapid.headers(&origin, topic, clock::now().unix_ms / 1000);
-        let response = match client.post(endpoint, headers, body).await {
+        let posted = client.post(endpoint, headers, body).await;
+        turn.record(posted.as_ref().ok().map(|it| it.status.as_u16()));
+        let response = match posted {
             Ok(response) => response,
             Err(error) => {
                 self.log(&origin, 0, &error);

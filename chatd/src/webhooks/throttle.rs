@@ -7,16 +7,18 @@ use std::{
     time::Duration,
 };
 
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
-};
+use tokio::time::timeout;
+
+use super::window::{Load, Slot, Window};
+use crate::clock;
 
 /// The most requests in flight to one device.
 const DEVICE_REQUESTS: usize = 4;
 /// One user gets this fraction of the node's requests.
 const USER_SHARE: usize = 8;
-/// One push service gets this fraction.
+/// One user gets no more, however many the node has.
+const MAX_USER_REQUESTS: usize = 32;
+/// One push service gets this fraction, unless it struggles.
 const SERVICE_SHARE: usize = 2;
 /// How long a notification waits for its turn. It then returns to its queue, which checks it anew.
 const TURN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,11 +34,28 @@ enum Party {
     Node,
 }
 
+/// The right to one push request.
+pub(super) struct Turn {
+    /// Of the device, the user, the service and the node.
+    slots: Vec<Slot>,
+    began_ms: u64,
+}
+
+impl Turn {
+    /// Tells the limit of the service how the request has ended. `status` is `None` without a response.
+    pub(super) fn record(&self, status: Option<u16>) {
+        // A 429 concerns one device, whose user must not be able to slow down the others.
+        if status != Some(429) {
+            self.slots[2].record(Load::of(status, clock::mono_ms() - self.began_ms));
+        }
+    }
+}
+
 /// The limits on the Web Push requests of one node.
 pub(super) struct Throttle {
     concurrency: usize,
     /// A limit exists while a request holds it or waits for it.
-    limits: Mutex<HashMap<Party, Weak<Semaphore>>>,
+    limits: Mutex<HashMap<Party, Weak<Window>>>,
     /// By the hash of a subscription's URL, the monotonic time in ms at which its pause ends.
     paused: Mutex<HashMap<blake3::Hash, u64>>,
 }
@@ -50,31 +69,30 @@ impl Throttle {
         }
     }
 
-    /// The permits for one request, or `None` if they are not free in time.
-    pub(super) async fn turn(
-        &self,
-        user: u64,
-        device: u64,
-        origin: String,
-    ) -> Option<Vec<OwnedSemaphorePermit>> {
+    /// It is `None` if the limits leave no room in time.
+    pub(super) async fn turn(&self, user: u64, device: u64, origin: String) -> Option<Turn> {
         // The narrowest limit comes first, so that a request which waits holds nothing of other users.
         let limits = [
             (Party::Device(user, device), DEVICE_REQUESTS),
-            (Party::User(user), self.concurrency / USER_SHARE),
+            (
+                Party::User(user),
+                (self.concurrency / USER_SHARE).min(MAX_USER_REQUESTS),
+            ),
             (Party::Service(origin), self.concurrency / SERVICE_SHARE),
             (Party::Node, self.concurrency),
         ];
         let all = async {
-            let mut permits = Vec::new();
+            let mut slots = Vec::new();
             for (party, requests) in limits {
-                permits.push(self.limit(party, requests).acquire_owned().await.ok()?);
+                slots.push(self.limit(party, requests).slot().await);
             }
-            Some(permits)
+            let began_ms = clock::mono_ms();
+            Turn { slots, began_ms }
         };
-        timeout(TURN_TIMEOUT, all).await.ok()?
+        timeout(TURN_TIMEOUT, all).await.ok()
     }
 
-    fn limit(&self, party: Party, requests: usize) -> Arc<Semaphore> {
+    fn limit(&self, party: Party, requests: usize) -> Arc<Window> {
         let mut limits = self.limits.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(limit) = limits.get(&party).and_then(Weak::upgrade) {
             return limit;
@@ -84,7 +102,7 @@ impl Throttle {
             let live = limits.len();
             limits.reserve(live);
         }
-        let limit = Arc::new(Semaphore::new(requests.max(1)));
+        let limit = Window::new(requests, requests.max(1));
         limits.insert(party, Arc::downgrade(&limit));
         limit
     }
@@ -134,6 +152,20 @@ mod tests {
         assert_eq!(admitted(|at| (at, 0), "c"), 0);
         held.clear();
         assert!(throttle.turn(1, 1, "a".into()).await.is_some());
+    }
+
+    #[tokio::test]
+    async fn a_failing_service_gets_fewer_requests_but_not_for_its_limit_on_a_device() {
+        for (status, left) in [(429, 31), (503, 15)] {
+            let throttle = Throttle::new(64);
+            let turn = |user| {
+                let turn = tokio::task::unconstrained(throttle.turn(user, 0, "a".into()));
+                turn.now_or_never().flatten()
+            };
+            let first = turn(0).unwrap();
+            (0..32).for_each(|_| first.record(Some(status)));
+            assert_eq!(Vec::from_iter((1..100).filter_map(turn)).len(), left);
+        }
     }
 
     #[test]

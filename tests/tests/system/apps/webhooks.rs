@@ -1,6 +1,10 @@
 //! Tests webhooks on real nodes, against endpoints on loopback.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
 
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -239,6 +243,29 @@ fn no_event_is_lost_while_each_node_is_killed_and_the_endpoint_is_down() {
         assert_eq!(events.entry(message).or_insert_with(|| id.clone()), id);
     }
     assert_eq!(events.into_keys().collect::<BTreeSet<_>>(), sent);
+}
+
+#[test]
+fn the_requests_in_flight_grow_while_events_wait() {
+    static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
+    static MOST: AtomicUsize = AtomicUsize::new(0);
+    let folder = tempfile::tempdir().unwrap();
+    let (_node, api) = one_node(folder.path(), &["api.requests_per_second=0"]);
+    let endpoint = Endpoint::deciding(|_, _| {
+        MOST.fetch_max(IN_FLIGHT.fetch_add(1, Relaxed) + 1, Relaxed);
+        std::thread::sleep(Duration::from_millis(500));
+        IN_FLIGHT.fetch_sub(1, Relaxed);
+        (200, String::new())
+    });
+    let settings = json!({"url": endpoint.url, "events": ["message.created"]});
+    api.put("/webhooks/backend", settings);
+    let messages =
+        (0..1_000).map(|at| message(&format!("shop{at}"), &format!("user{at}"), "hello"));
+    api.post(
+        "/messages/batch",
+        json!({"messages": Vec::from_iter(messages)}),
+    );
+    until("190 requests are in flight", || MOST.load(Relaxed) >= 190);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The most webhook events that one read starts.
-const WEBHOOK_BATCH: u32 = 32;
+const WEBHOOK_BATCH: u32 = 128;
 /// The most messages whose notifications one read starts.
 const PUSH_BATCH: u32 = 128;
 /// The shortest time between two batches, so that a busy queue adds few entries to the log.

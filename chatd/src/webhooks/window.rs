@@ -1,0 +1,192 @@
+//! Adapts the number of requests in flight to what a receiver can take.
+//!
+//! A round is as many results as the window has slots. If more than a tenth of them show a struggling receiver, the
+//! size is halved. Otherwise a window that was busy grows. Single failures therefore slow nothing down.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// A receiver that is only slow keeps this size.
+pub(super) const USUAL_SIZE: usize = 32;
+/// The size for a receiver that keeps refusing.
+const MIN_SIZE: usize = 4;
+/// A receiver that takes longer probably has a queue.
+const SLOW_MS: u64 = 2_000;
+
+/// What a request has shown of its receiver.
+#[derive(Clone, Copy)]
+pub(super) enum Load {
+    Fine,
+    Slow,
+    Refusing,
+}
+
+impl Load {
+    /// `status` is `None` without a response.
+    pub(super) const fn of(status: Option<u16>, took_ms: u64) -> Self {
+        match status {
+            None | Some(408 | 429 | 502..=504) => Self::Refusing,
+            Some(_) if took_ms >= SLOW_MS => Self::Slow,
+            Some(_) => Self::Fine,
+        }
+    }
+}
+
+/// The limit of the requests to one receiver.
+pub(super) struct Window {
+    permits: Arc<Semaphore>,
+    max_size: usize,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    size: usize,
+    /// The permits beyond the size, which are in use and are not returned.
+    excess: usize,
+    /// Until the first halving the size doubles, and afterwards it grows by an eighth.
+    was_halved: bool,
+    round: Round,
+}
+
+#[derive(Default)]
+struct Round {
+    results: usize,
+    slow: usize,
+    refused: usize,
+    was_busy: bool,
+}
+
+/// The right to one request.
+pub(super) struct Slot {
+    window: Arc<Window>,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Window {
+    pub(super) fn new(first_size: usize, max_size: usize) -> Arc<Self> {
+        let size = first_size.min(max_size).max(1);
+        Arc::new(Self {
+            permits: Arc::new(Semaphore::new(size)),
+            max_size,
+            state: Mutex::new(State {
+                size,
+                ..State::default()
+            }),
+        })
+    }
+
+    /// Waits for a slot.
+    pub(super) async fn slot(self: Arc<Self>) -> Slot {
+        Slot {
+            permit: Arc::clone(&self.permits).acquire_owned().await.ok(),
+            window: self,
+        }
+    }
+
+    /// A slot, if one is free.
+    pub(super) fn try_slot(self: &Arc<Self>) -> Option<Slot> {
+        Some(Slot {
+            permit: Some(Arc::clone(&self.permits).try_acquire_owned().ok()?),
+            window: Arc::clone(self),
+        })
+    }
+
+    pub(super) fn free_slots(&self) -> usize {
+        self.permits.available_permits()
+    }
+
+    /// Counts the result of a request that still has its slot.
+    pub(super) fn record(&self, load: Load) {
+        let state = &mut *self.state();
+        let (size, round) = (state.size, &mut state.round);
+        round.results += 1;
+        round.slow += usize::from(matches!(load, Load::Slow));
+        round.refused += usize::from(matches!(load, Load::Refusing));
+        round.was_busy |= self.free_slots() <= size / 2;
+        if round.results < size {
+            return;
+        }
+        let round = std::mem::take(round);
+        state.size = if round.refused * 10 > size {
+            (size / 2).max(MIN_SIZE).min(size)
+        } else if (round.refused + round.slow) * 10 > size && size >= USUAL_SIZE {
+            (size / 2).max(USUAL_SIZE)
+        } else if round.was_busy {
+            let step = if state.was_halved { size / 8 + 1 } else { size };
+            (size + step).min(self.max_size)
+        } else {
+            size
+        };
+        if let Some(surplus @ 1..) = size.checked_sub(state.size) {
+            state.excess += surplus - self.permits.forget_permits(surplus);
+            state.was_halved = true;
+        } else {
+            self.permits.add_permits(state.size - size);
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot {
+    pub(super) fn record(&self, load: Load) {
+        self.window.record(load);
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        let mut state = self.window.state();
+        if let Some(permit) = self.permit.take_if(|_| state.excess > 0) {
+            state.excess -= 1;
+            permit.forget();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter::from_fn;
+
+    use super::*;
+
+    /// Fills the window for each round trip, and returns its sizes. `load` gets the place of a request in its trip.
+    fn trips(window: &Arc<Window>, count: usize, load: fn(usize) -> Load) -> Vec<usize> {
+        let trip = |_| {
+            let slots = Vec::from_iter(from_fn(|| window.try_slot()));
+            (0..slots.len()).for_each(|at| window.record(load(at)));
+            slots.len()
+        };
+        (0..count).map(trip).collect()
+    }
+
+    #[test]
+    fn the_window_follows_what_the_receiver_takes() {
+        let window = Window::new(USUAL_SIZE, 200);
+        let seldom_fails = |at| Load::of((at % 20 != 19).then_some(200), 100);
+        assert_eq!(trips(&window, 5, seldom_fails), [32, 64, 128, 200, 200]);
+        let slow = |_| Load::of(Some(200), SLOW_MS);
+        assert_eq!(trips(&window, 5, slow), [200, 100, 50, 32, 32]);
+        let takes_ten = |at| Load::of(Some(if at < 10 { 200 } else { 429 }), 100);
+        let sizes = trips(&window, 40, takes_ten);
+        assert!(
+            sizes[2..].iter().all(|it| (5..=13).contains(it)),
+            "{sizes:?}"
+        );
+        assert_eq!(trips(&window, 4, |_| Load::Refusing)[3], MIN_SIZE);
+        assert_eq!(trips(&window, 35, |_| Load::Fine)[34], 200);
+    }
+
+    #[test]
+    fn a_window_that_is_hardly_used_does_not_grow() {
+        let window = Window::new(USUAL_SIZE, 200);
+        for _ in 0..100 {
+            window.try_slot().unwrap().record(Load::Fine);
+        }
+        assert_eq!(window.free_slots(), USUAL_SIZE);
+    }
+}
