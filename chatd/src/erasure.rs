@@ -42,8 +42,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The shards and nodes are asked this many times within the deadline, and at least once a minute.
 const SURVEYS_PER_DEADLINE: u32 = 64;
 const MAX_SURVEY_INTERVAL: Duration = Duration::from_secs(60);
-/// The most calls in flight at once.
+/// The most calls that one erasure has in flight at once.
 const CONCURRENCY: usize = 64;
+/// The most erasures that make calls at once.
+const ERASURES: usize = 32;
 
 /// A handle for erasures. It is cheap to clone.
 #[derive(Clone)]
@@ -73,6 +75,10 @@ impl Cluster for Eraser {
         }
         let answers = stream::iter(pending).buffered(CONCURRENCY);
         answers.try_collect().await
+    }
+
+    async fn all<F: Future>(&self, tasks: Vec<F>) -> Vec<F::Output> {
+        stream::iter(tasks).buffered(ERASURES).collect().await
     }
 
     async fn change_group(&self, app: &str, mut frame: Body) -> Result<(), Refusal> {
@@ -146,11 +152,15 @@ impl Eraser {
     async fn remove_open(&self) {
         let peek = Call::Peek(service::Query::Erasure(Query::Open));
         let open = found(&self.caller, SYSTEM, peek).await.unwrap_or_default();
-        for erasure in open.erasures {
-            let id = erasure.id;
-            match erasure::procedure::remove(self, erasure).await {
-                Ok(()) => tracing::info!(erasure = id, "an erased user's data is removed"),
-                Err(refusal) => {
+        let ids: Vec<_> = open.erasures.iter().map(|it| it.id).collect();
+        let result = erasure::procedure::remove_all(self, open.erasures).await;
+        for id in ids {
+            match result
+                .as_ref()
+                .map_or_else(Some, |delayed| delayed.get(&id))
+            {
+                None => tracing::info!(erasure = id, "an erased user's data is removed"),
+                Some(refusal) => {
                     tracing::warn!(erasure = id, %refusal, "an erasure is delayed, and is retried");
                 }
             }

@@ -46,6 +46,14 @@ impl Cluster for OneNode<'_> {
         Ok(calls.into_iter().map(one).collect())
     }
 
+    async fn all<F: Future>(&self, tasks: Vec<F>) -> Vec<F::Output> {
+        let mut results = Vec::new();
+        for task in tasks {
+            results.push(task.await);
+        }
+        results
+    }
+
     async fn change_group(&self, _app: &str, mut frame: Body) -> Result<(), Refusal> {
         let mut node = self.0.borrow_mut();
         match &mut frame {

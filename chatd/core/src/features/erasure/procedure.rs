@@ -6,6 +6,8 @@
 //! All progress is in the shards, so any node can repeat a
 //! procedure from its start after an error or a leader change. The [`Cluster`] does all the waiting.
 
+use std::collections::BTreeMap;
+
 use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body, Role},
@@ -46,6 +48,9 @@ pub trait Cluster {
         &self,
         calls: Vec<(ShardId, Call)>,
     ) -> impl Future<Output = Result<Vec<Found>, Refusal>>;
+
+    /// Runs tasks, as many at once as suits the cluster, and returns their results in order.
+    fn all<F: Future>(&self, tasks: Vec<F>) -> impl Future<Output = Vec<F::Output>>;
 
     /// Commits a group frame as the server, under a new operation id.
     fn change_group(&self, app: &str, frame: Body) -> impl Future<Output = Result<(), Refusal>>;
@@ -130,21 +135,79 @@ pub async fn hide(cluster: &impl Cluster, erasure: Erasure) -> Result<Erasure, R
     Ok(found.erasures.pop().unwrap_or_default())
 }
 
-/// Takes a recorded erasure to the point at which it only awaits a purge round.
+/// [`remove_all`] for one erasure.
 ///
 /// # Errors
-/// A shard's refusal, or UNAVAILABLE if a shard makes no progress or a later erasure of the user is
-/// under way.
+/// What has delayed it.
 pub async fn remove(cluster: &impl Cluster, erasure: Erasure) -> Result<(), Refusal> {
-    let erasure = hide(cluster, erasure).await?;
-    let (id, user) = (erasure.id, UserId(erasure.user));
-    if has_old_inbox(cluster, &erasure).await? {
+    let mut delayed = remove_all(cluster, vec![erasure]).await?;
+    delayed.pop_first().map_or(Ok(()), |(_, why)| Err(why))
+}
+
+/// Takes recorded erasures to the point at which they only await a purge round. They share their waits for the
+/// outboxes. Returns the ids of those that are delayed, each with a shard's refusal, or with UNAVAILABLE if a later
+/// erasure of the user is under way.
+///
+/// # Errors
+/// What has delayed all of them: a shard's refusal, or UNAVAILABLE if a shard makes no progress.
+pub async fn remove_all(
+    cluster: &impl Cluster,
+    erasures: Vec<Erasure>,
+) -> Result<BTreeMap<u64, Refusal>, Refusal> {
+    let (mut delayed, mut tasks) = (BTreeMap::new(), Vec::new());
+    for erasure in &erasures {
+        tasks.push(async move {
+            hide(cluster, erasure.clone()).await?;
+            has_old_inbox(cluster, erasure).await
+        });
+    }
+    let mut with_inbox = Vec::new();
+    for (erasure, result) in erasures.iter().zip(cluster.all(tasks).await) {
+        match result {
+            Ok(has_inbox) => with_inbox.extend(has_inbox.then_some(erasure)),
+            Err(refusal) => drop(delayed.insert(erasure.id, refusal)),
+        }
+    }
+    if !with_inbox.is_empty() {
         // An addition to a group may still be on its way to the inbox that lists the groups.
         drain(cluster).await?;
-        leave_groups(cluster, &erasure.app, user).await?;
-        cluster.delete_media(user).await?;
     }
-    let states = drain(cluster).await?;
+    let mut tasks = Vec::new();
+    for erasure in with_inbox {
+        let left = leave_groups_and_delete_media(cluster, erasure);
+        tasks.push(async move { Some((erasure.id, left.await.err()?)) });
+    }
+    delayed.extend(cluster.all(tasks).await.into_iter().flatten());
+
+    // A flush deletes one inbox, so the erasures of one shard take turns.
+    let mut by_home: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for erasure in erasures.iter().filter(|it| !delayed.contains_key(&it.id)) {
+        let home = cluster.home(UserId(erasure.user).key());
+        by_home.entry(home).or_default().push(erasure);
+    }
+    if by_home.is_empty() {
+        return Ok(delayed);
+    }
+    let highest_id = drain(cluster).await?.iter().map(|it| it.highest_id).max();
+    let mut tasks = Vec::new();
+    for of_home in by_home.into_values() {
+        tasks.push(async move {
+            let mut delayed = Vec::new();
+            for erasure in of_home {
+                let finished = finish(cluster, erasure, highest_id.unwrap_or(0)).await;
+                delayed.extend(finished.err().map(|refusal| (erasure.id, refusal)));
+            }
+            delayed
+        });
+    }
+    delayed.extend(cluster.all(tasks).await.into_iter().flatten());
+    Ok(delayed)
+}
+
+/// Deletes the inbox and admits the name again. No message by or for the old account has an id above `highest_id`,
+/// apart from imported ones, and none is in an outbox.
+async fn finish(cluster: &impl Cluster, erasure: &Erasure, highest_id: i64) -> Result<(), Refusal> {
+    let (id, user) = (erasure.id, UserId(erasure.user));
     // No shard assigns the ids of imported messages, so in an idle cluster they can be the highest.
     let requested_ms = erasure
         .requested_ms
@@ -153,13 +216,10 @@ pub async fn remove(cluster: &impl Cluster, erasure: Erasure) -> Result<(), Refu
     let reopen = Reopen {
         erasure: id,
         user: user.0,
-        through_id: states
-            .iter()
-            .map(|it| it.highest_id)
-            .fold(imported, i64::max),
+        through_id: highest_id.max(imported),
     };
     // No shard reopens before this, because the deletion would take half of a new group membership.
-    delete_inbox(cluster, &erasure, reopen).await?;
+    delete_inbox(cluster, erasure, reopen).await?;
     // The user can connect again once the home has reopened, so it goes last.
     let (home, reopen) = (cluster.home(user.key()), step(EraseStep::Reopen(reopen)));
     let others = cluster.shards().into_iter().filter(|it| *it != home);
@@ -167,7 +227,7 @@ pub async fn remove(cluster: &impl Cluster, erasure: Erasure) -> Result<(), Refu
     cluster.call(others).await?;
     at(cluster, home, reopen).await?;
     // This fails if a later erasure has taken over, in which case the shards did not reopen.
-    has_old_inbox(cluster, &erasure).await?;
+    has_old_inbox(cluster, erasure).await?;
     at(cluster, SYSTEM, step(EraseStep::Removed(id))).await?;
     Ok(())
 }
@@ -232,12 +292,15 @@ async fn drain(cluster: &impl Cluster) -> Result<Vec<Found>, Refusal> {
     Ok(states)
 }
 
-async fn leave_groups(cluster: &impl Cluster, app: &str, user: UserId) -> Result<(), Refusal> {
-    let mut after = 0;
+async fn leave_groups_and_delete_media(
+    cluster: &impl Cluster,
+    erasure: &Erasure,
+) -> Result<(), Refusal> {
+    let (app, user, mut after) = (&erasure.app, UserId(erasure.user), 0);
     loop {
         let groups = ask(cluster, Query::Groups { user, after }).await?.groups;
         let Some(last) = groups.last() else {
-            return Ok(());
+            return cluster.delete_media(user).await;
         };
         after = last.group;
         for group in groups {

@@ -79,6 +79,14 @@ impl Cluster for Shards {
         calls.into_iter().map(one).collect()
     }
 
+    async fn all<F: Future>(&self, tasks: Vec<F>) -> Vec<F::Output> {
+        let mut results = Vec::new();
+        for task in tasks {
+            results.push(task.await);
+        }
+        results
+    }
+
     async fn change_group(&self, _app: &str, frame: Body) -> Result<(), Refusal> {
         let (group, kind, user, role) = match frame {
             Body::GroupRole(it) => (it.group, Kind::Role, it.member, it.role),
@@ -133,6 +141,38 @@ impl RowSource for Source<'_> {
     fn body(&self) -> Option<Bytes> {
         self.1.body.clone()
     }
+}
+
+#[test]
+fn a_delayed_erasure_holds_up_no_other_of_its_batch() {
+    let (shards, people) = (Shards::new(), ["ann", "bob", "cat"].map(person));
+    let first = shards.request(&people[0], true);
+    // A restore can bring two erasures of one user.
+    let (earlier, later) = (
+        Erasure {
+            id: first.id + 1,
+            user: people[1].user().0,
+            hidden_ms: 0,
+            ..first.clone()
+        },
+        Erasure {
+            id: first.id + 2,
+            user: people[1].user().0,
+            hidden_ms: 0,
+            ..first.clone()
+        },
+    );
+    let mut batch = vec![
+        first,
+        run(request(&shards, earlier)),
+        run(request(&shards, later)),
+    ];
+    batch.push(shards.request(&people[2], true));
+    let delayed = run(remove_all(&shards, batch.clone()));
+    assert!(delayed.keys().eq([&batch[1].id]));
+    let open = run(ask(&shards, Query::Open)).erasures;
+    assert_eq!(open, [batch[1].clone()]);
+    assert!(run(remove_all(&shards, open)).is_empty());
 }
 
 impl Shards {

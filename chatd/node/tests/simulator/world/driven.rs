@@ -353,6 +353,10 @@ impl Cluster for Driven<'_> {
         all(calls.into_iter().map(one)).await.into_iter().collect()
     }
 
+    async fn all<F: Future>(&self, tasks: Vec<F>) -> Vec<F::Output> {
+        all(tasks).await
+    }
+
     async fn change_group(&self, app: &str, mut frame: Body) -> Result<(), Refusal> {
         match &mut frame {
             Body::GroupRole(frame::GroupRole { op_id, .. })

@@ -44,10 +44,11 @@ pub(super) async fn send_secret(cluster: &Driven<'_>, from: &str, to: To) -> i64
 async fn write_and_erase(cluster: &Driven<'_>) {
     let friends = ["f1", "f2", "f3"].map(String::from);
     for name in ["first", "second"] {
+        let others = Vec::from_iter((0..4).map(|at| format!("{name}-{at}")));
         let create = Body::GroupCreate(frame::GroupCreate {
             op_id: cluster.id(),
             name: "friends".into(),
-            members: friends.to_vec(),
+            members: [&others[..], &friends].concat(),
             channel: name == "second",
             ..Default::default()
         });
@@ -59,17 +60,26 @@ async fn write_and_erase(cluster: &Driven<'_>) {
             send_secret(cluster, name, To::Name(friend.clone())).await;
         }
         assert!((0..3).any(|at| cluster.world().holds(at, SECRET)));
-        let new = Erasure {
-            app: "default".into(),
-            user: UserId::of("default", name).0,
-            messages: true,
-            requested_ms: 1,
-            ..Erasure::default()
-        };
-        let request = async || procedure::request(cluster, new.clone()).await;
-        let erasure = cluster.finish(request).await;
-        let remove = async || procedure::remove(cluster, erasure.clone()).await;
-        cluster.finish(remove).await;
+        for other in &others {
+            send_secret(cluster, other, To::Group(state.group)).await;
+        }
+        let mut open = Vec::new();
+        for name in others.iter().map(String::as_str).chain([name]) {
+            let new = Erasure {
+                app: "default".into(),
+                user: UserId::of("default", name).0,
+                messages: true,
+                requested_ms: 1,
+                ..Erasure::default()
+            };
+            let request = async || procedure::request(cluster, new.clone()).await;
+            open.push(cluster.finish(request).await);
+        }
+        while !open.is_empty() {
+            let remove = async || procedure::remove_all(cluster, open.clone()).await;
+            let delayed = cluster.finish(remove).await;
+            open.retain(|it| delayed.contains_key(&it.id));
+        }
         // The second round may begin while replicas still owe rewrites of the first.
         let mut has_ended = cluster.advance_purge(true).await.is_ok();
         while !has_ended && name == "second" {
