@@ -73,6 +73,8 @@ pub enum Feature {
     Blocks,
     /// Channels.
     Channels,
+    /// Shards compare checksums of their presence watches and channel heads, instead of repeating them.
+    Checksums,
     /// Changes of the cluster's limits and retention.
     ClusterSettings,
     /// Merging runs, and expiring them.
@@ -169,6 +171,7 @@ impl Feature {
             | Self::ShortBodies
             | Self::Threads => Level(4),
             Self::BackupFormat2
+            | Self::Checksums
             | Self::ImportedAuthors
             | Self::Outlines
             | Self::OwnCopies

@@ -149,6 +149,10 @@ impl ToNode {
                 | ShardPayload::AfterCut(..)
                 | ShardPayload::Placed(_)
                 | ShardPayload::Rebuild(_) => 7,
+                ShardPayload::WatchesChecksum(_)
+                | ShardPayload::WatchesDiffer
+                | ShardPayload::HeadsChecksum(_)
+                | ShardPayload::HeadsDiffer(_) => 9,
             },
             Self::Session(_, message) => match message {
                 ToSession::Attached(_)

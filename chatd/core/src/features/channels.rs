@@ -4,6 +4,7 @@
 pub(crate) mod announcer;
 pub(crate) mod apply;
 pub(crate) mod audience;
+mod exchanges;
 pub(crate) mod leader;
 pub mod message;
 pub(crate) mod parts;

@@ -76,7 +76,9 @@ impl Features {
         self.channels.on_time(cx)?;
         self.voice.on_time(cx);
         let (map, pace) = (&cx.shared.settings.map, &mut cx.shared.presence);
-        let sent = self.presence.on_time(cx.shared.now, map, pace);
+        let sent = self
+            .presence
+            .on_time(cx.shared.now, map, cx.shard.level(), pace);
         cx.send_all_to_shards(sent);
         Ok(())
     }
@@ -85,7 +87,7 @@ impl Features {
     pub(crate) fn leaders_changed(&mut self, now: Now, shards: &BTreeSet<ShardId>) -> bool {
         let has_subscriptions = self.presence.has_subscriptions();
         if has_subscriptions {
-            self.presence.moved(now, shards);
+            self.presence.resend(now, shards);
         }
         let has_polls = self.channels.audience.leaders_changed(now.mono_ms);
         has_subscriptions || has_polls

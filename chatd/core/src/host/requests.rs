@@ -11,7 +11,7 @@ use super::{leader::Leading, proposals::queue::Waiter, shared::Shared};
 use crate::{
     command::report::Report,
     features::{
-        channels, groups, moderation,
+        groups, moderation,
         presence::{state::Watcher, typing},
     },
     level::Feature,
@@ -191,13 +191,21 @@ impl<S: ShardStore> Leading<'_, S> {
             }
             ShardPayload::OutboxApplied(applied) => self.outbox_applied(shared, from, applied),
             ShardPayload::ChannelHead(head) => {
-                let arrived = features.channels.head_arrives(&mut cx, &head);
+                let arrived = features.channels.head_arrives(&mut cx, from, &head);
                 self.stop_unless(arrived);
             }
             ShardPayload::ChannelHeadsWanted(known) => {
-                let answered = channels::leader::heads_wanted(&mut cx, from, &known);
+                let answered = features.channels.heads_wanted(&mut cx, from, &known);
                 self.stop_unless(answered);
             }
+            ShardPayload::HeadsChecksum(sum) => features.channels.compare(&mut cx, from, sum),
+            ShardPayload::HeadsDiffer(sum) => features.channels.poll_again(&mut cx, from, sum),
+            ShardPayload::WatchesChecksum(sum) => {
+                if !features.presence.renew(cx.shared.now, from, sum) {
+                    cx.send_to_shard(from, ShardPayload::WatchesDiffer);
+                }
+            }
+            ShardPayload::WatchesDiffer => features.presence.resend(cx.shared.now, &[from].into()),
             ShardPayload::Marks(marks) => self.marks_arrive(shared, marks),
             ShardPayload::MarksApplied(marks) => self.marks_confirmed(shared, marks),
             ShardPayload::Watch { watcher, users } => {

@@ -51,6 +51,11 @@ pub enum ShardPayload {
         /// The watched user.
         user: UserId,
     },
+    /// The checksum of what the source's sessions watch at the destination, and of what they were told. If it is
+    /// correct, it renews those watches.
+    WatchesChecksum(u64),
+    /// The checksum was not correct, so the destination has to send its watches again.
+    WatchesDiffer,
     /// The presence of watched users: of all of them after a new watch, and later of those who changed.
     Presences {
         /// The watching session.
@@ -73,6 +78,10 @@ pub enum ShardPayload {
     ChannelHead(ChannelHead),
     /// Asks a home for the heads of channels, unless they are at these sequence numbers.
     ChannelHeadsWanted(Vec<(GroupId, u64)>),
+    /// Tells a home the checksum of the polls and heads that it has exchanged with the source.
+    HeadsChecksum(u64),
+    /// The home has this other checksum, so the destination has to poll it.
+    HeadsDiffer(u64),
     /// The cluster's settings, from shard 0.
     Settings(Settings),
     /// A message that its source sent after the backup's cut with this number.

@@ -161,6 +161,10 @@ codec_enum!(ShardPayload {
     101 = Rebuild(replica),
     140 = ChannelHead(head),
     141 = ChannelHeadsWanted(known),
+    142 = HeadsChecksum(checksum),
+    143 = HeadsDiffer(checksum),
+    11 = WatchesChecksum(checksum),
+    12 = WatchesDiffer,
 });
 
 codec_enum!(Encoding {

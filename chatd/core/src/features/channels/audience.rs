@@ -87,15 +87,33 @@ impl Audience {
         !self.channels.is_empty()
     }
 
-    /// The channels to ask for now, each with the newest entry that the shard knows.
-    pub(crate) fn take_polls(&mut self, now_ms: u64) -> Vec<(GroupId, u64)> {
-        let new = std::mem::take(&mut self.new);
-        if now_ms < self.poll_ms || self.channels.is_empty() {
-            return new.into_iter().map(|group| (group, 0)).collect();
+    /// The channels whose homes have not been asked yet.
+    pub(crate) fn take_new(&mut self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut self.new)
+    }
+
+    /// Whether the homes are to be asked now. If so, it schedules the next time.
+    pub(crate) fn begins_poll(&mut self, now_ms: u64) -> bool {
+        let is_due = now_ms >= self.poll_ms && !self.channels.is_empty();
+        if is_due {
+            self.poll_ms = now_ms + POLL_MS;
         }
-        self.poll_ms = now_ms + POLL_MS;
-        let all = self.channels.iter();
-        all.map(|(group, followed)| (*group, followed.seq))
+        is_due
+    }
+
+    /// Each channel, with the newest entry that the shard knows.
+    pub(crate) fn known(&self) -> impl Iterator<Item = (GroupId, u64)> {
+        self.channels.iter().map(|(group, it)| (*group, it.seq))
+    }
+
+    /// Takes the sessions that have not been told of a channel's head.
+    pub(crate) fn take_untold(&mut self) -> Vec<(GroupId, BTreeSet<SessionId>)> {
+        let waiting = self
+            .channels
+            .iter_mut()
+            .filter(|(_, it)| !it.untold.is_empty());
+        waiting
+            .map(|(group, it)| (*group, std::mem::take(&mut it.untold)))
             .collect()
     }
 

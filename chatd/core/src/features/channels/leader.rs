@@ -4,7 +4,7 @@
 //! A member's shard learns of a removal later than the home. It therefore hands out events only up
 //! to a head whose `members_seq` is the last that it has applied, and sends every other reader to the home.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::{
     codec,
@@ -15,6 +15,7 @@ use chat_proto::{
 use super::{
     announcer::Announcer,
     audience::{Audience, Followed},
+    exchanges::Exchanges,
     message::ChannelHead,
     read,
 };
@@ -27,6 +28,7 @@ use crate::{
     },
     delivery::Feed,
     host::context::LeaderContext,
+    level::Feature,
     message::{Origin, Part, ShardPayload, ToSession},
     plant::is_planted,
     router,
@@ -45,6 +47,8 @@ const CHANNELS_PER_POLL: usize = 1024;
 pub(crate) struct Channels {
     pub(crate) announcer: Announcer,
     pub(crate) audience: Audience,
+    with_homes: Exchanges,
+    with_members: Exchanges,
 }
 
 impl Channels {
@@ -112,29 +116,102 @@ impl Channels {
         while let Some((of, after_seq)) = self.announcer.next(now_ms) {
             let head = read::announcement(store, of, cx.shard.generation(), Some(after_seq))?;
             for shard in group::member_shards(store, of)? {
-                announce(cx, shard, head.clone())?;
+                self.announce(cx, shard, head.clone())?;
             }
             let row = store.load::<Group>(&group::group_key(of))?;
             let members = row.map_or(0, |row| row.members);
             self.announcer.pause(now_ms, of, members);
         }
-        let mut by_home: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
-        for (of, seq) in self.audience.take_polls(now_ms) {
-            let untold = self
-                .audience
-                .get_mut(of)
-                .map(|it| std::mem::take(&mut it.untold));
-            for session in untold.unwrap_or_default() {
-                self.tell_head(cx, session, of);
+        let new = self.audience.take_new();
+        self.poll(cx, new.into_iter().map(|group| (group, 0)).collect());
+        if !self.audience.begins_poll(now_ms) {
+            return Ok(());
+        }
+        for (group, sessions) in self.audience.take_untold() {
+            for session in sessions {
+                self.tell_head(cx, session, group);
             }
-            let home = router::of_group(&cx.shared.settings.map, of);
-            by_home.entry(home).or_default().push((of, seq));
+        }
+        if !cx.shard.level().has(Feature::Checksums) {
+            self.poll(cx, self.audience.known().collect());
+            return Ok(());
+        }
+        let home = |(group, _)| router::of_group(&cx.shared.settings.map, group);
+        for home in self.audience.known().map(home).collect::<BTreeSet<_>>() {
+            let checksum = self.with_homes.checksum(home);
+            cx.send_to_shard(home, ShardPayload::HeadsChecksum(checksum));
+        }
+        Ok(())
+    }
+
+    /// Asks the homes of these channels for the heads that differ.
+    fn poll<S: ShardStore>(&mut self, cx: &mut LeaderContext<'_, S>, known: Vec<(GroupId, u64)>) {
+        let mut by_home: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
+        for (group, seq) in known {
+            let home = router::of_group(&cx.shared.settings.map, group);
+            by_home.entry(home).or_default().push((group, seq));
         }
         for (home, channels) in by_home {
+            self.with_homes.count_poll(home, &channels);
             for known in channels.chunks(CHANNELS_PER_POLL) {
                 cx.send_to_shard(home, ShardPayload::ChannelHeadsWanted(known.to_vec()));
             }
         }
+    }
+
+    /// At a home, tells a shard with members if it may have missed a head.
+    pub(crate) fn compare<S: ShardStore>(
+        &self,
+        cx: &mut LeaderContext<'_, S>,
+        from: ShardId,
+        checksum: u64,
+    ) {
+        let own = self.with_members.checksum(from);
+        if own != checksum {
+            cx.send_to_shard(from, ShardPayload::HeadsDiffer(own));
+        }
+    }
+
+    /// Polls a home whose checksum differs.
+    pub(crate) fn poll_again<S: ShardStore>(
+        &mut self,
+        cx: &mut LeaderContext<'_, S>,
+        home: ShardId,
+        checksum: u64,
+    ) {
+        self.with_homes.adopt(home, checksum);
+        let is_there = |(group, _): &_| router::of_group(&cx.shared.settings.map, *group) == home;
+        let known = self.audience.known().filter(is_there).collect();
+        self.poll(cx, known);
+    }
+
+    /// Answers a poll with the heads that differ from those that the shard knows.
+    pub(crate) fn heads_wanted<S: ShardStore>(
+        &mut self,
+        cx: &mut LeaderContext<'_, S>,
+        from: ShardId,
+        known: &[(GroupId, u64)],
+    ) -> Result<(), Unreadable> {
+        self.with_members.count_poll(from, known);
+        for (of, seq) in known {
+            // The answer has no events, so that a poll reads no bodies from the disk.
+            let head = read::announcement(cx.store(), *of, cx.shard.generation(), None)?;
+            if head.seq != *seq {
+                self.announce(cx, from, head)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn announce<S: ShardStore>(
+        &mut self,
+        cx: &mut LeaderContext<'_, S>,
+        to: ShardId,
+        mut head: ChannelHead,
+    ) -> Result<(), Unreadable> {
+        head.members_seq = read::members_seq(cx.store(), head.group, to)?;
+        self.with_members.count_head(to, &head);
+        cx.send_to_shard(to, ShardPayload::ChannelHead(head));
         Ok(())
     }
 
@@ -142,8 +219,10 @@ impl Channels {
     pub(crate) fn head_arrives<S: ShardStore>(
         &mut self,
         cx: &mut LeaderContext<'_, S>,
+        home: ShardId,
         head: &ChannelHead,
     ) -> Result<(), Unreadable> {
+        self.with_homes.count_head(home, head);
         let Some(followed) = self.audience.get_mut(head.group) else {
             return Ok(());
         };
@@ -290,31 +369,4 @@ fn signal(group: GroupId, followed: &Followed, events: Vec<frame::Event>) -> ToS
         msg_id: followed.msg_id.0,
         events,
     }))
-}
-
-fn announce<S: ShardStore>(
-    cx: &mut LeaderContext<'_, S>,
-    to: ShardId,
-    mut head: ChannelHead,
-) -> Result<(), Unreadable> {
-    head.members_seq = read::members_seq(cx.store(), head.group, to)?;
-    cx.send_to_shard(to, ShardPayload::ChannelHead(head));
-    Ok(())
-}
-
-/// Answers a poll with the heads that differ from those that the shard knows.
-pub(crate) fn heads_wanted<S: ShardStore>(
-    cx: &mut LeaderContext<'_, S>,
-    from: ShardId,
-    known: &[(GroupId, u64)],
-) -> Result<(), Unreadable> {
-    let store = cx.store();
-    for (of, seq) in known {
-        // The answer has no events, so that a poll reads no bodies from the disk.
-        let head = read::announcement(store, *of, cx.shard.generation(), None)?;
-        if head.seq != *seq {
-            announce(cx, from, head)?;
-        }
-    }
-    Ok(())
 }

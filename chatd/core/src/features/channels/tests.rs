@@ -359,6 +359,25 @@ fn a_lost_head_is_repeated_and_a_new_session_is_told_the_head() {
 }
 
 #[test]
+fn a_quiet_channel_is_polled_only_after_a_lost_head_even_if_that_poll_is_lost() {
+    let mut channel = Channel::with(&["bob"]);
+    let bob = channel.connect("bob");
+    channel.say("one");
+    channel.node.run(6_000);
+    let polls = channel.node.polls;
+    channel.node.run(60_000);
+    assert!(polls > 0 && channel.node.polls == polls);
+
+    for seq in 3..10 {
+        channel.node.faults.lost = 100;
+        channel.say("lost");
+        channel.node.faults.lost = 30;
+        channel.node.run(150_000);
+        assert_eq!(channel.heads(bob).pop().unwrap().group_seq, seq);
+    }
+}
+
+#[test]
 fn the_conversation_list_sorts_channels_by_their_newest_message_across_pages() {
     let mut channel = Channel::with(&["bob"]);
     let (ann, old) = (channel.ann, channel.node.attach("bob", 1, None));

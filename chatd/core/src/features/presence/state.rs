@@ -11,6 +11,9 @@
 //! are evicted for those that watch fewer, and a watch that does not fit is retried at the next
 //! refresh. Beyond [`MAX_LAST_SEEN`] offline users, the oldest last-seen times leave the memory.
 //!
+//! Messages between shards may be lost. Once a minute, the subscriber's shard therefore sends each watched shard a
+//! checksum of its watches there and of their states. It sends the watches again only if that shard has another one.
+//!
 //! Changes are sent as a [`Pace`] allows, ordered by their time plus 1 ms for each watcher. A user with
 //! thousands of watchers, who can change state for the cost of one HELLO, thus goes after the others
 //! but is not starved by later changes.
@@ -22,7 +25,7 @@ use std::{
 
 use chat_proto::{
     frame::{self, PresenceState},
-    ids::{SessionId, ShardId, UserId},
+    ids::{SessionId, ShardId, UserId, mix64},
 };
 
 use crate::pace::Pace;
@@ -33,10 +36,8 @@ pub(crate) const MAX_WATCHERS: usize = 10_000;
 pub(crate) const MAX_WATCHES: usize = 1_000_000;
 /// The most offline users whose last-seen time is kept.
 pub(crate) const MAX_LAST_SEEN: usize = 100_000;
-/// The interval at which subscriptions are resent, because messages between shards may be lost.
+/// The interval at which watches are compared and renewed.
 pub(crate) const REFRESH_MS: u64 = 60_000;
-/// The interval at which the next share of them is resent.
-pub(crate) const REFRESH_PART_MS: u64 = 1_000;
 /// The time after which a watcher without a refresh is dropped.
 const FORGET_MS: u64 = 3 * REFRESH_MS;
 
@@ -60,6 +61,7 @@ struct Watched {
 
 #[derive(Debug)]
 struct Watches {
+    shard: ShardId,
     users: Vec<UserId>,
     sent_ms: u64,
 }
@@ -72,6 +74,8 @@ pub(crate) struct Present {
     gone: BTreeSet<(u64, UserId)>,
     watched: BTreeMap<UserId, Watched>,
     watches: BTreeMap<SessionId, Watches>,
+    /// The same sessions, by the shard where they are attached.
+    by_shard: BTreeSet<(ShardId, SessionId)>,
     /// How many users each session watches here.
     by_size: BTreeSet<(usize, SessionId)>,
     pairs: usize,
@@ -176,7 +180,7 @@ impl Present {
             .into_iter()
             .filter(|user| self.add(watcher, *user))
             .collect();
-        self.keep(now_ms, watcher.session, kept);
+        self.keep(now_ms, watcher, kept);
     }
 
     /// The initial presence for a new watcher, which is what the other watchers know. An unsent change
@@ -196,14 +200,12 @@ impl Present {
 
     /// A session watches one user more.
     pub(crate) fn watch_also(&mut self, now_ms: u64, watcher: Watcher, user: UserId) {
-        let watches = self.watches.remove(&watcher.session);
-        let mut users = watches.map(|watches| watches.users).unwrap_or_default();
-        self.by_size.remove(&(users.len(), watcher.session));
+        let mut users = self.take(watcher.session);
         self.make_room(1, users.len() + 1);
         if self.add(watcher, user) {
             users.push(user);
         }
-        self.keep(now_ms, watcher.session, users);
+        self.keep(now_ms, watcher, users);
     }
 
     /// Adds a watch. Returns false if a limit is reached or the watch exists.
@@ -222,12 +224,47 @@ impl Present {
         is_new
     }
 
-    fn keep(&mut self, now_ms: u64, session: SessionId, users: Vec<UserId>) {
+    fn keep(&mut self, sent_ms: u64, Watcher { session, shard }: Watcher, users: Vec<UserId>) {
         if !users.is_empty() {
             self.by_size.insert((users.len(), session));
-            let sent_ms = now_ms;
-            self.watches.insert(session, Watches { users, sent_ms });
+            self.by_shard.insert((shard, session));
+            self.watches.insert(
+                session,
+                Watches {
+                    shard,
+                    users,
+                    sent_ms,
+                },
+            );
         }
+    }
+
+    /// Undoes [`Self::keep`].
+    fn take(&mut self, session: SessionId) -> Vec<UserId> {
+        let Some(Watches { shard, users, .. }) = self.watches.remove(&session) else {
+            return Vec::new();
+        };
+        self.by_size.remove(&(users.len(), session));
+        self.by_shard.remove(&(shard, session));
+        users
+    }
+
+    /// Renews the watches of a shard's sessions if they have this checksum. Returns whether they do.
+    pub(crate) fn renew(&mut self, now_ms: u64, shard: ShardId, checksum: u64) -> bool {
+        let behind = self.by_shard.range((shard, SessionId::default())..);
+        let sessions = behind.take_while(|it| it.0 == shard).map(|it| it.1);
+        let told = |user| self.watched.get(&user).and_then(|it| it.told);
+        let of_session = |session| {
+            let users = self.watches[&session].users.iter();
+            users.fold(0, |sum, user| sum ^ watch_hash(session, *user, told(*user)))
+        };
+        let is_same = sessions.clone().fold(0, |sum, it| sum ^ of_session(it)) == checksum;
+        for session in sessions.filter(|_| is_same) {
+            self.watches
+                .entry(session)
+                .and_modify(|it| it.sent_ms = now_ms);
+        }
+        is_same
     }
 
     /// Makes space for `more` watches of a session that will have `watches`, by evicting sessions that
@@ -243,11 +280,7 @@ impl Present {
 
     /// A session watches nobody any more.
     pub(crate) fn forget(&mut self, session: SessionId) {
-        let Some(watches) = self.watches.remove(&session) else {
-            return;
-        };
-        self.by_size.remove(&(watches.users.len(), session));
-        for user in watches.users {
+        for user in self.take(session) {
             self.pairs -= 1;
             if let Some(watched) = self.watched.get_mut(&user) {
                 watched.watchers.remove(&session);
@@ -324,6 +357,14 @@ impl Present {
     }
 }
 
+/// One watch's part of a checksum.
+fn watch_hash(session: SessionId, user: UserId, told: Option<PresenceState>) -> u64 {
+    let told = told.map_or(0, |it| 1 + u64::from(it == PresenceState::Online));
+    let number = u64::from(session.start) << 32 | u64::from(session.number);
+    let words = [session.node.0, number, user.0, told];
+    words.into_iter().fold(0, |hash, word| mix64(hash ^ word))
+}
+
 const fn state(online: bool) -> PresenceState {
     if online {
         PresenceState::Online
@@ -344,8 +385,6 @@ struct Known {
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     sessions: BTreeMap<SessionId, BTreeMap<UserId, Known>>,
-    /// The last session whose subscriptions were refreshed.
-    refreshed: SessionId,
 }
 
 impl Subscriptions {
@@ -397,16 +436,16 @@ impl Subscriptions {
         behind.next().map(|(session, _)| *session)
     }
 
-    /// Returns the next sessions to refresh. Called every [`REFRESH_PART_MS`], it covers all sessions
-    /// within [`REFRESH_MS`].
-    pub(crate) fn refresh(&mut self) -> Vec<SessionId> {
-        let parts = usize::try_from(REFRESH_MS / REFRESH_PART_MS).expect("a few");
-        let count = self.sessions.len().div_ceil(parts);
-        let behind = self.sessions.range((Excluded(self.refreshed), Unbounded));
-        let next = behind.chain(&self.sessions).map(|(session, _)| *session);
-        let next: Vec<_> = next.take(count).collect();
-        self.refreshed = next.last().copied().unwrap_or_default();
-        next
+    /// The checksum of the watches at each shard.
+    pub(crate) fn checksums(&self, shard_of: impl Fn(UserId) -> ShardId) -> BTreeMap<ShardId, u64> {
+        let mut sums = BTreeMap::new();
+        for (session, users) in &self.sessions {
+            for (user, known) in users.iter().filter(|(_, known)| known.has_written) {
+                *sums.entry(shard_of(*user)).or_default() ^=
+                    watch_hash(*session, *user, known.told);
+            }
+        }
+        sums
     }
 
     /// Records the presence of a watched user. Returns whether it is news to the session.
@@ -596,22 +635,6 @@ mod tests {
         assert!(present.pairs <= MAX_WATCHES);
         present.forget(other.session);
         assert!(present.by_size.len() == present.watches.len());
-    }
-
-    /// Refreshing all subscriptions at once would stall the shard for seconds every minute.
-    #[test]
-    fn subscriptions_are_renewed_in_parts_and_each_within_a_minute() {
-        let mut subscriptions = Subscriptions::default();
-        for session in 1..=1_000 {
-            subscriptions.replace(nth(session), &[(BOB, true)]);
-        }
-        let mut sent = BTreeSet::new();
-        for _ in 0..REFRESH_MS / REFRESH_PART_MS {
-            let part = subscriptions.refresh();
-            assert!(part.len() <= 17);
-            sent.extend(part);
-        }
-        assert_eq!(sent.len(), 1_000);
     }
 
     #[test]

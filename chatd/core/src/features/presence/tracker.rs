@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::{
     frame,
-    ids::{SessionId, ShardId, UserId},
+    ids::{SessionId, ShardId, UserId, mix64},
 };
 
-use super::state::{Present, REFRESH_PART_MS, Subscriptions, Watcher};
+use super::state::{Present, REFRESH_MS, Subscriptions, Watcher};
 use crate::{
+    level::{Feature, Level},
     message::{Now, ShardPayload},
     pace::Pace,
     placement::map::ShardMap,
@@ -30,9 +31,9 @@ const WATCH_RENEWAL_MS: u64 = 500;
 /// Scanning this many watched users counts as one signal against the pace.
 const LOOKS_PER_SIGNAL: usize = 32;
 
-/// A round that resends the watches of all sessions to shards with a new leader.
+/// A round that resends the watches of all sessions to some shards.
 #[derive(Debug)]
-struct Moved {
+struct Round {
     shards: BTreeSet<ShardId>,
     /// The last session whose watches were resent.
     told: Option<SessionId>,
@@ -48,8 +49,8 @@ pub(crate) struct PresenceTracker {
     settled_ms: u64,
     /// When subscriptions are next refreshed and stale watchers are dropped.
     refresh_due_ms: Option<u64>,
-    /// At most two rounds, oldest first. Leader changes during the first are collected in the second.
-    moved: Vec<Moved>,
+    /// At most two rounds, oldest first. The shards that are named during the first are collected in the second.
+    rounds: Vec<Round>,
 }
 
 impl PresenceTracker {
@@ -82,7 +83,7 @@ impl PresenceTracker {
     ) -> Outgoing {
         let old = self.subscriptions.replace(session, users);
         if !users.is_empty() {
-            self.refresh_soon(now);
+            self.refresh_soon(now, session);
         }
         self.watches(map, session, &old)
     }
@@ -123,14 +124,14 @@ impl PresenceTracker {
     /// A session of another shard watches users of this one.
     pub(crate) fn watch(&mut self, now: Now, watcher: Watcher, users: Vec<UserId>) -> Outgoing {
         self.present.watch(now.mono_ms, watcher, users.clone());
-        self.refresh_soon(now);
+        self.refresh_soon(now, watcher.session);
         self.first_word(now, watcher, &users)
     }
 
     /// Such a session watches one user more.
     pub(crate) fn watch_also(&mut self, now: Now, watcher: Watcher, user: UserId) -> Outgoing {
         self.present.watch_also(now.mono_ms, watcher, user);
-        self.refresh_soon(now);
+        self.refresh_soon(now, watcher.session);
         self.first_word(now, watcher, &[user])
     }
 
@@ -148,8 +149,14 @@ impl PresenceTracker {
         told(watcher, shown)
     }
 
-    fn refresh_soon(&mut self, now: Now) {
-        let refresh_ms = now.mono_ms + REFRESH_PART_MS;
+    /// Renews the watches of a shard's sessions if they have this checksum. Returns whether they do.
+    pub(crate) fn renew(&mut self, now: Now, shard: ShardId, checksum: u64) -> bool {
+        self.present.renew(now.mono_ms, shard, checksum)
+    }
+
+    /// The first session decides the time, so that the shards of a node do not all refresh at once.
+    fn refresh_soon(&mut self, now: Now, session: SessionId) {
+        let refresh_ms = now.mono_ms + REFRESH_MS - mix64(session.number.into()) % REFRESH_MS;
         self.refresh_due_ms.get_or_insert(refresh_ms);
     }
 
@@ -196,15 +203,15 @@ impl PresenceTracker {
         also.collect()
     }
 
-    /// Schedules resending the watches to shards whose leader has changed.
-    pub(crate) fn moved(&mut self, now: Now, shards: &BTreeSet<ShardId>) {
+    /// Schedules resending the watches to shards that may lack some, such as those with a new leader.
+    pub(crate) fn resend(&mut self, now: Now, shards: &BTreeSet<ShardId>) {
         let due_ms = now.mono_ms + WATCH_RENEWAL_MS;
-        if let [_, next] = &mut self.moved[..] {
+        if let [_, next] = &mut self.rounds[..] {
             next.shards.extend(shards);
             next.due_ms = due_ms;
         } else {
             let (shards, told) = (shards.clone(), None);
-            self.moved.push(Moved {
+            self.rounds.push(Round {
                 shards,
                 told,
                 due_ms,
@@ -212,22 +219,22 @@ impl PresenceTracker {
         }
     }
 
-    /// Resends watches to shards with a new leader, as far as the pace allows.
+    /// Resends watches, as far as the pace allows.
     fn renew_watches(&mut self, now_ms: u64, map: &ShardMap, pace: &mut Pace, sent: &mut Outgoing) {
-        while let Some(moved) = self.moved.first_mut().filter(|it| it.due_ms <= now_ms) {
+        while let Some(round) = self.rounds.first_mut().filter(|it| it.due_ms <= now_ms) {
             if let Err(wait_ms) = pace.passes(now_ms) {
-                moved.due_ms = now_ms + u64::from(wait_ms);
+                round.due_ms = now_ms + u64::from(wait_ms);
                 return;
             }
-            moved.told = self.subscriptions.behind(moved.told);
-            let Some(session) = moved.told else {
-                self.moved.remove(0);
+            round.told = self.subscriptions.behind(round.told);
+            let Some(session) = round.told else {
+                self.rounds.remove(0);
                 continue;
             };
             let mut signals = 1 + self.subscriptions.watched(session).count() / LOOKS_PER_SIGNAL;
             for (shard, payload) in self.watches(map, session, &[]) {
                 if let ShardPayload::Watch { users, .. } = &payload
-                    && self.moved[0].shards.contains(&shard)
+                    && self.rounds[0].shards.contains(&shard)
                 {
                     signals += users.len();
                     sent.push((shard, payload));
@@ -242,12 +249,18 @@ impl PresenceTracker {
             .due_ms()
             .into_iter()
             .chain(self.refresh_due_ms)
-            .chain(self.moved.first().map(|moved| moved.due_ms))
+            .chain(self.rounds.first().map(|round| round.due_ms))
             .min()
     }
 
     /// Runs the timers that have expired.
-    pub(crate) fn on_time(&mut self, now: Now, map: &ShardMap, pace: &mut Pace) -> Outgoing {
+    pub(crate) fn on_time(
+        &mut self,
+        now: Now,
+        map: &ShardMap,
+        level: Level,
+        pace: &mut Pace,
+    ) -> Outgoing {
         let changes = self.present.flush(now.mono_ms, now.unix_ms, pace);
         let changes = changes.into_iter();
         let mut sent: Outgoing = changes
@@ -256,10 +269,16 @@ impl PresenceTracker {
         self.renew_watches(now.mono_ms, map, pace, &mut sent);
         if self.refresh_due_ms.is_some_and(|due| due <= now.mono_ms) {
             self.present.sweep(now.mono_ms);
-            for session in self.subscriptions.refresh() {
-                sent.extend(self.watches(map, session, &[]));
+            let sums = self
+                .subscriptions
+                .checksums(|user| router::of_user(map, user));
+            if level.has(Feature::Checksums) {
+                let sums = sums.into_iter();
+                sent.extend(sums.map(|(shard, sum)| (shard, ShardPayload::WatchesChecksum(sum))));
+            } else {
+                self.resend(now, &sums.into_keys().collect());
             }
-            self.refresh_due_ms = Some(now.mono_ms + REFRESH_PART_MS);
+            self.refresh_due_ms = Some(now.mono_ms + REFRESH_MS);
         }
         sent
     }
@@ -282,10 +301,7 @@ fn told(watcher: Watcher, presences: Vec<frame::Presence>) -> Outgoing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        features::presence::state,
-        fixtures::{monotonic, simulated::nth},
-    };
+    use crate::fixtures::{monotonic, simulated::nth};
 
     #[test]
     fn subscriptions_are_renewed_although_nothing_else_is_due() {
@@ -316,6 +332,79 @@ mod tests {
         }
     }
 
+    /// Two shards. The sessions of the first watch the users of the second.
+    #[derive(Default)]
+    struct Pair {
+        shards: [PresenceTracker; 2],
+        now_ms: u64,
+    }
+
+    impl Pair {
+        /// Runs a minute, and returns the number of messages. It loses all of them if `loses` is set.
+        fn minute(&mut self, level: Level, loses: bool) -> usize {
+            let (mut count, shard) = (0, ShardId(1));
+            for _ in 0..60 {
+                self.now_ms += 1_000;
+                let (now, [own, other]) = (monotonic(self.now_ms), &mut self.shards);
+                let (map, mut pace) = (ShardMap::even(1), Pace::per_second(10_000));
+                let mut sent = own.on_time(now, &map, level, &mut pace);
+                sent.extend(other.on_time(now, &map, level, &mut pace));
+                while let Some((_, payload)) = sent.pop().filter(|_| !loses) {
+                    count += 1;
+                    match payload {
+                        ShardPayload::Watch {
+                            watcher: session,
+                            users,
+                        } => {
+                            sent.extend(other.watch(now, Watcher { session, shard }, users));
+                        }
+                        ShardPayload::Presences { watcher, presences } => {
+                            presences
+                                .into_iter()
+                                .for_each(|it| _ = own.heard(watcher, it));
+                        }
+                        ShardPayload::WatchesChecksum(sum) if other.renew(now, shard, sum) => {}
+                        ShardPayload::WatchesChecksum(_) => own.resend(now, &[shard].into()),
+                        other => panic!("{other:?}"),
+                    }
+                }
+            }
+            count
+        }
+    }
+
+    #[test]
+    fn quiet_watches_cost_one_message_a_minute_and_a_loss_is_repaired() {
+        let (mut pair, map, level) = (Pair::default(), ShardMap::even(1), Level::SUPPORTED);
+        let users: Vec<_> = (1..=20).map(|user| (UserId(user), true)).collect();
+        // The first watches are lost.
+        for session in 0..100 {
+            pair.shards[0].subscribe(Now::default(), &map, nth(session), &users);
+        }
+        let minutes =
+            |pair: &mut Pair, count| (0..count).map(|_| pair.minute(level, false)).sum::<usize>();
+        assert_eq!(minutes(&mut pair, 10), 10 + 2 * 100);
+        assert_eq!(pair.shards[1].watches_here(), 2_000);
+
+        pair.shards[1].came(UserId(7), pair.now_ms);
+        pair.minute(level, true);
+        assert_eq!(minutes(&mut pair, 10), 10 + 2 * 100);
+        let online = pair.shards[1].present.of(UserId(7), 0);
+        assert!(!pair.shards[0].heard(nth(5), online));
+
+        // The end of a session is lost.
+        pair.shards[0].subscribe(Now::default(), &map, nth(0), &[]);
+        minutes(&mut pair, 5);
+        assert_eq!(
+            (minutes(&mut pair, 10), pair.shards[1].watches_here()),
+            (10, 1_980)
+        );
+
+        // An older node needs every watch again.
+        pair.minute(Level(4), false);
+        assert_eq!(pair.minute(Level(4), false), 2 * 99);
+    }
+
     /// A change must not wait for the next refresh.
     #[test]
     fn what_is_due_first_is_done_first() {
@@ -325,8 +414,8 @@ mod tests {
             shard: ShardId(1),
         };
         presence.watch(now, watcher, vec![UserId(2)]);
-        presence.came(UserId(2), REFRESH_PART_MS / 2);
-        assert_eq!(presence.due_ms(), Some(REFRESH_PART_MS / 2));
+        presence.came(UserId(2), 0);
+        assert_eq!(presence.due_ms(), Some(0));
     }
 
     /// The watches of a session on a failed node must expire.
@@ -339,10 +428,15 @@ mod tests {
         };
         presence.watch(now, watcher, vec![UserId(2)]);
         let later = Now {
-            mono_ms: 3 * state::REFRESH_MS,
+            mono_ms: 3 * REFRESH_MS,
             ..now
         };
-        presence.on_time(later, &ShardMap::even(1), &mut Pace::per_second(1));
+        presence.on_time(
+            later,
+            &ShardMap::even(1),
+            Level::SUPPORTED,
+            &mut Pace::per_second(1),
+        );
         assert_eq!(presence.watches_here(), 0);
     }
 
@@ -355,12 +449,12 @@ mod tests {
         }
         presence.refresh_due_ms = None;
         for _ in 0..10 {
-            presence.moved(Now::default(), &[ShardId(2)].into());
+            presence.resend(Now::default(), &[ShardId(2)].into());
         }
         assert_eq!(presence.due_ms(), Some(WATCH_RENEWAL_MS));
         let (mut pace, mut told) = (Pace::per_second(100), Vec::new());
         while let Some(mono_ms) = presence.due_ms() {
-            let sent = presence.on_time(monotonic(mono_ms), &map, &mut pace);
+            let sent = presence.on_time(monotonic(mono_ms), &map, Level::SUPPORTED, &mut pace);
             assert!(sent.len() <= 50);
             told.extend(sent.into_iter().map(|(shard, _)| shard));
         }
@@ -388,7 +482,7 @@ mod tests {
         );
         presence.came(UserId(2), SETTLES_MS);
         let now = monotonic(SETTLES_MS);
-        let sent = presence.on_time(now, &map, &mut Pace::per_second(100));
+        let sent = presence.on_time(now, &map, Level::SUPPORTED, &mut Pace::per_second(100));
         assert_eq!(
             states(sent),
             [
@@ -412,7 +506,7 @@ mod tests {
         presence.watch(Now::default(), watcher(1), vec![UserId(2)]);
         let now = monotonic(SETTLES_MS);
         presence.watch(now, watcher(2), vec![UserId(2)]);
-        let sent = presence.on_time(now, &map, &mut Pace::per_second(100));
+        let sent = presence.on_time(now, &map, Level::SUPPORTED, &mut Pace::per_second(100));
         let is_told = |(_, payload): &(_, ShardPayload)| matches!(payload, ShardPayload::Presences { watcher, .. } if *watcher == nth(1));
         assert!(sent.iter().any(is_told));
     }
@@ -425,10 +519,10 @@ mod tests {
             .collect();
         presence.subscribe(Now::default(), &map, nth(1), &users);
         for shard in 1..=4 {
-            presence.moved(Now::default(), &[ShardId(shard)].into());
+            presence.resend(Now::default(), &[ShardId(shard)].into());
         }
         let now = monotonic(WATCH_RENEWAL_MS);
-        let sent = presence.on_time(now, &map, &mut Pace::per_second(1_000));
+        let sent = presence.on_time(now, &map, Level::SUPPORTED, &mut Pace::per_second(1_000));
         assert!(sent.iter().map(|(shard, _)| shard.0).eq(1..=4));
     }
 }
