@@ -298,7 +298,8 @@ impl<S: ShardStore> Host<S> {
                 self.at(shard, |shard, _| shard.state.stop(reason));
             }
             ToHost::Warmed { shard, ticket } => {
-                self.at(shard, |shard, shared| shard.warmed(shared, ticket));
+                let waiting = self.shared.cold_reads.warmed(ticket);
+                self.at(shard, |shard, shared| shard.warmed(shared, ticket, waiting));
             }
             ToHost::Scanned {
                 shard,

@@ -34,6 +34,15 @@ pub struct Range {
     pub body_bytes: usize,
 }
 
+/// A read that needs the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UncachedRead {
+    /// Of one row.
+    Row(Key),
+    /// Of several.
+    Range(Range),
+}
+
 /// A conversation of an inbox, with its newest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupHead {

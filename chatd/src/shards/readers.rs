@@ -12,8 +12,8 @@ use super::{
 };
 use crate::watchdog::{self, Role};
 
-/// The number of reader threads. A disk is faster with several concurrent reads.
-const READERS: u16 = 4;
+/// The reader threads for each shard thread. A disk is faster with several concurrent reads.
+const READERS: usize = 4;
 
 /// Spawns the readers, and one search thread for every two shard threads. Each kind shares one queue.
 pub(super) fn start(
@@ -22,7 +22,7 @@ pub(super) fn start(
     shard_threads: usize,
     shared: &Arc<Shared>,
 ) -> Result<Vec<JoinHandle<()>>, StartError> {
-    let readers = (0..READERS).map(|it| (Role::Reader(it), reads, 0));
+    let readers = (0..).map(|it| (Role::Reader(it), reads, 0));
     let searchers = (0..).map(|it| (Role::Search(it), scans, priority::SEARCH));
     let start = |(role, queue, niceness): (_, &Receiver<Read>, _)| {
         let (queue, to) = (queue.clone(), Arc::clone(shared));
@@ -32,6 +32,7 @@ pub(super) fn start(
         })
     };
     readers
+        .take(READERS * shard_threads)
         .chain(searchers.take(shard_threads.div_ceil(2)))
         .map(start)
         .collect()

@@ -23,7 +23,7 @@ use crate::{
     rows::{account, erasure, family},
     service::{Query, Reply},
     shard::{keys, view::answer_of},
-    store::{ReadRows, Unreadable},
+    store::{ReadRows, UncachedRead, Unreadable},
 };
 
 /// Receipts that catch up in one page.
@@ -99,6 +99,8 @@ pub enum Lookup {
         /// Devices of a user at most.
         devices: usize,
     },
+    /// What committed entries need. Nobody awaits a result.
+    Rows(Vec<UncachedRead>),
     /// A query of the server API or the webhook dispatcher.
     Service {
         /// What is read.
@@ -221,6 +223,15 @@ impl Lookup {
             Self::Service { query, now_ms } => {
                 let reply = features::query(rows, *query, *now_ms)?;
                 return Ok(LookedUp::Service(Box::new(reply)));
+            }
+            Self::Rows(reads) => {
+                for read in reads {
+                    match read {
+                        UncachedRead::Row(key) => drop(rows.get(key)?),
+                        UncachedRead::Range(range) => drop(rows.range(range)?),
+                    }
+                }
+                return Ok(LookedUp::Service(Box::new(Reply::Done)));
             }
             Self::Writers { user, of } => {
                 let writers = of.iter().map(|&writer| {

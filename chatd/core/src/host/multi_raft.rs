@@ -4,6 +4,7 @@
 mod apply;
 mod leaderless;
 pub(super) mod leadership_transfer;
+mod prefetch;
 pub(super) mod replica_state;
 pub(super) mod shard;
 pub(super) mod ticks;

@@ -8,7 +8,7 @@ mod written;
 use std::{cell::RefCell, collections::BTreeMap, mem};
 
 use bytes::Bytes;
-use chat_proto::ids::ShardId;
+use chat_proto::ids::{InboxKey, ShardId};
 use written::Written;
 
 use super::{
@@ -19,9 +19,12 @@ use super::{
     view::{self, Rows, View},
 };
 use crate::{
-    command::{Batch, Command, settings::Settings},
+    command::{Batch, Command, Item, settings::Settings},
     rows::{Owner, family},
-    store::{Direction, Key, Range, Row, ShardStore, Unreadable, Value, Write},
+    store::{
+        CachedRead as _, Direction, Key, Range, ReadRows as _, Row, ShardStore, UncachedRead,
+        Unreadable, Value, Write,
+    },
 };
 
 pub(crate) use cache::Cache;
@@ -49,9 +52,54 @@ impl<'a, S: ShardStore> Run<'a, S> {
                 cache,
                 payloads: Vec::new(),
                 written: Written::default(),
+                uncached: None,
+                members: None,
             }),
             settings: None,
             changes: Changes::default(),
+        }
+    }
+
+    /// Without blocking, a read that needs the disk fails as [`Unreadable`], and is recorded.
+    pub(crate) fn blocking(mut self, blocks: bool) -> Self {
+        self.over.get_mut().uncached = (!blocks).then(Vec::new);
+        self
+    }
+
+    /// Whether a read has needed the disk. If so, no result may be used.
+    pub(crate) fn missed_cache(&self) -> bool {
+        self.over
+            .borrow()
+            .uncached
+            .as_ref()
+            .is_some_and(|it| !it.is_empty())
+    }
+
+    /// The reads that have needed the disk.
+    pub(crate) fn into_uncached(self) -> Vec<UncachedRead> {
+        self.over.into_inner().uncached.unwrap_or_default()
+    }
+
+    /// Runs an entry only to find the reads that need the disk. A command that fails is skipped.
+    pub(crate) fn rehearse(
+        &mut self,
+        shard: ShardId,
+        position: u64,
+        payload: &Bytes,
+        batch: &Batch,
+    ) {
+        self.over
+            .get_mut()
+            .payloads
+            .push((position, payload.clone()));
+        for item in batch.items.iter().flatten() {
+            self.over.get_mut().members = Some(Vec::new());
+            drop(self.command(&context(shard, position, batch, item), &item.command));
+            // A fan-out reads the head of each member, and would need a round for each.
+            let over = self.over.get_mut();
+            for member in over.members.take().unwrap_or_default() {
+                drop(over.value(&keys::head(member), &mut |_| {}));
+            }
         }
     }
 
@@ -91,16 +139,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
         over.written.reserve(batch.items.len() * COMMAND_ROWS);
         self.changes.writes.reserve(COMMAND_ROWS);
         for item in batch.items.iter().flatten() {
-            let context = Context {
-                shard,
-                position,
-                rules: batch.rules,
-                ts_ms: batch.ts_ms,
-                epoch: batch.epoch,
-                body_offset: item.body_offset,
-                body: &item.body,
-            };
-            self.command(&context, &item.command)?;
+            self.command(&context(shard, position, batch, item), &item.command)?;
             each(&mut self.changes.effects);
         }
         Ok(())
@@ -157,6 +196,18 @@ impl<'a, S: ShardStore> Run<'a, S> {
     }
 }
 
+fn context<'a>(shard: ShardId, position: u64, batch: &Batch, item: &'a Item) -> Context<'a> {
+    Context {
+        shard,
+        position,
+        rules: batch.rules,
+        ts_ms: batch.ts_ms,
+        epoch: batch.epoch,
+        body_offset: item.body_offset,
+        body: &item.body,
+    }
+}
+
 /// A store overlaid with the writes of earlier commands.
 #[derive(Debug)]
 struct Over<'a, S> {
@@ -165,6 +216,10 @@ struct Over<'a, S> {
     /// By position.
     payloads: Vec<(u64, Bytes)>,
     written: Written,
+    /// The reads that have needed the disk, or `None` if reads may block.
+    uncached: Option<Vec<UncachedRead>>,
+    /// In a rehearsal, the inboxes in the rosters that the command has read.
+    members: Option<Vec<InboxKey>>,
 }
 
 // Reading fills the cache and the indexes of writes, which no command can observe.
@@ -193,6 +248,31 @@ impl<S: ShardStore> Over<'_, S> {
         }
     }
 
+    fn stored_row(&mut self, key: &Key) -> Result<Option<Row>, Unreadable> {
+        let Some(uncached) = &mut self.uncached else {
+            return self.store.get(key);
+        };
+        let cached = self.store.cached();
+        let row = cached.get(key);
+        uncached.extend(cached.missed_cache().then_some(UncachedRead::Row(*key)));
+        row
+    }
+
+    fn stored_rows(&mut self, range: &Range) -> Result<Vec<(Key, Row)>, Unreadable> {
+        let Some(uncached) = &mut self.uncached else {
+            return self.store.range(range);
+        };
+        let cached = self.store.cached();
+        let rows = cached.range(range);
+        uncached.extend(cached.missed_cache().then_some(UncachedRead::Range(*range)));
+        if let (Some(members), Ok(rows), family::ROSTER) =
+            (&mut self.members, &rows, range.from.family)
+        {
+            members.extend(rows.iter().map(|(key, _)| InboxKey(key.number(8))));
+        }
+        rows
+    }
+
     fn value(&mut self, key: &Key, look: &mut dyn FnMut(&[u8])) -> Result<(), Unreadable> {
         let stored;
         let value = if let Some(written) = self.written.get(key) {
@@ -200,7 +280,7 @@ impl<S: ShardStore> Over<'_, S> {
         } else if let Some(cached) = self.cache.get(key) {
             cached
         } else {
-            stored = self.store.get(key)?;
+            stored = self.stored_row(key)?;
             let value = stored.as_ref().map(|row| &row.header[..]);
             self.cache.put(key, value);
             value
@@ -218,16 +298,12 @@ impl<S: ShardStore> Over<'_, S> {
         self.written.index(&range.from, &range.to);
         let written = || self.written.range(&range.from, &range.to);
         if written().next().is_none() {
-            return self.store.range(range);
+            return self.stored_rows(range);
         }
         let deleted = written().filter(|(_, value)| value.is_none()).count();
         let limit = range.limit.saturating_add(deleted);
-        let mut merged: BTreeMap<_, _> = self
-            .store
-            .range(&Range { limit, ..*range })?
-            .into_iter()
-            .collect();
-        for (key, value) in written() {
+        let mut merged = BTreeMap::from_iter(self.stored_rows(&Range { limit, ..*range })?);
+        for (key, value) in self.written.range(&range.from, &range.to) {
             match value {
                 Some(value) => merged.insert(*key, self.as_row(value)),
                 None => merged.remove(key),

@@ -30,6 +30,8 @@ const RUN_BYTES: usize = 512 * 1024;
 pub(in crate::host) enum Applied {
     /// The entry was not applied: it waits for a flush, or the shard has stopped.
     Not,
+    /// It was not applied, because it needs a row from the disk.
+    Uncached,
     /// It holds no command.
     Nothing,
     /// Its commands have run, and each had its effects.
@@ -42,11 +44,12 @@ pub(in crate::host) enum Applied {
 }
 
 impl<S: ShardStore> ReplicaState<S> {
-    /// Applies the next entry of the log.
+    /// Applies the next entry of the log. Unless `blocks` is set, an ordinary one does not wait for the disk.
     pub(in crate::host) fn apply(
         &mut self,
         shared: &mut Shared,
         entry: &Committed,
+        blocks: bool,
     ) -> Result<Applied, Unreadable> {
         let position = entry.position;
         assert_eq!(
@@ -75,7 +78,10 @@ impl<S: ShardStore> ReplicaState<S> {
         if froze && !self.freeze(shared, position, batch.rules) {
             return Ok(Applied::Not);
         }
-        let effects = self.run(shared, &batch, position, payload)?;
+        let blocks = blocks || changes_runs(&batch) || matches!(entry.content, Content::Members(_));
+        let Some(effects) = self.run(shared, &batch, position, payload, blocks)? else {
+            return Ok(Applied::Uncached);
+        };
         if matches!(entry.content, Content::Members(_))
             && let Some(placement) = placed(self.replica.store())?
             && let Err(refused) = self.replica.reconfigure(placement)
@@ -98,35 +104,41 @@ impl<S: ShardStore> ReplicaState<S> {
         })
     }
 
-    /// Steps the commands, and writes their rows.
+    /// Steps the commands, and writes their rows. Returns `None` if they need the disk and must not block.
     fn run(
         &mut self,
         shared: &mut Shared,
         batch: &Batch,
         position: u64,
         payload: &Bytes,
-    ) -> Result<Vec<Effects>, Unreadable> {
-        let mut run = Run::new(self.replica.store(), &mut self.cache);
-        let effects = run.entry(self.id, position, payload, batch)?;
-        let writes = run.finish();
+        blocks: bool,
+    ) -> Result<Option<Vec<Effects>>, Unreadable> {
+        let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(blocks);
+        let effects = run.entry(self.id, position, payload, batch);
+        if run.missed_cache() {
+            return Ok(None);
+        }
+        let (effects, writes) = (effects?, run.finish());
         self.write(shared, position, writes);
         for effects in &effects {
             take_settings(&mut self.settings, effects);
         }
-        Ok(effects)
+        Ok(Some(effects))
     }
 
     /// Applies entries up to `committed` as one batch and discards their effects, so that a row which
     /// several entries change is written once. Returns the last applied index. An entry that changes
     /// runs, cannot be applied or starts this replica's term as leader is left to [`Self::apply`].
+    /// Returns `None`, and applies nothing, if an entry needs the disk and must not block.
     pub(super) fn follow(
         &mut self,
         shared: &mut Shared,
         committed: u64,
-    ) -> Result<u64, Unreadable> {
+        blocks: bool,
+    ) -> Result<Option<u64>, Unreadable> {
         assert!(committed > self.applied, "there is nothing to follow");
         let leads_in = self.replica.is_leader().then(|| self.replica.term());
-        let mut run = Run::new(self.replica.store(), &mut self.cache);
+        let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(blocks);
         let (mut last, mut payloads, mut settings) = (self.applied, 0, None);
         while last < committed && payloads + run.rows() * ROW_BYTES < RUN_BYTES {
             let entry = self.replica.committed(last + 1);
@@ -142,9 +154,13 @@ impl<S: ShardStore> ReplicaState<S> {
                         break;
                     };
                     shared.panic_context.apply(entry.position);
-                    run.entry_with(self.id, entry.position, payload, &batch, |effects| {
+                    let ran = run.entry_with(self.id, entry.position, payload, &batch, |effects| {
                         take_settings(&mut settings, effects);
-                    })?;
+                    });
+                    if run.missed_cache() {
+                        return Ok(None);
+                    }
+                    ran?;
                 }
             }
             payloads += entry.payload_bytes();
@@ -156,7 +172,7 @@ impl<S: ShardStore> ReplicaState<S> {
         if settings.is_some() {
             self.settings = settings;
         }
-        Ok(last)
+        Ok(Some(last))
     }
 
     fn write(&mut self, shared: &mut Shared, position: u64, writes: Vec<Write>) {
@@ -196,7 +212,7 @@ fn erases(batch: &Batch) -> bool {
 }
 
 /// An Erase counts too, because it can ask for a flush and for rewrites.
-fn changes_runs(batch: &Batch) -> bool {
+pub(super) fn changes_runs(batch: &Batch) -> bool {
     let mut items = batch.items.iter().flatten();
     items.any(|item| item.command.changes_runs() || matches!(item.command, Command::Erase(_)))
 }

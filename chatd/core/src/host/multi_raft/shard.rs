@@ -7,7 +7,9 @@ use chat_proto::{
     ids::{NodeId, ReplicaId, SessionId, ShardId},
 };
 
-use super::{apply::Applied, leaderless::Leaderless, replica_state::ReplicaState};
+use super::{
+    apply::Applied, leaderless::Leaderless, prefetch::Prefetch, replica_state::ReplicaState,
+};
 use crate::{
     command::{self, settings::Settings},
     features::leader::Features,
@@ -15,7 +17,7 @@ use crate::{
         interface::{Effect, HostSettings, ShardStatus},
         leader::{Leader, Leading},
         panic_context::ShardPosition,
-        reads::cold_reads::{MAX_WAITING, Purpose},
+        reads::cold_reads::{MAX_WAITING, Purpose, Warming},
         shared::Shared,
     },
     message::{Attach, Now, ShardPayload, ToSession},
@@ -58,6 +60,7 @@ pub(in crate::host) struct Shard<S: ShardStore> {
     /// Queued Raft messages, at most [`MAX_INBOUND_MESSAGES`]. Raft resends any that are dropped.
     inbound: VecDeque<PeerMessage>,
     leaderless: Leaderless,
+    prefetch: Prefetch,
     /// The replay of its log waits until other shards have been flushed.
     pub(in crate::host) awaits_turn: bool,
 }
@@ -73,6 +76,7 @@ impl<S: ShardStore> Shard<S> {
             received_settings: None,
             inbound: VecDeque::new(),
             leaderless: Leaderless::default(),
+            prefetch: Prefetch::default(),
             awaits_turn: false,
         }
     }
@@ -154,7 +158,7 @@ impl<S: ShardStore> Shard<S> {
         }
         let leader = self.leader.as_ref();
         let more = leader.is_some_and(|leader| leader.has_more(shared.now.mono_ms));
-        let to_apply = self.is_time_to_apply(shared.now) && !self.state.flushes.is_blocked();
+        let to_apply = self.is_time_to_apply(shared.now) && !self.waits_for_disk(shared.now);
         Ok(more || to_apply || self.state.replica.has_ready())
     }
 
@@ -356,31 +360,52 @@ impl<S: ShardStore> Shard<S> {
         now.mono_ms >= since_ms + FOLLOWS_WITHIN_MS || log_bytes >= bytes + FOLLOWS_WITHIN_BYTES
     }
 
-    /// Applies what is committed, as far as flushes allow.
+    /// Whether the next entry waits for a flush, or for its rows.
+    fn waits_for_disk(&mut self, now: Now) -> bool {
+        self.prefetch.waits(now.mono_ms) || self.state.flushes.is_blocked()
+    }
+
+    fn has_applied(&mut self, position: u64) {
+        self.state.applied = position;
+        self.state.replica.applied(position);
+        self.prefetch = Prefetch::default();
+    }
+
+    /// Applies what is committed, as far as the disk allows.
     fn apply_committed(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
         if !self.is_time_to_apply(shared.now) {
             return Ok(());
         }
         while self.has_committed()
-            && !self.state.flushes.is_blocked()
+            && !self.waits_for_disk(shared.now)
             && self.state.stopped.is_none()
             && shared.apply_bytes > 0
         {
+            let blocks = self.prefetch.blocks();
             if self.leader.is_none() {
-                let last = self.state.follow(shared, self.committed)?;
+                let through = self.prefetch.limit(self.committed);
+                let Some(last) = self.state.follow(shared, through, blocks)? else {
+                    self.state
+                        .prefetch(shared, &mut self.prefetch, self.committed);
+                    continue;
+                };
                 if last > self.state.applied {
-                    self.state.applied = last;
-                    self.state.replica.applied(last);
+                    self.has_applied(last);
                     continue;
                 }
             }
             let entry = self.state.replica.committed(self.state.applied + 1);
             let (shard, position, term) = (self.state.id, entry.position, entry.term);
             shared.panic_context.apply(position);
-            let applied = self.state.apply(shared, &entry)?;
-            if matches!(applied, Applied::Not) {
-                break;
-            }
+            let applied = match self.state.apply(shared, &entry, blocks)? {
+                Applied::Not => break,
+                Applied::Uncached => {
+                    self.state
+                        .prefetch(shared, &mut self.prefetch, self.committed);
+                    continue;
+                }
+                applied => applied,
+            };
             let leader = self.leader.as_mut();
             let waiters = leader.map(|leader| leader.take_waiters(shared, shard, position, term));
             if let Applied::Ran {
@@ -398,8 +423,7 @@ impl<S: ShardStore> Shard<S> {
                 }
             }
             shared.apply_bytes = shared.apply_bytes.saturating_sub(entry.payload_bytes());
-            self.state.applied = position;
-            self.state.replica.applied(position);
+            self.has_applied(position);
             let replica = &self.state.replica;
             if self.leader.is_none() && replica.is_leader() && term == replica.term() {
                 let features = if replica.is_sole_voter() {
@@ -423,12 +447,14 @@ impl<S: ShardStore> Shard<S> {
         if self.state.stopped.is_some() {
             return None;
         }
+        let prefetch_ms = self.prefetch.deadline_ms();
         let Some(leader) = self.leader.as_ref() else {
             let waits = self.waits.filter(|_| !self.state.flushes.is_blocked());
-            return waits.map(|(since_ms, _)| since_ms + FOLLOWS_WITHIN_MS);
+            return prefetch_ms.or(waits.map(|(since_ms, _)| since_ms + FOLLOWS_WITHIN_MS));
         };
         let repeats_settings = self.state.id.0 == 0 && self.state.settings.is_some();
-        leader.due_ms(settings, repeats_settings)
+        let due_ms = leader.due_ms(settings, repeats_settings);
+        due_ms.into_iter().chain(prefetch_ms).min()
     }
 
     /// Starts leading, with the whole log applied. This resends the outboxes and pending marks, and
@@ -488,9 +514,15 @@ impl<S: ShardStore> Shard<S> {
         }
     }
 
-    /// Completes a cold read, unless it was cancelled.
-    pub(in crate::host) fn warmed(&mut self, shared: &mut Shared, ticket: u64) {
-        if let Some(waiting) = shared.cold_reads.warmed(ticket)
+    /// Completes a cold read, which a session may be `waiting` for.
+    pub(in crate::host) fn warmed(
+        &mut self,
+        shared: &mut Shared,
+        ticket: u64,
+        waiting: Option<Warming>,
+    ) {
+        self.prefetch.warmed(ticket);
+        if let Some(waiting) = waiting
             && let Some(mut leading) = self.leading()
         {
             leading.warmed(shared, waiting);

@@ -67,7 +67,7 @@ pub(in crate::host) struct Warming {
 #[derive(Debug, Default)]
 pub(in crate::host) struct ColdReads {
     tickets: u64,
-    /// The reads in flight, by ticket. `None` is a cancelled read that has not returned yet.
+    /// The reads in flight, by ticket. `None` is a read that no session awaits, such as a cancelled one.
     warming: BTreeMap<u64, Option<Warming>>,
     /// The tickets that are scans, with their users.
     scans: BTreeMap<u64, UserId>,
@@ -98,6 +98,13 @@ impl ColdReads {
             purpose,
         };
         self.warming.insert(self.tickets, Some(waiting));
+        self.tickets
+    }
+
+    /// Takes a slot for a read that no session awaits, and returns its ticket.
+    pub(in crate::host) fn reserve(&mut self) -> u64 {
+        self.tickets += 1;
+        self.warming.insert(self.tickets, None);
         self.tickets
     }
 

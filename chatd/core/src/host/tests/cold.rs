@@ -11,7 +11,7 @@ use crate::{
     conversation::page::HistoryFrom,
     fixtures::simulated::{
         Faults, Node, nth,
-        requests::{group_of, history_get, marks_get},
+        requests::{group_of, history_get, marks_get, say},
     },
     host::{
         MAX_WARMING,
@@ -91,6 +91,63 @@ fn a_cold_read_is_answered_when_it_is_warm_and_nobody_waits_for_it_meanwhile() {
     node.frame(bob, 3, history("ann"));
     node.wait(bob, 3);
     assert_eq!(node.host.counters().cold_reads, 2);
+}
+
+#[test]
+fn a_send_to_a_cold_inbox_pauses_only_its_shard_and_outlasts_a_hanging_reader() {
+    let mut node = Node::new(8, 5);
+    let ann = node.attach("ann", 1, None);
+    let names = (0..).map(|at| format!("user-{at}"));
+    let cold = names
+        .into_iter()
+        .find(|it| node.shard_of(it) != node.shard_of("ann"))
+        .unwrap();
+    let is_cold = |node: &Node| {
+        let store = node.host.store(node.shard_of(&cold)).unwrap();
+        store.is_cold(UserId::of("default", &cold).key())
+    };
+    node.cool(&cold);
+    node.readers_hang = true;
+    node.text(ann, 1, &cold, "hello");
+    node.text(ann, 2, "ann", "note");
+    node.wait_sent(ann, 2);
+    node.run(500);
+    assert!(is_cold(&node) && node.warming() == 1);
+    node.run(600);
+    assert!(!is_cold(&node));
+    node.wait_sent(ann, 1);
+}
+
+#[test]
+fn the_cold_members_of_a_group_are_loaded_together() {
+    let mut node = Node::new(1, 5);
+    let ann = node.attach("ann", 1, None);
+    let names = Vec::from_iter((0..40).map(|at| format!("user-{at}")));
+    let members = Vec::from_iter(names.iter().map(String::as_str));
+    let group = group_of(&mut node, ann, 1, &members).group;
+    node.run(1_000);
+    names.iter().for_each(|it| node.cool(it));
+    node.trace.clear();
+    node.readers_hang = true;
+    say(&mut node, ann, 2, group, "hello");
+    node.run(500);
+    assert_eq!(node.warming(), 1);
+    node.readers_hang = false;
+    node.run(500);
+    // A further round loads the heads that the first one has pushed out of the shard's small cache.
+    let rounds = node.trace.iter().filter(|it| it.starts_with("warm "));
+    assert_eq!(rounds.count(), 2);
+    let reader = node.attach(&names[39], 1, None);
+    node.frame(
+        reader,
+        1,
+        Body::History(history_get(
+            group,
+            Some(frame::history_get::From::Before(0)),
+            50,
+        )),
+    );
+    assert_eq!(texts_of(node.wait(reader, 1)), ["hello"]);
 }
 
 #[test]

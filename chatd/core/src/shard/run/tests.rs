@@ -4,7 +4,7 @@ use proptest::{collection::vec, prelude::*};
 use super::*;
 use crate::{
     command::{compaction::Flush, rules::Rules},
-    store::{LogEntry, ReadRows as _, memory::MemoryStore},
+    store::{LogEntry, memory::MemoryStore},
 };
 
 fn key(n: u8) -> Key {
@@ -55,6 +55,8 @@ proptest! {
         let flat = store(all);
         let mut cache = Cache::new(1);
         let mut over = Over {
+            uncached: None,
+            members: None,
             store: &store_below,
             cache: &mut cache,
             payloads: Vec::new(),

@@ -65,6 +65,8 @@ impl Pair {
                     Effect::ToPeer { shard, message, .. } => {
                         (1 - at, ToHost::Peer { shard, message })
                     }
+                    // The shard then reads the rows itself.
+                    Effect::Warm { shard, ticket, .. } => (at, ToHost::Warmed { shard, ticket }),
                     Effect::Stop { reason, .. } => panic!("{reason}"),
                     _ => continue,
                 };

@@ -1,0 +1,104 @@
+//! Pauses a shard whose next entries need rows from the disk, while a reader thread loads them. The other
+//! shards of the thread go on meanwhile.
+//!
+//! A command reveals one uncached row at a time, so an entry can take several rounds. The thread reads the rows
+//! itself if the rounds do not help, or if the readers are busy or hang.
+
+use super::{apply::changes_runs, replica_state::ReplicaState};
+use crate::{
+    command,
+    features::lookup::Lookup,
+    host::{interface::Effect, reads::cold_reads::MAX_WARMING, shared::Shared},
+    replica::Content,
+    shard::run::Run,
+    store::{ShardStore, UncachedRead},
+};
+
+const MAX_ROUNDS: u32 = 16;
+const MAX_WAIT_MS: u64 = 1_000;
+/// With so many reads in flight, one more would wait for longer than the disk takes.
+const BUSY_READS: usize = 64;
+/// One round covers the entries up to this many bytes.
+const ROUND_BYTES: usize = 128 * 1024;
+
+/// The rounds since a shard has last applied an entry.
+#[derive(Debug, Default)]
+pub(super) struct Prefetch {
+    /// The ticket of the read in flight, and when the shard stops waiting for it.
+    pending: Option<(u64, u64)>,
+    /// The last entry of the first round. Later ones wait, or a busy shard would always miss a row.
+    through: Option<u64>,
+    last_reads: Vec<UncachedRead>,
+    rounds: u32,
+    has_failed: bool,
+}
+
+impl Prefetch {
+    /// When the shard stops waiting, if it waits.
+    pub(super) fn deadline_ms(&self) -> Option<u64> {
+        self.pending.map(|(_, deadline_ms)| deadline_ms)
+    }
+
+    /// Whether the shard still waits for a reader.
+    pub(super) fn waits(&mut self, now_ms: u64) -> bool {
+        self.has_failed |= self.pending.take_if(|it| it.1 <= now_ms).is_some();
+        self.pending.is_some()
+    }
+
+    pub(super) fn warmed(&mut self, ticket: u64) {
+        self.pending.take_if(|it| it.0 == ticket);
+    }
+
+    /// Whether the next entry is applied even if that blocks the thread.
+    pub(super) const fn blocks(&self) -> bool {
+        self.has_failed
+    }
+
+    /// The last of the committed entries that may be applied as one batch.
+    pub(super) fn limit(&self, committed: u64) -> u64 {
+        self.through.unwrap_or(committed)
+    }
+}
+
+impl<S: ShardStore> ReplicaState<S> {
+    /// Begins a round, after one of the next entries has missed a row.
+    pub(super) fn prefetch(
+        &mut self,
+        shared: &mut Shared,
+        prefetch: &mut Prefetch,
+        committed: u64,
+    ) {
+        let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(false);
+        let (mut last, mut bytes) = (self.applied, 0);
+        while last < prefetch.limit(committed) && bytes < ROUND_BYTES {
+            let entry = self.replica.committed(last + 1);
+            (last, bytes) = (entry.position, bytes + entry.payload_bytes());
+            if let Content::Commands(payload) = &entry.content
+                && let Ok(batch) = command::decode(payload)
+            {
+                if changes_runs(&batch) {
+                    break;
+                }
+                run.rehearse(self.id, entry.position, payload, &batch);
+            }
+        }
+        let reads = run.into_uncached();
+        (prefetch.through, prefetch.rounds) = (Some(last), prefetch.rounds + 1);
+        let is_in_vain = !reads.is_empty() && reads == prefetch.last_reads;
+        if is_in_vain
+            || prefetch.rounds > MAX_ROUNDS
+            || MAX_WARMING - shared.cold_reads.free_slots() >= BUSY_READS
+        {
+            prefetch.has_failed = true;
+        } else if !reads.is_empty() {
+            let ticket = shared.cold_reads.reserve();
+            prefetch.pending = Some((ticket, shared.now.mono_ms + MAX_WAIT_MS));
+            prefetch.last_reads.clone_from(&reads);
+            shared.effects.push(Effect::Warm {
+                shard: self.id,
+                ticket,
+                lookup: Box::new(Lookup::Rows(reads)),
+            });
+        }
+    }
+}
