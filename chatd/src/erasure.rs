@@ -45,7 +45,7 @@ const MAX_SURVEY_INTERVAL: Duration = Duration::from_secs(60);
 /// The most calls that one erasure has in flight at once.
 const CONCURRENCY: usize = 64;
 /// The most erasures that make calls at once.
-const ERASURES: usize = 32;
+const ERASURES: usize = 16;
 
 /// A handle for erasures. It is cheap to clone.
 #[derive(Clone)]
@@ -78,7 +78,17 @@ impl Cluster for Eraser {
     }
 
     async fn all<F: Future>(&self, tasks: Vec<F>) -> Vec<F::Output> {
-        stream::iter(tasks).buffered(ERASURES).collect().await
+        // A slow task must not keep later ones from starting.
+        let mut numbered = Vec::new();
+        for (at, task) in tasks.into_iter().enumerate() {
+            numbered.push(async move { (at, task.await) });
+        }
+        let mut results: Vec<_> = stream::iter(numbered)
+            .buffer_unordered(ERASURES)
+            .collect()
+            .await;
+        results.sort_unstable_by_key(|(at, _)| *at);
+        results.into_iter().map(|(_, result)| result).collect()
     }
 
     async fn change_group(&self, app: &str, mut frame: Body) -> Result<(), Refusal> {

@@ -70,9 +70,9 @@ metrics! {
         pub shard_queue_full: Family<Thread, Counter> => "shard_queue_full",
             "Requests that found a shard thread's queue full";
         pub cold_reads: Counter => "cold_reads",
-            "Reads that waited for a reader thread to load data from disk";
+            "Reads and log entries that waited for a reader thread to load data from disk";
         pub cold_reads_again: Counter => "cold_reads_again",
-            "Reads that blocked a shard thread because the loaded data had been evicted again";
+            "Reads and log entries that blocked a shard thread because the loaded data had been evicted again, or the readers were busy";
         pub outbox_resends: Counter => "outbox_resends",
             "Times that an outbox was sent again after shards.outbox_resend_ms without a confirmation";
         pub log_sync_seconds: Histogram = Histogram::new(SECONDS) => "log_sync_seconds",

@@ -31,7 +31,7 @@ pub(crate) enum Options {
     },
     /// List the keys, without their secrets.
     List,
-    /// Revoke a key. Every node refuses it within a second.
+    /// Revoke a key. Every node that reaches shard 0 refuses it within a second.
     Revoke {
         /// The key's ID, as `list` shows it.
         #[arg(value_parser = |text: &str| u64::from_str_radix(text, 16).map_err(|_| "write 16 hexadecimal digits"))]

@@ -10,7 +10,7 @@
 //! reported its sync.
 //!
 //! A session's read that would block on the disk leaves as [`Effect::Warm`], and runs once its data is
-//! cached. Known limit: the reads that applying a command needs run on the shard thread, cached or not.
+//! cached. A committed entry waits for its rows in the same way.
 
 mod accessors;
 mod background;

@@ -28,7 +28,8 @@ const KEPT_FOR: Duration = Duration::from_secs(600);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 struct Known {
-    key: Arc<ApiKey>,
+    /// A revoked key stays as `None`, so that an earlier read which ends later cannot bring it back.
+    key: Option<Arc<ApiKey>>,
     /// The time before it was read.
     read_at: Instant,
     used_at: Instant,
@@ -52,22 +53,23 @@ impl Keys {
         caller: &Caller,
         id: u64,
     ) -> Result<Option<Arc<ApiKey>>, Refusal> {
-        let usable = |max_age| {
-            let mut known = self.known();
-            let known = known.get_mut(&id)?;
+        let known = |max_age| {
+            let mut all = self.known();
+            let known = all.get_mut(&id).filter(|it| it.key.is_some())?;
             known.used_at = Instant::now();
-            (known.read_at.elapsed() < max_age).then(|| Arc::clone(&known.key))
+            known
+                .key
+                .clone()
+                .filter(|_| known.read_at.elapsed() < max_age)
         };
-        if let Some(key) = usable(FRESH_FOR) {
-            return Ok(Some(key));
-        }
-        if usable(KEPT_FOR).is_some() {
-            if !self.is_shard_down.load(Relaxed) {
+        if known(FRESH_FOR).is_none() {
+            if known(KEPT_FOR).is_none() {
+                self.read(caller, id).await?;
+            } else if !self.is_shard_down.load(Relaxed) {
                 self.refresh(caller, id).await?;
             }
-            return Ok(usable(Duration::MAX));
         }
-        self.read(caller, id).await
+        Ok(known(Duration::MAX))
     }
 
     /// Reads the keys in use every second. An outage therefore revives no key that was revoked earlier.
@@ -84,7 +86,7 @@ impl Keys {
     async fn refresh(&self, caller: &Caller, id: u64) -> Result<(), Refusal> {
         match timeout(PATIENCE, self.read(caller, id)).await {
             Ok(Err(refusal)) if refusal.code != Code::Unavailable => return Err(refusal),
-            Ok(Ok(_)) => {}
+            Ok(Ok(())) => {}
             _ if self.is_shard_down.swap(true, Relaxed) => {}
             _ => tracing::warn!(
                 "shard 0 does not answer, so the server API accepts the keys that are in use for up to 10 minutes"
@@ -93,28 +95,34 @@ impl Keys {
         Ok(())
     }
 
-    async fn read(&self, caller: &Caller, id: u64) -> Result<Option<Arc<ApiKey>>, Refusal> {
+    async fn read(&self, caller: &Caller, id: u64) -> Result<(), Refusal> {
         let read_at = Instant::now();
         let read = Call::Read(Query::ApiKeys(Some(id)));
         let Reply::ApiKeys(mut found) = caller.call(SYSTEM, read).await? else {
             return Err(unexpected());
         };
-        let key = found.pop().map(Arc::new);
         self.is_shard_down.store(false, Relaxed);
-        let mut known = self.known();
-        let old = known.remove(&id);
-        if old.is_some() && key.is_none() {
-            tracing::info!(id = format!("{id:016x}"), "an API key in use was revoked");
+        let (key, mut all) = (found.pop().map(Arc::new), self.known());
+        match all.get_mut(&id) {
+            Some(known) if known.read_at <= read_at => {
+                if known.key.is_some() && key.is_none() {
+                    tracing::info!(id = format!("{id:016x}"), "an API key in use was revoked");
+                }
+                (known.key, known.read_at) = (key, read_at);
+            }
+            None if key.is_some() => {
+                let used_at = read_at;
+                all.insert(
+                    id,
+                    Known {
+                        key,
+                        read_at,
+                        used_at,
+                    },
+                );
+            }
+            _ => {}
         }
-        let used_at = old.map_or(read_at, |it| it.used_at);
-        known.extend(key.clone().map(|key| {
-            let new = Known {
-                key,
-                read_at,
-                used_at,
-            };
-            (id, new)
-        }));
-        Ok(key)
+        Ok(())
     }
 }

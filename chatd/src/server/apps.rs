@@ -175,6 +175,9 @@ impl Apps {
         let webhooks = Webhooks {
             client: Client::new(policy, self.verifier, WEBHOOK_TIMEOUT),
             concurrency: settings.webhooks.concurrency,
+            extra_requests: Arc::new(tokio::sync::Semaphore::new(
+                super::memory::webhook_requests(settings),
+            )),
             metrics: Arc::clone(metrics),
         };
         let native = Native::new(self.providers, &settings.push, Arc::clone(metrics));

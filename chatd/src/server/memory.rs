@@ -126,6 +126,14 @@ fn derive(
     }
 }
 
+/// The webhook requests that a node may have in flight beyond each endpoint's usual number. They take about a
+/// sixteenth of the memory budget with long messages, and at most a sixteenth of the file descriptors.
+pub(super) fn webhook_requests(settings: &Settings) -> usize {
+    let descriptors = crate::file_descriptors::raise_limit().unwrap_or(u64::MAX);
+    let requests = (Memory::of(settings).budget / (128 << 10)).min(descriptors) / 16;
+    usize::try_from(requests.min(1 << 20)).unwrap_or(0)
+}
+
 /// Refuses a memory limit in which a node with so many shards cannot work. The default is that of this process.
 pub(super) fn check(settings: &Settings, shards: u16, limit: Option<u64>) -> Result<()> {
     let caches = [settings.log.cache_bytes, settings.log.row_cache_bytes];

@@ -247,7 +247,7 @@ settings! {{
         allow_private: bool = "false", "", words("true or false");
         /// Maximum number of push requests that this node has in flight. One push service gets at most
         /// half of them, one user an eighth up to 32, and one device 4.
-        concurrency: usize = "768", "", range(1, 16_384);
+        concurrency: usize = "512", "", range(1, 16_384);
         /// The `.p8` file of an APNs authentication key. It turns APNs on, and needs the next three settings.
         apns_key_file: Option<PathBuf> = "", "", words("a path");
         /// The ID of that key.

@@ -33,6 +33,8 @@ pub(crate) struct Webhooks {
     pub client: Client,
     /// The setting `webhooks.concurrency`.
     pub concurrency: usize,
+    /// The requests that all endpoints together may have in flight beyond their first 32.
+    pub extra_requests: Arc<tokio::sync::Semaphore>,
     pub metrics: Arc<Metrics>,
 }
 
@@ -41,7 +43,14 @@ impl Webhooks {
     pub(super) fn target(&self, known: Option<&Arc<Target>>, endpoint: Endpoint) -> Arc<Target> {
         let (requests, is_failing) = match known {
             Some(known) => (Arc::clone(&known.requests), Arc::clone(&known.is_failing)),
-            None => (Window::new(USUAL_SIZE, self.concurrency), Arc::default()),
+            None => (
+                Window::new(
+                    USUAL_SIZE,
+                    self.concurrency,
+                    Some(Arc::clone(&self.extra_requests)),
+                ),
+                Arc::default(),
+            ),
         };
         Arc::new(Target {
             endpoint,

@@ -29,13 +29,9 @@ use chatd_core::{
 };
 use prost::Message as _;
 use serde::Deserialize;
-use tokio::time::{Instant, timeout};
+use tokio::{sync::Semaphore, time::timeout};
 
-use super::{
-    client::Client,
-    payload, signature,
-    window::{Load, Window},
-};
+use super::{client::Client, payload, signature};
 use crate::{
     app_json::Content,
     mailboxes::Sessions,
@@ -43,7 +39,7 @@ use crate::{
 };
 
 /// The most calls that one node has in flight to one app's hook. Further messages wait within their timeout.
-const MAX_CALLS: usize = 384;
+const MAX_CALLS: usize = 256;
 /// The time after which a client repeats a message that its hook has not decided about.
 const RETRY_AFTER_MS: u32 = 1_000;
 /// The longest answer. JSON may take six bytes for each byte of a content, and the rest is for other fields.
@@ -61,7 +57,7 @@ pub(crate) struct Hooks {
 
 struct Hook {
     endpoint: Endpoint,
-    calls: Arc<Window>,
+    calls: Semaphore,
     is_failing: AtomicBool,
 }
 
@@ -111,7 +107,7 @@ impl Hooks {
             let new = || {
                 Arc::new(Hook {
                     endpoint: endpoint.clone(),
-                    calls: Window::new(MAX_CALLS, MAX_CALLS),
+                    calls: Semaphore::new(MAX_CALLS),
                     is_failing: AtomicBool::new(false),
                 })
             };
@@ -150,19 +146,7 @@ impl Hooks {
     async fn decide(&self, hook: &Hook, question: &Question) -> Verdict {
         let endpoint = &hook.endpoint;
         let patience = Duration::from_millis(endpoint.timeout_ms.into());
-        let (began, mut held) = (Instant::now(), None);
-        let call = async {
-            held = Some((Arc::clone(&hook.calls).slot().await, began.elapsed()));
-            self.call(hook, question).await
-        };
-        let called = timeout(patience, call).await;
-        // A message that waits in vain is not checked, so a failing hook counts only as slow. A call that has
-        // waited for most of its time says nothing about the hook.
-        match (held, &called) {
-            (Some((slot, _)), Ok(Ok(_))) => slot.record(Load::Fine),
-            (Some((slot, waited)), _) if waited < patience / 2 => slot.record(Load::Slow),
-            _ => {}
-        }
+        let called = timeout(patience, self.call(hook, question)).await;
         let called = called.unwrap_or_else(|_| Err(format!("no response within {patience:?}")));
         let reason = match &called {
             Ok(Verdict::Allow) => "allowed",
@@ -197,6 +181,7 @@ impl Hooks {
 
     /// An error names its cause, and never quotes the response, which may repeat the message.
     async fn call(&self, hook: &Hook, question: &Question) -> Result<Verdict, String> {
+        let _permit = hook.calls.acquire().await;
         let body = payload::before_send(question).to_string();
         let id = format!("msg_{:016x}_{}", question.sender.user.0, question.id);
         let headers = signature::headers(&hook.endpoint.secret, id, &body);

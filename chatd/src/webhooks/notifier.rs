@@ -167,8 +167,9 @@ impl Notifier {
         let Some(turn) = turn.filter(|_| paused_ms == 0) else {
             return Pushed::Throttled(paused_ms);
         };
-        let sent = self.native.send(provider, token, alert.await, tag).await;
-        turn.record(Some(sent.status).filter(|it| *it != 0));
+        let (alert, began_ms) = (alert.await, clock::mono_ms());
+        let sent = self.native.send(provider, token, alert, tag).await;
+        turn.record(began_ms, Some(sent.status).filter(|it| *it != 0));
         if let Pushed::Failed(wait_ms @ 1..) = sent.pushed {
             // Apple's wait after a server error concerns the refused payload, and not the device.
             let paused = match (provider, sent.status) {
@@ -215,8 +216,8 @@ impl Notifier {
         };
         let topic = payload::topic(auth, tag);
         let headers = vapid.headers(&origin, topic, clock::now().unix_ms / 1000);
-        let posted = client.post(endpoint, headers, body).await;
-        turn.record(posted.as_ref().ok().map(|it| it.status.as_u16()));
+        let (began_ms, posted) = (clock::mono_ms(), client.post(endpoint, headers, body).await);
+        turn.record(began_ms, posted.as_ref().ok().map(|it| it.status.as_u16()));
         let response = match posted {
             Ok(response) => response,
             Err(error) => {

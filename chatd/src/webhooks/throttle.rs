@@ -36,17 +36,17 @@ enum Party {
 
 /// The right to one push request.
 pub(super) struct Turn {
-    /// Of the device, the user, the service and the node.
-    slots: Vec<Slot>,
-    began_ms: u64,
+    service: Slot,
+    _others: [Slot; 3],
 }
 
 impl Turn {
-    /// Tells the limit of the service how the request has ended. `status` is `None` without a response.
-    pub(super) fn record(&self, status: Option<u16>) {
+    /// Tells the limit of the service how a request has ended. `status` is `None` without a response.
+    pub(super) fn record(&self, began_ms: u64, status: Option<u16>) {
         // A 429 concerns one device, whose user must not be able to slow down the others.
         if status != Some(429) {
-            self.slots[2].record(Load::of(status, clock::mono_ms() - self.began_ms));
+            self.service
+                .record(Load::of(status, clock::mono_ms() - began_ms));
         }
     }
 }
@@ -72,22 +72,14 @@ impl Throttle {
     /// It is `None` if the limits leave no room in time.
     pub(super) async fn turn(&self, user: u64, device: u64, origin: String) -> Option<Turn> {
         // The narrowest limit comes first, so that a request which waits holds nothing of other users.
-        let limits = [
-            (Party::Device(user, device), DEVICE_REQUESTS),
-            (
-                Party::User(user),
-                (self.concurrency / USER_SHARE).min(MAX_USER_REQUESTS),
-            ),
-            (Party::Service(origin), self.concurrency / SERVICE_SHARE),
-            (Party::Node, self.concurrency),
-        ];
+        let slot = |party, requests| self.limit(party, requests).slot();
+        let of_user = (self.concurrency / USER_SHARE).min(MAX_USER_REQUESTS);
         let all = async {
-            let mut slots = Vec::new();
-            for (party, requests) in limits {
-                slots.push(self.limit(party, requests).slot().await);
-            }
-            let began_ms = clock::mono_ms();
-            Turn { slots, began_ms }
+            let device = slot(Party::Device(user, device), DEVICE_REQUESTS).await;
+            let user = slot(Party::User(user), of_user).await;
+            let service = slot(Party::Service(origin), self.concurrency / SERVICE_SHARE).await;
+            let _others = [device, user, slot(Party::Node, self.concurrency).await];
+            Turn { service, _others }
         };
         timeout(TURN_TIMEOUT, all).await.ok()
     }
@@ -102,7 +94,7 @@ impl Throttle {
             let live = limits.len();
             limits.reserve(live);
         }
-        let limit = Window::new(requests, requests.max(1));
+        let limit = Window::new(requests, requests.max(1), None);
         limits.insert(party, Arc::downgrade(&limit));
         limit
     }
@@ -163,7 +155,7 @@ mod tests {
                 turn.now_or_never().flatten()
             };
             let first = turn(0).unwrap();
-            (0..32).for_each(|_| first.record(Some(status)));
+            (0..32).for_each(|_| first.record(clock::mono_ms(), Some(status)));
             assert_eq!(Vec::from_iter((1..100).filter_map(turn)).len(), left);
         }
     }

@@ -37,6 +37,8 @@ impl Load {
 pub(super) struct Window {
     permits: Arc<Semaphore>,
     max_size: usize,
+    /// The requests beyond the usual size that all windows of the node may have together.
+    shared: Option<Arc<Semaphore>>,
     state: Mutex<State>,
 }
 
@@ -62,14 +64,21 @@ struct Round {
 pub(super) struct Slot {
     window: Arc<Window>,
     permit: Option<OwnedSemaphorePermit>,
+    /// It is only held.
+    shared_permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Window {
-    pub(super) fn new(first_size: usize, max_size: usize) -> Arc<Self> {
+    pub(super) fn new(
+        first_size: usize,
+        max_size: usize,
+        shared: Option<Arc<Semaphore>>,
+    ) -> Arc<Self> {
         let size = first_size.min(max_size).max(1);
         Arc::new(Self {
             permits: Arc::new(Semaphore::new(size)),
             max_size,
+            shared,
             state: Mutex::new(State {
                 size,
                 ..State::default()
@@ -79,18 +88,34 @@ impl Window {
 
     /// Waits for a slot.
     pub(super) async fn slot(self: Arc<Self>) -> Slot {
-        Slot {
-            permit: Arc::clone(&self.permits).acquire_owned().await.ok(),
+        let permit = Arc::clone(&self.permits).acquire_owned().await.ok();
+        let mut slot = Slot {
             window: self,
+            permit,
+            shared_permit: None,
+        };
+        if let Some(shared) = slot.window.needs_shared() {
+            slot.shared_permit = shared.acquire_owned().await.ok();
         }
+        slot
     }
 
     /// A slot, if one is free.
     pub(super) fn try_slot(self: &Arc<Self>) -> Option<Slot> {
+        let permit = Some(Arc::clone(&self.permits).try_acquire_owned().ok()?);
+        let shared = self.needs_shared().map(Semaphore::try_acquire_owned);
         Some(Slot {
-            permit: Some(Arc::clone(&self.permits).try_acquire_owned().ok()?),
+            shared_permit: shared.transpose().ok()?,
             window: Arc::clone(self),
+            permit,
         })
+    }
+
+    /// The node's limit, if the slot that was just taken counts against it.
+    fn needs_shared(&self) -> Option<Arc<Semaphore>> {
+        let state = self.state();
+        let taken = (state.size + state.excess).saturating_sub(self.free_slots());
+        self.shared.clone().filter(|_| taken > USUAL_SIZE)
     }
 
     pub(super) fn free_slots(&self) -> usize {
@@ -166,7 +191,7 @@ mod tests {
 
     #[test]
     fn the_window_follows_what_the_receiver_takes() {
-        let window = Window::new(USUAL_SIZE, 200);
+        let window = Window::new(USUAL_SIZE, 200, None);
         let seldom_fails = |at| Load::of((at % 20 != 19).then_some(200), 100);
         assert_eq!(trips(&window, 5, seldom_fails), [32, 64, 128, 200, 200]);
         let slow = |_| Load::of(Some(200), SLOW_MS);
@@ -182,8 +207,21 @@ mod tests {
     }
 
     #[test]
+    fn the_windows_of_a_node_share_what_is_beyond_their_usual_size() {
+        let shared = Some(Arc::new(Semaphore::new(100)));
+        let windows = [(); 2].map(|()| Window::new(200, 200, shared.clone()));
+        let slots = windows
+            .each_ref()
+            .map(|it| Vec::from_iter(from_fn(|| it.try_slot())));
+        assert_eq!(
+            slots.each_ref().map(Vec::len),
+            [USUAL_SIZE + 100, USUAL_SIZE]
+        );
+    }
+
+    #[test]
     fn a_window_that_is_hardly_used_does_not_grow() {
-        let window = Window::new(USUAL_SIZE, 200);
+        let window = Window::new(USUAL_SIZE, 200, None);
         for _ in 0..100 {
             window.try_slot().unwrap().record(Load::Fine);
         }

@@ -75,10 +75,15 @@ impl Features {
     ) -> Result<(), Unreadable> {
         self.channels.on_time(cx)?;
         self.voice.on_time(cx);
-        let (map, pace) = (&cx.shared.settings.map, &mut cx.shared.presence);
-        let sent = self
+        let shared = &mut *cx.shared;
+        let (now, map) = (shared.now, &shared.settings.map);
+        let mut sent = self
             .presence
-            .on_time(cx.shared.now, map, cx.shard.level(), pace);
+            .on_time(now, cx.shard.level(), &mut shared.presence);
+        sent.extend(
+            self.presence
+                .renew_watches(now.mono_ms, map, &mut shared.watches),
+        );
         cx.send_all_to_shards(sent);
         Ok(())
     }

@@ -86,6 +86,8 @@ pub(crate) struct Shared {
     pub(super) receipts: Pace,
     /// The pace of presence updates.
     pub(crate) presence: Pace,
+    /// The pace at which presence watches are sent again. They expire if updates delay them.
+    pub(crate) watches: Pace,
     /// The pace of TYPING. The excess is dropped.
     pub(crate) typing: Pace,
     /// The pace of audio. The excess is dropped.
@@ -117,6 +119,7 @@ impl Shared {
             caches: Caches::default(),
             receipts: Pace::per_second(RECEIPTS_PER_SECOND),
             presence: Pace::per_second(PRESENCE_PER_SECOND),
+            watches: Pace::per_second(PRESENCE_PER_SECOND),
             typing: Pace::per_second(TYPING_PER_SECOND),
             audio: Pace::per_second(AUDIO_PER_SECOND),
             counters: Counters::default(),

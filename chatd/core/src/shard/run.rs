@@ -94,11 +94,20 @@ impl<'a, S: ShardStore> Run<'a, S> {
             .push((position, payload.clone()));
         for item in batch.items.iter().flatten() {
             self.over.get_mut().members = Some(Vec::new());
-            drop(self.command(&context(shard, position, batch, item), &item.command));
-            // A fan-out reads the head of each member, and would need a round for each.
+            let mut command = item.command.clone();
+            // A delivery would otherwise stop at the gap that a skipped one has left.
+            if let Command::Deliver(deliver) = &mut command {
+                deliver.confirmed = deliver.number.saturating_sub(1);
+            }
+            drop(self.command(&context(shard, position, batch, item), &command));
+            // A fan-out reads these rows of each member, and would need a round for each.
+            let reads_profiles = self.settings.as_ref().is_some_and(|it| it.known_users_only);
             let over = self.over.get_mut();
             for member in over.members.take().unwrap_or_default() {
-                drop(over.value(&keys::head(member), &mut |_| {}));
+                let profile = reads_profiles.then(|| keys::profile(member));
+                for key in profile.into_iter().chain([keys::head(member)]) {
+                    drop(over.value(&key, &mut |_| {}));
+                }
             }
         }
     }
@@ -145,9 +154,10 @@ impl<'a, S: ShardStore> Run<'a, S> {
         Ok(())
     }
 
-    /// Rows that are to be written.
+    /// Rows that are to be written, or to be loaded.
     pub(crate) fn rows(&self) -> usize {
-        self.over.borrow().written.len()
+        let over = self.over.borrow();
+        over.written.len() + over.uncached.as_ref().map_or(0, Vec::len)
     }
 
     /// Applies one command. Its writes are kept here.

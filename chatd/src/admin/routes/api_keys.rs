@@ -67,7 +67,7 @@ pub(super) async fn create_api_key(
     Ok((Extension(Detail("id", key.id.clone().into())), Json(key)))
 }
 
-/// Revokes a key. Every node refuses it within a second.
+/// Revokes a key. Every node that reaches shard 0 refuses it within a second.
 #[utoipa::path(delete, path = "/v1/api-keys/{id}", params(("id" = String, Path, description = "The key's ID.")), responses(
     (status = OK, description = "The key that was revoked.", body = ApiKey),
     (status = NOT_FOUND, description = "No key has this ID.", body = String),

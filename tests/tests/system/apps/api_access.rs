@@ -543,7 +543,7 @@ fn a_key_in_use_outlasts_the_quorum_of_shard_0_unless_it_was_revoked_before() {
     until("the node has noticed the revocation by itself", || {
         nodes[0].log().contains("an API key in use was revoked")
     });
-    nodes[1..].iter_mut().for_each(Node::kill);
+    nodes[1..].iter_mut().for_each(chat_tests::node::Node::kill);
     until("the outage is noticed", || {
         nodes[0].log().contains("shard 0 does not answer")
     });

@@ -9,7 +9,7 @@ use chat_proto::{
 
 use crate::conversation::channel::Membership;
 
-/// The interval at which a shard polls the homes, and so the longest delay after a lost announcement.
+/// The interval at which a shard checks for missed heads, and so the longest delay after a lost announcement.
 const POLL_MS: u64 = 5_000;
 /// The delay of a poll after a leader change, by which the new leader usually serves.
 const LEADER_CHANGE_DELAY_MS: u64 = 100;

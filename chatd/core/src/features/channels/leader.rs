@@ -107,7 +107,7 @@ impl Channels {
         }
     }
 
-    /// Announces the channels of this home that are due, and polls the homes of followed channels.
+    /// Announces the channels of this home that are due, and checks for missed heads of followed channels.
     pub(crate) fn on_time<S: ShardStore>(
         &mut self,
         cx: &mut LeaderContext<'_, S>,
@@ -166,7 +166,11 @@ impl Channels {
         from: ShardId,
         checksum: u64,
     ) {
-        let own = self.with_members.checksum(from);
+        // After a data loss, the heads that the shard has are wrong although none is missing.
+        let own = self
+            .with_members
+            .checksum(from)
+            .wrapping_add(cx.shard.generation().into());
         if own != checksum {
             cx.send_to_shard(from, ShardPayload::HeadsDiffer(own));
         }
@@ -226,10 +230,8 @@ impl Channels {
         let Some(followed) = self.audience.get_mut(head.group) else {
             return Ok(());
         };
-        if head.generation < followed.generation {
-            return Ok(());
-        }
-        if head.generation > followed.generation {
+        // Generations are random, so they have no order.
+        if head.generation != followed.generation {
             (followed.generation, followed.seq, followed.checked_seq) = (head.generation, 0, 0);
         }
         let bytes = head.events.iter().map(Announced::frame_bytes).sum();

@@ -192,12 +192,13 @@ pub async fn remove_all(
     let mut tasks = Vec::new();
     for of_home in by_home.into_values() {
         tasks.push(async move {
-            let mut delayed = Vec::new();
-            for erasure in of_home {
-                let finished = finish(cluster, erasure, highest_id.unwrap_or(0)).await;
-                delayed.extend(finished.err().map(|refusal| (erasure.id, refusal)));
+            for (at, erasure) in of_home.iter().enumerate() {
+                // The others would most likely wait for the same shard.
+                if let Err(refusal) = finish(cluster, erasure, highest_id.unwrap_or(0)).await {
+                    return Vec::from_iter(of_home[at..].iter().map(|it| (it.id, refusal.clone())));
+                }
             }
-            delayed
+            Vec::new()
         });
     }
     delayed.extend(cluster.all(tasks).await.into_iter().flatten());

@@ -374,35 +374,86 @@ const fn state(online: bool) -> PresenceState {
 }
 
 /// What a session knows about one user in its subscription.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Known {
+    /// That user's shard.
+    shard: ShardId,
     /// Whether that user has written to the session's user. Only then is the user watched and shown.
     has_written: bool,
     told: Option<PresenceState>,
+}
+
+impl Known {
+    /// Adds the watch to the checksum of its shard, or takes it out again.
+    fn toggle(self, session: SessionId, user: UserId, checksums: &mut BTreeMap<ShardId, u64>) {
+        if self.has_written {
+            let sum = checksums.entry(self.shard).or_default();
+            *sum ^= watch_hash(session, user, self.told);
+            if *sum == 0 {
+                checksums.remove(&self.shard);
+            }
+        }
+    }
 }
 
 /// The presence subscriptions of the sessions that are attached to a shard.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     sessions: BTreeMap<SessionId, BTreeMap<UserId, Known>>,
+    checksums: BTreeMap<ShardId, u64>,
 }
 
 impl Subscriptions {
     /// Replaces a session's subscriptions. Each flag says whether that user has written to the
     /// session's user. Returns the users who were watched and are no longer subscribed to.
-    pub(crate) fn replace(&mut self, session: SessionId, users: &[(UserId, bool)]) -> Vec<UserId> {
+    pub(crate) fn replace(
+        &mut self,
+        session: SessionId,
+        users: &[(UserId, bool)],
+        shard_of: impl Fn(UserId) -> ShardId,
+    ) -> Vec<UserId> {
         let mut old = self.sessions.remove(&session).unwrap_or_default();
+        for (user, known) in &old {
+            known.toggle(session, *user, &mut self.checksums);
+        }
         if !users.is_empty() {
-            let known = |(user, has_written): &(UserId, bool)| {
-                let told = old.remove(user).and_then(|known| known.told);
-                let has_written = *has_written;
-                (*user, Known { has_written, told })
+            let known = |&(user, has_written): &(UserId, bool)| {
+                let told = old.remove(&user).and_then(|known| known.told);
+                (
+                    user,
+                    Known {
+                        shard: shard_of(user),
+                        has_written,
+                        told,
+                    },
+                )
             };
-            self.sessions
-                .insert(session, users.iter().map(known).collect());
+            let new: BTreeMap<_, _> = users.iter().map(known).collect();
+            for (user, known) in &new {
+                known.toggle(session, *user, &mut self.checksums);
+            }
+            self.sessions.insert(session, new);
         }
         let watched = old.into_iter().filter(|(_, known)| known.has_written);
         watched.map(|(user, _)| user).collect()
+    }
+
+    /// Changes what a session knows of a user, and returns the result of `change`. It is false without a subscription.
+    fn change(
+        &mut self,
+        session: SessionId,
+        user: UserId,
+        change: impl FnOnce(&mut Known) -> bool,
+    ) -> bool {
+        let users = self.sessions.get_mut(&session);
+        users
+            .and_then(|users| users.get_mut(&user))
+            .is_some_and(|known| {
+                known.toggle(session, user, &mut self.checksums);
+                let result = change(known);
+                known.toggle(session, user, &mut self.checksums);
+                result
+            })
     }
 
     /// Whom a session watches.
@@ -437,25 +488,15 @@ impl Subscriptions {
     }
 
     /// The checksum of the watches at each shard.
-    pub(crate) fn checksums(&self, shard_of: impl Fn(UserId) -> ShardId) -> BTreeMap<ShardId, u64> {
-        let mut sums = BTreeMap::new();
-        for (session, users) in &self.sessions {
-            for (user, known) in users.iter().filter(|(_, known)| known.has_written) {
-                *sums.entry(shard_of(*user)).or_default() ^=
-                    watch_hash(*session, *user, known.told);
-            }
-        }
-        sums
+    pub(crate) const fn checksums(&self) -> &BTreeMap<ShardId, u64> {
+        &self.checksums
     }
 
     /// Records the presence of a watched user. Returns whether it is news to the session.
     pub(crate) fn heard(&mut self, session: SessionId, presence: frame::Presence) -> bool {
-        let users = self.sessions.get_mut(&session);
-        let known = users.and_then(|users| users.get_mut(&UserId(presence.user)));
-        let Some(known) = known.filter(|known| known.has_written) else {
-            return false;
-        };
-        known.told.replace(presence.state()) != Some(presence.state())
+        self.change(session, UserId(presence.user), |known| {
+            known.has_written && known.told.replace(presence.state()) != Some(presence.state())
+        })
     }
 
     /// Whether a session has subscribed to a user whom it does not watch yet.
@@ -470,17 +511,18 @@ impl Subscriptions {
     /// Stops showing a user to a session. Returns whether the session had been told "online". The
     /// watch at that user's shard lapses by itself.
     pub(crate) fn conceal(&mut self, session: SessionId, user: UserId) -> bool {
-        let users = self.sessions.get_mut(&session);
-        let known = users.and_then(|users| users.get_mut(&user));
-        known.is_some_and(|known| std::mem::take(known).told == Some(PresenceState::Online))
+        self.change(session, user, |known| {
+            known.has_written = false;
+            known.told.take() == Some(PresenceState::Online)
+        })
     }
 
     /// Records that `writer` has written to a session's user. Returns whether the session must now
     /// start watching `writer`.
     pub(crate) fn written(&mut self, session: SessionId, writer: UserId) -> bool {
-        let users = self.sessions.get_mut(&session);
-        let known = users.and_then(|users| users.get_mut(&writer));
-        known.is_some_and(|known| !std::mem::replace(&mut known.has_written, true))
+        self.change(session, writer, |known| {
+            !std::mem::replace(&mut known.has_written, true)
+        })
     }
 }
 
@@ -682,9 +724,9 @@ mod tests {
             state: PresenceState::Online.into(),
             last_seen_ms: 0,
         };
-        subscriptions.replace(nth(1), &[(BOB, true)]);
+        subscriptions.replace(nth(1), &[(BOB, true)], |_| ShardId(1));
         assert!(subscriptions.heard(nth(1), online));
-        subscriptions.replace(nth(1), &[(BOB, true), (UserId(3), true)]);
+        subscriptions.replace(nth(1), &[(BOB, true), (UserId(3), true)], |_| ShardId(1));
         assert!(!subscriptions.heard(nth(1), online));
     }
 }

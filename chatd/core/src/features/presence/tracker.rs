@@ -81,7 +81,9 @@ impl PresenceTracker {
         session: SessionId,
         users: &[(UserId, bool)],
     ) -> Outgoing {
-        let old = self.subscriptions.replace(session, users);
+        let old = self
+            .subscriptions
+            .replace(session, users, |user| router::of_user(map, user));
         if !users.is_empty() {
             self.refresh_soon(now, session);
         }
@@ -220,11 +222,17 @@ impl PresenceTracker {
     }
 
     /// Resends watches, as far as the pace allows.
-    fn renew_watches(&mut self, now_ms: u64, map: &ShardMap, pace: &mut Pace, sent: &mut Outgoing) {
+    pub(crate) fn renew_watches(
+        &mut self,
+        now_ms: u64,
+        map: &ShardMap,
+        pace: &mut Pace,
+    ) -> Outgoing {
+        let mut sent = Vec::new();
         while let Some(round) = self.rounds.first_mut().filter(|it| it.due_ms <= now_ms) {
             if let Err(wait_ms) = pace.passes(now_ms) {
                 round.due_ms = now_ms + u64::from(wait_ms);
-                return;
+                break;
             }
             round.told = self.subscriptions.behind(round.told);
             let Some(session) = round.told else {
@@ -242,6 +250,7 @@ impl PresenceTracker {
             }
             pace.take(now_ms, signals as u64);
         }
+        sent
     }
 
     pub(crate) fn due_ms(&self) -> Option<u64> {
@@ -254,24 +263,15 @@ impl PresenceTracker {
     }
 
     /// Runs the timers that have expired.
-    pub(crate) fn on_time(
-        &mut self,
-        now: Now,
-        map: &ShardMap,
-        level: Level,
-        pace: &mut Pace,
-    ) -> Outgoing {
+    pub(crate) fn on_time(&mut self, now: Now, level: Level, pace: &mut Pace) -> Outgoing {
         let changes = self.present.flush(now.mono_ms, now.unix_ms, pace);
         let changes = changes.into_iter();
         let mut sent: Outgoing = changes
             .flat_map(|(watcher, presences)| told(watcher, presences))
             .collect();
-        self.renew_watches(now.mono_ms, map, pace, &mut sent);
         if self.refresh_due_ms.is_some_and(|due| due <= now.mono_ms) {
             self.present.sweep(now.mono_ms);
-            let sums = self
-                .subscriptions
-                .checksums(|user| router::of_user(map, user));
+            let sums = self.subscriptions.checksums().clone();
             if level.has(Feature::Checksums) {
                 let sums = sums.into_iter();
                 sent.extend(sums.map(|(shard, sum)| (shard, ShardPayload::WatchesChecksum(sum))));
@@ -347,8 +347,9 @@ mod tests {
                 self.now_ms += 1_000;
                 let (now, [own, other]) = (monotonic(self.now_ms), &mut self.shards);
                 let (map, mut pace) = (ShardMap::even(1), Pace::per_second(10_000));
-                let mut sent = own.on_time(now, &map, level, &mut pace);
-                sent.extend(other.on_time(now, &map, level, &mut pace));
+                let mut sent = own.on_time(now, level, &mut pace);
+                sent.extend(own.renew_watches(now.mono_ms, &map, &mut pace));
+                sent.extend(other.on_time(now, level, &mut pace));
                 while let Some((_, payload)) = sent.pop().filter(|_| !loses) {
                     count += 1;
                     match payload {
@@ -431,12 +432,7 @@ mod tests {
             mono_ms: 3 * REFRESH_MS,
             ..now
         };
-        presence.on_time(
-            later,
-            &ShardMap::even(1),
-            Level::SUPPORTED,
-            &mut Pace::per_second(1),
-        );
+        presence.on_time(later, Level::SUPPORTED, &mut Pace::per_second(1));
         assert_eq!(presence.watches_here(), 0);
     }
 
@@ -454,7 +450,7 @@ mod tests {
         assert_eq!(presence.due_ms(), Some(WATCH_RENEWAL_MS));
         let (mut pace, mut told) = (Pace::per_second(100), Vec::new());
         while let Some(mono_ms) = presence.due_ms() {
-            let sent = presence.on_time(monotonic(mono_ms), &map, Level::SUPPORTED, &mut pace);
+            let sent = presence.renew_watches(mono_ms, &map, &mut pace);
             assert!(sent.len() <= 50);
             told.extend(sent.into_iter().map(|(shard, _)| shard));
         }
@@ -463,10 +459,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_does_not_report_reattaching_users_offline() {
-        let (mut presence, map) = (
-            PresenceTracker::after_failover(Now::default()),
-            ShardMap::even(1),
-        );
+        let mut presence = PresenceTracker::after_failover(Now::default());
         let states = |sent: Outgoing| -> Vec<_> {
             let all = sent.into_iter().flat_map(|(_, payload)| match payload {
                 ShardPayload::Presences { presences, .. } => presences,
@@ -482,7 +475,7 @@ mod tests {
         );
         presence.came(UserId(2), SETTLES_MS);
         let now = monotonic(SETTLES_MS);
-        let sent = presence.on_time(now, &map, Level::SUPPORTED, &mut Pace::per_second(100));
+        let sent = presence.on_time(now, Level::SUPPORTED, &mut Pace::per_second(100));
         assert_eq!(
             states(sent),
             [
@@ -495,10 +488,7 @@ mod tests {
     /// The second watcher must also get the state that the first still waits for.
     #[test]
     fn all_who_ask_a_new_leader_for_somebody_hear_when_it_knows() {
-        let (mut presence, map) = (
-            PresenceTracker::after_failover(Now::default()),
-            ShardMap::even(1),
-        );
+        let mut presence = PresenceTracker::after_failover(Now::default());
         let watcher = |number| Watcher {
             session: nth(number),
             shard: ShardId(1),
@@ -506,7 +496,7 @@ mod tests {
         presence.watch(Now::default(), watcher(1), vec![UserId(2)]);
         let now = monotonic(SETTLES_MS);
         presence.watch(now, watcher(2), vec![UserId(2)]);
-        let sent = presence.on_time(now, &map, Level::SUPPORTED, &mut Pace::per_second(100));
+        let sent = presence.on_time(now, Level::SUPPORTED, &mut Pace::per_second(100));
         let is_told = |(_, payload): &(_, ShardPayload)| matches!(payload, ShardPayload::Presences { watcher, .. } if *watcher == nth(1));
         assert!(sent.iter().any(is_told));
     }
@@ -522,7 +512,7 @@ mod tests {
             presence.resend(Now::default(), &[ShardId(shard)].into());
         }
         let now = monotonic(WATCH_RENEWAL_MS);
-        let sent = presence.on_time(now, &map, Level::SUPPORTED, &mut Pace::per_second(1_000));
+        let sent = presence.renew_watches(now.mono_ms, &map, &mut Pace::per_second(1_000));
         assert!(sent.iter().map(|(shard, _)| shard.0).eq(1..=4));
     }
 }

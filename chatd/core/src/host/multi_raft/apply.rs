@@ -20,11 +20,11 @@ use crate::{
 
 /// What one row counts against a poll's apply budget. Writing it takes as long as this many bytes of a
 /// body.
-const ROW_BYTES: usize = 512;
+pub(super) const ROW_BYTES: usize = 512;
 
 /// The most bytes of payloads, and of rows by [`ROW_BYTES`], that a follower applies as one batch. The
 /// rows are in memory twice meanwhile.
-const RUN_BYTES: usize = 512 * 1024;
+pub(super) const RUN_BYTES: usize = 512 * 1024;
 
 /// The outcome of applying one entry.
 pub(in crate::host) enum Applied {

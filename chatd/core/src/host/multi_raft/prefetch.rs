@@ -4,7 +4,10 @@
 //! A command reveals one uncached row at a time, so an entry can take several rounds. The thread reads the rows
 //! itself if the rounds do not help, or if the readers are busy or hang.
 
-use super::{apply::changes_runs, replica_state::ReplicaState};
+use super::{
+    apply::{ROW_BYTES, RUN_BYTES, changes_runs},
+    replica_state::ReplicaState,
+};
 use crate::{
     command,
     features::lookup::Lookup,
@@ -18,8 +21,6 @@ const MAX_ROUNDS: u32 = 16;
 const MAX_WAIT_MS: u64 = 1_000;
 /// With so many reads in flight, one more would wait for longer than the disk takes.
 const BUSY_READS: usize = 64;
-/// One round covers the entries up to this many bytes.
-const ROUND_BYTES: usize = 128 * 1024;
 
 /// The rounds since a shard has last applied an entry.
 #[derive(Debug, Default)]
@@ -49,6 +50,11 @@ impl Prefetch {
         self.pending.take_if(|it| it.0 == ticket);
     }
 
+    const fn give_up(&mut self, shared: &mut Shared) {
+        self.has_failed = true;
+        shared.counters.repeated_misses += 1;
+    }
+
     /// Whether the next entry is applied even if that blocks the thread.
     pub(super) const fn blocks(&self) -> bool {
         self.has_failed
@@ -68,37 +74,47 @@ impl<S: ShardStore> ReplicaState<S> {
         prefetch: &mut Prefetch,
         committed: u64,
     ) {
+        prefetch.rounds += 1;
+        if prefetch.rounds > MAX_ROUNDS
+            || MAX_WARMING - shared.cold_reads.free_slots() >= BUSY_READS
+        {
+            return prefetch.give_up(shared);
+        }
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(false);
-        let (mut last, mut bytes) = (self.applied, 0);
-        while last < prefetch.limit(committed) && bytes < ROUND_BYTES {
+        let (mut last, mut payloads) = (self.applied, 0);
+        while last < prefetch.limit(committed) && payloads + run.rows() * ROW_BYTES < RUN_BYTES {
             let entry = self.replica.committed(last + 1);
-            (last, bytes) = (entry.position, bytes + entry.payload_bytes());
+            (last, payloads) = (entry.position, payloads + entry.payload_bytes());
             if let Content::Commands(payload) = &entry.content
                 && let Ok(batch) = command::decode(payload)
             {
                 if changes_runs(&batch) {
                     break;
                 }
-                run.rehearse(self.id, entry.position, payload, &batch);
+                shared.panic_context.apply(last);
+                run.rehearse(self.id, last, payload, &batch);
             }
         }
-        let reads = run.into_uncached();
-        (prefetch.through, prefetch.rounds) = (Some(last), prefetch.rounds + 1);
-        let is_in_vain = !reads.is_empty() && reads == prefetch.last_reads;
-        if is_in_vain
-            || prefetch.rounds > MAX_ROUNDS
-            || MAX_WARMING - shared.cold_reads.free_slots() >= BUSY_READS
-        {
-            prefetch.has_failed = true;
-        } else if !reads.is_empty() {
-            let ticket = shared.cold_reads.reserve();
-            prefetch.pending = Some((ticket, shared.now.mono_ms + MAX_WAIT_MS));
-            prefetch.last_reads.clone_from(&reads);
-            shared.effects.push(Effect::Warm {
-                shard: self.id,
-                ticket,
-                lookup: Box::new(Lookup::Rows(reads)),
-            });
+        let work = payloads + run.rows() * ROW_BYTES;
+        shared.apply_bytes = shared.apply_bytes.saturating_sub(work);
+        let mut reads = run.into_uncached();
+        reads.dedup();
+        prefetch.through = Some(last);
+        // Without reads, the row has arrived meanwhile or belongs to a later entry.
+        if reads.is_empty() {
+            return;
         }
+        if reads == prefetch.last_reads {
+            return prefetch.give_up(shared);
+        }
+        shared.counters.cold_reads += 1;
+        let ticket = shared.cold_reads.reserve();
+        prefetch.pending = Some((ticket, shared.now.mono_ms + MAX_WAIT_MS));
+        prefetch.last_reads.clone_from(&reads);
+        shared.effects.push(Effect::Warm {
+            shard: self.id,
+            ticket,
+            lookup: Box::new(Lookup::Rows(reads)),
+        });
     }
 }

@@ -151,6 +151,28 @@ fn the_cold_members_of_a_group_are_loaded_together() {
 }
 
 #[test]
+fn the_deliveries_from_one_shard_are_loaded_together() {
+    let mut node = Node::new(2, 5);
+    let names = (0..).map(|at| format!("user-{at}"));
+    let names = names.filter(|it| node.shard_of(it) != node.shard_of("bob"));
+    let names = Vec::from_iter(names.take(200));
+    let sessions = Vec::from_iter(names.iter().map(|it| node.attach(it, 1, None)));
+    node.run(1_000);
+    names.iter().for_each(|it| node.cool(it));
+    sessions
+        .iter()
+        .for_each(|it| _ = node.text(*it, 1, "bob", "hello"));
+    node.run(2_000);
+    let counters = node.host.counters();
+    assert!(
+        (1..8).contains(&counters.cold_reads),
+        "{}",
+        counters.cold_reads
+    );
+    assert_eq!(counters.repeated_misses, 0);
+}
+
+#[test]
 fn what_is_cold_again_is_read_there_and_not_warmed_again() {
     let (mut node, _, bob) = quiet_node(1);
     node.cool("bob");
