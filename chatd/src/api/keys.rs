@@ -104,11 +104,10 @@ impl Keys {
         self.is_shard_down.store(false, Relaxed);
         let (key, mut all) = (found.pop().map(Arc::new), self.known());
         match all.get_mut(&id) {
-            Some(known) if known.read_at <= read_at => {
-                if known.key.is_some() && key.is_none() {
-                    tracing::info!(id = format!("{id:016x}"), "an API key in use was revoked");
-                }
-                (known.key, known.read_at) = (key, read_at);
+            Some(known) if key.is_some() => known.read_at = known.read_at.max(read_at),
+            Some(known) if known.key.is_some() => {
+                known.key = None;
+                tracing::info!(id = format!("{id:016x}"), "an API key in use was revoked");
             }
             None if key.is_some() => {
                 let used_at = read_at;

@@ -37,8 +37,9 @@ impl Load {
 pub(super) struct Window {
     permits: Arc<Semaphore>,
     max_size: usize,
-    /// The requests beyond the usual size that all windows of the node may have together.
-    shared: Option<Arc<Semaphore>>,
+    /// A request also needs a permit from one of these: the window's own for the usual size, or those that all
+    /// windows of the node share.
+    shares: Option<[Arc<Semaphore>; 2]>,
     state: Mutex<State>,
 }
 
@@ -64,8 +65,7 @@ struct Round {
 pub(super) struct Slot {
     window: Arc<Window>,
     permit: Option<OwnedSemaphorePermit>,
-    /// It is only held.
-    shared_permit: Option<OwnedSemaphorePermit>,
+    _share: Option<OwnedSemaphorePermit>,
 }
 
 impl Window {
@@ -78,7 +78,7 @@ impl Window {
         Arc::new(Self {
             permits: Arc::new(Semaphore::new(size)),
             max_size,
-            shared,
+            shares: shared.map(|shared| [Arc::new(Semaphore::new(USUAL_SIZE)), shared]),
             state: Mutex::new(State {
                 size,
                 ..State::default()
@@ -88,38 +88,42 @@ impl Window {
 
     /// Waits for a slot.
     pub(super) async fn slot(self: Arc<Self>) -> Slot {
-        let permit = Arc::clone(&self.permits).acquire_owned().await.ok();
-        let mut slot = Slot {
+        let acquire = |of: &Arc<Semaphore>| Arc::clone(of).acquire_owned();
+        let (permit, mut share) = (acquire(&self.permits).await.ok(), None);
+        if let Some([own, shared]) = &self.shares {
+            share = tokio::select! {
+                biased;
+                share = acquire(own) => share.ok(),
+                share = acquire(shared) => share.ok(),
+            };
+        }
+        Slot {
             window: self,
             permit,
-            shared_permit: None,
-        };
-        if let Some(shared) = slot.window.needs_shared() {
-            slot.shared_permit = shared.acquire_owned().await.ok();
+            _share: share,
         }
-        slot
     }
 
     /// A slot, if one is free.
     pub(super) fn try_slot(self: &Arc<Self>) -> Option<Slot> {
-        let permit = Some(Arc::clone(&self.permits).try_acquire_owned().ok()?);
-        let shared = self.needs_shared().map(Semaphore::try_acquire_owned);
+        let acquire = |of: &Arc<Semaphore>| Arc::clone(of).try_acquire_owned().ok();
+        let share = match &self.shares {
+            Some(shares) => Some(shares.iter().find_map(acquire)?),
+            None => None,
+        };
         Some(Slot {
-            shared_permit: shared.transpose().ok()?,
+            permit: Some(acquire(&self.permits)?),
             window: Arc::clone(self),
-            permit,
+            _share: share,
         })
     }
 
-    /// The node's limit, if the slot that was just taken counts against it.
-    fn needs_shared(&self) -> Option<Arc<Semaphore>> {
-        let state = self.state();
-        let taken = (state.size + state.excess).saturating_sub(self.free_slots());
-        self.shared.clone().filter(|_| taken > USUAL_SIZE)
-    }
-
     pub(super) fn free_slots(&self) -> usize {
-        self.permits.available_permits()
+        let shares = self.shares.as_ref();
+        let shares = shares.map(|it| it.iter().map(|of| of.available_permits()).sum());
+        self.permits
+            .available_permits()
+            .min(shares.unwrap_or(usize::MAX))
     }
 
     /// Counts the result of a request that still has its slot.
@@ -129,7 +133,7 @@ impl Window {
         round.results += 1;
         round.slow += usize::from(matches!(load, Load::Slow));
         round.refused += usize::from(matches!(load, Load::Refusing));
-        round.was_busy |= self.free_slots() <= size / 2;
+        round.was_busy |= self.permits.available_permits() <= size / 2;
         if round.results < size {
             return;
         }
@@ -210,13 +214,15 @@ mod tests {
     fn the_windows_of_a_node_share_what_is_beyond_their_usual_size() {
         let shared = Some(Arc::new(Semaphore::new(100)));
         let windows = [(); 2].map(|()| Window::new(200, 200, shared.clone()));
-        let slots = windows
+        let mut slots = windows
             .each_ref()
             .map(|it| Vec::from_iter(from_fn(|| it.try_slot())));
         assert_eq!(
             slots.each_ref().map(Vec::len),
             [USUAL_SIZE + 100, USUAL_SIZE]
         );
+        slots[1].pop();
+        assert!(windows[0].try_slot().is_none() && windows[1].try_slot().is_some());
     }
 
     #[test]

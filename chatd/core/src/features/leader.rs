@@ -82,7 +82,7 @@ impl Features {
             .on_time(now, cx.shard.level(), &mut shared.presence);
         sent.extend(
             self.presence
-                .renew_watches(now.mono_ms, map, &mut shared.watches),
+                .resend_due(now.mono_ms, map, &mut shared.watches),
         );
         cx.send_all_to_shards(sent);
         Ok(())

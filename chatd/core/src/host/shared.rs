@@ -86,7 +86,7 @@ pub(crate) struct Shared {
     pub(super) receipts: Pace,
     /// The pace of presence updates.
     pub(crate) presence: Pace,
-    /// The pace at which presence watches are sent again. They expire if updates delay them.
+    /// The pace at which presence watches are sent again. It is separate, so that updates cannot delay them until they expire.
     pub(crate) watches: Pace,
     /// The pace of TYPING. The excess is dropped.
     pub(crate) typing: Pace,

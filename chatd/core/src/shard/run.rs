@@ -5,7 +5,11 @@
 mod cache;
 mod written;
 
-use std::{cell::RefCell, collections::BTreeMap, mem};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    mem,
+};
 
 use bytes::Bytes;
 use chat_proto::ids::{InboxKey, ShardId};
@@ -41,6 +45,8 @@ pub(crate) struct Run<'a, S> {
     settings: Option<Settings>,
     /// Of the last command.
     changes: Changes,
+    /// The members of groups whose rows a rehearsal has looked for.
+    rehearsed: BTreeSet<InboxKey>,
 }
 
 impl<'a, S: ShardStore> Run<'a, S> {
@@ -57,6 +63,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
             }),
             settings: None,
             changes: Changes::default(),
+            rehearsed: BTreeSet::new(),
         }
     }
 
@@ -103,7 +110,8 @@ impl<'a, S: ShardStore> Run<'a, S> {
             // A fan-out reads these rows of each member, and would need a round for each.
             let reads_profiles = self.settings.as_ref().is_some_and(|it| it.known_users_only);
             let over = self.over.get_mut();
-            for member in over.members.take().unwrap_or_default() {
+            let members = over.members.take().unwrap_or_default();
+            for member in members.into_iter().filter(|it| self.rehearsed.insert(*it)) {
                 let profile = reads_profiles.then(|| keys::profile(member));
                 for key in profile.into_iter().chain([keys::head(member)]) {
                     drop(over.value(&key, &mut |_| {}));

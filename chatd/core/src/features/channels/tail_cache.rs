@@ -54,7 +54,7 @@ impl TailCache {
     /// Adds the events of an announcement that the cache does not have yet.
     pub(crate) fn insert(&mut self, now_ms: u64, head: &ChannelHead) {
         let known = self.tails.get(&head.group);
-        let is_known = |it: &Tail| (it.generation, it.last_seq()) >= (head.generation, head.seq);
+        let is_known = |it: &Tail| it.generation == head.generation && it.last_seq() >= head.seq;
         if known.is_some_and(is_known) {
             return;
         }

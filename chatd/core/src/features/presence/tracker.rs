@@ -222,12 +222,7 @@ impl PresenceTracker {
     }
 
     /// Resends watches, as far as the pace allows.
-    pub(crate) fn renew_watches(
-        &mut self,
-        now_ms: u64,
-        map: &ShardMap,
-        pace: &mut Pace,
-    ) -> Outgoing {
+    pub(crate) fn resend_due(&mut self, now_ms: u64, map: &ShardMap, pace: &mut Pace) -> Outgoing {
         let mut sent = Vec::new();
         while let Some(round) = self.rounds.first_mut().filter(|it| it.due_ms <= now_ms) {
             if let Err(wait_ms) = pace.passes(now_ms) {
@@ -348,7 +343,7 @@ mod tests {
                 let (now, [own, other]) = (monotonic(self.now_ms), &mut self.shards);
                 let (map, mut pace) = (ShardMap::even(1), Pace::per_second(10_000));
                 let mut sent = own.on_time(now, level, &mut pace);
-                sent.extend(own.renew_watches(now.mono_ms, &map, &mut pace));
+                sent.extend(own.resend_due(now.mono_ms, &map, &mut pace));
                 sent.extend(other.on_time(now, level, &mut pace));
                 while let Some((_, payload)) = sent.pop().filter(|_| !loses) {
                     count += 1;
@@ -450,7 +445,7 @@ mod tests {
         assert_eq!(presence.due_ms(), Some(WATCH_RENEWAL_MS));
         let (mut pace, mut told) = (Pace::per_second(100), Vec::new());
         while let Some(mono_ms) = presence.due_ms() {
-            let sent = presence.renew_watches(mono_ms, &map, &mut pace);
+            let sent = presence.resend_due(mono_ms, &map, &mut pace);
             assert!(sent.len() <= 50);
             told.extend(sent.into_iter().map(|(shard, _)| shard));
         }
@@ -512,7 +507,7 @@ mod tests {
             presence.resend(Now::default(), &[ShardId(shard)].into());
         }
         let now = monotonic(WATCH_RENEWAL_MS);
-        let sent = presence.renew_watches(now.mono_ms, &map, &mut Pace::per_second(1_000));
+        let sent = presence.resend_due(now.mono_ms, &map, &mut Pace::per_second(1_000));
         assert!(sent.iter().map(|(shard, _)| shard.0).eq(1..=4));
     }
 }
