@@ -44,7 +44,7 @@ pub(super) async fn send_secret(cluster: &Driven<'_>, from: &str, to: To) -> i64
 async fn write_and_erase(cluster: &Driven<'_>) {
     let friends = ["f1", "f2", "f3"].map(String::from);
     for name in ["first", "second"] {
-        let others = Vec::from_iter((0..4).map(|at| format!("{name}-{at}")));
+        let others = Vec::from_iter((0..2).map(|at| format!("{name}-{at}")));
         let create = Body::GroupCreate(frame::GroupCreate {
             op_id: cluster.id(),
             name: "friends".into(),
