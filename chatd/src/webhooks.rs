@@ -33,10 +33,7 @@ use chatd_core::{
 };
 use delivery::Delivery;
 use futures_util::future::join_all;
-use tokio::{
-    task::JoinHandle,
-    time::{Instant, sleep},
-};
+use tokio::{task::JoinHandle, time::sleep};
 
 use crate::caller::Caller;
 
@@ -102,7 +99,6 @@ impl Dispatcher {
 
     /// Follows the endpoints. While shard 0 has no leader, the last known ones stay in use.
     pub(crate) async fn follow_endpoints(self: Arc<Self>) {
-        let mut surveyed = Instant::now();
         loop {
             sleep(REFRESH).await;
             if let Ok(Reply::Endpoints { endpoints, .. }) =
@@ -115,10 +111,14 @@ impl Dispatcher {
                     .map(|it| (it.id, self.webhooks.target(known.get(&it.id), it)));
                 self.targets.store(Arc::new(targets.collect()));
             }
-            if surveyed.elapsed() >= SURVEY {
-                self.survey().await;
-                surveyed = Instant::now();
-            }
+        }
+    }
+
+    /// Repeats the survey. It can wait long for shards without a leader, so it has a task of its own.
+    pub(crate) async fn survey_queues(self: Arc<Self>) {
+        loop {
+            sleep(SURVEY).await;
+            self.survey().await;
         }
     }
 
@@ -170,7 +170,15 @@ impl Dispatcher {
         let Reply::UnclaimedTokens(Some(page)) = self.caller.call(shard, next).await? else {
             return Ok(true);
         };
-        self.caller.call(shard, Call::ClaimTokens(page)).await?;
+        // A full disk refuses the write for a long time, and the read is expensive.
+        while self
+            .caller
+            .call(shard, Call::ClaimTokens(page.clone()))
+            .await
+            .is_err()
+        {
+            sleep(ERROR_PAUSE).await;
+        }
         Ok(false)
     }
 

@@ -80,17 +80,18 @@ impl Merger {
         let merge = queue.merges.pop_front().expect("the lane has a merge");
         let (job, frees_space) = (merge.job, merge.frees_space);
         let shard = ShardId(job.key().shard);
-        let may_start = queue.running_bytes.take().is_some() || frees_space || self.fits(&job);
+        let has_begun = queue.running_bytes.take().is_some();
+        let may_start = has_begun || frees_space || self.fits(&job);
         let outcome = match may_start.then(|| job.step()) {
             Some(Ok(MergeStep::More { job, bytes })) => {
-                let took_us = bytes * 1_000_000 / self.bytes_per_second.max(1);
-                self.next_us = self.next_us.max(now_ms * 1_000) + took_us;
+                self.charge(now_ms, bytes);
                 let queue = &mut self.queues[lane as usize];
                 queue.running_bytes = Some(job.input_bytes());
                 return queue.merges.push_front(Merge { job, ..merge });
             }
             Some(Ok(MergeStep::Done(merged))) => {
                 self.has_warned = false;
+                self.charge(now_ms, if has_begun { 0 } else { merged.bytes() });
                 MergeOutcome::Written(Box::new(merged))
             }
             None | Some(Err(MergeError::DiskFull { .. })) => {
@@ -115,6 +116,12 @@ impl Merger {
             shard,
             ToWorker::Merge(shard, lane, outcome),
         ));
+    }
+
+    /// Delays the next step by the time that these bytes take at the pace.
+    fn charge(&mut self, now_ms: u64, bytes: u64) {
+        let took_us = bytes * 1_000_000 / self.bytes_per_second.max(1);
+        self.next_us = self.next_us.max(now_ms * 1_000) + took_us;
     }
 
     /// Whether the disk has space for a merge, and for the one that is running in the other lane.

@@ -200,6 +200,7 @@ impl Apps {
             "webhook endpoints",
             Arc::clone(&dispatcher).follow_endpoints(),
         ));
+        tokio::spawn(watchdog.task("webhook survey", Arc::clone(&dispatcher).survey_queues()));
         tokio::spawn(watchdog.task("webhook dispatcher", dispatcher.run()));
 
         tokio::spawn(watchdog.task(

@@ -45,7 +45,7 @@ pub(crate) fn queues(store: &impl ReadRows) -> Result<Reply, Unreadable> {
     let settings: Option<Settings> = store.load(&keys::settings())?;
     let mut queues = Vec::new();
     let revision = settings.as_ref().map_or(0, |it| it.webhooks_revision);
-    // A range reads a block of every segment. A cluster that never had an endpoint has only one queue.
+    // A range reads a block of every segment. Before the first revision, there is only one queue.
     let rows = if revision == 0 {
         let key = keys::of_shard(family::QUEUE, &[PUSH_QUEUE]);
         Vec::from_iter(store.get(&key)?.map(|row| (key, row)))
@@ -178,8 +178,7 @@ fn item(
 /// The next step in claiming the tokens of stored subscriptions, or `None` if nothing is left to do.
 pub(crate) fn unclaimed_tokens(store: &impl ReadRows) -> Result<Option<ClaimTokens>, Unreadable> {
     let scan: TokenScan = store.load(&queue::token_scan_key())?.unwrap_or_default();
-    // The next leader finds an empty shard without reading a block, so that result is not worth a write.
-    if scan.through == u64::MAX || keys::next_inbox(store, keys::SHARD.0)?.is_none() {
+    if scan.through == u64::MAX {
         return Ok(None);
     }
     let (mut through, mut inboxes) = (scan.through, Vec::new());
