@@ -13,6 +13,7 @@
 //! [`Shard::install_merge`]: crate::shard::Shard::install_merge
 
 mod bodies;
+mod dry_run;
 mod inputs;
 mod older;
 mod part;
@@ -32,6 +33,7 @@ use crate::{
         reader::Segment,
     },
 };
+pub use dry_run::{DryRun, MayStay};
 use inputs::{InputRow, Inputs, Item};
 use older::OlderRuns;
 use part::PartWriter;
@@ -176,8 +178,13 @@ impl MergeJob {
         let mut progress = match self.progress.take() {
             Some(progress) => progress,
             None => Box::new(Progress {
-                inputs: Inputs::open(&self.inputs, &self.plan, target)
-                    .map_err(MergeError::Input)?,
+                inputs: Inputs::open(
+                    &self.inputs,
+                    &target.files,
+                    target.format.has_chains(),
+                    self.plan.expire_ids_before_ms.is_none(),
+                )
+                .map_err(MergeError::Input)?,
                 filter: self.filter(),
                 inbox: None,
                 part: None,

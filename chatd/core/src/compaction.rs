@@ -14,6 +14,8 @@ pub(crate) use layout::Hold;
 pub use layout::{Layout, Pending};
 pub(crate) use retention::CACHED_MS;
 pub use retention::Retention;
+pub use rewrites::DryRun;
+pub(crate) use rewrites::Findings;
 pub(crate) use steps::Step;
 pub use tiers::Limits;
 

@@ -293,6 +293,16 @@ impl<S: ShardStore> Host<S> {
                 shard.state.layout_version += 1;
             }),
             ToHost::Merged { shard } => self.at(shard, |shard, _| shard.state.layout_version += 1),
+            ToHost::DryRunEnded {
+                shard,
+                request,
+                is_affected,
+            } => self.at(shard, |shard, _| {
+                shard.state.layout_version += 1;
+                if let Some(leader) = &mut shard.leader {
+                    leader.planner.findings.record(request, is_affected);
+                }
+            }),
             ToHost::FlushWanted { shard } => self.want_flush(shard),
             ToHost::CannotFlush { shard, reason } => {
                 self.at(shard, |shard, _| shard.state.stop(reason));

@@ -13,7 +13,7 @@ use logstore::{
 
 use crate::{
     flusher::FromFlusher,
-    message::{Lane, Merge, MergeOutcome, ToLog, ToWorker},
+    message::{Job, Lane, Merge, MergeOutcome, ToLog, ToWorker},
 };
 
 /// The queue of merges and their pace.
@@ -33,7 +33,7 @@ pub struct Merger {
 
 #[derive(Default)]
 struct Queue {
-    merges: VecDeque<Merge>,
+    merges: VecDeque<Job>,
     /// The size of the first merge's inputs, once it has begun.
     running_bytes: Option<u64>,
 }
@@ -57,7 +57,7 @@ impl Merger {
 
     /// Queues a merge.
     pub fn take(&mut self, merge: Merge) {
-        self.queues[merge.lane as usize].merges.push_back(merge);
+        self.queues[merge.lane as usize].merges.push_back(merge.job);
     }
 
     /// When the next step is due, if there is work.
@@ -77,8 +77,20 @@ impl Merger {
         };
         self.last = lane;
         let queue = &mut self.queues[lane as usize];
-        let merge = queue.merges.pop_front().expect("the lane has a merge");
-        let (job, frees_space) = (merge.job, merge.frees_space);
+        let (job, frees_space) = match queue.merges.pop_front().expect("the lane has a merge") {
+            Job::Merge { job, frees_space } => (job, frees_space),
+            Job::DryRun(shard, request, mut job) => {
+                // The rewrite reports a run that cannot be read, and waits for its repair.
+                let (bytes, verdict) = job.step().unwrap_or((0, Some(true)));
+                match verdict.map(|it| MergeOutcome::DryRun(request, it)) {
+                    Some(it) => {
+                        out.push(FromFlusher::Worker(shard, ToWorker::Merge(shard, lane, it)))
+                    }
+                    None => queue.merges.push_front(Job::DryRun(shard, request, job)),
+                }
+                return self.charge(now_ms, bytes);
+            }
+        };
         let shard = ShardId(job.key().shard);
         let has_begun = queue.running_bytes.take().is_some();
         let may_start = has_begun || frees_space || self.fits(&job);
@@ -87,7 +99,7 @@ impl Merger {
                 self.charge(now_ms, bytes);
                 let queue = &mut self.queues[lane as usize];
                 queue.running_bytes = Some(job.input_bytes());
-                return queue.merges.push_front(Merge { job, ..merge });
+                return queue.merges.push_front(Job::Merge { job, frees_space });
             }
             Some(Ok(MergeStep::Done(merged))) => {
                 self.has_warned = false;
@@ -188,8 +200,7 @@ mod tests {
             let (job, frees_space) = (Box::new(shard.merge_job(&plan).unwrap()), false);
             Merge {
                 lane,
-                job,
-                frees_space,
+                job: Job::Merge { job, frees_space },
             }
         };
         let outcomes = |free_bytes| {
@@ -238,8 +249,7 @@ mod tests {
             let lane = Lane::Small;
             merger.take(Merge {
                 lane,
-                job,
-                frees_space,
+                job: Job::Merge { job, frees_space },
             });
             let mut out = Vec::new();
             while let Some(due_ms) = merger.deadline_ms() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{host::ToHost, peer::Segments, topology::Topology};
+use chatd_core::{compaction::DryRun, host::ToHost, peer::Segments, topology::Topology};
 use logstore::{
     engine::Append,
     flush::{FlushJob, Flushed},
@@ -162,15 +162,25 @@ impl Lane {
 /// A merge that a worker asks for. Each worker has at most [`MERGES_IN_FLIGHT`](crate::worker::MERGES_IN_FLIGHT).
 pub struct Merge {
     pub(crate) lane: Lane,
-    pub(crate) job: Box<MergeJob>,
-    /// Retention needs it, so it may use the space that is reserved for a full disk.
-    pub(crate) frees_space: bool,
+    pub(crate) job: Job,
+}
+
+/// The work of the merger.
+pub(crate) enum Job {
+    Merge {
+        job: Box<MergeJob>,
+        /// Retention needs it, so it may use the space that is reserved for a full disk.
+        frees_space: bool,
+    },
+    DryRun(ShardId, DryRun, Box<logstore::merge::DryRun>),
 }
 
 /// How a merge ended.
 pub enum MergeOutcome {
     /// The output is durable, but the WAL does not name it yet.
     Written(Box<Merged>),
+    /// A dry run has found whether its run needs the rewrite.
+    DryRun(DryRun, bool),
     /// The disk has no space for the output.
     NoSpace,
     /// An input is corrupt.

@@ -199,7 +199,7 @@ impl Worker {
                 self.flush(shard, out);
             }
             ToWorker::Merge(shard, lane, outcome) => {
-                self.merge_ended(now.mono_ms, shard, lane, outcome);
+                self.merge_ended(now, shard, lane, outcome);
             }
             ToWorker::FlushBlocked(shard, error) => self.flush_blocked(now, shard, &error, out),
             ToWorker::Repair(shard, done) => self.repairs.job_done(now.mono_ms, shard, *done),
@@ -281,6 +281,9 @@ impl Worker {
                 Effect::Behind { shard, node } => self.ship(now.mono_ms, shard, node, out),
                 Effect::Flush { shard, .. } => self.flush(shard, out),
                 Effect::MergePlanned { shard } => self.merges.changed(shard),
+                Effect::DryRun { shard, request } => {
+                    drop(self.merges.dry_runs.insert(shard, request))
+                }
                 Effect::Warm {
                     shard,
                     ticket,

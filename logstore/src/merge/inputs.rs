@@ -1,11 +1,9 @@
 //! Reads the inputs of a merge as one stream in key order.
 
-use super::MergeTarget;
 use crate::{
     key::Key,
-    run::MergePlan,
     segment::{
-        Kind, ReadError,
+        Kind, ReadError, SegmentFiles,
         inbox::{Head, Record},
         postings,
         reader::Segment,
@@ -63,18 +61,15 @@ pub(super) struct InputRow<'a> {
 impl Inputs {
     pub(super) fn open(
         segments: &[Arc<Segment>],
-        plan: &MergePlan,
-        target: &MergeTarget,
+        files: &SegmentFiles,
+        with_chains: bool,
+        with_postings: bool,
     ) -> Result<Self, ReadError> {
-        let files = target.files.unshared(0, MAX_OPEN_FILES);
+        let files = files.unshared(0, MAX_OPEN_FILES);
         // Inbox records are read only for their chain heads.
-        let mut kinds = Vec::from_iter(target.format.has_chains().then_some(Kind::Inboxes));
+        let mut kinds = Vec::from_iter(with_chains.then_some(Kind::Inboxes));
         kinds.push(Kind::Rows);
-        kinds.extend(
-            plan.expire_ids_before_ms
-                .is_none()
-                .then_some(Kind::Postings),
-        );
+        kinds.extend(with_postings.then_some(Kind::Postings));
         let (mut scans, mut heap) = (Vec::new(), BinaryHeap::new());
         for (age, run) in runs::newest_first(segments).enumerate() {
             let parts: Vec<_> = run.iter().rev().map(|it| it.through(&files)).collect();

@@ -1,7 +1,7 @@
 //! The part of a merge that removes data on request. A rewrite sees all runs up to a position. It drops
 //! the state rows that a newer run has replaced, and passes the other rows to the caller's redaction.
 
-use super::inputs::InputRow;
+use super::{MayStay, inputs::InputRow};
 use crate::{
     erase::{InboxFloors, Redact, RowSource},
     hot::HotRows,
@@ -78,12 +78,36 @@ impl Rewriter {
         key: &Key,
         row: &InputRow<'_>,
     ) -> Result<Option<Vec<u8>>, ReadError> {
-        let mut input = Input(row.value);
-        if input.byte() == Some(DELETED) {
+        let Some(header) = header_of(row)? else {
             return Ok(None);
-        }
-        let header = input.prefixed();
-        let header = header.ok_or_else(|| row.segment.malformed(row.block))?;
+        };
+        let new = self.ask(row, |source| (self.redact)(key, header, source))?;
+        Ok(new.as_ref().map(stored))
+    }
+
+    /// Whether the redaction changes a row, or the rewrite may drop it although it must not stay.
+    pub(super) fn affects(
+        &self,
+        key: &Key,
+        row: &InputRow<'_>,
+        may_stay: MayStay,
+    ) -> Result<bool, ReadError> {
+        let header = header_of(row)?;
+        let is_changed = |source: &dyn RowSource| {
+            let new = header.and_then(|header| (self.redact)(key, header, source));
+            new.is_some_and(|new| Some(&new.header[..]) != header || new.body != source.body())
+        };
+        Ok(self.ask(row, is_changed)?
+            || !self.ask(row, |source| may_stay(key, header, source))?
+                && (header.is_none() || self.is_replaced(key)?))
+    }
+
+    /// Runs a function of the caller, and fails if one of its reads has.
+    fn ask<T>(
+        &self,
+        row: &InputRow<'_>,
+        function: impl FnOnce(&dyn RowSource) -> T,
+    ) -> Result<T, ReadError> {
         let source = Source {
             rows: Rows {
                 hot: Some(&self.hot),
@@ -92,12 +116,19 @@ impl Rewriter {
             row,
             error: Cell::new(None),
         };
-        let new = (self.redact)(key, header, &source);
-        match source.error.take() {
-            Some(error) => Err(error),
-            None => Ok(new.as_ref().map(stored)),
-        }
+        let answer = function(&source);
+        source.error.take().map_or(Ok(answer), Err)
     }
+}
+
+/// The header of a row, or `None` for a tombstone.
+fn header_of<'a>(row: &InputRow<'a>) -> Result<Option<&'a [u8]>, ReadError> {
+    let mut input = Input(row.value);
+    if input.byte() == Some(DELETED) {
+        return Ok(None);
+    }
+    let header = input.prefixed().map(Some);
+    header.ok_or_else(|| row.segment.malformed(row.block))
 }
 
 fn stored(Row { header, body }: &Row) -> Vec<u8> {

@@ -10,7 +10,7 @@
 use super::{Retired, Shard};
 use crate::{
     erase::Redact,
-    merge::{MergeJob, MergeTarget, Merged, Rewrite},
+    merge::{DryRun, MayStay, MergeJob, MergeTarget, Merged, Rewrite},
     reads::SegmentReader,
     run::{MergePlan, Run, RunId},
     segment::{Format, reader::Segment, runs},
@@ -106,12 +106,39 @@ impl Shard {
     /// involve them in the same order.
     #[must_use]
     pub fn rewrite_job(&self, plan: &MergePlan, through: u64, redact: Redact) -> Option<MergeJob> {
+        let (last, rewrite) = self.rewrite(through, redact)?;
+        self.job(plan, last, Some(rewrite))
+    }
+
+    /// The work of finding out whether [`rewrite_job`](Self::rewrite_job) would remove anything from a run, apart
+    /// from the replaced rows that `may_stay` accepts. Returns `None` if the run or the position is not here.
+    #[must_use]
+    pub fn dry_run(
+        &self,
+        run: RunId,
+        through: u64,
+        redact: Redact,
+        may_stay: MayStay,
+    ) -> Option<DryRun> {
+        let (last, rewrite) = self.rewrite(through, redact)?;
+        Some(DryRun {
+            run: self.sealed.segments[self.find_runs(&[run])?].to_vec(),
+            rewrite,
+            may_stay,
+            floors: Arc::new(self.sealed.floors.below(last)),
+            files: self.files.clone(),
+            reading: None,
+        })
+    }
+
+    /// What a rewrite sees, with the position of its newest run.
+    fn rewrite(&self, through: u64, redact: Redact) -> Option<(u64, Rewrite)> {
         let all = &self.sealed.segments;
         let position = |segment: &Arc<Segment>| segment.meta().name.position;
         // A repair may have brought a run that ends above the position.
         let last = all.iter().map(position).find(|it| *it >= through)?;
         let segments = all[..all.partition_point(|it| position(it) <= last)].to_vec();
-        self.job(plan, last, Some(Rewrite { segments, redact }))
+        Some((last, Rewrite { segments, redact }))
     }
 
     fn job(&self, plan: &MergePlan, through: u64, rewrite: Option<Rewrite>) -> Option<MergeJob> {

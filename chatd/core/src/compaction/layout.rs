@@ -61,6 +61,17 @@ impl Hold {
     }
 }
 
+/// The runs that a purge round leaves as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) enum Skips {
+    #[default]
+    None,
+    /// All before the next of these stored runs, which are listed oldest first.
+    AllBut(Vec<RunId>),
+    /// The next run waits for its dry run.
+    Undecided,
+}
+
 /// The runs of one replica, with the committed plans applied.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
@@ -68,8 +79,7 @@ pub struct Layout {
     pub(super) erasure: State,
     pub(super) flushed: u64,
     pub(super) hold: Hold,
-    /// The stored runs that the purge round has to rewrite, oldest first. `None` stands for all.
-    pub(super) to_rewrite: Option<Vec<RunId>>,
+    pub(super) skips: Skips,
     /// The runs on this replica's disk, oldest first.
     pub(super) stored: Vec<Run>,
     /// The runs after all pending merges, oldest first.
@@ -87,7 +97,7 @@ impl Layout {
             erasure: erasure::load_state(rows)?,
             flushed,
             hold: Hold::default(),
-            to_rewrite: None,
+            skips: Skips::None,
             planned: Vec::with_capacity(stored.len()),
             stored,
             pending: Vec::new(),

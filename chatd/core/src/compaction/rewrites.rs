@@ -3,36 +3,103 @@
 //! Each run that may hold such data is rewritten by itself, oldest first, so retention keeps its granularity and the disk needs
 //! room for one run only. A rewrite reads the newer runs too, so its place among the merges is fixed.
 
-use super::{layout::Layout, tiers::LAST_LEVEL};
+use super::{
+    layout::{Layout, Skips},
+    tiers::LAST_LEVEL,
+};
 use crate::{
     command::compaction::Merge,
     rows::removed,
-    store::{ShardStore, Unreadable},
+    store::{Run, ShardStore, Unreadable},
 };
 
+/// Asks whether the rewrite of a run would remove anything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DryRun {
+    /// The run.
+    pub run: Run,
+    /// The position up to which the round rewrites.
+    pub through: u64,
+}
+
+/// What a leader's dry runs have found in one round. They go from the oldest run to the newest, and positions
+/// keep their meaning when runs are merged.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Findings {
+    through: u64,
+    /// The newest run that needs no rewrite, and the newest that does.
+    clean: u64,
+    affected: u64,
+}
+
+impl Findings {
+    pub(crate) fn record(&mut self, DryRun { run, through }: DryRun, is_affected: bool) {
+        if through > self.through {
+            *self = Self {
+                through,
+                ..Self::default()
+            };
+        }
+        let newest = if is_affected {
+            &mut self.affected
+        } else {
+            &mut self.clean
+        };
+        if through == self.through {
+            *newest = run.id.position.max(*newest);
+        }
+    }
+}
+
 impl Layout {
-    /// The same layout, in which a purge round skips the runs that hold nothing of what was removed.
+    /// The same layout, in which a purge round skips the runs that hold nothing of what was removed. If no
+    /// ids tell which those are, the next run has to pass the returned dry run first.
     pub(crate) fn skipping_clean_runs(
         mut self,
         store: &impl ShardStore,
-    ) -> Result<Self, Unreadable> {
-        if self.erasure.has_unplanned_rewrites() {
-            self.to_rewrite = removed::of_round(store)?.map(|ids| store.runs_about(&ids));
+        findings: Findings,
+    ) -> Result<(Self, Option<DryRun>), Unreadable> {
+        if !self.erasure.has_unplanned_rewrites() {
+            return Ok((self, None));
         }
-        Ok(self)
+        if let Some(ids) = removed::of_round(store)? {
+            self.skips = Skips::AllBut(store.runs_about(&ids));
+            return Ok((self, None));
+        }
+        let dry_run = self.follow(findings);
+        Ok((self, dry_run))
+    }
+
+    /// Skips the runs that were found clean, and returns the next dry run if it can begin.
+    pub(super) fn follow(&mut self, findings: Findings) -> Option<DryRun> {
+        let through = self.erasure.rewrite_through;
+        let findings = Some(findings)
+            .filter(|it| it.through == through)
+            .unwrap_or_default();
+        let done = findings.clean.max(self.erasure.planned_through);
+        let run = *self.stored.iter().find(|run| run.id.position > done)?;
+        if findings.affected > done || run.id.position >= through {
+            self.skips = Skips::AllBut(vec![run.id]);
+            return None;
+        }
+        self.skips = Skips::Undecided;
+        // A message counts as expired only once a merge has dropped it.
+        let mut plans = self.pending.iter().map(|pending| &pending.plan);
+        let is_ready = self.flushed >= through && plans.all(|it| it.expire_ids_before_ms.is_none());
+        is_ready.then_some(DryRun { run, through })
     }
 
     /// The next rewrite that the leader has to plan. The round's last run is always rewritten, because
     /// that plan records that the round is complete.
     pub(super) fn next_rewrite(&self) -> Option<Merge> {
         let erasure = &self.erasure;
-        if !erasure.has_unplanned_rewrites() {
+        if !erasure.has_unplanned_rewrites() || self.skips == Skips::Undecided {
             return None;
         }
         let mut runs = &self.planned[self.count_through(erasure.planned_through)..];
         let mut positions = runs.iter().map(|run| run.id.position);
         let through = positions.find(|it| *it >= erasure.rewrite_through)?;
-        if let Some(to_rewrite) = &self.to_rewrite {
+        if let Skips::AllBut(to_rewrite) = &self.skips {
             let mut positions = to_rewrite.iter().map(|run| run.position);
             let next = positions.find(|it| *it > erasure.planned_through);
             let next = next.unwrap_or(through).min(through);

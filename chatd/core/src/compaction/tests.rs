@@ -98,7 +98,10 @@ fn a_round_rewrites_the_runs_that_hold_removed_texts_and_its_last_one() {
         // The stored runs 3 and 4 are about to be merged.
         layout.planned.remove(2);
         layout.erasure.rewrite_through = 6;
-        layout.to_rewrite = to_rewrite.map(|all| all.iter().map(|at| run(*at, 0).id).collect());
+        if let Some(all) = to_rewrite {
+            layout.skips =
+                super::layout::Skips::AllBut(all.iter().map(|at| run(*at, 0).id).collect());
+        }
         Vec::from_iter(std::iter::from_fn(|| {
             layout.erasure.planned_through = layout.next_rewrite()?.inputs[0].position;
             Some(layout.erasure.planned_through)
@@ -107,6 +110,29 @@ fn a_round_rewrites_the_runs_that_hold_removed_texts_and_its_last_one() {
     assert_eq!(rewritten(None), [1, 2, 4, 5, 6]);
     assert_eq!(rewritten(Some(&[])), [6]);
     assert_eq!(rewritten(Some(&[1, 3, 7])), [1, 4, 6]);
+}
+
+#[test]
+fn dry_runs_choose_the_runs_of_a_round_and_count_only_for_that_round() {
+    let (mut layout, mut findings) = (layout(&[1; 7]), Findings::default());
+    layout.flushed = 7;
+    for (through, affected, expected) in [(5, 2, [2, 5]), (6, 1, [1, 6])] {
+        (
+            layout.erasure.rewrite_through,
+            layout.erasure.planned_through,
+        ) = (through, 0);
+        let mut rewritten = Vec::new();
+        while layout.erasure.has_unplanned_rewrites() {
+            if let Some(request) = layout.follow(findings) {
+                assert_eq!(layout.next_rewrite(), None);
+                findings.record(request, request.run.id.position == affected);
+            } else {
+                layout.erasure.planned_through = layout.next_rewrite().unwrap().inputs[0].position;
+                rewritten.push(layout.erasure.planned_through);
+            }
+        }
+        assert_eq!(rewritten, expected);
+    }
 }
 
 #[test]

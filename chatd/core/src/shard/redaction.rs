@@ -1,6 +1,8 @@
 //! Decides what a rewrite removes from each row: what erasures cover, and the texts that were deleted or
 //! replaced. Reads hide the same or more, so no read can tell whether the rewrite has run.
 
+mod leftovers;
+
 use bytes::Bytes;
 use chat_proto::{
     body::{self, Body},
@@ -31,6 +33,8 @@ use crate::{
     rows::{Mask, family, moderation::Reported, queue::QueuedEvent},
     store::{Key, Row, Unreadable},
 };
+
+pub use leftovers::may_stay;
 
 /// The rows of the shard as a rewrite sees them.
 struct Source<'a>(&'a dyn RowSource);
@@ -148,7 +152,7 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
 
 /// The id of the message or operation of which a row may hold a text or a digest. A purge round rewrites only
 /// the runs that have a subject in its [ranges](crate::rows::removed). An erasure makes it
-/// rewrite all runs, so rows that hold only names have no subject.
+/// check all runs, so rows that hold only names have no subject.
 #[must_use]
 pub fn subject(key: &Key, header: &[u8]) -> Option<u64> {
     let msg_id = match family::of(key.family)?.mask() {

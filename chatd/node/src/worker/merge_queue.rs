@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::ids::ShardId;
-use chatd_core::compaction::Pending;
+use chatd_core::compaction::{DryRun, Pending};
 use logstore::merge::Merged;
 
 use crate::message::Lane;
@@ -53,6 +53,8 @@ pub(super) struct Merges {
     pub(super) ready: BTreeMap<ShardId, Pending>,
     /// The result of [`Layout::backlog_bytes`](chatd_core::compaction::Layout::backlog_bytes) from that time.
     pub(super) backlog_bytes: BTreeMap<ShardId, u64>,
+    /// The dry runs that leaders have asked for, until they start.
+    pub(super) dry_runs: BTreeMap<ShardId, DryRun>,
     /// Shards whose last merge failed, and when they are tried again.
     pub(super) retry_ms: BTreeMap<ShardId, u64>,
 }

@@ -3,8 +3,6 @@
 //! The record of a merge travels in the worker's own commit. The WAL therefore sees merges,
 //! snapshots and repairs of a shard in the order in which the worker installs them.
 
-use std::cmp::Reverse;
-
 use chat_proto::ids::ShardId;
 use chatd_core::{
     compaction::{Layout, Pending},
@@ -24,7 +22,7 @@ use super::{
     state::{FromWorker, Worker},
 };
 use crate::{
-    message::{Lane, Merge, MergeOutcome, ToFlusher},
+    message::{Job, Lane, Merge, MergeOutcome, ToFlusher},
     store::segment_format,
 };
 
@@ -100,41 +98,75 @@ impl Worker {
     }
 
     fn start_in(&mut self, now_ms: u64, lane: Lane, pace: u64, out: &mut Vec<FromWorker>) {
-        let Merges { ready, stages, .. } = &self.merges;
-        let can_start = |(shard, it): &(&ShardId, &Pending)| {
-            Lane::of(it.bytes, pace) == lane && !stages.contains_key(&(**shard, lane))
-        };
-        let ready = ready.iter().filter(can_start);
-        let mut ready =
-            Vec::from_iter(ready.map(|(shard, it)| (Reverse(it.priority()), Reverse(*shard))));
-        ready.sort_unstable();
-        while self.merges.has_room(lane, pace)
-            && let Some((_, Reverse(shard))) = ready.pop()
-            && let Some(pending) = self.merges.ready.remove(&shard)
-        {
-            let store = self.host.store(shard).map(|store| store.shard());
-            let Some(store) = store.filter(|_| self.host.is_running(shard)) else {
-                continue;
+        let Merges {
+            ready,
+            dry_runs,
+            stages,
+            ..
+        } = &self.merges;
+        let merges = ready
+            .iter()
+            .map(|(shard, it)| (it.priority(), *shard, false));
+        let dry_runs = dry_runs
+            .iter()
+            .map(|(shard, it)| ((true, it.run.bytes), *shard, true));
+        let mut waiting =
+            Vec::from_iter(merges.chain(dry_runs).filter(|((_, bytes), shard, _)| {
+                Lane::of(*bytes, pace) == lane && !stages.contains_key(&(*shard, lane))
+            }));
+        waiting.sort_unstable();
+        for ((_, bytes), shard, is_dry_run) in waiting {
+            if !self.merges.has_room(lane, pace) {
+                break;
+            }
+            let job = match is_dry_run {
+                _ if self.merges.stages.contains_key(&(shard, lane)) => None,
+                true => self.take_dry_run(shard),
+                false => self.take_merge(now_ms, shard),
             };
-            let is_corrupt = pending
-                .plan
-                .inputs
-                .iter()
-                .any(|run| store.is_run_corrupt(*run));
-            if is_corrupt || !pending.frees_space && self.holds_runs(now_ms, shard) {
-                self.merges.retry_ms.insert(shard, now_ms + RETRY_MS);
-            } else if let Some(job) = job(store, &pending) {
+            if let Some(job) = job {
                 self.merges
                     .stages
-                    .insert((shard, lane), Stage::Running(pending.bytes));
-                let (job, frees_space) = (Box::new(job), pending.frees_space);
-                out.push(FromWorker::Merger(Merge {
-                    lane,
-                    job,
-                    frees_space,
-                }));
+                    .insert((shard, lane), Stage::Running(bytes));
+                out.push(FromWorker::Merger(Merge { lane, job }));
             }
         }
+    }
+
+    fn running_store(&self, shard: ShardId) -> Option<&Shard> {
+        let store = self
+            .host
+            .store(shard)
+            .filter(|_| self.host.is_running(shard));
+        Some(store?.shard())
+    }
+
+    fn take_merge(&mut self, now_ms: u64, shard: ShardId) -> Option<Job> {
+        let pending = self.merges.ready.remove(&shard)?;
+        let (store, frees_space) = (self.running_store(shard)?, pending.frees_space);
+        let is_corrupt = pending
+            .plan
+            .inputs
+            .iter()
+            .any(|run| store.is_run_corrupt(*run));
+        if is_corrupt || !frees_space && self.holds_runs(now_ms, shard) {
+            self.merges.retry_ms.insert(shard, now_ms + RETRY_MS);
+            return None;
+        }
+        let job = Box::new(job(store, &pending)?);
+        Some(Job::Merge { job, frees_space })
+    }
+
+    fn take_dry_run(&mut self, shard: ShardId) -> Option<Job> {
+        let request = self.merges.dry_runs.remove(&shard)?;
+        let (redact, may_stay) = (redaction::redact, redaction::may_stay);
+        let job = self.running_store(shard)?.dry_run(
+            request.run.id,
+            request.through,
+            redact,
+            may_stay,
+        )?;
+        Some(Job::DryRun(shard, request, Box::new(job)))
     }
 
     /// Whether a snapshot transfer or a repair needs the shard's runs unchanged.
@@ -152,11 +184,12 @@ impl Worker {
     /// The merger has finished a job.
     pub(super) fn merge_ended(
         &mut self,
-        now_ms: u64,
+        now: Now,
         shard: ShardId,
         lane: Lane,
         outcome: MergeOutcome,
     ) {
+        let now_ms = now.mono_ms;
         let stage = self.merges.stages.remove(&(shard, lane));
         assert!(
             matches!(stage, Some(Stage::Running(_))),
@@ -165,6 +198,18 @@ impl Worker {
         // The shard may have been retired meanwhile, and even created again.
         let key = self.host.store(shard).map(|store| store.shard().key());
         match outcome {
+            MergeOutcome::DryRun(request, is_affected) => {
+                // A request that was repeated meanwhile is answered too.
+                self.merges.dry_runs.remove(&shard);
+                return self.host.step(
+                    now,
+                    ToHost::DryRunEnded {
+                        shard,
+                        request,
+                        is_affected,
+                    },
+                );
+            }
             MergeOutcome::Written(merged)
                 if key == Some(merged.key())
                     && self.host.is_running(shard)

@@ -9,7 +9,7 @@ use chat_proto::{
 use chatd_core::level::Level;
 
 use crate::{
-    clients::{APP, user},
+    clients::{APP, block, user},
     node::{Node, data_shards},
 };
 
@@ -170,6 +170,47 @@ fn a_deletion_removes_an_edit_that_an_earlier_round_has_kept() {
         scene.node = scene.node.restart();
         assert_at_most_a_tenth(&scene.purge(&[EDITED]));
     }
+}
+
+#[test]
+fn the_erasure_of_a_new_user_rewrites_at_most_a_tenth_of_a_shard() {
+    let mut scene = Scene::new(Level::SUPPORTED, Message::Direct);
+    for at in 0..8 {
+        scene
+            .node
+            .send("newcomer", To::Name(format!("user{at}")), EDITED);
+    }
+    scene.node.flush();
+    scene.node.erase("newcomer");
+    assert_at_most_a_tenth(&scene.purge(&[EDITED]));
+}
+
+/// No row of the erased user's own shard is that old.
+#[test]
+fn an_erasure_removes_a_name_that_was_stored_before_its_account_existed() {
+    const NAME: &str = "Kd2-yB7nQ4sW";
+    let mut node = Node::new(Level::SUPPORTED);
+    let ann = node.connect("ann");
+    node.ask(ann, block(NAME));
+    node.flush();
+    for text in ["second run", "third run"] {
+        node.send("ann", To::Name("bob".into()), text);
+        node.flush();
+    }
+    node.send(NAME, To::Name("bob".into()), "hello");
+    let mut scene = Scene {
+        node,
+        target: (0, 0),
+    };
+    assert!(
+        scene
+            .files_with(NAME)
+            .iter()
+            .any(|it| it.starts_with("segments"))
+    );
+    scene.node.erase(NAME);
+    scene.node.purge();
+    assert_eq!(scene.files_with(NAME), BTreeSet::new());
 }
 
 #[test]

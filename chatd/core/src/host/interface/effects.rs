@@ -62,6 +62,14 @@ pub enum Effect {
         /// Whose plans they are.
         shard: ShardId,
     },
+    /// Find out whether a run needs a rewrite, and step `ToHost::DryRunEnded`. The leader repeats its request
+    /// whenever its runs change.
+    DryRun {
+        /// Whose run it is.
+        shard: ShardId,
+        /// The run and the round.
+        request: crate::compaction::DryRun,
+    },
     /// Read this from the segments on another thread, so that it is in memory, then
     /// step `ToHost::Warmed`. At most [`MAX_WARMING`](crate::host::MAX_WARMING) are on their way.
     Warm {

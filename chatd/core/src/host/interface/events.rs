@@ -51,6 +51,15 @@ pub enum ToHost {
         /// Whose runs they were.
         shard: ShardId,
     },
+    /// A dry run has ended.
+    DryRunEnded {
+        /// Whose run it was.
+        shard: ShardId,
+        /// What was asked.
+        request: crate::compaction::DryRun,
+        /// Whether the run needs its rewrite.
+        is_affected: bool,
+    },
     /// The failure detector reports that a node is down.
     Gone {
         /// What it led needs another leader.

@@ -62,7 +62,13 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(());
         }
         let layout = Layout::read(store, store.runs(), store.flushed())?;
-        let layout = layout.holding(hold).skipping_clean_runs(store)?;
+        let (layout, dry_run) = layout
+            .holding(hold)
+            .skipping_clean_runs(store, planner.findings)?;
+        let shard = self.state.id;
+        shared
+            .effects
+            .extend(dry_run.map(|request| Effect::DryRun { shard, request }));
         if layout.expiring_bytes(retention, steady_ms) > 0 {
             // The runs may still be too young to expire.
             planner.retry_at(now.mono_ms + CACHED_MS);

@@ -1,0 +1,82 @@
+//! Decides which replaced rows are no reason to rewrite a run. Nearly every run has some, such as the heads
+//! of inboxes and the outbox entries that were in flight at its flush. Any row that is not listed here is a reason.
+
+use chat_proto::ids::{GroupId, MsgId, UserId};
+use logstore_types::erase::RowSource;
+use prost::Message as _;
+
+use super::Source;
+use crate::{
+    access::masks,
+    command::outbox::Effect,
+    conversation::{
+        group::log_key,
+        log::{Log, Target},
+    },
+    rows::family,
+    shard::keys::{self, OutboxRow, Values as _},
+    store::{Key, Unreadable},
+};
+
+/// Whether a replaced row or a tombstone holds nothing that a purge round has to remove. The caller also
+/// applies [`redact`](super::redact) to the row.
+#[must_use]
+pub fn may_stay(key: &Key, header: Option<&[u8]>, rows: &dyn RowSource) -> bool {
+    match key.family {
+        family::OUTBOX => header.is_none_or(|header| {
+            let effect = OutboxRow::decode(header)
+                .ok()
+                .and_then(|row| row.effect?.effect);
+            effect.is_some_and(|it| is_current_message(&Source(rows), &it) == Ok(true))
+        }),
+        // The masks cover a queued event, and the others hold only ids, counters and the errors of endpoints.
+        family::QUEUED_EVENT
+        | family::DEVICE
+        | family::HEAD
+        | family::MARK
+        | family::MARK_VERSION
+        | family::LAST_SEEN
+        | family::MEMBER_MARK
+        | family::GROUP_HEAD
+        | family::OUTBOX_STATE
+        | family::PENDING_MARK
+        | family::SOURCE
+        | family::SETTINGS
+        | family::LAST
+        | family::QUEUE
+        | family::RETRY
+        | family::RETRY_BY_TIME => true,
+        _ => false,
+    }
+}
+
+/// Whether an outbox entry carries a message that this shard still has as it was sent, with its names.
+fn is_current_message(rows: &Source<'_>, effect: &Effect) -> Result<bool, Unreadable> {
+    let (sender, target, stored) = match effect {
+        Effect::SentCopy(copy) => {
+            let (sender, id) = (UserId(copy.sender), MsgId(copy.msg_id));
+            let inbox = UserId(copy.conversation).key();
+            let posting = keys::posting(inbox, family::INCOMING, sender.into(), id);
+            (
+                sender,
+                Target::new(Log::Inbox(inbox), sender.into(), id),
+                posting,
+            )
+        }
+        Effect::GroupMessage(message) => {
+            let group = GroupId(message.group);
+            let target = Target::new(Log::Group(group), group.into(), MsgId(message.msg_id));
+            (
+                UserId(message.sender),
+                target,
+                log_key(group, message.group_seq),
+            )
+        }
+        _ => return Ok(false),
+    };
+    let (masks, id) = (masks::of_rewrite(rows), target.msg_id.0);
+    Ok(rows.has(&stored)?
+        && !rows.has(&target.key())?
+        && !masks.erased(sender)?.covers(id)
+        && !masks.is_deleted(target.conversation, id)?)
+}
