@@ -299,9 +299,7 @@ impl<S: ShardStore> Host<S> {
                 is_affected,
             } => self.at(shard, |shard, _| {
                 shard.state.layout_version += 1;
-                if let Some(leader) = &mut shard.leader {
-                    leader.planner.findings.record(request, is_affected);
-                }
+                shard.state.findings.record(request, is_affected);
             }),
             ToHost::FlushWanted { shard } => self.want_flush(shard),
             ToHost::CannotFlush { shard, reason } => {

@@ -282,7 +282,7 @@ impl Worker {
                 Effect::Flush { shard, .. } => self.flush(shard, out),
                 Effect::MergePlanned { shard } => self.merges.changed(shard),
                 Effect::DryRun { shard, request } => {
-                    drop(self.merges.dry_runs.insert(shard, request))
+                    self.merges.dry_runs.insert(shard, request);
                 }
                 Effect::Warm {
                     shard,

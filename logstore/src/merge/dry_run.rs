@@ -14,8 +14,8 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Whether a row that a rewrite would drop may stay in its file. The arguments are the key and the header of a
-/// row that a newer run has replaced. A tombstone has no header.
+/// Whether a row may stay in its file even if a newer run has replaced it. The arguments are the row's key and
+/// header. A tombstone has no header.
 pub type MayStay = fn(&Key, Option<&[u8]>, &dyn RowSource) -> bool;
 
 /// The dry run of one run's rewrite. It comes from [`Shard::dry_run`](crate::shard::Shard::dry_run).

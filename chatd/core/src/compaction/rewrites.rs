@@ -22,7 +22,7 @@ pub struct DryRun {
     pub through: u64,
 }
 
-/// What a leader's dry runs have found in one round. They go from the oldest run to the newest, and positions
+/// What a replica's dry runs have found in one round. They go from the oldest run to the newest, and positions
 /// keep their meaning when runs are merged.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Findings {
@@ -118,6 +118,21 @@ impl Layout {
         })
     }
 
+    /// Whether a merge would join the round's last run, which is always rewritten, with runs that may be clean.
+    pub(super) fn enlarges_last_rewrite(&self, inputs: &[Run]) -> bool {
+        let is_older = |run: &Run| run.id.position < self.erasure.rewrite_through;
+        self.skips == Skips::Undecided
+            && inputs.iter().any(is_older)
+            && !inputs.iter().all(is_older)
+    }
+
+    /// The position of the round's last run, which a merge may have joined with newer ones.
+    fn rewritten_through(&self) -> u64 {
+        self.erasure
+            .rewrite_through
+            .max(self.erasure.planned_through)
+    }
+
     /// Whether this replica has done all rewrites of a purge round.
     #[must_use]
     pub fn has_rewritten(&self, round: u64) -> bool {
@@ -125,7 +140,7 @@ impl Layout {
         erasure.round >= round
             && !erasure.rewrites_next_flush
             && !erasure.has_unplanned_rewrites()
-            && self.flushed >= erasure.rewrite_through
+            && self.flushed >= self.rewritten_through()
             && self.pending.iter().all(|it| it.rewrite_through == 0)
     }
 
@@ -134,7 +149,7 @@ impl Layout {
     #[must_use]
     pub fn is_left_over(&self, position: u64, level: u8) -> bool {
         let mut runs = self.stored.iter().map(|run| run.id);
-        position <= self.erasure.rewrite_through
+        position <= self.rewritten_through()
             && !runs.any(|run| run.position == position && run.level <= level)
     }
 }

@@ -106,6 +106,7 @@ impl Layout {
                 let window = absolute(window);
                 let mut runs = self.planned[window.clone()].iter();
                 runs.all(|run| self.is_stored(run.id) && run.id.position > self.hold.through)
+                    && !self.enlarges_last_rewrite(&self.planned[window.clone()])
                     && self.span_ms(window) <= max_span_ms
             };
             tiers::choose(&self.planned[side.clone()], limits, allows).map(absolute)

@@ -99,8 +99,7 @@ fn a_round_rewrites_the_runs_that_hold_removed_texts_and_its_last_one() {
         layout.planned.remove(2);
         layout.erasure.rewrite_through = 6;
         if let Some(all) = to_rewrite {
-            layout.skips =
-                super::layout::Skips::AllBut(all.iter().map(|at| run(*at, 0).id).collect());
+            layout.skips = layout::Skips::AllBut(all.iter().map(|at| run(*at, 0).id).collect());
         }
         Vec::from_iter(std::iter::from_fn(|| {
             layout.erasure.planned_through = layout.next_rewrite()?.inputs[0].position;

@@ -7,6 +7,7 @@ use chat_proto::{
 
 use crate::{
     command::{rules::Rules, settings::Settings},
+    compaction::Findings,
     host::{proposals::unsent::Unsent, refusals, storage::flushes::Flushes},
     level::{Feature, Level},
     plant::is_planted,
@@ -34,6 +35,8 @@ pub(crate) struct ReplicaState<S: ShardStore> {
     pub(in crate::host) flushes: Flushes,
     /// Rises whenever the runs or the merge plans change.
     pub(in crate::host) layout_version: u64,
+    /// They outlast a term, so that changing leaders still finish a purge round.
+    pub(in crate::host) findings: Findings,
     /// On shard 0, the applied index at which the topology was last read.
     pub(in crate::host) topology_read_at: Option<u64>,
     pub(in crate::host) stopped: Option<Stopped>,
@@ -60,6 +63,7 @@ impl<S: ShardStore> ReplicaState<S> {
             unsent: Unsent::default(),
             flushes: Flushes::default(),
             layout_version: 0,
+            findings: Findings::default(),
             topology_read_at: None,
             stopped: None,
             has_lost_log: false,

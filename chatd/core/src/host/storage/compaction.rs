@@ -64,7 +64,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let layout = Layout::read(store, store.runs(), store.flushed())?;
         let (layout, dry_run) = layout
             .holding(hold)
-            .skipping_clean_runs(store, planner.findings)?;
+            .skipping_clean_runs(store, self.state.findings)?;
         let shard = self.state.id;
         shared
             .effects

@@ -1,9 +1,6 @@
 //! Decides when a leader looks for the next step of compaction or retention.
 
-use crate::{
-    compaction::{Findings, Retention},
-    message::Now,
-};
+use crate::{compaction::Retention, message::Now};
 
 /// An age limit is checked at least this often.
 const MAX_CHECK_MS: u64 = 60_000;
@@ -24,7 +21,6 @@ pub(in crate::host) struct Planner {
     clock: Option<Now>,
     /// When the system clock was first seen ahead of that time.
     jumped_ms: Option<u64>,
-    pub(in crate::host) findings: Findings,
 }
 
 impl Planner {

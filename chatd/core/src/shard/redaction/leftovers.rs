@@ -8,12 +8,12 @@ use prost::Message as _;
 use super::Source;
 use crate::{
     access::masks,
-    command::outbox::Effect,
+    command::{outbox::Effect, subscription::EventKind},
     conversation::{
         group::log_key,
         log::{Log, Target},
     },
-    rows::family,
+    rows::{family, queue::QueuedEvent},
     shard::keys::{self, OutboxRow, Values as _},
     store::{Key, Unreadable},
 };
@@ -29,9 +29,12 @@ pub fn may_stay(key: &Key, header: Option<&[u8]>, rows: &dyn RowSource) -> bool 
                 .and_then(|row| row.effect?.effect);
             effect.is_some_and(|it| is_current_message(&Source(rows), &it) == Ok(true))
         }),
-        // The masks cover a queued event, and the others hold only ids, counters and the errors of endpoints.
-        family::QUEUED_EVENT
-        | family::DEVICE
+        // The masks cover a queued event, but cannot tell that a reaction is deleted once its overlay has expired.
+        family::QUEUED_EVENT => header.is_none_or(|header| {
+            QueuedEvent::decode(header).is_ok_and(|it| it.kind() != EventKind::MessageReacted)
+        }),
+        // These hold only ids, counters and the errors of endpoints.
+        family::DEVICE
         | family::HEAD
         | family::MARK
         | family::MARK_VERSION
