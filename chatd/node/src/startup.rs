@@ -544,6 +544,13 @@ fn open_shard(
         Err(unreadable) => return Ok(Err(unreadable.to_string())),
     };
     let has_learners = placed.as_ref().is_some_and(|it| !it.learners.is_empty());
+    // An identity can be lost with a corrupt part of the WAL. No other replica knows the id of an only member.
+    if let Some(id) = placed
+        .as_ref()
+        .and_then(|it| it.sole_member_on(config.host.node))
+    {
+        identity.id = id;
+    }
     if let Some(Placement { voters, .. }) = placed {
         identity.voters = voters;
     }

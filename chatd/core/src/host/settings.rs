@@ -86,7 +86,11 @@ impl<S: ShardStore> Leading<'_, S> {
         let members = replica.members();
         let old = settings::placed(replica.store())?.unwrap_or_default();
         let mut new = old.clone();
-        if old.revision == 0 {
+        // The only member has a new id if its identity was lost with a corrupt part of the WAL.
+        let recorded = old.sole_member_on(shared.settings.node);
+        if old.revision == 0
+            || replica.is_only_member() && recorded.is_some_and(|it| it != replica.id())
+        {
             new.voters = replica.store().voters().to_vec();
         }
         let votes = |it: &PlacedReplica| members.is_voter(ReplicaId(it.replica));

@@ -1,5 +1,7 @@
 //! The replicas of a shard, as its own log records them.
 
+use chat_proto::ids::{NodeId, ReplicaId};
+
 /// The voters of a shard. The command applies only on top of the previous revision, so only one of two
 /// concurrent changes succeeds.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -33,5 +35,14 @@ impl Placement {
     /// The voters, then the learners.
     pub fn members(&self) -> impl Iterator<Item = &PlacedReplica> {
         self.voters.iter().chain(&self.learners)
+    }
+
+    /// The shard's only replica, if this node holds it.
+    #[must_use]
+    pub fn sole_member_on(&self, node: NodeId) -> Option<ReplicaId> {
+        match (&self.voters[..], &self.learners[..]) {
+            ([sole], []) if sole.node == node.0 => Some(ReplicaId(sole.replica)),
+            _ => None,
+        }
     }
 }

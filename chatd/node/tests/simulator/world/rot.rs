@@ -177,6 +177,35 @@ fn a_log_that_is_cut_before_what_segments_hold_can_be_opened() {
     world.quiet(1_000);
 }
 
+/// The shard's row then names another voter, in the log or in a segment.
+#[test]
+fn a_shard_whose_identity_was_lost_with_its_log_serves_again() {
+    for (chat_ms, has_segment) in [(0, false), (8_000, true)] {
+        let mut world = World::plain(1);
+        world.open();
+        world.quiet(1_000);
+        world.chat(chat_ms);
+        world.stop(0, SimulatedDisk::kill);
+        assert_eq!(world.segment(2).is_some(), has_segment);
+        let config = &world.nodes[0].config;
+        let mut opened = engine::open(Arc::clone(&config.storage), config.engine.clone()).unwrap();
+        let (key, name) = (opened.replicas[&2].key, bytes::Bytes::new());
+        opened
+            .log
+            .commit(&[engine::Append::NameReplica { key, name }])
+            .unwrap();
+        drop(opened);
+        for _ in 0..2 {
+            world.nodes[0].disk.kill();
+            assert_eq!(world.open(), [0; 0]);
+            world.quiet(1_000);
+            let host = world.nodes[0].worker(ShardId(2)).unwrap().host();
+            assert!(host.status().iter().all(|it| it.serves));
+            world.stop(0, SimulatedDisk::kill);
+        }
+    }
+}
+
 /// A file whose name could not be made durable stayed, and nobody counted it: one more with each
 /// try, four a second.
 #[test]
