@@ -14,6 +14,7 @@ use chat_node::worker::OpenCut;
 use chat_objects::Objects;
 use chat_proto::ids::ShardId;
 use chatd_core::command::backup::ShardProgress;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use logstore::{reads::ReadError, snapshot::Snapshot};
 use prometheus_client::metrics::counter::Counter;
 use tokio::{
@@ -34,6 +35,9 @@ use crate::caller::Caller;
 
 /// How often the progress of a shard is reported.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Each shard waits for its thread and for shard 0. On a busy node that takes longer than a small upload.
+const SHARDS_AT_ONCE: usize = 8;
 
 /// Spreads transfers over time.
 pub(super) struct Pace {
@@ -107,20 +111,28 @@ impl Upload<'_> {
         }
         let sizes = open.iter().map(|(_, _, it)| it.clone()).collect();
         jobs::report(self.caller, self.number, sizes).await?;
-        for (shard, snapshot, progress) in open {
+        // One shard uploads at a time, which bounds the memory.
+        let turn = &Mutex::new(());
+        let upload = |(shard, snapshot, progress)| async move {
             if self.caller.shards.leads(shard).await {
-                self.shard(shard, &snapshot, progress).await?;
+                let turn = turn.lock().await;
+                let progress = self.shard(shard, &snapshot, progress).await?;
+                drop(turn);
+                jobs::report(self.caller, self.number, vec![progress]).await?;
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        let open = stream::iter(open).map(Ok);
+        open.try_for_each_concurrent(SHARDS_AT_ONCE, upload).await
     }
 
+    /// Uploads a shard, and returns its final progress.
     async fn shard(
         &self,
         shard: ShardId,
         snapshot: &Snapshot,
         mut progress: ShardProgress,
-    ) -> Result<()> {
+    ) -> Result<ShardProgress> {
         let present = self
             .plan
             .present(self.repository, Kind::Segments, shard.0)
@@ -162,7 +174,7 @@ impl Upload<'_> {
         }
         let name = self.put_list(Kind::Segments, shard.0, list.encode(), &present);
         progress.list = name.await?.into();
-        Ok(jobs::report(self.caller, self.number, vec![progress]).await?)
+        Ok(progress)
     }
 
     /// Writes a list unless the base has the same one, and returns its name.
