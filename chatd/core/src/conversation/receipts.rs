@@ -1,6 +1,6 @@
 //! Reads the marks that a device has missed, that follow from an ACK, or that wait for another shard.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use chat_proto::{
     event::{Header, Kind},
@@ -34,7 +34,7 @@ pub(crate) const fn build_receipt(
 }
 
 /// The destination, the target and the user of a mark that waits for another shard.
-pub(crate) type PendingKey = (ShardId, u64, u64);
+type PendingKey = (ShardId, u64, u64);
 
 const fn pending(
     (destination, target, user): PendingKey,
@@ -50,14 +50,15 @@ const fn pending(
 }
 
 /// Those of the marks that still wait for their destinations.
-pub(crate) fn load_pending(
+pub(crate) fn load_pending<'a>(
     store: &impl ReadRows,
-    of: &BTreeSet<PendingKey>,
+    of: impl Iterator<Item = &'a (ShardId, RemoteMark)>,
 ) -> Result<Vec<(ShardId, RemoteMark)>, Unreadable> {
     let mut found = Vec::new();
-    for key in of {
+    for (destination, mark) in of {
+        let key = (*destination, mark.target, mark.user);
         let mark = store.load(&marks::pending_mark_key(key.0, key.1, UserId(key.2)))?;
-        found.extend(mark.map(|mark| pending(*key, &mark)));
+        found.extend(mark.map(|mark| pending(key, &mark)));
     }
     Ok(found)
 }

@@ -80,10 +80,8 @@ impl<S: ShardStore> Leading<'_, S> {
         let proposals = &mut leader.proposals;
         let confirm = |confirm| proposals.push_own(confirm, Bytes::new());
         shared.counters.outbox_resends += leader.outbox.outgoing.on_time(now_ms, settings, confirm);
-        for marks in leader.outbox.relay.take_confirmed(now_ms) {
-            // If the queue is full, the marks stay pending and are resent.
-            proposals.push_own(MarksConfirm { marks }, Bytes::new());
-        }
+        let confirm = |marks| proposals.push_own(MarksConfirm { marks }, Bytes::new());
+        leader.outbox.relay.confirm(now_ms, confirm);
         leader.outbox.relay.repeat(now_ms, settings, store)
     }
 

@@ -2,16 +2,16 @@
 //! mark is sent when it changes and resent until the destination confirms it, which deletes its pending
 //! row.
 //!
-//! A scan of the pending rows reads a block of every segment. A leader therefore remembers their keys, and
-//! scans only when it is new or has had a page of them within one resend interval.
+//! A scan of the pending rows reads a block of every segment. A leader therefore remembers which they are, and
+//! scans only when it is new or has a whole page of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use chat_proto::ids::ShardId;
 
 use crate::{
     command::marks::RemoteMark,
-    conversation::receipts::{self, PendingKey},
+    conversation::receipts,
     host::interface::HostSettings,
     store::{ReadRows, Unreadable},
 };
@@ -29,6 +29,9 @@ const LEADER_CHANGE_DELAY_MS: u64 = 100;
 /// (target, user): one mark each, the newest.
 type Coalesced = BTreeMap<(u64, u64), RemoteMark>;
 
+/// The same, each with its destination.
+type Unconfirmed = BTreeMap<(u64, u64), (ShardId, RemoteMark)>;
+
 /// The marks and confirmations that a leader has yet to send or propose.
 #[derive(Debug, Default)]
 pub(super) struct MarkRelay {
@@ -40,8 +43,8 @@ pub(super) struct MarkRelay {
     repeat_due_ms: Option<u64>,
     /// Where the next scan starts.
     repeat_from: Option<(ShardId, RemoteMark)>,
-    /// The keys of all rows that may be pending, or `None` if only a scan can tell.
-    keys: Option<BTreeSet<PendingKey>>,
+    /// All marks whose confirmation is not proposed yet, or `None` if only a scan can tell.
+    unconfirmed: Option<Unconfirmed>,
 }
 
 impl MarkRelay {
@@ -52,10 +55,10 @@ impl MarkRelay {
 
     /// Marks changed; they are looked through again at `repeat_ms`.
     pub(super) fn add(&mut self, repeat_ms: u64, pending: Vec<(ShardId, RemoteMark)>) {
-        if let Some(keys) = &mut self.keys {
-            keys.extend(pending.iter().map(key_of));
+        if let Some(unconfirmed) = &mut self.unconfirmed {
+            unconfirmed.extend(pending.iter().map(keyed));
         }
-        self.keys.take_if(|keys| keys.len() >= REPEATED);
+        self.unconfirmed.take_if(|it| it.len() >= REPEATED);
         for (destination, mark) in pending {
             let marks = self.out.entry(destination).or_default();
             marks.insert((mark.target, mark.user), mark);
@@ -65,9 +68,8 @@ impl MarkRelay {
 
     /// These shards have new leaders, which may have missed marks. Returns whether any may be for them.
     pub(super) fn leaders_changed(&mut self, now_ms: u64, shards: &BTreeSet<ShardId>) -> bool {
-        let is_affected =
-            |keys: &BTreeSet<PendingKey>| keys.iter().any(|it| shards.contains(&it.0));
-        if !self.keys.as_ref().is_none_or(is_affected) {
+        let is_affected = |all: &Unconfirmed| all.values().any(|it| shards.contains(&it.0));
+        if !self.unconfirmed.as_ref().is_none_or(is_affected) {
             return false;
         }
         let soon_ms = now_ms + LEADER_CHANGE_DELAY_MS;
@@ -94,11 +96,29 @@ impl MarkRelay {
         self.confirm_due_ms.get_or_insert(due_ms);
     }
 
-    /// Confirmations to be proposed now.
-    pub(super) fn take_confirmed(&mut self, now_ms: u64) -> impl Iterator<Item = Vec<RemoteMark>> {
-        let is_due = self.confirm_due_ms.take_if(|due| *due <= now_ms).is_some();
-        let confirms = is_due.then(|| std::mem::take(&mut self.confirms));
-        in_messages(confirms.unwrap_or_default().into_values())
+    /// Proposes the confirmations that are due. The marks of a refused one stay pending and are resent.
+    pub(super) fn confirm(
+        &mut self,
+        now_ms: u64,
+        mut propose: impl FnMut(Vec<RemoteMark>) -> bool,
+    ) {
+        if self.confirm_due_ms.take_if(|due| *due <= now_ms).is_none() {
+            return;
+        }
+        for marks in in_messages(std::mem::take(&mut self.confirms).into_values()) {
+            if propose(marks.clone())
+                && let Some(unconfirmed) = &mut self.unconfirmed
+            {
+                for mark in marks {
+                    // A mark that was raised meanwhile keeps its row.
+                    if let Entry::Occupied(known) = unconfirmed.entry((mark.target, mark.user))
+                        && known.get().1 == mark
+                    {
+                        known.remove();
+                    }
+                }
+            }
+        }
     }
 
     /// Resends one page of pending rows when the timer has expired.
@@ -113,14 +133,14 @@ impl MarkRelay {
         }
         let after = self.repeat_from.take();
         let from_the_start = after.is_none();
-        let rows = match &self.keys {
-            Some(keys) => receipts::load_pending(store, keys)?,
+        let rows = match &self.unconfirmed {
+            Some(known) => receipts::load_pending(store, known.values())?,
             None => receipts::read_pending(store, after, REPEATED)?,
         };
         if rows.len() == REPEATED {
             self.repeat_from = rows.last().cloned();
         } else if from_the_start {
-            self.keys = Some(rows.iter().map(key_of).collect());
+            self.unconfirmed = Some(rows.iter().map(keyed).collect());
         }
         let nothing = rows.is_empty() && from_the_start;
         for (destination, mark) in rows {
@@ -134,7 +154,8 @@ impl MarkRelay {
 
     /// The nodes of a tree are about half full.
     pub(super) fn bytes(&self) -> usize {
-        2 * self.keys.as_ref().map_or(0, BTreeSet::len) * size_of::<PendingKey>()
+        2 * self.unconfirmed.as_ref().map_or(0, BTreeMap::len)
+            * size_of::<((u64, u64), (ShardId, RemoteMark))>()
     }
 
     pub(super) fn due_ms(&self) -> Option<u64> {
@@ -145,8 +166,8 @@ impl MarkRelay {
     }
 }
 
-const fn key_of((destination, mark): &(ShardId, RemoteMark)) -> PendingKey {
-    (*destination, mark.target, mark.user)
+fn keyed(pending: &(ShardId, RemoteMark)) -> ((u64, u64), (ShardId, RemoteMark)) {
+    ((pending.1.target, pending.1.user), pending.clone())
 }
 
 /// Cuts marks into messages or commands.
@@ -180,7 +201,12 @@ mod tests {
         for now_ms in 0..3 {
             relay.confirmed(now_ms + 2, vec![RemoteMark::default()]);
         }
-        assert_eq!(relay.take_confirmed(2).count(), 1);
+        let mut proposed = Vec::new();
+        relay.confirm(2, |marks| {
+            proposed.push(marks);
+            true
+        });
+        assert_eq!(proposed.len(), 1);
     }
 
     /// A store with so many marks that wait for shard 2.
@@ -209,6 +235,23 @@ mod tests {
         relay.begin(0);
         let pages = [(); 4].map(|()| resent(&mut relay, &store));
         assert_eq!(pages, [REPEATED, 0, REPEATED, 0]);
+    }
+
+    #[test]
+    fn a_mark_is_resent_until_the_confirmation_of_its_newest_value_is_proposed() {
+        let (mut relay, store) = (MarkRelay::default(), store_with(0..1));
+        relay.begin(0);
+        assert_eq!(resent(&mut relay, &store), 1);
+        for (seen, is_proposed, pending) in [(9, true, 1), (0, false, 1), (0, true, 0)] {
+            let mark = RemoteMark {
+                target: 7,
+                seen,
+                ..RemoteMark::default()
+            };
+            relay.confirmed(0, vec![mark]);
+            relay.confirm(0, |_| is_proposed);
+            assert_eq!(resent(&mut relay, &store), pending);
+        }
     }
 
     /// A scan would also find the rows that the relay was never told of.
