@@ -10,7 +10,7 @@ use chatd_core::host::{PeerMessage, ShardStatus};
 use crate::{
     happened::{Event, Happened},
     ledger::Ledger,
-    process::Process,
+    process::{Process, WORKERS},
 };
 
 /// Of all shards together so much of the log is kept for followers at least, unless its files are needed.
@@ -122,13 +122,18 @@ impl Copies {
             // A learner may have been added after the cut.
             let has_same_followers = was.serves && is.serves && was.lags.len() == is.lags.len();
             let is_needed = has_same_followers && everywhere() < now.first - 1;
-            // A node with little memory keeps a sixth of it, which its workers divide unevenly.
-            let kept_bytes = KEPT_BYTES.min(process.config.host.max_memory_bytes / 8);
-            let has_room = !process.flush_wanted.remove(&shard)
-                && before.bytes < kept_bytes / (u64::from(process.config.shards) + 1);
+            // A node with little memory keeps a sixth of it. Its workers get equal parts, whatever their shards.
+            let kept_bytes = KEPT_BYTES.min(process.config.host.max_memory_bytes / 6);
+            let shares = (u64::from(process.config.shards) + 1).next_multiple_of(WORKERS as u64);
+            let has_room =
+                !process.flush_wanted.remove(&shard) && before.bytes < kept_bytes / shares;
             assert!(
                 !(is_needed && has_room),
-                "progress: a leader has cut what a follower lacks, shard {shard} on n{at}"
+                "progress: a leader has cut what a follower lacks, shard {shard} on n{at}: its log had \
+                 {} bytes from index {}, and begins at {}\n{was:?}\n{is:?}",
+                before.bytes,
+                before.first,
+                now.first
             );
         }
         // Raft takes no entry while it hands over.

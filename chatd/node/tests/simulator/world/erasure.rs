@@ -48,7 +48,7 @@ async fn write_and_erase(cluster: &Driven<'_>) {
         let create = Body::GroupCreate(frame::GroupCreate {
             op_id: cluster.id(),
             name: "friends".into(),
-            members: [&others[..], &friends].concat(),
+            members: [&others[..], &friends[..2]].concat(),
             channel: name == "second",
             ..Default::default()
         });

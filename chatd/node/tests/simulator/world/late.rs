@@ -81,11 +81,13 @@ fn install_snapshot_after_newer_entries(bug: Option<Bug>) {
     assert!(applied < position, "the snapshot would be refused as old");
     world.nodes[follower].tell_worker(SHARD, complete);
     for _ in 0..100 {
-        world.turn(false, false);
+        // The check comes before the WAL's turn, which refuses some of these snapshots by itself.
+        world.step_worker(follower, worker_of(SHARD, WORKERS), u64::MAX, false);
         assert!(
             world.replica(2).is_some_and(|it| it.last >= acknowledged),
             "durability: a snapshot replaces entries that were acknowledged"
         );
+        world.turn(false, false);
     }
     world.come_to_rest();
     world.agree_on_every_row();
