@@ -38,6 +38,8 @@ pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Each shard waits for its thread and for shard 0. On a busy node that takes longer than a small upload.
 const SHARDS_AT_ONCE: usize = 8;
+/// A shard that has waited this long for its turn may have another leader, which uploads it too.
+const STALE_LEADER: Duration = Duration::from_secs(10);
 
 /// Spreads transfers over time.
 pub(super) struct Pace {
@@ -114,8 +116,12 @@ impl Upload<'_> {
         // One shard uploads at a time, which bounds the memory.
         let turn = &Mutex::new(());
         let upload = |(shard, snapshot, progress)| async move {
-            if self.caller.shards.leads(shard).await {
-                let turn = turn.lock().await;
+            let (mut leads, asked) = (self.caller.shards.leads(shard).await, Instant::now());
+            let turn = turn.lock().await;
+            if leads && asked.elapsed() >= STALE_LEADER {
+                leads = self.caller.shards.leads(shard).await;
+            }
+            if leads {
                 let progress = self.shard(shard, &snapshot, progress).await?;
                 drop(turn);
                 jobs::report(self.caller, self.number, vec![progress]).await?;
