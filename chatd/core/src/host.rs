@@ -169,7 +169,14 @@ impl<S: ShardStore> Host<S> {
             return Err(HostError::Twice(shard));
         }
         let row = placed(&store);
-        let ignores_row = is_planted!(KeepsOldVoters) && self.down.contains_key(&shard);
+        let has_founded = matches!(store.voters(), [sole] if sole.replica == replica.0);
+        let recorded = row
+            .iter()
+            .flatten()
+            .find_map(|it| it.sole_member_on(self.shared.settings.node));
+        // The only member has a new id, and corrects the row when it leads.
+        let ignores_row = has_founded && recorded.is_some_and(|it| it != replica)
+            || is_planted!(KeepsOldVoters) && self.down.contains_key(&shard);
         let members = match &row {
             Ok(Some(row)) if !ignores_row => Members::new(row.voters.clone(), row.learners.clone()),
             _ => Members::new(store.voters().to_vec(), Vec::new()),

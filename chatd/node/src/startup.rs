@@ -544,13 +544,15 @@ fn open_shard(
         Err(unreadable) => return Ok(Err(unreadable.to_string())),
     };
     let has_learners = placed.as_ref().is_some_and(|it| !it.learners.is_empty());
-    // An identity can be lost with a corrupt part of the WAL. No other replica knows the id of an only member.
-    if let Some(id) = placed
-        .as_ref()
-        .and_then(|it| it.sole_member_on(config.host.node))
-    {
-        identity.id = id;
-    }
+    // A standalone replica has a new id if its identity was lost with a corrupt part of the WAL. The row
+    // names the old one until the replica has led and flushed.
+    let has_founded = matches!(identity.voters[..], [sole] if sole.replica == identity.id.0);
+    let placed = placed.filter(|it| {
+        !has_founded
+            || it
+                .sole_member_on(config.host.node)
+                .is_none_or(|id| id == identity.id)
+    });
     if let Some(Placement { voters, .. }) = placed {
         identity.voters = voters;
     }

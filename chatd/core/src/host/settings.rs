@@ -79,8 +79,8 @@ pub enum ChangeOutcome {
 }
 
 impl<S: ShardStore> Leading<'_, S> {
-    /// Proposes the shard's voters if its log does not have them yet, because the shard is new or this
-    /// node has a new id.
+    /// Proposes the shard's voters if its log does not have them yet, because the shard is new, or this
+    /// node or replica has a new id.
     pub(super) fn place(&mut self, shared: &Shared) -> Result<(), Unreadable> {
         let replica = &self.state.replica;
         let members = replica.members();

@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use chat_node::startup::Panicked;
-use chatd_core::shard::settings::incarnation;
+use chatd_core::shard::settings::{incarnation, placed};
 use logstore::{engine::Damaged, loss, storage::simulated::Fault};
 
 use super::*;
@@ -200,7 +200,13 @@ fn a_shard_whose_identity_was_lost_with_its_log_serves_again() {
             assert_eq!(world.open(), [0; 0]);
             world.quiet(1_000);
             let host = world.nodes[0].worker(ShardId(2)).unwrap().host();
-            assert!(host.status().iter().all(|it| it.serves));
+            let status = host
+                .status()
+                .into_iter()
+                .find(|it| it.shard == ShardId(2))
+                .unwrap();
+            let row = placed(host.store(ShardId(2)).unwrap()).unwrap().unwrap();
+            assert!(status.serves && row.voters[0].replica == status.replica.0);
             world.stop(0, SimulatedDisk::kill);
         }
     }
