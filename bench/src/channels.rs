@@ -150,13 +150,13 @@ async fn measure(
 #[cfg(feature = "compare")]
 async fn compare(plan: &DeliveryPlan, own_us: f64) -> Result<()> {
     use crate::compare::{
-        postgres::{Postgres, Programs},
+        postgres::{Layout, Postgres, Programs},
         system::System as _,
     };
     /// Connections of the gateway to PostgreSQL, as in `bench compare`.
     const POOL: usize = 16;
     let programs = Programs::find(plan.gateway.as_deref())?;
-    let postgres = Postgres::start(&programs, POOL, None).await?;
+    let postgres = Postgres::start(&programs, Layout::OneRow, POOL, None).await?;
     let other_us = measure(
         "PostgreSQL with the gateway",
         plan,

@@ -25,7 +25,7 @@ use crate::{
     turns::{self, Series},
 };
 use nats::Nats;
-use postgres::Postgres;
+use postgres::{Layout, Postgres};
 use standing::{Comparison, SIDES};
 use work::{Row, Sizes, measure};
 
@@ -83,7 +83,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         2 => Ok(Vec::new()),
         _ => {
             measure(
-                Postgres::start(&postgres, plan.pool, None).await?,
+                Postgres::start(&postgres, Layout::OneRow, plan.pool, None).await?,
                 row,
                 plan.sizes,
             )

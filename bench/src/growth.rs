@@ -101,8 +101,17 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     report(Side::Chatd, measured.await);
     #[cfg(feature = "compare")]
     if let Some((programs, size)) = programs {
-        let measured = postgres::measure(&programs, size, plan.text, plan.inboxes(), &mut figures);
-        report(Side::Postgres, measured.await);
+        for side in [Side::Postgres, Side::PostgresInboxes] {
+            let measured = postgres::measure(
+                &programs,
+                side,
+                size,
+                plan.text,
+                plan.inboxes(),
+                &mut figures,
+            );
+            report(side, measured.await);
+        }
     }
     print!("\n{}", figures.table());
     ensure!(

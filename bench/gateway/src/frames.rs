@@ -96,7 +96,7 @@ pub struct EventBatch {
     pub events: Vec<Event>,
 }
 
-#[derive(Message)]
+#[derive(Clone, Message)]
 pub struct Event {
     #[prost(int64, tag = "1")]
     pub inbox_seq: i64,
@@ -110,7 +110,7 @@ pub struct Event {
     pub message: Option<Payload>,
 }
 
-#[derive(Message)]
+#[derive(Clone, Message)]
 pub struct Payload {
     #[prost(bytes, tag = "1")]
     pub content: Vec<u8>,

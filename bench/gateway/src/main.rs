@@ -6,6 +6,7 @@
 
 mod database;
 mod frames;
+mod inboxes;
 mod online;
 mod session;
 
@@ -17,10 +18,12 @@ use tokio::net::TcpListener;
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments: Vec<_> = std::env::args().collect();
-    let [_, address, socket_folder, pool] = &arguments[..] else {
-        bail!("usage: gateway LISTEN_ADDRESS POSTGRES_SOCKET_FOLDER POOL_SIZE");
+    let (address, socket_folder, pool, has_inboxes) = match &arguments[1..] {
+        [address, folder, pool] => (address, folder, pool, false),
+        [address, folder, pool, flag] if flag == "--inboxes" => (address, folder, pool, true),
+        _ => bail!("usage: gateway LISTEN_ADDRESS POSTGRES_SOCKET_FOLDER POOL_SIZE [--inboxes]"),
     };
-    let database = database::Database::open(socket_folder, pool.parse()?).await?;
+    let database = database::Database::open(socket_folder, pool.parse()?, has_inboxes).await?;
     let online = Arc::new(online::Online::default());
     for (group, members) in database.groups().await? {
         online.add_group(group, members);

@@ -143,7 +143,9 @@ impl Session<'_> {
         let ts_ms = UNIX_EPOCH.elapsed()?.as_millis().try_into()?;
         let ids = self.database.insert(&inboxes, self.user, ts_ms, &messages);
         let stored = ids.await?.into_iter().zip(messages);
-        for ((req, inbox, conversation), (msg_id, message)) in requests.into_iter().zip(stored) {
+        for ((req, inbox, conversation), ((msg_id, copy), message)) in
+            requests.into_iter().zip(stored)
+        {
             let sent = Sent {
                 client_msg_id: message.client_msg_id.clone(),
                 msg_id,
@@ -155,6 +157,14 @@ impl Session<'_> {
                 sender: self.user,
                 message: Some(message),
             };
+            if let Some(inbox_seq) = copy {
+                let copy = Event {
+                    inbox_seq,
+                    conversation: inbox,
+                    ..event.clone()
+                };
+                self.online.deliver(self.user, &batch(vec![copy]));
+            }
             self.online.deliver(inbox, &batch(vec![event]));
             self.outbox.send(encode(req, Body::Sent(sent))).await?;
         }

@@ -1,4 +1,4 @@
-//! Runs PostgreSQL behind `bench/gateway` with the default settings of `initdb`, which sync every commit.
+//! Runs PostgreSQL behind `bench/gateway` with settings that sync every commit.
 
 use std::{
     env, fs,
@@ -36,6 +36,23 @@ const BULK_LOAD_SETTINGS: &[&str] = &[
     "max_wal_senders=0",
     "maintenance_work_mem=1GB",
 ];
+
+/// The pages that sends change fit into the shared buffers, and checkpoints are rare.
+const TUNED_SETTINGS: &[&str] = &[
+    "shared_buffers=4GB",
+    "wal_buffers=64MB",
+    "max_wal_size=16GB",
+    "checkpoint_timeout=30min",
+];
+
+/// What the gateway stores for a message.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// One row, with the default settings of `initdb`.
+    OneRow,
+    /// The same as chatd, with [`TUNED_SETTINGS`].
+    Inboxes,
+}
 
 pub(crate) struct Programs {
     postgres: PathBuf,
@@ -147,6 +164,7 @@ impl Postgres {
     /// Starts a new database, after running the SQL `load` on it.
     pub(crate) async fn start(
         programs: &Programs,
+        layout: Layout,
         pool: usize,
         load: Option<&str>,
     ) -> Result<Self> {
@@ -165,6 +183,10 @@ impl Postgres {
             .arg(address.to_string())
             .arg(sockets)
             .arg(pool.to_string());
+        if layout == Layout::Inboxes {
+            database.args(TUNED_SETTINGS.iter().flat_map(|it| ["-c", it]));
+            gateway.arg("--inboxes");
+        }
         let mut system = Self {
             database: Server::start(database, folder)?,
             gateway: Server::start(gateway, folder)?,

@@ -16,6 +16,7 @@ pub(super) enum Side {
     Before,
     Chatd,
     Postgres,
+    PostgresInboxes,
 }
 
 impl fmt::Display for Side {
@@ -24,6 +25,7 @@ impl fmt::Display for Side {
             Self::Before => "before",
             Self::Chatd => "chatd",
             Self::Postgres => "PostgreSQL",
+            Self::PostgresInboxes => "PostgreSQL with inboxes",
         })
     }
 }
@@ -99,6 +101,7 @@ const AGAINST_FIRST_SIZE: &[(Figure, f64)] = &[
 const AGAINST_OTHERS: &[(Side, Figure, Better, f64)] = &[
     (Side::Before, Figure::ListTime, Better::Lower, 0.2),
     (Side::Postgres, Figure::SendRate, Better::Higher, 5.0),
+    (Side::PostgresInboxes, Figure::SendRate, Better::Higher, 2.0),
     (Side::Postgres, Figure::PageCpu, Better::Lower, 0.5),
     (Side::Postgres, Figure::CachedPageCpu, Better::Lower, 0.5),
 ];

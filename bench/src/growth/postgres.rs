@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     compare::{
-        postgres::{Postgres, Programs},
+        postgres::{Layout, Postgres, Programs},
         system::System as _,
     },
     loads::{
@@ -32,8 +32,13 @@ use crate::{
 };
 
 const SCHEMA: &str = include_str!("../../gateway/src/schema.sql");
+const INBOX_TABLES: &str = include_str!("../../gateway/src/inbox_tables.sql");
+const INBOX_INDEXES: &str = include_str!("../../gateway/src/inbox_indexes.sql");
 const POOL_CONNECTIONS: usize = 16;
+/// With the default settings, a longer one would move a checkpoint into the window.
 const WARM_UP: Duration = Duration::from_secs(3);
+/// The first change of a page after a checkpoint logs the whole page, which this keeps out of the window.
+const TUNED_WARM_UP: Duration = Duration::from_secs(20);
 const MEASURED: Duration = Duration::from_secs(10);
 
 /// The options of `bench growth` that concern PostgreSQL.
@@ -64,25 +69,35 @@ impl Plan {
 
 pub(super) async fn measure(
     programs: &Programs,
+    side: Side,
     size: u64,
     text: Text,
     inboxes: usize,
     figures: &mut Figures,
 ) -> Result<()> {
     let started = Instant::now();
-    let sql = bulk_load(size, text, inboxes);
-    let system = Postgres::start(programs, POOL_CONNECTIONS, Some(&sql)).await?;
-    eprintln!("PostgreSQL loaded {size} rows in {:.0?}", started.elapsed());
+    let (mut sql, mut layout, mut warm_up) =
+        (bulk_load(size, text, inboxes), Layout::OneRow, WARM_UP);
+    if side == Side::PostgresInboxes {
+        (sql, layout, warm_up) = (sql + &into_inboxes(), Layout::Inboxes, TUNED_WARM_UP);
+    }
+    let system = Postgres::start(programs, layout, POOL_CONNECTIONS, Some(&sql)).await?;
+    eprintln!("{side} loaded {size} messages in {:.0?}", started.elapsed());
     let chat = system.service()?;
     let fill = Fill::new(text, inboxes, &[])?;
-    figures.add(Side::Postgres, size, sends(&chat, size, &fill).await?);
-    figures.add(Side::Postgres, size, reads::full_pages(&chat, size).await?);
+    figures.add(side, size, sends(&chat, size, &fill, warm_up).await?);
+    figures.add(side, size, reads::full_pages(&chat, size).await?);
     Ok(())
 }
 
-async fn sends(chat: &Chat, size: u64, fill: &Arc<Fill>) -> Result<Vec<(Figure, f64)>> {
+async fn sends(
+    chat: &Chat,
+    size: u64,
+    fill: &Arc<Fill>,
+    warm_up: Duration,
+) -> Result<Vec<(Figure, f64)>> {
     let measure = async {
-        sleep(WARM_UP).await;
+        sleep(warm_up).await;
         let (before, started) = (Usage::of(chat.processes())?, Instant::now());
         let first = fill.acknowledged.load(Relaxed);
         sleep(MEASURED).await;
@@ -140,6 +155,25 @@ fn bulk_load(size: u64, text: Text, inbox_count: usize) -> String {
     // autovacuum out of the measurement.
     let load = format!("{SCHEMA} {load}").replace('\n', " ");
     format!("{load}\nVACUUM (FREEZE, ANALYZE) messages;\n")
+}
+
+/// The SQL that moves the loaded messages into the layout with inboxes.
+fn into_inboxes() -> String {
+    let load = format!(
+        "SET work_mem = '1GB';
+         {INBOX_TABLES}
+         INSERT INTO events
+         SELECT owner, seq, peer, sender, ts_ms, client_id, content FROM messages JOIN (
+           SELECT id, owner, peer, row_number() OVER (PARTITION BY owner ORDER BY id) AS seq
+           FROM messages, LATERAL (VALUES (inbox, sender), (sender, inbox)) AS sides (owner, peer)
+         ) AS numbered USING (id) ORDER BY id;
+         INSERT INTO heads SELECT inbox, max(seq) FROM events GROUP BY 1;
+         INSERT INTO conversations
+         SELECT inbox, peer, max(seq), count(*) FILTER (WHERE inbox <> sender) FROM events GROUP BY 1, 2;
+         TRUNCATE messages;
+         {INBOX_INDEXES}"
+    );
+    format!("{}\nVACUUM (FREEZE, ANALYZE);\n", load.replace('\n', " "))
 }
 
 /// The users' ids as the gateway computes them, as an SQL array.
