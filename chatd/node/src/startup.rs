@@ -338,7 +338,7 @@ pub(crate) fn open_directory(config: &Config) -> Result<Opened, OpenError> {
             return Err(OpenError::Forgotten);
         }
         replicas = create_shards(&mut log, config)?;
-    } else if config.initial_voters.is_none() {
+    } else if config.initial_voters.is_none() && !config.has_voted {
         // In a cluster, a replica without an identity has lost what it had acknowledged, and must not vote.
         name_shards(&mut log, config.host.node, &mut replicas)?;
     }

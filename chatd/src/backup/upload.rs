@@ -116,12 +116,11 @@ impl Upload<'_> {
         // One shard uploads at a time, which bounds the memory.
         let turn = &Mutex::new(());
         let upload = |(shard, snapshot, progress)| async move {
-            let (mut leads, asked) = (self.caller.shards.leads(shard).await, Instant::now());
-            let turn = turn.lock().await;
-            if leads && asked.elapsed() >= STALE_LEADER {
-                leads = self.caller.shards.leads(shard).await;
+            if !self.caller.shards.leads(shard).await {
+                return Ok(());
             }
-            if leads {
+            let (asked, turn) = (Instant::now(), turn.lock().await);
+            if asked.elapsed() < STALE_LEADER || self.caller.shards.leads(shard).await {
                 let progress = self.shard(shard, &snapshot, progress).await?;
                 drop(turn);
                 jobs::report(self.caller, self.number, vec![progress]).await?;

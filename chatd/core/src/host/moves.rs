@@ -87,7 +87,10 @@ impl<S: ShardStore> Leading<'_, S> {
             self.leader.moves.next_check_ms = now_ms + RUNNING_INTERVAL_MS;
             return Ok(());
         }
-        let Some(row) = settings::placed(self.state.replica.store())? else {
+        // A replica with a new id corrects the row before a move builds on it.
+        let own = self.state.replica.id().0;
+        let row = settings::placed(self.state.replica.store())?;
+        let Some(row) = row.filter(|it| it.voters.iter().any(|voter| voter.replica == own)) else {
             return Ok(());
         };
         let reported = placed.placement().revision;

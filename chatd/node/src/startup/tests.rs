@@ -249,6 +249,18 @@ fn a_node_that_has_voted_and_lost_its_log_began_anew() {
     opened(true).unwrap();
 }
 
+/// The cluster would retire a replica that came back with another id.
+#[test]
+fn a_replica_that_has_voted_in_a_cluster_gets_no_new_identity() {
+    let (disk, _) = nameless();
+    let config = Config {
+        has_voted: true,
+        ..config(&disk)
+    };
+    let node = open(&config, Now::default(), Hooks::NONE).unwrap();
+    assert_eq!(node.down.len(), usize::from(SHARDS) + 1);
+}
+
 /// The first entry of a shard is flushed, and stands in the log still.
 fn flushes_one(disk: &SimulatedDisk) -> ReplicaKey {
     let mut opened = engine::open(Arc::new(disk.clone()), config(disk).engine).unwrap();
