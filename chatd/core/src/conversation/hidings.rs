@@ -36,13 +36,20 @@ pub(crate) fn record(
     msg_id: MsgId,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    changes.put_number(hiding_key(shard, group, user, msg_id)?, 0);
-    if shard.context.rules.names_hiders()
+    let (own, names_hiders) = (
+        hiding_key(shard, group, user, msg_id)?,
+        shard.context.rules.names_hiders(),
+    );
+    let is_named = names_hiders
         && shard
             .load(&group_key(group))?
-            .is_some_and(|it: Group| !it.channel)
-    {
-        changes.put_number(hider_key(group, msg_id, user.0), 0);
+            .is_some_and(|it: Group| !it.channel);
+    let named = is_named.then(|| hider_key(group, msg_id, user.0));
+    for key in [own].into_iter().chain(named) {
+        // Each device may hide the message, and the engine counts a posting once for each run that has it.
+        if !names_hiders || !shard.has(&key)? {
+            changes.put_number(key, 0);
+        }
     }
     Ok(())
 }

@@ -157,7 +157,9 @@ impl Before {
         };
         assert!(
             above(&after) == above(&self),
-            "retention: a merge has dropped rows above the flushed floor, shard {shard}"
+            "retention: a merge has dropped rows above the flushed floor {retention_limit}, shard {shard}: {:?}, then {:?}",
+            self.postings,
+            after.postings
         );
     }
 }
