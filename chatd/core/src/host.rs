@@ -25,6 +25,7 @@ mod moves;
 mod multi_raft;
 mod outbox;
 mod panic_context;
+mod poll;
 mod proposals;
 mod rate_limit;
 mod reads;
@@ -33,31 +34,27 @@ mod requests;
 mod service;
 mod settings;
 pub(crate) mod shared;
+mod step;
 mod storage;
 mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use chat_proto::{
-    error::{Code, Refusal},
-    ids::{NodeId, ReplicaId, ShardId},
-};
+use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 use multi_raft::{
     leadership_transfer::LeadershipTransfer, replica_state::ReplicaState, shard::Shard,
     ticks::Ticks, timers::Timers,
 };
-use rate_limit::fair_queue::{Admitted, FairQueue};
-use reads::cold_reads::Purpose;
+use rate_limit::fair_queue::FairQueue;
 use shared::Shared;
 
 use crate::{
     command::Command,
-    message::{LIST_KEEPS, Now, ShardMessage},
+    message::Now,
     placement::map::ShardMap,
     plant::{self, is_planted},
     replica::Replica,
-    request::ToShard,
     shard::settings::placed,
     store::ShardStore,
 };
@@ -77,21 +74,6 @@ pub use topology::TopologyOutcome;
 
 pub use crate::replica::{DurableReply, Members, PeerMessage, ToPersist, membership_batch};
 
-/// The most passes in one [`Host::poll`]. If work remains, [`Host::deadline_ms`] asks for another poll
-/// at once.
-const MAX_PASSES: usize = 32;
-/// The most bytes of entries and rows that one poll applies. The next poll continues with the following
-/// shards. This bounds the delay that a large change causes, and replays long logs shard by shard, so
-/// that the first shards serve while the others recover.
-const MAX_APPLY_BYTES: usize = 4 * 1024 * 1024;
-/// A poll ends once it has a group message for this many sessions, so that their sockets are written
-/// while the remaining shards apply it.
-const FAN_OUT_PER_POLL: usize = 32;
-/// The extra bytes that single-replica shards may apply in one poll until they lead. Reconnecting
-/// clients make polls long, and every group waits for the last shard. Replicated shards get no extra,
-/// because other replicas serve meanwhile and heartbeats must not be delayed.
-const RECOVERY_BYTES: usize = 8 * MAX_APPLY_BYTES;
-
 /// Drives the shards of one thread, without I/O.
 ///
 /// The caller adds the shards and then repeats three steps: pass every event to [`Host::step`], call
@@ -106,14 +88,14 @@ pub struct Host<S: ShardStore> {
     /// Shards that are here and cannot be stepped, and why.
     down: BTreeMap<ShardId, Down>,
     ticks: Ticks,
-    /// The shards that may use [`RECOVERY_BYTES`].
+    /// The shards that may use [`poll::RECOVERY_BYTES`].
     recovering: BTreeSet<ShardId>,
     leadership_transfer: LeadershipTransfer,
     memory: storage::memory::Budget,
     pressure: storage::pressure::Pressure,
     /// The shard that the next poll begins with.
     next_shard: ShardId,
-    /// The last poll stopped at [`FAN_OUT_PER_POLL`], so the next one inherits its remaining apply
+    /// The last poll stopped at its limit of sessions, so the next one inherits its remaining apply
     /// budget.
     interrupted: bool,
     /// The interrupted poll has shards left to visit. The fair queue grants no new quanta, which would
@@ -284,84 +266,6 @@ impl<S: ShardStore> Host<S> {
         }
     }
 
-    /// Takes one event. The next [`Host::poll`] returns its effects.
-    pub fn step(&mut self, now: Now, event: ToHost) {
-        self.shared.now = now;
-        match event {
-            ToHost::Session(to) => self.session(to),
-            ToHost::Shard(message) => self.message(*message),
-            ToHost::Peer { shard, message } => self.hear(shard, *message),
-            ToHost::Persisted { shard, ready } => {
-                self.leadership_transfer.wrote(now.mono_ms);
-                self.at(shard, |shard, _| shard.state.replica.persisted(ready));
-            }
-            ToHost::Flushed { shard } => self.at(shard, |shard, _| {
-                shard.state.flushes.finished();
-                shard.state.layout_version += 1;
-            }),
-            ToHost::Merged { shard } => self.at(shard, |shard, _| shard.state.layout_version += 1),
-            ToHost::DryRunEnded {
-                shard,
-                request,
-                is_affected,
-            } => self.at(shard, |shard, _| {
-                shard.state.layout_version += 1;
-                shard.state.findings.record(request, is_affected);
-            }),
-            ToHost::FlushWanted { shard } => self.want_flush(shard),
-            ToHost::CannotFlush { shard, reason } => {
-                self.at(shard, |shard, _| shard.state.stop(reason));
-            }
-            ToHost::Warmed { shard, ticket } => {
-                let waiting = self.shared.cold_reads.warmed(ticket);
-                self.at(shard, |shard, shared| shard.warmed(shared, ticket, waiting));
-            }
-            ToHost::Scanned {
-                shard,
-                ticket,
-                scanned,
-            } => {
-                let waiting = self.shared.cold_reads.warmed(ticket);
-                self.at(shard, |shard, shared| {
-                    if let Some((waiting, mut leading)) = waiting.zip(shard.leading()) {
-                        leading.scanned(shared, waiting, scanned);
-                    }
-                });
-            }
-            ToHost::DiskFull(full) => {
-                self.shared.disk_full = full;
-                self.refuse_waiting();
-                self.look_who_may_lead();
-            }
-            ToHost::MemoryShort => self.flush_largest(),
-            ToHost::BetterNotLead(better_not) => {
-                self.shared.better_not_lead = better_not;
-                self.look_who_may_lead();
-            }
-            ToHost::Gone { node } => self.node_is_gone(node),
-            ToHost::Moved { shards } => self.leaders_changed(&shards),
-            ToHost::Left { node } => self.sessions_are_gone(node),
-        }
-    }
-
-    /// Steps a Raft message. Most are heartbeat responses without consequences, which leave the shard
-    /// clean.
-    fn hear(&mut self, id: ShardId, message: PeerMessage) {
-        let Some(shard) = self.shards.get_mut(&id) else {
-            return;
-        };
-        self.shared.panic_context.enter(shard.shard_position());
-        if shard.hear(message) {
-            self.dirty.insert(id);
-        }
-        self.shared.panic_context.leave();
-    }
-
-    /// Passes a cross-shard message to its destination.
-    fn message(&mut self, ShardMessage { from, to, payload }: ShardMessage) {
-        self.at(to, |shard, shared| shard.message(shared, from, payload));
-    }
-
     /// Runs `act` on a shard, if it is here, and marks the shard for the next poll.
     fn at(&mut self, id: ShardId, act: impl FnOnce(&mut Shard<S>, &mut Shared)) {
         let Some(shard) = self.shards.get_mut(&id) else {
@@ -373,81 +277,8 @@ impl<S: ShardStore> Host<S> {
         self.shared.panic_context.leave();
     }
 
-    /// Passes a session's request through the fair queue.
-    fn session(&mut self, to: ToShard) {
-        match self.fair_queue.admit(to, self.shared.now.mono_ms) {
-            Admitted::Now(to) => self.serve(to),
-            Admitted::Later => {}
-            Admitted::Refused(refused) => {
-                for to in refused {
-                    let many = "too many requests of this user are queued: try again later";
-                    let refusal = Refusal::new(Code::Overloaded, many);
-                    self.shared.refuse_request(&to.request, refusal);
-                }
-            }
-        }
-    }
-
-    /// Serves a request that the fair queue has released.
-    fn serve(&mut self, to: ToShard) {
-        if !self.shards.contains_key(&to.shard) {
-            let refusal = match self.down.get(&to.shard) {
-                Some(down) if down.has_other_replicas => {
-                    return self.shared.not_led(to.shard, &to.request);
-                }
-                Some(down) => refusals::stopped(to.shard, &down.reason),
-                None => refusals::elsewhere(to.shard),
-            };
-            return self.shared.refuse_request(&to.request, refusal);
-        }
-        self.at(to.shard, |shard, shared| shard.request(shared, to.request));
-    }
-
-    /// Serves the reads that ReadIndex has confirmed and the fair queue releases.
-    fn serve_confirmed(&mut self) {
-        while let Some(to) = self.shared.confirmed_reads.next(self.shared.now.mono_ms) {
-            if !self.leads(to.shard) {
-                self.shared.not_led(to.shard, &to.request);
-                continue;
-            }
-            self.at(to.shard, |shard, shared| {
-                let mut leading = shard.leading().expect("it leads");
-                leading.serve_read(shared, to.request);
-            });
-        }
-    }
-
     fn want_flush(&mut self, shard: ShardId) {
         self.at(shard, Shard::want_flush);
-    }
-
-    fn node_is_gone(&mut self, node: NodeId) {
-        for shard in self.shards.values_mut() {
-            if shard.node_is_gone(node) {
-                self.ticks.misses_leader(shard.state.id);
-                self.dirty.insert(shard.state.id);
-            }
-        }
-    }
-
-    fn sessions_are_gone(&mut self, node: NodeId) {
-        self.fair_queue.forget_node(node);
-        self.shared.confirmed_reads.forget_node(node);
-        for (id, shard) in &mut self.shards {
-            if shard.forget_node(&mut self.shared, node) {
-                self.dirty.insert(*id);
-            }
-        }
-    }
-
-    fn leaders_changed(&mut self, moved: &BTreeSet<ShardId>) {
-        for (id, shard) in &mut self.shards {
-            if let Some(leader) = &mut shard.leader
-                && leader.leaders_changed(self.shared.now, moved)
-            {
-                self.dirty.insert(*id);
-            }
-        }
     }
 
     /// Decides again whether this node should lead.
@@ -490,162 +321,6 @@ impl<S: ShardStore> Host<S> {
         self.fair_queue.take_waited_ms(now.mono_ms).max(reads_ms)
     }
 
-    /// Refuses all waiting writers while the disk is full, because their commands may be written only
-    /// much later.
-    fn refuse_waiting(&mut self) {
-        if !self.shared.disk_full {
-            return;
-        }
-        for shard in self.shards.values_mut() {
-            if let Some(mut leading) = shard.leading() {
-                leading.refuse_waiting(&mut self.shared);
-            }
-        }
-    }
-
-    /// Proposes what was collected, takes what is ready, applies what is committed and
-    /// delivers, until nothing more can be done without the disk.
-    pub fn poll(&mut self, now: Now, out: &mut Vec<Effect>) {
-        self.shared.now = now;
-        while now.mono_ms >= self.ticks.due_ms() && !self.shards.is_empty() {
-            self.tick(now.mono_ms);
-        }
-        self.leadership_transfer
-            .on_time(&mut self.shards, &self.shared, &mut self.dirty);
-        while let Some(due) = self.timers.pop_due(now.mono_ms) {
-            self.dirty.insert(due);
-        }
-        self.next_waiting();
-        if !std::mem::take(&mut self.keeps_turns) {
-            self.fair_queue.begin_pass();
-            self.shared.confirmed_reads.begin_pass();
-        }
-        while let Some(to) = self.fair_queue.next(now.mono_ms) {
-            self.serve(to);
-        }
-        self.serve_confirmed();
-        self.recover();
-        self.hand_out(out);
-        self.advance_dirty(out);
-    }
-
-    fn recover(&mut self) {
-        let of_others = std::mem::replace(&mut self.shared.apply_bytes, RECOVERY_BYTES);
-        let mut recovering = std::mem::take(&mut self.recovering);
-        recovering.retain(|id| {
-            let shard = self.shards.get(id);
-            let shard = shard.filter(|it| it.state.replica.is_sole_voter());
-            let goes_on = shard.is_some_and(|it| it.leader.is_none() && it.state.stopped.is_none());
-            if goes_on && self.shared.apply_bytes > 0 {
-                self.advance(*id);
-            }
-            goes_on
-        });
-        (self.recovering, self.shared.apply_bytes) = (recovering, of_others);
-    }
-
-    fn advance_dirty(&mut self, out: &mut Vec<Effect>) {
-        if !std::mem::take(&mut self.interrupted) {
-            self.shared.apply_bytes = MAX_APPLY_BYTES;
-        }
-        (self.shared.fanned_out, self.shared.layouts_read) = (0, 0);
-        for _ in 0..MAX_PASSES {
-            let mut dirty = std::mem::take(&mut self.dirty);
-            let mut next = self.next_shard;
-            while let Some(id) = dirty.range(next..).next().or(dirty.first()).copied() {
-                if self.shared.fanned_out >= FAN_OUT_PER_POLL && self.shared.apply_bytes > 0 {
-                    self.keeps_turns = id > self.next_shard;
-                    (self.interrupted, self.next_shard) = (true, id);
-                    self.dirty.append(&mut dirty);
-                    return self.hand_out(out);
-                }
-                dirty.remove(&id);
-                next = ShardId(id.0.wrapping_add(1));
-                let applies = self.shared.apply_bytes > 0;
-                self.advance(id);
-                // The remaining shards do everything except apply, and go first in the next poll.
-                if applies && self.shared.apply_bytes == 0 {
-                    self.next_shard = next;
-                }
-            }
-            self.hand_out(out);
-            if self.dirty.is_empty() || self.shared.apply_bytes == 0 {
-                break;
-            }
-        }
-    }
-
-    fn tick(&mut self, now_ms: u64) {
-        self.ticks
-            .tick(&mut self.shards, &mut self.shared, &mut self.dirty);
-        self.leadership_transfer
-            .go_on(&mut self.shards, &self.shared, &mut self.dirty);
-        let (shards, settings) = (&mut self.shards, &self.shared.settings);
-        self.shared.is_memory_full = self.pressure.measure(shards, settings);
-        let replays = self
-            .pressure
-            .begin_turns(now_ms, shards, settings, &mut self.dirty);
-        if replays || self.shared.is_memory_full {
-            self.flush_largest();
-        }
-        let held = storage::memory::held(&self.shards);
-        for id in self.memory.over(now_ms, held, &self.shared.settings) {
-            self.want_flush(id);
-        }
-    }
-
-    fn advance(&mut self, id: ShardId) {
-        let Some(shard) = self.shards.get_mut(&id) else {
-            return;
-        };
-        self.shared.panic_context.enter(shard.shard_position());
-        let more = shard.advance(&mut self.shared);
-        self.shared.panic_context.leave();
-        // Anything that changes a shard's deadline also marks it dirty, so it passes through here.
-        self.timers.set(id, shard.due_ms(&self.shared.settings));
-        if more {
-            self.dirty.insert(id);
-        }
-    }
-
-    /// Retries the cold reads that waited for a free slot.
-    fn next_waiting(&mut self) {
-        for _ in 0..self.shared.cold_reads.free_slots() {
-            let Some((id, waiting)) = self.shared.cold_reads.next_waiting() else {
-                break;
-            };
-            self.at(id, |shard, shared| match waiting {
-                Purpose::Page(session) => {
-                    if let Some(leader) = &mut shard.leader {
-                        leader.delivery.release(session);
-                    }
-                }
-                Purpose::Attach(attach) => shard.attach(shared, *attach),
-                _ => unreachable!("requests without room are refused"),
-            });
-        }
-    }
-
-    /// Moves the effects to `out`. Messages to shards that this host leads are delivered directly.
-    fn hand_out(&mut self, out: &mut Vec<Effect>) {
-        while !self.shared.effects.is_empty() {
-            let mut leaving = std::mem::take(&mut self.leaving);
-            std::mem::swap(&mut leaving, &mut self.shared.effects);
-            for effect in leaving.drain(..) {
-                match effect {
-                    Effect::ToShard(message)
-                        if self.shared.settings.short_cut && self.leads(message.to) =>
-                    {
-                        self.message(*message);
-                    }
-                    other => out.push(other),
-                }
-            }
-            leaving.shrink_to(LIST_KEEPS);
-            self.leaving = leaving;
-        }
-    }
-
     /// Proposes an administrative command, such as a retention floor, settings or a new incarnation.
     /// Returns false if the shard is not led here or its queue is full, and the caller then retries.
     pub fn propose(&mut self, now: Now, shard: ShardId, command: Command) -> bool {
@@ -678,28 +353,6 @@ impl<S: ShardStore> Host<S> {
         settings::generation_bump(shard, settings, now, generation, incarnation)
             .into_iter()
             .all(|command| self.propose(now, shard, command))
-    }
-
-    /// When [`Host::poll`] is due if nothing happens before, on the clock that never
-    /// goes back.
-    #[must_use]
-    pub fn deadline_ms(&self) -> Option<u64> {
-        if self.shards.is_empty() {
-            return None;
-        }
-        if !self.dirty.is_empty()
-            || !self.shared.effects.is_empty()
-            || self.has_requests_waiting()
-            || self.shared.cold_reads.has_next()
-        {
-            return Some(self.shared.now.mono_ms);
-        }
-        let next_tick_ms = self.ticks.due_ms();
-        Some(
-            self.timers
-                .first_ms()
-                .map_or(next_tick_ms, |due| due.min(next_tick_ms)),
-        )
     }
 }
 

@@ -262,7 +262,7 @@ fn a_shard_continues_after_applying_all_that_it_has_taken() {
 #[test]
 fn shards_that_recover_apply_more_in_a_poll_than_those_that_serve_and_not_all() {
     use crate::{
-        host::{MAX_APPLY_BYTES, RECOVERY_BYTES},
+        host::poll::{MAX_APPLY_BYTES, RECOVERY_BYTES},
         store::RaftLog,
     };
     let mut node = Node::with(16, 1, |host, session| {
