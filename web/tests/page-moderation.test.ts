@@ -55,3 +55,21 @@ test("an owner reports, mutes and bans, and each user sees why", { skip: without
   await bob.getByText("Connected", { exact: true }).waitFor({ state: "attached" });
   await browsers.closeTabs();
 });
+
+test("a dialog that is opened again before the next frame stays open", { skip: withoutChromium }, async () => {
+  const { id } = await (await server.user("cat")).createGroup("team", ["dan"]);
+  const cat = await browsers.open(server, "cat", `#c/${id}`);
+  await button(cat, "Details").click();
+  await button(cat, "Close").waitFor();
+  const openDialogs = await cat.evaluate(async () => {
+    for (const selector of ["dialog [aria-label=Close]", "[aria-label=Details]"]) {
+      document.querySelector<HTMLElement>(selector)?.click();
+      await Promise.resolve();
+    }
+    await new Promise(requestAnimationFrame);
+    await new Promise(requestAnimationFrame);
+    return document.querySelectorAll("dialog[open]").length;
+  });
+  assert.equal(openDialogs, 1);
+  await browsers.closeTabs();
+});

@@ -61,7 +61,8 @@ export function Dialog(props: Props): VNode {
       role={props.role}
       aria-label={props.title}
       aria-busy={props.work?.isBusy}
-      onClose={props.onClose}
+      // The event comes with the next frame, by which time another dialog may have replaced this one.
+      onClose={(event) => event.currentTarget.isConnected && props.onClose()}
       onInput={() => (hasInput.current = !props.isTransient)}
       onMouseDown={(event) => event.target === dialog.current && !hasInput.current && props.onClose()}
     >
