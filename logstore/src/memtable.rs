@@ -13,6 +13,7 @@ use headers::{HeaderAt, Headers};
 use runs::Runs;
 
 mod headers;
+mod inboxes;
 mod runs;
 
 /// The number of recent bodies that are searched, so that the rows of a fan-out share one. A miss costs

@@ -4,18 +4,15 @@
 //! keys as a run, which is one tree key and a sorted list of suffixes. The tree stays small, and a row
 //! takes a quarter of the memory. Known limit: keys that arrive in descending order gain nothing.
 
-use crate::key::{Key, MAX_SUB, Shape};
-use std::collections::BTreeMap;
-
-/// What a key in the tree costs with its value. Nodes are little more than half full.
-pub(super) const KEY_BYTES: u64 = 112;
+use super::inboxes::Inboxes;
+use crate::key::{Key, MAX_SUB};
 
 /// Rows of a run, which an insertion may have to move. At the bound another one begins.
 const MAX_RUN: usize = 128;
 
 pub(super) struct Runs<V> {
     /// By the first key of each. No key lies between two rows of a run.
-    tree: BTreeMap<Key, Run<V>>,
+    tree: Inboxes<Run<V>>,
     list_bytes: u64,
 }
 
@@ -28,7 +25,7 @@ enum Run<V> {
 impl<V> Default for Runs<V> {
     fn default() -> Self {
         Self {
-            tree: BTreeMap::new(),
+            tree: Inboxes::default(),
             list_bytes: 0,
         }
     }
@@ -37,14 +34,7 @@ impl<V> Default for Runs<V> {
 impl<V: Copy> Runs<V> {
     /// Sets a row to what `write` makes of the one that is there.
     pub(super) fn update(&mut self, key: Key, mut write: impl FnMut(Option<V>) -> V) {
-        // These end in random bytes: looking for a neighbour would be a second search, in vain.
-        if key.shape() == Shape::Dedup {
-            let entry = self.tree.entry(key);
-            let entry = entry.and_modify(|run| *run.row_mut(0) = write(Some(*run.row(0))));
-            entry.or_insert_with(|| Run::One(write(None)));
-            return;
-        }
-        if let Some((first, run)) = self.tree.range_mut(..=key).next_back() {
+        if let Some((first, run)) = self.tree.floor_mut(&key) {
             let at = match run.search(first, &key) {
                 Ok(at) => return *run.row_mut(at) = write(Some(*run.row(at))),
                 Err(at) => at,
@@ -68,15 +58,15 @@ impl<V: Copy> Runs<V> {
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&V> {
-        let (first, run) = self.tree.range(..=key).next_back()?;
+        let (first, run) = self.tree.floor(key)?;
         Some(run.row(run.search(first, key).ok()?))
     }
 
     /// Rows from `from` to `to`, both included.
     pub(super) fn range(&self, from: Key, to: Key) -> impl DoubleEndedIterator<Item = (Key, &V)> {
-        let before = self.tree.range(..=from).next_back();
+        let before = self.tree.floor(&from);
         let start = before.map_or(from, |(first, _)| *first);
-        let runs = self.tree.range(start.min(to)..=to);
+        let runs = self.tree.range(start.min(to), to);
         runs.flat_map(move |(first, run)| {
             let start = run.search(first, &from).unwrap_or_else(|at| at);
             let end = run.search(first, &to).map_or_else(|at| at, |at| at + 1);
@@ -90,7 +80,7 @@ impl<V: Copy> Runs<V> {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.tree.len() as u64 * KEY_BYTES + self.list_bytes
+        self.tree.bytes() + self.list_bytes
     }
 }
 
@@ -195,7 +185,7 @@ mod tests {
     fn key() -> impl Strategy<Value = Key> {
         let lengths = select(&[0, 7, 8, 8, 8, 9, 16][..]);
         (
-            0..2_u64,
+            select(&[0, 0, 1, 1, 1, 2, 5, u64::MAX][..]),
             select(&[1, 1, 64][..]),
             0..600_u64,
             0..3_u64,
@@ -231,8 +221,8 @@ mod tests {
                 prop_assert!(runs.range(from, to).eq(within()));
                 prop_assert!(runs.range(from, to).rev().eq(within().rev()));
             }
-            prop_assert!(runs.tree.values().all(|run| run.len() <= MAX_RUN));
-            prop_assert_eq!(runs.list_bytes, runs.tree.values().map(Run::list_bytes).sum::<u64>());
+            prop_assert!(runs.tree.iter().all(|(_, run)| run.len() <= MAX_RUN));
+            prop_assert_eq!(runs.list_bytes, runs.tree.iter().map(|it| it.1.list_bytes()).sum::<u64>());
         }
     }
 
@@ -243,7 +233,7 @@ mod tests {
             runs.update(Key::append(1, 32, number), |_| number);
             runs.update(Key::posting(1, 40, 7, number * 1_000), |_| number);
         }
-        assert_eq!(runs.tree.len(), 8);
-        assert_eq!(runs.bytes(), 8 * (KEY_BYTES + 24 + 16 * MAX_RUN as u64));
+        assert_eq!(runs.tree.iter().count(), 8);
+        assert_eq!(runs.list_bytes, 8 * (24 + 16 * MAX_RUN as u64));
     }
 }

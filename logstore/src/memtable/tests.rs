@@ -65,7 +65,7 @@ fn a_deleted_row_is_known_to_be_deleted() {
     table.apply(vec![Write { key, value: None }], log);
     assert!(table.get(&key).unwrap().header().is_none());
     assert!(table.get(&Key::new(1, 0, b"other")).is_none());
-    assert_eq!(table.bytes(), runs::KEY_BYTES + 5);
+    assert_eq!(table.bytes(), table.rows.bytes() + 5);
     table.apply(vec![put(key, b"", None)], log);
     assert_eq!(table.get(&key).unwrap().header(), Some(&b""[..]));
 }
@@ -74,12 +74,14 @@ fn a_deleted_row_is_known_to_be_deleted() {
 fn an_overwritten_row_takes_no_more_memory() {
     let mut table = Memtable::default();
     let key = Key::new(1, 0, b"head");
+    table.apply(vec![put(key, b"twelve bytes", None)], log);
+    let bytes = table.bytes();
     for _ in 1..=1000 {
         table.apply(vec![put(key, b"twelve bytes", None)], log);
     }
-    assert_eq!(table.bytes(), runs::KEY_BYTES + 12);
+    assert_eq!(table.bytes(), bytes);
     table.apply(vec![put(key, b"longer than before", None)], log);
-    assert_eq!(table.bytes(), runs::KEY_BYTES + 12 + 18);
+    assert_eq!(table.bytes(), bytes + 18);
     assert_eq!(
         table.get(&key).unwrap().header(),
         Some(&b"longer than before"[..])
