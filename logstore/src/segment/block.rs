@@ -41,7 +41,7 @@ pub(crate) type Salt = [u8; 16];
 pub enum Compression {
     /// As they are.
     None,
-    /// LZ4, where it makes a block smaller. The rows of merged runs of format 2 use zstd instead.
+    /// LZ4, where it makes a block smaller. In format 2, rows that have been merged twice use zstd instead.
     #[default]
     Lz4,
 }
@@ -165,6 +165,15 @@ pub(crate) struct Opened {
 
 /// Verifies and decompresses a block, or returns the reason why it is corrupt.
 pub(crate) fn open(salt: &Salt, number: u32, block: &[u8]) -> Result<Opened, &'static str> {
+    let opened = open_by_crc(salt, number, block)?;
+    if digest(&opened.content) != opened.digest {
+        return Err("digest of the content");
+    }
+    Ok(opened)
+}
+
+/// The same without a check of the digest. The CRC detects any damage since the block was sealed.
+pub(crate) fn open_by_crc(salt: &Salt, number: u32, block: &[u8]) -> Result<Opened, &'static str> {
     let Some((header, stored)) = block.split_first_chunk::<HEADER_BYTES>() else {
         return Err("it is shorter than a block header");
     };
@@ -199,10 +208,10 @@ pub(crate) fn open(salt: &Salt, number: u32, block: &[u8]) -> Result<Opened, &'s
         }
         _ => return Err("unknown compression: a newer version wrote it"),
     };
-    let digest = digest(&content);
-    if content.len() != len || header[20..36] != digest {
-        return Err("digest of the content");
+    if content.len() != len {
+        return Err("length of the content");
     }
+    let digest = *header[20..].first_chunk().expect("it is within the header");
     Ok(Opened {
         kind,
         content,
@@ -238,11 +247,21 @@ mod tests {
                 for bit in 0..8 {
                     let mut flipped = block.clone();
                     flipped[at] ^= 1 << bit;
-                    assert!(open(&SALT, 3, &flipped).is_err(), "bit {bit} of byte {at}");
+                    let opened = open_by_crc(&SALT, 3, &flipped);
+                    assert!(opened.is_err(), "bit {bit} of byte {at}");
                 }
-                assert!(open(&SALT, 3, &block[..at]).is_err(), "cut at {at}");
+                assert!(open_by_crc(&SALT, 3, &block[..at]).is_err(), "cut at {at}");
             }
         }
+    }
+
+    #[test]
+    fn content_that_changed_before_its_crc_was_computed_fails_the_digest() {
+        let mut block = sealed(b"content", Codec::None);
+        block[HEADER_BYTES] ^= 1;
+        let crc = checksum(&SALT, &block);
+        block[36..40].copy_from_slice(&crc.to_le_bytes());
+        assert_eq!(open(&SALT, 3, &block).err(), Some("digest of the content"));
     }
 
     #[test]

@@ -105,9 +105,9 @@ pub struct SegmentFiles {
 /// How a file is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Through a memory map. A bad sector terminates the process.
+    /// Through a memory map, with a check of each block's CRC. A bad sector terminates the process.
     Map,
-    /// With system calls, for scrubs and inspection. A bad sector is an error.
+    /// With system calls, for merges, scrubs and inspection, which also check digests. A bad sector is an error.
     Read,
 }
 
@@ -117,6 +117,7 @@ pub(crate) struct Open {
     pub(crate) footer: Footer,
     pub(crate) summary: Summary,
     salt: Salt,
+    access: Access,
 }
 
 impl SegmentFiles {
@@ -297,7 +298,7 @@ impl Open {
         let salt = footer.name.salt();
         let number = footer.blocks - 1;
         let part = Part::Block(number);
-        let content = read(&*map, &footer, &salt, number, Kind::Summary)
+        let content = read(&*map, &footer, &salt, number, Kind::Summary, Access::Read)
             .map_err(|reason| damaged(part, reason))?;
         let summary = Summary::decode(&content).ok_or(damaged(part, "the summary's fields"))?;
         Ok(Self {
@@ -305,6 +306,7 @@ impl Open {
             footer,
             summary,
             salt,
+            access,
         })
     }
 
@@ -325,7 +327,14 @@ impl Open {
 
     /// Copies a block and verifies the copy.
     pub(crate) fn read(&self, number: u32, kind: Kind) -> Result<Vec<u8>, &'static str> {
-        read(&*self.map, &self.footer, &self.salt, number, kind)
+        read(
+            &*self.map,
+            &self.footer,
+            &self.salt,
+            number,
+            kind,
+            self.access,
+        )
     }
 
     /// Copies a block of any kind and verifies the copy.
@@ -391,8 +400,14 @@ fn read(
     salt: &Salt,
     number: u32,
     kind: Kind,
+    access: Access,
 ) -> Result<Vec<u8>, &'static str> {
-    let opened = block::open(salt, number, &copy(map, footer, number)?)?;
+    let bytes = copy(map, footer, number)?;
+    // A merge gives its rows a new digest, so it must check the old one.
+    let opened = match access {
+        Access::Map => block::open_by_crc(salt, number, &bytes),
+        Access::Read => block::open(salt, number, &bytes),
+    }?;
     if opened.kind == kind {
         Ok(opened.content)
     } else {

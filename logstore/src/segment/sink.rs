@@ -155,7 +155,7 @@ pub(crate) struct Sink {
     salt: Salt,
     pub(crate) format: Format,
     compression: Compression,
-    is_merged: bool,
+    is_old: bool,
     buffer: Vec<u8>,
     written: u64,
     places: Vec<u8>,
@@ -175,7 +175,7 @@ impl Sink {
             salt: name.salt(),
             format,
             compression,
-            is_merged: name.level > 0,
+            is_old: name.level > 1,
             buffer: footer::header(name, format.version()).to_vec(),
             written: 0,
             places: Vec::new(),
@@ -212,12 +212,12 @@ impl Sink {
         Ok(number)
     }
 
-    /// Flushed runs are soon merged, and the other tables are mostly random ids, so zstd would not repay
-    /// its CPU there.
+    /// Young runs are read most and soon merged, and the other tables are mostly random ids, so zstd would
+    /// not repay its CPU there.
     fn codec(&self, kind: Kind) -> Codec {
         match (self.compression, self.format, kind) {
             (Compression::None, ..) | (.., Kind::Filter) => Codec::None,
-            (_, Format::V2(_), Kind::Rows | Kind::Bodies) if self.is_merged => Codec::Zstd,
+            (_, Format::V2(_), Kind::Rows | Kind::Bodies) if self.is_old => Codec::Zstd,
             _ => Codec::Lz4,
         }
     }
