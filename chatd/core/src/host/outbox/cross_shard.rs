@@ -24,6 +24,9 @@ use crate::{
 /// The linger time of a sent copy when its sender has a second device connected. The sending device
 /// already has SENT.
 const WATCHED_MS: u64 = 2;
+/// Its linger time otherwise. A single device may still be waiting for it, if the server API has sent the message.
+/// The deadline is rounded down, so that many shards share a sync.
+pub(in crate::host) const SENT_COPY_MS: u64 = 50;
 
 impl<S: ShardStore> Leading<'_, S> {
     /// Rebuilds the outgoing streams from the store, so that all unconfirmed entries are resent.
@@ -114,9 +117,13 @@ impl<S: ShardStore> Leading<'_, S> {
             let is_queued = leader.proposals.push_own(deliver, body);
             if let Some(sender) = sender.filter(|_| is_queued) {
                 leader.reads.sent_copy_arrived(sender);
-                if leader.delivery.of_user(sender).len() > 1 {
-                    leader.proposals.hurry(shared.now.mono_ms + WATCHED_MS);
-                }
+                let now_ms = shared.now.mono_ms;
+                leader
+                    .proposals
+                    .hurry(match leader.delivery.of_user(sender) {
+                        [] | [_] => (now_ms + SENT_COPY_MS) / 10 * 10,
+                        _ => now_ms + WATCHED_MS,
+                    });
             }
             is_queued
         });

@@ -1,4 +1,4 @@
-//! Tests that piggybacking sent copies changes only their latency.
+//! Tests that piggybacking sent copies and receipts changes only their latency.
 
 use chat_proto::{
     error::Code,
@@ -8,7 +8,7 @@ use chat_proto::{
 
 use crate::{
     fixtures::simulated::Node,
-    host::{ToHost, proposals::batching::MAX_LINGER_MS, reads::sent_copies::HELD_MS},
+    host::{ToHost, outbox::cross_shard::SENT_COPY_MS, reads::sent_copies::HELD_MS},
 };
 
 /// Ann has SENT for a question to Bob, and its copy waits.
@@ -41,7 +41,7 @@ fn listed(node: &Node, session: SessionId, req: u32) -> Option<usize> {
 #[test]
 fn a_sent_copy_without_company_leaves_by_itself() {
     let (mut node, ann, _) = asked();
-    node.run(MAX_LINGER_MS);
+    node.run(SENT_COPY_MS);
     assert_eq!(node.texts(ann), ["question"]);
 }
 
@@ -94,4 +94,20 @@ fn a_read_that_waits_for_a_copy_hears_that_its_shard_has_stopped() {
     node.host
         .step(node.now, ToHost::CannotFlush { shard, reason });
     assert_eq!(node.wait_error(ann, 2), Code::Damaged);
+}
+
+/// The second ACK waits for the interval of its shard first. The few syncs of the fixture come on top.
+#[test]
+fn a_receipt_takes_at_most_half_a_second() {
+    for pause_ms in (0..250).step_by(10) {
+        let (mut node, ann, bob) = asked();
+        node.text(ann, 2, "bob", "another");
+        node.run(1_000 + pause_ms);
+        node.ack(bob, 1);
+        node.run(pause_ms + 1);
+        node.ack(bob, 2);
+        let last = node.wait_sent(ann, 2).msg_id;
+        node.run(500);
+        assert_eq!(node.receipts(ann).last().unwrap().delivered_up_to, last);
+    }
 }
