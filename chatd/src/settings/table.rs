@@ -439,6 +439,9 @@ settings! {{
         threads: usize = "0", "", range(0, 256);
         /// ACKs and MARKs go into a shard's log at most this often.
         ack_flush_ms: u64 = "200", "ms", range(1, 10_000);
+        /// A leader sends entries at once to the followers that its quorum needs, and at this interval to the
+        /// others. A slow follower can delay a commit by this time. 0 sends to all at once, which takes more CPU.
+        replication_delay_ms: u64 = "10", "ms", range(0, 100);
         /// Time after which unconfirmed outbox entries are resent.
         outbox_resend_ms: u64 = "1000", "ms", range(50, 60_000);
         /// Minimum interval between presence updates.
@@ -449,7 +452,8 @@ settings! {{
         flush_bytes: u64 = "16777216", "bytes", range(65_536, 1_073_741_824);
         /// Budget for the unflushed data of all shards. Beyond it the largest are flushed. A larger
         /// budget gives fewer segments and a longer recovery. Unset: 1/64 of `edge.memory_bytes` or 256 KiB
-        /// for each shard, whichever is more, from 48 MiB to 256 MiB, and at most 1/8 of `edge.memory_bytes`.
+        /// for each shard, whichever is more, from 48 MiB to 1 GiB. It is at most 1/8 of `edge.memory_bytes`,
+        /// and at most 4 MiB for each shard, or 16 MiB with fewer than four.
         memory_bytes: Option<u64> = "", "bytes", range(1_048_576, 1_099_511_627_776);
     }
 

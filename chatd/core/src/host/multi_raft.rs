@@ -2,6 +2,7 @@
 //! entries and transfers leadership.
 
 mod apply;
+mod delayed_appends;
 mod leaderless;
 pub(super) mod leadership_transfer;
 mod prefetch;

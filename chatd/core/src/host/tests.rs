@@ -4,6 +4,7 @@ mod authorization;
 mod bounds;
 mod cold;
 mod costs;
+mod delayed_appends;
 mod delivery;
 mod elsewhere;
 mod everything;

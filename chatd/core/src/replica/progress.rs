@@ -1,8 +1,9 @@
 //! How much of the log each member has, and how a follower resumes after a snapshot.
 
 use chat_proto::ids::ReplicaId;
+use raft::ProgressState;
 
-use super::Replica;
+use super::{Replica, election::campaign_ticks};
 use crate::store::ShardStore;
 
 impl<S: ShardStore> Replica<S> {
@@ -21,6 +22,27 @@ impl<S: ShardStore> Replica<S> {
         let lags =
             others.map(|(id, progress)| (ReplicaId(*id), last.saturating_sub(progress.matched)));
         lags.collect()
+    }
+
+    /// Whether this leader has a quorum without a voter, among followers that are not behind it. Those are the
+    /// ones that campaign first if the leader fails, so they should have the longest logs.
+    pub(crate) fn is_spare(&self, follower: ReplicaId) -> bool {
+        let voters = self.members().voters();
+        let rank = |id| campaign_ticks(voters, id, self.id);
+        let matched = |id: ReplicaId| {
+            let progress = self.raft.raft.prs().get(id.0)?;
+            (progress.state == ProgressState::Replicate).then_some(progress.matched)
+        };
+        let others = voters.iter().map(|it| ReplicaId(it.replica));
+        let ahead = others.filter(|id| {
+            *id != self.id && rank(*id) < rank(follower) && matched(*id) >= matched(follower)
+        });
+        self.is_leader()
+            && !self.is_handing_over()
+            && !self.has_pending_change()
+            && self.members().is_voter(follower)
+            && matched(follower).is_some()
+            && ahead.count() >= voters.len() / 2
     }
 
     /// Records that this replica has everything up to a committed `position`. It tells the leader,
