@@ -230,7 +230,8 @@ async fn fan_out(
     ])
 }
 
-/// One load of 64 × 16, which runs on while memory is read and when the node is killed.
+/// One load of 64 × 16, which runs on while memory is read and when the node is killed. The node then replays
+/// its log, and is stopped gracefully with those memtables.
 async fn fill_and_kill(node: &mut Node, messages: u64) -> Result<Vec<Figure>> {
     let chat = Chat::at(std::slice::from_ref(node))?;
     let mut load = full::Load::begin(&chat, 16).await?;
@@ -253,6 +254,14 @@ async fn fill_and_kill(node: &mut Node, messages: u64) -> Result<Vec<Figure>> {
         figures.push(
             Figure::new("kill -9 in 64 × 16", what, "s", seconds).with_threshold(Some((0.4, 0.15))),
         );
+    }
+    let stopping = Instant::now();
+    node::stop(node)?;
+    let (stopped, starting) = (stopping.elapsed(), Instant::now());
+    node.launch()?;
+    node::wait_ready(node).await?;
+    for (what, time) in [("exited", stopped), ("ready", starting.elapsed())] {
+        figures.push(Figure::new("clean stop", what, "s", time.as_secs_f64()));
     }
     Ok(figures)
 }

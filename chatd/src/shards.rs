@@ -530,6 +530,7 @@ impl Parts {
             disk_full: AtomicBool::new(node.disk_full),
             renews: AtomicBool::new(node.losses.are_untold()),
             stopping: AtomicBool::new(false),
+            has_stopped: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             failure: OnceLock::new(),
             failure_told: Notify::new(),
@@ -605,9 +606,9 @@ impl Join {
     /// Lets the shard threads finish their current work, syncs the WAL, and joins all threads. After
     /// a failure they have already exited.
     ///
-    /// The time is bounded whatever the state of the WAL. Shard threads start nothing new, and
-    /// abandon unacknowledged commits after a few seconds. Flushes that have not begun run after the
-    /// next start.
+    /// The time is bounded whatever the state of the WAL. Shard threads abandon flushes and
+    /// unacknowledged commits after a few seconds. Flushes that have not begun by then run after the next
+    /// start.
     pub fn stop(self) {
         self.shared.stopping.store(true, Ordering::Release);
         self.shared.watchdog.ask_to_end();
@@ -617,6 +618,7 @@ impl Join {
         for thread in self.shard_threads {
             join(thread);
         }
+        self.shared.has_stopped.store(true, Ordering::Release);
         // The flush and reader threads exit when their last sender is dropped, and the pool thread
         // exits with the WAL thread.
         join(self.flush_thread);

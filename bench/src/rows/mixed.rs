@@ -32,6 +32,12 @@ pub(crate) struct Plan {
     /// The binary to measure, instead of the `chatd` beside this one.
     #[arg(long, value_name = "PATH")]
     chatd: Option<PathBuf>,
+    /// The number of shards.
+    #[arg(long, default_value_t = node::SHARDS)]
+    shards: usize,
+    /// A setting of the nodes, `name=value`; may be repeated.
+    #[arg(long, value_name = "SETTING")]
+    set: Vec<String>,
 }
 
 /// Runs the command.
@@ -39,10 +45,20 @@ pub(crate) struct Plan {
 /// # Errors
 /// If the load fails.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
+    let shards = format!("cluster.shards={}", plan.shards);
+    let settings: Vec<_> = plan
+        .set
+        .iter()
+        .chain([&shards])
+        .map(String::as_str)
+        .collect();
     for count in &plan.nodes {
         let (label, mut nodes) = match (count.as_str(), plan.chatd.as_deref()) {
-            ("1", chatd) => ("one node", vec![node::start(chatd, &[]).await?]),
-            (_, chatd) => ("three nodes", node::start_three(chatd, &[]).await?),
+            ("1", chatd) => ("one node", vec![node::start(chatd, &settings).await?]),
+            (_, chatd) => {
+                let nodes = node::prepare_three(chatd, &settings, plan.shards, 3)?;
+                ("three nodes", node::settled(nodes).await?)
+            }
         };
         let chat = Arc::new(Chat::at(&nodes)?);
         let users = Population::create(&chat, plan.size).await?;

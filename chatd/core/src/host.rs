@@ -253,7 +253,8 @@ impl<S: ShardStore> Host<S> {
         self.shared.wal_space.give_back()
     }
 
-    /// Begins a graceful shutdown. Requests of sessions still complete, and no other work starts.
+    /// Begins a graceful shutdown. Requests of sessions still complete, shards without other replicas are
+    /// flushed, and no other work starts.
     /// Queued deliveries from other shards are dropped, and stay in their outboxes.
     pub fn finish(&mut self) {
         self.shared.finishing = true;
@@ -307,6 +308,14 @@ impl<S: ShardStore> Host<S> {
     #[must_use]
     pub fn map(&self) -> &ShardMap {
         &self.shared.settings.map
+    }
+
+    /// Whether a running shard without other replicas is being flushed.
+    #[must_use]
+    pub fn is_flushing_only_replica(&self) -> bool {
+        self.shards.values().any(|Shard { state, .. }| {
+            state.stopped.is_none() && state.replica.is_only_member() && !state.flushes.is_idle()
+        })
     }
 
     /// Whether requests wait in a fair queue.

@@ -24,6 +24,8 @@ const BASE_BYTES: u64 = 96 * MIB;
 const SHARD_BYTES: u64 = 160 << 10;
 /// With less than this for each shard, flushes write tiny segments.
 const MEMTABLE_BYTES_PER_SHARD: u64 = 256 << 10;
+/// With more than this, a start replays more, and merges save little.
+const MAX_MEMTABLE_BYTES_PER_SHARD: u64 = 4 * MIB;
 /// The memory of a slot in a shard's cache of the rows that most commands read.
 const SLOT_BYTES: u64 = 96;
 /// The entries that a start loads may take this percentage of the limit.
@@ -100,8 +102,8 @@ fn derive(
     let cache_bytes = size((target / 16).clamp(8 * MIB, 4_096 * MIB));
     // Larger memtables need fewer merges, but a start has to replay them.
     let wanted = (target / 64)
-        .max(shards * MEMTABLE_BYTES_PER_SHARD)
-        .clamp(48 * MIB, 256 * MIB);
+        .max((shards * MEMTABLE_BYTES_PER_SHARD).clamp(48 * MIB, 256 * MIB))
+        .min((shards * MAX_MEMTABLE_BYTES_PER_SHARD).clamp(16 * MIB, 1_024 * MIB));
     let memtable_bytes = settings
         .shards
         .memory_bytes
@@ -209,6 +211,8 @@ mod tests {
         assert_eq!(of(768 * MIB, 1_024), (48, 96, 10_000));
         assert_eq!(of(12_288 * MIB, 64), (768, 192, 131_072));
         assert_eq!(of(u64::MAX, 64), (4_096, 256, 10_000_000));
+        let memtables = [1, 8, 171, 1_024].map(|shards| of(u64::MAX, shards).1);
+        assert_eq!(memtables, [16, 32, 684, 1_024]);
     }
 
     #[test]

@@ -73,8 +73,8 @@ impl FlushThread {
         let disk = &*self.shared.disk;
         self.shared.scrub_positions.save(disk, now_ms);
         match asked {
-            // A flush that is skipped during shutdown runs after the next start.
-            Some(ToFlusher::Flush(job)) if !self.shared.stopping.load(Ordering::Acquire) => {
+            // A skipped flush runs after the next start.
+            Some(ToFlusher::Flush(job)) if !self.shared.has_stopped.load(Ordering::Acquire) => {
                 watchdog::about(Some(flusher::place(&job)));
                 self.flusher.flush(now_ms, *job, &mut self.outputs);
                 watchdog::about(None);

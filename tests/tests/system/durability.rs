@@ -9,10 +9,17 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use chat_client::{Client, Content, Target};
-use chat_tests::{node::Node, skip};
+use chat_tests::{
+    node::{Node, Options},
+    skip,
+};
+use logstore::log_index::LogEntry;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::messages::send_text;
+use crate::{
+    edge::stopped::{entries, shard_of},
+    messages::send_text,
+};
 
 const DELAY: Duration = Duration::from_millis(200);
 const SENDS: u32 = 5;
@@ -127,5 +134,21 @@ async fn a_sync_that_fails_lets_no_sent_out_and_ends_the_node() -> anyhow::Resul
     // What was acknowledged before is there, and the client's message goes through now.
     node.restart()?;
     send_text(&client, "bob", "after").await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_node_flushes_when_it_stops() -> anyhow::Result<()> {
+    let options = Options::default().set(&["cluster.shards=4", "shards.memory_bytes=1048576"]);
+    let mut node = Node::start_with(options)?;
+    let client = alice(&node).await?;
+    send_text(&client, "bob", &"x".repeat(50_000)).await?;
+    drop(client);
+    let has_text = |entry: &LogEntry| entry.payload.len() > 50_000;
+    let is_in_wal = |node: &Node| entries(node.data(), shard_of("bob")).iter().any(has_text);
+    node.kill();
+    ensure!(is_in_wal(&node));
+    node.restart()?;
+    ensure!(node.terminate()?.success() && !is_in_wal(&node));
     Ok(())
 }

@@ -20,7 +20,7 @@ mod refusals;
 mod requests;
 mod secrets;
 mod start;
-mod stopped;
+pub(crate) mod stopped;
 mod tokens;
 mod transports;
 mod unauthenticated;

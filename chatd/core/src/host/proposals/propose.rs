@@ -20,6 +20,9 @@ use crate::{
     store::ShardStore,
 };
 
+/// The reciprocal of the share of the memtable budget that a graceful shutdown may leave unflushed.
+const REPLAYED_PART: u64 = 32;
+
 impl<S: ShardStore> Leading<'_, S> {
     /// Proposes the command of a request that needs nothing else from the leader.
     pub(in crate::host) fn commit(&mut self, shared: &mut Shared, request: Request) {
@@ -109,11 +112,11 @@ impl<S: ShardStore> Leading<'_, S> {
     pub(in crate::host) fn propose(&mut self, shared: &mut Shared) {
         let (now, epoch) = (shared.now, shared.settings.map.epoch);
         // A backup's cut takes the place of the next flush, and is as urgent as a full memtable.
-        let cut = self.wanted_cut();
+        let cut = self.wanted_cut().filter(|_| !shared.finishing);
         let gain = cut.map_or_else(|| self.gain_of_flush(shared), |_| Gain::Memory);
         let is_due = self.leader.flush.is_due(&self.state.flushes, gain);
         let proposals = &mut self.leader.proposals;
-        if is_due && !shared.finishing {
+        if is_due {
             let flush = cut.map_or(Command::Flush(Flush {}), Command::Cut);
             if proposals.propose_alone(self.state, &flush, now, epoch, &mut shared.wal_space) {
                 self.leader.flush.proposed();
@@ -136,7 +139,9 @@ impl<S: ShardStore> Leading<'_, S> {
     fn gain_of_flush(&self, shared: &Shared) -> Gain {
         let store = self.state.replica.store();
         let shards = shared.settings.map.len_with_system();
-        if store.unflushed_bytes() >= shared.settings.flush_bytes {
+        if shared.finishing {
+            self.gain_before_stop(shared)
+        } else if store.unflushed_bytes() >= shared.settings.flush_bytes {
             Gain::Memory
         } else if self.state.applied <= store.flushed() {
             Gain::Nothing
@@ -145,6 +150,19 @@ impl<S: ShardStore> Leading<'_, S> {
         } else {
             Gain::Little
         }
+    }
+
+    /// A shard without other replicas serves nobody while it replays its log, and a flush is much faster than
+    /// that. The smallest shards are left out, because they would write tiny segments.
+    fn gain_before_stop(&self, shared: &Shared) -> Gain {
+        let (state, settings) = (&*self.state, &shared.settings);
+        let least = settings.memory_bytes / REPLAYED_PART / settings.map.len_with_system() as u64;
+        let flushes = state.replica.is_only_member()
+            && state.flushes.is_idle()
+            && !shared.disk_full
+            && state.applied > state.replica.store().flushed()
+            && state.replica.store().held_bytes(state.applied) >= least;
+        if flushes { Gain::Memory } else { Gain::Nothing }
     }
 
     /// Refuses the queued requests after the WAL has had no space for too long.

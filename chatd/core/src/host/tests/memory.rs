@@ -60,3 +60,21 @@ fn idle_pairs_of_shards_take_no_memory_and_deliver_again() {
         assert!(node.host.settings().memory.bytes()[3] < 4_000);
     }
 }
+
+#[test]
+fn a_shutdown_flushes_all_but_the_smallest_shards() {
+    let mut node = Node::with(4, 1, |host, _| host.memory_bytes = MAX_BYTES);
+    let ann = User::attach(&mut node, "ann", 1);
+    say(&mut node, ann, 0, 60_000).unwrap();
+    node.flusher_works = false;
+    node.host.finish();
+    node.run(100);
+    assert!(node.host.is_flushing_only_replica());
+    node.flusher_works = true;
+    node.run(100);
+    assert!(!node.host.is_flushing_only_replica());
+    let with_message = ["ann", "user0"].map(|name| node.shard_of(name));
+    for shard in node.host.status() {
+        assert_eq!(shard.flushed > 0, with_message.contains(&shard.shard));
+    }
+}
