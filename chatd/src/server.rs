@@ -139,7 +139,10 @@ async fn serve(settings: &Settings, listens: impl FnOnce(Listening)) -> Result<(
     };
     tokio::select! {
         () = close(settings, &node, failed.is_some()) => {}
-        name = stop.next() => tracing::warn!(signal = name, "stopping without waiting for clients"),
+        name = stop.next() => {
+            tracing::warn!(signal = name, "stopping without waiting for clients");
+            node.join.skip_flushes();
+        }
     }
     // The WAL is synced even if clients are still connected.
     let join = node.join;

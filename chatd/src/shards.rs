@@ -530,7 +530,7 @@ impl Parts {
             disk_full: AtomicBool::new(node.disk_full),
             renews: AtomicBool::new(node.losses.are_untold()),
             stopping: AtomicBool::new(false),
-            has_stopped: AtomicBool::new(false),
+            skips_flushes: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             failure: OnceLock::new(),
             failure_told: Notify::new(),
@@ -603,6 +603,11 @@ impl Parts {
 }
 
 impl Join {
+    /// Makes [`Self::stop`] leave the memtables to the next start.
+    pub fn skip_flushes(&self) {
+        self.shared.skips_flushes.store(true, Ordering::Release);
+    }
+
     /// Lets the shard threads finish their current work, syncs the WAL, and joins all threads. After
     /// a failure they have already exited.
     ///
@@ -618,7 +623,7 @@ impl Join {
         for thread in self.shard_threads {
             join(thread);
         }
-        self.shared.has_stopped.store(true, Ordering::Release);
+        self.shared.skips_flushes.store(true, Ordering::Release);
         // The flush and reader threads exit when their last sender is dropped, and the pool thread
         // exits with the WAL thread.
         join(self.flush_thread);

@@ -4,8 +4,8 @@
 //! whose buffer is shared. The memtable holds one reference to each such buffer, so another thread can
 //! flush a frozen memtable while the log advances.
 //!
-//! One ordered map serves point reads, ranges and lists. It needs no further index, because a list of
-//! groups or a count scans only one inbox, and flushes bound the memtable's size (16 MiB by default).
+//! The rows are kept by inbox. A list of groups or a count needs no index, because it scans only one inbox,
+//! and flushes bound the memtable's size (16 MiB by default).
 
 use crate::key::{BodyRef, Key, Row, Shape, Write};
 use bytes::Bytes;

@@ -70,6 +70,8 @@ pub(crate) struct MergeTarget {
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) options: SegmentOptions,
     pub(crate) format: Format,
+    /// Whether an input is the output of a merge. The output's level follows only the newest input.
+    pub(crate) has_merged_input: bool,
     /// The floors that every replica knows when it executes the plan.
     pub(crate) floors: Arc<InboxFloors>,
     /// Keeps the shard from starting a second job that writes the same paths.

@@ -102,7 +102,7 @@ fn derive(
     let cache_bytes = size((target / 16).clamp(8 * MIB, 4_096 * MIB));
     // Larger memtables need fewer merges, but a start has to replay them.
     let wanted = (target / 64)
-        .max((shards * MEMTABLE_BYTES_PER_SHARD).clamp(48 * MIB, 256 * MIB))
+        .max((shards * MEMTABLE_BYTES_PER_SHARD).max(48 * MIB))
         .min((shards * MAX_MEMTABLE_BYTES_PER_SHARD).clamp(16 * MIB, 1_024 * MIB));
     let memtable_bytes = settings
         .shards

@@ -74,7 +74,7 @@ impl FlushThread {
         self.shared.scrub_positions.save(disk, now_ms);
         match asked {
             // A skipped flush runs after the next start.
-            Some(ToFlusher::Flush(job)) if !self.shared.has_stopped.load(Ordering::Acquire) => {
+            Some(ToFlusher::Flush(job)) if !self.shared.skips_flushes.load(Ordering::Acquire) => {
                 watchdog::about(Some(flusher::place(&job)));
                 self.flusher.flush(now_ms, *job, &mut self.outputs);
                 watchdog::about(None);

@@ -118,8 +118,8 @@ pub(super) struct Shared {
     /// A restore or an accepted data loss has not yet been announced to clients by a new generation.
     pub(super) renews: AtomicBool,
     pub(super) stopping: AtomicBool,
-    /// The shard threads have exited, so nothing waits for a flush.
-    pub(super) has_stopped: AtomicBool,
+    /// The shutdown does not wait for flushes, or no longer.
+    pub(super) skips_flushes: AtomicBool,
     pub(super) failed: AtomicBool,
     pub(super) failure: OnceLock<String>,
     pub(super) failure_told: Notify,

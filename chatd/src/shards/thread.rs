@@ -38,7 +38,7 @@ const STOP_AT_MOST_MS: u64 = 5_000;
 /// timeout.
 const HANDS_OVER_MS: u64 = 1_000;
 /// How long a stopping thread waits for flushes, which spare the next start a replay.
-const FLUSHES_MS: u64 = 3_000;
+const FLUSHES_MS: u64 = 2_500;
 /// Events taken before the shards are stepped: larger batches cost latency. Raft messages do not count,
 /// because they are cheap to take, and one round of heartbeats can have more.
 const EVENTS_PER_PASS: usize = 1024;
@@ -154,6 +154,7 @@ impl Thread {
         let host = self.worker.host();
         let hands_over = now_ms < stop_ms + HANDS_OVER_MS && host.is_handing_over();
         let flushes = now_ms < stop_ms + FLUSHES_MS
+            && !self.shared.skips_flushes.load(Ordering::Acquire)
             && !self.shared.disk_full.load(Ordering::Acquire)
             && host.is_flushing_only_replica();
         self.worker.is_done() && !hands_over && !flushes

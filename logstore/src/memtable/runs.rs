@@ -1,7 +1,7 @@
 //! An ordered map that is compact for mostly ascending keys.
 //!
 //! Adjacent events, postings and outbox entries differ only in their last eight bytes. The map stores such
-//! keys as a run, which is one tree key and a sorted list of suffixes. The tree stays small, and a row
+//! keys as a run, which is one full key and a sorted list of suffixes. A row then
 //! takes a quarter of the memory. Known limit: keys that arrive in descending order gain nothing.
 
 use super::inboxes::Inboxes;
@@ -12,7 +12,7 @@ const MAX_RUN: usize = 128;
 
 pub(super) struct Runs<V> {
     /// By the first key of each. No key lies between two rows of a run.
-    tree: Inboxes<Run<V>>,
+    runs: Inboxes<Run<V>>,
     list_bytes: u64,
 }
 
@@ -25,7 +25,7 @@ enum Run<V> {
 impl<V> Default for Runs<V> {
     fn default() -> Self {
         Self {
-            tree: Inboxes::default(),
+            runs: Inboxes::default(),
             list_bytes: 0,
         }
     }
@@ -34,7 +34,7 @@ impl<V> Default for Runs<V> {
 impl<V: Copy> Runs<V> {
     /// Sets a row to what `write` makes of the one that is there.
     pub(super) fn update(&mut self, key: Key, mut write: impl FnMut(Option<V>) -> V) {
-        if let Some((first, run)) = self.tree.floor_mut(&key) {
+        if let Some((first, run)) = self.runs.floor_mut(&key) {
             let at = match run.search(first, &key) {
                 Ok(at) => return *run.row_mut(at) = write(Some(*run.row(at))),
                 Err(at) => at,
@@ -51,22 +51,22 @@ impl<V: Copy> Runs<V> {
                 let next = with_ending(first, rows[at].0);
                 let rest = Run::Many(Box::new(rows.split_off(at)));
                 self.list_bytes += rest.list_bytes();
-                self.tree.insert(next, rest);
+                self.runs.insert(next, rest);
             }
         }
-        self.tree.insert(key, Run::One(write(None)));
+        self.runs.insert(key, Run::One(write(None)));
     }
 
     pub(super) fn get(&self, key: &Key) -> Option<&V> {
-        let (first, run) = self.tree.floor(key)?;
+        let (first, run) = self.runs.floor(key)?;
         Some(run.row(run.search(first, key).ok()?))
     }
 
     /// Rows from `from` to `to`, both included.
     pub(super) fn range(&self, from: Key, to: Key) -> impl DoubleEndedIterator<Item = (Key, &V)> {
-        let before = self.tree.floor(&from);
+        let before = self.runs.floor(&from);
         let start = before.map_or(from, |(first, _)| *first);
-        let runs = self.tree.range(start.min(to), to);
+        let runs = self.runs.range(start.min(to), to);
         runs.flat_map(move |(first, run)| {
             let start = run.search(first, &from).unwrap_or_else(|at| at);
             let end = run.search(first, &to).map_or_else(|at| at, |at| at + 1);
@@ -75,12 +75,12 @@ impl<V: Copy> Runs<V> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (Key, &V)> {
-        let runs = self.tree.iter();
+        let runs = self.runs.iter();
         runs.flat_map(|(first, run)| (0..run.len()).map(|at| (run.key(first, at), run.row(at))))
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.tree.bytes() + self.list_bytes
+        self.runs.bytes() + self.list_bytes
     }
 }
 
@@ -221,8 +221,8 @@ mod tests {
                 prop_assert!(runs.range(from, to).eq(within()));
                 prop_assert!(runs.range(from, to).rev().eq(within().rev()));
             }
-            prop_assert!(runs.tree.iter().all(|(_, run)| run.len() <= MAX_RUN));
-            prop_assert_eq!(runs.list_bytes, runs.tree.iter().map(|it| it.1.list_bytes()).sum::<u64>());
+            prop_assert!(runs.runs.iter().all(|(_, run)| run.len() <= MAX_RUN));
+            prop_assert_eq!(runs.list_bytes, runs.runs.iter().map(|it| it.1.list_bytes()).sum::<u64>());
         }
     }
 
@@ -233,7 +233,7 @@ mod tests {
             runs.update(Key::append(1, 32, number), |_| number);
             runs.update(Key::posting(1, 40, 7, number * 1_000), |_| number);
         }
-        assert_eq!(runs.tree.iter().count(), 8);
+        assert_eq!(runs.runs.iter().count(), 8);
         assert_eq!(runs.list_bytes, 8 * (24 + 16 * MAX_RUN as u64));
     }
 }

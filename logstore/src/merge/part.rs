@@ -74,16 +74,18 @@ impl PartWriter {
         let name = target.name(number);
         let temporary_path = format!("{}{UNFINISHED}", target.path(number));
         let file = storage::create_replacing(&*storage, &temporary_path)?;
+        let mut sink = Sink::new(
+            file.clone(),
+            &name,
+            target.format,
+            target.options.compression,
+        );
+        sink.is_old = target.has_merged_input;
         Ok(Self {
             storage,
             name,
             temporary_path,
-            sink: Sink::new(
-                file.clone(),
-                &name,
-                target.format,
-                target.options.compression,
-            ),
+            sink,
             file,
             synced_bytes: 0,
             table: Table::new(Kind::Rows),

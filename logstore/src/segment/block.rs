@@ -41,7 +41,7 @@ pub(crate) type Salt = [u8; 16];
 pub enum Compression {
     /// As they are.
     None,
-    /// LZ4, where it makes a block smaller. In format 2, rows that have been merged twice use zstd instead.
+    /// LZ4, where it makes a block smaller. In format 2, a merge of already merged rows uses zstd instead.
     #[default]
     Lz4,
 }

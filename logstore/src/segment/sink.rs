@@ -155,7 +155,8 @@ pub(crate) struct Sink {
     salt: Salt,
     pub(crate) format: Format,
     compression: Compression,
-    is_old: bool,
+    /// Whether some of the rows have been merged before.
+    pub(crate) is_old: bool,
     buffer: Vec<u8>,
     written: u64,
     places: Vec<u8>,
@@ -175,7 +176,7 @@ impl Sink {
             salt: name.salt(),
             format,
             compression,
-            is_old: name.level > 1,
+            is_old: false,
             buffer: footer::header(name, format.version()).to_vec(),
             written: 0,
             places: Vec::new(),

@@ -135,6 +135,19 @@ fn this_version_writes_the_digest_of_the_merged_sample_of_format_2() {
 }
 
 #[test]
+fn rows_get_zstd_in_their_second_merge_even_beside_a_new_flush() {
+    const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+    let (mut rig, _) = build_in(V2);
+    for is_zstd in [false, true] {
+        rig.put(vec![(Key::new(1, 0, b"new"), b"row".to_vec(), None)], &[]);
+        rig.freeze_and_flush();
+        rig.merge(&rig.plan(0..2, None));
+        let written = rig.disk.bytes(&rig.disk.files()[0]).unwrap();
+        assert_eq!(written.windows(4).any(|it| it == ZSTD_MAGIC), is_zstd);
+    }
+}
+
+#[test]
 fn a_segment_of_each_format_is_read() {
     ["segment-v1", "merged-format-2"].into_iter().for_each(read);
 }

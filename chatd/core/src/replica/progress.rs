@@ -25,13 +25,14 @@ impl<S: ShardStore> Replica<S> {
     }
 
     /// Whether this leader has a quorum without a voter, among followers that are not behind it. Those are the
-    /// ones that campaign first if the leader fails, so they should have the longest logs.
+    /// ones that campaign first when the leader is reported down, so they should have the longest logs.
     pub(crate) fn is_spare(&self, follower: ReplicaId) -> bool {
         let voters = self.members().voters();
         let rank = |id| campaign_ticks(voters, id, self.id);
         let matched = |id: ReplicaId| {
             let progress = self.raft.raft.prs().get(id.0)?;
-            (progress.state == ProgressState::Replicate).then_some(progress.matched)
+            let follows = progress.state == ProgressState::Replicate;
+            (follows && !self.leadership.is_gone(id)).then_some(progress.matched)
         };
         let others = voters.iter().map(|it| ReplicaId(it.replica));
         let ahead = others.filter(|id| {

@@ -131,11 +131,6 @@ impl Acks {
         (!self.is_empty()).then_some(due)
     }
 
-    /// When the oldest of them arrived.
-    pub(super) const fn since_ms(&self) -> u64 {
-        self.since_ms
-    }
-
     /// Whether a batch is due. If so, the interval restarts, whatever is then [taken](Self::take).
     pub(super) fn is_time(&mut self, now_ms: u64, settings: &HostSettings) -> bool {
         let is_time = self.due_ms(settings).is_some_and(|due| due <= now_ms);

@@ -402,8 +402,6 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let store = self.state.replica.store();
         let marks = |user, from, to, limit| receipts::marks_between(store, user, from, to, limit);
-        let since_ms = leader.sessions.acks.since_ms();
-        leader.proposals.linger_since(since_ms);
         for acks in leader
             .sessions
             .acks

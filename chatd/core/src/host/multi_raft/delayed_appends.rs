@@ -27,8 +27,8 @@ impl DelayedAppends {
         }
     }
 
-    /// Whether a message must follow those that wait, because its receiver would reject it otherwise.
-    pub(super) fn precede(&self, message: &PeerMessage) -> bool {
+    /// Whether the waiting appends must leave before a message, which its receiver would reject otherwise.
+    pub(super) fn must_go_before(&self, message: &PeerMessage) -> bool {
         message.is_append() && self.messages.iter().any(|it| it.to() == message.to())
     }
 

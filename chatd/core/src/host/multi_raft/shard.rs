@@ -266,7 +266,7 @@ impl<S: ShardStore> Shard<S> {
                 self.delayed.hold(now_ms, delay_ms, message);
                 continue;
             }
-            if self.delayed.precede(&message) {
+            if self.delayed.must_go_before(&message) {
                 self.send_delayed(shared);
             }
             self.send(shared, message);

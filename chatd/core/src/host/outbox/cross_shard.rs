@@ -24,9 +24,10 @@ use crate::{
 /// The linger time of a sent copy when its sender has a second device connected. The sending device
 /// already has SENT.
 const WATCHED_MS: u64 = 2;
-/// Its linger time otherwise. A single device may still be waiting for it, if the server API has sent the message.
-/// The deadline is rounded down, so that many shards share a sync.
+/// The linger time of other sent copies. A single device waits for one if the server API has sent the message.
 pub(in crate::host) const SENT_COPY_MS: u64 = 50;
+/// Their deadlines are rounded down to a multiple of this, so that many shards share a sync.
+const SENT_COPY_STEP_MS: u64 = 10;
 
 impl<S: ShardStore> Leading<'_, S> {
     /// Rebuilds the outgoing streams from the store, so that all unconfirmed entries are resent.
@@ -121,7 +122,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 leader
                     .proposals
                     .hurry(match leader.delivery.of_user(sender) {
-                        [] | [_] => (now_ms + SENT_COPY_MS) / 10 * 10,
+                        [] | [_] => (now_ms + SENT_COPY_MS) / SENT_COPY_STEP_MS * SENT_COPY_STEP_MS,
                         _ => now_ms + WATCHED_MS,
                     });
             }

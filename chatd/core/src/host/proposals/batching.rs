@@ -25,8 +25,9 @@ use crate::{
 
 /// The reciprocal of the share of an entry that is kept for background commands, if any wait.
 const OWN_PART: usize = 4;
-/// The longest time that a command lingers to be piggybacked. A receipt lingers in two shards.
-pub(in crate::host) const MAX_LINGER_MS: u64 = 240;
+/// The longest time that a command lingers to be piggybacked. A receipt lingers in two shards after its batch of
+/// ACKs, and must arrive within half a second. A graceful shutdown waits 200 ms for the last such batch.
+pub(in crate::host) const MAX_LINGER_MS: u64 = 120;
 /// Linger deadlines are rounded down to a multiple of this, so that many shards share a sync.
 const LINGER_STEP_MS: u64 = 40;
 /// Lingering ends when this many commands wait, or when their bodies reach the byte limit below.
@@ -97,11 +98,6 @@ impl Proposals {
             self.lingers_until_ms
                 .map_or(by_ms, |until| until.min(by_ms)),
         );
-    }
-
-    /// Ends the lingering in time for a command that has been waiting since `since_ms`.
-    pub(in crate::host) fn linger_since(&mut self, since_ms: u64) {
-        self.hurry((since_ms + MAX_LINGER_MS) / LINGER_STEP_MS * LINGER_STEP_MS);
     }
 
     /// Adds a command that nobody waits for. False if the queue is full.
@@ -181,7 +177,7 @@ impl Proposals {
             self.short_since_ms = None;
             self.lingers_until_ms = None;
         } else {
-            self.linger_since(now.mono_ms);
+            self.hurry((now.mono_ms + MAX_LINGER_MS) / LINGER_STEP_MS * LINGER_STEP_MS);
         }
         // This is set even if nothing can be proposed, or a shard without WAL space would spin.
         self.recheck_ms = now.mono_ms + WAL_SPACE_RETRY_MS;

@@ -113,6 +113,19 @@ fn a_stalled_follower_delays_commits_only_until_the_next_batch() {
 }
 
 #[test]
+fn a_follower_that_is_reported_down_delays_no_commit() {
+    let mut replicas = Replicas::new(3, 10);
+    replicas.propose();
+    let down = replicas.progress().0[0];
+    replicas.run(10);
+    replicas.stalled = Some(down);
+    let down = replicas.all[down].0.state.replica.id();
+    replicas.all[0].0.state.replica.voter_is_gone(down);
+    replicas.propose();
+    assert!(replicas.progress().1);
+}
+
+#[test]
 fn the_follower_that_campaigns_first_has_the_whole_log() {
     let mut replicas = Replicas::new(3, 10);
     replicas.propose();

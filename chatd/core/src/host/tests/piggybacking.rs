@@ -96,7 +96,7 @@ fn a_read_that_waits_for_a_copy_hears_that_its_shard_has_stopped() {
     assert_eq!(node.wait_error(ann, 2), Code::Damaged);
 }
 
-/// The second ACK waits for the interval of its shard first. The few syncs of the fixture come on top.
+/// The second ACK waits for the interval of its shard first.
 #[test]
 fn a_receipt_takes_at_most_half_a_second() {
     for pause_ms in (0..250).step_by(10) {
