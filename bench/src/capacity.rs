@@ -2,6 +2,7 @@
 //! size, and prints the tables of docs/operations/capacity.md.
 
 mod costs;
+mod features;
 mod model;
 mod tables;
 

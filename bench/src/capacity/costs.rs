@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use chat_wire::frame::{Body, Frame, Ping};
 use futures_util::future::try_join_all;
 
+use super::features::{self, Features};
 use crate::{
     link::{Link, Transport},
     loads::mixed::{self, GROUP_MEMBERS, Pace, Population},
@@ -59,6 +60,7 @@ pub(super) struct Costs {
     pub(super) quic_session_bytes: f64,
     /// The anonymous memory of a node after the writes.
     pub(super) node_memory_bytes: f64,
+    pub(super) features: Features,
 }
 
 /// Runs all measurements.
@@ -83,6 +85,11 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let node_memory_bytes = node::anonymous_bytes(&nodes[0])?;
     let sent = direct_messages(users.counts());
     let message_stored_bytes = (stored::flushed_bytes(&mut nodes).await? - without_messages) / sent;
+
+    eprintln!("cost of cold reads and purges");
+    let [cold_cpu_us, cold_disk_reads] =
+        features::cold_send(&mut nodes, sizes.workload.population).await?;
+    let purge_cpu_us = features::purge(&mut nodes).await?;
     let chat = restart(&mut nodes).await?;
 
     eprintln!("cost of messages");
@@ -117,7 +124,19 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let pings = try_join_all(devices.iter_mut().map(|device| ping(&mut device.link)));
     let pings = each(&tls, sessions as f64 * f64::from(PINGS_PER_SESSION), pings);
     let (_, [ping_cpu_us, ping_network_bytes]) = pings.await?;
+    drop(devices);
+
+    eprintln!("cost of presence, channels and pushes");
+    let features = Features {
+        presence_cpu_us: features::presence(&chat).await?,
+        channel_cpu_us: features::channel(&nodes).await?,
+        push_cpu_us: features::push(&nodes).await?,
+        purge_cpu_us,
+        cold_cpu_us,
+        cold_disk_reads,
+    };
     Ok(Costs {
+        features,
         rate: round.messages as f64 / round.seconds,
         message_cpu_us: round.cost.cpu_us * round.messages as f64 / measured,
         message_network_bytes,

@@ -19,6 +19,8 @@ pub(super) const WRITE_AMPLIFICATION: f64 = 4.0;
 /// The page cache should hold the messages of this many hours.
 pub(super) const CACHED_HOURS: f64 = 2.0;
 pub(super) const HEARTBEAT_SECONDS: f64 = 25.0;
+/// A quarter of the default of `erase.deadline_s`.
+pub(super) const PURGE_DAYS: f64 = 7.5;
 
 /// The workload, and the machine of one node.
 #[derive(clap::Args)]
@@ -44,6 +46,15 @@ pub(super) struct Assumptions {
     /// History pages that a user reads in a day.
     #[arg(long, default_value_t = 5)]
     pub(super) pages: u32,
+    /// Messages of channels that a user gets in a day while online.
+    #[arg(long, default_value_t = 5)]
+    pub(super) channel_messages: u32,
+    /// Pushes and webhooks for a user in a day.
+    #[arg(long, default_value_t = 5)]
+    pub(super) pushes: u32,
+    /// The percentage of inbox events, connects and history pages that find their inbox only on disk.
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(..=100))]
+    pub(super) cold_percent: u32,
     /// The percentage of connections that use QUIC.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(..=100))]
     pub(super) quic_percent: u32,
@@ -68,6 +79,9 @@ pub(super) struct Assumptions {
     /// The write throughput of that disk, in MB a second.
     #[arg(long, default_value_t = 500, value_parser = at_least_one())]
     pub(super) disk_mb_per_second: u32,
+    /// The random reads of that disk in a second.
+    #[arg(long, default_value_t = 50_000, value_parser = at_least_one())]
+    pub(super) disk_iops: u32,
     /// The network of a node, in Gbit a second in each direction.
     #[arg(long, default_value_t = 10, value_parser = at_least_one())]
     pub(super) network_gbit: u32,
@@ -95,7 +109,9 @@ pub(super) struct Sizing {
     pub(super) peak_events_per_second: f64,
     /// Of all replicas.
     pub(super) stored_bytes: f64,
-    pub(super) resources: [Resource; 5],
+    /// The cores that each kind of work takes at the peak.
+    pub(super) cores: [(&'static str, f64); 9],
+    pub(super) resources: [Resource; 6],
     pub(super) nodes: usize,
 }
 
@@ -115,19 +131,38 @@ pub(super) fn size(given: &Assumptions, costs: &Costs) -> Sizing {
     let pages = at_peak(users * f64::from(given.pages));
     let pings = connections / HEARTBEAT_SECONDS;
 
-    let cpu_us = messages * costs.message_cpu_us
-        + connects * costs.connect_cpu_us
-        + pages * costs.page_cpu_us
-        + pings * costs.ping_cpu_us;
     let network_bytes = messages * costs.message_network_bytes
         + connects * costs.connect_network_bytes
         + pages * costs.page_network_bytes
         + pings * costs.ping_network_bytes;
     let stored_per_message = REPLICAS * costs.message_stored_bytes;
-    let written_bytes =
-        messages * (costs.message_written_bytes + WRITE_AMPLIFICATION * stored_per_message);
     let stored_bytes = messages_per_day * f64::from(given.retention_days) * stored_per_message
         + users * USER_BYTES * REPLICAS;
+    let purged_bytes = stored_bytes / PURGE_DAYS / SECONDS_PER_DAY;
+    let written_bytes = purged_bytes
+        + messages * (costs.message_written_bytes + WRITE_AMPLIFICATION * stored_per_message);
+    let cold = (at_peak(events_per_day) + connects + pages) * f64::from(given.cold_percent) / 100.0;
+    let (features, per_user) = (&costs.features, |count| at_peak(users * f64::from(count)));
+    let cores = [
+        ("Messages", messages * costs.message_cpu_us),
+        ("Connects", connects * costs.connect_cpu_us),
+        ("History pages", pages * costs.page_cpu_us),
+        ("Heartbeats", pings * costs.ping_cpu_us),
+        // Idle subscriptions cost at most as much as the heartbeats of their sessions.
+        (
+            "Presence",
+            connects * features.presence_cpu_us + pings * costs.ping_cpu_us,
+        ),
+        (
+            "Channels",
+            per_user(given.channel_messages) * features.channel_cpu_us,
+        ),
+        ("Pushes", per_user(given.pushes) * features.push_cpu_us),
+        ("Purges", purged_bytes / REPLICAS * features.purge_cpu_us),
+        ("Cold reads", cold * features.cold_cpu_us),
+    ]
+    .map(|(work, us)| (work, us / 1e6));
+    let cpu = cores.iter().map(|(_, cores)| cores).sum();
     let quic = f64::from(given.quic_percent) / 100.0;
     let session_bytes =
         quic * costs.quic_session_bytes + (1.0 - quic) * costs.websocket_session_bytes;
@@ -149,16 +184,24 @@ pub(super) fn size(given: &Assumptions, costs: &Costs) -> Sizing {
     );
     let network = given.network_gbit.into();
     let resources = [
-        resource("CPU", "cores", cpu_us / 1e6, given.cores.into(), 2),
+        resource("CPU", "cores", cpu, given.cores.into(), 2),
         resource("Memory", "GiB", memory_bytes / GIB, memory.max(0.1), 2),
         resource("Disk space", "TB", stored_bytes / 1e12, disk, 3),
         resource("Disk writes", "MB/s", written_bytes / 1e6, disk_rate, 3),
+        resource(
+            "Disk reads",
+            "IOPS",
+            cold * features.cold_disk_reads,
+            given.disk_iops.into(),
+            2,
+        ),
         resource("Network", "Gbit/s", network_bytes * 8e-9, network, 2),
     ];
     Sizing {
         events_per_day,
         peak_events_per_second: at_peak(events_per_day),
         stored_bytes,
+        cores,
         nodes: resources.iter().map(|it| it.nodes).fold(ZONES, usize::max),
         resources,
     }
@@ -178,6 +221,7 @@ mod tests {
     use clap::Parser;
 
     use super::*;
+    use crate::capacity::features::Features;
 
     #[derive(Parser)]
     struct Flags {
@@ -200,6 +244,14 @@ mod tests {
         websocket_session_bytes: 0.0,
         quic_session_bytes: 0.0,
         node_memory_bytes: 0.0,
+        features: Features {
+            presence_cpu_us: 0.0,
+            channel_cpu_us: 0.0,
+            push_cpu_us: 0.0,
+            purge_cpu_us: 0.0,
+            cold_cpu_us: 0.0,
+            cold_disk_reads: 0.0,
+        },
     };
 
     /// 3.4B events cost as much as 1.7B direct messages: 23.6 cores at the peak, and 107.7 TB in 30 days.
@@ -215,5 +267,25 @@ mod tests {
         };
         assert_eq!(nodes(&[]), [9, 39, 39]);
         assert_eq!(nodes(&["--retention-days=1", "--cores=2"]), [27, 3, 27]);
+    }
+
+    /// At the peak there are 17,361 connects, pushes and channel messages a second each, and 30,556 cold reads.
+    /// A round reads 35.9 TB in 648,000 s.
+    #[test]
+    fn each_feature_adds_its_rate_times_its_cost() {
+        let features = Features {
+            presence_cpu_us: 1_000.0,
+            channel_cpu_us: 100.0,
+            push_cpu_us: 200.0,
+            purge_cpu_us: 0.1,
+            cold_cpu_us: 1_000.0,
+            cold_disk_reads: 10.0,
+        };
+        let given = Flags::parse_from(["bench"]).given;
+        let sizing = size(&given, &Costs { features, ..COSTS });
+        let cores = sizing.cores.map(|(_, cores)| format!("{cores:.1}"));
+        assert_eq!(cores[4..], ["17.4", "1.7", "3.5", "5.5", "30.6"]);
+        let [cpu, .., reads, _] = &sizing.resources;
+        assert_eq!([cpu.nodes, reads.nodes], [24, 15]);
     }
 }

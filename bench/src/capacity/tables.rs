@@ -4,9 +4,10 @@ use chatd_core::topology::MoveLimits;
 
 use super::{
     costs::Costs,
+    features::{CHANNEL_MEMBERS, CHANNEL_ONLINE, CONTACTS},
     model::{
-        Assumptions, CACHED_HOURS, GIB, HEARTBEAT_SECONDS, MAX_UTILIZATION, Sizing, USER_BYTES,
-        WRITE_AMPLIFICATION,
+        Assumptions, CACHED_HOURS, GIB, HEARTBEAT_SECONDS, MAX_UTILIZATION, PURGE_DAYS, Sizing,
+        USER_BYTES, WRITE_AMPLIFICATION,
     },
 };
 use crate::rows::planner::Planned;
@@ -21,6 +22,7 @@ pub(super) fn render(
     let tables = [
         cluster(given, sizing),
         resources(sizing),
+        cpu(sizing),
         assumptions(given),
         unit_costs(costs),
         planner(given, plans),
@@ -56,11 +58,12 @@ fn cluster(given: &Assumptions, sizing: &Sizing) -> String {
     let rows = [
         format!("Nodes | {}, in three zones", sizing.nodes),
         format!(
-            "Each node | {} cores, {} GiB of memory, {} GB of disk at {} MB/s, {} Gbit/s",
+            "Each node | {} cores, {} GiB of memory, {} GB of disk at {} MB/s and {} IOPS, {} Gbit/s",
             given.cores,
             given.memory_gib,
             given.disk_gb,
             given.disk_mb_per_second,
+            count(given.disk_iops.into()),
             given.network_gbit
         ),
         format!(
@@ -112,6 +115,14 @@ fn resources(sizing: &Sizing) -> String {
     table("Resources", intro, head, rows)
 }
 
+fn cpu(sizing: &Sizing) -> String {
+    let rows = sizing
+        .cores
+        .map(|(work, cores)| format!("{work} | {}", figure(cores)));
+    let intro = "The cluster's CPU at the peak goes to this work.";
+    table("CPU", intro, "Work | Cores", rows)
+}
+
 fn assumptions(given: &Assumptions) -> String {
     let rows = [
         "Text of a message | as in the replay corpus | fixed".to_owned(),
@@ -123,6 +134,16 @@ fn assumptions(given: &Assumptions) -> String {
             "A user's day | {} connects and {} history pages | `--connects`, `--pages`",
             given.connects, given.pages
         ),
+        format!(
+            "A user also gets | {} channel messages and {} pushes | `--channel-messages`, `--pushes`",
+            given.channel_messages, given.pushes
+        ),
+        format!("Presence | every connect subscribes to {CONTACTS} contacts | fixed"),
+        format!(
+            "Inboxes that are only on disk | {} % of events, connects and pages | `--cold-percent`",
+            given.cold_percent
+        ),
+        format!("Purge rounds | rewrite all data every {PURGE_DAYS} days | fixed"),
         format!(
             "QUIC connections | {} % | `--quic-percent`",
             given.quic_percent
@@ -151,6 +172,10 @@ fn unit_costs(costs: &Costs) -> String {
     };
     let kib = |name: &str, bytes: f64| format!("{name} | {} KiB of memory", figure(bytes / 1024.0));
     let message = format!("Two inbox events, at {:.0} messages a second", costs.rate);
+    let cpu = |name: &str, cpu_us: f64| format!("{name} | {cpu_us:.0} µs of CPU");
+    let features = &costs.features;
+    let channel =
+        format!("A delivery in a channel of {CHANNEL_MEMBERS} with {CHANNEL_ONLINE} online");
     let rows = [
         operation(&message, costs.message_cpu_us, costs.message_network_bytes),
         format!(
@@ -168,6 +193,18 @@ fn unit_costs(costs: &Costs) -> String {
             costs.page_network_bytes,
         ),
         operation("A heartbeat", costs.ping_cpu_us, costs.ping_network_bytes),
+        cpu("A presence subscription", features.presence_cpu_us),
+        cpu(&channel, features.channel_cpu_us),
+        cpu("A push or a webhook", features.push_cpu_us),
+        cpu(
+            "A purge round, for each KB on one replica",
+            1e3 * features.purge_cpu_us,
+        ),
+        format!(
+            "An inbox that is only on disk | {:.0} µs more CPU, {} disk reads",
+            features.cold_cpu_us,
+            figure(features.cold_disk_reads)
+        ),
         kib(
             "An idle WebSocket session with TLS",
             costs.websocket_session_bytes,

@@ -209,7 +209,8 @@ impl Population {
     }
 }
 
-fn name(user: usize) -> String {
+/// The name of a user of the population.
+pub(crate) fn name(user: usize) -> String {
     format!("user-{user}")
 }
 

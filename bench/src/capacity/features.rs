@@ -1,0 +1,185 @@
+//! Measures the unit costs of presence, channels, pushes, purges and cold reads on three nodes.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use chat_wire::{
+    frame::{Body, Frame, PresenceSubscribe, target::To},
+    ids::UserId,
+};
+use futures_util::future::try_join_all;
+use prost::Message as _;
+use serde_json::{Value, json};
+use tokio::{
+    net::TcpListener,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    backend::{self, call},
+    loads::{channel::Large, group, mixed, paced},
+    node::{self, Node, api_of},
+    service::{Chat, Device, Received, Session as _, names, open_all},
+    stored,
+    usage::{self, ThreadTimes},
+};
+
+/// The contacts whose presence a session watches.
+pub(super) const CONTACTS: usize = 20;
+const WATCHERS: usize = 400;
+pub(super) const CHANNEL_MEMBERS: usize = 5_000;
+pub(super) const CHANNEL_ONLINE: usize = 100;
+const COLD_SENDERS: usize = 32;
+const COLD_INBOXES: usize = 3_200;
+const PUSHES_PER_SECOND: f64 = 2_000.0;
+const SECONDS: u64 = 5;
+const WITHIN: Duration = Duration::from_secs(600);
+
+/// The costs of all three nodes together.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Features {
+    /// Of a subscription to [`CONTACTS`] users.
+    pub(super) presence_cpu_us: f64,
+    /// Of a delivery to one online member.
+    pub(super) channel_cpu_us: f64,
+    pub(super) push_cpu_us: f64,
+    /// Of a round, for each byte that one replica stores.
+    pub(super) purge_cpu_us: f64,
+    /// What a send costs more if its inbox is only on disk.
+    pub(super) cold_cpu_us: f64,
+    pub(super) cold_disk_reads: f64,
+}
+
+async fn cpu_us(chat: &Chat, count: usize, work: impl Future<Output = Result<()>>) -> Result<f64> {
+    let before = ThreadTimes::of(&chat.processes);
+    timeout(WITHIN, work).await??;
+    Ok(1e6 * ThreadTimes::of(&chat.processes).seconds_since(&before)? / count as f64)
+}
+
+/// Sends one message at a time to each of the receivers.
+async fn send(device: &mut Device, receivers: impl Iterator<Item = String>) -> Result<()> {
+    for name in receivers {
+        device.send(&To::Name(name), 0);
+        device.flush().await?;
+        loop {
+            match device.next().await? {
+                Received::Sent => break,
+                Received::Refused(why) => bail!("a send was refused: {why}"),
+                Received::Messages(..) | Received::Other => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The extra CPU and the disk reads of a send to an inbox that is only on disk. The nodes must be flushed.
+pub(super) async fn cold_send(nodes: &mut [Node], population: u64) -> Result<[f64; 2]> {
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter().try_for_each(|it| stored::evict(it.data()))?;
+    node::restart_all_with(nodes, &[]).await?;
+    node::settle(nodes).await?;
+    let chat = Chat::at(nodes)?;
+    let mut senders = open_all(&chat, &names("stranger", COLD_SENDERS), 0).await?;
+    let population = usize::try_from(population)?;
+    let count = COLD_INBOXES.min(population);
+    let mut round = async || {
+        let faults = major_faults(&chat)?;
+        let sends = senders.iter_mut().enumerate().map(|(first, sender)| {
+            let users = (first..count).step_by(COLD_SENDERS);
+            send(sender, users.map(|it| mixed::name(population - 1 - it)))
+        });
+        let all = async { try_join_all(sends).await.map(drop) };
+        let cpu_us = cpu_us(&chat, count, all).await?;
+        anyhow::Ok([cpu_us, (major_faults(&chat)? - faults) / count as f64])
+    };
+    let ([cold_us, reads], [warm_us, _]) = (round().await?, round().await?);
+    Ok([(cold_us - warm_us).max(0.0), reads])
+}
+
+fn major_faults(chat: &Chat) -> Result<f64> {
+    let of = |process: &u32| Ok(usage::stat(*process)?[9].parse::<f64>()?);
+    chat.processes.iter().map(of).sum()
+}
+
+/// The CPU of a purge round for each stored byte, including that of a start. It erases a sender of [`cold_send`],
+/// and the workload's edits and deletions make the round rewrite every run.
+pub(super) async fn purge(nodes: &mut [Node]) -> Result<f64> {
+    let path = "default/users/stranger-0/erasures";
+    let receipt = call(&api_of(&nodes[0])?, "POST", path, &json!({})).await?;
+    let (_, bytes) = stored::segment_files(&nodes[0])?;
+    node::restart_all_with(nodes, &["erase.deadline_s=40"]).await?;
+    let Some(id) = receipt["id"].as_str() else {
+        bail!("the receipt has no id: {receipt}");
+    };
+    let (api, path) = (api_of(&nodes[0])?, format!("default/erasures/{id}"));
+    let purged = async {
+        // The API refuses the request while shard 0 changes its leader.
+        let has_ended = |it: Value| it["stage"] == "purged" || it["stage"] == "complete";
+        while !call(&api, "GET", &path, &Value::Null)
+            .await
+            .is_ok_and(has_ended)
+        {
+            sleep(Duration::from_millis(250)).await;
+        }
+    };
+    ensure!(timeout(WITHIN, purged).await.is_ok(), "no purge round ends");
+    let seconds: Result<f64> = nodes.iter().map(node::cpu_seconds).sum();
+    Ok(1e6 * seconds? / bytes)
+}
+
+/// The CPU of a subscription, until the session has the presence of all its contacts.
+pub(super) async fn presence(chat: &Chat) -> Result<f64> {
+    let users = names("watcher", WATCHERS);
+    let from = |first: usize| users.iter().cycle().skip(first).take(CONTACTS);
+    let mut devices = open_all(chat, &users, 0).await?;
+    // A user sees the presence only of those who have written to them.
+    let sends = devices.iter_mut().enumerate();
+    try_join_all(sends.map(|(at, device)| send(device, from(at + 1).cloned()))).await?;
+    sleep(Duration::from_secs(2)).await;
+    let subscribe = async |(at, device): (usize, &mut Device)| {
+        let users = from(at + WATCHERS - CONTACTS).map(|name| UserId::of("default", name).0);
+        let users = users.collect();
+        let body = Body::PresenceSubscribe(PresenceSubscribe { users });
+        device.link.queue(&Frame::new(1, body));
+        device.link.flush().await?;
+        let mut missing = CONTACTS;
+        while missing > 0 {
+            let frame = Frame::decode(device.link.frame().await?)?;
+            missing -= usize::from(matches!(frame.body, Some(Body::Presence(_))));
+        }
+        anyhow::Ok(())
+    };
+    let all = try_join_all(devices.iter_mut().enumerate().map(subscribe));
+    cpu_us(chat, WATCHERS, async { all.await.map(drop) }).await
+}
+
+/// The CPU of a channel's message, for each online member.
+pub(super) async fn channel(nodes: &[Node]) -> Result<f64> {
+    let large = Large {
+        chat: Chat::at(nodes)?,
+        members: CHANNEL_MEMBERS,
+        node: nodes.first(),
+    };
+    let round = group::round(&large, CHANNEL_ONLINE, SECONDS).await?;
+    Ok(round.cost.cpu_us)
+}
+
+/// The CPU that a webhook adds to a send. Pushes go through the same queues. The webhook stays.
+pub(super) async fn push(nodes: &[Node]) -> Result<f64> {
+    let chat = Chat::at(nodes)?;
+    let without = paced::round(&chat, PUSHES_PER_SECOND, SECONDS).await?;
+    let listener = TcpListener::bind(node::at(0)).await?;
+    let url = format!("http://{}/", listener.local_addr()?);
+    let endpoint = tokio::spawn(backend::serve(listener, |_| Ok(())));
+    let webhook = json!({"url": url, "events": ["message.created"]});
+    call(
+        &api_of(&nodes[0])?,
+        "PUT",
+        "default/webhooks/bench",
+        &webhook,
+    )
+    .await?;
+    let with = paced::round(&chat, PUSHES_PER_SECOND, SECONDS).await?;
+    endpoint.abort();
+    Ok((with.cost.cpu_us - without.cost.cpu_us).max(0.0))
+}
