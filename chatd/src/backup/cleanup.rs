@@ -121,15 +121,27 @@ impl<'a> Cleanup<'a> {
     }
 
     /// Deletes the manifests of this cluster's backups that have expired. Those that cannot be read stay.
-    pub(super) async fn expire(&mut self, policy: Policy, is_full_check: bool) -> Result<()> {
+    pub(super) async fn expire(
+        &mut self,
+        policy: Policy,
+        is_full_check: bool,
+        copies_media: bool,
+    ) -> Result<()> {
         let (cluster, repository) = (self.jobs.cluster, self.repository);
         for id in self.expired(policy, is_full_check).await? {
             let found = repository.read(cluster, id.clone()).await?;
-            if found.is_none_or(|it| it.manifest.is_err()) {
+            let Some(manifest) = found.and_then(|it| it.manifest.ok()) else {
                 continue;
-            }
+            };
             if self.remove_manifest(cluster, &id).await? {
                 tracing::info!(backup = id, "a backup has expired");
+                if !copies_media && !manifest.lists(Kind::Media).is_empty() {
+                    tracing::warn!(
+                        backup = id,
+                        "the expired backup had media files, and new ones have none because `backup.media` \
+                         is off: a file that the media storage has lost may have no copy left"
+                    );
+                }
             } else if !is_full_check {
                 // The newer ones are probably locked too.
                 break;
@@ -177,14 +189,23 @@ impl<'a> Cleanup<'a> {
     }
 
     /// When the oldest backup of this cluster or of its ancestors started, or 0 without any. It is
-    /// `None` if a manifest cannot be read.
+    /// `None` if a manifest cannot be read, or if an ancestor has left objects of backups that may be older.
     pub(super) async fn oldest_ms(&self) -> Result<Option<u64>> {
         let all = self.repository.backups_of(&self.lineage()).await?;
         let times = all
             .iter()
             .map(|it| Some(it.manifest.as_ref().ok()?.created_ms));
         let times: Option<Vec<_>> = times.collect();
-        Ok(times.map(|times| times.into_iter().min().unwrap_or(0)))
+        let oldest_ms = times.map(|times| times.into_iter().min().unwrap_or(0));
+        if oldest_ms > Some(self.jobs.oldest_backup_ms) {
+            for ancestor in &self.jobs.ancestors {
+                let has_backups = all.iter().any(|it| it.cluster == *ancestor);
+                if has_backups && self.has_unneeded(*ancestor).await.unwrap_or(true) {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(oldest_ms)
     }
 
     /// Removes the lists and pieces that no manifest of a cluster names.
@@ -210,10 +231,7 @@ impl<'a> Cleanup<'a> {
         };
         let mut ids = self.repository.ids(&[cluster]).await?;
         ids.retain(|(_, id)| only.is_none_or(|it| it.id != *id));
-        let count = u16::try_from(self.caller.shards.map().len_with_system())?;
-        let step = u16::try_from((MAX_NAMES / ids.len().max(1)).max(1))?;
-        for first in (0..count).step_by(step.into()) {
-            let shards = first..count.min(first.saturating_add(step));
+        for shards in self.shard_ranges(ids.len())? {
             for (shard, lists) in shards.clone().zip(self.needed_lists(&ids, shards).await?) {
                 let mut unneeded = self.candidates(cluster, shard, only).await?;
                 for (list, _) in lists.values() {
@@ -225,6 +243,34 @@ impl<'a> Cleanup<'a> {
             }
         }
         Ok(left)
+    }
+
+    /// Whether a sweep of a cluster's folder would remove anything.
+    async fn has_unneeded(&self, cluster: u64) -> Result<bool> {
+        let ids = self.repository.ids(&[cluster]).await?;
+        for shards in self.shard_ranges(ids.len())? {
+            for (shard, lists) in shards.clone().zip(self.needed_lists(&ids, shards).await?) {
+                let mut unneeded = self.candidates(cluster, shard, None).await?;
+                for (list, _) in lists.values() {
+                    unneeded.remove(&list.path());
+                }
+                self.spare_pieces(lists, &mut unneeded).await?;
+                if !unneeded.is_empty() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// All shards, in ranges whose lists fit into memory for so many backups.
+    fn shard_ranges(&self, backups: usize) -> Result<Vec<Range<u16>>> {
+        let count = u16::try_from(self.caller.shards.map().len_with_system())?;
+        let step = u16::try_from((MAX_NAMES / backups.max(1)).max(1))?;
+        let firsts = (0..count).step_by(step.into());
+        Ok(firsts
+            .map(|first| first..count.min(first.saturating_add(step)))
+            .collect())
     }
 
     /// A shard's pieces in `only`, or else all of its objects in the cluster's folder.

@@ -78,7 +78,11 @@ impl Destination {
             keep_daily: backup.keep_daily,
             keys_file: backup.encryption_keys_file.clone(),
             max_age_s: backup.max_age_s,
-            media: Place::of(settings, false)?.filter(|_| backup.media),
+            media: if backup.media {
+                Place::configured(settings, false)?
+            } else {
+                None
+            },
         }))
     }
 

@@ -316,7 +316,7 @@ impl Runner {
         let mut cleanup = Cleanup::new(&self.caller, upload.repository, job, jobs);
         let is_full_check = upload.plan.base.is_none();
         cleanup
-            .expire(policy, is_full_check)
+            .expire(policy, is_full_check, self.destination.media.is_some())
             .await
             .unwrap_or_else(warn);
         // The data of an expired backup counts as present until its objects are gone.

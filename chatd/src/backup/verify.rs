@@ -29,6 +29,8 @@ pub(super) struct Verification<'a> {
     missing_files: u64,
     addresses: Vec<String>,
     max_addresses: usize,
+    /// The characters of each address that are shown.
+    address_chars: usize,
 }
 
 impl<'a> Verification<'a> {
@@ -48,6 +50,7 @@ impl<'a> Verification<'a> {
             missing_files: 0,
             addresses: Vec::new(),
             max_addresses,
+            address_chars: usize::MAX,
         };
         verification.count_fault(repository.erasures(cluster).await)?;
         Ok(verification)
@@ -85,10 +88,11 @@ impl<'a> Verification<'a> {
             return self.repository.pieces(list).await;
         }
         let mut pieces = Vec::new();
-        for file in self.repository.files(list).await? {
+        for mut file in self.repository.files(list).await? {
             pieces.extend(list.layout.file_pieces(list.shard, &file));
             self.missing_files += u64::from(file.is_missing);
             if file.is_missing && self.addresses.len() < self.max_addresses {
+                file.address.truncate(self.address_chars);
                 self.addresses.push(file.address);
             }
         }
@@ -108,8 +112,7 @@ impl<'a> Verification<'a> {
         if self.missing_files > 0 {
             bail!(
                 "media files are missing, because the media storage lost them before a backup could \
-                 copy them. All else can be restored. These are {} of {}: {}",
-                self.addresses.len(),
+                 copy them. All else can be restored. Missing files: {}. Their addresses begin with: {}",
                 self.missing_files,
                 self.addresses.join(" ")
             );
@@ -139,6 +142,8 @@ pub(super) async fn run(
     let found = repository.find(&job.backup).await?;
     let manifest = found.manifest?;
     let mut verification = Verification::begin(repository, &manifest, NAMED_FILES).await?;
+    // The error is logged, and the second half of an address is its secret.
+    verification.address_chars = 32;
     let mut progress = ShardProgress {
         total_bytes: manifest.bytes(),
         ..ShardProgress::default()

@@ -25,8 +25,16 @@ pub(crate) struct Place {
 impl Place {
     /// Returns `None` if media is off.
     pub(crate) fn of(settings: &Settings, is_cluster: bool) -> Result<Option<Self>> {
+        if settings.media.enabled {
+            Self::configured(settings, is_cluster)
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// The same, even if users may not upload and download.
+    pub(crate) fn configured(settings: &Settings, is_cluster: bool) -> Result<Option<Self>> {
         let location = match &settings.media.url {
-            _ if !settings.media.enabled => return Ok(None),
             Some(url) => url.parse().context("media.url")?,
             None if is_cluster => return Ok(None),
             None => Location::Folder(settings.data.join("media")),

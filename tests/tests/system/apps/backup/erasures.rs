@@ -149,3 +149,31 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
     assert!(node.restart().is_err());
     assert!(node.log().contains("must apply later erasures"));
 }
+
+#[test]
+fn a_receipt_waits_for_the_objects_that_an_ancestor_has_not_removed() {
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, destination) = (folder.path(), folder.path().join("destination"));
+    let [backup, restore] =
+        ["backup", "restore"].map(|it| format!("{it}.url={}", destination.display()));
+    let (mut old, api) = one_node(folder, &[&backup, "erase.deadline_s=4"]);
+    api.put("/users/ann", json!({}));
+    api.chatctl(&old, &["backup", "create"]);
+    let erasure = api.post("/users/ann/erasures", json!({}));
+    let stage =
+        |api: &Api| api.get(&format!("/erasures/{}", text(&erasure["id"])))["stage"].clone();
+    until("the disks are purged", || stage(&api) == "purged");
+    api.chatctl(&old, &["backup", "create", "--keep-last", "1"]);
+    old.kill();
+    let mut pieces = files_below(&destination).unwrap().into_iter();
+    let piece = pieces.find(|it| it.to_string_lossy().contains("/segments/"));
+    let left = piece.unwrap().with_extension("99");
+    fs::write(&left, "a piece of the expired backup").unwrap();
+
+    let (new, api) = one_node(folder, &[&backup, &restore]);
+    api.chatctl(&new, &["backup", "create"]);
+    assert_eq!(stage(&api), "purged");
+    fs::remove_file(left).unwrap();
+    api.chatctl(&new, &["backup", "create"]);
+    assert_eq!(stage(&api), "complete");
+}

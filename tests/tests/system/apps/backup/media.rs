@@ -103,6 +103,29 @@ async fn a_restored_cluster_takes_a_lost_file_from_the_backups_of_its_ancestor()
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_stays_while_media_is_off_and_expires_with_a_warning_without_backup_media()
+-> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let mut node = Node::start_with(manual.backing_up(&members).set(&["backup.media=true"]))?;
+    upload(&manual, &node, "ann", "note.txt", b"note")?;
+    manual.run(&node, "chatctl backup create")?;
+    let lost = files_below(&node.data().join("media/files"))?.remove(0);
+    fs::remove_file(&lost)?;
+    for (setting, stays) in [("media.enabled=false", true), ("backup.media=false", false)] {
+        node.kill();
+        node.launch_with(&[setting])?;
+        node.wait_ready(chat_tests::node::READY_WITHIN)?;
+        manual.run(&node, "chatctl backup create --keep-last 1")?;
+        let objects = files_below(manual.folder())?;
+        ensure!(objects.iter().any(|it| name(it).starts_with(name(&lost))) == stays);
+    }
+    node.wait_until(chat_tests::node::READY_WITHIN, |it| {
+        Ok(it.log().contains("may have no copy left"))
+    })
+}
+
 /// Corrupts every unencrypted list of media files.
 pub(super) fn corrupt_media_lists(manual: &Manual) -> Result<()> {
     let mut lists = files_below(manual.folder())?;
@@ -133,7 +156,11 @@ async fn lost_files_are_reported_and_a_restore_lists_what_it_cannot_recover() ->
         admin(&node).metrics().await?.text,
         "chatd_backup_missing_media_files 2\n"
     );
-    manual.fails(&node, "chatctl backup verify", 5, name(&stored[0]))?;
+    manual.fails(&node, "chatctl backup verify", 5, &name(&stored[0])[..32])?;
+    ensure!(
+        !node.log().contains(name(&stored[0])),
+        "the log has a secret"
+    );
 
     let objects = files_below(manual.folder())?;
     let copy = objects
