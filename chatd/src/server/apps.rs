@@ -231,9 +231,11 @@ impl Apps {
         let api_bytes = super::memory::sizes(settings, settings.cluster.shards).api_bytes;
         let keys = Arc::new(api::keys::Keys::default());
         tokio::spawn(watchdog.task("API keys", Arc::clone(&keys).follow(caller.clone())));
+        let memory = api::MemoryPools::new(api_bytes);
+        let short = Arc::clone(&memory.short);
         let router = api::router(Arc::new(Api {
-            memory: api::MemoryPools::new(api_bytes),
-            caller,
+            memory,
+            caller: caller.yielding(move || api::memory::is_full(&short)),
             eraser,
             limits: settings.protocol_limits(),
             issuer: admin.parts.authenticator.issuer(),

@@ -550,6 +550,24 @@ fn a_key_in_use_outlasts_the_quorum_of_shard_0_unless_it_was_revoked_before() {
     assert_eq!([status(&revoked), status(&kept)], [503, 403]);
 }
 
+/// The pool has room for 64 reads.
+#[test]
+fn reads_that_wait_for_a_leader_leave_their_memory_to_others() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut nodes, apis) = three_nodes(folder.path(), &["edge.memory_bytes=256Mi"]);
+    nodes[1..].iter_mut().for_each(chat_tests::node::Node::kill);
+    let read = || {
+        apis[0]
+            .call("GET", "/users/ann/conversations", &Value::Null)
+            .0
+    };
+    let statuses = std::thread::scope(|scope| {
+        let reads = [(); 100].map(|()| scope.spawn(read));
+        BTreeSet::from(reads.map(|it| it.join().unwrap()))
+    });
+    assert_eq!(statuses, [503].into());
+}
+
 #[test]
 fn an_app_over_its_rate_limit_gets_429_and_other_apps_do_not() {
     let folder = tempfile::tempdir().unwrap();
