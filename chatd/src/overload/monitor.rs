@@ -61,11 +61,17 @@ pub(crate) struct Watched {
     shards: Shards,
 }
 
-/// The memory budget for a value of `edge.memory_bytes`: 0 means three quarters of the memory limit.
+/// The default budget of the smallest memory limit.
+const MIN_BUDGET_BYTES: u64 = 72 << 20;
+
+/// The memory budget for a value of `edge.memory_bytes`: 0 means three quarters of the memory limit. A value
+/// above a cgroup's limit counts as 0, because the node would be killed before it sheds load.
 pub(crate) fn memory_budget_bytes(setting: u64) -> u64 {
-    match setting {
-        0 => memory_limit::bytes().map_or(u64::MAX, |bytes| bytes / 4 * 3),
-        bytes => bytes,
+    let limit = memory_limit::bytes();
+    if setting == 0 || memory_limit::is_limited() && limit.is_some_and(|it| setting > it) {
+        limit.map_or(u64::MAX, |bytes| bytes / 4 * 3)
+    } else {
+        setting
     }
 }
 
@@ -73,6 +79,17 @@ pub(crate) fn memory_budget_bytes(setting: u64) -> u64 {
 pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
     let cap = memory_budget_bytes(cap_bytes);
     tracing::info!(memory_bytes = cap, "the memory budget is set");
+    if cap < cap_bytes {
+        tracing::warn!(
+            cap_bytes,
+            "`edge.memory_bytes` is above the memory limit, so it is ignored"
+        );
+    } else if cap < MIN_BUDGET_BYTES {
+        tracing::warn!(
+            cap_bytes,
+            "`edge.memory_bytes` is below 72 MiB, so the node may refuse all clients: raise it or leave it unset"
+        );
+    }
     let mut overload = Overload::default();
     let mut told = [Told::default(); OverloadSignal::ALL.len()];
     let mut looks = tokio::time::interval(Duration::from_millis(LOOK_MS));

@@ -66,7 +66,8 @@ fn the_memory_budget_follows_the_limit_of_a_parent_cgroup() -> Result<()> {
     let Some(cgroup) = cgroup(400) else {
         return Ok(());
     };
-    let node = Node::start_with(options(Some(&cgroup), &["edge.memory_request_bytes=64Mi"])?.0)?;
+    let ignored = ["edge.memory_request_bytes=64Mi", "edge.memory_bytes=2Gi"];
+    let node = Node::start_with(options(Some(&cgroup), &ignored)?.0)?;
     assert_eq!(
         node.metric("chatd_memory_limit_bytes")?,
         f64::from(300 << 20)
