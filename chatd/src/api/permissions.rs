@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::{Json, body::Bytes};
+use axum::{Extension, Json, body::Bytes};
 use chat_proto::{
     frame::{self, Body},
     ids::ShardId,
@@ -24,7 +24,10 @@ use super::{
     groups::{self, Group},
     input::{self, Context, id_bytes},
 };
-use crate::{app_json::permissions::GroupPermissions, caller::unexpected, erasure::SERVER_NAME};
+use crate::{
+    app_json::permissions::GroupPermissions, caller::unexpected, erasure::SERVER_NAME,
+    logging::audit::Detail,
+};
 
 /// How often a shard is asked whether it has a new policy.
 const SPREAD_POLL: Duration = Duration::from_millis(20);
@@ -95,8 +98,9 @@ pub(super) async fn get_permissions(
 pub(super) async fn set_permissions(
     Access(context): Access<USERS_WRITE>,
     body: Bytes,
-) -> Result<Json<AppPermissions>, Error> {
+) -> Result<(Extension<Detail>, Json<AppPermissions>), Error> {
     let mut update: AppPermissions = input::json(&body)?;
+    let detail = Detail::of_set_fields("permissions", &update);
     let (app, home) = app_and_home(&context)?;
     let mut change = PolicyChange {
         app,
@@ -124,7 +128,7 @@ pub(super) async fn set_permissions(
         })
         .try_collect::<()>()
         .await?;
-    Ok(Json(policy.into()))
+    Ok((Extension(detail), Json(policy.into())))
 }
 
 /// Changes who may do what in a group.
@@ -133,14 +137,17 @@ pub(super) async fn set_permissions(
 pub(super) async fn set_group_permissions(
     Access(context): Access<GROUPS_WRITE>,
     body: Bytes,
-) -> Result<Json<Group>, Error> {
+) -> Result<(Extension<Detail>, Json<Group>), Error> {
     context.api.caller.check_feature(Feature::Permissions)?;
+    let update: GroupPermissions = input::json(&body)?;
+    let detail = Detail::of_set_fields("permissions", &update);
     let configure = frame::GroupConfigure {
-        permissions: Some(input::json::<GroupPermissions>(&body)?.into()),
+        permissions: Some(update.into()),
         op_id: id_bytes(context.operation_id()?),
         group: context.id("group")?,
     };
-    groups::change(&context, SERVER_NAME, Body::GroupConfigure(configure)).await
+    let group = groups::change(&context, SERVER_NAME, Body::GroupConfigure(configure)).await?;
+    Ok((Extension(detail), group))
 }
 
 fn app_and_home(context: &Context) -> Result<(u64, ShardId), Error> {

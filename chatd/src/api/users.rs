@@ -1,6 +1,6 @@
 //! The routes for users, their devices and their tokens.
 
-use axum::{Json, body::Bytes, http::StatusCode};
+use axum::{Extension, Json, body::Bytes, http::StatusCode};
 use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body},
@@ -25,7 +25,7 @@ use super::{
     error::Error,
     input::{self, BATCH_CONCURRENCY, Context, ItemResult, Page},
 };
-use crate::{app_json::Id, caller::unexpected, clock};
+use crate::{app_json::Id, caller::unexpected, clock, logging::audit::Detail};
 
 const DEFAULT_TOKEN_SECONDS: u32 = 3_600;
 const MAX_TOKEN_SECONDS: u32 = 30 * 86_400;
@@ -167,7 +167,7 @@ pub(super) async fn put_users(
 pub(super) async fn issue_token(
     Access(context): Access<TOKENS_WRITE>,
     body: Bytes,
-) -> Result<Json<Token>, Error> {
+) -> Result<(Extension<Detail>, Json<Token>), Error> {
     let TokenRequest {
         ttl_seconds,
         device,
@@ -193,10 +193,14 @@ pub(super) async fn issue_token(
     let now_ms = clock::now().unix_ms;
     let expires_s = now_ms.div_ceil(1000) + u64::from(seconds);
     let device = device.map(|device| DeviceId(device.0));
-    Ok(Json(Token {
+    let token = Token {
         token: issuer.issue(&context.app, name, device, now_ms, expires_s),
         expires_ms: expires_s * 1000,
-    }))
+    };
+    Ok((
+        Extension(Detail("ttl_seconds", seconds.into())),
+        Json(token),
+    ))
 }
 
 /// Revokes every token that was issued before now, by any issuer, and closes the user's connections.

@@ -28,16 +28,22 @@ pub(super) static QUEUE: OnceLock<Queue> = OnceLock::new();
 pub(crate) static DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
 static REOPENS: AtomicBool = AtomicBool::new(false);
 
+/// Refuses a value of `logging.audit` that cannot name a file. It creates nothing.
+pub(crate) fn check(path: &Path) -> Result<()> {
+    ensure!(
+        path == Path::new("stderr") || path.components().count() > 1 && !path.is_dir(),
+        "`logging.audit` is {}: write stderr or a file's path such as ./audit.log, or leave it unset",
+        path.display()
+    );
+    Ok(())
+}
+
 /// Starts the audit log at the place that `logging.audit` names.
 pub(super) fn start(path: &Path) -> Result<()> {
+    check(path)?;
     let queue = if path == Path::new("stderr") {
         Queue::start(&DROPPED, |line| io::stderr().write_all(line))?
     } else {
-        ensure!(
-            path.components().count() > 1,
-            "`logging.audit` is {}: write stderr or a path such as ./audit.log, or leave it unset",
-            path.display()
-        );
         let open = |path: &Path| File::options().append(true).create(true).open(path);
         let mut file = open(path).with_context(|| {
             format!(
@@ -45,13 +51,15 @@ pub(super) fn start(path: &Path) -> Result<()> {
                 path.display()
             )
         })?;
-        let path = path.to_owned();
+        let (path, mut retries) = (path.to_owned(), false);
         Queue::start(&DROPPED, move |line| {
-            if REOPENS.swap(false, Relaxed) {
+            if REOPENS.swap(false, Relaxed) || retries {
                 match open(&path) {
-                    Ok(new) => file = new,
+                    Ok(new) => (file, retries) = (new, false),
+                    Err(_) if retries => {}
                     Err(error) => {
-                        tracing::error!(%error, "the audit log stays in its previous file")
+                        retries = true;
+                        tracing::error!(%error, "the audit log stays in its previous file until its path can be opened");
                     }
                 }
             }
@@ -88,6 +96,17 @@ pub(crate) struct Entry {
 /// A parameter that a handler adds to the line, as an extension of its response.
 #[derive(Clone)]
 pub(crate) struct Detail(pub(crate) &'static str, pub(crate) Value);
+
+impl Detail {
+    /// The fields of a change that are not null. They must hold no user's text.
+    pub(crate) fn of_set_fields(name: &'static str, change: &impl Serialize) -> Self {
+        let mut fields = serde_json::to_value(change).unwrap_or_default();
+        if let Value::Object(fields) = &mut fields {
+            fields.retain(|_, it| !it.is_null());
+        }
+        Self(name, fields)
+    }
+}
 
 impl Entry {
     /// Returns `None` if no audit log is written.

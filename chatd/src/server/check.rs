@@ -20,6 +20,7 @@ pub fn problems(settings: &Settings) -> Vec<String> {
     let (tls, admin) = (&settings.tls, &settings.admin);
     let checks = [
         logging::filter(settings).map(drop),
+        (settings.logging.audit.as_deref()).map_or(Ok(()), logging::audit::check),
         volume::check(settings),
         super::memory::check(settings, settings.cluster.shards, memory_limit()),
         key_pair(tls.certificate.as_ref(), tls.key.as_ref()).context("tls.certificate and tls.key"),

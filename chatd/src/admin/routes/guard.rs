@@ -157,7 +157,9 @@ pub(super) async fn audit(
             entry.params = serde_json::from_slice(&body).unwrap_or_default();
         }
         entry.params.retain(|name, it| {
-            matches!(&name[..], "app" | "scopes" | "mode") || it.is_number() || it.is_boolean()
+            matches!(&name[..], "app" | "scopes" | "mode" | "age" | "size")
+                || it.is_number()
+                || it.is_boolean()
         });
         for (name, value) in params.iter().flatten() {
             entry.add(name, value);

@@ -119,6 +119,16 @@ fn a_required_feature_level_passes_only_if_this_version_supports_it() -> Result<
 }
 
 #[test]
+fn an_audit_log_that_names_no_file_is_a_mistake() -> Result<()> {
+    let folder = complete(chat_tests::port::own_port()?)?;
+    for (value, code) in [("stdout", 2), ("/tmp/", 2), ("stderr", 0), ("./audit", 0)] {
+        let (found, errors) = check(folder.path(), &[&format!("logging.audit={value}")])?;
+        assert_eq!(found, Some(code), "{value}: {errors}");
+    }
+    Ok(())
+}
+
+#[test]
 fn the_operator_can_check_another_memory_limit_than_that_of_the_process() -> Result<()> {
     for (mib, code) in [(105, 2), (106, 0), (0, 0)] {
         let output = Command::new(binary("chatd")?)

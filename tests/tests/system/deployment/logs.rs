@@ -138,6 +138,42 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     let lines = read(&node, &path, 2)?;
     assert_eq!(lines[0]["params"]["id"].as_str().map(str::len), Some(16));
     assert_eq!(lines[1]["params"]["messages"], true);
+
+    fs::remove_file(&path)?;
+    fs::create_dir(&path)?;
+    signal(node.process().unwrap(), Signal::HUP);
+    node.wait_until(READY_WITHIN, |it| {
+        call(api, "chatd_dev", "GET ~/users/zoe", "");
+        Ok(it.log().contains("stays in its previous file"))
+    })?;
+    fs::remove_dir(&path)?;
+    call(
+        node.admin(),
+        TOKEN,
+        "PUT /v1/retention",
+        r#"{"age": "30d", "confirm": true}"#,
+    );
+    call(
+        api,
+        "chatd_dev",
+        "PATCH ~/permissions",
+        r#"{"upload": false}"#,
+    );
+    call(
+        api,
+        "chatd_dev",
+        "POST ~/users/zoe/tokens",
+        r#"{"ttl_seconds": 60}"#,
+    );
+    let recorded = [
+        r#""age":"30d""#,
+        r#""permissions":{"upload":false}"#,
+        r#""ttl_seconds":60"#,
+    ];
+    node.wait_until(READY_WITHIN, |_| {
+        let lines = fs::read_to_string(&path).unwrap_or_default();
+        Ok(recorded.iter().all(|it| lines.contains(it)))
+    })?;
     Ok(())
 }
 
