@@ -10,8 +10,8 @@
 #   ctl.sh wipe NODE VOLUME        deletes the files of a PersistentVolume on a node that is powered off
 #   ctl.sh partition NODE          takes the network link of a node down
 #   ctl.sh heal NODE               brings the link up again
-#   ctl.sh stop-apiserver          kills the API server
-#   ctl.sh start-apiserver         starts it again
+#   ctl.sh stop-apiserver          kills the API server and the controller manager
+#   ctl.sh start-apiserver         starts them again
 #   ctl.sh audit-log               prints the write requests of the operator, one JSON object per line
 #   ctl.sh node NODE COMMAND...    runs a command in all namespaces of a node
 set -euo pipefail
@@ -46,7 +46,7 @@ wipe)
 	;;
 partition) in_control ip link set "v-$node" down ;;
 heal) in_control ip link set "v-$node" up ;;
-stop-apiserver) stop kube-apiserver ;;
+stop-apiserver) stop_apiserver ;;
 start-apiserver) alive kube-apiserver || start_apiserver ;;
 audit-log) cat "$RUN/log/audit" ;;
 node) exec nsenter --target "$(init_of "$i")" --all "$@" ;;

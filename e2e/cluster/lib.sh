@@ -97,6 +97,18 @@ start_apiserver() {
 		--audit-policy-file="$HERE/conf/audit-policy.yaml" --audit-log-path="$RUN/log/audit" \
 		--default-not-ready-toleration-seconds=30 --default-unreachable-toleration-seconds=30
 	wait_for 180 "the API server" k get --raw /readyz
+	# The controller manager exits if it starts before the API server has created the bootstrap roles.
+	spawn_in_control kube-controller-manager kube-controller-manager --kubeconfig="$RUN/kube-controller-manager.conf" \
+		--secure-port=0 --leader-elect=false --use-service-account-credentials \
+		--root-ca-file="$pki/ca.crt" --service-account-private-key-file="$pki/sa.key" \
+		--node-monitor-grace-period=20s --node-monitor-period=2s
+}
+
+# A real controller manager exits when it cannot renew its lease. This one has none, and would evict the pods of
+# healthy nodes, whose heartbeats it sees up to a minute late after the outage.
+stop_apiserver() {
+	stop kube-apiserver
+	stop kube-controller-manager
 }
 
 # The pid of process 1 of node $1, as the host sees it.

@@ -52,11 +52,6 @@ spawn_in_control etcd etcd --data-dir "$RUN/etcd" --unsafe-no-fsync --logger zap
 	--listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 \
 	--listen-peer-urls http://127.0.0.1:2380
 start_apiserver
-# The controller manager exits if it starts before the API server has created the bootstrap roles.
-spawn_in_control kube-controller-manager kube-controller-manager --kubeconfig="$RUN/kube-controller-manager.conf" \
-	--secure-port=0 --leader-elect=false --use-service-account-credentials \
-	--root-ca-file="$PKI/ca.crt" --service-account-private-key-file="$PKI/sa.key" \
-	--node-monitor-grace-period=20s --node-monitor-period=2s
 spawn_in_control kube-scheduler kube-scheduler --kubeconfig="$RUN/kube-scheduler.conf" --secure-port=0 --leader-elect=false
 render Corefile >"$RUN/Corefile"
 spawn_in_control coredns coredns -conf "$RUN/Corefile"
