@@ -107,6 +107,15 @@ pub(crate) fn written_bytes(process: u32) -> Result<[f64; 2]> {
     Ok([written?, dirtied?])
 }
 
+/// Bytes that a process has fetched from block devices.
+///
+/// # Errors
+/// If the process is gone.
+pub(crate) fn read_bytes(process: u32) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{process}/io"))?;
+    field(&text, "read_bytes:").context("read_bytes")
+}
+
 /// Seconds of CPU of a process and of its children that have ended: user, and kernel.
 ///
 /// # Errors

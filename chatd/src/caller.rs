@@ -25,8 +25,6 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause after the first attempt. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// A request with a shorter pause does not yield, so that it outlasts a leadership transfer.
-const YIELDING_PAUSE: Duration = Duration::from_millis(160);
 const MAX_PAUSE: Duration = Duration::from_millis(400);
 
 /// A handle for requests to shards. It is cheap to clone.
@@ -34,8 +32,6 @@ const MAX_PAUSE: Duration = Duration::from_millis(400);
 pub(crate) struct Caller {
     sessions: Arc<Sessions>,
     pub(crate) shards: Shards,
-    /// Whether other requests wait for the memory that this caller's requests hold.
-    is_crowded: Option<Arc<dyn Fn() -> bool + Send + Sync>>,
 }
 
 /// The error for an answer of the wrong kind.
@@ -45,20 +41,7 @@ pub(crate) fn unexpected() -> Refusal {
 
 impl Caller {
     pub(crate) const fn new(sessions: Arc<Sessions>, shards: Shards) -> Self {
-        Self {
-            sessions,
-            shards,
-            is_crowded: None,
-        }
-    }
-
-    /// Makes requests stop waiting for a shard's leader while `is_crowded` is true. They would otherwise hold up
-    /// the requests for healthy shards.
-    pub(crate) fn yielding(self, is_crowded: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Self {
-            is_crowded: Some(Arc::new(is_crowded)),
-            ..self
-        }
+        Self { sessions, shards }
     }
 
     /// Refuses a feature that the cluster's level lacks, because older nodes do not know its requests.
@@ -91,10 +74,6 @@ impl Caller {
                     },
                     None | Some(ToSession::NotLed(_) | ToSession::Led(_)) => {}
                     Some(answer) => return Ok(answer),
-                }
-                let is_leaderless = pause >= YIELDING_PAUSE && last.code == Code::Unavailable;
-                if is_leaderless && self.is_crowded.as_ref().is_some_and(|it| it()) {
-                    return Err(last.clone());
                 }
                 sleep(pause).await;
                 pause = (pause * 2).min(MAX_PAUSE);

@@ -1,6 +1,12 @@
 //! Measures the unit costs of presence, channels, pushes, purges and cold reads on three nodes.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use anyhow::{Result, bail, ensure};
 use chat_wire::{
@@ -81,33 +87,43 @@ pub(super) async fn cold_send(nodes: &mut [Node], population: u64) -> Result<[f6
     let chat = Chat::at(nodes)?;
     let mut senders = open_all(&chat, &names("stranger", COLD_SENDERS), 0).await?;
     let population = usize::try_from(population)?;
-    let count = COLD_INBOXES.min(population);
-    let mut round = async || {
-        let faults = major_faults(&chat)?;
+    let count = COLD_INBOXES.min(population / 2);
+    let mut round = async |skipped: usize| {
+        // No sender has written to its receivers before.
+        senders.rotate_left(1);
+        let pages = read_pages(&chat)?;
         let sends = senders.iter_mut().enumerate().map(|(first, sender)| {
             let users = (first..count).step_by(COLD_SENDERS);
-            send(sender, users.map(|it| mixed::name(population - 1 - it)))
+            send(
+                sender,
+                users.map(|it| mixed::name(population - 1 - skipped - it)),
+            )
         });
         let all = async { try_join_all(sends).await.map(drop) };
         let cpu_us = cpu_us(&chat, count, all).await?;
-        anyhow::Ok([cpu_us, (major_faults(&chat)? - faults) / count as f64])
+        anyhow::Ok([cpu_us, (read_pages(&chat)? - pages) / count as f64])
     };
-    let ([cold_us, reads], [warm_us, _]) = (round().await?, round().await?);
+    // Other inboxes load the indexes and filters, which a running node has in memory.
+    round(count).await?;
+    let ([cold_us, reads], [warm_us, _]) = (round(0).await?, round(0).await?);
     Ok([(cold_us - warm_us).max(0.0), reads])
 }
 
-fn major_faults(chat: &Chat) -> Result<f64> {
-    let of = |process: &u32| Ok(usage::stat(*process)?[9].parse::<f64>()?);
+/// The pages that the nodes have read from the disk. Adjacent ones may share a request.
+fn read_pages(chat: &Chat) -> Result<f64> {
+    let of = |process: &u32| Ok(usage::read_bytes(*process)? / 4096.0);
     chat.processes.iter().map(of).sum()
 }
 
-/// The CPU of a purge round for each stored byte, including that of a start. It erases a sender of [`cold_send`],
+/// The CPU of a purge round for each stored byte. It erases a sender of [`cold_send`],
 /// and the workload's edits and deletions make the round rewrite every run.
 pub(super) async fn purge(nodes: &mut [Node]) -> Result<f64> {
     let path = "default/users/stranger-0/erasures";
     let receipt = call(&api_of(&nodes[0])?, "POST", path, &json!({})).await?;
     let (_, bytes) = stored::segment_files(&nodes[0])?;
     node::restart_all_with(nodes, &["erase.deadline_s=40"]).await?;
+    let cpu_seconds = || nodes.iter().map(node::cpu_seconds).sum::<Result<f64>>();
+    let before = cpu_seconds()?;
     let Some(id) = receipt["id"].as_str() else {
         bail!("the receipt has no id: {receipt}");
     };
@@ -123,8 +139,7 @@ pub(super) async fn purge(nodes: &mut [Node]) -> Result<f64> {
         }
     };
     ensure!(timeout(WITHIN, purged).await.is_ok(), "no purge round ends");
-    let seconds: Result<f64> = nodes.iter().map(node::cpu_seconds).sum();
-    Ok(1e6 * seconds? / bytes)
+    Ok(1e6 * (cpu_seconds()? - before) / bytes)
 }
 
 /// The CPU of a subscription, until the session has the presence of all its contacts.
@@ -170,7 +185,12 @@ pub(super) async fn push(nodes: &[Node]) -> Result<f64> {
     let without = paced::round(&chat, PUSHES_PER_SECOND, SECONDS).await?;
     let listener = TcpListener::bind(node::at(0)).await?;
     let url = format!("http://{}/", listener.local_addr()?);
-    let endpoint = tokio::spawn(backend::serve(listener, |_| Ok(())));
+    let received = Arc::new(AtomicU64::new(0));
+    let count = Arc::clone(&received);
+    let endpoint = tokio::spawn(backend::serve(listener, move |_| {
+        count.fetch_add(1, Relaxed);
+        Ok(())
+    }));
     let webhook = json!({"url": url, "events": ["message.created"]});
     call(
         &api_of(&nodes[0])?,
@@ -181,5 +201,13 @@ pub(super) async fn push(nodes: &[Node]) -> Result<f64> {
     .await?;
     let with = paced::round(&chat, PUSHES_PER_SECOND, SECONDS).await?;
     endpoint.abort();
+    let (received, sent) = (
+        received.load(Relaxed) as f64,
+        with.delivered * SECONDS as f64,
+    );
+    ensure!(
+        received >= sent,
+        "only {received} webhooks arrived for {sent} messages"
+    );
     Ok((with.cost.cpu_us - without.cost.cpu_us).max(0.0))
 }

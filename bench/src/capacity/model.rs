@@ -141,7 +141,9 @@ pub(super) fn size(given: &Assumptions, costs: &Costs) -> Sizing {
     let purged_bytes = stored_bytes / PURGE_DAYS / SECONDS_PER_DAY;
     let written_bytes = purged_bytes
         + messages * (costs.message_written_bytes + WRITE_AMPLIFICATION * stored_per_message);
-    let cold = (at_peak(events_per_day) + connects + pages) * f64::from(given.cold_percent) / 100.0;
+    // The measured cost is that of all replicas, and only the leader reads for a connect or a page.
+    let reads = at_peak(events_per_day) + (connects + pages) / REPLICAS;
+    let cold = reads * f64::from(given.cold_percent) / 100.0;
     let (features, per_user) = (&costs.features, |count| at_peak(users * f64::from(count)));
     let cores = [
         ("Messages", messages * costs.message_cpu_us),
@@ -193,7 +195,7 @@ pub(super) fn size(given: &Assumptions, costs: &Costs) -> Sizing {
             "IOPS",
             cold * features.cold_disk_reads,
             given.disk_iops.into(),
-            2,
+            3,
         ),
         resource("Network", "Gbit/s", network_bytes * 8e-9, network, 2),
     ];
@@ -269,7 +271,7 @@ mod tests {
         assert_eq!(nodes(&["--retention-days=1", "--cores=2"]), [27, 3, 27]);
     }
 
-    /// At the peak there are 17,361 connects, pushes and channel messages a second each, and 30,556 cold reads.
+    /// At the peak there are 17,361 connects, pushes and channel messages a second each, and 25,926 cold reads.
     /// A round reads 35.9 TB in 648,000 s.
     #[test]
     fn each_feature_adds_its_rate_times_its_cost() {
@@ -284,8 +286,8 @@ mod tests {
         let given = Flags::parse_from(["bench"]).given;
         let sizing = size(&given, &Costs { features, ..COSTS });
         let cores = sizing.cores.map(|(_, cores)| format!("{cores:.1}"));
-        assert_eq!(cores[4..], ["17.4", "1.7", "3.5", "5.5", "30.6"]);
+        assert_eq!(cores[4..], ["17.4", "1.7", "3.5", "5.5", "25.9"]);
         let [cpu, .., reads, _] = &sizing.resources;
-        assert_eq!([cpu.nodes, reads.nodes], [24, 15]);
+        assert_eq!([cpu.nodes, reads.nodes], [21, 9]);
     }
 }

@@ -195,7 +195,10 @@ fn unit_costs(costs: &Costs) -> String {
         operation("A heartbeat", costs.ping_cpu_us, costs.ping_network_bytes),
         cpu("A presence subscription", features.presence_cpu_us),
         cpu(&channel, features.channel_cpu_us),
-        cpu("A push or a webhook", features.push_cpu_us),
+        cpu(
+            "A webhook, which also stands for a push",
+            features.push_cpu_us,
+        ),
         cpu(
             "A purge round, for each KB on one replica",
             1e3 * features.purge_cpu_us,

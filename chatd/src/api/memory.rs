@@ -44,11 +44,6 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
-/// Whether a read would have to wait for this pool.
-pub(crate) fn is_full(pool: &Semaphore) -> bool {
-    (pool.available_permits() as u64) < READ_BYTES
-}
-
 async fn acquire(
     api: &Api,
     pool: &Arc<Semaphore>,

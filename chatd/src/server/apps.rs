@@ -231,11 +231,9 @@ impl Apps {
         let api_bytes = super::memory::sizes(settings, settings.cluster.shards).api_bytes;
         let keys = Arc::new(api::keys::Keys::default());
         tokio::spawn(watchdog.task("API keys", Arc::clone(&keys).follow(caller.clone())));
-        let memory = api::MemoryPools::new(api_bytes);
-        let short = Arc::clone(&memory.short);
         let router = api::router(Arc::new(Api {
-            memory,
-            caller: caller.yielding(move || api::memory::is_full(&short)),
+            memory: api::MemoryPools::new(api_bytes),
+            caller,
             eraser,
             limits: settings.protocol_limits(),
             issuer: admin.parts.authenticator.issuer(),
