@@ -15,7 +15,10 @@ use chatd_core::{
     request::{Request, ToShard},
     service::{Call, Reply},
 };
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 
 use crate::{mailboxes::Sessions, shards::Shards};
 
@@ -26,6 +29,14 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The pause after the first attempt. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(400);
+/// A request does not give up before its pause is this long, so that it outlasts a leadership transfer.
+const YIELDING_PAUSE: Duration = Duration::from_millis(160);
+
+tokio::task_local! {
+    /// The pool from which this task holds memory. While it is empty, the task stops waiting for a shard's leader,
+    /// because it would hold up the requests for healthy shards.
+    pub(crate) static MEMORY_POOL: Arc<Semaphore>;
+}
 
 /// A handle for requests to shards. It is cheap to clone.
 #[derive(Clone)]
@@ -74,6 +85,12 @@ impl Caller {
                     },
                     None | Some(ToSession::NotLed(_) | ToSession::Led(_)) => {}
                     Some(answer) => return Ok(answer),
+                }
+                if pause >= YIELDING_PAUSE
+                    && last.code == Code::Unavailable
+                    && MEMORY_POOL.try_with(|it| it.available_permits() == 0) == Ok(true)
+                {
+                    return Err(last.clone());
                 }
                 sleep(pause).await;
                 pause = (pause * 2).min(MAX_PAUSE);

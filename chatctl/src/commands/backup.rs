@@ -15,7 +15,7 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-pub(super) const LIST_MISSING: &str = "run `chatctl backup verify` for the addresses";
+pub(super) const LIST_MISSING: &str = "run `chatd --verify-backup` for the addresses";
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Wait {

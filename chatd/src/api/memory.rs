@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::{error::Error, state::Api};
-use crate::metrics::memory::Charge;
+use crate::{caller::MEMORY_POOL, metrics::memory::Charge};
 
 /// The longest wait for memory. It leaves most of the port's timeout to the request itself.
 const MAX_WAIT: Duration = Duration::from_secs(4);
@@ -77,7 +77,7 @@ pub(super) async fn reserve(
         &api.memory.short
     };
     let (mut permit, charge) = acquire(&api, pool, bytes, MAX_WAIT).await?;
-    let response = next.run(request).await;
+    let response = MEMORY_POOL.scope(Arc::clone(pool), next.run(request)).await;
     let response_bytes = response.body().size_hint().lower();
     if response_bytes <= WRITE_BYTES {
         return Ok(response);

@@ -199,10 +199,18 @@ impl<'a> Cleanup<'a> {
         let oldest_ms = times.map(|times| times.into_iter().min().unwrap_or(0));
         if oldest_ms > Some(self.jobs.oldest_backup_ms) {
             for ancestor in &self.jobs.ancestors {
-                let has_backups = all.iter().any(|it| it.cluster == *ancestor);
-                if has_backups && self.has_unneeded(*ancestor).await.unwrap_or(true) {
-                    return Ok(None);
-                }
+                let cause = match self.has_unneeded(*ancestor).await {
+                    Ok(false) => continue,
+                    Ok(true) => "it has objects of expired or failed backups".into(),
+                    Err(error) => format!("{error:#}"),
+                };
+                let folder = format!("{ancestor:016x}");
+                tracing::warn!(
+                    folder,
+                    cause,
+                    "the folder of an earlier cluster may hold erased data: delete all of its backups"
+                );
+                return Ok(None);
             }
         }
         Ok(oldest_ms)
@@ -245,7 +253,7 @@ impl<'a> Cleanup<'a> {
         Ok(left)
     }
 
-    /// Whether a sweep of a cluster's folder would remove anything.
+    /// Whether a cluster's folder has pieces that no manifest needs.
     async fn has_unneeded(&self, cluster: u64) -> Result<bool> {
         let ids = self.repository.ids(&[cluster]).await?;
         for shards in self.shard_ranges(ids.len())? {

@@ -112,8 +112,9 @@ impl<'a> Verification<'a> {
         if self.missing_files > 0 {
             bail!(
                 "media files are missing, because the media storage lost them before a backup could \
-                 copy them. All else can be restored. Missing files: {}. Their addresses begin with: {}",
+                 copy them. All else can be restored. Missing files: {}. The addresses of the first {} begin with: {}",
                 self.missing_files,
+                self.addresses.len(),
                 self.addresses.join(" ")
             );
         }

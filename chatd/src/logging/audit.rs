@@ -28,7 +28,7 @@ pub(super) static QUEUE: OnceLock<Queue> = OnceLock::new();
 pub(crate) static DROPPED: LazyLock<Counter> = LazyLock::new(Counter::default);
 static REOPENS: AtomicBool = AtomicBool::new(false);
 
-/// Refuses a value of `logging.audit` that cannot name a file. It creates nothing.
+/// Refuses a value of `logging.audit` that cannot name a file. Its folder may be a volume that only the node has.
 pub(crate) fn check(path: &Path) -> Result<()> {
     ensure!(
         path == Path::new("stderr") || path.components().count() > 1 && !path.is_dir(),

@@ -65,7 +65,7 @@ pub(crate) struct Watched {
 const MIN_BUDGET_BYTES: u64 = 72 << 20;
 
 /// The memory budget for a value of `edge.memory_bytes`: 0 means three quarters of the memory limit. A value
-/// above a cgroup's limit counts as 0, because the node would be killed before it sheds load.
+/// above a cgroup's limit counts as 0, because the node would otherwise refuse everything at once.
 pub(crate) fn memory_budget_bytes(setting: u64) -> u64 {
     let limit = memory_limit::bytes();
     if setting == 0 || memory_limit::is_limited() && limit.is_some_and(|it| setting > it) {

@@ -351,7 +351,8 @@ settings! {{
         connects_burst: u32 = "500", "", range(1, 1_000_000);
         /// Memory limit of the process, without mapped files. Near it the node flushes early and
         /// sheds load, and above it refuses connections. 0 is three quarters of the machine's
-        /// memory or of the lowest cgroup limit (v1 or v2), whichever is less.
+        /// memory or of the lowest cgroup limit (v1 or v2), whichever is less. A value above a cgroup's
+        /// limit counts as 0.
         memory_bytes: u64 = "0", "bytes", range(0, 1_000_000_000_000_000);
         /// The memory request of the pod. Without a memory limit, the caches are sized from it. It never
         /// causes a refusal. 0 is none.

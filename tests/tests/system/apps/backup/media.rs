@@ -167,6 +167,11 @@ async fn lost_files_are_reported_and_a_restore_lists_what_it_cannot_recover() ->
         .iter()
         .find(|it| name(it).starts_with(name(&stored[2])));
     corrupt(copy.context("no copy")?)?;
+    manual.fails(&node, "chatctl backup verify", 5, "is corrupt")?;
+    ensure!(
+        !node.log().contains(name(&stored[2])),
+        "the log has a secret"
+    );
     for has_lists in [true, false] {
         if !has_lists {
             corrupt_media_lists(&manual)?;
