@@ -180,6 +180,7 @@ fn with_ending(key: &Key, ending: u64) -> Key {
 mod tests {
     use super::*;
     use proptest::{collection::vec, prelude::*, sample::select};
+    use std::collections::BTreeMap;
 
     /// Of several lengths, so that they fall between the rows of each other's runs.
     fn key() -> impl Strategy<Value = Key> {
