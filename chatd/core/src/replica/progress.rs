@@ -3,7 +3,7 @@
 use chat_proto::ids::ReplicaId;
 use raft::ProgressState;
 
-use super::{Replica, election::campaign_ticks};
+use super::{PeerMessage, Replica, election::campaign_ticks};
 use crate::store::ShardStore;
 
 impl<S: ShardStore> Replica<S> {
@@ -44,6 +44,22 @@ impl<S: ShardStore> Replica<S> {
             && self.members().is_voter(follower)
             && matched(follower).is_some()
             && ahead.count() >= voters.len() / 2
+    }
+
+    /// Updates an append that has waited. Returns `None` if its leadership has ended, or if the follower has
+    /// acknowledged all of it meanwhile.
+    pub(crate) fn refresh(&self, append: PeerMessage) -> Option<PeerMessage> {
+        let mut append = append.into_raft();
+        let matched = self.raft.raft.prs().get(append.to)?.matched;
+        if !self.is_leader() || append.term != self.term() {
+            return None;
+        }
+        if append.index < matched {
+            let known = append.entries.iter().position(|it| it.index == matched)?;
+            (append.index, append.log_term) = (matched, append.entries[known].term);
+            append.entries = append.entries.as_slice()[known + 1..].into();
+        }
+        Some(PeerMessage::new(append, self.aside()))
     }
 
     /// Records that this replica has everything up to a committed `position`. It tells the leader,

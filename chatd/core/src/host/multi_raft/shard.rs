@@ -275,7 +275,9 @@ impl<S: ShardStore> Shard<S> {
 
     fn send_delayed(&mut self, shared: &mut Shared) {
         for message in self.delayed.take() {
-            self.send(shared, message);
+            if let Some(message) = self.state.replica.refresh(message) {
+                self.send(shared, message);
+            }
         }
     }
 
