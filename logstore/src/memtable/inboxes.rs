@@ -5,24 +5,29 @@
 
 use crate::key::Key;
 use foldhash::HashMap;
-use std::collections::{BTreeMap, BTreeSet};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
 
-/// An inbox with more keys has a tree.
-const MAX_LISTED: usize = 16;
+/// An inbox with more keys has a tree. A message leaves fewer than these, and so needs no allocation.
+const MAX_LISTED: usize = 6;
+/// The inboxes that share an allocation.
+const CHUNK: usize = 32;
 /// What a key in a tree costs with its value. Nodes are little more than half full.
 const TREE_KEY_BYTES: u64 = 112;
-/// What an inbox costs in the hash table and in the ordered set.
-const INBOX_BYTES: u64 = 104;
+/// What an inbox costs in the hash table and in the ordered map.
+const INDEX_BYTES: u64 = 56;
 
 pub(super) struct Inboxes<V> {
-    by_hash: HashMap<u64, Inbox<V>>,
-    ordered: BTreeSet<u64>,
+    /// Both maps give the number of an inbox in `chunks`.
+    by_hash: HashMap<u64, usize>,
+    ordered: BTreeMap<u64, usize>,
+    chunks: Vec<Vec<Inbox<V>>>,
     bytes: u64,
 }
 
 /// One of the two is empty.
 struct Inbox<V> {
-    list: Vec<(Key, V)>,
+    list: SmallVec<[(Key, V); MAX_LISTED]>,
     tree: BTreeMap<Key, V>,
 }
 
@@ -30,7 +35,8 @@ impl<V> Default for Inboxes<V> {
     fn default() -> Self {
         Self {
             by_hash: HashMap::default(),
-            ordered: BTreeSet::new(),
+            ordered: BTreeMap::new(),
+            chunks: Vec::new(),
             bytes: 0,
         }
     }
@@ -39,33 +45,36 @@ impl<V> Default for Inboxes<V> {
 impl<V> Inboxes<V> {
     /// Adds a key that the map lacks.
     pub(super) fn insert(&mut self, key: Key, value: V) {
-        let inbox = self.by_hash.entry(key.inbox).or_insert_with(|| {
-            self.ordered.insert(key.inbox);
-            self.bytes += INBOX_BYTES;
-            Inbox {
-                list: Vec::new(),
+        let at = *self.by_hash.entry(key.inbox).or_insert_with(|| {
+            let at = self.ordered.len();
+            self.ordered.insert(key.inbox, at);
+            if at.is_multiple_of(CHUNK) {
+                self.chunks.push(Vec::with_capacity(CHUNK));
+            }
+            self.chunks[at / CHUNK].push(Inbox {
+                list: SmallVec::new(),
                 tree: BTreeMap::new(),
-            }
+            });
+            self.bytes += INDEX_BYTES + size_of::<Inbox<V>>() as u64;
+            at
         });
-        self.bytes -= inbox.bytes();
-        if inbox.list.len() == MAX_LISTED {
-            inbox.tree.extend(std::mem::take(&mut inbox.list));
+        let inbox = &mut self.chunks[at / CHUNK][at % CHUNK];
+        if inbox.tree.is_empty() && inbox.list.len() < MAX_LISTED {
+            return inbox.list.insert(inbox.listed_up_to(&key), (key, value));
         }
-        if inbox.tree.is_empty() {
-            // Doubling would leave a third of a memtable's memory unused.
-            if inbox.list.len() == inbox.list.capacity() {
-                inbox.list.reserve_exact(3);
-            }
-            inbox.list.insert(inbox.listed_up_to(&key), (key, value));
-        } else {
-            inbox.tree.insert(key, value);
-        }
-        self.bytes += inbox.bytes();
+        self.bytes += (inbox.list.len() as u64 + 1) * TREE_KEY_BYTES;
+        inbox
+            .tree
+            .extend(inbox.list.drain(..).chain([(key, value)]));
+    }
+
+    fn inbox(&self, at: usize) -> &Inbox<V> {
+        &self.chunks[at / CHUNK][at % CHUNK]
     }
 
     /// The last entry at or below a key, within its inbox.
     pub(super) fn floor(&self, key: &Key) -> Option<(&Key, &V)> {
-        let inbox = self.by_hash.get(&key.inbox)?;
+        let inbox = self.inbox(*self.by_hash.get(&key.inbox)?);
         match inbox.list[..inbox.listed_up_to(key)].last() {
             Some((key, value)) => Some((key, value)),
             None => inbox.tree.range(..=key).next_back(),
@@ -73,7 +82,8 @@ impl<V> Inboxes<V> {
     }
 
     pub(super) fn floor_mut(&mut self, key: &Key) -> Option<(&Key, &mut V)> {
-        let inbox = self.by_hash.get_mut(&key.inbox)?;
+        let at = *self.by_hash.get(&key.inbox)?;
+        let inbox = &mut self.chunks[at / CHUNK][at % CHUNK];
         let end = inbox.listed_up_to(key);
         match inbox.list[..end].last_mut() {
             Some((key, value)) => Some((&*key, value)),
@@ -84,9 +94,10 @@ impl<V> Inboxes<V> {
     /// The entries from `from` to `to`, both included. `from` must not be above `to`.
     pub(super) fn range(&self, from: Key, to: Key) -> impl DoubleEndedIterator<Item = (&Key, &V)> {
         let later = (from.inbox < to.inbox).then(|| self.ordered.range(from.inbox + 1..=to.inbox));
-        let inboxes = std::iter::once(from.inbox).chain(later.into_iter().flatten().copied());
-        let inboxes = inboxes.filter_map(|inbox| self.by_hash.get(&inbox));
-        inboxes.flat_map(move |inbox| {
+        let later = later.into_iter().flatten().map(|(_, at)| at);
+        let inboxes = self.by_hash.get(&from.inbox).into_iter().chain(later);
+        inboxes.flat_map(move |at| {
+            let inbox = self.inbox(*at);
             let start = inbox.list.partition_point(|(key, _)| *key < from);
             let listed = inbox.list[start..inbox.listed_up_to(&to)].iter();
             let listed = listed.map(|(key, value)| (key, value));
@@ -95,8 +106,8 @@ impl<V> Inboxes<V> {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Key, &V)> {
-        self.ordered.iter().flat_map(|inbox| {
-            let Inbox { list, tree } = &self.by_hash[inbox];
+        self.ordered.values().flat_map(|at| {
+            let Inbox { list, tree } = self.inbox(*at);
             list.iter().map(|(key, value)| (key, value)).chain(tree)
         })
     }
@@ -110,10 +121,5 @@ impl<V> Inbox<V> {
     /// The number of listed keys at or below a key.
     fn listed_up_to(&self, key: &Key) -> usize {
         self.list.partition_point(|(listed, _)| listed <= key)
-    }
-
-    fn bytes(&self) -> u64 {
-        let list_bytes = self.list.capacity() * size_of::<(Key, V)>();
-        list_bytes as u64 + self.tree.len() as u64 * TREE_KEY_BYTES
     }
 }

@@ -339,7 +339,8 @@ impl Open {
 
     /// Copies a block of any kind and verifies the copy.
     pub(crate) fn read_any(&self, number: u32) -> Result<block::Opened, &'static str> {
-        let bytes = copy(&*self.map, &self.footer, number)?;
+        let mut bytes = Stored::new();
+        copy(&*self.map, &self.footer, number, &mut bytes)?;
         block::open(&self.salt, number, &bytes)
     }
 
@@ -380,7 +381,15 @@ fn place(map: &dyn Map, footer: &Footer, number: u32) -> Option<(u64, u32)> {
     }
 }
 
-fn copy(map: &dyn Map, footer: &Footer, number: u32) -> Result<Vec<u8>, &'static str> {
+/// The stored bytes of a block. A usual one fits on the stack.
+type Stored = smallvec::SmallVec<[u8; 8192]>;
+
+fn copy(
+    map: &dyn Map,
+    footer: &Footer,
+    number: u32,
+    bytes: &mut Stored,
+) -> Result<(), &'static str> {
     let (at, len) = place(map, footer, number).ok_or("there is no such block")?;
     if at
         .checked_add(u64::from(len))
@@ -388,9 +397,9 @@ fn copy(map: &dyn Map, footer: &Footer, number: u32) -> Result<Vec<u8>, &'static
     {
         return Err("its offset is beyond the last block");
     }
-    let mut bytes = vec![0; len as usize];
-    map.copy(&mut bytes, at)
-        .then_some(bytes)
+    bytes.resize(len as usize, 0);
+    map.copy(bytes, at)
+        .then_some(())
         .ok_or("its offset is beyond the end of the file")
 }
 
@@ -402,7 +411,8 @@ fn read(
     kind: Kind,
     access: Access,
 ) -> Result<Vec<u8>, &'static str> {
-    let bytes = copy(map, footer, number)?;
+    let mut bytes = Stored::new();
+    copy(map, footer, number, &mut bytes)?;
     // A merge gives its rows a new digest, so it must check the old one.
     let opened = match access {
         Access::Map => block::open_by_crc(salt, number, &bytes),

@@ -32,12 +32,12 @@ const PAGE: usize = 50;
 /// The most row reads, block decodes and allocations of one request, with the work that follows it.
 /// One more read or allocation in each request exceeds them. Lower a bound when its count falls.
 const BOUNDS: [(&str, [f64; 3]); 6] = [
-    ("connect", [19.5, 14.3, 165.0]),
-    ("conversation list", [45.5, 32.6, 269.0]),
-    ("history page", [226.5, 20.6, 728.0]),
-    ("send to an offline user", [11.0, 3.5, 89.6]),
-    ("send to a group", [30.3, 7.4, 141.6]),
-    ("send to an online user", [16.6, 2.5, 110.3]),
+    ("connect", [19.5, 14.3, 163.3]),
+    ("conversation list", [45.5, 32.6, 260.5]),
+    ("history page", [226.5, 20.6, 726.0]),
+    ("send to an offline user", [11.0, 3.5, 88.4]),
+    ("send to a group", [30.3, 7.4, 139.7]),
+    ("send to an online user", [16.6, 2.5, 107.9]),
 ];
 
 /// The names of one user in each neighbourhood. The user at offset 0 is the active one.
