@@ -50,7 +50,8 @@ async fn acquire(
     bytes: u64,
     max_wait: Duration,
 ) -> Result<Reservation, Error> {
-    let permits = u32::try_from(bytes.min(MIN_POOL_BYTES)).unwrap_or(u32::MAX);
+    // A pool is empty only if a request waits for it, or if several have filled it.
+    let permits = u32::try_from(bytes.min(MIN_POOL_BYTES - 1)).unwrap_or(u32::MAX);
     match timeout(max_wait, Arc::clone(pool).acquire_many_owned(permits)).await {
         Ok(Ok(permit)) if !api.caller.shards.memory.is_exhausted() => {
             let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);

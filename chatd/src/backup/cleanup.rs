@@ -208,7 +208,7 @@ impl<'a> Cleanup<'a> {
                 tracing::warn!(
                     folder,
                     cause,
-                    "the folder of an earlier cluster may hold erased data: delete all of its backups"
+                    "the folder of an earlier cluster may hold erased data: delete all of its backups, or if it has none, remove its subfolders `segments`, `media` and `lists`"
                 );
                 return Ok(None);
             }

@@ -81,12 +81,7 @@ impl Repository {
         } else {
             "the backup"
         };
-        let mut path = path.to_string();
-        // The text is logged, and the second half of a file's address is its secret.
-        let name = path.rfind('/').map_or(0, |at| at + 1);
-        if is_media && path.is_char_boundary(name + 32) {
-            path.replace_range(name + 32.., "*");
-        }
+        let path = layout::without_secrets(path.as_ref());
         let text =
             format!("the object {path} in {location} is {how}, so {lost} cannot be restored");
         Unusable(text).into()

@@ -26,6 +26,7 @@ use super::{
     expiry::Policy,
     jobs::{self, is_refusal},
     layout,
+    layout::without_secrets,
     manifest::{Manifest, ShardEntry},
     plan::Plan,
     repository::{REQUESTS, Repository},
@@ -171,7 +172,7 @@ impl Runner {
         let (backup, kind) = (&job.backup, job.kind());
         let error = result.as_ref().err().map(|error| {
             let code = error.is::<BackupKeyError>().then_some(KEY_NEEDED);
-            format!("{}{error:#}", code.unwrap_or_default())
+            without_secrets(&format!("{}{error:#}", code.unwrap_or_default()))
         });
         match &error {
             Some(error) => tracing::error!(backup, ?kind, error, "a backup job has failed"),
@@ -304,7 +305,7 @@ impl Runner {
         self.write_manifest(upload, jobs, job).await?;
         // The backup is complete, and a later job cleans up again.
         let warn = |error: anyhow::Error| {
-            let error = format!("{error:#}");
+            let error = without_secrets(&format!("{error:#}"));
             tracing::warn!(error, "old backups cannot be removed");
         };
         let policy = Policy {
