@@ -13,7 +13,9 @@ use object_store::{ObjectStore, ObjectStoreExt as _, path::Path};
 
 use super::{
     encryption::{Keys, TRAILER_BYTES},
-    layout::{Piece, corruption_marker, folder, is_hash, is_hex, is_piece, manifest_path},
+    layout::{
+        Piece, corruption_marker, folder, is_hash, is_hex, is_piece, manifest_path, without_secrets,
+    },
     manifest::{self, Manifest, Summary},
 };
 
@@ -81,7 +83,7 @@ impl Repository {
         } else {
             "the backup"
         };
-        let path = layout::without_secrets(path.as_ref());
+        let path = without_secrets(path.as_ref());
         let text =
             format!("the object {path} in {location} is {how}, so {lost} cannot be restored");
         Unusable(text).into()
