@@ -138,7 +138,13 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     let lines = read(&node, &path, 2)?;
     assert_eq!(lines[0]["params"]["id"].as_str().map(str::len), Some(16));
     assert_eq!(lines[1]["params"]["messages"], true);
+    Ok(())
+}
 
+#[test]
+fn the_audit_log_returns_to_its_path_and_has_the_changed_values() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api, path) = start_audited(folder.path())?;
     fs::remove_file(&path)?;
     fs::create_dir(&path)?;
     signal(node.process().unwrap(), Signal::HUP);
