@@ -359,7 +359,6 @@ pub(super) fn node_config(
             outbox_bytes: settings.cluster.outbox_bytes,
             known_users_only: settings.cluster.known_users_only,
             ack_flush_ms: own.ack_flush_ms,
-            replication_delay_ms: own.replication_delay_ms,
             outbox_resend_ms: own.outbox_resend_ms,
             presence_coalesce_ms: own.presence_coalesce_ms,
             slow_consumer_ms: own.slow_consumer_ms,

@@ -440,9 +440,6 @@ settings! {{
         threads: usize = "0", "", range(0, 256);
         /// ACKs and MARKs go into a shard's log at most this often.
         ack_flush_ms: u64 = "200", "ms", range(1, 10_000);
-        /// A leader sends entries at once to the followers that its quorum needs, and at this interval to the
-        /// others. A slow follower can delay a commit by this time. 0 sends to all at once, which takes more CPU.
-        replication_delay_ms: u64 = "10", "ms", range(0, 100);
         /// Time after which unconfirmed outbox entries are resent.
         outbox_resend_ms: u64 = "1000", "ms", range(50, 60_000);
         /// Minimum interval between presence updates.

@@ -2,7 +2,6 @@
 //! entries and transfers leadership.
 
 mod apply;
-mod delayed_appends;
 mod leaderless;
 pub(super) mod leadership_transfer;
 mod prefetch;

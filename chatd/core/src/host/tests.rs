@@ -4,7 +4,6 @@ mod authorization;
 mod bounds;
 mod cold;
 mod costs;
-mod delayed_appends;
 mod delivery;
 mod elsewhere;
 mod everything;

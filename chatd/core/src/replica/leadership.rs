@@ -56,11 +56,6 @@ impl Leadership {
         }
     }
 
-    /// Whether a voter was reported down and has sent nothing since.
-    pub(super) fn is_gone(&self, voter: ReplicaId) -> bool {
-        self.gone.contains(&voter)
-    }
-
     /// A tick has passed.
     pub(super) fn tick<S: ShardStore>(&mut self, node: &mut Raft<S>) {
         // Raft draws a timeout of its own whenever term or role change, and reads it only in a tick.

@@ -1,9 +1,8 @@
 //! How much of the log each member has, and how a follower resumes after a snapshot.
 
 use chat_proto::ids::ReplicaId;
-use raft::ProgressState;
 
-use super::{PeerMessage, Replica, election::campaign_ticks};
+use super::Replica;
 use crate::store::ShardStore;
 
 impl<S: ShardStore> Replica<S> {
@@ -22,44 +21,6 @@ impl<S: ShardStore> Replica<S> {
         let lags =
             others.map(|(id, progress)| (ReplicaId(*id), last.saturating_sub(progress.matched)));
         lags.collect()
-    }
-
-    /// Whether this leader has a quorum without a voter, among followers that are not behind it. Those are the
-    /// ones that campaign first when the leader is reported down, so they should have the longest logs.
-    pub(crate) fn is_spare(&self, follower: ReplicaId) -> bool {
-        let voters = self.members().voters();
-        let rank = |id| campaign_ticks(voters, id, self.id);
-        let matched = |id: ReplicaId| {
-            let progress = self.raft.raft.prs().get(id.0)?;
-            let follows = progress.state == ProgressState::Replicate;
-            (follows && !self.leadership.is_gone(id)).then_some(progress.matched)
-        };
-        let others = voters.iter().map(|it| ReplicaId(it.replica));
-        let ahead = others.filter(|id| {
-            *id != self.id && rank(*id) < rank(follower) && matched(*id) >= matched(follower)
-        });
-        self.is_leader()
-            && !self.is_handing_over()
-            && !self.has_pending_change()
-            && self.members().is_voter(follower)
-            && matched(follower).is_some()
-            && ahead.count() >= voters.len() / 2
-    }
-
-    /// Updates an append that has waited. Returns `None` if its leadership has ended, or if the follower has
-    /// acknowledged all of it meanwhile.
-    pub(crate) fn refresh(&self, append: PeerMessage) -> Option<PeerMessage> {
-        let mut append = append.into_raft();
-        let matched = self.raft.raft.prs().get(append.to)?.matched;
-        if !self.is_leader() || append.term != self.term() {
-            return None;
-        }
-        if append.index < matched {
-            let known = append.entries.iter().position(|it| it.index == matched)?;
-            (append.index, append.log_term) = (matched, append.entries[known].term);
-            append.entries = append.entries.as_slice()[known + 1..].into();
-        }
-        Some(PeerMessage::new(append, self.aside()))
     }
 
     /// Records that this replica has everything up to a committed `position`. It tells the leader,

@@ -8,8 +8,7 @@ use chat_proto::{
 };
 
 use super::{
-    apply::Applied, delayed_appends::DelayedAppends, leaderless::Leaderless, prefetch::Prefetch,
-    replica_state::ReplicaState,
+    apply::Applied, leaderless::Leaderless, prefetch::Prefetch, replica_state::ReplicaState,
 };
 use crate::{
     command::{self, settings::Settings},
@@ -60,7 +59,6 @@ pub(in crate::host) struct Shard<S: ShardStore> {
     received_settings: Option<Settings>,
     /// Queued Raft messages, at most [`MAX_INBOUND_MESSAGES`]. Raft resends any that are dropped.
     inbound: VecDeque<PeerMessage>,
-    delayed: DelayedAppends,
     leaderless: Leaderless,
     prefetch: Prefetch,
     /// The replay of its log waits until other shards have been flushed.
@@ -77,7 +75,6 @@ impl<S: ShardStore> Shard<S> {
             early: VecDeque::new(),
             received_settings: None,
             inbound: VecDeque::new(),
-            delayed: DelayedAppends::default(),
             leaderless: Leaderless::default(),
             prefetch: Prefetch::default(),
             awaits_turn: false,
@@ -158,13 +155,6 @@ impl<S: ShardStore> Shard<S> {
         if let Some(mut leading) = self.leading() {
             leading.send_pages(shared);
             leading.send_to_other_shards(shared)?;
-        }
-        if self
-            .delayed
-            .due_ms()
-            .is_some_and(|due| due <= shared.now.mono_ms)
-        {
-            self.send_delayed(shared);
         }
         let leader = self.leader.as_ref();
         let more = leader.is_some_and(|leader| leader.has_more(shared.now.mono_ms));
@@ -259,35 +249,16 @@ impl<S: ShardStore> Shard<S> {
             .collect()
     }
 
-    fn tell_peers(&mut self, shared: &mut Shared, messages: Vec<PeerMessage>) {
-        let (now_ms, delay_ms) = (shared.now.mono_ms, shared.settings.replication_delay_ms);
+    fn tell_peers(&self, shared: &mut Shared, messages: Vec<PeerMessage>) {
+        let shard = self.state.id;
         for message in messages.into_iter().filter(PeerMessage::is_for_peers) {
-            if delay_ms > 0 && message.is_append() && self.state.replica.is_spare(message.to()) {
-                self.delayed.hold(now_ms, delay_ms, message);
-                continue;
+            if let Some(node) = self.node_of(message.to()) {
+                shared.effects.push(Effect::ToPeer {
+                    node,
+                    shard,
+                    message: Box::new(message),
+                });
             }
-            if self.delayed.must_go_before(&message) {
-                self.send_delayed(shared);
-            }
-            self.send(shared, message);
-        }
-    }
-
-    fn send_delayed(&mut self, shared: &mut Shared) {
-        for message in self.delayed.take() {
-            if let Some(message) = self.state.replica.refresh(message) {
-                self.send(shared, message);
-            }
-        }
-    }
-
-    fn send(&self, shared: &mut Shared, message: PeerMessage) {
-        if let Some(node) = self.node_of(message.to()) {
-            shared.effects.push(Effect::ToPeer {
-                node,
-                shard: self.state.id,
-                message: Box::new(message),
-            });
         }
     }
 
@@ -479,15 +450,11 @@ impl<S: ShardStore> Shard<S> {
         let prefetch_ms = self.prefetch.deadline_ms();
         let Some(leader) = self.leader.as_ref() else {
             let waits = self.waits.filter(|_| !self.state.flushes.is_blocked());
-            let due_ms = prefetch_ms.or(waits.map(|(since_ms, _)| since_ms + FOLLOWS_WITHIN_MS));
-            return due_ms.into_iter().chain(self.delayed.due_ms()).min();
+            return prefetch_ms.or(waits.map(|(since_ms, _)| since_ms + FOLLOWS_WITHIN_MS));
         };
         let repeats_settings = self.state.id.0 == 0 && self.state.settings.is_some();
         let due_ms = leader.due_ms(settings, repeats_settings);
-        [due_ms, prefetch_ms, self.delayed.due_ms()]
-            .into_iter()
-            .flatten()
-            .min()
+        due_ms.into_iter().chain(prefetch_ms).min()
     }
 
     /// Starts leading, with the whole log applied. This resends the outboxes and pending marks, and
