@@ -9,6 +9,7 @@ use chat_proto::{
 
 use super::{
     apply::Applied, leaderless::Leaderless, prefetch::Prefetch, replica_state::ReplicaState,
+    timers::align,
 };
 use crate::{
     command::{self, settings::Settings},
@@ -34,7 +35,7 @@ const READIES_PER_PASS: usize = 4;
 /// How long a leader leads before it returns the shard to the preferred leader.
 const SETTLED_MS: u64 = 10_000;
 
-/// A follower applies committed entries after this time, or after the WAL bytes below, so that a row
+/// A follower applies committed entries within this time, or after the WAL bytes below, so that a row
 /// which several entries change is written once. This also bounds what a new leader must apply first.
 const FOLLOWS_WITHIN_MS: u64 = 200;
 const FOLLOWS_WITHIN_BYTES: u64 = 256 * 1024;
@@ -357,7 +358,8 @@ impl<S: ShardStore> Shard<S> {
         }
         let log_bytes = self.state.log_bytes();
         let (since_ms, bytes) = *self.waits.get_or_insert((now.mono_ms, log_bytes));
-        now.mono_ms >= since_ms + FOLLOWS_WITHIN_MS || log_bytes >= bytes + FOLLOWS_WITHIN_BYTES
+        now.mono_ms >= align(since_ms + FOLLOWS_WITHIN_MS)
+            || log_bytes >= bytes + FOLLOWS_WITHIN_BYTES
     }
 
     /// Whether the next entry waits for a flush, or for its rows.
@@ -450,7 +452,7 @@ impl<S: ShardStore> Shard<S> {
         let prefetch_ms = self.prefetch.deadline_ms();
         let Some(leader) = self.leader.as_ref() else {
             let waits = self.waits.filter(|_| !self.state.flushes.is_blocked());
-            return prefetch_ms.or(waits.map(|(since_ms, _)| since_ms + FOLLOWS_WITHIN_MS));
+            return prefetch_ms.or(waits.map(|(since_ms, _)| align(since_ms + FOLLOWS_WITHIN_MS)));
         };
         let repeats_settings = self.state.id.0 == 0 && self.state.settings.is_some();
         let due_ms = leader.due_ms(settings, repeats_settings);

@@ -4,6 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::ids::ShardId;
 
+/// The interval at which background work is due.
+const STEP_MS: u64 = 40;
+
+/// Rounds a deadline of background work down, so that many shards share a wake-up and a sync.
+pub(in crate::host) const fn align(deadline_ms: u64) -> u64 {
+    deadline_ms / STEP_MS * STEP_MS
+}
+
 /// One deadline for each shard, so that a pass updates only the shards that it touched.
 #[derive(Debug, Default)]
 pub(in crate::host) struct Timers {

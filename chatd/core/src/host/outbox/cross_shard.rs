@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     command::marks::{Marks, MarksConfirm, RemoteMark},
-    host::{leader::Leading, shared::Shared},
+    host::{leader::Leading, multi_raft::timers::align, shared::Shared},
     message::{OutboxApplied, OutboxItem, ShardPayload},
     router,
     shard::{
@@ -26,8 +26,6 @@ use crate::{
 const WATCHED_MS: u64 = 2;
 /// The linger time of other sent copies. A single device waits for one if the server API has sent the message.
 pub(in crate::host) const SENT_COPY_MS: u64 = 50;
-/// Their deadlines are rounded down to a multiple of this, so that many shards share a sync.
-const SENT_COPY_STEP_MS: u64 = 10;
 
 impl<S: ShardStore> Leading<'_, S> {
     /// Rebuilds the outgoing streams from the store, so that all unconfirmed entries are resent.
@@ -122,7 +120,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 leader
                     .proposals
                     .hurry(match leader.delivery.of_user(sender) {
-                        [] | [_] => (now_ms + SENT_COPY_MS) / SENT_COPY_STEP_MS * SENT_COPY_STEP_MS,
+                        [] | [_] => align(now_ms + SENT_COPY_MS),
                         _ => now_ms + WATCHED_MS,
                     });
             }

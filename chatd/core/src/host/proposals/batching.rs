@@ -15,7 +15,7 @@ use super::queue::{MAX_QUEUED, Queue, Queued, Waiter};
 use crate::{
     command::{BatchBuilder, Command},
     host::{
-        multi_raft::replica_state::ReplicaState,
+        multi_raft::{replica_state::ReplicaState, timers::align},
         storage::wal_space::{WAL_SPACE_RETRY_MS, WalSpace},
     },
     message::Now,
@@ -28,8 +28,6 @@ const OWN_PART: usize = 4;
 /// The longest time that a command lingers to be piggybacked. A receipt lingers in two shards after its batch of
 /// ACKs, and must arrive within half a second. A graceful shutdown waits 200 ms for the last such batch.
 pub(in crate::host) const MAX_LINGER_MS: u64 = 120;
-/// Linger deadlines are rounded down to a multiple of this, so that many shards share a sync.
-const LINGER_STEP_MS: u64 = 40;
 /// Lingering ends when this many commands wait, or when their bodies reach the byte limit below.
 const MAX_PIGGYBACKED: usize = 64;
 const MAX_PIGGYBACKED_BYTES: usize = 32 * 1024;
@@ -177,7 +175,7 @@ impl Proposals {
             self.short_since_ms = None;
             self.lingers_until_ms = None;
         } else {
-            self.hurry((now.mono_ms + MAX_LINGER_MS) / LINGER_STEP_MS * LINGER_STEP_MS);
+            self.hurry(align(now.mono_ms + MAX_LINGER_MS));
         }
         // This is set even if nothing can be proposed, or a shard without WAL space would spin.
         self.recheck_ms = now.mono_ms + WAL_SPACE_RETRY_MS;

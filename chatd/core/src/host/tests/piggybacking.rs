@@ -8,7 +8,10 @@ use chat_proto::{
 
 use crate::{
     fixtures::simulated::Node,
-    host::{ToHost, outbox::cross_shard::SENT_COPY_MS, reads::sent_copies::HELD_MS},
+    host::{
+        ToHost, multi_raft::timers::align, outbox::cross_shard::SENT_COPY_MS,
+        reads::sent_copies::HELD_MS,
+    },
 };
 
 /// Ann has SENT for a question to Bob, and its copy waits.
@@ -16,6 +19,8 @@ fn asked() -> (Node, SessionId, SessionId) {
     let mut node = Node::new(8, 1);
     assert_ne!(node.shard_of("ann"), node.shard_of("bob"));
     let (ann, bob) = (node.attach("ann", 1, None), node.attach("bob", 1, None));
+    // Deadlines are aligned, and a copy waits longest from such a time on.
+    node.run_until(SENT_COPY_MS, |it| align(it.now.mono_ms) == it.now.mono_ms);
     node.text(ann, 1, "bob", "question");
     node.wait_sent(ann, 1);
     node.run(10);
@@ -110,4 +115,17 @@ fn a_receipt_takes_at_most_half_a_second() {
         node.run(500);
         assert_eq!(node.receipts(ann).last().unwrap().delivered_up_to, last);
     }
+}
+
+#[test]
+fn sent_copies_of_different_shards_leave_together() {
+    let (mut node, ann, _) = asked();
+    let name = ["cat", "dan", "eve", "fay"]
+        .into_iter()
+        .find(|it| ![node.shard_of("ann"), node.shard_of("bob")].contains(&node.shard_of(it)));
+    let other = node.attach(name.unwrap(), 1, None);
+    node.text(other, 1, "bob", "later");
+    node.run_until(SENT_COPY_MS, |it| !it.texts(ann).is_empty());
+    node.run(3);
+    assert_eq!(node.texts(other), ["later"]);
 }
