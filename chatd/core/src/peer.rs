@@ -44,6 +44,8 @@ pub enum ToNode {
     Replica(ShardId, Box<PeerMessage>),
     /// A cross-shard message for a shard's leader.
     Shard(Box<ShardMessage>),
+    /// Repeats the connection's last channel head for another shard, with that shard's `members_seq`.
+    SameHead(ShardId, u64),
     /// A request of one of the sender's sessions, for a shard's leader.
     Request(ToShard),
     /// A message for one of the receiver's sessions.
@@ -199,6 +201,7 @@ impl ToNode {
             | Self::WantTopology
             | Self::Topology(_)
             | Self::Sessions(_) => 7,
+            Self::SameHead(..) => 9,
         }
     }
 

@@ -37,6 +37,7 @@ use frames::Outgoing;
 mod budget;
 mod clients;
 mod frames;
+mod heads;
 mod in_flight;
 mod inbound;
 pub use frames::{Frame, Incoming};
@@ -445,7 +446,9 @@ impl Peers {
         {
             return false;
         }
-        let instead = budget::instead_of_page(&link.waiting, scale, message);
+        let protocol = link.protocol;
+        let instead = budget::instead_of_page(&link.waiting, scale, message)
+            .or_else(|| link.waiting.last_head.shorten(message, protocol));
         link.waiting.push(instead.as_ref().unwrap_or(message));
         let waker = link.waker.take();
         drop(link);

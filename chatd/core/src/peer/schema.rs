@@ -44,6 +44,7 @@ codec_enum!(ToNode {
     111 = WantTopology,
     112 = Topology(topology),
     120 = Sessions(count),
+    140 = SameHead(shard, members_seq),
 });
 
 codec_protobuf!(crate::topology::Topology);

@@ -16,6 +16,8 @@ use chatd_core::{
     request::{Request, ToShard},
 };
 
+use super::heads::LastHead;
+
 /// Bytes of one class in a frame, at most.
 pub(super) const SLICE_BYTES: usize = 128 * 1024;
 const CLASSES: usize = 5;
@@ -64,6 +66,7 @@ impl Class {
             // Segments could fill the share of the bulk class, and votes must not wait for a topology.
             ToNode::Topology(_) => Self::Data,
             ToNode::Shard(_)
+            | ToNode::SameHead(..)
             | ToNode::Request(_)
             | ToNode::Session(..)
             | ToNode::Leads(..)
@@ -75,7 +78,10 @@ impl Class {
 
 /// The bytes that are queued for a connection, by class. The `budget` module bounds them.
 #[derive(Default)]
-pub(super) struct Outgoing([Queue; CLASSES]);
+pub(super) struct Outgoing {
+    classes: [Queue; CLASSES],
+    pub(super) last_head: LastHead,
+}
 
 /// The bytes of one class.
 #[derive(Default)]
@@ -89,15 +95,15 @@ struct Queue {
 
 impl Outgoing {
     pub(super) const fn bytes_of(&self, class: Class) -> usize {
-        self.0[class as usize].bytes
+        self.classes[class as usize].bytes
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.0.iter().map(|queue| queue.bytes).sum()
+        self.classes.iter().map(|queue| queue.bytes).sum()
     }
 
     pub(super) fn push(&mut self, message: &ToNode) {
-        let queue = &mut self.0[Class::of(message) as usize];
+        let queue = &mut self.classes[Class::of(message) as usize];
         let before = queue.tail.len();
         let shared = message.encode_sharing(&mut queue.tail);
         queue.bytes += queue.tail.len() - before;
@@ -124,7 +130,7 @@ impl Outgoing {
         let classes = CLASSES - usize::from(!has_audio);
         let mut header = Vec::with_capacity(4 * classes);
         let (mut parts, mut bytes) = (VecDeque::new(), 4 * classes);
-        for queue in &mut self.0[..classes] {
+        for queue in &mut self.classes[..classes] {
             let mut left = queue.bytes.min(SLICE_BYTES);
             header.put_u32_le(u32::try_from(left).expect("a slice"));
             queue.bytes -= left;
@@ -194,7 +200,10 @@ impl Buf for Frame {
 /// Reassembles messages from the frames of one connection. For each class it buffers less than one message
 /// plus one slice.
 #[derive(Debug, Default)]
-pub struct Incoming([BytesMut; CLASSES]);
+pub struct Incoming {
+    classes: [BytesMut; CLASSES],
+    last_head: LastHead,
+}
 
 impl Incoming {
     /// Takes the next whole message from what has arrived.
@@ -204,14 +213,14 @@ impl Incoming {
     pub fn decode(&mut self, arrived: &mut BytesMut) -> Result<Option<ToNode>, NoFrame> {
         loop {
             // Audio goes first, so that the release of a floor does not overtake its last packets.
-            let (others, audio) = self.0.split_at_mut(Class::Audio as usize);
+            let (others, audio) = self.classes.split_at_mut(Class::Audio as usize);
             for class in audio.iter_mut().chain(others).filter(|it| !it.is_empty()) {
                 if let Some(message) = ToNode::decode(class)? {
                     if class.is_empty() {
                         // It would keep the reader from using its buffer again.
                         *class = BytesMut::new();
                     }
-                    return Ok(Some(message));
+                    return self.last_head.expand(message).map(Some);
                 }
             }
             let flags = arrived.get(HEADER_BYTES - 1);
@@ -229,7 +238,7 @@ impl Incoming {
                 return Ok(None);
             }
             arrived.advance(header_bytes);
-            for (class, length) in self.0.iter_mut().zip(lengths) {
+            for (class, length) in self.classes.iter_mut().zip(lengths) {
                 if length > 0 {
                     class.unsplit(arrived.split_to(length));
                 }

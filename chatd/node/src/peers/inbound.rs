@@ -88,6 +88,8 @@ impl InboundStream {
                     self.came_back(peers, to);
                 }
             }
+            // The decoder has expanded these.
+            ToNode::SameHead(..) => {}
             // The daemon handles these, because they need a clock and a disk.
             ToNode::Heartbeat(..) | ToNode::Reaches(_) => {}
             // The topology cache has taken these.

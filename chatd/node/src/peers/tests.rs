@@ -591,3 +591,47 @@ fn links_follow_the_members_of_the_topology() {
     assert_eq!((written(&peers, to_b), peers.linked()), (None, vec![C, A]));
     assert_eq!(peers.follow(&topology(&[3])), [C], "A was removed");
 }
+
+#[test]
+fn a_head_for_many_shards_is_sent_in_full_once_on_each_connection() {
+    use chat_proto::ids::GroupId;
+    use chatd_core::features::channels::message::ChannelHead;
+    let head = |seq, shard: u16| {
+        let payload = ShardPayload::ChannelHead(ChannelHead {
+            group: GroupId(7),
+            generation: 1,
+            seq,
+            msg_id: MsgId(9),
+            members_seq: shard.into(),
+            events: Vec::new(),
+        });
+        ToNode::Shard(Box::new(ShardMessage {
+            from: SHARD,
+            to: ShardId(shard),
+            payload,
+        }))
+    };
+    let heads = [
+        head(1, 1),
+        head(1, 2),
+        head(2, 1),
+        head(2, 2),
+        head(2, 3),
+        head(1, 3),
+    ];
+    let [full, short] = [head(1, 1), ToNode::SameHead(SHARD, 1)].map(|message| {
+        let mut bytes = BytesMut::new();
+        message.encode(&mut bytes);
+        bytes.len()
+    });
+    let peers = Peers::new(A, [B]);
+    for (protocol, bytes) in [(8, 6 * full), (9, 3 * full + 3 * short)] {
+        let level = peers.level();
+        let [out, _] = [Way::Out, Way::In]
+            .map(|way| peers.begins_with(B, way, Negotiated { protocol, level }));
+        assert!(heads.iter().all(|it| peers.send_to_node(B, it)));
+        assert_eq!(peers.queued_bytes(), bytes);
+        assert_eq!(written(&peers, out).unwrap(), heads);
+        assert!(peers.ended(out));
+    }
+}
