@@ -20,6 +20,10 @@ const MIN_FILE_SYSTEM_BYTES: u64 = 210 * MIB;
 const MAX_CLASS_BYTES: u64 = 8_192 * MIB;
 const MIN_FILE_BYTES: u64 = 4 * MIB;
 const MAX_DEFAULT_FILE_BYTES: u64 = 64 * MIB;
+/// A shard is flushed when its entries are a third of the WAL behind. With less than this for each shard, those
+/// flushes write tiny runs.
+const BUDGET_BYTES_PER_SHARD: u64 = 16 * MIB;
+const MAX_DEFAULT_BUDGET_BYTES: u64 = 4_096 * MIB;
 /// The storage engine refuses a budget of fewer files.
 const MIN_BUDGET_FILES: u64 = 6;
 /// The size of one ballast file, which is about what one flush writes.
@@ -71,12 +75,14 @@ fn derive(settings: &Settings, file_system_bytes: Option<u64>, shards: u16) -> R
     let resume_default = (class / 16).max(32 * MIB).max(stop_free_bytes);
     let ballast_bytes = log.ballast_bytes.unwrap_or(class / 64);
     let pool_default = if class > MIN_VOLUME_BYTES { 2 } else { 1 };
+    let for_shards = (u64::from(shards) * BUDGET_BYTES_PER_SHARD).min(MAX_DEFAULT_BUDGET_BYTES);
+    let budget_default = (class / 8).max(for_shards.min(volume_bytes / 64));
     let with_files = |file_bytes: u64| Options {
         file_bytes,
         pool_files: log.pool_files.unwrap_or(pool_default),
         budget_bytes: log
             .budget_bytes
-            .unwrap_or((class / 8).max(MIN_BUDGET_FILES * file_bytes)),
+            .unwrap_or(budget_default.max(MIN_BUDGET_FILES * file_bytes)),
         stop_free_bytes,
         resume_free_bytes: log.resume_free_bytes.unwrap_or(resume_default),
         ballast_files: u32::try_from(ballast_bytes.div_ceil(BALLAST_FILE_BYTES))

@@ -76,3 +76,14 @@ fn a_volume_below_the_minimum_needs_explicit_sizes() {
     let explicit = [("log.file_bytes", 4 * MIB), ("log.stop_free_bytes", 0)];
     assert_eq!(sizes(&explicit, 128).unwrap().0, [4, 32, 0, 32, 16]);
 }
+
+#[test]
+fn the_budget_grows_with_the_shards_on_a_large_volume() {
+    let budget_mib =
+        |shards, gib: u64| sizes(&[("cluster.shards", shards)], gib << 10).unwrap().0[1];
+    assert_eq!(
+        [8, 128, 1_024].map(|it| budget_mib(it, 4_000)),
+        [1_024, 2_048, 4_096]
+    );
+    assert_eq!([10, 128].map(|it| budget_mib(1_024, it)), [1_024, 2_048]);
+}
