@@ -33,6 +33,11 @@ const BALLAST_RETRY_MS: u64 = 60_000;
 /// The time within which a flush that found the disk full has retried.
 const FLUSH_WAITS_MS: u64 = 3_000;
 
+/// A checkpoint of this many segments delays commits by several milliseconds.
+const MANY_SEGMENTS: usize = 8_192;
+/// With so many, files are reused only once this share of the WAL is in use. Flushes begin at a third.
+const LATE_RECLAIM_PERCENT: u64 = 50;
+
 /// An output of the WAL writer. Outputs must be delivered in order.
 pub enum FromLog {
     /// To the worker of this shard.
@@ -321,7 +326,7 @@ impl LogWriter {
     pub fn look_after(&mut self, now_ms: u64, out: &mut Vec<FromLog>) -> Result<(), LogError> {
         let may_reclaim = std::mem::take(&mut self.may_reclaim);
         if may_reclaim {
-            self.log.reclaim()?;
+            self.reclaim()?;
             self.publish_wal_space(0);
         }
         if may_reclaim || self.log.stats().live_files != self.looked_at_files {
@@ -332,6 +337,18 @@ impl LogWriter {
             self.keep_house(now_ms, out)?;
         }
         self.prepare_file(now_ms, out);
+        Ok(())
+    }
+
+    /// Frees the files that no replica needs. That takes a checkpoint, so a long one waits until it frees many.
+    fn reclaim(&mut self) -> Result<(), LogError> {
+        let may_wait = self.log.stats().percent_used() < LATE_RECLAIM_PERCENT
+            && !self.disk_full
+            && self.no_file_before_ms.is_none()
+            && self.purged_round == self.purging_round;
+        if !may_wait || self.log.segment_count() < MANY_SEGMENTS {
+            self.log.reclaim()?;
+        }
         Ok(())
     }
 
@@ -423,7 +440,7 @@ impl LogWriter {
         self.tell_full(full, out);
         self.want_flushes(out);
         self.copy_forward(out)?;
-        self.log.reclaim()?;
+        self.reclaim()?;
         if self.purged_round < self.purging_round && self.log.continue_purge()? {
             self.purged_round = self.purging_round;
         }

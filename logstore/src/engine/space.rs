@@ -120,6 +120,12 @@ impl Log {
             .collect()
     }
 
+    /// The number of segments that a checkpoint lists, which decides how long it takes.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.replicas.all.values().map(|it| it.segments.len()).sum()
+    }
+
     /// Recycles the oldest files that no replica needs, and returns their number. It writes a checkpoint if
     /// there are any.
     ///

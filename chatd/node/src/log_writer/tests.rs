@@ -230,3 +230,38 @@ fn spare_files_take_nothing_of_the_budget() {
     assert!(log.writer.log.spare_files() >= 4);
     assert!(log.writer.wal_space().budget_bytes >= empty - FILE_BYTES.cast_signed());
 }
+
+#[test]
+fn a_long_checkpoint_waits_until_it_frees_many_files_but_not_during_a_purge() {
+    let checkpoints = [1, MANY_SEGMENTS as u64].map(|segments| {
+        let mut log = TwoShards::new(&SimulatedDisk::new());
+        log.write(LED, b"first");
+        for id in 0..segments {
+            let added = vec![logstore::replicas::SegmentRef {
+                id,
+                meta: bytes::Bytes::new(),
+            }];
+            log.append(Append::Segments {
+                key: log.keys[LED],
+                position: 1,
+                term: 1,
+                added,
+                removed: Vec::new(),
+            });
+            if id % 512 == 0 {
+                log.turn();
+            }
+        }
+        for _ in 0..500 {
+            log.write(LED, &[2; 14_000]);
+            log.flush(LED);
+            log.turn();
+            assert!(log.writer.stats().percent_used() <= LATE_RECLAIM_PERCENT);
+        }
+        let checkpoints = log.writer.stats().generation;
+        log.say(ToLog::Purge(1));
+        assert!((0..100).any(|_| !log.turn() && log.writer.purged_round() == 1));
+        checkpoints
+    });
+    assert!(checkpoints[1] * 4 < checkpoints[0], "{checkpoints:?}");
+}
