@@ -44,6 +44,10 @@ use std::{io, sync::Arc};
 /// The uncompressed bytes that one step processes, unless parts are configured to be smaller.
 const STEP_BYTES: u64 = 1 << 20;
 
+/// The parts that have the usual size in spite of [`MergeJob::with_large_parts`], and the factor for later ones.
+const SMALL_PARTS: usize = 8;
+const LARGE_PART_FACTOR: u64 = 4;
+
 /// The file descriptors that one merge uses at most.
 pub const MAX_OPEN_FILES: usize = inputs::MAX_OPEN_FILES + older::MAX_OPEN_FILES + 1;
 
@@ -70,6 +74,7 @@ pub(crate) struct MergeTarget {
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) options: SegmentOptions,
     pub(crate) format: Format,
+    pub(crate) has_large_parts: bool,
     /// Whether an input is the output of a merge. The output's level follows only the newest input.
     pub(crate) has_merged_input: bool,
     /// The floors that every replica knows when it executes the plan.
@@ -150,6 +155,18 @@ impl MergeJob {
     pub fn in_format(mut self, format: Format) -> Self {
         assert!(self.progress.is_none(), "the merge has begun");
         self.target.format = format;
+        self
+    }
+
+    /// Makes the parts after the eighth four times as large, so that a large node can map all its files. A part's
+    /// indexes are built in memory, which is why short runs keep small parts. All replicas must choose the same.
+    ///
+    /// # Panics
+    /// If the merge has begun.
+    #[must_use]
+    pub fn with_large_parts(mut self, has_large_parts: bool) -> Self {
+        assert!(self.progress.is_none(), "the merge has begun");
+        self.target.has_large_parts = has_large_parts;
         self
     }
 
@@ -450,7 +467,9 @@ fn part_with_space<'a>(
         Some(part) => part,
         None => return Ok(Some(slot.insert(PartWriter::create(target, number)?))),
     };
-    if part.bytes() >= target.options.target_bytes && number < usize::from(u16::MAX) {
+    let is_large = target.has_large_parts && number >= SMALL_PARTS;
+    let factor = if is_large { LARGE_PART_FACTOR } else { 1 };
+    if part.bytes() / factor >= target.options.target_bytes && number < usize::from(u16::MAX) {
         part.close()?;
         return Ok(None);
     }

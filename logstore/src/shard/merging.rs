@@ -153,6 +153,7 @@ impl Shard {
             files: self.files.clone(),
             options: self.options,
             format: Format::V1,
+            has_large_parts: false,
             has_merged_input: plan.inputs.iter().any(|run| run.level > 0),
             floors: Arc::new(self.sealed.floors.below(through)),
             _claim: self.merges.claim(output)?,

@@ -401,3 +401,23 @@ fn the_wal_takes_a_merge_on_a_full_disk_and_ignores_one_whose_inputs_are_gone() 
     assert_eq!(named_paths(&wal), kept);
     assert_eq!(log.replica(KEY).unwrap().flushed, (rig.shard.flushed(), 1));
 }
+
+#[test]
+fn large_parts_begin_after_the_eighth_and_hold_the_same_rows() {
+    let [small, large] = [false, true].map(|has_large_parts| {
+        let mut rig = with_runs(30, parts_of(500));
+        let inputs = rig.shard.runs().iter().map(|run| run.id).collect();
+        let job = rig.shard.merge_job(&MergePlan {
+            inputs,
+            expire_ids_before_ms: None,
+        });
+        let merged = run_merge(job.unwrap().with_large_parts(has_large_parts)).unwrap();
+        drop(merged.record());
+        drop(rig.shard.install_merge(merged));
+        rig
+    });
+    assert_eq!(newest_rows(&small), newest_rows(&large));
+    let (small, large) = (digests(&small), digests(&large));
+    assert_eq!(small.iter().zip(&large).position(|(a, b)| a != b), Some(8));
+    assert!((large.len() - 8).abs_diff((small.len() - 8) / 4) <= 2);
+}

@@ -28,6 +28,8 @@ pub struct Pending {
     pub rewrite_through: u64,
     /// Whether the output has segment format 2.
     pub is_format_2: bool,
+    /// Whether the later parts of a long output are larger.
+    pub has_large_parts: bool,
 }
 
 impl Pending {
@@ -144,6 +146,7 @@ impl Layout {
                     number: stored.number,
                     rewrite_through: stored.rewrite_through,
                     is_format_2: stored.is_format_2,
+                    has_large_parts: stored.has_large_parts,
                 });
                 self.planned.splice(start.., [output]);
                 first = id;

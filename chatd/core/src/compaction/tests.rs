@@ -272,6 +272,7 @@ fn a_pending_purge_holds_up_the_next_purge_but_not_the_merges_of_younger_runs() 
         number: 1,
         rewrite_through: 0,
         is_format_2: true,
+        has_large_parts: true,
     });
     let step = layout.next_step(Limits::default(), Retention::default(), 0, 0);
     assert!(matches!(step, Some(Step::Merge(merge)) if merge.inputs.len() == 8));
@@ -300,6 +301,7 @@ fn a_purge_of_an_older_run_waits_for_the_rewrite_that_reads_it_and_lends_it_the_
         number,
         rewrite_through,
         is_format_2: true,
+        has_large_parts: true,
     });
     layout.pending = pending.collect();
     layout.order_rewrites();

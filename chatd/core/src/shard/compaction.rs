@@ -46,6 +46,8 @@ pub(crate) struct StoredPlan {
     pub(crate) number: u64,
     #[prost(bool, tag = "62")]
     pub(crate) is_format_2: bool,
+    #[prost(bool, tag = "63")]
+    pub(crate) has_large_parts: bool,
 }
 
 impl StoredPlan {
@@ -92,6 +94,7 @@ pub(crate) fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> S
         rewrite_through: merge.rewrite_through,
         number: merge.number,
         is_format_2: shard.context.rules.writes_segment_format_2(),
+        has_large_parts: shard.context.rules.merges_into_large_parts(),
         ..StoredPlan::default()
     };
     let plan = stored.plan();

@@ -36,7 +36,10 @@ fn job(shard: &Shard, pending: &Pending) -> Option<MergeJob> {
         0 => shard.merge_job(&pending.plan),
         through => shard.rewrite_job(&pending.plan, through, redaction::redact),
     };
-    Some(job?.in_format(segment_format(pending.is_format_2)))
+    Some(
+        job?.in_format(segment_format(pending.is_format_2))
+            .with_large_parts(pending.has_large_parts),
+    )
 }
 
 impl Worker {
