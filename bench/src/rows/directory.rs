@@ -25,6 +25,9 @@ pub(crate) struct Plan {
     /// Groups of the app.
     #[arg(long, default_value_t = 10_000)]
     groups: usize,
+    /// The number of shards.
+    #[arg(long, default_value_t = node::SHARDS)]
+    shards: usize,
 }
 
 /// Creates the users and groups, and prints the times of all pages of both lists.
@@ -32,7 +35,8 @@ pub(crate) struct Plan {
 /// # Errors
 /// If a list does not have each item once.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
-    let nodes = node::start_three(None, &["api.requests_per_second=1000000"]).await?;
+    let nodes = node::prepare_three(None, &["api.requests_per_second=1000000"], plan.shards, 3)?;
+    let nodes = node::settled(nodes).await?;
     let api = &api_of(&nodes[0])?;
     let users: Vec<_> = (0..plan.users)
         .map(|it| json!({"name": format!("user-{it}"), "display_name": "Somebody"}))

@@ -2,6 +2,8 @@
 //!
 //! A page asks every shard for the ids of its newest entries, merges them, and then reads each item.
 
+mod merge;
+
 use axum::Json;
 use chat_proto::{
     error::{Code, Refusal},
@@ -16,7 +18,7 @@ use chatd_core::{
     rows::directory::{Entry, List},
     service::{Call, Query, Reply},
 };
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 
 use super::{
     access::{Access, GROUPS_READ, USERS_READ},
@@ -116,13 +118,13 @@ async fn page<T, F: Future<Output = Result<Body, Refusal>>>(
             id: Id::parse(id)?.0,
         })
     })?;
-    let query = Query::Directory {
-        app,
-        list,
-        below,
-        limit: limit + 1,
-    };
-    let parts = context.at_every_shard(|shard| async move {
+    let ask = |shard, below, limit| async move {
+        let query = Query::Directory {
+            app,
+            list,
+            below,
+            limit,
+        };
         match caller.call(shard, Call::Read(query)).await? {
             Reply::Directory(part) if part.is_incomplete => {
                 let early = "the cluster is still listing the users and groups from before its upgrade: try again in a minute";
@@ -131,14 +133,9 @@ async fn page<T, F: Future<Output = Result<Body, Refusal>>>(
             Reply::Directory(part) => Ok(part.entries),
             _ => Err(unexpected().into()),
         }
-    });
-    let newest = parts.try_fold(Vec::<Entry>::new(), |mut entries, part| async move {
-        entries.extend(part);
-        entries.sort_by(|one, other| other.cmp(one));
-        entries.truncate(limit as usize + 1);
-        Ok(entries)
-    });
-    let mut entries = newest.await?;
+    };
+    let shards = caller.shards.map().shards().map(|it| (it, below)).collect();
+    let mut entries = merge::newest(shards, limit + 1, ask).await?;
     let more = entries.len() > limit as usize;
     entries.truncate(limit as usize);
     let pending: Vec<_> = entries.iter().map(|it| read(it.id)).collect();
