@@ -88,7 +88,7 @@ pub(crate) struct Spread {
     pub(crate) median: f64,
     pub(crate) min: f64,
     pub(crate) max: f64,
-    rounds: Vec<f64>,
+    pub(crate) rounds: Vec<f64>,
 }
 
 impl Spread {
