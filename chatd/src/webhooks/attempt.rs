@@ -1,9 +1,6 @@
 //! Makes one delivery attempt of a webhook, and turns the response into its outcome.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use chat_proto::ids::ShardId;
 use chatd_core::{
@@ -21,11 +18,50 @@ use crate::{
     metrics::{Metrics, Reason},
 };
 
+/// An endpoint that keeps failing is logged at this interval.
+const WARNING_INTERVAL_MS: u64 = 60_000;
+
 /// An endpoint, with the state that its lanes share.
 pub(super) struct Target {
     pub endpoint: Endpoint,
     pub requests: Arc<Window>,
-    is_failing: Arc<AtomicBool>,
+    /// The time of the last warning, until the recovery is logged.
+    warned_ms: Arc<Mutex<Option<u64>>>,
+}
+
+impl Target {
+    fn log(&self, error: Option<&str>) {
+        let (now_ms, mut warned_ms) = (
+            clock::mono_ms(),
+            self.warned_ms
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
+        );
+        if warned_ms.map_or(error.is_none(), |it| now_ms < it + WARNING_INTERVAL_MS) {
+            return;
+        }
+        *warned_ms = error.map(|_| now_ms);
+        let (app, webhook, concurrency) = (
+            &self.endpoint.app,
+            &self.endpoint.name,
+            self.requests.size(),
+        );
+        match error {
+            Some(error) => tracing::warn!(
+                app,
+                webhook,
+                error,
+                concurrency,
+                "a webhook endpoint fails; its events are retried"
+            ),
+            None => tracing::info!(
+                app,
+                webhook,
+                concurrency,
+                "a webhook endpoint has recovered"
+            ),
+        }
+    }
 }
 
 /// Sends webhooks.
@@ -41,8 +77,8 @@ pub(crate) struct Webhooks {
 impl Webhooks {
     /// The target of an endpoint. It keeps the state of the `known` one.
     pub(super) fn target(&self, known: Option<&Arc<Target>>, endpoint: Endpoint) -> Arc<Target> {
-        let (requests, is_failing) = match known {
-            Some(known) => (Arc::clone(&known.requests), Arc::clone(&known.is_failing)),
+        let (requests, warned_ms) = match known {
+            Some(known) => (Arc::clone(&known.requests), Arc::clone(&known.warned_ms)),
             None => (
                 Window::new(
                     USUAL_SIZE,
@@ -55,7 +91,7 @@ impl Webhooks {
         Arc::new(Target {
             endpoint,
             requests,
-            is_failing,
+            warned_ms,
         })
     }
 
@@ -80,7 +116,12 @@ impl Webhooks {
         let status = posted.as_ref().ok().map(|it| it.status.as_u16());
         target
             .requests
-            .record(Load::of(status, clock::mono_ms() - began_ms));
+            .record(match Load::of(status, clock::mono_ms() - began_ms) {
+                Load::Refusing if item.failure.is_some() && status != Some(429) => {
+                    Load::RefusingRetry
+                }
+                load => load,
+            });
         let wait_ms = posted.as_ref().map_or(0, |it| it.retry_after_ms);
         let error = match posted.map(|response| response.status) {
             Ok(status) if status.is_success() => None,
@@ -103,18 +144,7 @@ impl Webhooks {
             .webhooks
             .get_or_create(&Reason { reason })
             .inc();
-        if target.is_failing.swap(error.is_some(), Ordering::Relaxed) != error.is_some() {
-            let (app, webhook) = (&endpoint.app, &endpoint.name);
-            match &error {
-                Some(error) => tracing::warn!(
-                    app,
-                    webhook,
-                    error,
-                    "a webhook endpoint fails; its events are retried"
-                ),
-                None => tracing::info!(app, webhook, "a webhook endpoint has recovered"),
-            }
-        }
+        target.log(error.as_deref());
         Outcome {
             wait_ms,
             ..item.outcome(error)

@@ -1,7 +1,8 @@
 //! Adapts the number of requests in flight to what a receiver can take.
 //!
 //! A round is as many results as the window has slots. If more than a tenth of them show a struggling receiver, the
-//! size is halved. Otherwise a window that was busy grows. Single failures therefore slow nothing down.
+//! size is halved. Otherwise a window that was busy grows. Single failures therefore slow nothing down. A refused retry
+//! may be the fault of its event, so those count only when they outnumber the other results.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -20,6 +21,7 @@ pub(super) enum Load {
     Fine,
     Slow,
     Refusing,
+    RefusingRetry,
 }
 
 impl Load {
@@ -58,6 +60,7 @@ struct Round {
     results: usize,
     slow: usize,
     refused: usize,
+    refused_retries: usize,
     was_busy: bool,
 }
 
@@ -118,6 +121,10 @@ impl Window {
         })
     }
 
+    pub(super) fn size(&self) -> usize {
+        self.state().size
+    }
+
     pub(super) fn free_slots(&self) -> usize {
         let shares = self.shares.as_ref();
         let shares = shares.map(|it| it.iter().map(|of| of.available_permits()).sum());
@@ -130,15 +137,18 @@ impl Window {
     pub(super) fn record(&self, load: Load) {
         let state = &mut *self.state();
         let (size, round) = (state.size, &mut state.round);
-        round.results += 1;
+        match load {
+            Load::RefusingRetry => round.refused_retries += 1,
+            _ => round.results += 1,
+        }
         round.slow += usize::from(matches!(load, Load::Slow));
         round.refused += usize::from(matches!(load, Load::Refusing));
         round.was_busy |= self.permits.available_permits() <= size / 2;
-        if round.results < size {
+        if round.results < size && round.refused_retries < size {
             return;
         }
         let round = std::mem::take(round);
-        state.size = if round.refused * 10 > size {
+        state.size = if round.refused * 10 > size.max(10) || round.results < size {
             (size / 2).max(MIN_SIZE).min(size)
         } else if (round.refused + round.slow) * 10 > size && size >= USUAL_SIZE {
             (size / 2).max(USUAL_SIZE)
@@ -208,6 +218,20 @@ mod tests {
         );
         assert_eq!(trips(&window, 4, |_| Load::Refusing)[3], MIN_SIZE);
         assert_eq!(trips(&window, 35, |_| Load::Fine)[34], 200);
+    }
+
+    #[test]
+    fn refused_retries_shrink_the_window_only_as_a_majority() {
+        let window = Window::new(USUAL_SIZE, 200, None);
+        assert_eq!(trips(&window, 4, |_| Load::RefusingRetry), [32, 16, 8, 4]);
+        let some = |at| {
+            if at % 3 == 2 {
+                Load::RefusingRetry
+            } else {
+                Load::Fine
+            }
+        };
+        assert_eq!(trips(&window, 60, some)[59], 200);
     }
 
     #[test]
