@@ -202,7 +202,7 @@ impl<'a> Cleanup<'a> {
                 let cause = match self.has_unneeded(*ancestor).await {
                     Ok(false) => continue,
                     Ok(true) => "it has objects of expired or failed backups".into(),
-                    Err(error) => format!("{error:#}"),
+                    Err(error) => layout::without_secrets(&format!("{error:#}")),
                 };
                 let folder = format!("{ancestor:016x}");
                 tracing::warn!(

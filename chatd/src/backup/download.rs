@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use chat_node::{
     restore::{Empty, Receiving, Restore},
     startup::Config,
@@ -15,6 +15,8 @@ use tokio::{sync::Mutex, task::spawn_blocking};
 use super::{
     contents::Kind,
     destination::Source,
+    encryption::BackupKeyError,
+    layout::without_secrets,
     manifest::{Manifest, rfc3339},
     progress::Progress,
     repository::{REQUESTS, Repository},
@@ -121,7 +123,13 @@ impl Download {
         let restored = self
             .repository
             .restore_media(&self.manifest, config, &storage, &mut list);
-        let missing = restored.await.context("the media files")?;
+        let missing = match restored.await.context("the media files") {
+            // The exit code depends on the type of a key's error.
+            Err(error) if !error.is::<BackupKeyError>() => {
+                bail!(without_secrets(&format!("{error:#}")))
+            }
+            other => other?,
+        };
         if missing == 0 {
             return Ok(fs::remove_file(path)?);
         }

@@ -226,7 +226,7 @@ impl Piece {
 /// A text without the second half of the addresses in the paths of media pieces, because that half is a file's secret.
 pub(super) fn without_secrets(text: &str) -> String {
     let parts = text.split('/').map(|part| match part.split_once('-') {
-        Some((name, rest)) if name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit()) => {
+        Some((name, rest)) if is_hash(name) => {
             format!("{}*-{rest}", &name[..32])
         }
         _ => part.to_owned(),
