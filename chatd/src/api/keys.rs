@@ -64,7 +64,13 @@ impl Keys {
         };
         if known(FRESH_FOR).is_none() {
             if known(KEPT_FOR).is_none() {
-                self.read(caller, id).await?;
+                self.read(caller, id).await.map_err(|refusal| match refusal.code {
+                    Code::Unavailable => Refusal {
+                        message: "the API key cannot be checked, because shard 0 is unavailable: try again".into(),
+                        ..refusal
+                    },
+                    _ => refusal,
+                })?;
             } else if !self.is_shard_down.load(Relaxed) {
                 self.refresh(caller, id).await?;
             }
