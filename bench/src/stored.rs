@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::Result;
+use futures_util::future::try_join_all;
 use tokio::time::sleep;
 
 use crate::{
@@ -56,9 +57,7 @@ impl Filled {
         if self.nodes.is_empty() {
             let nodes = start.await?;
             fill(&nodes, self.messages).await?;
-            for node in &nodes {
-                wait_for_compaction(node).await?;
-            }
+            wait_for_all(&nodes).await?;
             print_median(
                 "messages stored before the rows",
                 "",
@@ -120,6 +119,16 @@ pub(crate) async fn wait_for_compaction(node: &Node) -> Result<Duration> {
     }
 }
 
+/// Runs [`wait_for_compaction`] for each node.
+///
+/// # Errors
+/// If a node does not answer.
+pub(crate) async fn wait_for_all(nodes: &[Node]) -> Result<()> {
+    try_join_all(nodes.iter().map(wait_for_compaction))
+        .await
+        .map(drop)
+}
+
 /// Restarts the nodes so that they flush their memtables, and returns the bytes of the first one's segments.
 ///
 /// # Errors
@@ -128,7 +137,7 @@ pub(crate) async fn flushed_bytes(nodes: &mut [Node]) -> Result<f64> {
     // The smallest memtables make the shards flush what they still hold.
     node::restart_all_with(nodes, &["shards.flush_bytes=65536"]).await?;
     sleep(QUIET).await;
-    wait_for_compaction(&nodes[0]).await?;
+    wait_for_all(nodes).await?;
     Ok(segment_files(&nodes[0])?.1)
 }
 

@@ -72,7 +72,15 @@ pub(crate) struct ThreadTimes(BTreeMap<OsString, f64>);
 impl ThreadTimes {
     /// Reads the times of the threads that exist now.
     pub(crate) fn of(processes: &[u32]) -> Self {
+        Self::named(processes, "")
+    }
+
+    /// The same for the threads whose name begins with `prefix`.
+    pub(crate) fn named(processes: &[u32], prefix: &str) -> Self {
         let time = |thread: fs::DirEntry| {
+            fs::read_to_string(thread.path().join("comm"))
+                .ok()?
+                .strip_prefix(prefix)?;
             let schedstat = fs::read_to_string(thread.path().join("schedstat")).ok()?;
             Some((thread.file_name(), field(&schedstat, "")?))
         };

@@ -86,10 +86,9 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let sent = direct_messages(users.counts());
     let message_stored_bytes = (stored::flushed_bytes(&mut nodes).await? - without_messages) / sent;
 
-    eprintln!("cost of cold reads and purges");
+    eprintln!("cost of cold reads");
     let [cold_cpu_us, cold_disk_reads] =
         features::cold_send(&mut nodes, sizes.workload.population).await?;
-    let purge_cpu_us = features::purge(&mut nodes).await?;
     let chat = restart(&mut nodes).await?;
 
     eprintln!("cost of messages");
@@ -126,12 +125,13 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let (_, [ping_cpu_us, ping_network_bytes]) = pings.await?;
     drop(devices);
 
-    eprintln!("cost of presence, channels and pushes");
+    eprintln!("cost of presence, channels, pushes and purges");
     let features = Features {
         presence_cpu_us: features::presence(&chat).await?,
         channel_cpu_us: features::channel(&nodes).await?,
         push_cpu_us: features::push(&nodes).await?,
-        purge_cpu_us,
+        // A purge deletes the spare WAL files, whose replacement would add to later costs.
+        purge_cpu_us: features::purge(&mut nodes).await?,
         cold_cpu_us,
         cold_disk_reads,
     };

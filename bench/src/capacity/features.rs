@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -23,7 +23,7 @@ use tokio::{
 
 use crate::{
     backend::{self, call},
-    loads::{channel::Large, group, mixed, paced},
+    loads::{channel::Large, group, mixed},
     node::{self, Node, api_of},
     service::{Chat, Device, Received, Session as _, names, open_all},
     stored,
@@ -35,9 +35,11 @@ pub(super) const CONTACTS: usize = 20;
 const WATCHERS: usize = 400;
 pub(super) const CHANNEL_MEMBERS: usize = 5_000;
 pub(super) const CHANNEL_ONLINE: usize = 100;
-const COLD_SENDERS: usize = 32;
+const SENDERS: usize = 32;
 const COLD_INBOXES: usize = 3_200;
-const PUSHES_PER_SECOND: f64 = 2_000.0;
+const PUSHES: usize = 16_000;
+/// Sent copies are committed, and followers have applied them, within this time.
+const APPLIED_WITHIN: Duration = Duration::from_millis(500);
 const SECONDS: u64 = 5;
 const WITHIN: Duration = Duration::from_secs(600);
 
@@ -62,6 +64,15 @@ async fn cpu_us(chat: &Chat, count: usize, work: impl Future<Output = Result<()>
     Ok(1e6 * ThreadTimes::of(&chat.processes).seconds_since(&before)? / count as f64)
 }
 
+fn extra_us(work: &str, with_us: f64, without_us: f64) -> f64 {
+    if with_us <= without_us {
+        eprintln!(
+            "the cost of {work} is below the noise, and counts as 0: repeat the run on an idle machine"
+        );
+    }
+    (with_us - without_us).max(0.0)
+}
+
 /// Sends one message at a time to each of the receivers.
 async fn send(device: &mut Device, receivers: impl Iterator<Item = String>) -> Result<()> {
     for name in receivers {
@@ -82,10 +93,15 @@ async fn send(device: &mut Device, receivers: impl Iterator<Item = String>) -> R
 pub(super) async fn cold_send(nodes: &mut [Node], population: u64) -> Result<[f64; 2]> {
     nodes.iter_mut().for_each(Node::kill);
     nodes.iter().try_for_each(|it| stored::evict(it.data()))?;
-    node::restart_all_with(nodes, &[]).await?;
+    // The scrub and the audit would read the files back into the cache.
+    node::restart_all_with(
+        nodes,
+        &["scrub.bytes_per_second=0", "audit.events_per_second=1"],
+    )
+    .await?;
     node::settle(nodes).await?;
     let chat = Chat::at(nodes)?;
-    let mut senders = open_all(&chat, &names("stranger", COLD_SENDERS), 0).await?;
+    let mut senders = open_all(&chat, &names("stranger", SENDERS), 0).await?;
     let population = usize::try_from(population)?;
     let count = COLD_INBOXES.min(population / 2);
     let mut round = async |skipped: usize| {
@@ -93,20 +109,28 @@ pub(super) async fn cold_send(nodes: &mut [Node], population: u64) -> Result<[f6
         senders.rotate_left(1);
         let pages = read_pages(&chat)?;
         let sends = senders.iter_mut().enumerate().map(|(first, sender)| {
-            let users = (first..count).step_by(COLD_SENDERS);
+            let users = (first..count).step_by(SENDERS);
             send(
                 sender,
                 users.map(|it| mixed::name(population - 1 - skipped - it)),
             )
         });
-        let all = async { try_join_all(sends).await.map(drop) };
+        let all = async {
+            try_join_all(sends).await?;
+            sleep(APPLIED_WITHIN).await;
+            Ok(())
+        };
         let cpu_us = cpu_us(&chat, count, all).await?;
         anyhow::Ok([cpu_us, (read_pages(&chat)? - pages) / count as f64])
     };
     // Other inboxes load the indexes and filters, which a running node has in memory.
     round(count).await?;
     let ([cold_us, reads], [warm_us, _]) = (round(0).await?, round(0).await?);
-    Ok([(cold_us - warm_us).max(0.0), reads])
+    ensure!(
+        reads > 0.0,
+        "nothing was read from the disk: raise --population, and keep TMPDIR on a disk"
+    );
+    Ok([extra_us("a cold send", cold_us, warm_us), reads])
 }
 
 /// The pages that the nodes have read from the disk. Adjacent ones may share a request.
@@ -115,15 +139,12 @@ fn read_pages(chat: &Chat) -> Result<f64> {
     chat.processes.iter().map(of).sum()
 }
 
-/// The CPU of a purge round for each stored byte. It erases a sender of [`cold_send`],
-/// and the workload's edits and deletions make the round rewrite every run.
+/// The CPU of a purge round for each rewritten byte. Only the compaction threads count, because the rest does not grow
+/// with the data. It erases a sender of [`cold_send`].
 pub(super) async fn purge(nodes: &mut [Node]) -> Result<f64> {
     let path = "default/users/stranger-0/erasures";
     let receipt = call(&api_of(&nodes[0])?, "POST", path, &json!({})).await?;
-    let (_, bytes) = stored::segment_files(&nodes[0])?;
     node::restart_all_with(nodes, &["erase.deadline_s=40"]).await?;
-    let cpu_seconds = || nodes.iter().map(node::cpu_seconds).sum::<Result<f64>>();
-    let before = cpu_seconds()?;
     let Some(id) = receipt["id"].as_str() else {
         bail!("the receipt has no id: {receipt}");
     };
@@ -139,7 +160,10 @@ pub(super) async fn purge(nodes: &mut [Node]) -> Result<f64> {
         }
     };
     ensure!(timeout(WITHIN, purged).await.is_ok(), "no purge round ends");
-    Ok(1e6 * (cpu_seconds()? - before) / bytes)
+    let bytes = stored::metric(&nodes[0], stored::MERGED).await?;
+    ensure!(bytes > 0.0, "the purge round has rewritten nothing");
+    let times = ThreadTimes::named(&Chat::at(nodes)?.processes, "compaction");
+    Ok(1e6 * times.seconds_since(&ThreadTimes::of(&[]))? / bytes)
 }
 
 /// The CPU of a subscription, until the session has the presence of all its contacts.
@@ -160,7 +184,11 @@ pub(super) async fn presence(chat: &Chat) -> Result<f64> {
         let mut missing = CONTACTS;
         while missing > 0 {
             let frame = Frame::decode(device.link.frame().await?)?;
-            missing -= usize::from(matches!(frame.body, Some(Body::Presence(_))));
+            match frame.body {
+                Some(Body::Presence(_)) => missing -= 1,
+                Some(Body::Error(error)) => bail!("a subscription was refused: {error:?}"),
+                _ => {}
+            }
         }
         anyhow::Ok(())
     };
@@ -182,10 +210,24 @@ pub(super) async fn channel(nodes: &[Node]) -> Result<f64> {
 /// The CPU that a webhook adds to a send. Pushes go through the same queues. The webhook stays.
 pub(super) async fn push(nodes: &[Node]) -> Result<f64> {
     let chat = Chat::at(nodes)?;
-    let without = paced::round(&chat, PUSHES_PER_SECOND, SECONDS).await?;
+    let mut senders = open_all(&chat, &names("notifier", SENDERS), 0).await?;
+    let mut send_all = async || {
+        let receivers = |first| (first..PUSHES).step_by(SENDERS).map(mixed::name);
+        try_join_all(
+            senders
+                .iter_mut()
+                .enumerate()
+                .map(|(at, it)| send(it, receivers(at))),
+        )
+        .await
+        .map(drop)
+    };
+    // The first round creates the conversations.
+    send_all().await?;
+    let without_us = cpu_us(&chat, PUSHES, send_all()).await?;
     let listener = TcpListener::bind(node::at(0)).await?;
     let url = format!("http://{}/", listener.local_addr()?);
-    let received = Arc::new(AtomicU64::new(0));
+    let received = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&received);
     let endpoint = tokio::spawn(backend::serve(listener, move |_| {
         count.fetch_add(1, Relaxed);
@@ -199,15 +241,16 @@ pub(super) async fn push(nodes: &[Node]) -> Result<f64> {
         &webhook,
     )
     .await?;
-    let with = paced::round(&chat, PUSHES_PER_SECOND, SECONDS).await?;
+    // Every shard must know the webhook before the first send.
+    sleep(Duration::from_secs(2)).await;
+    let delivered = async {
+        send_all().await?;
+        while received.load(Relaxed) < PUSHES {
+            sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    };
+    let with_us = cpu_us(&chat, PUSHES, delivered).await?;
     endpoint.abort();
-    let (received, sent) = (
-        received.load(Relaxed) as f64,
-        with.delivered * SECONDS as f64,
-    );
-    ensure!(
-        received >= sent,
-        "only {received} webhooks arrived for {sent} messages"
-    );
-    Ok((with.cost.cpu_us - without.cost.cpu_us).max(0.0))
+    Ok(extra_us("a webhook", with_us, without_us))
 }
