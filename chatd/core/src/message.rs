@@ -22,7 +22,7 @@ use crate::{
     service::Reply,
 };
 
-pub use between_shards::{OutboxApplied, OutboxItem, ShardMessage, ShardPayload};
+pub use between_shards::{ChannelHead, OutboxApplied, OutboxItem, ShardMessage, ShardPayload};
 pub use parts::{ChannelList, Part, PartRead, SortedPage};
 
 /// The current time, which the caller passes in.

@@ -35,8 +35,9 @@ const FLUSH_WAITS_MS: u64 = 3_000;
 
 /// A checkpoint of this many segments delays commits by several milliseconds.
 const MANY_SEGMENTS: usize = 8_192;
-/// With so many, files are reused only once this share of the WAL is in use. Flushes begin at a third.
-const LATE_RECLAIM_PERCENT: u64 = 50;
+/// With so many, files are reused only once this share of the WAL is in use. Flushes begin at a third, and space
+/// counts as low at three quarters.
+const LATE_RECLAIM_PERCENT: u64 = 60;
 
 /// An output of the WAL writer. Outputs must be delivered in order.
 pub enum FromLog {

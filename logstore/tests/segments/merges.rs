@@ -405,7 +405,11 @@ fn the_wal_takes_a_merge_on_a_full_disk_and_ignores_one_whose_inputs_are_gone() 
 #[test]
 fn large_parts_begin_after_the_eighth_and_hold_the_same_rows() {
     let [small, large] = [false, true].map(|has_large_parts| {
-        let mut rig = with_runs(30, parts_of(500));
+        let mut rig = Rig::new(parts_of(1_000));
+        for run in 0..2 {
+            rig.put((1..=600).map(|inbox| state(inbox, run)).collect(), &[]);
+            rig.freeze_and_flush();
+        }
         let inputs = rig.shard.runs().iter().map(|run| run.id).collect();
         let job = rig.shard.merge_job(&MergePlan {
             inputs,

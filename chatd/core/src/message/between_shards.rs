@@ -7,9 +7,9 @@ use chat_proto::{
 };
 use prost::Message as _;
 
+pub use crate::features::channels::message::ChannelHead;
 use crate::{
     command::{marks::RemoteMark, outbox::Deliver, settings::Settings},
-    features::channels::message::ChannelHead,
     topology::placement::Placement,
 };
 

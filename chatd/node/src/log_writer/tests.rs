@@ -232,7 +232,7 @@ fn spare_files_take_nothing_of_the_budget() {
 }
 
 #[test]
-fn a_long_checkpoint_waits_until_it_frees_many_files_but_not_during_a_purge() {
+fn a_long_checkpoint_waits_until_it_frees_many_files_but_not_in_a_purge_or_on_a_full_disk() {
     let checkpoints = [1, MANY_SEGMENTS as u64].map(|segments| {
         let mut log = TwoShards::new(&SimulatedDisk::new());
         log.write(LED, b"first");
@@ -261,6 +261,14 @@ fn a_long_checkpoint_waits_until_it_frees_many_files_but_not_during_a_purge() {
         let checkpoints = log.writer.stats().generation;
         log.say(ToLog::Purge(1));
         assert!((0..100).any(|_| !log.turn() && log.writer.purged_round() == 1));
+        for _ in 0..50 {
+            log.write(LED, &[2; 14_000]);
+            log.flush(LED);
+            log.turn();
+        }
+        log.say(ToLog::ReleaseBallast);
+        log.turn();
+        assert_eq!(log.writer.stats().live_files, 1);
         checkpoints
     });
     assert!(checkpoints[1] * 4 < checkpoints[0], "{checkpoints:?}");

@@ -2,8 +2,7 @@
 
 use chat_proto::ids::ShardId;
 use chatd_core::{
-    features::channels::message::ChannelHead,
-    message::{ShardMessage, ShardPayload},
+    message::{ChannelHead, ShardMessage, ShardPayload},
     peer::{NoFrame, ToNode},
 };
 

@@ -595,12 +595,12 @@ fn links_follow_the_members_of_the_topology() {
 #[test]
 fn a_head_for_many_shards_is_sent_in_full_once_on_each_connection() {
     use chat_proto::ids::GroupId;
-    use chatd_core::features::channels::message::ChannelHead;
-    let head = |seq, shard: u16| {
+    use chatd_core::message::ChannelHead;
+    let head = |version: u64, shard: u16| {
         let payload = ShardPayload::ChannelHead(ChannelHead {
-            group: GroupId(7),
+            group: GroupId(version / 2),
             generation: 1,
-            seq,
+            seq: version % 2,
             msg_id: MsgId(9),
             members_seq: shard.into(),
             events: Vec::new(),
@@ -617,6 +617,7 @@ fn a_head_for_many_shards_is_sent_in_full_once_on_each_connection() {
         head(2, 1),
         head(2, 2),
         head(2, 3),
+        head(3, 3),
         head(1, 3),
     ];
     let [full, short] = [head(1, 1), ToNode::SameHead(SHARD, 1)].map(|message| {
@@ -625,7 +626,7 @@ fn a_head_for_many_shards_is_sent_in_full_once_on_each_connection() {
         bytes.len()
     });
     let peers = Peers::new(A, [B]);
-    for (protocol, bytes) in [(8, 6 * full), (9, 3 * full + 3 * short)] {
+    for (protocol, bytes) in [(8, 7 * full), (9, 4 * full + 3 * short)] {
         let level = peers.level();
         let [out, _] = [Way::Out, Way::In]
             .map(|way| peers.begins_with(B, way, Negotiated { protocol, level }));

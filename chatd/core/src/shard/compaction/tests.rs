@@ -231,3 +231,22 @@ fn the_layout_takes_few_reads_for_many_pending_and_executed_plans() {
     assert_eq!(layout.backlog_bytes(limits), 2_000);
     assert!(store.1.get() < 10_000, "{}", store.1.get());
 }
+
+#[test]
+fn a_plan_has_large_parts_from_level_5() {
+    use crate::store::Rules;
+    for (rules, is_large) in [(Rules::Four, false), (Rules::Five, true)] {
+        let mut world = World::new(1);
+        world.rules = rules;
+        let ids = [(); 2].map(|()| flush_at(&mut world, START_MS));
+        apply(&mut world, plan(1, &ids));
+        let runs = ids.map(|id| Run {
+            id,
+            bytes: 1,
+            segments: 1,
+            highest_ms: None,
+        });
+        let layout = Layout::read(&world.stores[&SHARD], runs.to_vec(), ids[1].position).unwrap();
+        assert_eq!(layout.next_merge().unwrap().has_large_parts, is_large);
+    }
+}
