@@ -110,14 +110,14 @@ impl World {
 #[test]
 fn an_age_limit_keeps_younger_messages_and_deletes_older_ones() {
     const AGE_MS: u64 = 4_000;
-    /// A follower applies a committed entry up to 200 ms later.
-    const APPLIED_WITHIN_MS: u64 = 350;
     let mut world = World::new(Scenario::by_hand(1, 3, &[]), None);
     world.set_retention(AGE_MS, 0);
     world.people.iter_mut().for_each(Person::expects_gaps);
     world.chat(12_000);
     let shards = (1..=world.scenario.shards).map(ShardId);
-    let rows: Vec<_> = shards.flat_map(|it| world.nodes[0].rows(it)).collect();
+    // A follower may not have applied an event that its device already has.
+    let leader = |shard| world.nodes.iter().find(|it| it.leads(shard)).unwrap();
+    let rows: Vec<_> = shards.flat_map(|it| leader(it).rows(it)).collect();
     let (mut kept, mut deleted) = (0, 0);
     for (number, person) in (0..).zip(&world.people) {
         for (seq, (_, msg_id)) in &person.history.given {
@@ -127,7 +127,7 @@ fn an_age_limit_keeps_younger_messages_and_deletes_older_ones() {
             if rows.iter().any(|(stored, _)| *stored == key) {
                 assert!(age_ms < AGE_MS + 3_000, "a message of {age_ms} ms is kept");
                 kept += 1;
-            } else if age_ms > APPLIED_WITHIN_MS {
+            } else {
                 assert!(age_ms >= AGE_MS, "a message of {age_ms} ms is deleted");
                 deleted += 1;
             }
