@@ -391,6 +391,13 @@ where
             break end + 4;
         }
     };
+    if head.starts_with(b"HTTP/1.1 503") {
+        let answer = String::from_utf8_lossy(&head).into_owned();
+        bail!(std::io::Error::new(
+            std::io::ErrorKind::ResourceBusy,
+            answer
+        ));
+    }
     if !head.starts_with(b"HTTP/1.1 101") {
         bail!(
             "the upgrade was refused: {}",

@@ -1,6 +1,7 @@
 //! What a user of the realistic workload does between connecting and leaving.
 
 use std::{
+    io,
     sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
@@ -71,7 +72,18 @@ impl<'a> Visit<'a> {
     pub(super) async fn connect(users: &'a Population, chat: &Chat, user: usize) -> Result<Self> {
         let target = &chat.targets[pick(users.random(), chat.targets.len())];
         let (name, cursor) = (name(user), users.cursors[user].load(Relaxed));
-        let opened = Link::open(target, chat.transport, &name, 1, Some(cursor));
+        let is_busy = |error: &io::Error| error.kind() == io::ErrorKind::ResourceBusy;
+        let opened = async {
+            loop {
+                match Link::open(target, chat.transport, &name, 1, Some(cursor)).await {
+                    // A node that sheds load refuses connections for a moment.
+                    Err(error) if error.downcast_ref().is_some_and(is_busy) => {
+                        tokio::time::sleep(Duration::from_secs(1)).await
+                    }
+                    other => return other,
+                }
+            }
+        };
         let (link, welcome) = timeout(WITHIN, opened).await.context("no WELCOME")??;
         Ok(Self {
             users,
