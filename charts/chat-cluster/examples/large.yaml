@@ -1,4 +1,4 @@
-# The computed cluster of docs/operations/capacity.md, in three zones. See docs/kubernetes/sizing.md.
+# Nodes like those of docs/operations/capacity.md, in three zones. See docs/kubernetes/sizing.md.
 replicas: 18
 shards:
   count: 1024
