@@ -36,7 +36,7 @@ jobs:
           - {arch: amd64, runner: ubuntu-24.04}
           - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
+    timeout-minutes: 180
     steps:
       - uses: actions/checkout@v5
         with:
@@ -48,7 +48,8 @@ jobs:
       - name: Build the release
         run: |
           rustup toolchain install
-          cargo xtask release --repository "${REPOSITORY:?set the variable IMAGE_REPOSITORY}" --tag "${GITHUB_REF_NAME#v}"
+          rustup component add llvm-tools
+          cargo xtask release --pgo --repository "${REPOSITORY:?set the variable IMAGE_REPOSITORY}" --tag "${GITHUB_REF_NAME#v}"
 
       - uses: anchore/sbom-action/download-syft@v0
       # The images have no package database, so the SBOM lists what they are built from.

@@ -15,7 +15,7 @@ use flate2::{Compression, write::GzEncoder};
 
 use crate::{
     root,
-    steps::{cargo, step, target},
+    steps::{cargo, must_pass, step, target},
 };
 
 /// Each image has a name and programs, of which the first is the entrypoint.
@@ -39,6 +39,9 @@ pub(crate) struct Options {
     /// Uses the binaries as they are in the target directory.
     #[arg(long)]
     no_build: bool,
+    /// Builds chatd with profile-guided optimisation, which takes two more builds and `rustup component add llvm-tools`.
+    #[arg(long, conflicts_with = "no_build")]
+    pgo: bool,
 }
 
 /// The arguments of `cargo xtask image`.
@@ -79,6 +82,18 @@ impl Options {
     /// Builds the programs of the product and further Cargo targets.
     pub(crate) fn build(&self, targets: &[&str]) -> Result<()> {
         let programs = PRODUCT.iter().flat_map(|(_, programs)| *programs);
+        ensure!(
+            !(self.pgo && self.is_dev()),
+            "--pgo needs an optimised profile, such as dist"
+        );
+        // The script builds chatd itself, and loads it with the benchmarks.
+        let programs = programs.map(|&it| {
+            if self.pgo && it == "chatd" {
+                "bench"
+            } else {
+                it
+            }
+        });
         let programs: Vec<_> = programs.map(|it| format!("--bin={it}")).collect();
         let programs = programs.iter().map(String::as_str);
         // An example turns on the features of the tests, which a release must not have.
@@ -92,6 +107,11 @@ impl Options {
                 build.arg(&self.profile).args(targets);
                 ensure!(step("build", &mut build)?, "the build failed");
             }
+        }
+        if self.pgo {
+            let mut script = Command::new(root().join("xtask/pgo.sh"));
+            script.arg(&self.profile).arg(target().join("pgo"));
+            must_pass("profile-guided build", script.current_dir(root()))?;
         }
         Ok(())
     }
