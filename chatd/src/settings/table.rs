@@ -471,7 +471,7 @@ settings! {{
         /// Preallocated WAL files. Unset: 2, and 1 on a volume of 256 MiB.
         pool_files: Option<usize> = "", "", range(1, 64);
         /// Maximum size of the WAL. At the limit, SENDs get OVERLOADED until shards are flushed.
-        /// Unset: 1/8 of the volume, from 32 MiB to 1 GiB, and at least six files. With more than 64 shards and 64 GiB it grows to
+        /// Unset: 1/8 of the volume, from 32 MiB to 1 GiB, and at least six files. With more than 64 shards and a volume of over 64 GiB it grows to
         /// 16 MiB for each, up to 4 GiB and 1/64 of the volume.
         budget_bytes: Option<u64> = "", "bytes", range(25_165_824, 1_099_511_627_776);
         /// Free bytes on the disk below which SENDs are answered DISK_FULL. Unset: 1/32 of the
