@@ -431,6 +431,12 @@ impl Arrivals {
         self.lock().state.clone()
     }
 
+    /// Whether the application has yet to take this event.
+    pub(crate) fn awaits(&self, inbox_seq: u64) -> bool {
+        let waiting = self.lock();
+        !waiting.unwanted && waiting.state.inbox_seq < inbox_seq
+    }
+
     pub(crate) fn ack(&self, inbox_seq: u64) {
         let mut waiting = self.lock();
         if inbox_seq > waiting.state.acked {

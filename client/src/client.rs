@@ -22,8 +22,8 @@ use chat_wire::{
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc, oneshot};
 
 use crate::{
-    Config, ConnectError, Content, Events, Message, Queue, Refused, SendError, Start, State,
-    Target,
+    Config, ConnectError, Content, Events, Message, Options, Queue, Refused, SendError, Start,
+    State, Target,
     arrivals::Arrivals,
     driver::{self, Driver},
     queue::{self, QueueError, Writer},
@@ -36,6 +36,7 @@ mod encrypted;
 mod files;
 mod groups;
 mod media;
+mod mobile;
 mod moderation;
 mod operations;
 mod pins;
@@ -117,6 +118,17 @@ impl Client {
     /// [`ConnectError`]: the configuration, the queue's file, an unreachable server, or the
     /// server's refusal.
     pub async fn connect(config: Config) -> Result<(Self, Events), ConnectError> {
+        Self::connect_with(config, Options::default()).await
+    }
+
+    /// Like [`Client::connect`], with further options.
+    ///
+    /// # Errors
+    /// As for [`Client::connect`].
+    pub async fn connect_with(
+        config: Config,
+        options: Options,
+    ) -> Result<(Self, Events), ConnectError> {
         check(&config)?;
         let (commands, command_receiver) = mpsc::channel(COMMANDS);
         let state = match &config.start {
@@ -147,6 +159,8 @@ impl Client {
             close: Notify::new(),
             closed: AtomicBool::new(false),
             closed_notify: Notify::new(),
+            resumed: Notify::new(),
+            has_new_network: AtomicBool::new(false),
             signing_out: AtomicBool::new(false),
             signed_out: AtomicBool::new(false),
             clock: ServerClock::new(),
@@ -164,11 +178,19 @@ impl Client {
             device: config.device,
             encoding: config.encoding,
             request_timeout: config.request_timeout,
-            http: crate::media::Http::new(&config),
+            http: crate::media::Http::new(&config, &options),
             recent_edits: files::RecentEdits::default(),
         });
         let (ready, welcomed) = oneshot::channel();
-        let driver = Driver::new(config, shared, command_receiver, writer, recovered, ready);
+        let driver = Driver::new(
+            config,
+            options,
+            shared,
+            command_receiver,
+            writer,
+            recovered,
+            ready,
+        );
         tokio::spawn(driver::run(driver));
         match welcomed.await {
             Ok(Ok(())) => Ok((Self { handle }, Events::new(arrivals))),

@@ -49,7 +49,7 @@ pub struct Config {
     /// For how long a request other than SEND waits for its answer, over reconnects.
     pub request_timeout: Duration,
     /// The longest idle time before the client sends PING. `None` means the server's interval on a
-    /// WebSocket, and 25 s ± 20 % on QUIC. It is 2 s while a message or request awaits its answer.
+    /// WebSocket, and 23 to 27 s on QUIC. It is 2 s while a message or request awaits its answer.
     /// The client shortens it after a proxy has closed an idle connection.
     pub heartbeat: Option<Duration>,
     /// The UDP sockets of QUIC, which the clients of one process may share.

@@ -2,7 +2,6 @@
 //! application. Each client has one. It reads, handles and writes frames in batches.
 
 use std::{
-    future::poll_fn,
     sync::{Arc, atomic::Ordering},
     task::{Context, Poll},
     time::Duration,
@@ -19,16 +18,21 @@ use crate::{
     transport::{Connector, Transport},
 };
 
+mod choice;
 mod deliver;
-mod goaway;
 mod state;
+mod successor;
+mod token;
 
 pub(crate) use state::Driver;
-use state::End;
+use state::{Cause, End};
 
 /// Commands and batches of frames taken in one pass, before writing.
 const PASS: usize = 256;
-const GOING_AWAY: &str = "the server is going away";
+/// The interval at which QUIC is checked for a stall while an answer is awaited.
+const STALL_CHECK_MS: u64 = 250;
+/// For this long, the HELLO of an abandoned connection can still arrive and replace the next session (R16, R25).
+const LATE_HELLO: Duration = Duration::from_secs(15);
 
 /// Runs until the application closes the client or the server refuses it.
 pub(crate) async fn run(mut driver: Driver) {
@@ -42,18 +46,20 @@ pub(crate) async fn run(mut driver: Driver) {
 enum Never {}
 
 async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
-    let connector = Connector::new(
-        driver.config.encoding,
-        &driver.config.trust,
-        driver.config.network.clone(),
-    )?;
+    let connector = Connector::new(&driver.config, &driver.options)?;
     let mut failures = 0_u32;
     let mut successor = None;
     let mut refused_since = None;
+    let mut abandoned_hello_at = None;
     loop {
         let before = driver.shared.counts.connects.load(Ordering::Relaxed);
         let end = one_connection(driver, &connector, &mut successor).await;
+        if matches!(end, End::Leave(_)) && driver.session.is_greeting() {
+            abandoned_hello_at = Some(Instant::now());
+        }
         driver.session.disconnected();
+        driver.renewal = None;
+        driver.is_stalled = false;
         driver.collect_at_ms = None;
         driver.leave_at_ms = None;
         if driver.is_closing() {
@@ -66,21 +72,34 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
             refused_since = None;
         }
         let end = driver.retry_refused_token(end, &mut refused_since);
+        // The server's advice holds even if the application resumes.
+        let mut advised = Duration::ZERO;
         let (reason, pause) = match end {
+            End::Final(ConnectError::Replaced)
+                if abandoned_hello_at
+                    .take()
+                    .is_some_and(|at| at.elapsed() < LATE_HELLO) =>
+            {
+                (
+                    "an earlier HELLO of this client arrived late".to_owned(),
+                    Duration::ZERO,
+                )
+            }
             End::Final(error) => return Err(error),
-            End::Leave => (GOING_AWAY.to_owned(), Duration::ZERO),
+            End::Leave(cause) => (cause.reason().to_owned(), Duration::ZERO),
             // Nothing serves the client meanwhile, so it waits no longer than after any other loss.
             End::Goaway { pause_ms } => {
                 let longest = driver.config.backoff.pause(1, rand::random());
                 (
-                    GOING_AWAY.to_owned(),
+                    Cause::Goaway.reason().to_owned(),
                     Duration::from_millis(pause_ms).min(longest),
                 )
             }
             End::Lost { reason, pause_ms } => {
                 failures = failures.saturating_add(1);
+                advised = Duration::from_millis(pause_ms);
                 let pause = driver.config.backoff.pause(failures, rand::random());
-                (reason, pause.max(Duration::from_millis(pause_ms)))
+                (reason, pause.max(advised))
             }
         };
         if driver.ready.is_some()
@@ -94,9 +113,18 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
         }
         tracing::debug!(%reason, ?pause, "the connection is lost");
         driver.shared.arrivals.push_disconnected(reason, pause);
+        let shared = Arc::clone(&driver.shared);
+        let resumed = async {
+            tokio::time::sleep(advised).await;
+            shared.resumed.notified().await;
+        };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            () = driver.shared.close.notified() => return Err(ConnectError::Closed),
+            () = resumed => {
+                driver.resumed();
+                failures = 0;
+            }
+            () = shared.close.notified() => return Err(ConnectError::Closed),
         }
     }
 }
@@ -107,32 +135,18 @@ async fn one_connection(
     connector: &Connector,
     successor: &mut Option<Transport>,
 ) -> End {
-    let dialled = successor.take();
     driver.attempts += 1;
-    let token = match driver.config.token.read() {
-        Ok(token) => token,
-        // A file that is being replaced may be back in a moment.
-        Err(error) if driver.ready.is_none() => {
-            return End::Lost {
-                reason: ConnectError::Token(error.to_string()).to_string(),
-                pause_ms: 0,
-            };
-        }
-        Err(error) => return End::Final(ConnectError::Token(error.to_string())),
-    };
-    let connected = if let Some(transport) = dialled {
-        Ok(transport)
-    } else {
-        let (endpoint, name) = driver.next_target();
-        let shared = Arc::clone(&driver.shared);
+    let shared = Arc::clone(&driver.shared);
+    let (token, mut transport) = loop {
+        let resumed = driver.choice.next_resume(&shared);
         tokio::select! {
-            connected = Box::pin(connector.connect(&endpoint, &name)) => connected,
+            opened = Box::pin(open(driver, connector, successor.take())) => match opened {
+                Ok(opened) => break opened,
+                Err(end) => return end,
+            },
+            () = resumed => driver.resumed(),
             () = shared.close.notified() => return End::Final(ConnectError::Closed),
         }
-    };
-    let mut transport = match connected {
-        Ok(transport) => transport,
-        Err(error) => return ended(error),
     };
     driver.transport_kind = transport.kind();
     driver.forget_unwanted();
@@ -140,25 +154,40 @@ async fn one_connection(
     let longest_ms = match (driver.config.heartbeat, transport.kind()) {
         (Some(heartbeat), _) => u64::try_from(heartbeat.as_millis()).unwrap_or(u64::MAX),
         // NAT mappings for UDP expire quickly. The jitter keeps clients from pinging together.
-        (None, TransportKind::Quic) => rand::random_range(20_000..=30_000),
+        (None, TransportKind::Quic) => rand::random_range(23_000..=27_000),
         (None, _) => u64::MAX,
     };
     driver.session.limit_heartbeat(longest_ms);
     let now_ms = driver.now_ms();
     driver.session.hello(now_ms, token, unread);
-    let mut end = poll_fn(|cx| driver.pass(cx, &mut transport)).await;
-    if let End::Leave = end {
-        match goaway::dial_successor(driver, connector, &mut transport).await {
-            Ok(dialled) => *successor = dialled,
-            Err(ended) => end = ended,
-        }
-    }
+    let (end, next) = successor::serve(driver, connector, &mut transport).await;
+    *successor = next;
     match end {
         End::Final(_) => transport.close().await,
-        End::Leave | End::Goaway { .. } => goaway::close(transport).await,
-        End::Lost { .. } => {}
+        End::Leave(Cause::Goaway) | End::Goaway { .. } => successor::close(transport).await,
+        End::Leave(Cause::Stalled) => driver.choice.went_silent(transport.kind()),
+        End::Leave(Cause::Resumed) | End::Lost { .. } => {}
     }
     end
+}
+
+/// Gets a token, and opens a connection unless one is open already.
+async fn open(
+    driver: &mut Driver,
+    connector: &Connector,
+    dialled: Option<Transport>,
+) -> Result<(String, Transport), End> {
+    // An open connection has only 5 s for HELLO, so it does not wait for a token source.
+    let token = match (&dialled, &driver.fetched_token) {
+        (Some(_), Some(token)) => token.clone(),
+        _ => driver.token().await?,
+    };
+    if let Some(transport) = dialled {
+        return Ok((token, transport));
+    }
+    let (endpoint, name) = driver.next_target();
+    let connected = connector.connect(&endpoint, &name, driver.choice.preference());
+    Ok((token, connected.await.map_err(ended)?))
 }
 
 fn ended(error: TransportError) -> End {
@@ -174,37 +203,10 @@ fn ended(error: TransportError) -> End {
             return End::Final(ConnectError::Refused(Refused::new(code, reason.clone())));
         }
     }
-    End::Lost {
-        reason: error.to_string(),
-        pause_ms: 0,
-    }
+    End::lost(error)
 }
 
 impl Driver {
-    /// After a first session, a refused token is retried for `connect_timeout`: its source may be
-    /// about to renew it, or this node may receive a new signing key later than the others.
-    fn retry_refused_token(&self, end: End, since: &mut Option<Instant>) -> End {
-        let End::Final(ConnectError::Refused(refused)) = &end else {
-            return end;
-        };
-        if refused.code == Some(Code::BadToken) && self.shared.signing_out.load(Ordering::Acquire) {
-            self.shared.signed_out.store(true, Ordering::Release);
-            return end;
-        }
-        let may_pass = match refused.code {
-            Some(Code::TokenExpired) => !matches!(self.config.token, Token::Fixed(_)),
-            code => code == Some(Code::BadToken),
-        };
-        let waited = since.get_or_insert_with(Instant::now).elapsed();
-        if !may_pass || self.ready.is_some() || waited >= self.config.connect_timeout {
-            return end;
-        }
-        End::Lost {
-            reason: refused.to_string(),
-            pause_ms: 0,
-        }
-    }
-
     /// Where the next attempt goes, and the name that its certificate must have.
     fn next_target(&mut self) -> (Endpoint, String) {
         // A node that GOAWAY names must present a certificate for the configured name.
@@ -228,12 +230,11 @@ impl Driver {
             }
             progress |= self.take_commands(cx);
             progress |= self.collect();
-            if let Some(end) = self.time() {
+            let leave = self.time(transport).map(End::Leave);
+            if let Some(end) = self.deliver().or(leave) {
                 return Poll::Ready(end);
             }
-            if let Some(end) = self.deliver() {
-                return Poll::Ready(end);
-            }
+            self.poll_renewal(cx);
             let closing = self.is_closing();
             match self.write(cx, transport) {
                 Ok(all) => {
@@ -382,15 +383,19 @@ impl Driver {
         true
     }
 
-    fn time(&mut self) -> Option<End> {
+    /// Runs the timers, and returns the cause if the connection should be replaced.
+    fn time(&mut self, transport: &mut Transport) -> Option<Cause> {
         let now_ms = self.now_ms();
         if self.session.deadline_ms() <= now_ms {
+            self.session.observe_progress(now_ms, transport.progress());
             self.session.tick(now_ms, &mut self.outputs);
         }
         if self.leave_at_ms.is_some_and(|at| at <= now_ms) {
-            return Some(End::Leave);
+            return Some(Cause::Goaway);
         }
-        None
+        self.check_at_ms.take_if(|at| *at <= now_ms)?;
+        let was_stalled = std::mem::replace(&mut self.is_stalled, transport.is_stalled(now_ms));
+        (self.is_stalled && !was_stalled).then_some(Cause::Stalled)
     }
 
     /// True when all is written.
@@ -424,10 +429,17 @@ impl Driver {
 
     /// Sets the timer; false if it has run out meanwhile.
     fn rest(&mut self, cx: &mut Context<'_>) -> bool {
+        let can_fall_back = self.transport_kind == TransportKind::Quic
+            && matches!(self.config.endpoint, Endpoint::Any { .. });
+        if can_fall_back && self.session.is_waiting() {
+            self.check_at_ms
+                .get_or_insert(self.now_ms() + STALL_CHECK_MS);
+        }
         let deadline = self
             .session
             .deadline_ms()
             .min(self.collect_at_ms.unwrap_or(u64::MAX))
+            .min(self.check_at_ms.unwrap_or(u64::MAX))
             .min(self.leave_at_ms.unwrap_or(u64::MAX));
         // A day is for ever: the timer's own range is shorter than u64.
         let deadline = deadline.min(self.now_ms() + 86_400_000);

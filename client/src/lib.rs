@@ -30,6 +30,7 @@ mod driver;
 mod endpoint;
 mod error;
 pub mod media;
+mod options;
 mod permissions;
 mod queue;
 mod session;
@@ -50,6 +51,7 @@ pub use config::{Config, Content, Message, Queue, Start, State, Target, Token, T
 pub use details::{DetailedEvent, EventDetails, Page};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{ConnectError, Moderated, Refused, RequestError, SendError};
+pub use options::Options;
 pub use permissions::{Allowed, AppPermissions, GroupPermissions, PermissionsChange};
 pub use queue::QueueError;
 pub use transport::Network;

@@ -142,15 +142,19 @@ impl Log {
             .write(true)
             .open(&lock_path)
             .map_err(failed("lock"))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(fs::TryLockError::WouldBlock) => {
-                return Err(QueueError::InUse {
+        // `File::try_lock` always fails on Android.
+        #[cfg(unix)]
+        let locked = rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive);
+        #[cfg(not(unix))]
+        let locked = lock.try_lock();
+        locked
+            .map_err(io::Error::from)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::WouldBlock => QueueError::InUse {
                     path: path.to_owned(),
-                });
-            }
-            Err(fs::TryLockError::Error(error)) => return Err(failed("lock")(error)),
-        }
+                },
+                _ => failed("lock")(error),
+            })?;
         let mut file = OpenOptions::new()
             .create(true)
             .truncate(false)

@@ -9,7 +9,7 @@
 //! The session remembers `after` for at most the last 20,000 conversations. In an older one, a reply
 //! may be ordered by the shards' clocks alone.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use chat_proto::{
@@ -21,6 +21,7 @@ use chat_wire::{ids::ClientId, limits};
 use crate::{Backoff, Refused, State};
 
 mod channels;
+mod credits;
 mod idle_timeout;
 mod incoming;
 mod marks;
@@ -30,6 +31,7 @@ mod requests;
 mod seen;
 
 use channels::Channels;
+use credits::Credits;
 use idle_timeout::IdleTimeout;
 use marks::{Marks, ReceiptOutcome};
 pub(crate) use outgoing::KEPT_MS;
@@ -47,6 +49,10 @@ const URGENT_PONG_MS: u64 = 5_000;
 /// The idle time after which a waiting request triggers a PING, ms. On QUIC nothing else reveals that
 /// a server was killed.
 const PENDING_PING_INTERVAL_MS: u64 = 2_000;
+/// A PING waits behind a large request, whose progress a TCP proxy hides. Its timeout allows for 16 kbit/s.
+const SLOWEST_BYTES_PER_MS: u64 = 2;
+/// Smaller requests fit into the ordinary timeout.
+const SMALL_REQUEST_BYTES: u64 = 4_000;
 /// No heartbeat is shorter, ms.
 const SHORTEST_HEARTBEAT_MS: u64 = 25_000;
 /// Groups whose marks are followed; for one more the oldest is followed no longer after a reconnect.
@@ -97,8 +103,7 @@ pub(crate) struct Session {
     requests: Requests,
     control: VecDeque<Frame>,
 
-    /// Events taken and not yet granted again.
-    credits_due: u32,
+    credits: Credits,
     bulk_due: u32,
     bulk_window: u32,
 
@@ -111,6 +116,11 @@ pub(crate) struct Session {
     /// Since when something has been in flight all the time.
     waiting_since_ms: u64,
     pong_by_ms: Option<u64>,
+    unanswered_pings: u32,
+    /// The last value that [`Session::observe_progress`] was given.
+    progress: u64,
+    /// The bytes beyond [`SMALL_REQUEST_BYTES`] of the requests in flight, by their `req`.
+    large_requests: BTreeMap<u32, u64>,
     tally: Tally,
 }
 
@@ -136,7 +146,7 @@ impl Session {
             outgoing: Outgoing::new(settings.backoff, settings.kept, seed),
             requests: Requests::new(settings.backoff, seed),
             control: VecDeque::new(),
-            credits_due: 0,
+            credits: Credits::new(0, settings.event_buffer, 0),
             bulk_due: 0,
             bulk_window: 1,
             in_flight_limit: 1,
@@ -147,6 +157,9 @@ impl Session {
             last_received_ms: 0,
             waiting_since_ms: 0,
             pong_by_ms: None,
+            unanswered_pings: 0,
+            progress: 0,
+            large_requests: BTreeMap::new(),
             tally: Tally::default(),
         }
     }
@@ -169,7 +182,9 @@ impl Session {
         };
         self.last_received_ms = now_ms;
         self.pong_by_ms = None;
-        self.credits_due = 0;
+        self.unanswered_pings = 0;
+        self.large_requests.clear();
+        self.credits = Credits::new(now_ms, self.settings.event_buffer, unread);
         self.bulk_due = 0;
         self.control.clear();
         self.control.push_back(
@@ -195,7 +210,7 @@ impl Session {
                     generation: self.generation,
                     resume_token: self.resume_token.clone(),
                 }),
-                event_credits: Some(self.settings.event_buffer.saturating_sub(unread)),
+                event_credits: Some(self.credits.grant().unwrap_or(0)),
                 device_name: self.device_name.clone(),
             })
             .into(),
@@ -295,7 +310,7 @@ impl Session {
 
     /// The application has taken `events`, and acknowledged in this generation.
     pub(crate) fn taken(&mut self, events: u32, acked: u64, generation: u32) {
-        self.credits_due = self.credits_due.saturating_add(events);
+        self.credits.release(events);
         if generation != self.generation {
             return;
         }
@@ -352,6 +367,47 @@ impl Session {
         heartbeat.min(self.last_received_ms.max(self.waiting_since_ms) + PENDING_PING_INTERVAL_MS)
     }
 
+    fn pong_timeout_ms(&self) -> u64 {
+        if self.in_flight() == 0 {
+            return PONG_MS;
+        }
+        let bytes = self.large_requests.values().max().unwrap_or(&0);
+        // An earlier timeout may mean that the link is slower still.
+        URGENT_PONG_MS + ((bytes / SLOWEST_BYTES_PER_MS) << self.silent_losses.min(2))
+    }
+
+    /// Sends PING, unless the handshake is under way.
+    pub(crate) fn ping(&mut self, now_ms: u64) {
+        if self.phase == Phase::Attached {
+            self.control.push_back(Body::Ping(frame::Ping {}).into());
+            self.unanswered_pings += 1;
+            self.pong_by_ms
+                .get_or_insert(now_ms + self.pong_timeout_ms());
+        }
+    }
+
+    /// Whether the server has answered HELLO and every PING.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.phase == Phase::Attached && self.unanswered_pings == 0
+    }
+
+    /// Whether HELLO has no answer yet.
+    pub(crate) const fn is_greeting(&self) -> bool {
+        matches!(self.phase, Phase::Greeting { .. })
+    }
+
+    /// Whether the handshake or a request waits for its answer.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.phase != Phase::Attached || self.in_flight() > 0
+    }
+
+    /// Takes the transport's counter before each tick. PONG is awaited for as long as that rises.
+    pub(crate) fn observe_progress(&mut self, now_ms: u64, progress: u64) {
+        if std::mem::replace(&mut self.progress, progress) != progress {
+            self.pong_by_ms = self.pong_by_ms.map(|by| by.max(now_ms + PONG_MS));
+        }
+    }
+
     /// Time has passed.
     pub(crate) fn tick(&mut self, now_ms: u64, out: &mut Vec<Output>) {
         let lost = |reason: &str| Output::Lost {
@@ -374,15 +430,9 @@ impl Session {
                 if self.pong_by_ms.is_some_and(|by| now_ms >= by) {
                     // A middlebox may have dropped the idle connection, so ping sooner next time.
                     self.silent_losses = (self.silent_losses + 1).min(16);
-                    out.push(lost("the server is silent: no answer to a heartbeat"));
+                    out.push(Output::Silent);
                 } else if self.pong_by_ms.is_none() && now_ms >= self.next_ping_ms() {
-                    self.control.push_back(Body::Ping(frame::Ping {}).into());
-                    let patience = if self.in_flight() == 0 {
-                        PONG_MS
-                    } else {
-                        URGENT_PONG_MS
-                    };
-                    self.pong_by_ms = Some(now_ms + patience);
+                    self.ping(now_ms);
                 }
                 self.outgoing.tick(now_ms);
                 self.requests.tick(now_ms);
@@ -407,8 +457,7 @@ impl Session {
             write(&Body::Ack(frame::Ack { inbox_seq }).into());
             return true;
         }
-        if self.credits_due >= (self.settings.event_buffer / 4).max(1) {
-            let n = std::mem::take(&mut self.credits_due);
+        if let Some(n) = self.credits.grant() {
             let lane = frame::Lane::Events.into();
             write(&Body::Credit(frame::Credit { lane, n }).into());
             return true;
@@ -432,6 +481,14 @@ impl Session {
         if in_flight == 0 {
             self.waiting_since_ms = now_ms;
         }
+        let write = &mut |frame: &Frame| {
+            let bytes = prost::Message::encoded_len(frame) as u64;
+            if bytes > SMALL_REQUEST_BYTES {
+                self.large_requests
+                    .insert(frame.req, bytes - SMALL_REQUEST_BYTES);
+            }
+            write(frame);
+        };
         let req = self.requests.next_req();
         if self.requests.transmit(req, write) {
             return true;

@@ -49,6 +49,9 @@ pub(crate) struct Shared {
     pub(crate) close: Notify,
     pub(crate) closed: AtomicBool,
     pub(crate) closed_notify: Notify,
+    /// The application has resumed, or has reported another network.
+    pub(crate) resumed: Notify,
+    pub(crate) has_new_network: AtomicBool,
     /// The device is revoking itself, which the server confirms by ending its session with `BAD_TOKEN`.
     pub(crate) signing_out: AtomicBool,
     pub(crate) signed_out: AtomicBool,
@@ -67,6 +70,8 @@ pub(crate) struct Who {
     pub(crate) limits: frame::Limits,
     pub(crate) generation: u32,
     pub(crate) capabilities: Capabilities,
+    /// The newest event when the session was opened.
+    pub(crate) inbox_head: u64,
     /// Whether the session runs without TLS.
     pub(crate) is_plain: bool,
 }

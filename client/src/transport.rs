@@ -3,33 +3,33 @@
 //! Reading and writing never wait for each other, so a full send buffer cannot block the answers that
 //! would drain it. Frames are buffered and written in batches.
 
-use std::{
-    net::SocketAddr,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::task::{Context, Poll};
 
 use chat_proto::frame::Frame;
-use chat_wire::codec::Encoding;
+use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::{ConnectError, Endpoint, TransportKind, Trust, error::TransportError};
+use crate::{TransportKind, error::TransportError};
 
 mod addresses;
+mod connector;
+mod counted;
 mod network;
 mod quic;
+mod stall;
 pub(crate) mod tls;
+mod verifier;
 mod websocket;
 
+pub(crate) use connector::{Connector, Preference};
 pub use network::Network;
 
-/// For how long one connection is tried, over all its addresses.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long QUIC is tried before a WebSocket is: UDP is dropped silently in many networks.
-const QUIC_TIMEOUT: Duration = Duration::from_secs(3);
-/// After this a WebSocket is tried beside it.
-const QUIC_HEAD_START: Duration = Duration::from_millis(700);
 /// Frames are no longer taken while so many bytes wait to be written.
 const BACKLOG_BYTES: usize = 64 * 1024;
+
+/// A TCP stream with or without TLS.
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 /// An open connection to a server.
 pub(crate) enum Transport {
@@ -42,6 +42,23 @@ impl Transport {
         match self {
             Self::Quic(_) => TransportKind::Quic,
             Self::WebSocket(websocket) => websocket.kind(),
+        }
+    }
+
+    /// A counter that rises with each part of a frame that arrives. On QUIC it also rises with each part that
+    /// the server acknowledges.
+    pub(crate) fn progress(&self) -> u64 {
+        match self {
+            Self::Quic(quic) => quic.progress(),
+            Self::WebSocket(websocket) => websocket.progress(),
+        }
+    }
+
+    /// Whether QUIC's packets go unanswered. It compares counters with those of earlier calls.
+    pub(crate) fn is_stalled(&mut self, now_ms: u64) -> bool {
+        match self {
+            Self::Quic(quic) => quic.is_stalled(now_ms),
+            Self::WebSocket(_) => false,
         }
     }
 
@@ -94,160 +111,4 @@ impl Transport {
             Self::WebSocket(websocket) => websocket.close().await,
         }
     }
-}
-
-/// Opens connections. It keeps the TLS configuration, sockets and addresses between them.
-pub(crate) struct Connector {
-    pub(crate) encoding: Encoding,
-    sockets: network::Sockets,
-    tls: tls::Tls,
-    addresses: addresses::Addresses,
-}
-
-impl Connector {
-    pub(crate) fn new(
-        encoding: Encoding,
-        trust: &Trust,
-        network: Network,
-    ) -> Result<Self, ConnectError> {
-        Ok(Self {
-            encoding,
-            sockets: network::Sockets::new(network),
-            tls: tls::Tls::new(trust)?,
-            addresses: addresses::Addresses::default(),
-        })
-    }
-
-    /// One attempt at `endpoint`, with its fall-backs. Its certificate must be for `name`.
-    pub(crate) async fn connect(
-        &self,
-        endpoint: &Endpoint,
-        name: &str,
-    ) -> Result<Transport, TransportError> {
-        // The lookup comes first, so that slow DNS does not use up the time of a transport.
-        let addresses = &self.addresses.resolve(endpoint).await?;
-        match endpoint {
-            Endpoint::Quic { .. } => within(CONNECT_TIMEOUT, self.quic(addresses, name)).await,
-            Endpoint::WebSocket { tls, .. } => {
-                within(
-                    CONNECT_TIMEOUT,
-                    self.websocket(endpoint, addresses, name, *tls),
-                )
-                .await
-            }
-            Endpoint::Any { .. } => self.any(endpoint, addresses, name).await,
-        }
-    }
-
-    /// QUIC, and a WebSocket if that takes longer than a good network needs: whichever is
-    /// there first.
-    async fn any(
-        &self,
-        endpoint: &Endpoint,
-        addresses: &[SocketAddr],
-        name: &str,
-    ) -> Result<Transport, TransportError> {
-        let mut quic = Box::pin(within(QUIC_TIMEOUT, self.quic(addresses, name)));
-        let mut quic_failed = None;
-        tokio::select! {
-            result = &mut quic => match result {
-                Ok(transport) => return Ok(transport),
-                Err(error) => quic_failed = Some(error),
-            },
-            () = tokio::time::sleep(QUIC_HEAD_START) => {}
-        }
-        let mut websocket = Box::pin(self.any_websocket(endpoint, addresses, name));
-        let websocket_failed = loop {
-            tokio::select! {
-                result = &mut websocket => match result {
-                    Ok(transport) => return Ok(transport),
-                    Err(error) => break error,
-                },
-                result = &mut quic, if quic_failed.is_none() => match result {
-                    Ok(transport) => return Ok(transport),
-                    Err(error) => quic_failed = Some(error),
-                },
-            }
-        };
-        let quic_failed = match quic_failed {
-            Some(error) => error,
-            None => match quic.await {
-                Ok(transport) => return Ok(transport),
-                Err(error) => error,
-            },
-        };
-        Err(TransportError::Protocol(format!(
-            "QUIC: {quic_failed}; {websocket_failed}"
-        )))
-    }
-
-    async fn any_websocket(
-        &self,
-        endpoint: &Endpoint,
-        addresses: &[SocketAddr],
-        name: &str,
-    ) -> Result<Transport, TransportError> {
-        let tls = match within(
-            CONNECT_TIMEOUT,
-            self.websocket(endpoint, addresses, name, true),
-        )
-        .await
-        {
-            Ok(transport) => return Ok(transport),
-            Err(error) => error,
-        };
-        if !endpoint.is_loopback() {
-            return Err(TransportError::Protocol(format!(
-                "WebSocket with TLS: {tls}"
-            )));
-        }
-        within(
-            CONNECT_TIMEOUT,
-            self.websocket(endpoint, addresses, name, false),
-        )
-        .await
-        .map_err(|plain| {
-            TransportError::Protocol(format!("WebSocket with TLS: {tls}; WebSocket: {plain}"))
-        })
-    }
-
-    async fn quic(
-        &self,
-        addresses: &[SocketAddr],
-        name: &str,
-    ) -> Result<Transport, TransportError> {
-        let config = self.tls.quic()?;
-        let dial = |address| quic::connect(&self.sockets, config.clone(), address, name);
-        let quic = self.addresses.connect(addresses, dial).await?;
-        Ok(Transport::Quic(Box::new(quic)))
-    }
-
-    async fn websocket(
-        &self,
-        endpoint: &Endpoint,
-        addresses: &[SocketAddr],
-        name: &str,
-        tls: bool,
-    ) -> Result<Transport, TransportError> {
-        let tls = if tls { Some(self.tls.tcp()?) } else { None };
-        let dial = |address| {
-            websocket::connect(address, name, endpoint.path(), tls.clone(), self.encoding)
-        };
-        let websocket = self.addresses.connect(addresses, dial).await?;
-        Ok(Transport::WebSocket(Box::new(websocket)))
-    }
-}
-
-async fn within(
-    limit: Duration,
-    attempt: impl Future<Output = Result<Transport, TransportError>>,
-) -> Result<Transport, TransportError> {
-    tokio::time::timeout(limit, Box::pin(attempt))
-        .await
-        .unwrap_or_else(|_| {
-            Err(TransportError::Protocol(format!(
-                "no answer within {} s",
-                limit.as_secs()
-            )))
-        })
 }

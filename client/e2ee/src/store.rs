@@ -10,7 +10,7 @@
 //! the state that counts its bytes, so a crash leaves either the old conversation or the new one.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions, TryLockError},
+    fs::{self, DirBuilder, File, OpenOptions},
     io::{self, ErrorKind, Write as _},
     os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
@@ -18,6 +18,10 @@ use std::{
 
 use chat_wire::ids::GroupId;
 use prost::Message;
+use rustix::{
+    fs::{FlockOperation, flock},
+    io::Errno,
+};
 use sha2::{Digest as _, Sha256};
 
 use crate::{Entry, Error};
@@ -72,10 +76,13 @@ impl Store {
                 .mode(0o700)
                 .create(folder)?;
             let lock = private(&folder.join("lock"))?;
-            lock.try_lock().map_err(|error| match error {
-                TryLockError::WouldBlock => io::Error::other("another process uses these keys"),
-                TryLockError::Error(error) => error,
-            })?;
+            // `File::try_lock` always fails on Android.
+            flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(
+                |error| match error {
+                    Errno::WOULDBLOCK => io::Error::other("another process uses these keys"),
+                    error => error.into(),
+                },
+            )?;
             Ok(Self {
                 folder: folder.to_owned(),
                 _lock: lock,

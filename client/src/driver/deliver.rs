@@ -2,12 +2,11 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use chat_proto::frame::Body;
 use chat_wire::{frame, ids::ClientId};
 
 use super::state::{Driver, End};
 use crate::{
-    ConnectError, Connected, Endpoint, Incoming, RequestError, SendError, Token,
+    ConnectError, Connected, Endpoint, Incoming, RequestError, SendError,
     session::{Attached, Output},
     shared::Who,
 };
@@ -38,7 +37,10 @@ impl Driver {
         let arrivals = &self.shared.arrivals;
         match output {
             Output::Attached(attached) => self.attached(attached),
-            Output::ServerTime(ms) => self.shared.clock.observe_server_time(ms),
+            Output::ServerTime(ms) => {
+                self.choice.answered();
+                self.shared.clock.observe_server_time(ms);
+            }
             Output::Events(events) => arrivals.push_events(events),
             Output::Channels(items) => arrivals.push_channels(items),
             Output::AccountData(entry) => arrivals.push_signal(Incoming::AccountData(entry)),
@@ -55,7 +57,7 @@ impl Driver {
             Output::Typing(typing) => arrivals.push_signal(Incoming::Typing(typing)),
             Output::Floor(floor) => self.shared.voice.floor(floor),
             Output::Voice(voice) => self.shared.voice.voice(voice),
-            Output::TokenExpiring { in_ms } => self.token_expires(in_ms),
+            Output::TokenExpiring { in_ms } => self.token_expires(Duration::from_millis(in_ms)),
             Output::Sent { ticket, id, sent } => self.finished(ticket, id, true, Ok(sent), freed),
             Output::SendRefused {
                 ticket,
@@ -86,6 +88,10 @@ impl Driver {
                 reason,
                 retry_after_ms: pause_ms,
             } => return Some(End::Lost { reason, pause_ms }),
+            Output::Silent => {
+                self.choice.went_silent(self.transport_kind);
+                return Some(End::lost("the server is silent: no answer to a heartbeat"));
+            }
             Output::Refused(refused) => {
                 return Some(End::Final(ConnectError::Refused(refused)));
             }
@@ -145,6 +151,7 @@ impl Driver {
     }
 
     fn attached(&mut self, attached: Attached) {
+        self.choice.answered();
         self.shared
             .clock
             .observe_server_time(attached.server_time_ms);
@@ -162,6 +169,7 @@ impl Driver {
             user: attached.user,
             name: attached.name.clone(),
             limits: attached.limits,
+            inbox_head: attached.inbox_head,
             is_plain: self.transport_kind == crate::TransportKind::WebSocket,
             capabilities: attached.capabilities,
             generation: attached.generation,
@@ -184,23 +192,6 @@ impl Driver {
         {
             // Whoever wanted the client is gone.
             self.shared.start_closing();
-        }
-    }
-
-    fn token_expires(&mut self, in_ms: u64) {
-        match &self.config.token {
-            Token::Fixed(_) => {
-                let within = Duration::from_millis(in_ms);
-                self.shared
-                    .arrivals
-                    .push_signal(Incoming::TokenExpiring { within });
-            }
-            source => match source.read() {
-                Ok(token) => {
-                    self.session.request(Body::Reauth(frame::Reauth { token }));
-                }
-                Err(error) => tracing::warn!(%error, "the token cannot be read again"),
-            },
         }
     }
 

@@ -9,13 +9,15 @@ use std::{
 
 use chat_proto::frame::{Body, Frame};
 use chat_wire::{frame, ids::ClientId};
+use futures_util::future::BoxFuture;
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, Sleep},
 };
 
+use super::choice::Choice;
 use crate::{
-    Config, ConnectError, RequestError, SendError, Start, TransportKind,
+    Config, ConnectError, Endpoint, Options, RequestError, SendError, Start, TransportKind,
     queue::{self, Recovered, Writer},
     session::{Output, Session, Settings},
     shared::{Command, Shared},
@@ -34,8 +36,8 @@ pub(super) enum End {
         reason: String,
         pause_ms: u64,
     },
-    /// The time has come to act on a GOAWAY; the connection still works.
-    Leave,
+    /// Connect again at once. The connection may still work.
+    Leave(Cause),
     /// The connection ended after a GOAWAY. Connect again after this, without counting a failure.
     Goaway {
         pause_ms: u64,
@@ -43,8 +45,48 @@ pub(super) enum End {
     Final(ConnectError),
 }
 
+impl End {
+    pub(super) fn lost(reason: impl ToString) -> Self {
+        Self::Lost {
+            reason: reason.to_string(),
+            pause_ms: 0,
+        }
+    }
+}
+
+/// Why the client replaces a connection that has not ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The time has come to act on a GOAWAY.
+    Goaway,
+    /// The application has resumed, or has reported another network.
+    Resumed,
+    /// QUIC's packets go unanswered.
+    Stalled,
+}
+
+impl Cause {
+    pub(super) const fn reason(self) -> &'static str {
+        match self {
+            Self::Goaway => "the server is going away",
+            Self::Resumed => "the server did not answer after a network change or a suspension",
+            Self::Stalled => "the server no longer answers over UDP",
+        }
+    }
+}
+
 pub(crate) struct Driver {
     pub(super) config: Config,
+    pub(super) options: Options,
+    /// Resolves with the token that replaces an expiring one.
+    pub(super) renewal: Option<BoxFuture<'static, String>>,
+    /// The last token from the source in the options.
+    pub(super) fetched_token: Option<String>,
+    pub(super) choice: Choice,
+    /// When the transport is next checked for a stall.
+    pub(super) check_at_ms: Option<u64>,
+    /// The result of the last check.
+    pub(super) is_stalled: bool,
     pub(super) shared: Arc<Shared>,
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) writer: Option<Writer>,
@@ -61,7 +103,7 @@ pub(crate) struct Driver {
     pub(super) collect_at_ms: Option<u64>,
     /// When the connection is to be left, and to where.
     pub(super) leave_at_ms: Option<u64>,
-    pub(super) next_endpoint: Option<crate::Endpoint>,
+    pub(super) next_endpoint: Option<Endpoint>,
     /// Which of the configured endpoints is tried next, counted on for ever.
     pub(super) turn: usize,
     pub(super) transport_kind: TransportKind,
@@ -75,6 +117,7 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn new(
         config: Config,
+        options: Options,
         shared: Arc<Shared>,
         commands: mpsc::Receiver<Command>,
         writer: Option<Writer>,
@@ -110,6 +153,12 @@ impl Driver {
         }
         Self {
             config,
+            options,
+            renewal: None,
+            fetched_token: None,
+            choice: Choice::default(),
+            check_at_ms: None,
+            is_stalled: false,
             shared,
             commands,
             writer,
@@ -135,6 +184,13 @@ impl Driver {
 
     pub(super) fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Takes the application's report of a resume or of another network.
+    pub(super) fn resumed(&mut self) {
+        let has_new_network = self.shared.has_new_network.swap(false, Ordering::AcqRel);
+        self.choice.resumed(has_new_network);
+        self.session.ping(self.now_ms());
     }
 
     pub(super) fn is_closing(&self) -> bool {

@@ -17,16 +17,15 @@ use chat_net::{
 use http_body_util::BodyExt as _;
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-    time::timeout,
-};
+use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use url::{Position, Url};
 
 use super::MediaError;
-use crate::{Config, Endpoint, Trust, transport::tls::Tls};
+use crate::{
+    Config, Endpoint, Options, Trust,
+    transport::{Stream, tls::Tls},
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A transfer fails after this long without a chunk. It allows for the kernel's send buffer.
@@ -43,6 +42,7 @@ pub(crate) struct Http {
     /// Selects the endpoint. It advances when that one fails.
     turn: AtomicUsize,
     trust: Trust,
+    options: Options,
     own_tls: TlsConfig,
     system_tls: TlsConfig,
 }
@@ -73,7 +73,7 @@ fn invalid_url(error: url::ParseError) -> MediaError {
 }
 
 impl Http {
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, options: &Options) -> Self {
         Self {
             endpoints: [&config.endpoint]
                 .into_iter()
@@ -82,6 +82,7 @@ impl Http {
                 .collect(),
             turn: AtomicUsize::new(0),
             trust: config.trust.clone(),
+            options: options.clone(),
             own_tls: OnceLock::new(),
             system_tls: OnceLock::new(),
         }
@@ -180,7 +181,8 @@ impl Http {
         }
         let secure = async |config: &TlsConfig, trust: &Trust| {
             let config = config.get_or_init(|| {
-                let tls = Tls::new(trust).map_err(|error| error.to_string())?;
+                let tls =
+                    Tls::with_options(trust, &self.options).map_err(|error| error.to_string())?;
                 tls.tcp().map_err(|error| error.to_string())
             });
             let connector = TlsConnector::from(config.clone().map_err(|error| failed(url, error))?);
@@ -200,10 +202,6 @@ impl Http {
         }))
     }
 }
-
-trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 impl Download {
     async fn successful(mut self) -> Result<Self, MediaError> {

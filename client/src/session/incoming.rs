@@ -15,11 +15,12 @@ impl Session {
         self.last_received_ms = now_ms;
         self.pong_by_ms = None;
         let req = frame.req;
+        self.large_requests.remove(&req);
         match frame.body {
             Some(Body::Welcome(welcome)) => self.welcomed(now_ms, welcome, out),
             Some(Body::Resumed(resumed)) => self.resumed(resumed.from, out),
             Some(Body::Gap(gap)) => self.gap(gap, out),
-            Some(Body::Event(batch)) => self.events(batch, out),
+            Some(Body::Event(batch)) => self.events(now_ms, batch, out),
             // SENT also answers EDIT, DELETE, REACT and PIN.
             Some(body @ Body::Sent(_)) if self.requests.is_in_flight(req) => {
                 self.answered(req, body, out)
@@ -63,7 +64,10 @@ impl Session {
                 self.answered(req, body, out)
             }
             Some(Body::Replaced(_)) => out.push(Output::Replaced),
-            Some(Body::Pong(pong)) => out.push(Output::ServerTime(pong.server_time_ms)),
+            Some(Body::Pong(pong)) => {
+                self.unanswered_pings = self.unanswered_pings.saturating_sub(1);
+                out.push(Output::ServerTime(pong.server_time_ms));
+            }
             Some(
                 body @ (Body::HistoryPage(_)
                 | Body::ConversationsPage(_)
@@ -89,6 +93,7 @@ impl Session {
 
     fn welcomed(&mut self, now_ms: u64, welcome: frame::Welcome, out: &mut Vec<Output>) {
         let resuming = self.cursor.is_some();
+        self.credits.welcomed(now_ms);
         self.user = welcome.user;
         self.resume_token = welcome.resume_token.clone();
         let limits = welcome.limits.unwrap_or_default();
@@ -181,7 +186,10 @@ impl Session {
         }));
     }
 
-    fn events(&mut self, batch: EventBatch, out: &mut Vec<Output>) {
+    fn events(&mut self, now_ms: u64, batch: EventBatch, out: &mut Vec<Output>) {
+        let count = u32::try_from(batch.events.len()).unwrap_or(u32::MAX);
+        self.credits
+            .arrived(now_ms, count, prost::Message::encoded_len(&batch));
         // The frozen event cannot say that its group was deleted.
         let deletions: Vec<_> = (batch.events.iter())
             .filter(|it| matches!(&it.what, Some(What::GroupChange(change)) if change.deleted))
@@ -204,9 +212,8 @@ impl Session {
         });
         let dropped = came - events.len();
         // They used up credits like the others.
-        self.credits_due = self
-            .credits_due
-            .saturating_add(u32::try_from(dropped).unwrap_or(u32::MAX));
+        self.credits
+            .release(u32::try_from(dropped).unwrap_or(u32::MAX));
         if hole.is_none() {
             self.tally.duplicates += dropped as u64;
         }

@@ -63,6 +63,8 @@ pub(crate) enum Output {
         reason: String,
         retry_after_ms: u64,
     },
+    /// PING got no answer, so the connection is lost.
+    Silent,
     /// The server does not want this device; connecting again is useless.
     Refused(Refused),
     Replaced,

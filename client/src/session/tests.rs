@@ -465,7 +465,7 @@ fn events_that_come_twice_give_back_their_credits() {
     let mut world = World::new(Some(State::default()));
     world.server.event();
     world.settle();
-    let before = world.session.credits_due;
+    let before = world.session.credits.free;
     let again = frame::Event {
         inbox_seq: 1,
         ..frame::Event::default()
@@ -475,7 +475,7 @@ fn events_that_come_twice_give_back_their_credits() {
     let batch = Body::Event(frame::EventBatch { events });
     world.session.receive(0, batch.into(), &mut out);
     assert!(out.is_empty(), "{out:?}");
-    assert_eq!(world.session.credits_due, before + 1);
+    assert_eq!(world.session.credits.free, before + 1);
 }
 
 #[test]

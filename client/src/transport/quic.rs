@@ -24,7 +24,7 @@ use tokio::{
     sync::mpsc,
 };
 
-use super::{BACKLOG_BYTES, network::Sockets};
+use super::{BACKLOG_BYTES, network::Sockets, stall::Stall};
 use crate::error::TransportError;
 
 /// Pages that wait to be taken; then the server's next stream waits.
@@ -48,8 +48,11 @@ pub(super) fn transport_config() -> quinn::TransportConfig {
         .receive_window(VarInt::from_u32(4 * 1024 * 1024))
         .datagram_receive_buffer_size(Some(DATAGRAMS_IN_BYTES))
         .datagram_send_buffer_size(DATAGRAMS_OUT_BYTES)
-        // NAT forgets UDP flows after 30 s in bad networks.
-        .keep_alive_interval(Some(Duration::from_secs(20)))
+        // NAT forgets UDP flows after 30 s in bad networks. The default heartbeat comes first and resets
+        // this timer, so a phone's radio wakes only once.
+        .keep_alive_interval(Some(Duration::from_secs(28)))
+        // The probes would occupy a slow link for seconds.
+        .mtu_discovery_config(None)
         .max_idle_timeout(Some(VarInt::from_u32(60_000).into()));
     config
 }
@@ -64,6 +67,7 @@ pub(crate) struct Quic {
     incoming: BytesMut,
     pages: mpsc::Receiver<Result<Frame, TransportError>>,
     datagram: Option<NextDatagram>,
+    stall: Stall,
 }
 
 type NextDatagram = Pin<Box<dyn Future<Output = Option<Bytes>> + Send + Sync>>;
@@ -92,6 +96,7 @@ pub(super) async fn connect(
         incoming: BytesMut::new(),
         pages,
         datagram: None,
+        stall: Stall::default(),
     })
 }
 
@@ -139,7 +144,26 @@ fn next_frame(bytes: &mut BytesMut) -> Result<Option<Frame>, TransportError> {
         .map_err(|refusal| TransportError::Protocol(refusal.to_string()))
 }
 
+/// The task that reads pages would otherwise keep an abandoned connection open and retransmitting.
+impl Drop for Quic {
+    fn drop(&mut self) {
+        self.connection.close(VarInt::from_u32(0), b"");
+    }
+}
+
 impl Quic {
+    pub(super) fn progress(&self) -> u64 {
+        let received = self.connection.stats().frame_rx;
+        received.stream + received.acks
+    }
+
+    pub(super) fn is_stalled(&mut self, now_ms: u64) -> bool {
+        let (sent, rtt) = (self.connection.stats().frame_tx, self.connection.rtt());
+        // quinn probes a silent peer with IMMEDIATE_ACK instead of PING.
+        let sent = sent.stream + sent.crypto + sent.ping + sent.immediate_ack;
+        self.stall.sample(now_ms, sent, self.progress(), rtt)
+    }
+
     pub(super) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,

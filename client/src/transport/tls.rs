@@ -9,7 +9,7 @@ use chat_net::{
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls::ClientConfig;
 
-use crate::{ConnectError, Trust, error::TransportError};
+use crate::{ConnectError, Options, Trust, error::TransportError};
 
 /// Configurations for both transports, made once.
 pub(crate) struct Tls {
@@ -25,6 +25,14 @@ impl Tls {
             Trust::CaFile(path) => Ok(file_roots(path).map_err(ConnectError::Trust)?),
         };
         Ok(Self::with_roots(roots))
+    }
+
+    /// Uses the application's verifier if the options have one.
+    pub(crate) fn with_options(trust: &Trust, options: &Options) -> Result<Self, ConnectError> {
+        match options.verify_chain.clone() {
+            Some(verify) => Ok(Self::with_roots(Ok(super::verifier::config(verify)))),
+            None => Self::new(trust),
+        }
     }
 
     /// Trusts only the certificates in a PEM text.

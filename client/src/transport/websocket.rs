@@ -4,10 +4,13 @@
 //! A message from the server has at most 1 MiB.
 
 use std::{
-    io::{self, IoSlice},
+    io,
     net::SocketAddr,
     pin::Pin,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -15,25 +18,23 @@ use std::{
 use bytes::Bytes;
 use chat_proto::{codec, frame::Frame};
 use chat_wire::{codec::Encoding, limits};
-use futures_util::{Sink, SinkExt, Stream};
+use futures_util::{Sink, SinkExt, Stream as _};
 use http::{HeaderValue, Uri, header::SEC_WEBSOCKET_PROTOCOL};
 use rustls::ClientConfig;
 use rustls_pki_types::ServerName;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
 use tokio_websockets::{ClientBuilder, Config, Error, Limits, Message, WebSocketStream, upgrade};
 
-use super::BACKLOG_BYTES;
+use super::{BACKLOG_BYTES, Stream, counted::counted};
 use crate::{TransportKind, error::TransportError};
 
 /// Messages taken in one pass; then the client's task looks at other things.
 const BATCH: usize = 64;
 
 pub(crate) struct WebSocket {
-    stream: WebSocketStream<Io>,
+    stream: WebSocketStream<Box<dyn Stream>>,
+    received_bytes: Arc<AtomicU64>,
     encoding: Encoding,
     tls: bool,
 }
@@ -48,14 +49,14 @@ pub(super) async fn connect(
     let tcp = TcpStream::connect(address).await?;
     tcp.set_nodelay(true)?;
     let is_tls = tls.is_some();
-    let stream = match tls {
-        None => Io::Plain(tcp),
+    let received_bytes = Arc::default();
+    let tcp = counted(tcp, Arc::clone(&received_bytes));
+    let stream: Box<dyn Stream> = match tls {
+        None => Box::new(tcp),
         Some(config) => {
             let name = ServerName::try_from(host.to_owned())
                 .map_err(|error| TransportError::Protocol(error.to_string()))?;
-            Io::Tls(Box::new(
-                TlsConnector::from(config).connect(name, tcp).await?,
-            ))
+            Box::new(TlsConnector::from(config).connect(name, tcp).await?)
         }
     };
     let scheme = if is_tls { "wss" } else { "ws" };
@@ -85,6 +86,7 @@ pub(super) async fn connect(
         .map_err(websocket_error)?;
     Ok(WebSocket {
         stream,
+        received_bytes,
         encoding,
         tls: is_tls,
     })
@@ -97,6 +99,10 @@ impl WebSocket {
         } else {
             TransportKind::WebSocket
         }
+    }
+
+    pub(super) fn progress(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn poll_read(
@@ -165,70 +171,6 @@ impl WebSocket {
     pub(super) async fn close(mut self: Box<Self>) {
         // A server that is gone cannot answer.
         drop(tokio::time::timeout(Duration::from_secs(2), self.stream.close()).await);
-    }
-}
-
-/// A TCP stream with or without TLS.
-enum Io {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
-}
-
-impl AsyncRead for Io {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_read(cx, buffer),
-            Self::Tls(tls) => Pin::new(tls).poll_read(cx, buffer),
-        }
-    }
-}
-
-impl AsyncWrite for Io {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_write(cx, bytes),
-            Self::Tls(tls) => Pin::new(tls).poll_write(cx, bytes),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_write_vectored(cx, bytes),
-            Self::Tls(tls) => Pin::new(tls).poll_write_vectored(cx, bytes),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Plain(tcp) => tcp.is_write_vectored(),
-            Self::Tls(tls) => tls.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_flush(cx),
-            Self::Tls(tls) => Pin::new(tls).poll_flush(cx),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Plain(tcp) => Pin::new(tcp).poll_shutdown(cx),
-            Self::Tls(tls) => Pin::new(tls).poll_shutdown(cx),
-        }
     }
 }
 

@@ -17,7 +17,7 @@ fn silence_is_answered_by_a_heartbeat_and_then_by_another_connection() {
     assert!(matches!(frames[0].body, Some(Body::Ping(_))));
     assert_eq!(world.session.deadline_ms(), quiet + PONG_MS);
     world.session.tick(quiet + PONG_MS, &mut out);
-    assert!(matches!(out[..], [Output::Lost { .. }]));
+    assert!(matches!(out[..], [Output::Silent]));
     world.disconnect();
     world.now_ms = quiet + PONG_MS;
     world.settle();
@@ -44,7 +44,21 @@ fn whoever_waits_for_an_answer_notices_sooner_that_the_server_is_gone() {
     assert!(out.is_empty());
     assert_eq!(world.session.deadline_ms(), 32_000 + URGENT_PONG_MS);
     world.session.tick(37_000, &mut out);
-    assert!(matches!(out[..], [Output::Lost { .. }]));
+    assert!(matches!(out[..], [Output::Silent]));
+}
+
+#[test]
+fn pong_is_awaited_while_bytes_arrive_and_no_longer() {
+    let mut world = World::new(None);
+    world.settle();
+    let mut out = Vec::new();
+    for progress in [1, 2, 3, 3] {
+        assert!(out.is_empty());
+        let now_ms = world.session.deadline_ms();
+        world.session.observe_progress(now_ms, progress);
+        world.session.tick(now_ms, &mut out);
+    }
+    assert!(matches!(out[..], [Output::Silent]));
 }
 
 #[test]
