@@ -124,6 +124,8 @@ enum Suite {
     GroupResends(rows::resends::Plan),
     /// The time until a revoked device is disconnected on another node.
     Revocation(rows::revocation::Plan),
+    /// The waits of the Rust client on a slow network that changes or blocks UDP.
+    Networks(rows::networks::Plan),
     /// Push-to-talk on three nodes: grants, forwarding, and text delivery during bursts.
     Voice(rows::voice::Plan),
     /// The latency that ranking adds to the first page of conversations.
@@ -230,6 +232,7 @@ fn main() -> Result<()> {
         Suite::GroupResends(plan) => runtime.block_on(rows::resends::run(&plan)),
         Suite::Media(plan) => runtime.block_on(rows::media::run(&plan)),
         Suite::Revocation(plan) => runtime.block_on(rows::revocation::run(&plan)),
+        Suite::Networks(plan) => runtime.block_on(rows::networks::run(&plan)),
         Suite::Voice(plan) => runtime.block_on(rows::voice::run(&plan)),
         Suite::Ranking(plan) => runtime.block_on(rows::ranking::run(&plan)),
         Suite::ChannelBytes(plan) => runtime.block_on(channels::bytes(&plan)),

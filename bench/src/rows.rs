@@ -19,6 +19,7 @@ pub(crate) mod mixed;
 pub(crate) mod moderation;
 #[cfg(feature = "compare")]
 pub(crate) mod nats;
+pub(crate) mod networks;
 pub(crate) mod pages;
 pub(crate) mod planner;
 pub(crate) mod ranking;

@@ -16,6 +16,7 @@ pub mod node;
 pub mod port;
 pub mod programs;
 pub mod python;
+pub mod relay;
 pub mod replay;
 pub mod s3;
 pub mod size;

@@ -21,7 +21,7 @@ mod requests;
 mod secrets;
 mod start;
 pub(crate) mod stopped;
-mod tokens;
+pub(crate) mod tokens;
 mod transports;
 mod unauthenticated;
 mod websocket;

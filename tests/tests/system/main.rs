@@ -43,6 +43,7 @@ mod histories;
 mod limits;
 mod membership;
 mod messages;
+mod networks;
 mod outside;
 mod presence;
 mod python_client;

@@ -71,6 +71,7 @@ const DEMANDING: &[&str] = &[
     "edge::websocket::",
     "faults::",
     "limits::",
+    "networks::",
     "presence::",
 ];
 /// The other tests of `system` mostly wait, so several share a core.
