@@ -83,6 +83,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
     return this.#state.me;
   }
 
+  /** @internal Whether the client is online, and a backlog holds back new events. */
+  get isBehind(): boolean {
+    return this.status === "online" && this.#state.isBehind === true;
+  }
+
   /** @internal The WebSocket URLs of the servers. */
   get urls(): readonly string[] {
     return this.#settings.urls;
@@ -129,7 +134,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
     });
   }
 
-  /** Tries to connect now instead of after the backoff. */
+  /** Reports a network change or a resume. The client skips its backoff, and replaces a connection that is dead. */
   reconnect(): void {
     this.#link.send({ type: "reconnect" });
   }

@@ -15,6 +15,8 @@ import { Sidebar } from "./sidebar.js";
 
 /** Words such as "Today" are brought up to date this often, and when the tab is shown again. */
 const CLOCK_MS = 20_000;
+/** A phone may have suspended a page that was hidden for this long. */
+const SUSPENDED_MS = 10_000;
 
 export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode {
   // A new context value renders every component that uses the model.
@@ -33,10 +35,16 @@ export function Shell({ model, isDev }: { model: Model; isDev: boolean }): VNode
 
   useEffect(() => {
     const timer = setInterval(model.onChange, CLOCK_MS);
-    document.addEventListener("visibilitychange", model.onChange);
+    let hiddenAt = Date.now();
+    const onVisibility = (): void => {
+      if (document.hidden) hiddenAt = Date.now();
+      else if (Date.now() - hiddenAt > SUSPENDED_MS) client.reconnect();
+      model.onChange();
+    };
+    document.addEventListener("visibilitychange", onVisibility);
     return () => {
       clearInterval(timer);
-      document.removeEventListener("visibilitychange", model.onChange);
+      document.removeEventListener("visibilitychange", onVisibility);
     };
   }, [model]);
 

@@ -9,6 +9,7 @@ import { fetchToken, otherOwner, readToken } from "../token.js";
 import { backoffMs, Sleepers } from "./backoff.js";
 import { Channels } from "./channels.js";
 import { CipherLink, type CipherCall } from "./cipher.js";
+import { HELLO_WINDOW } from "./credits.js";
 import { Device } from "./device.js";
 import { Inbox } from "./inbox.js";
 import type { Command, EngineState, Publish } from "./messages.js";
@@ -37,6 +38,8 @@ const CAPABILITIES = [
 const STABLE_SESSION_MS = 5_000;
 /** A token is not replaced sooner than this unless it would expire, so that short tokens cause no loop. */
 const MIN_TOKEN_AGE_MS = 30_000;
+/** For this long, the HELLO of an abandoned connection can still arrive and replace the next session (R16, R25). */
+const LATE_HELLO_MS = 15_000;
 /** Pushed frames that keep their order with the events, which take time to decrypt. */
 const INBOX_FRAMES: Body["case"][] = ["resumed", "event", "gap", "receipt"];
 
@@ -61,6 +64,11 @@ export class Engine {
   /** The current connection, and the same once it has been welcomed. */
   #connecting: Session | undefined;
   #session: Session | undefined;
+  #pongTimeoutMs: number | undefined;
+  /** When a connection was last abandoned before WELCOME. */
+  #abandonedAt = -Infinity;
+  #hasLateHello = false;
+  #skipsBackoff = false;
   #tokenAt = 0;
   /** Whether the token fixes the device number. */
   #hasFixedDevice = false;
@@ -115,7 +123,9 @@ export class Engine {
         return this.stop();
       }
       this.#setState({ status: "offline", error, me: this.#state.me ?? lastMe });
-      await this.#reconnects.sleep(backoffMs(failures++, error.retryAfterMs));
+      if (this.#skipsBackoff) failures = 0;
+      else await this.#reconnects.sleep(backoffMs(failures++, error.retryAfterMs));
+      this.#skipsBackoff = false;
     }
   }
 
@@ -149,10 +159,23 @@ export class Engine {
       case "watch":
         return this.#subscriptions.set(command.tab, command.interests);
       case "reconnect":
-        return this.#reconnects.wake();
+        return this.#reconnect();
       case "signOut":
         return void this.#signOut();
     }
+  }
+
+  /** Ends the backoff, and replaces a connection that does not answer. */
+  #reconnect(): void {
+    this.#reconnects.wake();
+    const session = this.#connecting;
+    // Repeated calls must not keep a slow handshake from finishing.
+    if (!this.#session && performance.now() - this.#abandonedAt < LATE_HELLO_MS) return;
+    session?.probe((hasSentHello) => {
+      if (!this.#session) [this.#abandonedAt, this.#hasLateHello] = [performance.now(), hasSentHello];
+      this.#skipsBackoff = true;
+      session.drop("the server did not answer after a network change or a suspension");
+    });
   }
 
   /** Removes the device from the server if that can be reached, records the result, and closes all clients. */
@@ -201,6 +224,7 @@ export class Engine {
       deviceName: this.settings.deviceName,
       capabilities: CAPABILITIES,
       resume: record.cursor,
+      eventCredits: HELLO_WINDOW,
     };
     try {
       const session: Session = new Session(this.settings.WebSocket, url, { case: "hello", value: hello }, (body) => {
@@ -210,7 +234,13 @@ export class Engine {
         else this.#dispatch(session, body);
       });
       this.#connecting = session;
-      return await session.ended;
+      session.pongTimeoutMs = this.#pongTimeoutMs ?? session.pongTimeoutMs;
+      const reason = await session.ended;
+      this.#pongTimeoutMs = session.pongTimeoutMs;
+      const mayBeOwn = this.#hasLateHello && performance.now() - this.#abandonedAt < LATE_HELLO_MS;
+      if (reason.code !== ErrorCode.REPLACED || !mayBeOwn) return reason;
+      this.#hasLateHello = false;
+      return disconnected("an earlier HELLO of this client arrived late");
     } catch (error) {
       return toFailure(error, ErrorCode.INVALID_ARGUMENT, `cannot open ${url}`);
     }
@@ -252,7 +282,8 @@ export class Engine {
       case "resumed":
         return this.#inbox.resumed(body.value.from);
       case "event":
-        return this.#inbox.events(body.value.events).forEach((event) => this.#channels.observe(event));
+        this.#inbox.events(body.value.events).forEach((event) => this.#channels.observe(event));
+        return this.#publishBacklog();
       case "groupHead":
         return void this.#channels.head(body.value).catch(() => session.drop("the storage cannot be read"));
       case "tokenExpiring":
@@ -263,6 +294,7 @@ export class Engine {
         });
       case "gap":
         this.#inbox.gap(body.value.head);
+        this.#publishBacklog();
         this.#channels.reset();
         void this.#syncChannels(false);
         break;
@@ -275,6 +307,11 @@ export class Engine {
     this.publish({ type: "push", body });
   }
 
+  #publishBacklog(): void {
+    const { isBehind } = this.#inbox;
+    if (isBehind !== (this.#state.isBehind ?? false)) this.#setState({ ...this.#state, isBehind });
+  }
+
   #welcomed(session: Session, welcome: Welcome): void {
     const { user, name, capabilities, serverTimeMs } = welcome;
     const pushPublicKey = Uint8Array.from(welcome.pushPublicKey);
@@ -284,6 +321,7 @@ export class Engine {
     this.#inbox.welcomed(session, welcome);
     if (this.#isSigningOut) return this.#waits.wake();
     this.#setState({ status: this.#state.status, me: { id: user, name, capabilities, pushPublicKey }, clockOffsetMs });
+    this.#publishBacklog();
     if (this.#cipher && capabilities.includes("e2ee")) this.#device.record.hasKeys = true;
     const published = this.#cipher?.connected(welcome, this.#device.record.hasKeys ?? false);
     this.#queue.use(session);

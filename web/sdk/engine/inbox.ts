@@ -1,6 +1,6 @@
-/** Follows the user's inbox: the cursor, duplicates, acknowledgements, credits and read marks (R21 to R23, R45 to R53). */
+/** Follows the user's inbox: the cursor, duplicates, acknowledgements and read marks (R21 to R23, R45 to R53). */
 
-import { Lane, type Event, type Receipt, type Welcome } from "../gen/chat_pb.js";
+import type { Event, Receipt, Welcome } from "../gen/chat_pb.js";
 import { max } from "../ids.js";
 import type { Device } from "./device.js";
 import type { Session } from "./session.js";
@@ -10,7 +10,6 @@ export class Inbox {
   #welcome: Welcome | undefined;
   /** The highest event that this session has acknowledged. */
   #acknowledged = 0n;
-  #owedCredits = 0;
   /** Conversations whose unconfirmed mark was sent on an earlier session or on this one. */
   readonly #sentMarks = new Set<bigint>();
 
@@ -19,13 +18,17 @@ export class Inbox {
     private readonly publish: (events: readonly Event[]) => void,
   ) {}
 
+  /** Whether events from before this session are still to come. */
+  get isBehind(): boolean {
+    return (this.device.record.cursor?.inboxSeq ?? 0n) < (this.#welcome?.inboxHead ?? 0n);
+  }
+
   welcomed(session: Session, welcome: Welcome): void {
     const { record } = this.device;
     const { inboxHead, marksVersion, generation } = welcome;
     this.#session = session;
     this.#welcome = welcome;
     this.#acknowledged = 0n;
-    this.#owedCredits = 0;
     record.cursor ??= { inboxSeq: inboxHead, marksVersion, generation };
     record.cursor.generation ||= generation;
   }
@@ -61,11 +64,7 @@ export class Inbox {
       if (session !== this.#session) return;
       // A GAP replaces the cursor object.
       if (isStored && fresh.length > 0 && cursor === this.device.record.cursor) this.#acknowledge(upTo);
-      this.#owedCredits += events.length;
-      if (this.#owedCredits * 2 >= (this.#welcome?.credits?.events ?? 0)) {
-        session.signal({ case: "credit", value: { lane: Lane.EVENTS, n: this.#owedCredits } });
-        this.#owedCredits = 0;
-      }
+      session.stored(events.length);
     });
     return fresh;
   }

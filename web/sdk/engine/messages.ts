@@ -34,6 +34,8 @@ export interface EngineState {
   /** The user and the app that the device belongs to, as far as that is known. */
   readonly owner?: string;
   readonly clockOffsetMs?: number;
+  /** Whether a backlog holds back new events. */
+  readonly isBehind?: boolean;
 }
 
 /** From the engine to every client. */

@@ -4,12 +4,20 @@ import { ChatError, ErrorCode, refuse, unsupported, type Failure } from "../erro
 import { decode, encode, type Body, type BodyInit } from "../frames.js";
 import { Lane, type Frame, type Welcome } from "../gen/chat_pb.js";
 import type { SocketConstructor } from "../options.js";
+import { Credits } from "./credits.js";
 
 /** The server may wait 10 s for a leader before it answers HELLO (R16). */
 const WELCOME_TIMEOUT_MS = 15_000;
 /** A request that is followed by this much silence causes a PING. */
 const SILENCE_BEFORE_PING_MS = 5_000;
 const PONG_TIMEOUT_MS = 10_000;
+const LONGEST_PONG_TIMEOUT_MS = 80_000;
+/** A PING waits behind a large request, whose progress a WebSocket hides. Its timeout allows for 16 kbit/s. */
+const SLOWEST_BYTES_PER_MS = 2;
+/** After a network change, a connection has this long to answer, or two round trips. */
+const PROBE_TIMEOUT_MS = 600;
+/** A handshake has at least this long in all. */
+const HANDSHAKE_MS = 3_000;
 const LONGEST_TICK_MS = 2_500;
 /** The answers that use a bulk credit (R48). */
 const BULK_PAGES: Body["case"][] = [
@@ -37,9 +45,14 @@ const NEEDS: Partial<Record<string, string>> = {
 export class Session {
   /** Resolves with the reason when the connection has ended. */
   readonly ended: Promise<Failure>;
+  /**
+   * How long PONG is awaited. A large frame on a slow link looks like silence, because a WebSocket shows only whole
+   * frames. The timeout therefore doubles when it expires, and the next session begins with it.
+   */
+  pongTimeoutMs = PONG_TIMEOUT_MS;
   readonly #socket: WebSocket;
   readonly #onPush: (body: Body) => void;
-  readonly #pending = new Map<number, { resolve(body: Body): void; reject(error: ChatError): void }>();
+  readonly #pending = new Map<number, { resolve(body: Body): void; reject(error: ChatError): void; bytes: number }>();
   #resolveEnded!: (reason: Failure) => void;
   #isEnded = false;
   #welcome: Welcome | undefined;
@@ -50,6 +63,10 @@ export class Session {
   #sentAt = 0;
   #receivedAt = 0;
   #pingedAt: number | undefined;
+  #roundTripMs = 0;
+  readonly #openedAt = performance.now();
+  #credits: Credits | undefined;
+  #probeTimer: ReturnType<typeof setTimeout> | undefined;
 
   /** `onPush` gets every frame that answers no request, beginning with WELCOME. */
   constructor(Socket: SocketConstructor, url: string, hello: BodyInit, onPush: (body: Body) => void) {
@@ -88,12 +105,41 @@ export class Session {
       refuse(ErrorCode.FRAME_TOO_LARGE, `the request has ${bytes.length} bytes, and the limit is ${limit}: send less`);
     }
     this.#write(bytes);
-    return new Promise((resolve, reject) => this.#pending.set(req, { resolve, reject }));
+    return new Promise((resolve, reject) => this.#pending.set(req, { resolve, reject, bytes: bytes.length }));
   }
 
   /** Sends a frame that gets no answer. */
   signal(body: BodyInit): void {
     if (!this.#isEnded) this.#write(encode(body));
+  }
+
+  /** Frees the credits of events that have been handled. */
+  stored(events: number): void {
+    this.#credits?.stored(events);
+  }
+
+  /** Calls `onSilence` if nothing arrives for a while before the answer to a PING, or to a HELLO that still has none. */
+  probe(onSilence: (hasSentHello: boolean) => void): void {
+    if (this.#isEnded || this.#probeTimer !== undefined) return;
+    const handshakeMs = this.#welcome ? 0 : this.#openedAt + HANDSHAKE_MS - performance.now();
+    const waitMs = Math.max(PROBE_TIMEOUT_MS, 2 * this.#roundTripMs, handshakeMs);
+    const wait = (receivedAt: number): void => {
+      const check = (): void => (this.#receivedAt > receivedAt ? wait(this.#receivedAt) : onSilence(this.#sentAt > 0));
+      this.#probeTimer = setTimeout(check, waitMs);
+    };
+    wait(this.#receivedAt);
+    const end = (): void => this.#endProbe();
+    if (this.#welcome) this.request({ case: "ping", value: {} }).then(end, end);
+  }
+
+  #endProbe(): void {
+    clearTimeout(this.#probeTimer);
+    this.#probeTimer = undefined;
+  }
+
+  /** The time that the largest pending request may need to leave. */
+  #uploadMs(): number {
+    return [...this.#pending.values()].reduce((most, it) => Math.max(most, it.bytes), 0) / SLOWEST_BYTES_PER_MS;
   }
 
   /** Ends the connection for a reason that a new connection can overcome. */
@@ -109,6 +155,7 @@ export class Session {
   #receive(data: ArrayBuffer): void {
     if (this.#isEnded) return;
     this.#receivedAt = performance.now();
+    if (this.#receivedAt - this.#openedAt > LONGEST_PONG_TIMEOUT_MS) this.pongTimeoutMs = PONG_TIMEOUT_MS;
     this.#pingedAt = undefined;
     let frame: Frame;
     try {
@@ -131,7 +178,13 @@ export class Session {
     } else {
       if (body.case === "welcome") {
         this.#welcome = body.value;
+        this.#roundTripMs = this.#receivedAt - this.#sentAt;
+        const grant = (n: number): void => this.signal({ case: "credit", value: { lane: Lane.EVENTS, n } });
+        this.#credits = new Credits(this.#roundTripMs, grant);
+        this.#endProbe();
         this.#tick(body.value.heartbeatMs);
+      } else if (body.case === "event") {
+        this.#credits?.arrived(body.value.events.length, data.byteLength);
       }
       this.#onPush(body);
     }
@@ -150,7 +203,9 @@ export class Session {
     this.#timer = setTimeout(() => this.#tick(heartbeatMs), Math.min(heartbeatMs / 4, LONGEST_TICK_MS));
     const now = performance.now();
     if (this.#pingedAt !== undefined) {
-      if (now - this.#pingedAt > PONG_TIMEOUT_MS) this.drop("the server has stopped answering");
+      if (now - this.#pingedAt <= Math.max(this.pongTimeoutMs, this.#uploadMs())) return;
+      this.pongTimeoutMs = Math.min(2 * this.pongTimeoutMs, LONGEST_PONG_TIMEOUT_MS);
+      this.drop("the server has stopped answering");
     } else if (
       now - Math.min(this.#sentAt, this.#receivedAt) > heartbeatMs * 0.7 ||
       (this.#pending.size > 0 && now - this.#receivedAt > SILENCE_BEFORE_PING_MS)
@@ -164,6 +219,7 @@ export class Session {
     if (this.#isEnded) return;
     this.#isEnded = true;
     clearTimeout(this.#timer);
+    this.#endProbe();
     this.#socket.onopen = null;
     this.#socket.close(1000);
     for (const waiting of this.#pending.values()) waiting.reject(new ChatError(disconnected(reason.message)));

@@ -6,6 +6,7 @@ import type { ChatEvents, Conversation, Entry, Id, Message, Operation, Page } fr
 import type { PendingMessage, PendingOperation, Preview, Target } from "../types.js";
 import type { ViewCache } from "./cache.js";
 import { operate, preview } from "./operations.js";
+import { readAhead } from "./read-ahead.js";
 import { View, type ViewSource } from "./view.js";
 
 /** Entries and operations that are kept for pages that arrive later, and for delayed sent copies. */
@@ -51,6 +52,8 @@ export class Timeline extends View {
   #loading: Promise<void> | undefined;
   /** Rises when the entries are discarded, so that a page that is still under way is ignored. */
   #epoch = 0;
+  /** Whether the user has asked for more than the newest page, and may be reading there. */
+  #hasPaged = false;
 
   /** @internal */
   constructor(
@@ -78,6 +81,7 @@ export class Timeline extends View {
       if (this.error || !this.loaded || this.isCached) void this.loadOlder();
       for (const [id, quote] of this.#quotes) if (quote === undefined) void this.#fetchQuote(id);
     });
+    this.onClose(readAhead(client, () => this.#readAhead()));
     void this.loadOlder();
     void this.#showCopy();
   }
@@ -209,6 +213,7 @@ export class Timeline extends View {
     ]);
     return () => {
       this.entries = [];
+      this.#hasPaged = around !== undefined;
       this.#before = older.next ?? 0n;
       this.#extend([...older.items, ...(newer?.items ?? [])], newer?.next);
     };
@@ -217,6 +222,7 @@ export class Timeline extends View {
   async #older(): Promise<() => void> {
     const page = this.hasOlder ? await this.#page({ before: this.#before }) : { items: [], next: undefined };
     return () => {
+      this.#hasPaged = true;
       this.#before = page.next ?? 0n;
       this.#insert(page.items);
     };
@@ -225,6 +231,22 @@ export class Timeline extends View {
   async #newer(): Promise<() => void> {
     const page = this.hasNewer ? await this.#page({ after: this.#after }) : undefined;
     return () => page && this.#extend(page.items, page.next);
+  }
+
+  /** Adds the entries whose events wait behind a backlog. If they exceed a page, it may load the newest instead. */
+  async #readAhead(): Promise<void> {
+    const isAtEnd = (): boolean => this.loaded && !this.isCached && !this.hasNewer;
+    if (!isAtEnd()) return;
+    // A message that was just sent has no sequence number yet, and others may be missing below it.
+    const [epoch, last] = [this.#epoch, this.entries.filter((it) => it.inboxSeq || it.groupSeq).at(-1)];
+    // A channel's entries do not pass through the inbox.
+    if (last?.inboxSeq === 0n && !this.scope && !(last.kind === "notice" && last.devices)) return;
+    const known = this.#operations.at(-1)?.sequence ?? 0n;
+    const { items, next } = await this.#page({ after: last?.id ?? 0n });
+    if (epoch !== this.#epoch || !isAtEnd() || this.#loading || items.length === 0) return;
+    if (next !== undefined && !this.#hasPaged) return this.#load(() => this.#open());
+    this.#insert(items.filter(({ id }) => this.#isInRange(id)));
+    for (const operation of this.#operations) if (operation.sequence > known) void this.#recount(operation);
   }
 
   /** Adds the entries up to `next`. After the last page follow the events that have arrived while it was under way. */
