@@ -5,6 +5,7 @@ import { after, describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { fill, firstScreen, FLAGS, networkChange, onPhone, openConversation, upload } from "./support/network.js";
 import { Server } from "./support/server.js";
+import { wiretap } from "./support/wiretap.js";
 import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
 
 const server = await Server.start(FLAGS);
@@ -44,12 +45,31 @@ describe("a slow link", { concurrency: true, timeout: 120_000 }, () => {
     assert.equal(connections, 1);
   });
 
+  test("an old join in the backlog leaves a timeline as it is", async () => {
+    const [owner, all] = [await server.user("owner"), numbered(110)];
+    await fill(server, "fay", 500);
+    const group = await owner.createGroup("team", ["fay"]);
+    await Promise.all(all.map((text) => owner.send(group.id, text)));
+    await onPhone(server, "fay", 128, async ({ client }) => {
+      const [timeline, messages] = [client.timeline(group.id), collect(client, "message")];
+      await eventually(() => texts(timeline.entries), all.slice(-50));
+      await timeline.loadOlder();
+      await eventually(() => messages.length, 610);
+      assert.deepEqual(texts(timeline.entries), all.slice(-100));
+    });
+  });
+
   test("a slow upload keeps its connection", async () => {
-    assert.equal((await onPhone(server, "ana", 24, (phone) => upload(phone, 60_000))).connections, 1);
+    assert.equal((await onPhone(server, "ana", 18, (phone) => upload(phone, 60_000))).connections, 1);
   });
 
   test("reconnect replaces a dead connection", async () => {
-    assert.equal((await onPhone(server, "ben", 2_000, networkChange)).connections, 2);
+    await onPhone(server, "ben", 2_000, async (phone) => {
+      const changes = collect(phone.client, "status");
+      await networkChange(phone);
+      const reasons = changes.flatMap(({ error }) => error?.message ?? []);
+      assert.deepEqual(reasons, ["the server did not answer after a network change or a suspension"]);
+    });
   });
 
   test("repeated calls of reconnect do not keep a client from connecting", async () => {
@@ -65,4 +85,16 @@ test("reconnect keeps a connection that works", async () => {
   client.reconnect();
   await setTimeout(1_500);
   assert.deepEqual(changes, []);
+});
+
+test("a backlog in more conversations than a page holds does not reload the list", async () => {
+  const [first, tap] = [await server.user("gus"), wiretap()];
+  const copies = collect(first, "message");
+  await Promise.all(numbered(120, "peer").map((name) => first.send(name, "hello")));
+  await eventually(() => copies.length, 120);
+  const client = server.client("gus", { replay: true, WebSocket: tap.WebSocket });
+  const [list, messages] = [client.conversations(), collect(client, "message")];
+  await eventually(() => [list.items.length, messages.length], [100, 120]);
+  await setTimeout(1_000);
+  assert.equal(tap.sent.filter((it) => it.case === "conversations" && it.value.limit === 100).length, 1);
 });

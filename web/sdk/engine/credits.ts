@@ -15,7 +15,7 @@ const MAX_WINDOW = 1024;
 const MIN_WINDOW_BYTES = 4_000;
 /** The bounds of the time that a whole window should take to arrive, which is otherwise two round trips. */
 const MIN_TARGET_MS = 750;
-const MAX_TARGET_MS = 3_000;
+const MAX_TARGET_MS = 6_000;
 /** The most that one batch multiplies the window by. */
 const MAX_GROWTH = 4;
 

@@ -40,6 +40,9 @@ const STABLE_SESSION_MS = 5_000;
 const MIN_TOKEN_AGE_MS = 30_000;
 /** For this long, the HELLO of an abandoned connection can still arrive and replace the next session (R16, R25). */
 const LATE_HELLO_MS = 15_000;
+/** A network change lets a handshake take this long, or longer if it has just ended another. */
+const HANDSHAKE_MS = 3_000;
+const SLOW_HANDSHAKE_MS = 8_000;
 /** Pushed frames that keep their order with the events, which take time to decrypt. */
 const INBOX_FRAMES: Body["case"][] = ["resumed", "event", "gap", "receipt"];
 
@@ -67,7 +70,8 @@ export class Engine {
   #pongTimeoutMs: number | undefined;
   /** When a connection was last abandoned before WELCOME. */
   #abandonedAt = -Infinity;
-  #hasLateHello = false;
+  /** The same for one that had sent HELLO. */
+  #abandonedHelloAt = -Infinity;
   #skipsBackoff = false;
   #tokenAt = 0;
   /** Whether the token fixes the device number. */
@@ -170,9 +174,10 @@ export class Engine {
     this.#reconnects.wake();
     const session = this.#connecting;
     // Repeated calls must not keep a slow handshake from finishing.
-    if (!this.#session && performance.now() - this.#abandonedAt < LATE_HELLO_MS) return;
-    session?.probe((hasSentHello) => {
-      if (!this.#session) [this.#abandonedAt, this.#hasLateHello] = [performance.now(), hasSentHello];
+    const isAgain = performance.now() - this.#abandonedAt < LATE_HELLO_MS;
+    session?.probe(isAgain ? SLOW_HANDSHAKE_MS : HANDSHAKE_MS, (hasSentHello) => {
+      if (!this.#session) this.#abandonedAt = performance.now();
+      if (!this.#session && hasSentHello) this.#abandonedHelloAt = performance.now();
       this.#skipsBackoff = true;
       session.drop("the server did not answer after a network change or a suspension");
     });
@@ -237,9 +242,9 @@ export class Engine {
       session.pongTimeoutMs = this.#pongTimeoutMs ?? session.pongTimeoutMs;
       const reason = await session.ended;
       this.#pongTimeoutMs = session.pongTimeoutMs;
-      const mayBeOwn = this.#hasLateHello && performance.now() - this.#abandonedAt < LATE_HELLO_MS;
+      const mayBeOwn = performance.now() - this.#abandonedHelloAt < LATE_HELLO_MS;
       if (reason.code !== ErrorCode.REPLACED || !mayBeOwn) return reason;
-      this.#hasLateHello = false;
+      this.#abandonedHelloAt = -Infinity;
       return disconnected("an earlier HELLO of this client arrived late");
     } catch (error) {
       return toFailure(error, ErrorCode.INVALID_ARGUMENT, `cannot open ${url}`);

@@ -16,8 +16,8 @@ const LONGEST_PONG_TIMEOUT_MS = 80_000;
 const SLOWEST_BYTES_PER_MS = 2;
 /** After a network change, a connection has this long to answer, or two round trips. */
 const PROBE_TIMEOUT_MS = 600;
-/** A handshake has at least this long in all. */
-const HANDSHAKE_MS = 3_000;
+/** The measured round trip can include the server's wait for a leader. */
+const LONGEST_PROBE_MS = 3_000;
 const LONGEST_TICK_MS = 2_500;
 /** The answers that use a bulk credit (R48). */
 const BULK_PAGES: Body["case"][] = [
@@ -119,10 +119,10 @@ export class Session {
   }
 
   /** Calls `onSilence` if nothing arrives for a while before the answer to a PING, or to a HELLO that still has none. */
-  probe(onSilence: (hasSentHello: boolean) => void): void {
+  probe(handshakeMs: number, onSilence: (hasSentHello: boolean) => void): void {
     if (this.#isEnded || this.#probeTimer !== undefined) return;
-    const handshakeMs = this.#welcome ? 0 : this.#openedAt + HANDSHAKE_MS - performance.now();
-    const waitMs = Math.max(PROBE_TIMEOUT_MS, 2 * this.#roundTripMs, handshakeMs);
+    const handshakeLeftMs = this.#welcome ? 0 : this.#openedAt + handshakeMs - performance.now();
+    const waitMs = Math.max(PROBE_TIMEOUT_MS, Math.min(2 * this.#roundTripMs, LONGEST_PROBE_MS), handshakeLeftMs);
     const wait = (receivedAt: number): void => {
       const check = (): void => (this.#receivedAt > receivedAt ? wait(this.#receivedAt) : onSilence(this.#sentAt > 0));
       this.#probeTimer = setTimeout(check, waitMs);

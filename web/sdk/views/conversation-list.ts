@@ -3,7 +3,7 @@
 import { toEntry } from "../convert.js";
 import type * as wire from "../gen/chat_pb.js";
 import { isGroup, max } from "../ids.js";
-import type { Conversation, EditEvent, Entry, Flags, Receipt } from "../types.js";
+import type { Conversation, EditEvent, Entry, Flags, Operation, Receipt } from "../types.js";
 import type { ViewCache } from "./cache.js";
 import { applyOperation } from "./operations.js";
 import { RefreshedView } from "./refreshed-view.js";
@@ -33,6 +33,8 @@ export class ConversationList extends RefreshedView {
   #rows = new Map<bigint, Row>();
   #items: readonly Conversation[] | undefined;
   #wanted = PAGE_ENTRIES;
+  /** The `inboxSeq` up to which the last read has seen every event. */
+  #head = 0n;
   /** Changes that arrived during a read. They are applied to its result, which may or may not include them. */
   #replay: (() => void)[] | undefined;
 
@@ -48,8 +50,7 @@ export class ConversationList extends RefreshedView {
     this.follow("group", (notice) => this.#apply(() => this.#entry(notice)));
     this.follow("edit", (edit) => this.#apply(() => this.#edit(edit)));
     this.follow("receipt", (receipt) => this.#apply(() => this.#receipt(receipt)));
-    // Only the server knows whether a deleted message was unread, and which message came before it.
-    this.follow("delete", () => void this.refresh());
+    this.follow("delete", (deletion) => this.#apply(() => this.#delete(deletion)));
     this.follow("gap", () => void this.refresh());
     this.follow("status", ({ status }) => {
       if (status === "online" && (this.error || this.isCached)) void this.refresh();
@@ -110,14 +111,15 @@ export class ConversationList extends RefreshedView {
   protected async read(): Promise<void> {
     const replay: (() => void)[] = (this.#replay = []);
     try {
-      this.#rows = await this.#readRows();
-      for (const change of replay) change();
+      [this.#rows, this.#head] = await this.#readRows();
     } finally {
       this.#replay = undefined;
+      for (const change of replay) change();
     }
   }
 
-  async #readRows(): Promise<Map<bigint, Row>> {
+  async #readRows(): Promise<[Map<bigint, Row>, bigint]> {
+    let head: bigint | undefined;
     const rows = new Map<bigint, Row>();
     let cursor: Uint8Array | undefined;
     do {
@@ -129,10 +131,11 @@ export class ConversationList extends RefreshedView {
         const ids = [...rows.values()].map((row) => row.last?.id ?? 0n).sort((a, b) => Number(b - a));
         for (const row of rows.values()) row.place = ids.shift();
       }
+      head ??= page.inboxHead;
       cursor = page.next;
       this.hasMore = page.more;
     } while (this.hasMore && (rows.size < this.#wanted || this.pinned().some((id) => !rows.has(id))));
-    return rows;
+    return [rows, head];
   }
 
   #toRow(from: wire.Conversation, inboxHead: bigint): Row {
@@ -152,11 +155,13 @@ export class ConversationList extends RefreshedView {
 
   #entry(entry: Entry): void {
     if (entry.kind === "notice" && entry.deleted) {
+      // A group that the list has read after its deletion was created again.
+      if (entry.inboxSeq > 0n && entry.inboxSeq <= this.#head) return;
       this.#items = this.#items?.filter(({ id }) => id !== entry.conversation);
       return void this.#rows.delete(entry.conversation);
     }
     const row = this.#rows.get(entry.conversation);
-    if (!row) return void this.refresh();
+    if (!row) return this.#refreshAfter(entry.inboxSeq);
     const sequence = row.kind === "channel" ? entry.groupSeq : entry.inboxSeq;
     // A change of devices can be ahead of the inbox, and the erasure of a member takes the name of a one-to-one group.
     const isDeparture = entry.kind === "notice" && (entry.change === "left" || entry.change === "removed");
@@ -173,6 +178,17 @@ export class ConversationList extends RefreshedView {
       row.unread++;
       if (this.#mentionsMe(row, entry)) row.mentions = Math.min(row.mentions + 1, MAX_MENTIONS);
     }
+  }
+
+  /** Reads the list again, unless it already covers this event of a backlog. A read that is under way replays the call. */
+  #refreshAfter(inboxSeq: bigint): void {
+    if (!this.#replay && (inboxSeq === 0n || inboxSeq > this.#head)) void this.refresh();
+  }
+
+  /** Only the server knows whether a deleted message was unread, and which message came before it. */
+  #delete({ conversation, sequence }: Operation): void {
+    const row = this.#rows.get(conversation);
+    this.#refreshAfter(row?.kind === "channel" || row?.encrypted ? 0n : sequence);
   }
 
   #edit(edit: EditEvent): void {

@@ -3,8 +3,9 @@
 import type { Connection } from "../connection.js";
 
 const INTERVAL_MS = 500;
+const RETRY_MS = 5_000;
 
-/** Runs one read at a time, and after a failure none until the next session. Returns the function that stops it. */
+/** Runs one read at a time. Returns the function that stops it. */
 export function readAhead(client: Connection, read: () => Promise<void>): () => void {
   let timer: ReturnType<typeof setTimeout> | undefined;
   let [isReading, isStopped] = [false, false];
@@ -17,7 +18,7 @@ export function readAhead(client: Connection, read: () => Promise<void>): () => 
     isReading = true;
     const [{ status }] = await Promise.allSettled([client.isBehind ? read() : Promise.resolve()]);
     isReading = false;
-    if (status === "fulfilled") schedule(Math.max(0, againAt - performance.now()));
+    schedule(status === "rejected" ? RETRY_MS : Math.max(0, againAt - performance.now()));
   };
   const unfollow = client.on("status", () => schedule());
   schedule();

@@ -374,7 +374,8 @@ export class Timeline extends View {
     if (this.isDeleted) return;
     // A page that was read before the join reached the inbox lacks the earlier history.
     const isPlainJoin = entry.kind === "notice" && !entry.devices && this.#isJoin(entry);
-    if (isPlainJoin && !this.entries.some(({ id }) => id === entry.id)) return this.#reload();
+    if (isPlainJoin && entry.id >= this.#before && !this.entries.some(({ id }) => id === entry.id))
+      return this.#reload();
     // The history may have been asked for a message before it reached the inbox.
     if (entry.kind === "message" && this.#quotes.get(entry.id) === null) {
       this.#quotes.set(entry.id, entry);
