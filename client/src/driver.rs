@@ -136,6 +136,7 @@ async fn one_connection(
     successor: &mut Option<Transport>,
 ) -> End {
     driver.attempts += 1;
+    let reuses_token = successor.is_some() && driver.fetched_token.is_some();
     let shared = Arc::clone(&driver.shared);
     let (token, mut transport) = loop {
         let resumed = driver.choice.next_resume(&shared);
@@ -163,6 +164,12 @@ async fn one_connection(
     let (end, next) = successor::serve(driver, connector, &mut transport).await;
     *successor = next;
     match end {
+        // The next attempt asks the token source.
+        End::Final(ConnectError::Refused(refused))
+            if reuses_token && refused.code == Some(Code::TokenExpired) =>
+        {
+            return End::lost(refused);
+        }
         End::Final(_) => transport.close().await,
         End::Leave(Cause::Goaway) | End::Goaway { .. } => successor::close(transport).await,
         End::Leave(Cause::Stalled) => driver.choice.went_silent(transport.kind()),

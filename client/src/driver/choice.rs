@@ -16,7 +16,7 @@ pub(super) const WEBSOCKET_FIRST: Preference = Preference::WebSocket(Duration::f
 /// How long WebSocket is preferred after QUIC has gone silent.
 const AVOID_QUIC_FOR: Duration = Duration::from_mins(5);
 
-/// The least time between two resumes. It doubles until the server answers, so that a handshake can finish.
+/// The time for which a resume does not restart an attempt. It doubles with each one, so that a handshake can finish.
 const RESUME_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_DOUBLINGS: u32 = 6;
 
@@ -33,20 +33,25 @@ impl Choice {
     }
 
     pub(super) fn resumed(&mut self, has_new_network: bool) {
-        self.resumed_at = Some(Instant::now());
+        let last = self.resumed_at.replace(Instant::now());
+        if last.is_some_and(|at| at.elapsed() > 2 * self.resume_interval()) {
+            self.unanswered_resumes = 0;
+        }
         self.unanswered_resumes = MAX_DOUBLINGS.min(self.unanswered_resumes + 1);
         self.quic_silent_at.take_if(|_| has_new_network);
+    }
+
+    fn resume_interval(&self) -> Duration {
+        RESUME_INTERVAL * (1 << self.unanswered_resumes)
     }
 
     pub(super) const fn answered(&mut self) {
         self.unanswered_resumes = 0;
     }
 
-    /// Waits for the application's next resume.
+    /// Waits for the application's next resume, while a connection is being opened.
     pub(super) fn next_resume<'a>(&self, shared: &'a Shared) -> impl Future<Output = ()> + use<'a> {
-        let not_before = self
-            .resumed_at
-            .map(|at| at + RESUME_INTERVAL * (1 << self.unanswered_resumes));
+        let not_before = self.resumed_at.map(|at| at + self.resume_interval());
         async move {
             if let Some(at) = not_before {
                 tokio::time::sleep_until(at).await;

@@ -3,6 +3,7 @@
 
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
@@ -31,7 +32,10 @@ pub(super) async fn serve(
     let shared = Arc::clone(&driver.shared);
     let (mut cause, turn) = (None, driver.turn);
     loop {
-        let resumed = driver.choice.next_resume(&shared);
+        let resumed = match cause {
+            Some(_) => driver.choice.next_resume(&shared).left_future(),
+            None => shared.resumed.notified().right_future(),
+        };
         let step = async {
             match cause {
                 Some(cause) => Box::pin(replace(driver, connector, current, cause)).await,

@@ -11,7 +11,7 @@ const FIRST_WINDOW: f64 = 16.0;
 const MIN_WINDOW_BYTES: f64 = 4_000.0;
 /// The bounds of the time that a whole window should take to arrive, which is otherwise two round trips.
 const MIN_TARGET_MS: f64 = 750.0;
-const MAX_TARGET_MS: f64 = 3_000.0;
+const MAX_TARGET_MS: f64 = 6_000.0;
 /// The most that one batch multiplies the window by.
 const MAX_GROWTH: f64 = 4.0;
 

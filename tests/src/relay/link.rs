@@ -11,6 +11,9 @@ use tokio::time::Instant;
 /// About the bytes of a packet's IP and transport headers.
 const HEADER_BYTES: u64 = 40;
 
+/// The packets of one flow that can be under way in one direction.
+pub(super) const PACKETS_IN_FLIGHT: usize = 10_000;
+
 /// What a network does to packets, in each direction.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct Conditions {

@@ -17,7 +17,7 @@ use tokio::{
     time::{sleep, sleep_until},
 };
 
-use super::link::{Direction, Link};
+use super::link::{Direction, Link, PACKETS_IN_FLIGHT};
 
 const SEGMENT_BYTES: usize = 1_400;
 const FULL_QUEUE_PAUSE: Duration = Duration::from_millis(5);
@@ -52,14 +52,14 @@ async fn carry(
     rebinds: u64,
 ) {
     let is_alive = || link.rebinds.load(Ordering::Relaxed) == rebinds;
-    let (queue, mut queued) = mpsc::unbounded_channel();
+    let (queue, mut queued) = mpsc::channel(PACKETS_IN_FLIGHT);
     let read = async move {
         let mut buffer = vec![0; SEGMENT_BYTES];
         while let Ok(bytes @ 1..) = from.read(&mut buffer).await {
             while is_alive() {
                 if let Some(at) = link.queue(direction, bytes) {
                     let at = at + link.round_trip() * 2 * u32::from(link.loses_packet());
-                    drop(queue.send((at, buffer[..bytes].to_vec())));
+                    drop(queue.send((at, buffer[..bytes].to_vec())).await);
                     break;
                 }
                 sleep(FULL_QUEUE_PAUSE).await;

@@ -9,12 +9,12 @@ use std::{
 
 use tokio::{
     net::UdpSocket,
-    sync::mpsc::{self, UnboundedReceiver, UnboundedSender},
+    sync::mpsc::{self, Receiver, Sender},
     task::JoinSet,
     time::{Instant, sleep_until},
 };
 
-use super::link::{Direction, Link};
+use super::link::{Direction, Link, PACKETS_IN_FLIGHT};
 
 const DATAGRAM_BYTES: usize = 2_000;
 
@@ -31,7 +31,7 @@ struct Flow {
 }
 
 impl Flow {
-    fn carry(&self, direction: Direction, datagram: &[u8], queue: &UnboundedSender<Delayed>) {
+    fn carry(&self, direction: Direction, datagram: &[u8], queue: &Sender<Delayed>) {
         let link = &self.link;
         let lifetime_ms = link.conditions.udp_stops_after_ms.unwrap_or(u64::MAX);
         if self.began.elapsed().as_millis() < u128::from(lifetime_ms)
@@ -40,7 +40,7 @@ impl Flow {
             && let Some(at) = link.queue(direction, datagram.len())
             && !link.loses_packet()
         {
-            drop(queue.send((at, datagram.to_vec())));
+            drop(queue.try_send((at, datagram.to_vec())));
         }
     }
 
@@ -48,10 +48,10 @@ impl Flow {
         self,
         inside: Arc<UdpSocket>,
         client: SocketAddr,
-        up: UnboundedReceiver<Delayed>,
+        up: Receiver<Delayed>,
     ) -> io::Result<()> {
         let outside = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let (queue, down) = mpsc::unbounded_channel();
+        let (queue, down) = mpsc::channel(PACKETS_IN_FLIGHT);
         let read = async {
             let mut buffer = vec![0; DATAGRAM_BYTES];
             while let Ok(bytes) = outside.recv(&mut buffer).await {
@@ -67,7 +67,7 @@ impl Flow {
     }
 }
 
-async fn deliver(mut queue: UnboundedReceiver<Delayed>, socket: &UdpSocket, to: SocketAddr) {
+async fn deliver(mut queue: Receiver<Delayed>, socket: &UdpSocket, to: SocketAddr) {
     while let Some((at, datagram)) = queue.recv().await {
         sleep_until(at).await;
         drop(socket.send_to(&datagram, to).await);
@@ -89,7 +89,7 @@ pub(super) async fn serve(inside: UdpSocket, link: Arc<Link>) -> io::Result<()> 
             rebinds,
         };
         let queue = flows.entry((client, rebinds)).or_insert_with(|| {
-            let (queue, up) = mpsc::unbounded_channel();
+            let (queue, up) = mpsc::channel(PACKETS_IN_FLIGHT);
             tasks.spawn(flow.clone().run(Arc::clone(&inside), client, up));
             queue
         });
