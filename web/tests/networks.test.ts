@@ -47,14 +47,15 @@ describe("a slow link", { concurrency: true, timeout: 120_000 }, () => {
 
   test("an old join in the backlog leaves a timeline as it is", async () => {
     const [owner, all] = [await server.user("owner"), numbered(110)];
-    await fill(server, "fay", 500);
-    const group = await owner.createGroup("team", ["fay"]);
+    await fill(server, "fay", 400);
+    const group = await owner.createGroup("team", []);
+    await owner.addMembers(group.id, ["fay"]);
     await Promise.all(all.map((text) => owner.send(group.id, text)));
     await onPhone(server, "fay", 128, async ({ client }) => {
       const [timeline, messages] = [client.timeline(group.id), collect(client, "message")];
       await eventually(() => texts(timeline.entries), all.slice(-50));
       await timeline.loadOlder();
-      await eventually(() => messages.length, 610);
+      await eventually(() => messages.length, 510);
       assert.deepEqual(texts(timeline.entries), all.slice(-100));
     });
   });
