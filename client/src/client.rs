@@ -164,6 +164,7 @@ impl Client {
             signing_out: AtomicBool::new(false),
             signed_out: AtomicBool::new(false),
             clock: ServerClock::new(),
+            behind_until_ms: AtomicU64::new(0),
             content_bytes: AtomicU32::new(0),
             frame_bytes: AtomicU32::new(0),
             who: Mutex::default(),

@@ -56,6 +56,8 @@ pub(crate) struct Shared {
     pub(crate) signing_out: AtomicBool,
     pub(crate) signed_out: AtomicBool,
     pub(crate) clock: ServerClock,
+    /// The server's time until which the last events that arrived late indicate a backlog.
+    pub(crate) behind_until_ms: AtomicU64,
     pub(crate) content_bytes: AtomicU32,
     pub(crate) frame_bytes: AtomicU32,
     pub(crate) who: Mutex<Who>,

@@ -24,10 +24,19 @@ impl Client {
         self.handle.shared.resumed.notify_one();
     }
 
-    /// Waits for entries of a conversation above the message `after`, while the backlog that the session
-    /// began with holds back their events. Returns them oldest first, or `None` once the application has taken
-    /// that backlog or dropped [`crate::Events`]. The entries still arrive as events later. It makes two requests a
-    /// second while it waits, so call it only for the conversation on screen. This is cancel safe.
+    /// Whether a backlog holds back new events: the application has yet to take those that waited when the
+    /// session began, or events arrive more than a second late.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        let shared = &self.handle.shared;
+        shared.arrivals.awaits(shared.who().inbox_head)
+            || shared.clock.now_ms() < shared.behind_until_ms.load(Ordering::Relaxed)
+    }
+
+    /// Waits for entries of a conversation above the message `after`, while a backlog holds back their events.
+    /// Returns them oldest first, or `None` once the client is no longer [behind](Self::is_behind). The entries
+    /// still arrive as events later. It makes two requests a second while it waits, so call it only for the
+    /// conversation on screen. This is cancel safe.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -36,8 +45,7 @@ impl Client {
         conversation: ConversationId,
         mut after: i64,
     ) -> Result<Option<Vec<DetailedEvent>>, RequestError> {
-        let shared = &self.handle.shared;
-        while shared.arrivals.awaits(shared.who().inbox_head) {
+        while self.is_behind() {
             let again_at = Instant::now() + READ_AHEAD_INTERVAL;
             let page = self.history_with_details(conversation, HistoryFrom::After(after), 0);
             let page = page.await?;

@@ -11,6 +11,11 @@ use crate::{
     shared::Who,
 };
 
+/// An event that arrives later than this indicates a backlog.
+const LATE_EVENT_MS: u64 = 1_000;
+/// A backlog counts as over when no late event has arrived for this long.
+const BACKLOG_PAUSE_MS: u64 = 2_000;
+
 impl Driver {
     /// Delivers all outputs. Returns the end of the connection if one of them ends it.
     pub(super) fn deliver(&mut self) -> Option<End> {
@@ -41,7 +46,12 @@ impl Driver {
                 self.choice.answered();
                 self.shared.clock.observe_server_time(ms);
             }
-            Output::Events(events) => arrivals.push_events(events),
+            Output::Events(events) => {
+                if let Some(last) = events.last() {
+                    self.observe_delay(last.event.ts_ms);
+                }
+                arrivals.push_events(events);
+            }
             Output::Channels(items) => arrivals.push_channels(items),
             Output::AccountData(entry) => arrivals.push_signal(Incoming::AccountData(entry)),
             Output::Gap(oldest, head) => arrivals.push_gap(oldest, head),
@@ -98,6 +108,19 @@ impl Driver {
             Output::Replaced => return Some(End::Final(ConnectError::Replaced)),
         }
         None
+    }
+
+    fn observe_delay(&self, sent_ms: u64) {
+        let now_ms = self.shared.clock.now_ms();
+        let is_late = now_ms.saturating_sub(sent_ms) > LATE_EVENT_MS;
+        let until_ms = if is_late {
+            now_ms + BACKLOG_PAUSE_MS
+        } else {
+            0
+        };
+        self.shared
+            .behind_until_ms
+            .store(until_ms, Ordering::Relaxed);
     }
 
     /// Accepts an endpoint that the server names, unless it would downgrade the connection from TLS

@@ -5,15 +5,16 @@ use std::{net::SocketAddr, time::Duration};
 use chat_wire::codec::Encoding;
 use futures_util::{
     FutureExt as _, TryFutureExt as _,
-    future::{BoxFuture, Either, ready, select},
+    future::{BoxFuture, Either, join, ready, select},
 };
+use tokio::{sync::Notify, time::sleep};
 
 use super::{Transport, addresses, network, quic, tls, websocket};
 use crate::{Config, ConnectError, Endpoint, Options, error::TransportError};
 
 /// For how long one connection is tried, over all its addresses.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how long QUIC is tried before a WebSocket is: UDP is dropped silently in many networks.
+/// For how long QUIC is tried if the WebSocket has failed. A node that is down refuses TCP, but is silent on UDP.
 const QUIC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The transport that is tried first where an endpoint allows both, with its head start.
@@ -62,9 +63,17 @@ impl Connector {
                 .await
             }
             Endpoint::Any { .. } => {
-                let quic = within(QUIC_TIMEOUT, self.quic(addresses, name));
+                let websocket_failed = Notify::new();
+                let quic = within(CONNECT_TIMEOUT, async {
+                    let late = join(sleep(QUIC_TIMEOUT), websocket_failed.notified());
+                    tokio::select! {
+                        opened = self.quic(addresses, name) => opened,
+                        _ = late => Err(no_answer(QUIC_TIMEOUT)),
+                    }
+                });
                 let quic = quic.map_err(|error| format!("QUIC: {error}")).boxed();
                 let websocket = self.any_websocket(endpoint, addresses, name);
+                let websocket = websocket.inspect_err(|_| websocket_failed.notify_one());
                 let websocket = websocket.map_err(|error| error.to_string()).boxed();
                 let raced = match preference {
                     Preference::Quic(head_start) => race(quic, head_start, websocket),
@@ -154,10 +163,9 @@ async fn within(
 ) -> Result<Transport, TransportError> {
     tokio::time::timeout(limit, Box::pin(attempt))
         .await
-        .unwrap_or_else(|_| {
-            Err(TransportError::Protocol(format!(
-                "no answer within {} s",
-                limit.as_secs()
-            )))
-        })
+        .unwrap_or_else(|_| Err(no_answer(limit)))
+}
+
+fn no_answer(limit: Duration) -> TransportError {
+    TransportError::Protocol(format!("no answer within {} s", limit.as_secs()))
 }

@@ -190,3 +190,44 @@ async fn a_backlog_arrives_once_and_in_order_through_losses_and_network_changes(
     )
     .await
 }
+
+#[tokio::test]
+async fn an_address_without_a_scheme_connects_at_a_round_trip_of_three_seconds() -> Result<()> {
+    let node = Node::start()?;
+    let conditions = Conditions {
+        round_trip_ms: 3_100,
+        ..PHONE
+    };
+    let phone = Phone::new(&node, "ana", "", conditions).await?;
+    let (_client, mut events) = Client::connect(phone.config.clone()).await?;
+    assert_eq!(
+        next(&mut events, variant!(Incoming::Connected))
+            .await?
+            .attempts,
+        1
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_message_overtakes_a_backlog_that_builds_up_within_a_session() -> Result<()> {
+    let node = Node::start()?;
+    let phone = Phone::new(&node, "ana", "", PHONE.at(64)).await?;
+    let (client, mut events) = Client::connect(phone.config.clone()).await?;
+    assert!(!client.is_behind());
+    fill(&node, "ana", 1_000).await?;
+    let (ben, _) = node.connect("ben").await?;
+    send_text(&ben, "ana", "new").await?;
+    loop {
+        assert!(
+            next(&mut events, variant!(Incoming::Event))
+                .await?
+                .inbox_seq
+                < 250
+        );
+        if let Some(entries) = client.read_ahead(ben.user().into(), 0).await? {
+            assert_eq!(entries[0].event.inbox_seq, 1_001);
+            return Ok(());
+        }
+    }
+}
