@@ -15,6 +15,8 @@ async function row(figure: string, run: (device: number) => Promise<network.Outc
 const server = await Server.start(network.FLAGS);
 await network.fill(server, "waiting", 1_000);
 await row("list and SENT at 64 kbit/s", () => network.onPhone(server, "waiting", 64, network.firstScreen));
+await network.fill(server, "popular", 1_080, 120);
+await row("the same with 120 conversations", () => network.onPhone(server, "popular", 64, network.firstScreen));
 await row("40 kB at 32 kbit/s", (device) => network.onPhone(server, `sender-${device}`, 32, network.upload));
 await row("dead connection", (device) => network.onPhone(server, `mover-${device}`, 2_000, network.networkChange));
 await network.fill(server, "behind", 100_000);

@@ -30,6 +30,8 @@ interface Waiting<T> {
 }
 
 export abstract class Connection extends Emitter<ChatEvents> {
+  /** @internal They are called when a client that is online falls behind. */
+  readonly backlogListeners = new Set<() => void>();
   protected readonly records: SharedRecords;
   readonly #settings: Settings;
   readonly #link: TabLink;
@@ -389,6 +391,7 @@ export abstract class Connection extends Emitter<ChatEvents> {
       for (const waiting of [...this.#requests.values(), ...this.#senders.values()]) waiting.reject(reason);
     }
     if (status !== before.status) this.emit("status", { status, error: error && new ChatError(error) });
+    else if (this.isBehind && !before.isBehind) for (const listener of this.backlogListeners) listener();
   }
 
   async #release(discarded: readonly string[]): Promise<void> {

@@ -97,5 +97,6 @@ test("a backlog in more conversations than a page holds does not reload the list
   const [list, messages] = [client.conversations(), collect(client, "message")];
   await eventually(() => [list.items.length, messages.length], [100, 120]);
   await setTimeout(1_000);
-  assert.equal(tap.sent.filter((it) => it.case === "conversations" && it.value.limit === 100).length, 1);
+  // One read is the list's, and the other finds the channels of the new device.
+  assert.equal(tap.sent.filter((it) => it.case === "conversations" && it.value.cursor.length === 0).length, 2);
 });

@@ -14,6 +14,8 @@ export class Channels {
   readonly #cursors: Map<bigint, bigint>;
   /** The channels that are being read, and whether to read again afterwards. */
   readonly #reading = new Map<bigint, boolean>();
+  /** The first head of each channel during the listing, whose pages miss a channel that moves up between them. */
+  readonly #earlyHeads = new Map<bigint, bigint>();
   #isListed: boolean;
 
   constructor(
@@ -39,14 +41,19 @@ export class Channels {
       cursor = page.next;
       this.#isListed = !page.more;
     }
+    for (const [channel, head] of this.#earlyHeads) {
+      if (!this.#cursors.has(channel)) this.#cursors.set(channel, fromStart ? 0n : head);
+    }
+    this.#earlyHeads.clear();
     this.#save();
-    // Heads that arrived before a channel was listed were ignored.
+    // Heads that arrived before a channel was listed have caused no read.
     for (const channel of this.#cursors.keys()) void this.read(channel);
   }
 
   /** Forgets all positions, because the cluster's history may have changed. */
   reset(): void {
     this.#cursors.clear();
+    this.#earlyHeads.clear();
     this.#isListed = false;
     this.#save();
   }
@@ -54,6 +61,7 @@ export class Channels {
   /** Takes the head's events as far as they continue the cursor, and reads the rest. */
   async head({ group, groupSeq, events }: GroupHead): Promise<void> {
     if (await this.isEncrypted(group)) return;
+    if (!this.#isListed && !this.#earlyHeads.has(group)) this.#earlyHeads.set(group, groupSeq);
     const known = this.#cursors.get(group);
     if (known === undefined) return;
     const fresh = events.filter((event) => event.conversation === group && event.groupSeq > known);

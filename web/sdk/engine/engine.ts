@@ -15,6 +15,7 @@ import { Inbox } from "./inbox.js";
 import type { Command, EngineState, Publish } from "./messages.js";
 import { refuseIds, suspectNames } from "./names.js";
 import { Notices } from "./notices.js";
+import { Pages } from "./pages.js";
 import { SendQueue } from "./send-queue.js";
 import { disconnected, Session } from "./session.js";
 import { revoke, revokeEarlier, SIGN_OUT_TIMEOUT_MS, withdraw } from "./sign-out.js";
@@ -43,6 +44,10 @@ const LATE_HELLO_MS = 15_000;
 /** A network change lets a handshake take this long, or longer if it has just ended another. */
 const HANDSHAKE_MS = 3_000;
 const SLOW_HANDSHAKE_MS = 8_000;
+/** An event of this age has waited in a backlog. */
+const LATE_EVENT_MS = 1_000;
+/** Such a backlog has ended when no event follows for this long. */
+const BACKLOG_PAUSE_MS = 2_000;
 /** Pushed frames that keep their order with the events, which take time to decrypt. */
 const INBOX_FRAMES: Body["case"][] = ["resumed", "event", "gap", "receipt"];
 
@@ -54,6 +59,7 @@ export class Engine {
   readonly #subscriptions: Subscriptions;
   readonly #cipher: CipherLink | undefined;
   readonly #notices = new Notices();
+  readonly #pages = new Pages();
   /** The end of the chain of frames that wait for decryption. The server's credits bound its events. */
   #decrypting = Promise.resolve();
   /** Waits that end when the connection should be tried now. */
@@ -72,6 +78,8 @@ export class Engine {
   #abandonedAt = -Infinity;
   /** The same for one that had sent HELLO. */
   #abandonedHelloAt = -Infinity;
+  /** It runs while events arrive late. */
+  #lagTimer: ReturnType<typeof setTimeout> | undefined;
   #skipsBackoff = false;
   #tokenAt = 0;
   /** Whether the token fixes the device number. */
@@ -288,7 +296,7 @@ export class Engine {
         return this.#inbox.resumed(body.value.from);
       case "event":
         this.#inbox.events(body.value.events).forEach((event) => this.#channels.observe(event));
-        return this.#publishBacklog();
+        return this.#measureLag(body.value.events.at(-1));
       case "groupHead":
         return void this.#channels.head(body.value).catch(() => session.drop("the storage cannot be read"));
       case "tokenExpiring":
@@ -312,8 +320,16 @@ export class Engine {
     this.publish({ type: "push", body });
   }
 
+  /** Notices a backlog that builds up within a session, in which no frame names the inbox's head. */
+  #measureLag(event: Event | undefined): void {
+    clearTimeout(this.#lagTimer);
+    const isLate = event && Date.now() + this.#device.record.clockOffsetMs - Number(event.tsMs) > LATE_EVENT_MS;
+    this.#lagTimer = isLate ? setTimeout(() => this.#measureLag(undefined), BACKLOG_PAUSE_MS) : undefined;
+    this.#publishBacklog();
+  }
+
   #publishBacklog(): void {
-    const { isBehind } = this.#inbox;
+    const isBehind = this.#inbox.isBehind || this.#lagTimer !== undefined;
     if (isBehind !== (this.#state.isBehind ?? false)) this.#setState({ ...this.#state, isBehind });
   }
 
@@ -357,6 +373,8 @@ export class Engine {
   }
 
   #detach(): void {
+    clearTimeout(this.#lagTimer);
+    this.#lagTimer = undefined;
     this.#session = this.#connecting = undefined;
     this.#queue.use(undefined);
     this.#subscriptions.setOnline(false);
@@ -405,7 +423,7 @@ export class Engine {
     for (let failures = 0; !this.#isStopped && Date.now() < deadline;) {
       let waitMs = deadline - Date.now();
       try {
-        if (this.#session) return await this.#session.request(body);
+        if (this.#session) return await this.#pages.request(this.#session, body);
       } catch (error) {
         if (!(error instanceof ChatError && isRepeated(error))) throw error;
         waitMs = backoffMs(failures++, error.retryAfterMs);

@@ -11,7 +11,7 @@ import type { CipherLink, Requester } from "./cipher.js";
 import { deleteFiles, droppedFiles, type AcceptedEdit } from "./files.js";
 import type { Confirmed, Publish } from "./messages.js";
 import { refuseIds, suspectNames } from "./names.js";
-import type { Session } from "./session.js";
+import { withinRateLimit, type Session } from "./session.js";
 
 /** SENDs of one conversation that may be unanswered at once. */
 const MAX_WINDOW = 16;
@@ -200,21 +200,6 @@ export class SendQueue {
     }
     this.publish({ type: "settled", id, sent, error });
     if (sent) this.onSent(sent);
-  }
-}
-
-/**
- * Makes one of the further requests of an item, and waits for the rate limit. If the item began again, its earlier
- * requests would use up the allowance each time.
- */
-async function withinRateLimit(session: Session, body: BodyInit): Promise<Body> {
-  for (;;) {
-    try {
-      return await session.request(body);
-    } catch (error) {
-      if (!(error instanceof ChatError && error.code === ErrorCode.RATE_LIMITED)) throw error;
-      await new Promise((resolve) => setTimeout(resolve, error.retryAfterMs));
-    }
   }
 }
 

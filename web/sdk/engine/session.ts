@@ -50,6 +50,8 @@ export class Session {
    * frames. The timeout therefore doubles when it expires, and the next session begins with it.
    */
   pongTimeoutMs = PONG_TIMEOUT_MS;
+  /** The time from HELLO to WELCOME. */
+  roundTripMs = 0;
   readonly #socket: WebSocket;
   readonly #onPush: (body: Body) => void;
   readonly #pending = new Map<number, { resolve(body: Body): void; reject(error: ChatError): void; bytes: number }>();
@@ -63,7 +65,6 @@ export class Session {
   #sentAt = 0;
   #receivedAt = 0;
   #pingedAt: number | undefined;
-  #roundTripMs = 0;
   readonly #openedAt = performance.now();
   #credits: Credits | undefined;
   #probeTimer: ReturnType<typeof setTimeout> | undefined;
@@ -90,6 +91,11 @@ export class Session {
   /** The user's id; 0 before WELCOME. */
   get user(): bigint {
     return this.#welcome?.user ?? 0n;
+  }
+
+  /** Whether a PING of a recent session has timed out, perhaps behind a large page. */
+  get hasStalled(): boolean {
+    return this.pongTimeoutMs > PONG_TIMEOUT_MS;
   }
 
   /** Rejects with the server's error, or with a retryable one if the connection ends first. */
@@ -122,7 +128,7 @@ export class Session {
   probe(handshakeMs: number, onSilence: (hasSentHello: boolean) => void): void {
     if (this.#isEnded || this.#probeTimer !== undefined) return;
     const handshakeLeftMs = this.#welcome ? 0 : this.#openedAt + handshakeMs - performance.now();
-    const waitMs = Math.max(PROBE_TIMEOUT_MS, Math.min(2 * this.#roundTripMs, LONGEST_PROBE_MS), handshakeLeftMs);
+    const waitMs = Math.max(PROBE_TIMEOUT_MS, Math.min(2 * this.roundTripMs, LONGEST_PROBE_MS), handshakeLeftMs);
     const wait = (receivedAt: number): void => {
       const check = (): void => (this.#receivedAt > receivedAt ? wait(this.#receivedAt) : onSilence(this.#sentAt > 0));
       this.#probeTimer = setTimeout(check, waitMs);
@@ -178,9 +184,9 @@ export class Session {
     } else {
       if (body.case === "welcome") {
         this.#welcome = body.value;
-        this.#roundTripMs = this.#receivedAt - this.#sentAt;
+        this.roundTripMs = this.#receivedAt - this.#sentAt;
         const grant = (n: number): void => this.signal({ case: "credit", value: { lane: Lane.EVENTS, n } });
-        this.#credits = new Credits(this.#roundTripMs, grant);
+        this.#credits = new Credits(this.roundTripMs, grant);
         this.#endProbe();
         this.#tick(body.value.heartbeatMs);
       } else if (body.case === "event") {
@@ -225,6 +231,21 @@ export class Session {
     for (const waiting of this.#pending.values()) waiting.reject(new ChatError(disconnected(reason.message)));
     this.#pending.clear();
     this.#resolveEnded(reason);
+  }
+}
+
+/**
+ * Makes one of a series of requests, and waits for the rate limit. If the series began again, its earlier
+ * requests would use up the allowance each time.
+ */
+export async function withinRateLimit(session: Session, body: BodyInit): Promise<Body> {
+  for (;;) {
+    try {
+      return await session.request(body);
+    } catch (error) {
+      if (!(error instanceof ChatError && error.code === ErrorCode.RATE_LIMITED)) throw error;
+      await new Promise((resolve) => setTimeout(resolve, error.retryAfterMs));
+    }
   }
 }
 

@@ -122,8 +122,11 @@ export class ConversationList extends RefreshedView {
     let head: bigint | undefined;
     const rows = new Map<bigint, Row>();
     let cursor: Uint8Array | undefined;
+    const isFirst = !this.loaded;
     do {
-      const value = { cursor, limit: PAGE_ENTRIES, ranked: this.ranked };
+      if (isFirst && cursor && !this.isCached) this.#showPart(rows);
+      const limit = rows.size < this.#wanted ? Math.min(this.#wanted - rows.size, PAGE_ENTRIES) : PAGE_ENTRIES;
+      const value = { cursor, limit, ranked: this.ranked };
       const page = await this.client.request({ case: "conversations", value }, "conversationsPage");
       for (const it of page.conversations) rows.set(it.conversation, this.#toRow(it, page.inboxHead));
       if (!cursor && (this.isRanked = page.ranked)) {
@@ -136,6 +139,14 @@ export class ConversationList extends RefreshedView {
       this.hasMore = page.more;
     } while (this.hasMore && (rows.size < this.#wanted || this.pinned().some((id) => !rows.has(id))));
     return [rows, head];
+  }
+
+  /** Shows the first rows while a slow link carries the others. It copies them, because the changes are replayed again. */
+  #showPart(rows: Map<bigint, Row>): void {
+    this.#rows = new Map([...rows].map(([id, row]) => [id, { ...row }]));
+    for (const change of this.#replay ?? []) change();
+    this.loaded = true;
+    this.changed();
   }
 
   #toRow(from: wire.Conversation, inboxHead: bigint): Row {
@@ -188,7 +199,8 @@ export class ConversationList extends RefreshedView {
   /** Only the server knows whether a deleted message was unread, and which message came before it. */
   #delete({ conversation, sequence }: Operation): void {
     const row = this.#rows.get(conversation);
-    this.#refreshAfter(row?.kind === "channel" || row?.encrypted ? 0n : sequence);
+    // A deletion cannot move a conversation up into the loaded rows.
+    if (row) this.#refreshAfter(row.kind === "channel" || row.encrypted ? 0n : sequence);
   }
 
   #edit(edit: EditEvent): void {

@@ -21,10 +21,12 @@ export function readAhead(client: Connection, read: () => Promise<void>): () => 
     schedule(status === "rejected" ? RETRY_MS : Math.max(0, againAt - performance.now()));
   };
   const unfollow = client.on("status", () => schedule());
+  client.backlogListeners.add(schedule);
   schedule();
   return () => {
     isStopped = true;
     clearTimeout(timer);
     unfollow();
+    client.backlogListeners.delete(schedule);
   };
 }

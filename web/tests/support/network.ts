@@ -34,18 +34,24 @@ export interface Outcome {
   readonly messages: number;
 }
 
-/** Puts messages of 300 bytes from 20 users into an inbox. */
-export async function fill(server: Server, user: string, messages: number): Promise<void> {
-  for (const name of numbered(SENDERS, `${user}-sender-`)) {
+/** Puts messages of 300 bytes from several users into an inbox. */
+export async function fill(server: Server, user: string, messages: number, senders = SENDERS): Promise<void> {
+  for (const name of numbered(senders, `${user}-sender-`)) {
     const sender = await server.user(name);
-    for (let left = messages / SENDERS; left > 0; left -= 100)
+    for (let left = messages / senders; left > 0; left -= 100)
       await Promise.all(numbered(Math.min(left, 100)).map(() => sender.send(user, "x".repeat(300))));
     await sender.close();
   }
 }
 
-/** Runs a scenario over TLS with a round trip of 300 ms, on a device that resumes at the start of its inbox. */
-export async function onPhone(server: Server, user: string, kbits: number, scenario: Scenario): Promise<Outcome> {
+/** Runs a scenario over TLS with a round trip of 300 ms. With `replay`, the device resumes at the start of its inbox. */
+export async function onPhone(
+  server: Server,
+  user: string,
+  kbits: number,
+  scenario: Scenario,
+  replay = true,
+): Promise<Outcome> {
   if (!existsSync(RELAY)) throw new Error(`${RELAY} does not exist: run \`cargo build --workspace --bin relay\``);
   const relay = spawn(RELAY, [server.address, `--kbits=${kbits}`]);
   const lines = createInterface(relay.stdout);
@@ -60,7 +66,7 @@ export async function onPhone(server: Server, user: string, kbits: number, scena
   }
   const friend = await server.user(`friend-${relay.pid}`);
   let began = performance.now();
-  const options = { url: `wss://${address}`, replay: true, WebSocket: Socket as unknown as ChatOptions["WebSocket"] };
+  const options = { url: `wss://${address}`, replay, WebSocket: Socket as unknown as ChatOptions["WebSocket"] };
   const client = server.client(user, options);
   const messages = collect(client, "message");
   const cut = (): Promise<unknown> => (relay.stdin.write("cut\n"), once(lines, "line"));
