@@ -1,6 +1,6 @@
 /** A live view of one conversation: its history page by page, new messages, operations, and unsent messages. */
 
-import type { ChatError } from "../errors.js";
+import { ErrorCode, type ChatError } from "../errors.js";
 import { isGroup, max, toId } from "../ids.js";
 import type { ChatEvents, Conversation, Entry, Id, Message, Operation, Page } from "../types.js";
 import type { PendingMessage, PendingOperation, Preview, Target } from "../types.js";
@@ -54,6 +54,8 @@ export class Timeline extends View {
   #epoch = 0;
   /** Whether the user has asked for more than the newest page, and may be reading there. */
   #hasPaged = false;
+  /** The id of the departure that has last emptied the view. Earlier events of a backlog must not fill it again. */
+  #leftAt = 0n;
 
   /** @internal */
   constructor(
@@ -165,6 +167,16 @@ export class Timeline extends View {
     );
   }
 
+  /** Reloads after the user's own departure if the view reads from the group's home, which serves only members. */
+  #noteDeparture(entry: Entry): void {
+    if (entry.kind !== "notice" || (entry.change !== "removed" && entry.change !== "left")) return;
+    if (!entry.members.some(({ id }) => id === this.client.me?.id)) return;
+    if (entry.id <= this.#leftAt || entry.id < this.#before) return;
+    if (!this.scope && this.loaded && !this.entries.some((it) => it.groupSeq && !it.inboxSeq)) return;
+    this.#leftAt = entry.id;
+    this.#reload();
+  }
+
   /** The id of the user's join among the entries that are not loaded, or 0 if it is not near. */
   async #findJoin(): Promise<bigint> {
     for (
@@ -181,7 +193,7 @@ export class Timeline extends View {
   }
 
   /** Runs one load at a time. `read` resolves with the function that applies its pages. */
-  #load(read: () => Promise<() => void>): Promise<void> {
+  #load(read: () => Promise<() => void>, isRetry = false): Promise<void> {
     const load = async (): Promise<void> => {
       const [epoch, known] = [this.#epoch, this.#operations.at(-1)?.sequence ?? 0n];
       try {
@@ -197,6 +209,9 @@ export class Timeline extends View {
         this.#save();
       } catch (error) {
         if (epoch !== this.#epoch) return this.#load(() => this.#open());
+        // A page that has stalled the last connection may have used up the time, and no further reconnect will follow.
+        const isLate = (error as ChatError).code === ErrorCode.TIMEOUT && this.client.status === "online";
+        if (isLate && !isRetry && !this.isClosed) return this.#load(read, true);
         if (!this.isCached || !(error as ChatError).retryable) this.error = error as ChatError;
       }
       this.#loading = undefined;
@@ -236,15 +251,24 @@ export class Timeline extends View {
   /** Adds the entries whose events wait behind a backlog. If they exceed a page, it may load the newest instead. */
   async #readAhead(): Promise<void> {
     const isAtEnd = (): boolean => this.loaded && !this.isCached && !this.hasNewer;
+    // A rejoin may be in the backlog.
+    if (!this.loaded && this.error) {
+      await this.loadOlder();
+      if (this.error as ChatError | undefined) throw this.error;
+    }
     if (!isAtEnd()) return;
     // A message that was just sent has no sequence number yet, and others may be missing below it.
     const [epoch, last] = [this.#epoch, this.entries.filter((it) => it.inboxSeq || it.groupSeq).at(-1)];
-    // A channel's entries do not pass through the inbox.
-    if (last?.inboxSeq === 0n && !this.scope && !(last.kind === "notice" && last.devices)) return;
     const known = this.#operations.at(-1)?.sequence ?? 0n;
-    const { items, next } = await this.#page({ after: last?.id ?? 0n });
+    const { items, next } = await this.#page({ after: last?.id ?? 0n }).catch((error: ChatError) => {
+      if (error.code === ErrorCode.NOT_MEMBER) this.#reload();
+      throw error;
+    });
+    for (const entry of items) this.#noteDeparture(entry);
     if (epoch !== this.#epoch || !isAtEnd() || this.#loading || items.length === 0) return;
-    if (next !== undefined && !this.#hasPaged) return this.#load(() => this.#open());
+    // A join changes which earlier entries the user may read.
+    const hasJoined = items.some((it) => this.#isJoin(it) && !this.entries.some(({ id }) => id === it.id));
+    if (hasJoined || (next !== undefined && !this.#hasPaged)) return this.#load(() => this.#open());
     this.#insert(items.filter(({ id }) => this.#isInRange(id)));
     for (const operation of this.#operations) if (operation.sequence > known) void this.#recount(operation);
   }
@@ -371,10 +395,11 @@ export class Timeline extends View {
       this.isDeleted = entry.deleted ?? false;
       return this.#reload();
     }
-    if (this.isDeleted) return;
+    if (this.isDeleted || (entry.kind === "message" && entry.id < this.#leftAt)) return;
+    this.#noteDeparture(entry);
     // A page that was read before the join reached the inbox lacks the earlier history.
-    const isPlainJoin = entry.kind === "notice" && !entry.devices && this.#isJoin(entry);
-    if (isPlainJoin && entry.id >= this.#before && !this.entries.some(({ id }) => id === entry.id))
+    const opensHistory = entry.kind === "notice" && (!entry.devices || !this.loaded) && this.#isJoin(entry);
+    if (opensHistory && entry.id >= this.#before && !this.entries.some(({ id }) => id === entry.id))
       return this.#reload();
     // The history may have been asked for a message before it reached the inbox.
     if (entry.kind === "message" && this.#quotes.get(entry.id) === null) {
