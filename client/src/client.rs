@@ -35,6 +35,8 @@ mod accounts;
 mod encrypted;
 mod files;
 mod groups;
+#[doc(hidden)]
+pub mod internal;
 mod media;
 mod mobile;
 mod moderation;
@@ -129,6 +131,15 @@ impl Client {
         config: Config,
         options: Options,
     ) -> Result<(Self, Events), ConnectError> {
+        let (client, events, welcomed) = Self::start(config, options).await?;
+        welcomed.await.map(|()| (client, events))
+    }
+
+    /// Starts the background task. The returned future ends with the first WELCOME.
+    async fn start(
+        config: Config,
+        options: Options,
+    ) -> Result<(Self, Events, impl Future<Output = Result<(), ConnectError>>), ConnectError> {
         check(&config)?;
         let (commands, command_receiver) = mpsc::channel(COMMANDS);
         let state = match &config.start {
@@ -193,11 +204,8 @@ impl Client {
             ready,
         );
         tokio::spawn(driver::run(driver));
-        match welcomed.await {
-            Ok(Ok(())) => Ok((Self { handle }, Events::new(arrivals))),
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(ConnectError::Closed),
-        }
+        let welcomed = async { welcomed.await.unwrap_or(Err(ConnectError::Closed)) };
+        Ok((Self { handle }, Events::new(arrivals), welcomed))
     }
 
     /// Queues a message. Waits while the queue is full; returns when the message is queued:

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use chat_wire::ids::UserId;
 use futures_util::future::BoxFuture;
 
 /// How long a token source may take before it is called again.
@@ -16,6 +17,7 @@ pub(crate) type VerifyChain = Arc<dyn Fn(&[&[u8]], &str) -> Result<(), String> +
 pub struct Options {
     pub(crate) token_source: Option<TokenSource>,
     pub(crate) verify_chain: Option<VerifyChain>,
+    pub(crate) user: Option<UserId>,
 }
 
 impl Options {

@@ -90,6 +90,8 @@ pub(crate) struct Session {
     resume_token: Bytes,
     welcome: Option<Box<frame::Welcome>>,
     user: u64,
+    /// The user whose token every connection must have.
+    pub(crate) only_user: Option<u64>,
     capabilities: Capabilities,
 
     acked: u64,
@@ -136,6 +138,7 @@ impl Session {
             resume_token: Bytes::new(),
             welcome: None,
             user: 0,
+            only_user: None,
             capabilities: Capabilities::default(),
             acked: state.acked.min(state.inbox_seq),
             ack_due: false,

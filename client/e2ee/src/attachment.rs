@@ -32,7 +32,8 @@ fn cipher(key: &[u8], nonce: &[u8]) -> Result<(LessSafeKey, Nonce), Error> {
     Ok((LessSafeKey::new(key), nonce))
 }
 
-fn seal(file: &[u8]) -> Result<(Vec<u8>, AttachmentKey), Error> {
+/// Encrypts a file with a new key.
+pub fn seal(file: &[u8]) -> Result<(Vec<u8>, AttachmentKey), Error> {
     check_size(file.len() as u64)?;
     let suite = suite();
     let key = suite.random_bytes_vec(KEY_BYTES).map_err(Error::invalid)?;

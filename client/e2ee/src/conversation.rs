@@ -8,7 +8,7 @@ mod events;
 
 use bytes::Bytes;
 use chat_wire::{
-    frame::{self, MlsPlaintext},
+    frame::{self, MlsPlaintext, mls_plaintext::What},
     ids::{ClientId, GroupId},
     limits::SCHEME_MLS,
 };
@@ -19,6 +19,7 @@ pub(crate) use commit::Addition;
 use crate::{
     Entry, Error, Leaf,
     keys::{self, Group, Keys},
+    storage::Envelope,
     store::Log,
 };
 
@@ -121,12 +122,26 @@ pub(crate) struct OwnMessage {
     pub(crate) thread: i64,
 }
 
+impl OwnMessage {
+    /// The id in the plaintext, which stays the same if that is encrypted again.
+    pub(crate) fn plaintext_id(&self) -> Option<ClientId> {
+        ClientId::from_slice(match self.plaintext.what.as_ref()? {
+            What::Message(message) => &message.client_msg_id,
+            What::Operation(operation) => &operation.op_id,
+        })
+    }
+}
+
 pub(crate) struct Conversation {
     pub(crate) group: GroupId,
     pub(crate) state: State,
     mls: Option<Group>,
     /// The entries that are not in the log yet.
     pub(crate) entries: Vec<Entry>,
+    /// The envelope of each of those entries.
+    pub(crate) envelopes: Vec<Envelope>,
+    /// The own message that the server has accepted since the state was stored.
+    pub(crate) accepted: Option<(ClientId, i64)>,
     /// The welcomes whose key packages are used up once the state is stored.
     pub(crate) welcomes: Vec<Bytes>,
     /// Another device has asked to be added.
@@ -161,6 +176,8 @@ impl Conversation {
             state,
             mls,
             entries: Vec::new(),
+            envelopes: Vec::new(),
+            accepted: None,
             welcomes: Vec::new(),
             is_join_wanted: false,
             has_message: false,
@@ -204,6 +221,15 @@ impl Conversation {
             });
         }
         Ok(())
+    }
+
+    /// Records that the server has accepted the unsent message.
+    pub(crate) fn accept(&mut self, msg_id: i64) {
+        if let Some(mut own) = self.state.unsent.take() {
+            self.accepted = own.plaintext_id().map(|id| (id, msg_id));
+            self.state.dropped_files.append(&mut own.dropped_files);
+            self.state.sent.push(OwnMessage { msg_id, ..own });
+        }
     }
 
     pub(crate) fn export(

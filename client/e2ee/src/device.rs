@@ -3,6 +3,7 @@
 
 mod catch_up;
 mod commits;
+pub(crate) mod embedded;
 mod files;
 mod finding;
 mod groups;
@@ -14,22 +15,25 @@ mod voice;
 
 use std::{
     mem::take,
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
 use chat_client::Client;
-use chat_wire::ids::GroupId;
+use chat_wire::ids::{ClientId, GroupId};
+use prost::Message as _;
+use tokio::sync::Mutex;
 
 use crate::{
     Entry, Error, Leaf,
     conversation::Conversation,
     entry,
     keys::Keys,
-    store::{Store, state_name},
+    storage::{Backend, Change, in_database},
+    store::state_name,
 };
 
-const KEYS_FILE: &str = "keys";
 const VOICE_LABEL: &[u8] = b"chatd voice v1";
 
 /// How long a call waits for a group's newest event to reach the inbox. The event never appears if it has
@@ -44,8 +48,12 @@ fn local_time_ms() -> u64 {
 /// The keys and the encrypted conversations of one device.
 pub struct Device {
     client: Client,
-    store: Store,
+    store: Backend,
     keys: Keys,
+    /// It is held while the key packages change, because the handles of one database share them.
+    packages_lock: Arc<Mutex<()>>,
+    /// The operation that creates the next group, if the caller must know that group's id beforehand.
+    next_creation: Option<ClientId>,
     patience: Duration,
     key_update_interval: Duration,
 }
@@ -71,7 +79,7 @@ impl Device {
     /// [`Error::Storage`].
     pub fn transcript(&self, group: GroupId) -> Result<Vec<Entry>, Error> {
         let log = self.load(group)?.state.log;
-        let entries = self.store.entries(group, &log, 0, log.bytes)?;
+        let entries = self.store.folder()?.entries(group, &log, 0, log.bytes)?;
         Ok(entry::fold(entries, self.client.user()))
     }
 
@@ -128,7 +136,7 @@ impl Device {
     }
 
     fn load(&self, group: GroupId) -> Result<Conversation, Error> {
-        let state = self.store.read(&state_name(group))?.unwrap_or_default();
+        let state = self.store.read(Some(group))?.unwrap_or_default();
         Conversation::new(&self.keys, group, state)
     }
 
@@ -139,10 +147,39 @@ impl Device {
             conversation.state.keys_ms = local_time_ms();
         }
         let (group, state) = (conversation.group, &mut conversation.state);
-        self.store
-            .append(group, &mut state.log, &conversation.entries)?;
-        conversation.entries.clear();
-        self.store.write(&state_name(group), state)
+        let (entries, envelopes) = (&mut conversation.entries, &mut conversation.envelopes);
+        match &self.store {
+            Backend::Folder(store) => {
+                store.append(group, &mut state.log, entries)?;
+                entries.clear();
+                store.write(&state_name(group), state)?;
+            }
+            Backend::Database(storage) => {
+                let change = Change {
+                    group: Some(group),
+                    state: state.encode_to_vec(),
+                    entries: entries
+                        .iter()
+                        .cloned()
+                        .zip(envelopes.iter().copied())
+                        .collect(),
+                    accepted: conversation.accepted,
+                };
+                storage.write(change).map_err(in_database)?;
+            }
+        }
+        (*entries, *envelopes, conversation.accepted) = Default::default();
+        Ok(())
+    }
+
+    /// Reads the key packages again, which another handle of the same database may have changed.
+    fn reload_keys(&mut self) -> Result<(), Error> {
+        if let Backend::Database(_) = self.store
+            && let Some(secrets) = self.store.read(None)?
+        {
+            self.keys.secrets = secrets;
+        }
+        Ok(())
     }
 
     /// Whether the device should commit new keys for itself, even if the group's devices stay the same.

@@ -75,52 +75,56 @@ pub fn safety_number(devices: &[Leaf]) -> String {
     groups.join(" ")
 }
 
-/// Applies edits and reactions to their messages, and leaves them out of the result. The server cannot
-/// check them, so an edit by anyone but the author is ignored here.
+/// The emoji and the user of each reaction to one message.
+pub type Reactors = BTreeSet<(String, u64)>;
+
+/// Applies edits and reactions to their messages, and leaves them out of the result.
 pub(crate) fn fold(log: Vec<Entry>, reader: UserId) -> Vec<Entry> {
-    let mut shown: BTreeMap<i64, Entry> = BTreeMap::new();
-    let mut reactions = BTreeSet::new();
+    let mut shown: BTreeMap<i64, (Entry, Reactors)> = BTreeMap::new();
     for entry in log {
-        let Some(What::Operation(operation)) = entry.event.what else {
-            shown.insert(entry.event.msg_id, entry);
+        let Some(What::Operation(operation)) = &entry.event.what else {
+            shown.insert(entry.event.msg_id, (entry, Reactors::new()));
             continue;
         };
-        let (sender, target) = (entry.event.sender, shown.get_mut(&operation.target));
-        let Some(Entry {
-            event: target,
-            attachment,
-            ..
-        }) = target.filter(|it| !it.event.deleted)
-        else {
-            continue;
-        };
-        match (operation.kind, &mut target.what) {
-            (Some(Kind::Edited(edited)), Some(What::Message(message)))
-                if sender == target.sender =>
-            {
-                // An edit of the caption need not repeat the file's key.
-                let is_same_file =
-                    file_url(message.content.as_ref()) == file_url(edited.content.as_ref());
-                *attachment = entry
-                    .attachment
-                    .or(attachment.take().filter(|_| is_same_file));
-                (message.content, message.mentions) = (edited.content, edited.mentions);
-                target.edited_ms = entry.event.ts_ms;
-            }
-            (Some(Kind::Reacted(reacted)), Some(What::Message(_))) => {
-                let key = (operation.target, reacted.emoji.clone(), sender);
-                let is_change = match reacted.removed {
-                    true => reactions.remove(&key),
-                    false => fits(target, &reacted) && reactions.insert(key),
-                };
-                if is_change {
-                    count(&mut target.reactions, reacted, sender == reader.0);
-                }
-            }
-            _ => {}
+        if let Some((target, reactors)) = shown.get_mut(&operation.target) {
+            apply(target, reactors, entry, reader);
         }
     }
-    shown.into_values().collect()
+    shown.into_values().map(|(entry, _)| entry).collect()
+}
+
+/// Applies an edit or a reaction. The server cannot check them, so an edit by anyone but the author is ignored here.
+pub fn apply(target: &mut Entry, reactors: &mut Reactors, entry: Entry, reader: UserId) {
+    let (attachment, target) = (&mut target.attachment, &mut target.event);
+    let (Some(What::Operation(operation)), Some(What::Message(message)), false) =
+        (entry.event.what, &mut target.what, target.deleted)
+    else {
+        return;
+    };
+    let sender = entry.event.sender;
+    match operation.kind {
+        Some(Kind::Edited(edited)) if sender == target.sender => {
+            // An edit of the caption need not repeat the file's key.
+            let is_same_file =
+                file_url(message.content.as_ref()) == file_url(edited.content.as_ref());
+            *attachment = entry
+                .attachment
+                .or(attachment.take().filter(|_| is_same_file));
+            (message.content, message.mentions) = (edited.content, edited.mentions);
+            target.edited_ms = entry.event.ts_ms;
+        }
+        Some(Kind::Reacted(reacted)) => {
+            let key = (reacted.emoji.clone(), sender);
+            let is_change = match reacted.removed {
+                true => reactors.remove(&key),
+                false => fits(target, &reacted) && reactors.insert(key),
+            };
+            if is_change {
+                count(&mut target.reactions, reacted, sender == reader.0);
+            }
+        }
+        _ => {}
+    }
 }
 
 fn file_url(content: Option<&frame::Content>) -> Option<&str> {

@@ -37,6 +37,7 @@ mod entry;
 mod error;
 mod keys;
 mod plaintext;
+mod storage;
 mod store;
 
 pub use attachment::ATTACHMENT_BYTES;
@@ -44,3 +45,14 @@ pub use device::Device;
 pub use entry::{Entry, Leaf, safety_number};
 pub use error::Error;
 pub use plaintext::Plaintext;
+
+/// What `chat-app` needs to keep a device in its own database. Nothing here is a stable API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        attachment::seal,
+        device::embedded::Embedded,
+        entry::{Reactors, apply},
+        storage::{Change, Envelope, Storage},
+    };
+}

@@ -42,9 +42,7 @@ impl Client {
         encrypted: frame::Encrypted,
         silent: bool,
     ) -> Result<Pending, SendError> {
-        let permit = self.handle.shared.send_permits.acquire().await;
-        let permit = permit.map_err(|_| SendError::Closed)?;
-        let send = Box::new(chat_proto::frame::Send {
+        let send = chat_proto::frame::Send {
             client_msg_id: Bytes::copy_from_slice(&id.0),
             to: Some(Target::Group(group).to_frame()),
             content: Some(frame::Content {
@@ -53,7 +51,7 @@ impl Client {
             silent,
             thread: root,
             ..Default::default()
-        });
-        self.queue_frame(id, send, permit).await
+        };
+        super::internal::send(self, id, send).await
     }
 }

@@ -130,6 +130,9 @@ impl Driver {
         };
         let kept = if writer.is_some() {
             queue::MAX_KEPT
+        } else if options.user.is_some() {
+            // `chat-app` sends them again from its database, which knows their edits and deletions.
+            0
         } else {
             KEPT_IN_MEMORY
         };
@@ -141,6 +144,7 @@ impl Driver {
         };
         let mut session = Session::new(settings, resume, rand::random());
         session.name_device(&config.device_name);
+        session.only_user = options.user.map(|it| it.0);
         shared
             .counts
             .damaged

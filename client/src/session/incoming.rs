@@ -17,6 +17,12 @@ impl Session {
         let req = frame.req;
         self.large_requests.remove(&req);
         match frame.body {
+            Some(Body::Welcome(welcome)) if self.is_stranger(welcome.user) => {
+                self.user = welcome.user;
+                let cause = format!("the token is for {:?} or for another app", welcome.name);
+                out.push(Output::Refused(Refused::new(Code::IdentityChanged, cause)));
+            }
+            _ if self.is_stranger(self.user) => {}
             Some(Body::Welcome(welcome)) => self.welcomed(now_ms, welcome, out),
             Some(Body::Resumed(resumed)) => self.resumed(resumed.from, out),
             Some(Body::Gap(gap)) => self.gap(gap, out),
@@ -89,6 +95,10 @@ impl Session {
             // A frame of a later version, or one that only clients send.
             other => tracing::debug!(?other, "ignored an unknown frame"),
         }
+    }
+
+    fn is_stranger(&self, user: u64) -> bool {
+        user != 0 && self.only_user.is_some_and(|it| it != user)
     }
 
     fn welcomed(&mut self, now_ms: u64, welcome: frame::Welcome, out: &mut Vec<Output>) {

@@ -52,6 +52,16 @@ impl Conversation {
         let is_deleted = take(&mut event.deleted) | take(&mut event.hidden);
         let (what, mut entry) = (event.what.take(), Entry::default());
         entry.event = event;
+        if let Some(What::Message(message)) = &what
+            && entry.event.sender == keys.me().user
+        {
+            // The event can come before the answer, or after a crash in its place.
+            let unsent = self.state.unsent.as_ref();
+            if unsent.is_some_and(|own| own.encrypted.is_some() && own.id == message.client_msg_id)
+            {
+                self.accept(entry.event.msg_id);
+            }
+        }
         let result = match what {
             Some(What::Message(_)) if is_deleted => {
                 entry.event.deleted = true;

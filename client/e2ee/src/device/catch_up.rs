@@ -5,12 +5,12 @@
 
 use std::{mem::take, time::Duration};
 
-use chat_client::HistoryFrom;
-use chat_wire::frame::{self, Body};
+use chat_client::{DetailedEvent, HistoryFrom};
+use chat_wire::frame::{self, Body, event::What};
 use tokio::time::Instant;
 
-use super::{Device, KEYS_FILE};
-use crate::{Error, conversation::Conversation};
+use super::Device;
+use crate::{Error, conversation::Conversation, storage::Envelope};
 
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
@@ -36,21 +36,41 @@ impl Device {
         loop {
             let before = conversation.state.msg_id;
             let (group, from) = (conversation.group.into(), HistoryFrom::After(before));
-            let page = self.client.history(group, from, 0).await?;
-            for event in page.events {
-                conversation.process(&self.keys, event);
+            let page = self.client.history_with_details(group, from, 0).await?;
+            for event in page.items {
+                self.process_detailed(conversation, event)?;
             }
-            if page.more {
+            if let Some(next) = page.next {
                 // A page omits the messages that the user has deleted for themselves.
-                conversation.state.msg_id = conversation.state.msg_id.max(page.next);
+                conversation.state.msg_id = conversation.state.msg_id.max(next);
             }
             if conversation.state.msg_id != before {
                 self.keep(conversation).await?;
             }
-            if !page.more {
+            if page.next.is_none() {
                 return Ok(());
             }
         }
+    }
+
+    pub(super) fn process_detailed(
+        &mut self,
+        conversation: &mut Conversation,
+        detailed: DetailedEvent,
+    ) -> Result<(), Error> {
+        let what = &detailed.event.what;
+        if let Some(What::GroupChange(_)) = what {
+            self.reload_keys()?;
+        }
+        let envelope = Envelope {
+            thread: detailed.details.thread,
+            is_silent: matches!(what, Some(What::Message(message)) if message.silent),
+        };
+        conversation.process(&self.keys, detailed.event);
+        conversation
+            .envelopes
+            .resize(conversation.entries.len(), envelope);
+        Ok(())
     }
 
     /// Reads events until the condition holds or the deadline passes. Returns whether it holds.
@@ -78,10 +98,12 @@ impl Device {
         if conversation.welcomes.is_empty() {
             return Ok(());
         }
+        let lock = self.lock_packages().await?;
         for welcome in take(&mut conversation.welcomes) {
             self.keys.forget_used(&welcome);
         }
-        self.store.write(KEYS_FILE, &self.keys.secrets)?;
+        self.store.write_keys(&self.keys.secrets)?;
+        drop(lock);
         self.publish_key_packages().await
     }
 }

@@ -20,7 +20,10 @@ impl Device {
         let add_members = self.others(members);
         let mut additions = self.claim_named(&add_members).await?;
         additions.extend(self.claim(To::User(self.client.user().0), vec![]).await?);
-        let op_id = self.client.new_id();
+        let op_id = self
+            .next_creation
+            .take()
+            .unwrap_or_else(|| self.client.new_id());
         let request = frame::MlsCommit {
             op_id: Bytes::copy_from_slice(&op_id.0),
             name: name.to_owned(),
@@ -34,8 +37,11 @@ impl Device {
         match self.submit(&mut conversation, Instant::now()).await {
             Ok(true) => Ok(group),
             lost => {
-                if conversation.state.commit.is_none() && !conversation.is_joined() {
-                    self.store.remove(&state_name(group))?;
+                if conversation.state.commit.is_none()
+                    && !conversation.is_joined()
+                    && let Ok(folder) = self.store.folder()
+                {
+                    folder.remove(&state_name(group))?;
                 }
                 Err(lost.err().unwrap_or(Error::Behind))
             }

@@ -1,9 +1,12 @@
 //! Keeps the server supplied with this device's key packages, and claims those of other devices.
 
+use std::sync::Arc;
+
 use chat_client::{Code, RequestError};
 use chat_wire::frame::{self, Body, MlsDevice, target::To};
+use tokio::sync::OwnedMutexGuard;
 
-use super::{Device, KEYS_FILE};
+use super::Device;
 use crate::{Error, conversation::Addition, keys::DAY_S};
 
 /// The packages that the server holds after a refill. A refill happens below half of this.
@@ -19,6 +22,7 @@ impl Device {
     /// # Errors
     /// [`Error::Storage`], or the server's refusal.
     pub async fn publish_key_packages(&mut self) -> Result<(), Error> {
+        let _lock = self.lock_packages().await?;
         let mut put = frame::KeyPackagesPut {
             signature_key: self.keys.secrets.me.signature_key.clone(),
             ..Default::default()
@@ -36,13 +40,18 @@ impl Device {
         if is_renewal {
             put.last_resort = self.keys.new_package(true, now_s)?;
         }
-        self.store.write(KEYS_FILE, &self.keys.secrets)?;
+        self.store.write_keys(&self.keys.secrets)?;
         self.put(put).await?;
         if is_renewal {
             self.keys.renewed(now_s);
-            self.store.write(KEYS_FILE, &self.keys.secrets)?;
+            self.store.write_keys(&self.keys.secrets)?;
         }
         Ok(())
+    }
+
+    pub(super) async fn lock_packages(&mut self) -> Result<OwnedMutexGuard<()>, Error> {
+        let lock = Arc::clone(&self.packages_lock).lock_owned().await;
+        self.reload_keys().map(|()| lock)
     }
 
     pub(super) fn is_renewal_due(&self) -> bool {

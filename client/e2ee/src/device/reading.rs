@@ -43,7 +43,8 @@ impl Device {
             drop(self.publish_key_packages().await);
         }
         let group = ConversationId(event.conversation).group();
-        let is_ours = |group: &GroupId| is_encrypted(event) || self.store.has(&state_name(*group));
+        let folder = self.store.folder()?;
+        let is_ours = |group: &GroupId| is_encrypted(event) || folder.has(&state_name(*group));
         let Some(group) = group.filter(is_ours) else {
             return Ok(false);
         };
@@ -108,7 +109,10 @@ impl Device {
     pub fn take_new(&mut self, group: GroupId) -> Result<Vec<Entry>, Error> {
         let mut conversation = self.load(group)?;
         let log = &mut conversation.state.log;
-        let entries = self.store.entries(group, log, log.taken_bytes, log.bytes)?;
+        let entries = self
+            .store
+            .folder()?
+            .entries(group, log, log.taken_bytes, log.bytes)?;
         if !entries.is_empty() {
             log.taken_bytes = log.bytes;
             self.save(&mut conversation)?;
@@ -124,7 +128,7 @@ impl Device {
             ..Log::default()
         };
         for (from, to) in [(0, old.taken_bytes), (old.taken_bytes, old.bytes)] {
-            let mut entries = self.store.entries(group, &old, from, to)?;
+            let mut entries = self.store.folder()?.entries(group, &old, from, to)?;
             entries.retain(
                 |it| !matches!(&it.event.what, Some(What::Operation(op)) if op.target == msg_id),
             );
@@ -136,15 +140,19 @@ impl Device {
                 }
             }
             new.taken_bytes = new.bytes;
-            self.store.append(group, &mut new, &entries)?;
+            self.store.folder()?.append(group, &mut new, &entries)?;
         }
         conversation.state.log = new;
         self.save(conversation)?;
-        self.store.remove_log(group, old.number)
+        self.store.folder()?.remove_log(group, old.number)
     }
 
     /// Acts on the events after `before`: adds a device that has asked, updates the keys, or asks to be added.
-    async fn respond(&mut self, conversation: &mut Conversation, before: i64) -> Result<(), Error> {
+    pub(super) async fn respond(
+        &mut self,
+        conversation: &mut Conversation,
+        before: i64,
+    ) -> Result<(), Error> {
         let state = &conversation.state;
         let may_ask = state.msg_id != before && state.asked < MAX_AUTOMATIC_JOINS;
         let updates = take(&mut conversation.has_message) && self.is_update_due(conversation);

@@ -38,9 +38,7 @@ impl Device {
         if conversation.state.unsent.is_some() {
             self.deliver(&mut conversation).await?;
         }
-        if conversation.state.sent.len() >= MAX_UNREAD_OWN {
-            self.catch_up(&mut conversation).await?;
-        }
+        self.read_own(&mut conversation).await?;
         let dropped_files = match plaintext.replacement() {
             Some((target, new)) => self.dropped_files(&mut conversation, target, new).await?,
             None => Vec::new(),
@@ -51,13 +49,30 @@ impl Device {
             plaintext: plaintext.with_id(self.client.new_id()),
             ..OwnMessage::default()
         });
-        let sent = self.deliver(&mut conversation).await;
-        let unsent = &mut conversation.state.unsent;
-        if unsent.take_if(|own| own.encrypted.is_none()).is_some() && conversation.state.epoch > 0 {
-            self.save(&mut conversation)?;
-        }
+        let sent = self.deliver_or_drop(&mut conversation).await;
         // The message is sent even if this fails, and the next `send` or `sync` tries again.
         drop(self.delete_dropped_files(&mut conversation).await);
+        sent
+    }
+
+    /// Reads the events of the device's own messages if many wait in the state.
+    pub(super) async fn read_own(&mut self, conversation: &mut Conversation) -> Result<(), Error> {
+        if conversation.state.sent.len() >= MAX_UNREAD_OWN {
+            self.catch_up(conversation).await?;
+        }
+        Ok(())
+    }
+
+    /// Like `deliver`. After a failure, the message stays only if the server may have accepted it.
+    pub(super) async fn deliver_or_drop(
+        &mut self,
+        conversation: &mut Conversation,
+    ) -> Result<frame::Sent, Error> {
+        let sent = self.deliver(conversation).await;
+        let unsent = &mut conversation.state.unsent;
+        if unsent.take_if(|own| own.encrypted.is_none()).is_some() && conversation.state.epoch > 0 {
+            self.save(conversation)?;
+        }
         sent
     }
 
@@ -92,13 +107,9 @@ impl Device {
             let state = &mut conversation.state;
             match answer.as_ref().map_err(Error::code) {
                 Ok(sent) => {
-                    let (mut own, msg_id) = (state.unsent.take(), sent.msg_id);
-                    let files = own.iter_mut().flat_map(|own| take(&mut own.dropped_files));
-                    state.dropped_files.extend(files);
-                    let own = own.filter(|_| msg_id > state.msg_id);
-                    state
-                        .sent
-                        .extend(own.map(|own| OwnMessage { msg_id, ..own }));
+                    conversation.accept(sent.msg_id);
+                    let state = &mut conversation.state;
+                    state.sent.retain(|own| own.msg_id > state.msg_id);
                 }
                 Err(Some(Code::StaleEpoch | Code::CommitNeeded)) => {
                     state.unsent.iter_mut().for_each(|own| own.encrypted = None);
