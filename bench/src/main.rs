@@ -126,6 +126,8 @@ enum Suite {
     Revocation(rows::revocation::Plan),
     /// The waits of the Rust client on a slow network that changes or blocks UDP.
     Networks(rows::networks::Plan),
+    /// The first screen of the offline-first client, at two sizes of its database.
+    Offline(rows::offline::Plan),
     /// Push-to-talk on three nodes: grants, forwarding, and text delivery during bursts.
     Voice(rows::voice::Plan),
     /// The latency that ranking adds to the first page of conversations.
@@ -232,6 +234,7 @@ fn main() -> Result<()> {
         Suite::GroupResends(plan) => runtime.block_on(rows::resends::run(&plan)),
         Suite::Media(plan) => runtime.block_on(rows::media::run(&plan)),
         Suite::Revocation(plan) => runtime.block_on(rows::revocation::run(&plan)),
+        Suite::Offline(plan) => runtime.block_on(rows::offline::run(&plan)),
         Suite::Networks(plan) => runtime.block_on(rows::networks::run(&plan)),
         Suite::Voice(plan) => runtime.block_on(rows::voice::run(&plan)),
         Suite::Ranking(plan) => runtime.block_on(rows::ranking::run(&plan)),

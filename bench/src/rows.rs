@@ -20,6 +20,7 @@ pub(crate) mod moderation;
 #[cfg(feature = "compare")]
 pub(crate) mod nats;
 pub(crate) mod networks;
+pub(crate) mod offline;
 pub(crate) mod pages;
 pub(crate) mod planner;
 pub(crate) mod ranking;

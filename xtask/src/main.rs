@@ -15,6 +15,7 @@ mod memory;
 mod mls;
 mod native;
 mod npm;
+mod offline;
 mod package;
 mod release;
 mod released;
@@ -62,6 +63,8 @@ enum Command {
     Membership(membership::Arguments),
     /// Races 1,000 MLS commits on three nodes while leaders are killed, and fails on a fork.
     Mls,
+    /// Kills the offline-first client 1,000 times, and compares its views with the server after random operations.
+    Offline(offline::Arguments),
     /// Writes ten times a small volume's size with retention on, and fails if the disk fills. Needs root.
     Soak(soak::Arguments),
     /// Loads three nodes in memory cgroups until they store four times their limit. It needs root.
@@ -105,6 +108,7 @@ fn main() -> ExitCode {
         Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Membership(arguments) => membership::run(&arguments),
         Command::Mls => mls::run(),
+        Command::Offline(arguments) => offline::run(&arguments),
         Command::Memory => memory::run(),
         Command::Soak(arguments) => soak::run(&arguments),
         Command::Package(arguments) => package::run(&arguments),

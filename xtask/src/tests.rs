@@ -37,7 +37,7 @@ use tally::Tally;
 /// Builds the process tests and the programs that they start. One command gives them all the features of
 /// the test build, so that nothing is compiled twice.
 const BUILD_FIRST: &str = "build --bin=chatd --bin=chatctl --bin=chat-operator --bin=chat-e2e \
-    --examples --test=system --test=old_data --test=protocol_rules";
+    --examples --test=app --test=system --test=old_data --test=protocol_rules";
 const BUILD_REST: &str = "test --no-run";
 const UNOPTIMISED_UNIT_TESTS: &str = "xtask/unoptimised-unit-tests.sh";
 /// Jobs that compute at once. The second one uses the core that a job's last test or crate leaves idle.

@@ -16,6 +16,12 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
     ("chat-input", &[], &["tokio"]),
     ("chat-net", &["chat-input"], &["quinn"]),
     ("chat-objects", &["chat-input", "chat-net"], &["quinn"]),
+    (
+        "chat-app",
+        &["chat-client", "chat-e2ee", "chat-proto", "chat-wire"],
+        &[],
+    ),
+    ("chat-ffi", &["chat-app"], &[]),
     ("chat-e2ee", &["chat-client", "chat-wire"], &[]),
     ("chat-voice", &["chat-client", "chat-wire"], &[]),
     ("logstore-types", &[], &["rustix", "libc"]),
@@ -95,6 +101,7 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
         "bench",
         &[
             "chat-admin",
+            "chat-app",
             "chat-client",
             "chatd-core",
             "chat-proto",

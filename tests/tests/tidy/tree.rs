@@ -14,6 +14,8 @@ pub(crate) const CRATES: &[(&str, &str)] = &[
     ("libs/input", "chat-input"),
     ("libs/net", "chat-net"),
     ("libs/objects", "chat-objects"),
+    ("client/app", "chat-app"),
+    ("client/ffi", "chat-ffi"),
     ("client/e2ee", "chat-e2ee"),
     ("client/voice", "chat-voice"),
     ("logstore/types", "logstore-types"),

@@ -22,6 +22,7 @@ const LIGHT_TESTS: &[(&str, &[&str])] = &[
         "chatd/node/tests/simulator/main.rs",
         &["requests_that_come_twice", "world::regressions::"],
     ),
+    ("client/app/tests/app/main.rs", &["features::", "outbox::"]),
     ("logstore/tests/suite/main.rs", &["engine::", "versions::"]),
     ("operator/tests/charts/main.rs", &[]),
     ("operator/tests/reconcile/main.rs", &[]),

@@ -1,0 +1,226 @@
+//! The events of encrypted groups: the queue of ciphertexts, the MLS state, and the entries that come out of it.
+
+use chat_e2ee::{
+    Entry,
+    internal::{self, Change},
+};
+use chat_wire::{
+    frame::{Operation, Reacted, event::What, operation::Kind},
+    ids::UserId,
+};
+
+use super::{
+    Db,
+    records::{Reactor, Row, Stored},
+    with_checksum,
+};
+use crate::error::Result;
+
+impl Db<'_> {
+    pub(super) fn queue_ciphertext(&self, row: &Row, event: &Stored) -> Result<()> {
+        self.execute(
+            "INSERT INTO ciphertexts (conversation, body) VALUES (?, ?)",
+            (row.key(), with_checksum(event)),
+        )
+    }
+
+    pub(crate) fn undecrypted_conversations(&self) -> Result<Vec<u64>> {
+        self.ids("SELECT DISTINCT conversation FROM ciphertexts")
+    }
+
+    pub(crate) fn is_decrypting(&self, row: &Row) -> Result<bool> {
+        Ok(self
+            .number(
+                "SELECT number FROM ciphertexts WHERE conversation = ? LIMIT 1",
+                [row.key()],
+            )?
+            .is_some())
+    }
+
+    pub(crate) fn ciphertexts(&self, conversation: u64, limit: u32) -> Result<Vec<(i64, Stored)>> {
+        let sql =
+            "SELECT number, body FROM ciphertexts WHERE conversation = ? ORDER BY number LIMIT ?";
+        self.numbered(sql, (conversation.cast_signed(), limit))
+    }
+
+    /// Removes processed events from the queue. The deletions among them now find their targets.
+    pub(crate) fn finish_ciphertexts(&self, row: &mut Row, batch: &[(i64, Stored)]) -> Result<()> {
+        batch.iter().try_for_each(|(number, event)| {
+            self.redact(row, event)?;
+            self.execute("DELETE FROM ciphertexts WHERE number = ?", [number])
+        })
+    }
+
+    /// Takes an event from the server. It can only remove text and names from what is already decrypted.
+    pub(super) fn store_encrypted(&self, row: &mut Row, event: &Stored) -> Result<()> {
+        if event.operation().map_or(event.id(), |it| it.target) > row.decrypted_to {
+            return self.queue_ciphertext(row, event);
+        }
+        self.redact(row, event)
+    }
+
+    fn redact(&self, row: &mut Row, server: &Stored) -> Result<()> {
+        let copy = &server.entry.event;
+        let (id, is_deleted, is_hidden) = match server.operation().map(|it| (it.target, &it.kind)) {
+            Some((target, Some(Kind::Deleted(it)))) => (target, it.for_everyone, !it.for_everyone),
+            Some(_) => return Ok(()),
+            None => (copy.msg_id, copy.deleted, copy.hidden),
+        };
+        let Some(old) = self.stored(row, id)? else {
+            // An erasure has deleted a message that was an edit or a reaction.
+            let is_erasure = copy.deleted && copy.sender_name.is_empty();
+            return if is_erasure {
+                self.erase_reactions(row, copy.sender)
+            } else {
+                Ok(())
+            };
+        };
+        let mut new = old.clone();
+        if server.operation().is_none() && copy.sender_name.is_empty() {
+            new.entry.event.sender_name.clear();
+        }
+        // The server must not be able to hide a change of devices.
+        if let Some(What::GroupChange(change)) = &mut new.entry.event.what {
+            if let Some(current) = server.notice() {
+                let is_erased = |user| {
+                    current
+                        .members
+                        .iter()
+                        .any(|it| it.user == user && it.name.is_empty())
+                };
+                change
+                    .members
+                    .iter_mut()
+                    .filter(|it| is_erased(it.user))
+                    .for_each(|it| it.name.clear());
+                if current.name.is_empty() {
+                    change.name.clear();
+                }
+            }
+        } else if is_hidden || is_deleted && !old.is_shown() {
+            return self.discard(row, &old);
+        } else if is_deleted {
+            let mut event = new.entry.event;
+            (event.what, event.deleted, event.edited_ms, event.reactions) =
+                (None, true, 0, Vec::new());
+            new = Stored {
+                entry: Entry {
+                    event,
+                    ..Entry::default()
+                },
+                thread: old.thread,
+                outbox_number: old.outbox_number,
+                ..Stored::default()
+            };
+        }
+        self.put(row, Some(&old), &new)
+    }
+
+    fn erase_reactions(&self, row: &mut Row, user: u64) -> Result<()> {
+        if row.erased_users.contains(&user) {
+            return Ok(());
+        }
+        row.erased_users.push(user);
+        for id in self.all_ids(row, 0, &(0..=i64::MAX))? {
+            let Some(old) = self.stored(row, id)? else {
+                continue;
+            };
+            let mut new = old.clone();
+            for it in old.reactors.iter().filter(|it| it.user == user) {
+                let kind = Some(Kind::Reacted(Reacted {
+                    emoji: it.emoji.clone(),
+                    removed: true,
+                }));
+                let mut removal = Entry::default();
+                (removal.event.sender, removal.event.what) = (
+                    user,
+                    Some(What::Operation(Operation {
+                        kind,
+                        ..Operation::default()
+                    })),
+                );
+                apply(&mut new, removal, self.me);
+            }
+            self.put(row, Some(&old), &new)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn mls_state(&self, conversation: u64) -> Result<Option<Vec<u8>>> {
+        Ok(self
+            .bodies(
+                "SELECT body FROM mls WHERE conversation = ?",
+                [conversation.cast_signed()],
+            )?
+            .pop())
+    }
+
+    /// Stores an MLS state together with all that it has decrypted or sent.
+    pub(crate) fn store_mls(&self, change: Change) -> Result<()> {
+        let save = |key: i64| {
+            let sql = "INSERT INTO mls VALUES (?1, ?2) ON CONFLICT DO UPDATE SET body = ?2 WHERE body != ?2";
+            self.execute(sql, (key, with_checksum(&change.state)))
+        };
+        let Some(group) = change.group else {
+            return save(0);
+        };
+        self.change(group.0, |row| {
+            if row.is_deleted {
+                return Ok(());
+            }
+            self.set_encrypted(row)?;
+            if let Some((client_id, id)) = change.accepted
+                && let Some(item) = self.item_with_id(row, &client_id.0)?
+            {
+                self.store_answer(item.number(), Ok(id))?;
+            }
+            for (entry, envelope) in change.entries {
+                self.store_decrypted(
+                    row,
+                    Stored {
+                        entry,
+                        thread: envelope.thread,
+                        is_silent: envelope.is_silent,
+                        ..Stored::default()
+                    },
+                )?;
+            }
+            save(row.key())
+        })
+    }
+
+    fn store_decrypted(&self, row: &mut Row, mut new: Stored) -> Result<()> {
+        row.decrypted_to = new.id();
+        if new.entry.event.sender != self.me && new.notice().is_none() {
+            row.last_incoming = new.id();
+        }
+        self.settle(row, &mut new)?;
+        let old = self.stored(row, new.operation().map_or(new.id(), |it| it.target))?;
+        match (old, new.operation()) {
+            (None, None) => self.put(row, None, &new),
+            (Some(old), Some(_)) => {
+                let mut changed = old.clone();
+                apply(&mut changed, new.entry, self.me);
+                self.put(row, Some(&old), &changed)
+            }
+            // A copy of the directory reads the history again as a new device, and keeps what it could decrypt.
+            (Some(_), None) => self.redact(row, &new),
+            (None, Some(_)) => Ok(()),
+        }
+    }
+}
+
+/// Applies a decrypted edit or reaction.
+pub(super) fn apply(target: &mut Stored, operation: Entry, me: u64) {
+    let mut reactors = target
+        .reactors
+        .drain(..)
+        .map(|it| (it.emoji, it.user))
+        .collect();
+    internal::apply(&mut target.entry, &mut reactors, operation, UserId(me));
+    target.reactors.extend(
+        reactors
+            .into_iter()
+            .map(|(emoji, user)| Reactor { emoji, user }),
+    );
+}

@@ -1,0 +1,161 @@
+//! The table of the user's messages and operations, from when they are queued until their events arrive.
+
+use super::{
+    Db,
+    jobs::Job,
+    records::{Item, Row, Stored},
+    with_checksum,
+};
+use crate::error::{ChatError, Result};
+
+impl Db<'_> {
+    /// Returns the item's number. The caller is changing its conversation.
+    pub(crate) fn enqueue(&self, mut item: Item) -> Result<i64> {
+        let sql = "SELECT seq FROM sqlite_sequence WHERE name = 'outbox'";
+        item.stored.outbox_number = self.number(sql, ())?.unwrap_or(0) + 1;
+        self.save_item(&item).map(|()| item.number())
+    }
+
+    pub(crate) fn save_item(&self, item: &Item) -> Result<()> {
+        let state = match (item.is_sent, &item.failure) {
+            (true, _) => "sent",
+            (_, Some(_)) => "failed",
+            _ => "queued",
+        };
+        let (id, target) = (
+            item.stored.client_id().map(|it| &it[..]),
+            item.stored.operation().map_or(0, |it| it.target),
+        );
+        let values = (
+            item.number(),
+            item.conversation().cast_signed(),
+            state,
+            id,
+            target,
+            with_checksum(item),
+        );
+        self.execute("REPLACE INTO outbox VALUES (?, ?, ?, ?, ?, ?)", values)
+    }
+
+    pub(crate) fn outbox_item(&self, number: i64) -> Result<Option<Item>> {
+        Ok(self
+            .bodies("SELECT body FROM outbox WHERE number = ?", [number])?
+            .pop())
+    }
+
+    /// Changes an item, unless it has left the outbox.
+    pub(crate) fn change_item(&self, number: i64, change: impl FnOnce(&mut Item)) -> Result<()> {
+        self.outbox_item(number)?.map_or(Ok(()), |mut item| {
+            change(&mut item);
+            self.save_item(&item)
+        })
+    }
+
+    pub(super) fn item_with_id(&self, row: &Row, client_id: &[u8]) -> Result<Option<Item>> {
+        let sql = "SELECT body FROM outbox INDEXED BY outbox_ids WHERE client_id = ? AND conversation = ?";
+        Ok(self.bodies(sql, (client_id, row.key()))?.pop())
+    }
+
+    /// The operations on a message, or with 0 the messages.
+    pub(crate) fn items_on(&self, row: &Row, target: i64) -> Result<Vec<Item>> {
+        self.bodies(
+            "SELECT body FROM outbox WHERE conversation = ? AND target = ? ORDER BY number",
+            [row.key(), target],
+        )
+    }
+
+    pub(crate) fn has_failure(&self, row: &Row) -> Result<bool> {
+        Ok(self
+            .number(
+                "SELECT number FROM outbox WHERE state = 'failed' AND conversation = ? LIMIT 1",
+                [row.key()],
+            )?
+            .is_some())
+    }
+
+    pub(crate) fn unsent(&self) -> Result<Vec<Item>> {
+        self.bodies(
+            "SELECT body FROM outbox WHERE state != 'sent' ORDER BY number",
+            (),
+        )
+    }
+
+    pub(crate) fn accepted_items(&self) -> Result<Vec<Item>> {
+        self.bodies("SELECT body FROM outbox WHERE state = 'sent'", ())
+    }
+
+    pub(crate) fn queued_count(&self) -> Result<u32> {
+        Ok(self
+            .column("SELECT count(*) FROM outbox WHERE state = 'queued'", ())?
+            .pop()
+            .unwrap_or(0))
+    }
+
+    pub(crate) fn queued_conversations(&self) -> Result<Vec<u64>> {
+        self.ids("SELECT DISTINCT conversation FROM outbox WHERE state = 'queued'")
+    }
+
+    /// The next items to send. Those with an unknown outcome come before an older one that the user has retried.
+    pub(crate) fn queued(&self, conversation: u64, limit: u32) -> Result<Vec<Item>> {
+        let sql = "SELECT body FROM outbox WHERE state = 'queued' AND conversation = ? ORDER BY client_id IS NULL, number LIMIT ?";
+        self.bodies(sql, (conversation.cast_signed(), limit))
+    }
+
+    /// Records the message id that the server has assigned, or its final refusal.
+    pub(crate) fn store_answer(&self, number: i64, answer: Result<i64>) -> Result<()> {
+        let Some(mut item) = self.outbox_item(number)? else {
+            return Ok(());
+        };
+        match answer {
+            // The backup has the message, or a version of it. Otherwise its event follows.
+            Ok(_) if item.is_resubmission => return self.remove_item(&item),
+            Err(error) if item.is_resubmission && error.has_code(chat_client::Code::Conflict) => {
+                return self.remove_item(&item);
+            }
+            Ok(id) => {
+                (item.is_sent, item.stored.entry.event.msg_id) = (true, id);
+                self.delete_dropped_files(&mut item)?;
+            }
+            Err(error) => {
+                item.code = if let ChatError::Refused { code, .. } = error {
+                    Some(code)
+                } else {
+                    None
+                };
+                item.failure = Some(error.to_string());
+            }
+        }
+        self.save_item(&item)
+    }
+
+    fn delete_dropped_files(&self, item: &mut Item) -> Result<()> {
+        item.dropped_files
+            .drain(..)
+            .try_for_each(|url| self.add_job(&Job::DeleteFile { url }))
+    }
+
+    pub(crate) fn remove_item(&self, item: &Item) -> Result<()> {
+        self.change(item.conversation(), |_| self.delete_item(item))
+    }
+
+    pub(super) fn delete_item(&self, item: &Item) -> Result<()> {
+        self.execute("DELETE FROM outbox WHERE number = ?", [item.number()])
+    }
+
+    /// Removes the item whose event this is, and gives the event its number.
+    pub(super) fn settle(&self, row: &Row, event: &mut Stored) -> Result<()> {
+        let item = match event.client_id() {
+            _ if event.entry.event.sender != self.me => None,
+            Some(id) => self.item_with_id(row, id)?,
+            // An encrypted message that was deleted has no plaintext.
+            None => self
+                .accepted_items()?
+                .into_iter()
+                .find(|it| it.stored.id() == event.id()),
+        };
+        let Some(mut item) = item else { return Ok(()) };
+        event.outbox_number = item.number();
+        self.delete_dropped_files(&mut item)?;
+        self.delete_item(&item)
+    }
+}

@@ -1,0 +1,119 @@
+//! Stores a page of history. It replaces its range of ids, because retention and erasure cause no events.
+
+use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
+
+use chat_client::DetailedEvent;
+
+use super::{
+    Db, Journal,
+    records::{Row, Stored},
+};
+use crate::{error::Result, runtime::lock};
+
+/// What the device had when it asked for a page.
+pub(crate) struct Request {
+    row: Row,
+    last_id: i64,
+    journal: Arc<Journal>,
+}
+
+/// All that the server has of a conversation, or of one thread, in a range of ids.
+pub(crate) struct Page {
+    pub(crate) thread: i64,
+    pub(crate) ids: RangeInclusive<i64>,
+    /// The oldest comes first.
+    pub(crate) events: Vec<DetailedEvent>,
+    pub(crate) generation: u32,
+}
+
+impl Db<'_> {
+    pub(crate) fn begin_request(&self, conversation: u64) -> Result<Request> {
+        let journal = Arc::new(Journal {
+            conversation,
+            events: Vec::new().into(),
+        });
+        let mut journals = lock(self.journals);
+        journals.retain(|it| it.strong_count() > 0);
+        journals.push(Arc::downgrade(&journal));
+        let row = self.row(conversation)?;
+        Ok(Request {
+            last_id: self.last_id(&row)?.unwrap_or(0).max(row.decrypted_to),
+            row,
+            journal,
+        })
+    }
+
+    /// Whether an answer is from the same history as the stored events. A restore of the cluster begins another.
+    pub(super) fn is_generation(&self, generation: u32) -> Result<bool> {
+        Ok(self.cursor()?.is_some_and(|it| it.generation == generation))
+    }
+
+    /// Returns the conversation's count of resets, or nothing if the page is outdated.
+    pub(crate) fn store_page(&self, request: &Request, mut page: Page) -> Result<Option<u64>> {
+        self.change(request.row.id, |row| {
+            if row.resets != request.row.resets || !self.is_generation(page.generation)? {
+                return Ok(None);
+            }
+            let events = Vec::from_iter(
+                page.events
+                    .drain(..)
+                    .map(Stored::of)
+                    .filter(|_| !row.is_deleted),
+            );
+            if events.iter().any(Stored::is_encrypted) {
+                self.set_encrypted(row)?;
+            }
+            let later = Vec::from_iter(lock(&request.journal.events).drain(..).map(Stored::of));
+            let present: HashSet<i64> = events.iter().chain(&later).map(Stored::id).collect();
+            let first = events.first().map(Stored::id);
+            for id in self.all_ids(row, page.thread, &page.ids)? {
+                if !present.contains(&id)
+                    && let Some(old) = self.stored(row, id)?
+                    && is_gone(row, request, &page, first, &old)
+                {
+                    self.discard(row, &old)?;
+                    row.ask_list();
+                }
+            }
+            for event in events {
+                self.store_current(row, event)?;
+            }
+            for event in later.into_iter().filter(|it| {
+                it.operation()
+                    .is_some_and(|it| page.ids.contains(&it.target))
+            }) {
+                self.store_operation(row, event)?;
+            }
+            if page.thread == 0
+                && page.ids.end().saturating_add(1) >= row.complete_from.unwrap_or(i64::MAX)
+            {
+                row.extend_to(*page.ids.start());
+            }
+            Ok(Some(row.resets))
+        })
+    }
+
+    /// Stores a copy from an answer, unless the stored one includes more operations.
+    pub(super) fn store_current(&self, row: &mut Row, new: Stored) -> Result<()> {
+        let version = (!row.is_unversioned(&new.entry.event)).then_some(new.entry.event.as_of_seq);
+        self.store_copy(row, new, |row, old| {
+            row.is_unversioned(&old.entry.event) || version >= Some(old.entry.event.as_of_seq)
+        })
+    }
+}
+
+/// Whether an entry that a page lacks must be dropped. `first` is the oldest entry of the page.
+fn is_gone(row: &Row, request: &Request, page: &Page, first: Option<i64>, old: &Stored) -> bool {
+    if !row.is_encrypted {
+        // A group's thread omits what a member has from an earlier membership.
+        return page.thread == 0 || !row.is_group() || old.entry.event.inbox_seq == 0;
+    }
+    let begins_history = *page.ids.start() == 0;
+    match old.id() {
+        id if page.thread != 0 || id > request.last_id => false,
+        // These can only expire.
+        id if id <= row.kept_to => begins_history && first.map_or(row.is_listed, |it| it > id),
+        id if old.notice().is_some() => begins_history && first.is_none_or(|it| it > id),
+        _ => true,
+    }
+}

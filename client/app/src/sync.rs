@@ -1,0 +1,160 @@
+//! Runs one session after another. Each begins at the stored cursor, so a failure is no worse than a crash.
+
+mod account;
+mod decrypting;
+mod inbox;
+mod list;
+mod revalidation;
+mod sending;
+mod subscriptions;
+mod workers;
+
+use std::{convert::Infallible, fs::File, sync::Arc, time::Duration};
+
+use chat_client::{Code, Start, client::internal};
+use chat_wire::ids::UserId;
+use futures_util::{FutureExt as _, future::select_all};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout_at},
+};
+
+use crate::{
+    error::{ChatError, Result},
+    link::Link,
+    runtime::lock,
+    shared::{Retries, Shared, Signals, Status},
+};
+
+/// For this long, the HELLO of a process that was killed can still replace the first session.
+const LATE_HELLO: Duration = Duration::from_secs(15);
+
+/// What the application wants.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Mode {
+    Run,
+    /// The outbox is sent until this time.
+    Suspend(Instant),
+    Close,
+}
+
+pub(crate) async fn supervise(
+    shared: Arc<Shared>,
+    file_lock: File,
+    mut mode: watch::Receiver<Mode>,
+) {
+    let mut file_lock = Some(file_lock);
+    loop {
+        tokio::select! {
+            never = Box::pin(run_sessions(&shared, &mut file_lock, mode.clone())) => match never {},
+            () = until_stopped(&shared, &mut mode) => {}
+        }
+        end_session(&shared).await;
+        file_lock = None;
+        loop {
+            // The mode stays borrowed, so that a resume cannot come between it and its status.
+            match *mode.borrow_and_update() {
+                Mode::Run => break shared.set_status(Status::Connecting),
+                Mode::Suspend(_) => shared.set_status(Status::Suspended),
+                Mode::Close => return shared.set_status(Status::Closed),
+            }
+            drop(mode.changed().await);
+        }
+    }
+}
+
+async fn until_stopped(shared: &Shared, mode: &mut watch::Receiver<Mode>) {
+    loop {
+        let Ok(Mode::Suspend(deadline)) = mode.wait_for(|it| *it != Mode::Run).await.map(|it| *it)
+        else {
+            return;
+        };
+        let flushed = shared
+            .store
+            .wait(|db| Ok((db.queued_count()? == 0 && db.jobs()?.is_empty()).then_some(())));
+        tokio::select! {
+            _ = timeout_at(deadline, flushed) => return,
+            _ = mode.changed() => {}
+        }
+    }
+}
+
+async fn run_sessions(
+    shared: &Shared,
+    file_lock: &mut Option<File>,
+    mut mode: watch::Receiver<Mode>,
+) -> Infallible {
+    let (mut retries, mut began) = (Retries::default(), Some(Instant::now()));
+    loop {
+        let Err(error) = run_session(shared, file_lock).await;
+        mode.mark_unchanged();
+        end_session(shared).await;
+        let may_pass = match &error {
+            ChatError::WrongUser { .. } | ChatError::Corrupt { .. } => false,
+            _ if error.has_code(Code::Replaced) => {
+                began.take().is_some_and(|at| at.elapsed() < LATE_HELLO)
+            }
+            _ => !error.is_final() || error.has_code(Code::TokenExpired),
+        };
+        shared.set_status(if may_pass {
+            Status::Offline { error }
+        } else {
+            Status::Stopped { error }
+        });
+        let resumed =
+            async { while mode.changed().await.is_ok() && *mode.borrow() != Mode::Run {} };
+        tokio::select! {
+            () = sleep(retries.next_pause()), if may_pass => {}
+            () = resumed => retries = Retries::default(),
+        }
+    }
+}
+
+async fn run_session(shared: &Shared, file_lock: &mut Option<File>) -> Result<Infallible> {
+    if file_lock.is_none() {
+        *file_lock = Some(shared.directory.lock().await?);
+    }
+    let (mut config, options) = shared.options.for_client(shared.device)?;
+    config.start = shared
+        .store
+        .read(|db| db.cursor())?
+        .map_or(Start::Fresh, Start::Saved);
+    let (client, events, welcomed) =
+        internal::start(config, options, UserId(shared.store.me)).await?;
+    let link = Arc::new(Link::new(client, Arc::clone(&shared.store)));
+    shared
+        .connection
+        .send_modify(|it| it.link = Some(Arc::clone(&link)));
+    for row in shared.store.read(|db| db.unconfirmed_marks())? {
+        link.client
+            .mark(chat_wire::ids::ConversationId(row.id), row.seen);
+    }
+    let first_connection = async {
+        welcomed.await?;
+        std::future::pending().await
+    };
+    let (ended, ..) = select_all([
+        first_connection.boxed(),
+        inbox::run(shared, &link, events).boxed(),
+        sending::run(shared).boxed(),
+        list::run(shared).boxed(),
+        decrypting::run(shared).boxed(),
+        sending::expire_accepted(shared).boxed(),
+        account::read(shared).boxed(),
+        account::run_jobs(shared).boxed(),
+        subscriptions::follow_presence(shared).boxed(),
+        subscriptions::follow_receipts(shared).boxed(),
+        decrypting::publish_keys(shared).boxed(),
+        revalidation::run(shared).boxed(),
+    ])
+    .await;
+    ended
+}
+
+async fn end_session(shared: &Shared) {
+    if let Some(link) = shared.link() {
+        link.close().await;
+    }
+    shared.connection.send_modify(|it| it.link = None);
+    *lock(&shared.signals) = Signals::default();
+}

@@ -1,0 +1,135 @@
+//! Stores what the session delivers. One transaction holds a batch and its cursor, and the ACK follows it.
+
+use std::{
+    convert::Infallible,
+    time::{Duration, Instant},
+};
+
+use chat_client::{DetailedEvent, EventDetails, Events, Incoming, State};
+use chat_wire::frame::{PresenceState, event::What};
+use futures_util::FutureExt as _;
+
+use crate::{
+    conversation::Presence,
+    error::{ChatError, Result},
+    link::Link,
+    runtime::lock,
+    shared::{Shared, Status},
+    store::Db,
+};
+
+const BATCH_ITEMS: usize = 256;
+/// An indicator ends by itself, because the signal that it has stopped may be lost.
+const TYPING_SHOWN: Duration = Duration::from_secs(6);
+/// Indicators end, and the cursors of channels begin, without any item.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn run(shared: &Shared, link: &Link, mut events: Events) -> Result<Infallible> {
+    let client = &link.client;
+    // Only the server needs the last ACK, and the conversations have their own marks.
+    let cursor = || State {
+        acked: 0,
+        marks: [].into(),
+        ..client.state()
+    };
+    let mut stored = cursor();
+    client.ack(stored.inbox_seq);
+    loop {
+        let first = tokio::time::timeout(IDLE_INTERVAL, events.recv_with_details())
+            .await
+            .ok()
+            .flatten();
+        let waiting = std::iter::from_fn(|| events.recv_with_details().now_or_never().flatten());
+        let batch = Vec::from_iter(first.into_iter().chain(waiting).take(BATCH_ITEMS));
+        let reached = cursor();
+        if !batch.is_empty() || reached != stored {
+            shared.store.write(|db| {
+                batch
+                    .iter()
+                    .try_for_each(|(item, details)| store(db, link, &reached, item, *details))?;
+                // A new device has no cursor before its first session.
+                if reached == stored {
+                    Ok(())
+                } else {
+                    db.store_cursor(&reached)
+                }
+            })?;
+        }
+        if batch
+            .iter()
+            .any(|(item, _)| matches!(item, Incoming::Event(_)))
+        {
+            client.ack(reached.inbox_seq);
+        }
+        stored = reached;
+        let has_ended = lock(&shared.signals)
+            .typing
+            .extract_if(.., |_, end| *end <= Instant::now())
+            .count()
+            > 0;
+        if has_ended || !batch.is_empty() {
+            batch
+                .into_iter()
+                .try_for_each(|(item, _)| signal(shared, item))?;
+            shared.store.notify();
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+fn store(
+    db: &Db<'_>,
+    link: &Link,
+    reached: &State,
+    item: &Incoming,
+    details: EventDetails,
+) -> Result<()> {
+    match item {
+        Incoming::Event(event) | Incoming::ChannelEvent(event) => {
+            db.store_event(DetailedEvent::new(event.clone(), details))
+        }
+        Incoming::Gap { .. } => db.store_gap(reached.generation, link.client.server_time_ms()),
+        Incoming::ChannelGap { group, .. } => db.store_channel_gap(group.0),
+        Incoming::GroupDeleted(group) => db.store_group_deletion(group.0),
+        Incoming::Receipt(it) if it.user == db.me || it.user == it.conversation => {
+            db.store_receipt(it)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn signal(shared: &Shared, item: Incoming) -> Result<()> {
+    let mut signals = lock(&shared.signals);
+    match item {
+        Incoming::Connected(_) => shared.set_status(Status::Online),
+        Incoming::Disconnected { reason, .. } => {
+            signals.presence.clear();
+            shared.set_status(Status::Offline {
+                error: ChatError::offline(reason),
+            });
+        }
+        Incoming::Closed(error) => return Err(error.into()),
+        Incoming::AccountData(_) | Incoming::Gap { .. } => shared.account_changed.notify_one(),
+        Incoming::Receipt(it) => {
+            signals.raise_marks(it.conversation, it.user, it.delivered_up_to, it.seen_up_to)
+        }
+        Incoming::Presence(it) => {
+            let presence = Presence {
+                is_online: it.state() == PresenceState::Online,
+                last_seen_at: Some(it.last_seen_ms).filter(|ms| *ms != 0),
+            };
+            signals.presence.insert(it.user, presence);
+        }
+        Incoming::Typing(it) if it.on => drop(
+            signals
+                .typing
+                .insert((it.conversation, it.user), Instant::now() + TYPING_SHOWN),
+        ),
+        Incoming::Typing(it) => drop(signals.typing.remove(&(it.conversation, it.user))),
+        Incoming::Event(it) if matches!(it.what, Some(What::Message(_))) => {
+            signals.typing.remove(&(it.conversation, it.sender));
+        }
+        _ => {}
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Live views. Each reads its part of the database after every change, and reports the difference.
+
+mod diff;
+pub(crate) mod list;
+pub(crate) mod render;
+pub(crate) mod timeline;
+mod window;
+
+use std::sync::{Arc, Mutex};
+
+use crate::{
+    error::{ChatError, Result},
+    runtime::{lock, run},
+    shared::{Shared, Status},
+};
+
+type Read<T> = Arc<dyn Fn(&Shared) -> Result<T> + Send + Sync>;
+
+/// A reader's position in the values of a view.
+struct Updates<T> {
+    shared: Arc<Shared>,
+    read: Read<T>,
+    last: Mutex<Option<Arc<T>>>,
+}
+
+impl<T: PartialEq + Send + Sync + 'static> Updates<T> {
+    fn new(
+        shared: &Arc<Shared>,
+        read: impl Fn(&Shared) -> Result<T> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            read: Arc::new(read),
+            last: None.into(),
+        }
+    }
+
+    /// Waits for another value, and describes it together with the last one. This is cancel safe.
+    async fn next<U>(&self, describe: impl FnOnce(Option<&T>, &T) -> U) -> Result<Option<U>> {
+        let (shared, read, last) = (
+            Arc::clone(&self.shared),
+            Arc::clone(&self.read),
+            lock(&self.last).clone(),
+        );
+        let next = run(async move {
+            loop {
+                let change = shared.store.next_change();
+                if shared.status() == Status::Closed {
+                    return Err(ChatError::Closed);
+                }
+                let value = read(&shared)?;
+                if last.as_deref() != Some(&value) {
+                    return Ok(Arc::new(value));
+                }
+                change.await;
+            }
+        });
+        let value = match next.await {
+            Err(ChatError::Closed) => return Ok(None),
+            value => value?,
+        };
+        let last = lock(&self.last).replace(Arc::clone(&value));
+        Ok(Some(describe(last.as_deref(), &value)))
+    }
+}
+
+/// The changes of a client's status.
+#[cfg_attr(feature = "ffi", derive(uniffi::Object))]
+pub struct StatusUpdates(Updates<Status>);
+
+impl StatusUpdates {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
+        Self(Updates::new(shared, |it| Ok(it.status())))
+    }
+}
+
+#[cfg_attr(feature = "ffi", uniffi::export)]
+impl StatusUpdates {
+    /// Returns the current status at first, and then waits for another. Returns nothing once the client is closed.
+    pub async fn next(&self) -> Result<Option<Status>, ChatError> {
+        self.0.next(|_, status| status.clone()).await
+    }
+}

@@ -1,0 +1,271 @@
+//! Turns stored records into the values that an application sees, with the user's queued changes applied.
+
+use chat_wire::{
+    frame::{self, content::Kind, group_change::Kind as Change, operation},
+    limits::MENTIONS_COUNTED,
+    overlay,
+};
+
+use crate::{
+    conversation::{Conversation, Flag},
+    entry::{Content, Entry, FileInfo, GroupNotice, NoticeKind, OutboxItem, Reaction},
+    error::Result,
+    group::{GroupKind, Member},
+    runtime::lock,
+    shared::Shared,
+    store::{
+        Db,
+        records::{Item, Row, Stored},
+    },
+};
+
+/// Renders the entries of one conversation.
+pub(crate) struct Renderer<'a> {
+    db: &'a Db<'a>,
+    pub(crate) row: Row,
+}
+
+impl<'a> Renderer<'a> {
+    pub(crate) const fn new(db: &'a Db<'a>, row: Row) -> Self {
+        Self { db, row }
+    }
+
+    pub(crate) fn by_id(&self, id: i64) -> Result<Option<Entry>> {
+        Ok(self.entries(self.db.stored(&self.row, id)?)?.pop())
+    }
+
+    /// The entries, except for those that the user is deleting for themselves.
+    pub(crate) fn entries(&self, all: impl IntoIterator<Item = Stored>) -> Result<Vec<Entry>> {
+        all.into_iter()
+            .filter_map(|it| self.entry(it, None).transpose())
+            .collect()
+    }
+
+    /// The user's messages whose events have not arrived, in the whole conversation or in one thread.
+    pub(crate) fn queued(&self, thread: i64) -> Result<Vec<Entry>> {
+        let items = self
+            .db
+            .items_on(&self.row, 0)?
+            .into_iter()
+            .filter(|it| thread == 0 || it.stored.thread == thread);
+        items
+            .filter_map(|it| self.queued_entry(it).transpose())
+            .collect()
+    }
+
+    fn queued_entry(&self, item: Item) -> Result<Option<Entry>> {
+        let unsent = (!item.is_sent).then(|| outbox_item(&item));
+        self.entry(item.stored, unsent)
+    }
+
+    fn entry(&self, mut stored: Stored, mut unsent: Option<OutboxItem>) -> Result<Option<Entry>> {
+        let (me, id) = (self.db.me, stored.id());
+        let changes = if id == 0 {
+            Vec::new()
+        } else {
+            self.db.items_on(&self.row, id)?
+        };
+        for item in changes {
+            if item.failure.is_none() {
+                preview(&mut stored.entry.event, &item.stored, me);
+            }
+            if !item.is_sent && unsent.as_ref().is_none_or(|it| it.failure.is_none()) {
+                unsent = Some(outbox_item(&item));
+            }
+        }
+        let event = &stored.entry.event;
+        let (content, text) = match stored.message() {
+            _ if event.hidden => return Ok(None),
+            Some(_) if self.row.is_group() && self.db.is_blocked(event.sender)? => {
+                (Content::Blocked, "")
+            }
+            _ => content(&stored),
+        };
+        let nonzero = |id: i64| Some(id).filter(|it| *it != 0);
+        let reaction = |it: &frame::Reaction| Reaction {
+            emoji: it.emoji.clone(),
+            count: it.count,
+            is_mine: it.mine,
+        };
+        Ok(Some(Entry {
+            key: nonzero(-stored.outbox_number).unwrap_or(id),
+            id,
+            conversation: self.row.id,
+            sender: event.sender,
+            sender_name: event.sender_name.clone(),
+            is_mine: event.sender == me,
+            sent_at: event.ts_ms,
+            content,
+            text: text.to_owned(),
+            reply_to: stored
+                .message()
+                .and_then(|it| nonzero(it.reply_to))
+                .filter(|it| *it != stored.thread),
+            thread: nonzero(stored.thread),
+            replies: self.db.replies(&self.row, id)?,
+            mentions: stored
+                .message()
+                .map_or(Vec::new(), |it| it.mentions.clone()),
+            edited_at: Some(event.edited_ms).filter(|it| *it != 0),
+            reactions: event.reactions.iter().map(reaction).collect(),
+            unsent,
+        }))
+    }
+
+    pub(crate) fn conversation(&self, shared: &Shared) -> Result<Conversation> {
+        let row = &self.row;
+        let (mut last, mut below) = (
+            self.db
+                .last_queued(row)?
+                .map_or(Ok(None), |it| self.queued_entry(it))?,
+            i64::MAX,
+        );
+        while last.is_none()
+            && let Some(stored) = self.db.newest(row, 0, 0..=below, 1)?.pop()
+        {
+            (below, last) = (stored.id() - 1, self.entry(stored, None)?);
+        }
+        let (draft, signals) = (self.db.draft(row.id, 0)?, lock(&shared.signals));
+        Ok(Conversation {
+            id: row.id,
+            kind: row
+                .is_group()
+                .then(|| group_kind(row.is_encrypted, row.is_channel)),
+            name: row.name.clone(),
+            last,
+            unread: row.unread,
+            mentions: row.mentions.min(MENTIONS_COUNTED as u64),
+            seen_up_to: row.seen,
+            flags: Flag::ALL
+                .into_iter()
+                .filter(|flag| row.flags.iter().any(|it| it == flag.key()))
+                .collect(),
+            draft,
+            has_failure: self.db.has_failure(row)?,
+            typing: signals
+                .typing
+                .range((row.id, 0)..=(row.id, u64::MAX))
+                .map(|(key, _)| key.1)
+                .collect(),
+            presence: signals.presence.get(&row.id).cloned(),
+        })
+    }
+}
+
+pub(crate) const fn group_kind(is_encrypted: bool, is_channel: bool) -> GroupKind {
+    match (is_encrypted, is_channel) {
+        (true, _) => GroupKind::Encrypted,
+        (_, true) => GroupKind::Channel,
+        _ => GroupKind::Plain,
+    }
+}
+
+/// Applies one of the user's operations, which the message may already include.
+fn preview(target: &mut frame::Event, change: &Stored, me: u64) {
+    match change.operation().and_then(|it| it.kind.as_ref()) {
+        Some(operation::Kind::Deleted(it)) => {
+            target.hidden |= !it.for_everyone;
+            target.deleted = true;
+        }
+        Some(operation::Kind::Reacted(it))
+            if target
+                .reactions
+                .iter()
+                .any(|old| old.mine && old.emoji == it.emoji)
+                != it.removed =>
+        {
+            return;
+        }
+        _ if target.deleted => return,
+        _ => {}
+    }
+    let event = frame::Event {
+        inbox_seq: target.as_of_seq + 1,
+        ..change.entry.event.clone()
+    };
+    overlay::apply(target, &event, me);
+}
+
+pub(crate) fn outbox_item(item: &Item) -> OutboxItem {
+    let operation = item.stored.operation();
+    let text = match operation.and_then(|it| it.kind.as_ref()) {
+        Some(operation::Kind::Reacted(it)) => &it.emoji,
+        _ => content(&item.stored).1,
+    };
+    OutboxItem {
+        key: -item.number(),
+        conversation: item.conversation(),
+        target: operation.map(|it| it.target),
+        text: text.to_owned(),
+        failure: item.failure.clone(),
+        code: item.code,
+    }
+}
+
+/// The content and its text.
+fn content(stored: &Stored) -> (Content, &str) {
+    match (stored.kind(), stored.notice()) {
+        (_, Some(change)) => (
+            Content::Notice {
+                notice: notice(stored, change),
+            },
+            "",
+        ),
+        _ if stored.entry.event.deleted => (Content::Deleted, ""),
+        (Some(Kind::Text(text)), _) => (Content::Text, text),
+        (Some(Kind::System(it)), _) => (Content::System, &it.text),
+        (Some(Kind::Custom(it)), _) => (
+            Content::Custom {
+                custom_type: it.r#type.clone(),
+                payload: it.data.to_vec(),
+            },
+            "",
+        ),
+        (Some(Kind::Media(it)), _) => {
+            let frame::Dimensions { width, height } = it.dimensions.unwrap_or_default();
+            let file = FileInfo {
+                name: it.name.clone(),
+                mime_type: it.mime_type.clone(),
+                size_bytes: it.size_bytes,
+                url: it.url.clone(),
+                width,
+                height,
+                duration_ms: it.duration_ms,
+            };
+            (Content::Media { file }, &it.caption)
+        }
+        _ => {
+            let reason = stored
+                .entry
+                .problem
+                .as_deref()
+                .unwrap_or("the message needs a newer client");
+            (
+                Content::Unreadable {
+                    reason: reason.to_owned(),
+                },
+                "",
+            )
+        }
+    }
+}
+
+fn notice(stored: &Stored, change: &frame::GroupChange) -> GroupNotice {
+    GroupNotice {
+        change: match (change.kind(), &change.mls) {
+            (_, Some(mls)) if mls.reset => NoticeKind::Reset,
+            (Change::Created, _) => NoticeKind::Created,
+            (Change::Added, _) => NoticeKind::Added,
+            (Change::Removed, _) => NoticeKind::Removed,
+            (Change::Left, _) => NoticeKind::Left,
+            (Change::Renamed, _) => NoticeKind::Renamed,
+            (Change::Role, _) => NoticeKind::Role,
+            (Change::Unspecified, Some(_)) => NoticeKind::Devices,
+            (Change::Unspecified, None) => NoticeKind::Other,
+        },
+        members: change.members.iter().cloned().map(Member::of).collect(),
+        name: change.name.clone(),
+        added_devices: stored.entry.added.iter().map(|it| it.user).collect(),
+        removed_devices: stored.entry.removed.iter().map(|it| it.user).collect(),
+    }
+}

@@ -1,0 +1,119 @@
+//! Deleted, replaced, expired and erased content leaves the bytes of the directory, even if no view is open.
+
+use anyhow::{Result, ensure};
+use chat_app::Chat;
+
+use crate::support::*;
+
+/// Sends a text to a new group of each kind, and waits until `ana` has it. Returns each group with the message.
+async fn spread(world: &World, from: &Chat, ana: &Chat, text: &str) -> Result<Vec<(u64, i64)>> {
+    let mut sent = Vec::new();
+    for kind in KINDS {
+        let id = group(from, &["ana"], kind).await?;
+        sent.push((id, post(from, id, text).await?));
+        last_is(ana, id, text).await?;
+        post(ana, id, "stays").await?;
+    }
+    ensure!(world.has_on_disk("ana", text));
+    Ok(sent)
+}
+
+async fn leaves(world: &World, device: &str, text: &str) -> Result<()> {
+    eventually(async || {
+        ensure!(
+            !world.has_on_disk(device, text),
+            "{device} still has {text:?}"
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn deleted_and_replaced_texts_leave_the_disk() -> Result<()> {
+    let world = World::start()?;
+    let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);
+    for text in [
+        "for everyone",
+        "for herself",
+        "by an edit",
+        "with its group",
+    ] {
+        for (id, message) in spread(&world, &ben, &ana, text).await? {
+            match text {
+                "for everyone" => ben.delete(id, message, true).await?,
+                "for herself" => ana.delete(id, message, false).await?,
+                "by an edit" => ben.edit(id, message, "new", Vec::new()).await?,
+                _ => world
+                    .api("DELETE", &format!("/groups/{id}"), "")
+                    .map(drop)?,
+            }
+        }
+        leaves(&world, "ana", text).await?;
+        if text != "for herself" {
+            leaves(&world, "ben", text).await?;
+        }
+    }
+    assert_eq!(rows(&ana).await?.len(), 9);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_erased_users_messages_and_name_leave_the_disk() -> Result<()> {
+    let world = World::start()?;
+    let (ana, erased) = (world.open("ana").await?, world.open("zacharias").await?);
+    let sent = spread(&world, &erased, &ana, "to be erased").await?;
+    let (secret, mut view) = (sent[1].0, View::of(&ana, sent[1].0));
+    let liked = View::of(&erased, secret)
+        .find(|it| it.text == "stays")
+        .await?;
+    erased.react(secret, liked.id, "his-reaction").await?;
+    view.find(|it| !it.reactions.is_empty()).await?;
+    for id in [
+        erased.direct("ana").await?,
+        erased.encrypted_direct("ana").await?,
+    ] {
+        post(&erased, id, "to be erased").await?;
+        last_is(
+            &ana,
+            if id == ana.me() { erased.me() } else { id },
+            "to be erased",
+        )
+        .await?;
+    }
+    world.api("POST", "/users/zacharias/erasures", r#"{"messages": true}"#)?;
+    View::of(&ana, sent[0].0)
+        .shows(&["(deleted)", "stays"])
+        .await?;
+    drop(ana);
+    let _ana = world
+        .open_with("ana", |it| it.revalidate_after_seconds = Some(1))
+        .await?;
+    leaves(&world, "ana", "to be erased").await?;
+    leaves(&world, "ana", "zacharias").await?;
+    leaves(&world, "ana", "his-reaction").await?;
+    assert!(world.has_on_disk("ana", "stays"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn expired_messages_leave_the_disk() -> Result<()> {
+    let world = World::with(&["cluster.shards=1", "shards.flush_bytes=262144"])?;
+    let ana = world
+        .open_with("ana", |it| it.revalidate_after_seconds = Some(1))
+        .await?;
+    let (ben, other) = (world.open("ben").await?, world.client("cy").await?);
+    let sent = spread(&world, &ben, &ana, "will expire").await?;
+    world.chatctl("cluster retention --size 1Mi --yes")?;
+    let noise = |_| String::from_iter((0..1_000).map(|_| format!("{:x}", rand::random::<u128>())));
+    post_all(&other, other.user().0, (0..200).map(noise)).await?;
+    leaves(&world, "ana", "will expire").await?;
+    for (id, _) in sent {
+        post(&ben, id, "new").await?;
+        assert_eq!(
+            last_is(&ana, id, "new").await?.kind,
+            row(&ben, id, |_| true).await?.kind
+        );
+    }
+    Ok(())
+}
