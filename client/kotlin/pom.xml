@@ -1,0 +1,101 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<!-- Compiles the SDK and its tests. The scripts beside this file generate the bindings and write the packages. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>dev.chat</groupId>
+  <artifactId>chatd</artifactId>
+  <version>unpublished</version>
+
+  <properties>
+    <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
+    <!-- An app's compiler cannot read a much newer library, so these are older than the SDK's compiler. -->
+    <kotlin.compiler.languageVersion>2.2</kotlin.compiler.languageVersion>
+    <stdlib.version>2.2.21</stdlib.version>
+    <coroutines.version>1.11.0</coroutines.version>
+    <jna.version>5.19.1</jna.version>
+  </properties>
+
+  <dependencies>
+    <dependency>
+      <groupId>org.jetbrains.kotlin</groupId>
+      <artifactId>kotlin-stdlib</artifactId>
+      <version>${stdlib.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.jetbrains.kotlinx</groupId>
+      <artifactId>kotlinx-coroutines-core-jvm</artifactId>
+      <version>${coroutines.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>net.java.dev.jna</groupId>
+      <artifactId>jna</artifactId>
+      <version>${jna.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.jetbrains.kotlin</groupId>
+      <artifactId>kotlin-test-junit</artifactId>
+      <version>${stdlib.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <!-- These are the classes of the oldest supported Android, so that a newer API does not compile. -->
+    <dependency>
+      <groupId>org.robolectric</groupId>
+      <artifactId>android-all</artifactId>
+      <version>8.0.0_r4-robolectric-r1</version>
+      <scope>provided</scope>
+    </dependency>
+  </dependencies>
+
+  <build>
+    <directory>${project.basedir}/../../target/kotlin/build</directory>
+    <plugins>
+      <plugin>
+        <groupId>org.jetbrains.kotlin</groupId>
+        <artifactId>kotlin-maven-plugin</artifactId>
+        <version>2.4.21</version>
+        <executions>
+          <execution>
+            <id>sdk</id>
+            <configuration>
+              <!-- Later versions of ByteBuffer have methods that Android lacks. -->
+              <jdkRelease>1.8</jdkRelease>
+              <sourceDirs>
+                <dir>src/main/kotlin</dir>
+                <dir>${project.build.directory}/bindings</dir>
+              </sourceDirs>
+            </configuration>
+          </execution>
+          <execution>
+            <id>tests</id>
+            <configuration>
+              <sourceDirs>
+                <dir>src/test/kotlin</dir>
+                <dir>${project.build.directory}/guide</dir>
+              </sourceDirs>
+            </configuration>
+          </execution>
+        </executions>
+      </plugin>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.11.0</version>
+        <configuration>
+          <outputFile>${project.build.directory}/classpath</outputFile>
+          <excludeScope>provided</excludeScope>
+        </configuration>
+      </plugin>
+      <plugin>
+        <groupId>com.github.gantsign.maven</groupId>
+        <artifactId>ktlint-maven-plugin</artifactId>
+        <version>3.7.1</version>
+        <configuration>
+          <sourceRoots>
+            <root>${project.basedir}</root>
+          </sourceRoots>
+          <includeTestSources>false</includeTestSources>
+        </configuration>
+      </plugin>
+    </plugins>
+  </build>
+</project>

@@ -1,0 +1,62 @@
+// Tells a client about changes of the network and of the app's visibility.
+
+package dev.chat.android
+
+import android.content.Context
+import android.net.ConnectivityManager
+import android.net.LinkProperties
+import android.net.Network
+import android.util.Log
+import dev.chat.Chat
+import dev.chat.ChatException
+import dev.chat.statuses
+import kotlinx.coroutines.CoroutineExceptionHandler
+import kotlinx.coroutines.CoroutineScope
+import kotlinx.coroutines.CoroutineStart.UNDISPATCHED
+import kotlinx.coroutines.SupervisorJob
+import kotlinx.coroutines.cancel
+import kotlinx.coroutines.channels.awaitClose
+import kotlinx.coroutines.flow.callbackFlow
+import kotlinx.coroutines.flow.collect
+import kotlinx.coroutines.flow.conflate
+import kotlinx.coroutines.launch
+
+/** Android may freeze an app 10 seconds after it has become a cached process. */
+private const val FLUSH_MS = 5_000u
+
+/** Forwards the changes until the client is closed or has signed out. */
+internal fun Chat.followLifecycle(context: Context) {
+    val logFailure = CoroutineExceptionHandler { _, error ->
+        if (error !is ChatException.Closed) Log.w("chatd", "A change of the lifecycle was not applied.", error)
+    }
+    val scope = CoroutineScope(SupervisorJob() + logFailure)
+    // Without a dispatch, a suspension cannot overtake a later call of resume.
+    scope.launch(start = UNDISPATCHED) {
+        Foreground.isVisible.collect { isVisible ->
+            if (isVisible) resume() else scope.launch(start = UNDISPATCHED) { suspend(FLUSH_MS) }
+        }
+    }
+    scope.launch { networkChanges(context).conflate().collect { networkChanged() } }
+    scope.launch { statuses().collect() }.invokeOnCompletion { scope.cancel() }
+}
+
+/** Emits when the default network or its addresses change. */
+private fun networkChanges(context: Context) = callbackFlow {
+    val manager = context.getSystemService(ConnectivityManager::class.java)
+    val callback = object : ConnectivityManager.NetworkCallback() {
+        private var last = manager.activeNetwork?.let { it to manager.getLinkProperties(it)?.linkAddresses }
+
+        // Android also calls this after each onAvailable.
+        override fun onLinkPropertiesChanged(network: Network, properties: LinkProperties) {
+            val current = network to properties.linkAddresses
+            if (current != last) trySend(Unit)
+            last = current
+        }
+
+        override fun onLost(network: Network) {
+            last = null
+        }
+    }
+    manager.registerDefaultNetworkCallback(callback)
+    awaitClose { manager.unregisterNetworkCallback(callback) }
+}
