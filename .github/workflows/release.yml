@@ -1,4 +1,5 @@
-# Publishes what `cargo xtask release` writes. CONTRIBUTING.md lists the variable and the secrets.
+# Publishes what `cargo xtask release` writes, and the Android and Swift packages.
+# CONTRIBUTING.md lists the variable and the secrets.
 name: Release
 
 on:
@@ -72,9 +73,48 @@ jobs:
           path: target/publish
           overwrite: true
 
+  android:
+    needs: check
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      # The runner has JDK 17, Maven and an NDK in ANDROID_NDK_HOME.
+      - name: Build the AAR
+        run: |
+          rustup toolchain install
+          client/kotlin/android.sh
+      - uses: actions/upload-artifact@v6
+        with:
+          name: android
+          path: target/publish/chatd-android-*
+          if-no-files-found: error
+          overwrite: true
+
+  apple:
+    needs: check
+    runs-on: macos-15
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build the Swift package
+        run: |
+          rustup toolchain install
+          client/swift/apple.sh
+      - uses: actions/upload-artifact@v6
+        with:
+          name: apple
+          path: target/publish/chatd-swift-*.zip
+          if-no-files-found: error
+          overwrite: true
+
   # Only this job can sign and publish, and it runs no code of a dependency.
   release:
-    needs: build
+    needs: [build, android, apple]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -95,6 +135,7 @@ jobs:
           mv amd64 publish
           cd publish
           mv ../arm64/*-linux-aarch64.tar.gz ../arm64/*.spdx.json .
+          mv ../android/chatd-android-* ../apple/chatd-swift-*.zip .
           for image in *-image.tar; do
             mv "../arm64/$image" "${image%.tar}-arm64.tar"
           done
