@@ -101,7 +101,7 @@ impl Chat {
         options: ChatOptions,
     ) -> Result<Self, ChatError> {
         check_name(user)?;
-        options.for_client(0)?;
+        drop(options.for_client(user, 0)?);
         if directory.is_empty() || options.device == Some(0) {
             return Err(ChatError::invalid(
                 "the directory must not be empty, and the device must not be 0",
@@ -174,7 +174,7 @@ impl Chat {
     /// Opens a view of the newest 50 replies to a message.
     #[must_use]
     pub fn thread(&self, conversation: u64, root: i64) -> Timeline {
-        Timeline::new(&self.shared, conversation, root, None)
+        Timeline::new(&self.shared, conversation, root.max(1), None)
     }
 
     /// Reports that the device has another network.
@@ -208,18 +208,21 @@ impl Chat {
     }
 
     /// Revokes the device, and deletes its messages, keys and outbox. They are deleted even if the server cannot be
-    /// reached. That is an error, and the user should then revoke the device from another one.
+    /// reached. That is an error, and the user should then revoke the device from another one. Once it has begun, it
+    /// goes on even if it is cancelled.
     pub async fn sign_out(&self) -> Result<(), ChatError> {
-        let revoked = self
-            .online(async |link, _| Ok(link.client.sign_out().await?))
-            .await;
-        self.set_mode(Mode::Close);
-        let shared = Arc::clone(&self.shared);
-        run(async move {
+        if *self.mode.borrow() == Mode::Close {
+            return Err(ChatError::Closed);
+        }
+        self.set_mode(Mode::Run);
+        let (shared, mode) = (Arc::clone(&self.shared), self.mode.clone());
+        let task = RUNTIME.spawn(async move {
+            let revoked = async { Ok(shared.online_soon().await?.client.sign_out().await?) }.await;
+            mode.send_replace(Mode::Close);
             shared.until(|it| it.status == Status::Closed).await;
             let _lock = shared.directory.lock().await?;
             shared.directory.erase(&shared.store).and(revoked)
-        })
-        .await
+        });
+        task.await.unwrap_or(Err(ChatError::Closed))
     }
 }

@@ -81,7 +81,7 @@ impl ChatError {
     }
 
     /// Whether the database cannot be used now, which ends the session.
-    pub(crate) const fn is_fatal(&self) -> bool {
+    pub(crate) const fn ends_session(&self) -> bool {
         matches!(
             self,
             Self::DiskFull { .. } | Self::Corrupt { .. } | Self::Storage { .. } | Self::Closed

@@ -70,8 +70,8 @@ pub(crate) struct Loaded {
     pub(crate) low: i64,
     pub(crate) high: i64,
     pub(crate) newest: Option<i64>,
-    /// The conversation's count of resets at that time.
-    pub(crate) resets: u64,
+    /// The conversation's count of invalidations at that time.
+    pub(crate) invalidations: u64,
 }
 
 impl Link {
@@ -153,6 +153,11 @@ impl Link {
         })
     }
 
+    /// The server's id of a queued file. A restored copy of the directory has another, because it has another key.
+    pub(crate) fn upload_id(&self, id: u64) -> u64 {
+        (id ^ self.client.device().0).max(1)
+    }
+
     pub(crate) fn page_entries(&self) -> u32 {
         self.page_entries.load(Ordering::Relaxed)
     }
@@ -220,11 +225,11 @@ impl Link {
         };
         Ok(store
             .write(|db| db.store_page(&request, page))?
-            .map(|resets| Loaded {
+            .map(|invalidations| Loaded {
                 low,
                 high,
                 newest,
-                resets,
+                invalidations,
             }))
     }
 

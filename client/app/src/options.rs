@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_client::{Config, Endpoint, Token, Trust};
+use chat_wire::limits::NAME_BYTES;
 
 use crate::error::{ChatError, Result};
 
@@ -90,16 +92,41 @@ impl ChatOptions {
         ) * 1000
     }
 
-    pub(crate) fn for_client(&self, device: u64) -> Result<(Config, chat_client::Options)> {
+    /// The future resolves if the source returns another user's token, which is then not used.
+    pub(crate) fn for_client(
+        &self,
+        user: &str,
+        device: u64,
+    ) -> Result<(
+        Config,
+        chat_client::Options,
+        impl Future<Output = ChatError> + use<>,
+    )> {
         let endpoint = self.address.parse().map_err(ChatError::invalid)?;
         let mut config = Config::new(endpoint, Token::Fixed(String::new()), device);
         config.others.extend(Endpoint::behind_proxy(&self.address));
         config.device_name.clone_from(&self.device_name);
         config.auto_ack = false;
-        let tokens = Arc::clone(&self.tokens);
+        let (tokens, user, (report, mut reports)) = (
+            Arc::clone(&self.tokens),
+            user.to_owned(),
+            tokio::sync::mpsc::channel(1),
+        );
         let mut options = chat_client::Options::default().token_source(move || {
-            let tokens = Arc::clone(&tokens);
-            async move { tokens.token().await }
+            let (tokens, user, report) = (Arc::clone(&tokens), user.clone(), report.clone());
+            async move {
+                let token = tokens.token().await?;
+                let Some(other) =
+                    subject(&token).filter(|it| *it != user && it.len() <= NAME_BYTES)
+                else {
+                    return Ok(token);
+                };
+                let error = ChatError::WrongUser {
+                    reason: format!("the token is for {other:?}, and the directory for {user:?}"),
+                };
+                drop(report.try_send(error.clone()));
+                Err(error)
+            }
         });
         if let Some(path) = &self.ca_file {
             config.trust = Trust::CaFile(path.into());
@@ -111,6 +138,26 @@ impl ChatOptions {
                     .map_err(|error| error.to_string())
             });
         }
-        Ok((config, options))
+        Ok((config, options, async move {
+            match reports.recv().await {
+                Some(error) => error,
+                None => std::future::pending().await,
+            }
+        }))
+    }
+}
+
+/// The user whom a token names. WELCOME says that too, but a session with another user's cursor may get none.
+fn subject(token: &str) -> Option<String> {
+    if let Some(name) = token.trim().strip_prefix("dev:") {
+        return Some(name.rsplit_once('@').map_or(name, |it| it.0).to_owned());
+    }
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    match serde_json::from_slice::<serde_json::Value>(&claims)
+        .ok()?
+        .get("sub")?
+    {
+        serde_json::Value::String(name) => Some(name.clone()),
+        number => number.as_u64().map(|it| it.to_string()),
     }
 }

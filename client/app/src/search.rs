@@ -10,7 +10,7 @@ use chat_wire::{
 use tokio::sync::Mutex;
 
 use crate::{
-    entry::Entry,
+    entry::{Content, Entry},
     error::{ChatError, Result},
     runtime::run,
     shared::{Shared, Status},
@@ -173,14 +173,19 @@ impl State {
             else {
                 break;
             };
-            found.extend(self.shared.store.read(|db| {
-                let renderer = Renderer::new(db, db.row(conversation)?);
-                match remote {
-                    Some(_) if renderer.row.is_encrypted => Ok(None),
-                    Some(stored) => Ok(renderer.entries([stored])?.pop()),
-                    None => renderer.by_id(id),
-                }
-            })?);
+            found.extend(
+                self.shared
+                    .store
+                    .read(|db| {
+                        let renderer = Renderer::new(db, db.row(conversation)?);
+                        match remote {
+                            Some(_) if renderer.row.is_encrypted => Ok(None),
+                            Some(stored) => Ok(renderer.entries([stored])?.pop()),
+                            None => renderer.by_id(id),
+                        }
+                    })?
+                    .filter(|it| !matches!(it.content, Content::Deleted | Content::Blocked)),
+            );
         }
         Ok(Some(found).filter(|it| !it.is_empty()))
     }

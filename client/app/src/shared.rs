@@ -169,7 +169,7 @@ impl Retries {
     /// Returns the value of a success. It pauses after a failure, unless that ends the session.
     pub(crate) async fn check<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {
-            Err(error) if !error.is_fatal() => {
+            Err(error) if !error.ends_session() => {
                 tracing::debug!(%error, "a background request has failed, and is repeated");
                 tokio::time::sleep(self.next_pause()).await;
                 Ok(None)

@@ -29,6 +29,9 @@ use crate::{
 /// For this long, the HELLO of a process that was killed can still replace the first session.
 const LATE_HELLO: Duration = Duration::from_secs(15);
 
+/// After a session of this length, the backoff begins again.
+const HEALTHY_SESSION: Duration = Duration::from_secs(20);
+
 /// What the application wants.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mode {
@@ -86,17 +89,21 @@ async fn run_sessions(
 ) -> Infallible {
     let (mut retries, mut began) = (Retries::default(), Some(Instant::now()));
     loop {
+        let session_began = Instant::now();
         let Err(error) = run_session(shared, file_lock).await;
+        if session_began.elapsed() > HEALTHY_SESSION {
+            retries = Retries::default();
+        }
         mode.mark_unchanged();
         end_session(shared).await;
-        let may_pass = match &error {
+        let is_retryable = match &error {
             ChatError::WrongUser { .. } | ChatError::Corrupt { .. } => false,
             _ if error.has_code(Code::Replaced) => {
                 began.take().is_some_and(|at| at.elapsed() < LATE_HELLO)
             }
             _ => !error.is_final() || error.has_code(Code::TokenExpired),
         };
-        shared.set_status(if may_pass {
+        shared.set_status(if is_retryable {
             Status::Offline { error }
         } else {
             Status::Stopped { error }
@@ -104,7 +111,7 @@ async fn run_sessions(
         let resumed =
             async { while mode.changed().await.is_ok() && *mode.borrow() != Mode::Run {} };
         tokio::select! {
-            () = sleep(retries.next_pause()), if may_pass => {}
+            () = sleep(retries.next_pause()), if is_retryable => {}
             () = resumed => retries = Retries::default(),
         }
     }
@@ -114,7 +121,8 @@ async fn run_session(shared: &Shared, file_lock: &mut Option<File>) -> Result<In
     if file_lock.is_none() {
         *file_lock = Some(shared.directory.lock().await?);
     }
-    let (mut config, options) = shared.options.for_client(shared.device)?;
+    let (mut config, options, wrong_token) =
+        shared.options.for_client(&shared.name, shared.device)?;
     config.start = shared
         .store
         .read(|db| db.cursor())?
@@ -134,6 +142,7 @@ async fn run_session(shared: &Shared, file_lock: &mut Option<File>) -> Result<In
         std::future::pending().await
     };
     let (ended, ..) = select_all([
+        wrong_token.map(Err).boxed(),
         first_connection.boxed(),
         inbox::run(shared, &link, events).boxed(),
         sending::run(shared).boxed(),

@@ -65,8 +65,12 @@ impl Chat {
             ..MediaReference::default()
         };
         run(async move {
+            let (file, row) = (open(&path)?, shared.store.read(|db| db.row(conversation))?);
+            if row.is_encrypted && file.metadata()?.len() > chat_e2ee::ATTACHMENT_BYTES {
+                return Err(ChatError::invalid("an encrypted file has at most 100 MiB"));
+            }
             let id = rand::random_range(1..=u64::MAX);
-            media.size_bytes = shared.directory.write_upload(id, false, open(&path)?)?;
+            media.size_bytes = shared.directory.write_upload(id, false, file)?;
             let queued = new_message(Content::Media(media), options).and_then(|mut item| {
                 item.upload = Some(id);
                 shared

@@ -37,6 +37,16 @@ fn check_mentions(users: &[u64]) -> Result<()> {
 
 pub(super) fn new_message(content: Content, options: SendOptions) -> Result<Item> {
     check_mentions(&options.mentions)?;
+    if options
+        .thread
+        .iter()
+        .chain(&options.reply_to)
+        .any(|it| *it <= 0)
+    {
+        return Err(ChatError::invalid(
+            "a reply needs the `id` of a message that the server has accepted",
+        ));
+    }
     let mut item = Item::default();
     item.stored.thread = options.thread.unwrap_or(0);
     item.stored.entry.event.what = Some(What::Message(frame::Message {

@@ -89,27 +89,34 @@ fn render(shared: &Shared, conversation: u64, stored: Option<Stored>) -> Result<
 
 #[cfg_attr(feature = "ffi", uniffi::export)]
 impl Chat {
-    /// Says that the user has seen a conversation up to this entry.
+    /// Says that the user has seen a conversation up to this entry. The id 0 of a queued message covers all stored ones.
     pub async fn mark_seen(&self, conversation: u64, message: i64) -> Result<(), ChatError> {
-        self.write(move |db, shared| {
-            db.change(conversation, |row| {
-                db.raise_seen(row, db.last_incoming_id(row, message)?.unwrap_or(0))?;
-                // The server also counts what no timeline shows, such as an encrypted reaction or an erased message.
-                if let Some(last) = db.last_id(row)?.filter(|it| *it <= message) {
-                    db.raise_seen(
-                        row,
-                        if row.unread > 0 {
-                            last
-                        } else {
-                            row.last_incoming
-                        },
-                    )?;
-                }
-                if let Some(link) = shared.link().filter(|_| row.seen > row.confirmed_seen) {
-                    link.client.mark(ConversationId(conversation), row.seen);
-                }
-                Ok(())
-            })
+        let (shared, message) = (
+            Arc::clone(&self.shared),
+            if message == 0 { i64::MAX } else { message },
+        );
+        run(async move {
+            let unconfirmed = shared.store.write(|db| {
+                db.change(conversation, |row| {
+                    db.raise_seen(row, db.last_incoming_id(row, message)?.unwrap_or(0))?;
+                    // The server also counts what no timeline shows, such as an encrypted reaction or an erased message.
+                    if let Some(last) = db.last_id(row)?.filter(|it| *it <= message) {
+                        db.raise_seen(
+                            row,
+                            if row.unread > 0 {
+                                last
+                            } else {
+                                row.last_incoming
+                            },
+                        )?;
+                    }
+                    Ok((row.seen > row.confirmed_seen).then_some(row.seen))
+                })
+            })?;
+            if let (Some(link), Some(seen)) = (shared.link(), unconfirmed) {
+                link.client.mark(ConversationId(conversation), seen);
+            }
+            Ok(())
         })
         .await
     }

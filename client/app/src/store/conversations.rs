@@ -1,5 +1,7 @@
 //! The table of conversations, with their drafts and read marks.
 
+use chat_wire::ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId};
+
 use super::{
     Db,
     records::{Item, Row},
@@ -9,6 +11,20 @@ use crate::{conversation::Flag, error::Result, runtime::now_ms};
 
 /// A conversation with a queued message sorts above every message id.
 const QUEUED_PLACE: i64 = i64::MAX - (1 << 40);
+
+fn place_of(item: &Item) -> i64 {
+    let since_epoch_ms = item
+        .stored
+        .entry
+        .event
+        .ts_ms
+        .saturating_sub(MSG_ID_EPOCH_MS)
+        .min(MSG_ID_MAX_MS);
+    match item.failure {
+        Some(_) => MsgId::new(since_epoch_ms, ShardId(0), 0).0,
+        None => QUEUED_PLACE + item.number(),
+    }
+}
 
 impl Db<'_> {
     /// The conversation, which is empty if nothing is known of it.
@@ -21,7 +37,7 @@ impl Db<'_> {
             .pop();
         Ok(row.unwrap_or_else(|| Row {
             id,
-            checked_ms: now_ms(),
+            revalidated_ms: now_ms(),
             ..Row::default()
         }))
     }
@@ -44,12 +60,12 @@ impl Db<'_> {
     }
 
     fn save_row(&self, row: &Row) -> Result<()> {
-        let queued = self.last_queued(row)?.map(|it| QUEUED_PLACE + it.number());
+        let queued = self.last_queued(row)?.map(|it| place_of(&it));
         let is_shown = row.is_listed || !self.draft(row.id, 0)?.is_empty();
         let place = queued.or(self.last_id(row)?).or(is_shown.then_some(0));
         let is_pinned = row.flags.iter().any(|it| it == Flag::Pinned.key());
         let sql = "INSERT INTO conversations VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7) ON CONFLICT DO UPDATE
-            SET is_pinned = ?2, place = ?3, is_stale = ?4, has_unconfirmed_mark = ?5, checked_ms = ?6, body = ?7
+            SET is_pinned = ?2, place = ?3, is_stale = ?4, has_unconfirmed_mark = ?5, revalidated_ms = ?6, body = ?7
             WHERE body != ?7 OR place IS NOT ?3";
         let (is_stale, is_unconfirmed) = (row.list_reads_due > 0, row.seen > row.confirmed_seen);
         self.execute(
@@ -60,16 +76,20 @@ impl Db<'_> {
                 place,
                 is_stale,
                 is_unconfirmed,
-                row.checked_ms,
+                row.revalidated_ms,
                 with_checksum(row),
             ),
         )
     }
 
-    /// The user's newest message whose event has not arrived.
+    /// The user's newest message whose event has not arrived, unless it was refused and a newer one has.
     pub(crate) fn last_queued(&self, row: &Row) -> Result<Option<Item>> {
         let sql = "SELECT body FROM outbox WHERE conversation = ? AND target = 0 ORDER BY number DESC LIMIT 1";
-        Ok(self.bodies(sql, [row.key()])?.pop())
+        let Some(item) = self.bodies::<Item>(sql, [row.key()])?.pop() else {
+            return Ok(None);
+        };
+        let is_outdated = item.failure.is_some() && self.last_id(row)? > Some(place_of(&item));
+        Ok((!is_outdated).then_some(item))
     }
 
     pub(crate) fn last_id(&self, row: &Row) -> Result<Option<i64>> {
@@ -101,7 +121,7 @@ impl Db<'_> {
 
     /// A conversation whose last comparison with the server is further than this from now, in either direction.
     pub(crate) fn unchecked(&self, interval_ms: i64) -> Result<Option<Row>> {
-        let sql = "SELECT body FROM conversations WHERE checked_ms < ?1 - ?2 OR checked_ms > ?1 + ?2 LIMIT 1";
+        let sql = "SELECT body FROM conversations WHERE revalidated_ms < ?1 - ?2 OR revalidated_ms > ?1 + ?2 LIMIT 1";
         Ok(self.bodies(sql, [now_ms(), interval_ms])?.pop())
     }
 

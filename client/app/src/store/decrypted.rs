@@ -68,7 +68,9 @@ impl Db<'_> {
         };
         let Some(old) = self.stored(row, id)? else {
             // An erasure has deleted a message that was an edit or a reaction.
-            let is_erasure = copy.deleted && copy.sender_name.is_empty();
+            let is_erasure = copy.deleted
+                && copy.sender_name.is_empty()
+                && row.erased_users.get(&copy.sender) < Some(&id);
             return if is_erasure {
                 self.erase_reactions(row, copy.sender)
             } else {
@@ -117,10 +119,7 @@ impl Db<'_> {
     }
 
     fn erase_reactions(&self, row: &mut Row, user: u64) -> Result<()> {
-        if row.erased_users.contains(&user) {
-            return Ok(());
-        }
-        row.erased_users.push(user);
+        row.erased_users.insert(user, row.decrypted_to);
         for id in self.all_ids(row, 0, &(0..=i64::MAX))? {
             let Some(old) = self.stored(row, id)? else {
                 continue;

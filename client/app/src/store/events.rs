@@ -65,7 +65,7 @@ impl Db<'_> {
         })
     }
 
-    fn changes_me(&self, event: &Stored, kinds: [Change; 2]) -> bool {
+    pub(super) fn changes_me(&self, event: &Stored, kinds: [Change; 2]) -> bool {
         event.notice().is_some_and(|it| {
             kinds.contains(&it.kind()) && it.members.iter().any(|it| it.user == self.me)
         })
@@ -105,7 +105,7 @@ impl Db<'_> {
                 row.ask_list();
             }
         } else if new.id() > row.seen {
-            let (is_incoming, is_mention) = new.weight(self.me);
+            let (is_incoming, is_mention) = new.is_incoming_and_mention(self.me);
             row.unread += u64::from(is_incoming);
             row.mentions += u64::from(is_mention);
         }
@@ -120,7 +120,7 @@ impl Db<'_> {
             row.left_seq = event.group_seq;
             self.drop_history(row)?;
         } else if is_in_inbox && self.changes_me(new, [Change::Created, Change::Added]) {
-            (row.complete_from, row.resets) = (None, row.resets + 1);
+            (row.complete_from, row.invalidations) = (None, row.invalidations + 1);
             row.group_seq = row.group_seq.max(event.group_seq);
             row.ask_list();
         }
@@ -252,14 +252,15 @@ impl Db<'_> {
                     row.confirmed_seen,
                 ) = (0, 0, 0, 0);
                 let queued = self.ciphertexts(row.id, u32::MAX)?;
-                row.kept_to = queued
+                row.restored_to = queued
                     .iter()
                     .map(|(_, it)| it.id())
                     .fold(row.decrypted_to, i64::max);
                 row.is_listed &= !row.is_encrypted;
             }
             if row.is_encrypted {
-                (row.checked_ms, row.checked_to, row.resets) = (0, 0, row.resets + 1);
+                (row.revalidated_ms, row.revalidated_to, row.invalidations) =
+                    (0, 0, row.invalidations + 1);
                 row.ask_list();
                 return Ok(());
             }
@@ -312,7 +313,7 @@ impl Db<'_> {
                 id: group,
                 is_deleted: true,
                 is_encrypted: row.is_encrypted,
-                resets: row.resets + 1,
+                invalidations: row.invalidations + 1,
                 ..Row::default()
             };
             Ok(())

@@ -51,6 +51,9 @@ impl Db<'_> {
             self.set_encrypted(row)?;
         }
         row.is_channel |= listed.channel;
+        if !row.is_listed {
+            row.ask_list();
+        }
         (row.is_listed, row.is_kind_known) = (true, true);
         row.peer_delivered = row.peer_delivered.max(listed.peer_delivered_up_to);
         row.peer_seen = row.peer_seen.max(listed.peer_seen_up_to);
@@ -66,11 +69,11 @@ impl Db<'_> {
         let is_erased = listed.name.is_empty() && !row.name.is_empty();
         // The list shows a channel's newest message, whatever notices follow it.
         let newest = self
-            .newest(row, 0, row.kept_to + 1..=i64::MAX, 1)?
+            .newest(row, 0, row.restored_to + 1..=i64::MAX, 1)?
             .pop()
             .filter(|it| !row.is_channel || it.notice().is_none());
         if is_erased || last.as_ref().map(Stored::id) < newest.map(|it| it.id()) {
-            row.checked_ms = 0;
+            row.revalidated_ms = 0;
         }
         (row.name, row.list_reads_due, row.confirmed_seen) = (listed.name, 0, listed.seen_up_to);
         (row.inbox_seq, row.group_seq) = (inbox_head, row.group_seq.max(listed.group_seq));
@@ -91,7 +94,7 @@ impl Db<'_> {
         self.change(conversation, |row| {
             row.list_reads_due = row.list_reads_due.saturating_sub(1);
             if row.list_reads_due == 0 && std::mem::take(&mut row.is_listed) {
-                row.checked_ms = 0;
+                row.revalidated_ms = 0;
                 row.name.clear();
                 if !row.is_encrypted {
                     (row.unread, row.mentions) = (0, 0);

@@ -84,7 +84,8 @@ impl Db<'_> {
         }
         self.recount(row, old, -1);
         self.recount(row, Some(new), 1);
-        let (event, (is_incoming, is_mention)) = (&new.entry.event, new.weight(self.me));
+        let (event, (is_incoming, is_mention)) =
+            (&new.entry.event, new.is_incoming_and_mention(self.me));
         let seq = if row.is_channel {
             event.group_seq
         } else {
@@ -118,7 +119,7 @@ impl Db<'_> {
     /// The device counts the unread messages of an encrypted group, because only it can tell them from reactions.
     fn recount(&self, row: &mut Row, stored: Option<&Stored>, sign: i64) {
         if let Some(stored) = stored.filter(|it| row.is_encrypted && it.id() > row.seen) {
-            let (is_incoming, is_mention) = stored.weight(self.me);
+            let (is_incoming, is_mention) = stored.is_incoming_and_mention(self.me);
             row.unread = row
                 .unread
                 .saturating_add_signed(sign * i64::from(is_incoming));
@@ -130,7 +131,7 @@ impl Db<'_> {
 
     /// Drops the stored history, which views then read again.
     pub(super) fn drop_history(&self, row: &mut Row) -> Result<()> {
-        (row.complete_from, row.resets) = (None, row.resets + 1);
+        (row.complete_from, row.invalidations) = (None, row.invalidations + 1);
         row.ask_list();
         self.execute("DELETE FROM messages WHERE conversation = ?", [row.key()])
     }

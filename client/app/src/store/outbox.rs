@@ -1,5 +1,7 @@
 //! The table of the user's messages and operations, from when they are queued until their events arrive.
 
+use chat_client::Code;
+
 use super::{
     Db,
     jobs::Job,
@@ -64,6 +66,11 @@ impl Db<'_> {
         )
     }
 
+    /// The newest messages, newest first.
+    pub(crate) fn newest_items(&self, row: &Row, limit: u32) -> Result<Vec<Item>> {
+        self.bodies("SELECT body FROM outbox WHERE conversation = ? AND target = 0 ORDER BY number DESC LIMIT ?", (row.key(), limit))
+    }
+
     pub(crate) fn has_failure(&self, row: &Row) -> Result<bool> {
         Ok(self
             .number(
@@ -107,9 +114,19 @@ impl Db<'_> {
             return Ok(());
         };
         match answer {
-            // The backup has the message, or a version of it. Otherwise its event follows.
-            Ok(_) if item.is_resubmission => return self.remove_item(&item),
-            Err(error) if item.is_resubmission && error.has_code(chat_client::Code::Conflict) => {
+            // The message has expired, or a restore has lost it.
+            Err(error) if item.stored.is_deletion() && error.has_code(Code::NotFound) => {
+                return self.change(item.conversation(), |row| {
+                    if let Some(old) =
+                        self.stored(row, item.stored.operation().map_or(0, |it| it.target))?
+                    {
+                        self.discard(row, &old)?;
+                    }
+                    self.delete_item(&item)
+                });
+            }
+            // The backup has another version of the message.
+            Err(error) if item.is_resubmission && error.has_code(Code::Conflict) => {
                 return self.remove_item(&item);
             }
             Ok(id) => {
@@ -123,6 +140,7 @@ impl Db<'_> {
                     None
                 };
                 item.failure = Some(error.to_string());
+                return self.change(item.conversation(), |_| self.save_item(&item));
             }
         }
         self.save_item(&item)

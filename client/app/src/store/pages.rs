@@ -3,6 +3,7 @@
 use std::{collections::HashSet, ops::RangeInclusive, sync::Arc};
 
 use chat_client::DetailedEvent;
+use chat_wire::frame::group_change::Kind;
 
 use super::{
     Db, Journal,
@@ -48,10 +49,12 @@ impl Db<'_> {
         Ok(self.cursor()?.is_some_and(|it| it.generation == generation))
     }
 
-    /// Returns the conversation's count of resets, or nothing if the page is outdated.
+    /// Returns the conversation's count of invalidations, or nothing if the page is outdated.
     pub(crate) fn store_page(&self, request: &Request, mut page: Page) -> Result<Option<u64>> {
         self.change(request.row.id, |row| {
-            if row.resets != request.row.resets || !self.is_generation(page.generation)? {
+            if row.invalidations != request.row.invalidations
+                || !self.is_generation(page.generation)?
+            {
                 return Ok(None);
             }
             let events = Vec::from_iter(
@@ -66,13 +69,19 @@ impl Db<'_> {
             let later = Vec::from_iter(lock(&request.journal.events).drain(..).map(Stored::of));
             let present: HashSet<i64> = events.iter().chain(&later).map(Stored::id).collect();
             let first = events.first().map(Stored::id);
+            // A history that begins with the user's addition says nothing about what a restore has lost before it.
+            let is_rejoin = events
+                .first()
+                .is_some_and(|it| self.changes_me(it, [Kind::Created, Kind::Added]));
             for id in self.all_ids(row, page.thread, &page.ids)? {
-                if !present.contains(&id)
+                if !(present.contains(&id) || is_rejoin && id <= row.restored_to)
                     && let Some(old) = self.stored(row, id)?
                     && is_gone(row, request, &page, first, &old)
                 {
                     self.discard(row, &old)?;
-                    row.ask_list();
+                    if row.unread > 0 && id > row.seen || self.last_id(row)? < Some(id) {
+                        row.ask_list();
+                    }
                 }
             }
             for event in events {
@@ -89,7 +98,7 @@ impl Db<'_> {
             {
                 row.extend_to(*page.ids.start());
             }
-            Ok(Some(row.resets))
+            Ok(Some(row.invalidations))
         })
     }
 
@@ -112,8 +121,57 @@ fn is_gone(row: &Row, request: &Request, page: &Page, first: Option<i64>, old: &
     match old.id() {
         id if page.thread != 0 || id > request.last_id => false,
         // These can only expire.
-        id if id <= row.kept_to => begins_history && first.map_or(row.is_listed, |it| it > id),
+        id if id <= row.restored_to => begins_history && first.map_or(row.is_listed, |it| it > id),
         id if old.notice().is_some() => begins_history && first.is_none_or(|it| it > id),
         _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ChatOptions, store::opening::Directory};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn events_that_overtake_a_page_win() -> Result<()> {
+        let event = |id: i64, what: &str| {
+            let json = format!(
+                r#"{{"conversation": 7, "sender": 7, "inboxSeq": {id}, "msgId": {id}, {what}}}"#
+            );
+            DetailedEvent::new(serde_json::from_str(&json).unwrap(), Default::default())
+        };
+        let message = |id| event(id, r#""message": {"content": {"text": "old"}}"#);
+        let folder = tempfile::tempdir()?;
+        let directory = Directory(folder.path().into());
+        let (store, _) = directory.open(
+            &directory.lock().await?,
+            1,
+            &ChatOptions::new("", String::new()),
+        )?;
+        store.write(|db| {
+            db.store_cursor(&Default::default())?;
+            let request = db.begin_request(7)?;
+            db.store_event(event(
+                3,
+                r#""operation": {"target": 1, "edited": {"content": {"text": "new"}}}"#,
+            ))?;
+            db.store_event(event(4, r#""operation": {"target": 2, "deleted": {}}"#))?;
+            db.store_event(message(5))?;
+            db.store_page(
+                &request,
+                Page {
+                    thread: 0,
+                    ids: 0..=i64::MAX,
+                    events: vec![message(1), message(2)],
+                    generation: 0,
+                },
+            )?;
+            let stored = db.newest(&db.row(7)?, 0, 0..=i64::MAX, 9)?;
+            assert_eq!(
+                Vec::from_iter(stored.iter().map(|it| (it.id(), it.entry.event.as_of_seq))),
+                [(5, 0), (1, 3)]
+            );
+            Ok(())
+        })
     }
 }

@@ -60,7 +60,7 @@ pub(crate) struct Row {
     pub(crate) complete_from: Option<i64>,
     /// It rises when what was read from the server no longer holds.
     #[prost(uint64, tag = "19")]
-    pub(crate) resets: u64,
+    pub(crate) invalidations: u64,
     /// The last event of an encrypted group that was processed.
     #[prost(int64, tag = "20")]
     pub(crate) decrypted_to: i64,
@@ -69,19 +69,19 @@ pub(crate) struct Row {
     pub(crate) last_incoming: i64,
     /// A restore of the cluster may have lost the messages up to here, whose decrypted copies stay.
     #[prost(int64, tag = "22")]
-    pub(crate) kept_to: i64,
+    pub(crate) restored_to: i64,
     /// When all stored messages were last compared with the server's.
     #[prost(int64, tag = "23")]
-    pub(crate) checked_ms: i64,
+    pub(crate) revalidated_ms: i64,
     /// How far the next comparison has come.
     #[prost(int64, tag = "24")]
-    pub(crate) checked_to: i64,
+    pub(crate) revalidated_to: i64,
     /// The keys of the flags that are set.
     #[prost(string, repeated, tag = "25")]
     pub(crate) flags: Vec<String>,
-    /// The users whose encrypted reactions were removed after their erasure.
-    #[prost(fixed64, repeated, tag = "26")]
-    pub(crate) erased_users: Vec<u64>,
+    /// The users whose encrypted reactions were removed after an erasure, each with the last event at that time.
+    #[prost(btree_map = "fixed64, int64", tag = "26")]
+    pub(crate) erased_users: std::collections::BTreeMap<u64, i64>,
     /// The beginning of the last scan of the server's list that has found it.
     #[prost(int64, tag = "27")]
     pub(crate) scan_ms: i64,
@@ -234,7 +234,7 @@ impl Stored {
     }
 
     /// Whether it counts as unread until it is seen, and as a mention.
-    pub(crate) fn weight(&self, me: u64) -> (bool, bool) {
+    pub(crate) fn is_incoming_and_mention(&self, me: u64) -> (bool, bool) {
         let event = &self.entry.event;
         let is_message =
             self.message().is_some() || event.what.is_none() && self.entry.problem.is_some();

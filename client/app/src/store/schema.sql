@@ -7,13 +7,13 @@ CREATE TABLE conversations (
     place INTEGER, -- It orders the list, and is NULL for a conversation that the list omits.
     is_stale INTEGER NOT NULL,
     has_unconfirmed_mark INTEGER NOT NULL,
-    checked_ms INTEGER NOT NULL,
+    revalidated_ms INTEGER NOT NULL,
     body BLOB NOT NULL
 );
 CREATE INDEX list ON conversations (is_pinned, place) WHERE place IS NOT NULL;
 CREATE INDEX stale ON conversations (id) WHERE is_stale;
 CREATE INDEX unconfirmed ON conversations (id) WHERE has_unconfirmed_mark;
-CREATE INDEX checked ON conversations (checked_ms);
+CREATE INDEX checked ON conversations (revalidated_ms);
 
 CREATE TABLE messages (
     conversation INTEGER NOT NULL,

@@ -129,7 +129,7 @@ async fn run_job(link: &Link, job: Job) -> Result<()> {
                 )
                 .await?
         }
-        Job::DeleteUpload { id } => client.media_delete(id).await?,
+        Job::DeleteUpload { id } => client.media_delete(link.upload_id(id)).await?,
     }
     Ok(())
 }

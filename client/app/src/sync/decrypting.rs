@@ -36,7 +36,9 @@ async fn decrypt(shared: &Shared, group: u64) -> Result<()> {
         .iter()
         .map(|(_, it)| it.clone().into_detailed())
         .collect();
-    device.follow(GroupId(group), events, row.kept_to).await?;
+    device
+        .follow(GroupId(group), events, row.restored_to)
+        .await?;
     shared
         .store
         .write(|db| db.change(group, |row| db.finish_ciphertexts(row, &batch)))

@@ -39,14 +39,22 @@ pub(super) async fn run(shared: &Shared) -> Result<Infallible> {
 }
 
 async fn check_next_page(shared: &Shared, link: &Link, row: &Row) -> Result<()> {
-    let ids = shared
-        .store
-        .read(|db| db.oldest_ids(row, 0, row.checked_to + 1..=i64::MAX, link.page_entries()))?;
+    let ids = shared.store.read(|db| {
+        db.oldest_ids(
+            row,
+            0,
+            row.revalidated_to + 1..=i64::MAX,
+            link.page_entries(),
+        )
+    })?;
     let mut reached = i64::MAX;
-    if let Some(first) = ids.first() {
+    if let Some(first) = ids
+        .first()
+        .or((row.revalidated_to < row.decrypted_to).then_some(&row.decrypted_to))
+    {
         // An encrypted history is whole, and a plain one can have gaps that are not worth reading.
         let from = HistoryFrom::After(if row.is_encrypted {
-            row.checked_to
+            row.revalidated_to
         } else {
             first - 1
         });
@@ -58,9 +66,9 @@ async fn check_next_page(shared: &Shared, link: &Link, row: &Row) -> Result<()> 
     }
     shared.store.write(|db| {
         db.change(row.id, |row| {
-            row.checked_to = reached;
+            row.revalidated_to = reached;
             if reached == i64::MAX {
-                (row.checked_to, row.checked_ms) = (0, now_ms());
+                (row.revalidated_to, row.revalidated_ms) = (0, now_ms());
             }
             Ok(())
         })

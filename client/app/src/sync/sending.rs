@@ -19,7 +19,7 @@ use chat_wire::{
     ids::{ClientId, GroupId},
 };
 use futures_util::FutureExt as _;
-use tokio::{sync::Mutex, task::block_in_place};
+use tokio::{sync::Mutex, task::spawn_blocking};
 
 use super::workers::per_conversation;
 use crate::{
@@ -257,7 +257,9 @@ async fn upload(shared: &Shared, link: &Link, row: &Row, item: &Item, id: u64) -
             let plain = tokio::fs::read(directory.upload(id, false))
                 .await
                 .map_err(lost)?;
-            let (encrypted, key) = block_in_place(|| chat_e2ee::internal::seal(&plain))?;
+            let (encrypted, key) = spawn_blocking(move || chat_e2ee::internal::seal(&plain))
+                .await
+                .map_err(ChatError::invalid)??;
             // A file that does not fit must not end the session, which needs far less space.
             directory
                 .write_upload(id, true, &encrypted[..])
@@ -270,7 +272,7 @@ async fn upload(shared: &Shared, link: &Link, row: &Row, item: &Item, id: u64) -
     } else {
         Upload::file(path, &media.mime_type).name(&media.name)
     };
-    let uploaded = match link.client.upload(upload.id(id)).await {
+    let uploaded = match link.client.upload(upload.id(link.upload_id(id))).await {
         Err(MediaError::Io(error)) => return Err(lost(error)),
         uploaded => uploaded?,
     };

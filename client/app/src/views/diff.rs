@@ -43,6 +43,10 @@ macro_rules! changes {
                     while old.next_if(|it| !coming.contains(&it.$key)).is_some() {
                         changes.push(Self::Remove { index });
                     }
+                    // One item that has moved down is removed, instead of all that have passed it.
+                    if old.clone().nth(1).is_some_and(|it| it.$key == item.$key) {
+                        changes.extend(old.next().map(|_| Self::Remove { index }));
+                    }
                     let before = old.next_if(|it| it.$key == item.$key);
                     coming.remove(&item.$key);
                     if before != Some(item) {

@@ -42,11 +42,12 @@ impl<'a> Renderer<'a> {
     }
 
     /// The user's messages whose events have not arrived, in the whole conversation or in one thread.
-    pub(crate) fn queued(&self, thread: i64) -> Result<Vec<Entry>> {
+    pub(crate) fn queued(&self, thread: i64, limit: u32) -> Result<Vec<Entry>> {
         let items = self
             .db
-            .items_on(&self.row, 0)?
+            .newest_items(&self.row, limit)?
             .into_iter()
+            .rev()
             .filter(|it| thread == 0 || it.stored.thread == thread);
         items
             .filter_map(|it| self.queued_entry(it).transpose())

@@ -11,7 +11,7 @@ use super::{
     Updates,
     diff::changes,
     render::Renderer,
-    window::{END, Window},
+    window::{END, GROWTH_ENTRIES, Window},
 };
 use crate::{
     conversation::{Conversation, Receipt},
@@ -48,7 +48,7 @@ pub struct TimelineUpdate {
     pub has_newer: bool,
     /// Whether the view waits for the server. Its entries may be incomplete or outdated until then.
     pub is_loading: bool,
-    /// Why the last request has failed. The view repeats it.
+    /// Why the view cannot load, such as a missing network. It tries again by itself.
     pub error: Option<ChatError>,
 }
 
@@ -74,7 +74,7 @@ impl Drop for Open {
     }
 }
 
-/// The entries of a conversation or a thread, followed by the user's queued messages. A conversation includes the
+/// The entries of a conversation or a thread, followed by the user's last 500 queued messages. A conversation includes the
 /// replies in its threads.
 #[cfg_attr(feature = "ffi", derive(uniffi::Object))]
 pub struct Timeline(Arc<Open>);
@@ -152,6 +152,12 @@ impl State {
         let renderer = Renderer::new(db, db.row(self.conversation)?);
         let (row, mut window) = (&renderer.row, lock(&self.window));
         let (contents, thread) = (window.contents(db, row)?, window.thread);
+        let is_loading = window.missing(db, row)?.is_some() || db.is_decrypting(row)?;
+        let error = match self.shared.status() {
+            Status::Offline { error } | Status::Stopped { error } if is_loading => Some(error),
+            _ => window.error.clone(),
+        };
+        drop(window);
         let mut receipts = Vec::from_iter(
             lock(&self.shared.signals)
                 .receipts
@@ -173,12 +179,12 @@ impl State {
             receipts,
             has_older: contents.has_older,
             has_newer: contents.has_newer,
-            is_loading: window.missing(db, row)?.is_some() || db.is_decrypting(row)?,
-            error: window.error.clone(),
+            is_loading,
+            error,
         };
         let mut entries = renderer.entries(contents.entries)?;
         if !contents.has_newer {
-            entries.extend(renderer.queued(thread)?);
+            entries.extend(renderer.queued(thread, GROWTH_ENTRIES)?);
         }
         Ok((entries, update))
     }
@@ -210,15 +216,21 @@ impl State {
                     .channels
                     .get(&row.id)
                     .is_some_and(|it| *it < row.group_seq);
-            let is_behind =
-                (is_behind_log || link.client.is_behind()) && !db.is_decrypting(&row)?;
-            Ok((
-                window.thread,
-                window.missing(db, &row)?,
-                window.ahead().filter(|_| is_behind),
-            ))
+            let is_behind = is_behind_log || link.client.is_behind();
+            if !is_behind {
+                window.caught_up(db.last_id(&row)?);
+            }
+            let ahead = if is_behind && !db.is_decrypting(&row)? {
+                window.ahead()
+            } else {
+                None
+            };
+            Ok((window.thread, window.missing(db, &row)?, ahead))
         })?;
         let Some((from, most)) = missing.or(ahead) else {
+            if lock(&self.window).error.take().is_some() {
+                store.notify();
+            }
             change.await;
             return Ok(());
         };

@@ -14,7 +14,7 @@ use crate::{
 
 pub(super) const PAGE_ENTRIES: u32 = 50;
 /// New entries push the oldest ones out of a window only beyond this many.
-const GROWTH_ENTRIES: u32 = 500;
+pub(super) const GROWTH_ENTRIES: u32 = 500;
 /// The anchor of a window that follows new entries.
 pub(super) const END: i64 = i64::MAX;
 
@@ -67,7 +67,8 @@ impl Window {
     }
 
     fn checked(&mut self, row: &Row) -> Option<(i64, i64)> {
-        self.checked.take_if(|it| it.resets != row.resets);
+        self.checked
+            .take_if(|it| it.invalidations != row.invalidations);
         self.checked.as_ref().map(|it| (it.low, it.high))
     }
 
@@ -92,7 +93,7 @@ impl Window {
         }
         let (_, high) = self.complete(db, row)?;
         let mut ids = db.oldest_ids(row, self.thread, self.anchor + 1..=high, self.newer + 1)?;
-        let is_checked = self.checked.as_ref().is_none_or(|it| it.high == END);
+        let is_checked = self.checked.as_ref().is_some_and(|it| it.high == END);
         if high == END && is_checked && count(&ids) <= self.newer {
             (self.anchor, self.older, self.newer) = (END, self.older + count(&ids), 0);
         }
@@ -102,7 +103,7 @@ impl Window {
 
     pub(super) fn contents(&mut self, db: &Db<'_>, row: &Row) -> Result<Contents> {
         let newer = self.reach_end(db, row)?;
-        let ((low, _), checked) = (self.complete(db, row)?, self.checked(row));
+        let ((low, high), checked) = (self.complete(db, row)?, self.checked(row));
         let top = newer.last().copied().unwrap_or(self.anchor);
         self.newer_shown = count(&newer);
         let kept_from = self.kept_from.unwrap_or(END);
@@ -128,7 +129,7 @@ impl Window {
         Ok(Contents {
             entries,
             has_older,
-            has_newer: self.anchor != END,
+            has_newer: self.anchor != END && (high != END || db.last_id(row)? > Some(top)),
         })
     }
 
@@ -171,9 +172,20 @@ impl Window {
         ))
     }
 
+    /// Records that nothing holds back the events up to this entry.
+    pub(super) fn caught_up(&mut self, newest: Option<i64>) {
+        if let Some(checked) = self.checked.as_mut().filter(|it| it.high == END) {
+            checked.newest = checked.newest.max(newest);
+        }
+    }
+
     /// Adds a stored page to the range that was read.
     pub(super) fn add(&mut self, from: HistoryFrom, page: Loaded) {
-        self.checked = match self.checked.take().filter(|it| it.resets == page.resets) {
+        self.checked = match self
+            .checked
+            .take()
+            .filter(|it| it.invalidations == page.invalidations)
+        {
             // More than a page is new, so the window begins again at the end.
             Some(old)
                 if old.high == END && page.high != END && matches!(from, HistoryFrom::After(_)) =>

@@ -103,7 +103,11 @@ async fn expired_messages_leave_the_disk() -> Result<()> {
         .open_with("ana", |it| it.revalidate_after_seconds = Some(1))
         .await?;
     let (ben, other) = (world.open("ben").await?, world.client("cy").await?);
+    let tablet = world.open("ana.tablet").await?;
     let sent = spread(&world, &ben, &ana, "will expire").await?;
+    last_is(&tablet, sent[0].0, "stays").await?;
+    tablet.suspend(0).await?;
+    post(&ben, sent[0].0, "causes a gap").await?;
     world.chatctl("cluster retention --size 1Mi --yes")?;
     let noise = |_| String::from_iter((0..1_000).map(|_| format!("{:x}", rand::random::<u128>())));
     post_all(&other, other.user().0, (0..200).map(noise)).await?;
@@ -115,5 +119,6 @@ async fn expired_messages_leave_the_disk() -> Result<()> {
             row(&ben, id, |_| true).await?.kind
         );
     }
-    Ok(())
+    tablet.resume();
+    leaves(&world, "ana.tablet", "will expire").await
 }

@@ -11,6 +11,10 @@ use crate::support::*;
 #[tokio::test]
 async fn another_users_directory_or_token_is_refused() -> Result<()> {
     let world = World::start()?;
+    let ana = world.open("ana").await?;
+    ana.send(ana.me(), "a note").await?;
+    last_is(&ana, ana.me(), "a note").await?;
+    drop(ana);
     let ana = world.open_offline("ana").await?;
     ana.send(ana.direct("cy").await?, "from ana").await?;
     assert!(matches!(
@@ -40,6 +44,20 @@ async fn another_users_directory_or_token_is_refused() -> Result<()> {
     })
     .await?;
     assert_eq!(ana.suspend(0).await?, 1);
+    let of_shop = world
+        .open_with("cy", |it| it.app = Some("shop".into()))
+        .await?;
+    status(&of_shop, |it| {
+        matches!(
+            it,
+            Status::Stopped {
+                error: ChatError::WrongUser { .. }
+            }
+        )
+    })
+    .await?;
+    assert!(of_shop.sign_out().await.is_err());
+    assert_eq!(fs::read_dir(world.path("cy"))?.count(), 0);
     Ok(())
 }
 

@@ -90,6 +90,14 @@ async fn members_pins_reports_and_blocks_work_in_every_group() -> Result<()> {
         view.shows(&["(blocked)"]).await?;
         ana.set_blocked(ben.me(), false).await?;
         ana.remove_members(id, vec![ben.me()]).await?;
+        if kind == GroupKind::Encrypted {
+            ben.edit(id, message, "polite", Vec::new()).await?;
+            View::of(&ben, id)
+                .find(|it| {
+                    it.text == text && it.unsent.as_ref().is_some_and(|it| it.failure.is_some())
+                })
+                .await?;
+        }
         ben.send(id, "late").await?;
         flush(&ben).await?;
         assert_eq!(ben.outbox().await?.last().unwrap().code, Some(300));
@@ -124,6 +132,9 @@ async fn a_search_merges_plain_and_encrypted_messages_and_works_offline() -> Res
     })
     .await?;
     assert!(matches!(search(&ana, Some(secret)).await?, (true, found) if found.len() == 3));
+    let mut local = SearchQuery::default();
+    (local.has_file, local.is_local) = (true, true);
+    assert!(ana.search(local).await?.is_local());
     ana.suspend(0).await?;
     assert_eq!(search(&ana, None).await?, (true, ids));
     Ok(())

@@ -5,6 +5,7 @@ use chat_app::{ChatError, Content, FileInfo, Flag, GroupKind, SendOptions, Statu
 use chat_tests::{
     node::binary,
     programs::{copy_directory, stdout},
+    relay::{Conditions, Relay},
 };
 
 use crate::support::*;
@@ -145,7 +146,7 @@ async fn a_refused_item_waits_for_a_retry_or_its_dismissal() -> Result<()> {
             Vec::from_iter(ana.outbox().await?.iter().map(|it| (it.key, it.code))),
             [(first, Some(304)), (long, Some(402))]
         );
-        row(&ana, id, |it| it.has_failure).await?;
+        assert!(last_is(&ana, id, "second").await?.has_failure);
         assert!(ana.dismiss(long).await?);
         ana.retry(first).await?;
         for chat in [&ben, &ana] {
@@ -249,5 +250,115 @@ async fn a_restored_cluster_gets_the_own_messages_again_and_decrypted_ones_stay(
         .await?;
     View::of(&ana, plain).shows(&["backed up", "mine"]).await?;
     assert_eq!(View::of(&ana, secret).load_all().await?.texts(), ["lost"]);
+    ana.delete(
+        secret,
+        View::of(&ana, secret)
+            .find(|it| it.text == "lost")
+            .await?
+            .id,
+        false,
+    )
+    .await?;
+    flush(&ana).await?;
+    assert_eq!(ana.outbox().await?, []);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_item_without_an_answer_is_neither_dismissed_nor_overtaken() -> Result<()> {
+    let world = World::start()?;
+    let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);
+    let id = group(&ben, &["ana"], GroupKind::Encrypted).await?;
+    let mute = format!("/groups/{id}/members/ana/sanctions/mute");
+    world.api("PUT", &mute, "{}")?;
+    let refused = ana.send(id, "refused").await?;
+    ana.suspend(50_000).await?;
+    world.api("DELETE", &mute, "")?;
+    chat_tests::relay::scenarios::fill(&world.node, "ana", 600).await?;
+    let relay = Relay::start(
+        world.node.address(),
+        Conditions {
+            round_trip_ms: 1_500,
+            ..Conditions::PHONE
+        },
+    )
+    .await?;
+    let slow = world
+        .open_with("ana", |it| it.address = format!("ws://{}", relay.address()))
+        .await?;
+    let unanswered = slow.send(id, "unanswered").await?;
+    View::of(&ben, id).shows(&["unanswered"]).await?;
+    slow.suspend(0).await?;
+    assert!(!slow.dismiss(unanswered).await?);
+    slow.retry(refused).await?;
+    let ana = world.open("ana").await?;
+    post(&ana, id, "end").await?;
+    for chat in [&ben, &ana] {
+        View::of(chat, id)
+            .shows(&["unanswered", "refused", "end"])
+            .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_encrypted_upload_continues_after_a_restart() -> Result<()> {
+    let world = World::start()?;
+    let (ana, ben, other) = (
+        world.open("ana").await?,
+        world.open("ben").await?,
+        world.client("ana").await?,
+    );
+    let (id, path) = (
+        group(&ana, &["ben"], GroupKind::Encrypted).await?,
+        world.path("file"),
+    );
+    std::fs::write(&path, "the plan")?;
+    ana.suspend(0).await?;
+    let relay = Relay::start(
+        world.node.address(),
+        Conditions {
+            round_trip_ms: 600,
+            ..Conditions::PHONE
+        },
+    )
+    .await?;
+    let slow = world
+        .open_with("ana", |it| it.address = format!("ws://{}", relay.address()))
+        .await?;
+    slow.send_file(
+        id,
+        &path,
+        FileInfo::default(),
+        "a file",
+        SendOptions::default(),
+    )
+    .await?;
+    eventually(async || {
+        ensure!(
+            other
+                .media_list(0)
+                .await?
+                .files
+                .iter()
+                .any(|it| it.finished)
+        );
+        Ok(())
+    })
+    .await?;
+    slow.suspend(0).await?;
+    let ana = world.open("ana").await?;
+    let message = last_is(&ana, id, "a file").await?.last.unwrap().id;
+    ana.delete(id, message, false).await?;
+    ana.suspend(50_000).await?;
+    last_is(&ben, id, "a file").await?;
+    ben.download(id, message, &world.path("copy")).await?;
+    assert_eq!(
+        (
+            &*std::fs::read_to_string(world.path("copy"))?,
+            other.media_list(0).await?.files.len()
+        ),
+        ("the plan", 1)
+    );
     Ok(())
 }

@@ -180,3 +180,18 @@ async fn the_list_the_outbox_and_open_timelines_overtake_a_backlog() -> Result<(
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn a_timeline_around_a_message_keeps_it_when_a_backlog_arrives() -> Result<()> {
+    let world = World::start()?;
+    let (ana, other) = (world.open("ana").await?, world.client("ana").await?);
+    let first = post(&ana, ana.me(), "0").await?;
+    ana.suspend(0).await?;
+    post_all(&other, ana.me(), numbers(1..200).into_iter()).await?;
+    let mut view = View::new(ana.timeline_around(ana.me(), first));
+    view.step().await?;
+    ana.resume();
+    view.until(|it| it.texts() == numbers(0..26) && it.state().has_newer && !it.state().is_loading)
+        .await
+        .map(drop)
+}

@@ -77,7 +77,11 @@ impl Embedded {
             }
         }
         device.keep(&mut conversation).await?;
-        device.respond(&mut conversation, before).await
+        match device.respond(&mut conversation, before).await {
+            // Reading has succeeded, and the next message that is sent here reports the refusal.
+            Err(error) if error.code().is_some() => Ok(()),
+            responded => responded,
+        }
     }
 
     /// Sends a plaintext that has its id. After an error without a refusal, the caller must repeat this plaintext
