@@ -37,6 +37,8 @@ generate_bindings() {
 	# A caller without a dispatcher, such as a suspending main, would continue on one of Rust's two threads.
 	patch_bindings 'uniffiContinuationHandleMap.remove(data).resume(pollResult)' \
 		'@OptIn(DelicateCoroutinesApi::class) GlobalScope.launch { uniffiContinuationHandleMap.remove(data).resume(pollResult) }'
+	# A variant without fields prints its name.
+	patch_bindings '    object ' '    data object '
 	# Each failure is a ChatException whose message is its reason.
 	patch_bindings 'IllegalStateException("${this.javaClass.simpleName} object has already been destroyed")' 'ChatException.Closed()'
 	patch_bindings 'get() = "reason=${ `reason` }"' 'get() = reason'

@@ -80,7 +80,7 @@ class ChatTest {
             val status = chat.statuses().stateIn(this)
             status.first { it == Status.Online }
             assertEquals(0u, chat.suspend(1000u))
-            status.first { it == Status.Suspended }
+            assertEquals("Suspended", status.first { it == Status.Suspended }.toString())
             chat.resume()
             status.first { it == Status.Online }
         }
@@ -151,8 +151,11 @@ class ChatTest {
     fun `a caller without a dispatcher does not continue on a native thread`() = scenario {
         open("max").use { chat ->
             withContext(Dispatchers.Unconfined) {
-                chat.devices()
-                assertTrue(Throwable().stackTrace.none { it.className.startsWith("com.sun.jna") })
+                // A call may finish before its caller suspends.
+                repeat(20) {
+                    chat.devices()
+                    assertContains(Thread.currentThread().name, Regex("^(main|DefaultDispatcher)"))
+                }
             }
         }
     }
