@@ -20,7 +20,7 @@ pub(crate) enum Options {
     /// Register an APNs or FCM token, which chatd notifies itself or reports in the `push.needed` webhook.
     Subscribe {
         /// The push provider.
-        #[arg(value_parser = ["apns", "fcm"])]
+        #[arg(value_parser = ["apns", "fcm", "fcm-data"])]
         provider: String,
         /// The device's token at that provider. An APNs token is hexadecimal.
         push_token: String,

@@ -142,14 +142,16 @@ impl Delivery {
         Some(*feed)
     }
 
-    /// The session of a device.
-    #[must_use]
-    pub(crate) fn of_device(&self, user: UserId, device: DeviceId) -> Option<SessionId> {
-        let sessions = self.by_user.get(&user)?;
-        sessions
+    /// The sessions of a device: at most its own, and a read-only one.
+    pub(crate) fn of_device(
+        &self,
+        user: UserId,
+        device: DeviceId,
+    ) -> impl Iterator<Item = SessionId> {
+        self.of_user(user)
             .iter()
             .copied()
-            .find(|id| self.feeds[id].device == device)
+            .filter(move |id| self.feeds[id].device == device)
     }
 
     /// The sessions of a user.

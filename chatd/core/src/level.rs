@@ -113,6 +113,8 @@ pub enum Feature {
     Permissions,
     /// Pinned messages.
     Pins,
+    /// Read-only sessions and data-only FCM, with which a phone decrypts a notification.
+    Previews,
     /// The commands and reads that keep the privacy promises across features.
     Privacy,
     /// Push notifications.
@@ -175,6 +177,7 @@ impl Feature {
             | Self::ImportedAuthors
             | Self::Outlines
             | Self::OwnCopies
+            | Self::Previews
             | Self::PublicTexts => Level(5),
         }
     }
@@ -191,6 +194,7 @@ impl Feature {
             Capability::Permissions => Self::Permissions,
             Capability::Push => Self::Push,
             Capability::Ranking => Self::Ranking,
+            Capability::ReadOnly => Self::Previews,
             Capability::Mentions => Self::Mentions,
             Capability::Pins => Self::Pins,
             Capability::Search => Self::Search,

@@ -90,7 +90,7 @@ pub struct Attach {
     pub encoding: Encoding,
     /// Events it takes at first.
     pub event_credits: u32,
-    /// Its presence counts: false for a session in the background.
+    /// It is false for a read-only session, which a device can have beside its own. No release sends false.
     pub foreground: bool,
     /// The number of this attachment. Only a session's latest attachment counts.
     pub attachment: u32,

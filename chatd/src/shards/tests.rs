@@ -146,7 +146,6 @@ impl Node {
         let attach = Attach {
             resume,
             event_credits: 10_000,
-            foreground: true,
             ..attach_of(&registration, name)
         };
         self.submit(user.0, Request::Attach(attach));
@@ -220,7 +219,7 @@ fn events(registration: &Registration, count: usize) -> Vec<chat_proto::event::E
     found
 }
 
-/// The first attach of a user's device, in the background and without credits.
+/// The first attach of a user's device, without credits.
 fn attach_of(registration: &Registration, name: &str) -> Attach {
     Attach {
         session: registration.mailbox().session(),
@@ -229,7 +228,7 @@ fn attach_of(registration: &Registration, name: &str) -> Attach {
         resume: None,
         encoding: Encoding::Proto,
         event_credits: 0,
-        foreground: false,
+        foreground: true,
         attachment: 1,
         hello_s: 0,
         device_name: String::new(),

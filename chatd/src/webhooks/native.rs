@@ -10,7 +10,9 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context as _, Result, anyhow};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_net::trust::Verifier;
+use chat_proto::frame::NativePush;
 use chat_proto::frame::push_subscribe::To;
+use chatd_core::features::queues::command::token_issuer;
 use chatd_core::{access::queued::Item, address::Policy, rows::queue::PushTarget};
 use serde_json::Value;
 
@@ -129,12 +131,12 @@ impl Native {
         })
     }
 
-    /// The provider through which this node notifies a device, and the device's token.
+    /// The provider through which this node notifies a device, and the device's subscription.
     pub(super) fn provider<'a>(
         &self,
         item: &Item,
         target: &'a PushTarget,
-    ) -> Option<(&Provider, &'a str)> {
+    ) -> Option<(&Provider, &'a NativePush)> {
         let Some(To::Native(native)) = &target.subscription.to else {
             return None;
         };
@@ -142,8 +144,8 @@ impl Native {
             !item.app.is_empty() && (self.apps.is_empty() || self.apps.contains(&item.app));
         let mut providers = self.providers.iter().filter(|_| is_served);
         Some((
-            providers.find(|it| it.name().eq_ignore_ascii_case(&native.provider))?,
-            &native.token,
+            providers.find(|it| it.name().eq_ignore_ascii_case(token_issuer(native)))?,
+            native,
         ))
     }
 
@@ -155,13 +157,13 @@ impl Native {
     pub(super) async fn send(
         &self,
         provider: &Provider,
-        token: &str,
+        to: &NativePush,
         alert: &Alert,
         tag: &str,
     ) -> Sent {
         let sent = match provider {
-            Provider::Apns(apns) => apns.send(token, alert).await,
-            Provider::Fcm(fcm) => fcm.send(token, alert, tag).await,
+            Provider::Apns(apns) => apns.send(&to.token, alert).await,
+            Provider::Fcm(fcm) => fcm.send(to, alert, tag).await,
         };
         if sent.advice.is_some() || matches!(sent.pushed, Pushed::Accepted) {
             self.record(provider, &sent);

@@ -125,9 +125,9 @@ impl Notifier {
         let (pushed, attempts) = if let Some(To::Web(web)) = &target.subscription.to {
             (self.push(device, web, item, &tag).await, &metrics.pushes)
         } else {
-            let (provider, token) = self.native.provider(item, target)?;
+            let (provider, to) = self.native.provider(item, target)?;
             let alert = alert.get_or_init(|| self.native.alert(caller, item));
-            let push = self.push_native(item, device, provider, token, alert, &tag);
+            let push = self.push_native(item, device, provider, to, alert, &tag);
             let attempts = match provider {
                 Provider::Apns(_) => &metrics.apns,
                 Provider::Fcm(_) => &metrics.fcm,
@@ -153,11 +153,15 @@ impl Notifier {
         item: &Item,
         device: u64,
         provider: &Provider,
-        token: &str,
+        to: &chat_proto::frame::NativePush,
         alert: impl Future<Output = &Alert>,
         tag: &str,
     ) -> Pushed {
-        let (throttle, user) = (&self.native_throttle, item.event.recipient);
+        let (throttle, user, token) = (
+            &self.native_throttle,
+            item.event.recipient,
+            to.token.as_str(),
+        );
         let turn = throttle
             .turn(user, device, provider.name().to_owned())
             .await;
@@ -168,7 +172,7 @@ impl Notifier {
             return Pushed::Throttled(paused_ms);
         };
         let (alert, began_ms) = (alert.await, clock::mono_ms());
-        let sent = self.native.send(provider, token, alert, tag).await;
+        let sent = self.native.send(provider, to, alert, tag).await;
         turn.record(began_ms, Some(sent.status).filter(|it| *it != 0));
         if let Pushed::Failed(wait_ms @ 1..) = sent.pushed {
             // Apple's wait after a server error concerns the refused payload, and not the device.

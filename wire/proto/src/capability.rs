@@ -83,4 +83,6 @@ capability_types! {
     Pins = "pins",
     /// Counts of unread mentions.
     Mentions = "mentions",
+    /// Read-only sessions. A client that announces it gets one.
+    ReadOnly = "read_only",
 }

@@ -12,6 +12,7 @@
 
 use bytes::Bytes;
 use chat_proto::{
+    capability::Capability,
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{ConversationId, GroupId, ShardId},
@@ -244,7 +245,7 @@ impl Session {
             resume: place.resume,
             encoding: self.encoding,
             event_credits: self.window.open(),
-            foreground: true,
+            foreground: !self.capabilities.has(Capability::ReadOnly),
             attachment: place.attachment,
             hello_s: place.hello_s,
             device_name: place.device_name(),

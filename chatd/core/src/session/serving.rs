@@ -2,6 +2,7 @@
 //! others to their features.
 
 use chat_proto::{
+    capability::Capability,
     codec::BadRequest,
     error::{Code, Refusal},
     frame::{self, Body, Frame},
@@ -76,6 +77,12 @@ impl Session {
             None => {
                 let unknown = "this server does not know the frame: see `capabilities` of WELCOME";
                 Err(Refusal::new(Code::Unsupported, unknown))
+            }
+            Some(body) if self.capabilities.has(Capability::ReadOnly) && !is_read_only(&body) => {
+                Err(Refusal::new(
+                    Code::NotAllowed,
+                    "a read-only session can only read HISTORY",
+                ))
             }
             Some(Body::Ack(ack)) => return self.ack(user, ack.inbox_seq, out),
             Some(Body::Credit(credit)) => return self.credit(now, req, user, credit, out),
@@ -177,6 +184,13 @@ impl Session {
             self.forward(now, req, to, out);
         }
     }
+}
+
+const fn is_read_only(body: &Body) -> bool {
+    matches!(
+        body,
+        Body::History(_) | Body::Credit(_) | Body::Ping(_) | Body::Reauth(_) | Body::Hello(_)
+    )
 }
 
 /// The cost of a signal frame, which is never refused because of a limit.

@@ -7,6 +7,8 @@ use aws_lc_rs::{
     rand::SystemRandom,
     signature::{RSA_PKCS1_SHA256, RsaKeyPair},
 };
+use chat_proto::frame::NativePush;
+use chatd_core::features::queues::command::FCM_DATA;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::Mutex, time::timeout};
@@ -175,8 +177,8 @@ impl Fcm {
             .await
     }
 
-    pub(super) async fn send(&self, device: &str, alert: &Alert, tag: &str) -> Sent {
-        self.post(&json!({"message": message(device, alert, tag)}))
+    pub(super) async fn send(&self, to: &NativePush, alert: &Alert, tag: &str) -> Sent {
+        self.post(&json!({"message": message(to, alert, tag)}))
             .await
     }
 
@@ -261,14 +263,14 @@ fn unreachable(reason: String) -> Sent {
     }
 }
 
-fn message(device: &str, alert: &Alert, tag: &str) -> Value {
+fn message(to: &NativePush, alert: &Alert, tag: &str) -> Value {
     let (title, body) = match &alert.group {
         Some(group) => (group, format!("{}: {}", alert.sender, alert.body)),
         None => (&alert.sender, alert.body.clone()),
     };
     let expiration_s = clock::now().unix_ms / 1000 + TTL_SECONDS;
     let mut message = json!({
-        "token": device,
+        "token": to.token,
         "notification": {"title": title, "body": body},
         "data": alert.data(),
         "android": {"priority": "high", "ttl": format!("{TTL_SECONDS}s"), "notification": {"tag": tag}},
@@ -282,5 +284,11 @@ fn message(device: &str, alert: &Alert, tag: &str) -> Value {
         message["data"]["badge"] = badge.to_string().into();
         message["apns"]["payload"]["aps"]["badge"] = badge.into();
     }
-    message
+    if to.provider != FCM_DATA {
+        return message;
+    }
+    // Android passes a message to an app in the background only if it has no notification at any level.
+    let mut data = message["data"].take();
+    (data["title"], data["body"], data["tag"]) = (json!(title), json!(body), json!(tag));
+    json!({"token": to.token, "data": data, "android": {"priority": "high", "ttl": message["android"]["ttl"]}})
 }

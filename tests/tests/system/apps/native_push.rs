@@ -314,3 +314,31 @@ fn doctor_shows_refused_tokens_and_devices_that_nothing_notifies() -> Result<()>
     }
     Ok(())
 }
+
+#[test]
+fn a_data_only_subscription_gets_no_notification_and_takes_over_its_token() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let providers = Providers::start(folder.path());
+    let (options, api) = options(folder.path(), &providers, &[]);
+    let node = Node::start_with(options)?;
+    subscribe(&node, "carol", &[("fcm", "b0b0"), ("fcm", "c0c0")]);
+    subscribe(&node, "bob", &[("fcm-data", "b0b0")]);
+    let [_, sent] = ["carol", "bob"].map(|to| api.post("/messages", message("alice", to, to)));
+    until("both are notified", || {
+        ["b0b0", "c0c0"]
+            .iter()
+            .all(|it| !requests(&providers, it)[1].is_empty())
+    });
+    let [_, all] = requests(&providers, "b0b0");
+    let (body, data) = (all[0].body.to_string(), &all[0].body["message"]["data"]);
+    assert!(
+        all.len() == 1 && all[0].status == 200 && !body.contains("notification"),
+        "{body}"
+    );
+    assert_eq!(
+        [&data["title"], &data["body"], &data["msg_id"]],
+        [&json!("alice"), &json!("bob"), &sent["id"]]
+    );
+    assert_eq!(all[0].body["message"]["android"]["priority"], "high");
+    Ok(())
+}

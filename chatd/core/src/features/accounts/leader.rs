@@ -29,8 +29,8 @@ pub(crate) fn changed<S: ShardStore>(
     let sessions = cx.delivery.of_user(user);
     let message = match notice {
         AccountNotice::Revoked(device) => {
-            let session = cx.delivery.of_device(user, device);
-            return Vec::from_iter(session.map(|it| (it, access::revoked())));
+            let sessions = cx.delivery.of_device(user, device);
+            return Vec::from_iter(sessions.map(|it| (it, access::revoked())));
         }
         AccountNotice::Erased => {
             let erased = Refusal::new(Code::BadToken, "this account was erased");

@@ -1,6 +1,7 @@
 //! Tests of devices, token revocation, profiles and account data.
 
 mod limits;
+mod read_only;
 
 use chat_proto::{
     error::Code,

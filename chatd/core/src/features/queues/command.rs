@@ -211,3 +211,16 @@ pub struct ClaimTokens {
     #[prost(fixed64, tag = "2")]
     pub through: u64,
 }
+
+/// The provider of a subscription that gets data-only messages from FCM.
+pub const FCM_DATA: &str = "fcm-data";
+
+/// The service that has issued a subscription's token.
+#[must_use]
+pub fn token_issuer(native: &chat_proto::frame::NativePush) -> &str {
+    if native.provider == FCM_DATA {
+        "fcm"
+    } else {
+        &native.provider
+    }
+}

@@ -5,7 +5,7 @@ use chat_proto::{
     frame::{self, push_subscribe::To},
 };
 
-use super::command::PushChange;
+use super::command::{FCM_DATA, PushChange};
 use crate::{
     cost,
     level::Feature,
@@ -41,8 +41,10 @@ fn check(
             Ok(_) => Ok(()),
             Err(reason) => invalid(format!("`web.endpoint` is not allowed: {reason}")),
         },
-        (Some(To::Native(native)), _) if !matches!(&*native.provider, "apns" | "fcm") => {
-            invalid("`native.provider` must be \"apns\" or \"fcm\"".into())
+        (Some(To::Native(native)), _)
+            if !matches!(&*native.provider, "apns" | "fcm" | FCM_DATA) =>
+        {
+            invalid("`native.provider` must be \"apns\", \"fcm\" or \"fcm-data\"".into())
         }
         (Some(To::Native(native)), _) => {
             let is_printable = native.token.bytes().all(|it| it.is_ascii_graphic());
@@ -63,6 +65,9 @@ pub(crate) fn subscribe(
 ) -> Served {
     ex.begin(Feature::Push)?;
     if let Some(subscription) = &subscription {
+        if matches!(&subscription.to, Some(To::Native(it)) if it.provider == FCM_DATA) {
+            ex.begin(Feature::Previews)?;
+        }
         check(subscription, ex.session.settings.web_push.as_ref())?;
     }
     let (origin, user) = (ex.origin(), ex.user());

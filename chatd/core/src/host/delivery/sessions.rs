@@ -58,7 +58,14 @@ impl<S: ShardStore> Leading<'_, S> {
         // Scanning the whole inbox on such a device's claim would let it keep the shard busy.
         let claimed = attach.resume.map_or(0, |resume| resume.inbox_seq);
         let cursor = cursor.unwrap_or(claimed.saturating_sub(UNKNOWN_EVENTS));
-        if shared.disk_full {
+        if !attach.foreground && !self.state.level().has(Feature::Previews) {
+            let early = "a read-only session needs a cluster that is finalized at feature level 5";
+            return shared.tell(
+                attach.session,
+                ToSession::Close(Refusal::new(Code::Unsupported, early)),
+            );
+        }
+        if shared.disk_full || !attach.foreground {
             return self.attach_to_read(shared, attach, cursor);
         }
         let (session, attachment) = (attach.session, attach.attachment);
@@ -113,7 +120,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Attaches a known device read-only while the disk or the WAL is full. Its command is evaluated
+    /// Attaches a known device if it only reads, or while the disk or the WAL is full. Its command is evaluated
     /// and discarded, so the log does not record the session. Its ACKs wait for space.
     fn attach_to_read(&mut self, shared: &mut Shared, attach: Attach, cursor: u64) {
         let session = attach.session;
@@ -142,7 +149,12 @@ impl<S: ShardStore> Leading<'_, S> {
                 shared.tell(session, ToSession::Close(refusal));
             }
             Ok(_) => {
-                let refusal = if shared.disk_full {
+                let refusal = if !attach.foreground {
+                    Refusal::new(
+                        Code::NotFound,
+                        "a read-only session needs a device that has connected before",
+                    )
+                } else if shared.disk_full {
                     disk_full()
                 } else {
                     wal_full()
@@ -192,7 +204,13 @@ impl<S: ShardStore> Leading<'_, S> {
         let first = attach
             .reattach
             .map_or(self.state.applied + 1, |again| again.first);
-        let same = self.leader.delivery.of_device(user, attach.device);
+        let delivery = &self.leader.delivery;
+        let is_alike = |other: &SessionId| {
+            delivery
+                .feed(*other)
+                .is_some_and(|it| it.foreground == attach.foreground)
+        };
+        let same = delivery.of_device(user, attach.device).find(is_alike);
         let present = same.and_then(|other| self.leader.delivery.feed(other));
         if present.is_some_and(|present| is_later(present, attach.hello_s, first)) {
             return shared.tell(session, ToSession::Replaced);
@@ -273,9 +291,9 @@ impl<S: ShardStore> Leading<'_, S> {
         }
     }
 
-    /// Closes the session of a device that was evicted for another one.
+    /// Closes the sessions of a device that was evicted for another one.
     fn evict(&mut self, shared: &mut Shared, user: UserId, device: DeviceId) {
-        if let Some(older) = self.leader.delivery.of_device(user, device) {
+        for older in Vec::from_iter(self.leader.delivery.of_device(user, device)) {
             let more = "this user has more devices than the server keeps, and this one was \
                         inactive the longest: connect again to replace another device";
             shared.counters.replaced += 1;
@@ -430,6 +448,7 @@ fn is_later(present: &Feed, hello_s: u32, first: u64) -> bool {
 /// were never delivered, so they are not acknowledged.
 fn has_already(attach: &Attach, resumed: &Resumed) -> (u64, u64) {
     match (attach.reattach, *resumed) {
+        _ if !attach.foreground => (0, 0),
         // No leader has validated what the client acknowledged during the failover.
         (Some(again), Resumed::From(from)) => (again.acked.min(from), again.gap),
         (Some(again), _) => (0, again.gap),

@@ -27,11 +27,13 @@ impl<S: ShardStore> Leading<'_, S> {
                 shared.tell(*of_user, ToSession::Wait { what, ms });
             }
         }
-        if let Some(newer) = self.leader.delivery.of_device(user, device)
-            && newer != session
-            && units != 0
+        for other in self
+            .leader
+            .delivery
+            .of_device(user, device)
+            .filter(|it| *it != session && units != 0)
         {
-            shared.tell(newer, ToSession::SpentBefore { units });
+            shared.tell(other, ToSession::SpentBefore { units });
         }
     }
 }

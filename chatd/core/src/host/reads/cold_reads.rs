@@ -209,7 +209,9 @@ impl ColdReads {
         user: UserId,
         device: DeviceId,
     ) -> Vec<SessionId> {
-        let same = |attach: &Attach| attach.identity.user == user && attach.device == device;
+        let same = |attach: &Attach| {
+            attach.identity.user == user && attach.device == device && attach.foreground
+        };
         let warming = self.take(|waiting| {
             waiting.shard == shard
                 && matches!(&waiting.purpose, Purpose::Attach(attach) if same(attach))

@@ -124,7 +124,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         // An older session of the device that waits for the disk would attach after this one and
         // replace it. A reattaching session may itself be the older one.
-        if attach.reattach.is_none() {
+        if attach.reattach.is_none() && attach.foreground {
             let mut older = shared.cold_reads.take_attaches(self.state.id, user, device);
             older.retain(|older| *older != attach.session);
             for older in older {

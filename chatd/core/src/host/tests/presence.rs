@@ -231,7 +231,7 @@ fn a_session_in_the_background_does_not_show_its_user() {
     let Request::Attach(request) = &mut background.request else {
         panic!()
     };
-    request.foreground = false;
+    (request.foreground, request.device.0) = (false, 1);
     node.submit(background);
     node.run(100);
     assert_eq!(node.host.counters().attached, 3);

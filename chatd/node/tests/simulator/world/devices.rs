@@ -45,6 +45,8 @@ pub(super) struct Device {
     pub(super) inbox_seq: u64,
     /// Whether it acknowledges its events.
     pub(super) acks: bool,
+    /// It opens read-only sessions of the device with this number.
+    pub(super) reads_as: Option<u64>,
     /// The request that it makes after each WELCOME.
     pub(super) subscription: Option<Body>,
     /// The frames without a request number, until the script takes them.
@@ -70,6 +72,7 @@ impl Device {
             name,
             inbox_seq: 0,
             acks: false,
+            reads_as: None,
             subscription: None,
             received: Vec::new(),
             heads: BTreeMap::new(),
@@ -291,9 +294,13 @@ impl World {
                 min_version: 1,
                 max_version: 1,
                 token: "token".into(),
-                device: key.1,
+                device: device.reads_as.unwrap_or(key.1),
                 device_name: device.name.clone(),
-                capabilities: capabilities.map(String::from).to_vec(),
+                capabilities: capabilities
+                    .into_iter()
+                    .chain(device.reads_as.map(|_| "read_only"))
+                    .map(String::from)
+                    .collect(),
                 resume: Some(frame::Resume {
                     inbox_seq: device.inbox_seq,
                     ..frame::Resume::default()

@@ -197,6 +197,7 @@ impl Play<'_> {
             self.take(steps::ALL.iter().find(|it| it.name == name).unwrap());
         }
         cluster.run(0, self.await_pushes());
+        cluster.run(0, self.preview());
     }
 }
 

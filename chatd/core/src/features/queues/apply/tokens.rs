@@ -161,7 +161,11 @@ pub(crate) fn lose(shard: &View<'_>, loser: &TokenOwner, changes: &mut Changes) 
 fn owner(shard: &View<'_>, inbox: InboxKey, target: &PushTarget) -> Stepped<TokenOwner> {
     let profile: Profile = shard.load(&keys::profile(inbox))?.unwrap_or_default();
     let parts: [&[u8]; 3] = match &target.subscription.to {
-        Some(To::Native(it)) => [&profile.app, it.provider.as_bytes(), it.token.as_bytes()],
+        Some(To::Native(it)) => [
+            &profile.app,
+            crate::features::queues::command::token_issuer(it).as_bytes(),
+            it.token.as_bytes(),
+        ],
         Some(To::Web(it)) => [&[], it.endpoint.as_bytes(), &it.auth],
         None => Default::default(),
     };

@@ -245,6 +245,52 @@ impl Play<'_> {
         Some(())
     }
 
+    /// A read-only session of each desk reads what the desk reads, and does not replace it.
+    pub(in super::super) async fn preview(&self) {
+        let cluster = self.cluster;
+        for who in self.model.active() {
+            let (desk, reader) = ((who, DESK), (who, TABLET));
+            cluster.disconnect(reader);
+            {
+                let mut world = cluster.world();
+                world.devices.get(desk).received.clear();
+                let device = world.devices.get(reader);
+                (device.reads_as, device.subscription) = (Some(DESK), None);
+            }
+            let peers = self.model.accounts.iter().map(|it| it.id);
+            for conversation in self.model.newest_groups().map(|it| it.id).chain(peers) {
+                let read = async |key| {
+                    cluster
+                        .ask(
+                            key,
+                            Body::History(frame::HistoryGet {
+                                conversation,
+                                ..frame::HistoryGet::default()
+                            }),
+                        )
+                        .await
+                };
+                // Retention can go on between the reads.
+                let (before, seen) = (read(desk).await, read(reader).await);
+                assert!(
+                    seen == before || read(desk).await != before,
+                    "model: a preview of u{who} shows {seen:?}"
+                );
+            }
+            let write = Body::PushUnsubscribe(frame::PushUnsubscribe {});
+            assert_eq!(cluster.ask(reader, write).await, Err(Code::NotAllowed));
+            let is_replaced = cluster
+                .world()
+                .devices
+                .get(desk)
+                .received
+                .iter()
+                .any(|it| matches!(it, Body::Replaced(_)));
+            assert!(!is_replaced, "model: a preview replaces u{who}");
+            cluster.disconnect(reader);
+        }
+    }
+
     pub(super) async fn revoke_phone(&mut self) -> Option<()> {
         let who = self.account(|model, it| model.accounts[it].token.is_some())?;
         let device = self.phones[who];
