@@ -128,6 +128,8 @@ enum Suite {
     Networks(rows::networks::Plan),
     /// The first screen of the offline-first client, at two sizes of its database.
     Offline(rows::offline::Plan),
+    /// The memory of a push preview. It needs the example `preview` in the same profile.
+    Preview(rows::preview::Plan),
     /// Push-to-talk on three nodes: grants, forwarding, and text delivery during bursts.
     Voice(rows::voice::Plan),
     /// The latency that ranking adds to the first page of conversations.
@@ -235,6 +237,7 @@ fn main() -> Result<()> {
         Suite::Media(plan) => runtime.block_on(rows::media::run(&plan)),
         Suite::Revocation(plan) => runtime.block_on(rows::revocation::run(&plan)),
         Suite::Offline(plan) => runtime.block_on(rows::offline::run(&plan)),
+        Suite::Preview(plan) => runtime.block_on(rows::preview::run(&plan)),
         Suite::Networks(plan) => runtime.block_on(rows::networks::run(&plan)),
         Suite::Voice(plan) => runtime.block_on(rows::voice::run(&plan)),
         Suite::Ranking(plan) => runtime.block_on(rows::ranking::run(&plan)),

@@ -23,6 +23,7 @@ pub(crate) mod networks;
 pub(crate) mod offline;
 pub(crate) mod pages;
 pub(crate) mod planner;
+pub(crate) mod preview;
 pub(crate) mod ranking;
 pub(crate) mod resends;
 pub(crate) mod restart;

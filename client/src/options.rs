@@ -17,7 +17,9 @@ pub(crate) type VerifyChain = Arc<dyn Fn(&[&[u8]], &str) -> Result<(), String> +
 pub struct Options {
     pub(crate) token_source: Option<TokenSource>,
     pub(crate) verify_chain: Option<VerifyChain>,
+    /// It is set by `chat-app`.
     pub(crate) user: Option<UserId>,
+    pub(crate) is_read_only: bool,
 }
 
 impl Options {

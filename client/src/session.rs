@@ -92,6 +92,8 @@ pub(crate) struct Session {
     user: u64,
     /// The user whose token every connection must have.
     pub(crate) only_user: Option<u64>,
+    /// The capabilities in HELLO.
+    pub(crate) announced: &'static [Capability],
     capabilities: Capabilities,
 
     acked: u64,
@@ -139,6 +141,15 @@ impl Session {
             welcome: None,
             user: 0,
             only_user: None,
+            announced: &[
+                Capability::Edits,
+                Capability::Accounts,
+                Capability::Voice,
+                Capability::Channels,
+                Capability::Moderation,
+                Capability::Threads,
+                Capability::Pins,
+            ],
             capabilities: Capabilities::default(),
             acked: state.acked.min(state.inbox_seq),
             ack_due: false,
@@ -196,17 +207,11 @@ impl Session {
                 max_version: *limits::VERSIONS.end(),
                 token,
                 device: self.settings.device,
-                capabilities: [
-                    Capability::Edits,
-                    Capability::Accounts,
-                    Capability::Voice,
-                    Capability::Channels,
-                    Capability::Moderation,
-                    Capability::Threads,
-                    Capability::Pins,
-                ]
-                .map(|it| it.name().to_owned())
-                .into(),
+                capabilities: self
+                    .announced
+                    .iter()
+                    .map(|it| it.name().to_owned())
+                    .collect(),
                 resume: self.cursor.map(|inbox_seq| frame::Resume {
                     inbox_seq,
                     marks_version: self.marks.version(),

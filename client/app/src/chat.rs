@@ -4,6 +4,7 @@ mod files;
 mod groups;
 mod messages;
 pub(crate) mod people;
+pub(crate) mod push;
 pub(crate) mod reading;
 
 use std::{sync::Arc, time::Duration};

@@ -15,6 +15,7 @@ mod error;
 mod group;
 mod link;
 mod options;
+mod preview;
 mod runtime;
 mod search;
 mod shared;
@@ -26,6 +27,7 @@ pub use async_trait::async_trait;
 pub use chat::{
     Chat,
     people::{DeviceInfo, Profile},
+    push::PushProvider,
     reading::{Pin, ThreadPage, ThreadSummary},
 };
 pub use conversation::{Conversation, Flag, Presence, Receipt};
@@ -35,6 +37,7 @@ pub use entry::{
 pub use error::ChatError;
 pub use group::{EncryptionInfo, GroupInfo, GroupKind, Member, MemberPage, Role};
 pub use options::{ChainVerifier, ChatOptions, TokenSource};
+pub use preview::preview;
 pub use search::{Search, SearchQuery};
 pub use shared::Status;
 pub use views::{

@@ -25,6 +25,15 @@ pub async fn start(
     Client::start(config, options).await
 }
 
+/// Asks for a read-only session, which only a server with that capability understands.
+#[must_use]
+pub fn read_only(options: Options) -> Options {
+    Options {
+        is_read_only: true,
+        ..options
+    }
+}
+
 /// Makes any request.
 pub async fn ask(client: &Client, body: Body) -> Result<Body, RequestError> {
     client.ask(body).await

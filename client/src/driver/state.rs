@@ -144,6 +144,9 @@ impl Driver {
         };
         let mut session = Session::new(settings, resume, rand::random());
         session.name_device(&config.device_name);
+        if options.is_read_only {
+            session.announced = &[chat_proto::capability::Capability::ReadOnly];
+        }
         session.only_user = options.user.map(|it| it.0);
         shared
             .counts

@@ -102,6 +102,7 @@ const ARROWS: &[(&str, &[&str], &[&str])] = &[
         &[
             "chat-admin",
             "chat-app",
+            "chat-e2ee",
             "chat-client",
             "chatd-core",
             "chat-proto",

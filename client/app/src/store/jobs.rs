@@ -25,6 +25,11 @@ pub(crate) enum Job {
     DeleteFile {
         url: String,
     },
+    Subscribe {
+        provider: String,
+        token: String,
+    },
+    Unsubscribe,
     DeleteUpload {
         id: u64,
     },
@@ -42,6 +47,7 @@ impl Db<'_> {
                 ..
             } => format!("mark {conversation} {seen_up_to}"),
             Job::Reload { conversation, id } => format!("reload {conversation} {id}"),
+            Job::Subscribe { .. } | Job::Unsubscribe => "push".to_owned(),
             Job::DeleteFile { url } => format!("file {url}"),
             Job::DeleteUpload { id } => format!("upload {id}"),
         };

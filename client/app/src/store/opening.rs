@@ -42,6 +42,20 @@ struct Identity {
     secret_hash: Option<Vec<u8>>,
 }
 
+fn secret_hash(options: &ChatOptions) -> Option<Vec<u8>> {
+    options
+        .device_secret
+        .as_ref()
+        .map(|it| digest(&SHA256, it).as_ref().to_vec())
+}
+
+impl Identity {
+    fn matches(&self, options: &ChatOptions) -> bool {
+        (self.secret_hash.is_none() || self.secret_hash == secret_hash(options))
+            && options.device.is_none_or(|it| it == self.device)
+    }
+}
+
 pub(crate) struct Directory(pub(crate) PathBuf);
 
 fn open_private(path: &Path) -> io::Result<File> {
@@ -162,6 +176,30 @@ impl Directory {
         Ok((store, device))
     }
 
+    /// Opens an existing database without its lock. Returns it with the device's number.
+    pub(crate) fn open_to_read(&self, me: u64, options: &ChatOptions) -> Result<(Store, u64)> {
+        let unopened = || {
+            ChatError::invalid(format!(
+                "the app has not opened {} on this device",
+                self.0.display()
+            ))
+        };
+        if !self.0.join("chat.db").try_exists()? {
+            return Err(unopened());
+        }
+        let store = self.connect(me)?;
+        // A connection that is opened read-only could not roll back the transaction of an app that was killed.
+        let identity = store.read(|db| {
+            db.execute("PRAGMA query_only = ON", ())
+                .and_then(|()| self.identity(db))
+        })?;
+        if identity.matches(options) {
+            Ok((store, identity.device))
+        } else {
+            Err(unopened())
+        }
+    }
+
     fn identity(&self, db: &Db<'_>) -> Result<Identity> {
         let path = self.0.display();
         match db.number("PRAGMA user_version", ())?.unwrap_or(0) {
@@ -223,15 +261,7 @@ impl Directory {
 
 /// Returns the device's number. A copy of another device's directory becomes a new device.
 fn identify(db: &Db<'_>, known: Option<Identity>, options: &ChatOptions) -> Result<u64> {
-    let secret_hash = options
-        .device_secret
-        .as_ref()
-        .map(|it| digest(&SHA256, it).as_ref().to_vec());
-    let is_same = |it: &Identity| {
-        (it.secret_hash.is_none() || it.secret_hash == secret_hash)
-            && options.device.is_none_or(|device| device == it.device)
-    };
-    let device = if let Some(known) = known.filter(is_same) {
+    let device = if let Some(known) = known.filter(|it| it.matches(options)) {
         known.device
     } else {
         db.execute("DELETE FROM mls", ())?;
@@ -255,7 +285,7 @@ fn identify(db: &Db<'_>, known: Option<Identity>, options: &ChatOptions) -> Resu
         &Identity {
             user: db.me,
             device,
-            secret_hash,
+            secret_hash: secret_hash(options),
         },
     )
     .map(|()| device)

@@ -4,6 +4,7 @@ use std::{collections::HashSet, convert::Infallible};
 
 use bytes::Bytes;
 use chat_wire::{
+    frame::{NativePush, push_subscribe::To},
     ids::ConversationId,
     limits::{ACCOUNT_DATA_DELETIONS, PAGE},
     media::Address,
@@ -12,6 +13,7 @@ use chat_wire::{
 use crate::{
     error::Result,
     link::Link,
+    preview::READ_ONLY,
     shared::{Retries, Shared},
     store::{account::ACCOUNT_VERSION, jobs::Job},
 };
@@ -129,6 +131,19 @@ async fn run_job(link: &Link, job: Job) -> Result<()> {
                 )
                 .await?
         }
+        Job::Subscribe {
+            mut provider,
+            token,
+        } => {
+            // Both came with the same feature level.
+            if provider == "fcm-data" && !client.supports(READ_ONLY) {
+                provider = "fcm".to_owned();
+            }
+            client
+                .push_subscribe(To::Native(NativePush { provider, token }))
+                .await?;
+        }
+        Job::Unsubscribe => client.push_unsubscribe().await?,
         Job::DeleteUpload { id } => client.media_delete(link.upload_id(id)).await?,
     }
     Ok(())

@@ -9,5 +9,6 @@ mod features;
 mod kills;
 mod model;
 mod outbox;
+mod previews;
 mod support;
 mod views;

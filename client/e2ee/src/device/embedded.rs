@@ -2,19 +2,21 @@
 
 use std::sync::Arc;
 
-use chat_client::{Client, DetailedEvent};
+use chat_client::{Client, DetailedEvent, HistoryFrom};
 use chat_wire::{
     frame::{self, event::What},
     ids::{ClientId, GroupId},
+    limits::PAGE,
 };
 
 use super::Device;
 use crate::{
-    Error,
+    Entry, Error,
     conversation::OwnMessage,
+    entry::fold,
     keys::Keys,
     plaintext,
-    storage::{Backend, Storage},
+    storage::{Backend, Envelope, Storage},
 };
 
 /// A handle of such a device. Handles may work at the same time, but never on the same group.
@@ -82,6 +84,37 @@ impl Embedded {
             Err(error) if error.code().is_some() => Ok(()),
             responded => responded,
         }
+    }
+
+    /// Decrypts a message above the stored state, with the edits in its page. It stores nothing and only reads.
+    pub async fn peek(
+        mut self,
+        group: GroupId,
+        msg_id: i64,
+    ) -> Result<Option<(Entry, Envelope)>, Error> {
+        let (mut conversation, device) = (self.0.load(group)?, &mut self.0);
+        let mut next = Some(conversation.state.msg_id);
+        while let Some(after) = next.filter(|it| *it < msg_id) {
+            (conversation.entries, conversation.envelopes) = Default::default();
+            let page = device
+                .client
+                .history_with_details(group.into(), HistoryFrom::After(after), PAGE)
+                .await?;
+            for event in page.items {
+                device.process_detailed(&mut conversation, event)?;
+            }
+            next = page.next;
+        }
+        let is_wanted = |it: &Entry| it.event.msg_id == msg_id;
+        let envelope = conversation
+            .entries
+            .iter()
+            .position(is_wanted)
+            .map(|at| conversation.envelopes[at]);
+        Ok(fold(conversation.entries, device.client.user())
+            .into_iter()
+            .find(is_wanted)
+            .zip(envelope))
     }
 
     /// Sends a plaintext that has its id. After an error without a refusal, the caller must repeat this plaintext
