@@ -6,6 +6,7 @@ mod messages;
 pub(crate) mod people;
 pub(crate) mod push;
 pub(crate) mod reading;
+mod recovery;
 
 use std::{sync::Arc, time::Duration};
 
@@ -128,6 +129,7 @@ impl Chat {
                 open_timelines: Default::default(),
                 account_changed: Default::default(),
                 blocks_lock: Default::default(),
+                recovery_lock: Default::default(),
             });
             let (mode, wanted) = watch::channel(Mode::Run);
             RUNTIME.spawn(supervise(Arc::clone(&shared), lock, wanted));

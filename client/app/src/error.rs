@@ -29,6 +29,9 @@ pub enum ChatError {
     /// This device cannot use the keys of an encrypted group.
     #[error("{reason}")]
     Encryption { reason: String },
+    /// The recovery key is malformed or wrong, or the user has none.
+    #[error("{reason}")]
+    WrongKey { reason: String },
     /// The directory or the token belongs to another user.
     #[error("{reason}")]
     WrongUser { reason: String },

@@ -16,6 +16,7 @@ mod group;
 mod link;
 mod options;
 mod preview;
+mod recovery;
 mod runtime;
 mod search;
 mod shared;
@@ -38,6 +39,7 @@ pub use error::ChatError;
 pub use group::{EncryptionInfo, GroupInfo, GroupKind, Member, MemberPage, Role};
 pub use options::{ChainVerifier, ChatOptions, TokenSource};
 pub use preview::preview;
+pub use recovery::RecoveryStatus;
 pub use search::{Search, SearchQuery};
 pub use shared::Status;
 pub use views::{

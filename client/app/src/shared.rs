@@ -96,6 +96,7 @@ pub(crate) struct Shared {
     pub(crate) account_changed: Notify,
     /// It is held while the blocks are read or changed, so that an older list cannot undo a change.
     pub(crate) blocks_lock: tokio::sync::Mutex<()>,
+    pub(crate) recovery_lock: tokio::sync::Mutex<()>,
 }
 
 impl Shared {
@@ -137,6 +138,21 @@ impl Shared {
 
     pub(crate) async fn online(&self) -> Arc<Link> {
         self.connected_after(&mut 0).await
+    }
+
+    /// Waits until the queued ciphertexts of a conversation are decrypted, up to this one.
+    pub(crate) async fn decrypted(&self, conversation: u64, id: i64) -> Result<()> {
+        loop {
+            let change = self.store.next_change();
+            if self.store.read(|db| {
+                db.row(conversation)
+                    .and_then(|row| Ok(row.decrypted_to >= id || !db.is_decrypting(&row)?))
+            })? {
+                return Ok(());
+            }
+            self.online_soon().await?;
+            change.await;
+        }
     }
 
     /// The connection for a call that a user waits for.

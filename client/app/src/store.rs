@@ -1,6 +1,7 @@
 //! The SQLite database. Every change is one synced transaction, after which all who wait for a change read again.
 
 pub(crate) mod account;
+mod chunks;
 mod conversations;
 mod decrypted;
 mod events;
@@ -11,6 +12,7 @@ pub(crate) mod opening;
 mod outbox;
 pub(crate) mod pages;
 pub(crate) mod records;
+mod restoring;
 mod scan;
 
 use std::sync::{Mutex, Weak};

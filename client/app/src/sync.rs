@@ -155,6 +155,7 @@ async fn run_session(shared: &Shared, file_lock: &mut Option<File>) -> Result<In
         subscriptions::follow_receipts(shared).boxed(),
         decrypting::publish_keys(shared).boxed(),
         revalidation::run(shared).boxed(),
+        crate::recovery::back_up_regularly(shared).boxed(),
     ])
     .await;
     ended

@@ -55,28 +55,16 @@ pub struct Pin {
 
 /// A message from the database, or else from the server.
 pub(super) async fn fetch(shared: &Shared, conversation: u64, id: i64) -> Result<Option<Stored>> {
-    if shared
-        .store
-        .read(|db| db.stored(&db.row(conversation)?, id))?
-        .is_none()
-    {
+    let read = || {
+        shared
+            .store
+            .read(|db| db.stored(&db.row(conversation)?, id))
+    };
+    if read()?.is_none() {
         shared.online_soon().await?.reload(conversation, id).await?;
+        shared.decrypted(conversation, id).await?;
     }
-    loop {
-        let change = shared.store.next_change();
-        let (stored, is_decrypting) = shared.store.read(|db| {
-            let row = db.row(conversation)?;
-            Ok((
-                db.stored(&row, id)?,
-                row.decrypted_to < id && db.is_decrypting(&row)?,
-            ))
-        })?;
-        if stored.is_some() || !is_decrypting {
-            return Ok(stored);
-        }
-        shared.online_soon().await?;
-        change.await;
-    }
+    read()
 }
 
 fn render(shared: &Shared, conversation: u64, stored: Option<Stored>) -> Result<Option<Entry>> {

@@ -16,6 +16,9 @@ use super::{
 };
 use crate::error::Result;
 
+/// The operations that a message remembers for the recovery archive.
+const MAX_OPERATIONS: usize = 500;
+
 impl Db<'_> {
     pub(super) fn queue_ciphertext(&self, row: &Row, event: &Stored) -> Result<()> {
         self.execute(
@@ -125,20 +128,9 @@ impl Db<'_> {
                 continue;
             };
             let mut new = old.clone();
+            new.waiting.retain(|it| it.event.sender != user);
             for it in old.reactors.iter().filter(|it| it.user == user) {
-                let kind = Some(Kind::Reacted(Reacted {
-                    emoji: it.emoji.clone(),
-                    removed: true,
-                }));
-                let mut removal = Entry::default();
-                (removal.event.sender, removal.event.what) = (
-                    user,
-                    Some(What::Operation(Operation {
-                        kind,
-                        ..Operation::default()
-                    })),
-                );
-                apply(&mut new, removal, self.me);
+                react(&mut new, it, true, self.me);
             }
             self.put(row, Some(&old), &new)?;
         }
@@ -211,6 +203,51 @@ impl Db<'_> {
 
 /// Applies a decrypted edit or reaction.
 pub(super) fn apply(target: &mut Stored, operation: Entry, me: u64) {
+    let is_edit = |it: &Entry| {
+        matches!(
+            &it.event.what,
+            Some(What::Operation(Operation {
+                kind: Some(Kind::Edited(_)),
+                ..
+            }))
+        )
+    };
+    if target.message().is_some() {
+        target.operations.push(operation.event.msg_id);
+        target
+            .operations
+            .drain(..target.operations.len().saturating_sub(MAX_OPERATIONS));
+        fold(target, operation, me);
+    } else if target.entry.problem.is_some() {
+        if is_edit(&operation) && operation.event.sender == target.entry.event.sender {
+            target.waiting.retain(|it| !is_edit(it));
+            target.waiting.push(operation);
+        } else if !is_edit(&operation) && target.waiting.len() < MAX_OPERATIONS {
+            target.waiting.push(operation);
+        }
+    }
+}
+
+/// Adds or removes a reaction that has no event.
+pub(super) fn react(target: &mut Stored, reactor: &Reactor, removed: bool, me: u64) {
+    let (kind, mut entry) = (
+        Some(Kind::Reacted(Reacted {
+            emoji: reactor.emoji.clone(),
+            removed,
+        })),
+        Entry::default(),
+    );
+    (entry.event.sender, entry.event.what) = (
+        reactor.user,
+        Some(What::Operation(Operation {
+            kind,
+            ..Operation::default()
+        })),
+    );
+    fold(target, entry, me);
+}
+
+fn fold(target: &mut Stored, operation: Entry, me: u64) {
     let mut reactors = target
         .reactors
         .drain(..)

@@ -100,10 +100,11 @@ impl Db<'_> {
             is_incoming,
             is_mention,
             seq.cast_signed(),
+            self.chunk_for(row, new)?,
             with_checksum(new),
         );
         self.execute(
-            "REPLACE INTO messages VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            "REPLACE INTO messages VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             values,
         )
     }

@@ -126,6 +126,12 @@ pub(crate) struct Stored {
     /// An undecryptable message that is silent is not shown, because it is most likely an edit or a reaction.
     #[prost(bool, tag = "5")]
     pub(crate) is_silent: bool,
+    /// The last encrypted edits and reactions that it includes.
+    #[prost(int64, repeated, tag = "6")]
+    pub(crate) operations: Vec<i64>,
+    /// Those that wait until an undecryptable message is restored.
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) waiting: Vec<Entry>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -24,10 +24,19 @@ CREATE TABLE messages (
     is_incoming INTEGER NOT NULL, -- It counts as unread until it is seen.
     is_mention INTEGER NOT NULL,
     seq INTEGER NOT NULL, -- Its place in the inbox, or in a channel's log.
+    chunk INTEGER NOT NULL, -- Its chunk of the recovery archive, or 0.
     body BLOB NOT NULL,
     PRIMARY KEY (conversation, id)
 ) WITHOUT ROWID;
 CREATE INDEX threads ON messages (conversation, thread, id) WHERE thread != 0;
+CREATE INDEX archived ON messages (chunk) WHERE chunk != 0;
+
+-- `changes` counts those that are not uploaded.
+CREATE TABLE chunks (number INTEGER PRIMARY KEY, bytes INTEGER NOT NULL, changes INTEGER NOT NULL);
+CREATE TRIGGER chunk_written AFTER INSERT ON messages WHEN new.chunk != 0
+BEGIN UPDATE chunks SET changes = changes + 1 WHERE number = new.chunk; END;
+CREATE TRIGGER chunk_shortened AFTER DELETE ON messages WHEN old.chunk != 0
+BEGIN UPDATE chunks SET changes = changes + 1 WHERE number = old.chunk; END;
 
 CREATE TABLE outbox (
     number INTEGER PRIMARY KEY AUTOINCREMENT,

@@ -198,3 +198,51 @@ async fn signing_out_revokes_the_device_and_deletes_its_files() -> Result<()> {
     );
     Ok(())
 }
+
+/// `CHAT_APP_WRITE_FIXTURE=1` writes the fixture of a format that has none yet.
+#[tokio::test]
+async fn a_directory_of_format_1_opens_whole() -> Result<()> {
+    let (world, fixture) = (
+        World::start()?,
+        chat_tests::node::workspace().join("tests/fixtures/app-1"),
+    );
+    if !fixture.exists() && std::env::var_os("CHAT_APP_WRITE_FIXTURE").is_some() {
+        let (ana, ben) = (world.open("ana.writer").await?, world.open("ben").await?);
+        let mut sent = Vec::new();
+        for kind in KINDS {
+            let id = group(&ana, &["ben"], kind).await?;
+            let message = post(&ben, id, "received").await?;
+            ben.react(id, message, "👍").await?;
+            View::of(&ana, id)
+                .find(|it| !it.reactions.is_empty())
+                .await?;
+            sent.push((id, message));
+        }
+        ana.suspend(0).await?;
+        for (id, message) in sent {
+            ana.react(id, message, "👍").await?;
+            ana.send(id, "queued").await?;
+            ana.set_draft(id, None, "draft").await?;
+            ana.set_flag(id, chat_app::Flag::Muted, true).await?;
+        }
+        copy_directory(world.path("ana.writer").as_ref(), &fixture)?;
+    }
+    copy_directory(&fixture, world.path("ana").as_ref())?;
+    let ana = world.open_offline("ana").await?;
+    let rows = rows(&ana).await?;
+    assert_eq!(
+        Vec::from_iter(rows.iter().rev().filter_map(|it| it.kind)),
+        KINDS
+    );
+    for row in rows {
+        assert_eq!((row.unread, &*row.draft, row.flags.len()), (1, "draft", 1));
+        let mut view = View::of(&ana, row.id);
+        assert_eq!(view.step().await?.texts(), ["received", "queued"]);
+        assert_eq!(
+            view.find(|it| it.text == "received").await?.reactions[0].count,
+            2
+        );
+    }
+    assert_eq!(ana.suspend(0).await?, 6);
+    Ok(())
+}

@@ -10,5 +10,6 @@ mod kills;
 mod model;
 mod outbox;
 mod previews;
+mod recovery;
 mod support;
 mod views;

@@ -1,0 +1,336 @@
+//! Keeps an encrypted archive of the decrypted messages on the server, and restores it. `docs/apps/recovery.md` has
+//! the format.
+
+mod chunk;
+pub(crate) mod key;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
+
+use chat_client::{HistoryFrom, media::Upload};
+use chat_wire::{frame::MediaReference, ids::ConversationId, media::Address};
+use key::Key;
+
+use crate::{
+    error::{ChatError, Result},
+    link::Link,
+    shared::Shared,
+    store::Db,
+};
+
+/// The value of the account with the key's id, and the start of the names of the chunks.
+const ACCOUNT_KEY: &str = "recovery";
+/// The settings with the key, the files that this device may have uploaded, and the chunks that it has restored.
+const KEY: &str = "recovery_key";
+const FILES: &str = "recovery_files";
+const RESTORED: &str = "recovery_restored";
+/// A session first serves the screen.
+const FIRST_BACKUP_AFTER: Duration = Duration::from_secs(5);
+const BACKUP_INTERVAL: Duration = Duration::from_mins(5);
+
+/// Whether encrypted messages are archived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "ffi", derive(uniffi::Enum))]
+#[non_exhaustive]
+pub enum RecoveryStatus {
+    /// The user has no recovery key.
+    Off,
+    /// The user has a key that this device does not know.
+    NeedsKey,
+    /// This device archives its messages.
+    On,
+}
+
+/// The archive as the account data describes it, while no other call of this client changes it.
+pub(crate) struct Archive<'a> {
+    shared: &'a Shared,
+    link: &'a Link,
+    key_id: Option<String>,
+    /// The value of each chunk, by its name.
+    index: BTreeMap<String, String>,
+    /// This device's key, if that is the account's.
+    key: Option<Key>,
+    _lock: tokio::sync::MutexGuard<'a, ()>,
+}
+
+fn address(value: &str) -> Option<Address> {
+    Address::of_url(value.split_once(' ')?.1)
+}
+
+impl<'a> Archive<'a> {
+    pub(crate) async fn read(shared: &'a Shared, link: &'a Link) -> Result<Self> {
+        let lock = shared.recovery_lock.lock().await;
+        let entries = link
+            .client
+            .account_data(0)
+            .await?
+            .entries
+            .into_iter()
+            .filter(|it| it.conversation == 0);
+        let mut index = BTreeMap::from_iter(
+            entries.map(|it| (it.key, String::from_utf8_lossy(&it.value).into_owned())),
+        );
+        index
+            .retain(|name, value| name.split('.').next() == Some(ACCOUNT_KEY) && !value.is_empty());
+        let key_id = index.remove(ACCOUNT_KEY);
+        let key = shared.store.write(|db| {
+            let key = db.setting::<Key>(KEY)?.filter(|it| Some(it.id()) == key_id);
+            db.set(KEY, &key).map(|()| key)
+        })?;
+        Ok(Self {
+            shared,
+            link,
+            key_id,
+            index,
+            key,
+            _lock: lock,
+        })
+    }
+
+    pub(crate) const fn status(&self) -> RecoveryStatus {
+        match (&self.key_id, &self.key) {
+            (None, _) => RecoveryStatus::Off,
+            (_, None) => RecoveryStatus::NeedsKey,
+            _ => RecoveryStatus::On,
+        }
+    }
+
+    async fn set(&self, name: &str, value: String) -> Result<()> {
+        Ok(self
+            .link
+            .client
+            .set_account_data(ConversationId(0), name, value)
+            .await?)
+    }
+
+    pub(crate) async fn create_key(&self) -> Result<Key> {
+        if self.key_id.is_some() {
+            return Err(ChatError::invalid(
+                "the user already has a recovery key: restore with it, or delete its archive first",
+            ));
+        }
+        // This is refused by a server without media storage.
+        self.link.client.media_list(0).await?;
+        let key = Key::random();
+        self.shared.store.write(|db| db.set(KEY, &key))?;
+        self.set(ACCOUNT_KEY, key.id()).await.map(|()| key)
+    }
+
+    /// The file goes first, so that an interruption leaves none that the index lacks.
+    async fn remove(&mut self, name: &str) -> Result<()> {
+        let Some(value) = self.index.remove(name) else {
+            return Ok(());
+        };
+        self.link
+            .client
+            .delete_files(address(&value).as_slice())
+            .await?;
+        self.set(name, String::new()).await
+    }
+
+    pub(crate) async fn delete(mut self) -> Result<()> {
+        for name in self.index.clone().keys() {
+            self.remove(name).await?;
+        }
+        self.delete_unused_files().await?;
+        self.set(ACCOUNT_KEY, String::new()).await?;
+        self.shared.store.write(|db| db.set(KEY, &None::<Key>))
+    }
+
+    fn change_files(&self, change: impl FnOnce(&mut BTreeSet<u64>) -> bool) -> Result<()> {
+        self.shared.store.write(|db| {
+            let mut files = db.setting(FILES)?.unwrap_or_default();
+            change(&mut files);
+            db.set(FILES, &files)
+        })
+    }
+
+    async fn delete_unused_files(&self) -> Result<()> {
+        let used = BTreeSet::from_iter(self.index.values().filter_map(|it| Some(address(it)?.id)));
+        let own: BTreeSet<u64> = self
+            .shared
+            .store
+            .read(|db| db.setting(FILES))?
+            .unwrap_or_default();
+        for id in &own - &used {
+            self.link.client.media_delete(id).await?;
+            self.change_files(|it| it.remove(&id))?;
+        }
+        Ok(())
+    }
+
+    /// Uploads the chunks that have changed, or that the index lacks.
+    pub(crate) async fn back_up(mut self) -> Result<()> {
+        self.delete_unused_files().await?;
+        let key = self.key.ok_or_else(|| {
+            ChatError::invalid("this device has no recovery key: create one, or restore with it")
+        })?;
+        let (store, client, key_id) = (&self.shared.store, &self.link.client, key.id());
+        for number in 1..=store.read(|db| db.last_chunk())? {
+            let name = format!("{ACCOUNT_KEY}.{}.{number}", self.shared.device);
+            let changes = store.read(|db| db.chunk_changes(number))?;
+            if changes == 0
+                && self
+                    .index
+                    .get(&name)
+                    .is_some_and(|it| it.starts_with(&key_id))
+            {
+                continue;
+            }
+            let messages = store.read(|db| db.chunk_messages(number))?;
+            if messages.is_empty() {
+                self.remove(&name).await?;
+            } else {
+                let id = rand::random_range(1..=u64::MAX);
+                self.change_files(|it| it.insert(id))?;
+                let upload = Upload::bytes(
+                    key.seal(chunk::encode(messages)),
+                    "application/octet-stream",
+                )
+                .id(id);
+                let value = format!("{key_id} {}", client.upload(upload).await?.url);
+                self.set(&name, value.clone()).await?;
+                self.index.insert(name, value);
+                self.delete_unused_files().await?;
+            }
+            store.write(|db| db.chunk_uploaded(number, changes))?;
+        }
+        self.remove_adopted().await
+    }
+
+    /// Removes the restored chunks of devices that are gone. This device's own chunks have their messages now.
+    async fn remove_adopted(&mut self) -> Result<()> {
+        let mut restored: BTreeMap<String, String> = self
+            .shared
+            .store
+            .read(|db| db.setting(RESTORED))?
+            .unwrap_or_default();
+        restored.retain(|name, value| self.index.get(name) == Some(value));
+        if !restored.is_empty() {
+            for it in self.link.client.devices().await? {
+                restored
+                    .retain(|name, _| !name.starts_with(&format!("{ACCOUNT_KEY}.{}.", it.device)));
+            }
+        }
+        for name in restored.keys() {
+            self.remove(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of messages that have become readable.
+    pub(crate) async fn restore(mut self, key: Key) -> Result<u64> {
+        let reason = match &self.key_id {
+            Some(id) if *id == key.id() => None,
+            Some(_) => {
+                Some("the recovery key is wrong: check it for a typing error, or for a newer key")
+            }
+            None => Some("the user has no recovery key, so there is nothing to restore"),
+        };
+        if let Some(reason) = reason {
+            return Err(ChatError::WrongKey {
+                reason: reason.to_owned(),
+            });
+        }
+        let (mut count, mut groups, mut damaged) = (0, BTreeSet::new(), BTreeMap::new());
+        self.index.retain(|_, value| value.starts_with(&key.id()));
+        for (name, value) in &self.index {
+            match self.restore_chunk(key, value, &mut groups).await {
+                Err(error) if error.is_final() => drop(damaged.insert(name.clone(), error)),
+                restored => count += restored?,
+            }
+        }
+        self.index.retain(|name, _| !damaged.contains_key(name));
+        self.shared.store.write(|db| {
+            db.set(KEY, &key)
+                .and_then(|()| db.set(RESTORED, &self.index))
+        })?;
+        match damaged.values().next() {
+            Some(cause) => Err(ChatError::Encryption {
+                reason: format!(
+                    "{count} messages are restored, but {} parts of the archive cannot be read, which another attempt may repair: {cause}",
+                    damaged.len()
+                ),
+            }),
+            None => Ok(count),
+        }
+    }
+
+    /// `groups` are those whose history this device has read by now.
+    async fn restore_chunk(
+        &self,
+        key: Key,
+        value: &str,
+        groups: &mut BTreeSet<u64>,
+    ) -> Result<u64> {
+        let (store, url) = (
+            &self.shared.store,
+            value.split_once(' ').unwrap_or_default().1.to_owned(),
+        );
+        let file = self
+            .link
+            .client
+            .download(&MediaReference {
+                url,
+                ..MediaReference::default()
+            })
+            .await?;
+        let messages = key
+            .open(&file)
+            .and_then(|it| chunk::decode(&it))
+            .ok_or_else(|| ChatError::invalid("the file is damaged"))?;
+        let mut by_group = BTreeMap::<u64, Vec<_>>::new();
+        for it in messages {
+            by_group
+                .entry(it.entry.event.conversation)
+                .or_default()
+                .push(it);
+        }
+        let mut count = 0;
+        for (group, messages) in by_group {
+            if groups.insert(group) {
+                // A page is empty if the user has deleted all its messages.
+                let (mut before, mut newest) = (Some(0), None);
+                while let (Some(id), None) = (before, newest) {
+                    if let Some(page) = self
+                        .link
+                        .load(group, 0, HistoryFrom::Before(id), u32::MAX)
+                        .await?
+                    {
+                        (before, newest) = (Some(page.low).filter(|it| *it > 0), page.newest);
+                    }
+                }
+                self.shared.decrypted(group, newest.unwrap_or(0)).await?;
+            }
+            count += store.write(|db| db.restore_messages(group, messages))?;
+        }
+        Ok(count)
+    }
+}
+
+pub(crate) async fn back_up_regularly(shared: &Shared) -> Result<Infallible> {
+    loop {
+        shared
+            .store
+            .wait(|db: &Db<'_>| db.setting::<Key>(KEY))
+            .await?;
+        tokio::time::sleep(FIRST_BACKUP_AFTER).await;
+        let link = shared.online().await;
+        let result = async { Archive::read(shared, &link).await?.back_up().await }.await;
+        tokio::time::sleep(BACKUP_INTERVAL - FIRST_BACKUP_AFTER).await;
+        match result {
+            Ok(()) => {
+                shared
+                    .store
+                    .wait(|db| Ok(db.has_changed_chunks()?.then_some(())))
+                    .await?
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the archive of encrypted messages is not up to date")
+            }
+        }
+    }
+}

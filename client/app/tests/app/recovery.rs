@@ -1,0 +1,158 @@
+//! A recovery key restores encrypted history on a new phone. The TypeScript SDK's tests exchange archives with Rust.
+
+use anyhow::{Result, ensure};
+use chat_app::{ChatError, FileInfo, GroupKind, RecoveryStatus, SendOptions};
+
+use crate::support::*;
+
+#[tokio::test]
+async fn a_new_phone_restores_what_is_not_deleted() -> Result<()> {
+    let world = World::start()?;
+    let (old, ben, cy) = (
+        world.open("ana").await?,
+        world.open("ben").await?,
+        world.open("cy").await?,
+    );
+    let (id, path) = (
+        group(&old, &["ben", "cy"], GroupKind::Encrypted).await?,
+        world.path("file"),
+    );
+    let mut ids = Vec::new();
+    for text in ["liked", "outdated", "withdrawn", "unwanted"] {
+        ids.push(post(&ben, id, text).await?);
+    }
+    post(&cy, id, "by an erased user").await?;
+    for chat in [&ben, &cy] {
+        last_is(chat, id, "by an erased user").await?;
+        chat.react(id, ids[0], "👍").await?;
+        flush(chat).await?;
+    }
+    std::fs::write(&path, "the plan")?;
+    ben.send_file(
+        id,
+        &path,
+        FileInfo::default(),
+        "a file",
+        SendOptions::default(),
+    )
+    .await?;
+    let file = last_is(&old, id, "a file").await?.last.unwrap().id;
+    assert_eq!(old.recovery_status().await?, RecoveryStatus::Off);
+    let key = old.create_recovery_key().await?;
+    old.back_up_history().await?;
+    drop(old);
+
+    ben.delete(id, ids[2], true).await?;
+    world
+        .client("ana")
+        .await?
+        .delete_for_me(chat_client::ids::ConversationId(id), ids[3])
+        .await?;
+    world.api("POST", "/users/cy/erasures", r#"{"messages": true}"#)?;
+    let new = world.open("ana.new").await?;
+    post(&new, id, "new").await?;
+    ben.edit(id, ids[1], "edited", Vec::new()).await?;
+    post(&ben, id, "last").await?;
+    let mut view = View::of(&new, id);
+    view.find(|it| it.text == "last").await?;
+    for wrong in ["", "not a key", &"0".repeat(64)] {
+        assert!(matches!(
+            new.restore_history(wrong).await,
+            Err(ChatError::WrongKey { .. })
+        ));
+    }
+    assert!(matches!(
+        new.create_recovery_key().await,
+        Err(ChatError::Invalid { .. })
+    ));
+    assert_eq!(new.recovery_status().await?, RecoveryStatus::NeedsKey);
+
+    assert_eq!(
+        new.restore_history(&format!(
+            "\u{feff}{}\r\n",
+            key.to_lowercase().replace(' ', "–")
+        ))
+        .await?,
+        3
+    );
+    assert_eq!(
+        (
+            new.restore_history(&key).await?,
+            new.recovery_status().await?
+        ),
+        (0, RecoveryStatus::On)
+    );
+    view.shows(&[
+        "liked",
+        "edited",
+        "(deleted)",
+        "(deleted)",
+        "a file",
+        "new",
+        "last",
+    ])
+    .await?;
+    assert_eq!(view.find(|it| it.id == ids[0]).await?.reactions[0].count, 1);
+    for gone in ["outdated", "withdrawn", "unwanted", "by an erased user"] {
+        assert!(!world.has_on_disk("ana.new", gone), "{gone}");
+    }
+    new.download(id, file, &world.path("copy")).await?;
+    assert_eq!(std::fs::read_to_string(world.path("copy"))?, "the plan");
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_archive_changes_by_chunks_and_passes_from_phone_to_phone() -> Result<()> {
+    let world = World::start()?;
+    let (first, other) = (world.open("ana").await?, world.client("ana").await?);
+    let files = async || {
+        anyhow::Ok(Vec::from_iter(
+            other.media_list(0).await?.files.iter().map(|it| it.id),
+        ))
+    };
+    let (id, mut ids) = (group(&first, &[], GroupKind::Encrypted).await?, Vec::new());
+    for number in 0..8 {
+        ids.push(post(&first, id, &number.to_string().repeat(50_000)).await?);
+    }
+    let key = first.create_recovery_key().await?;
+    let before = eventually(async || {
+        ensure!(
+            other.account_data(0).await?.entries.len() == 4,
+            "the backup does not run by itself"
+        );
+        files().await
+    })
+    .await?;
+    first.delete(id, ids[0], false).await?;
+    eventually(async || {
+        first.back_up_history().await?;
+        let after = files().await?;
+        ensure!(after.len() == 3 && after.iter().filter(|it| before.contains(it)).count() == 2);
+        Ok(())
+    })
+    .await?;
+    first.sign_out().await?;
+
+    let second = world.open("ana.second").await?;
+    assert_eq!(second.restore_history(&key).await?, 7);
+    second.back_up_history().await?;
+    let adopted = files().await?;
+    assert!(adopted.len() == 3 && adopted.iter().all(|it| !before.contains(it)));
+    second.suspend(0).await?;
+
+    other.media_delete(adopted[0]).await?;
+    let third = world.open("ana.third").await?;
+    let error = third.restore_history(&key).await.unwrap_err().to_string();
+    assert!(
+        error.contains("but 1 parts of the archive") && !error.starts_with('0'),
+        "{error}"
+    );
+    third.delete_recovery().await?;
+    second.resume();
+    assert!(second.back_up_history().await.is_err());
+    assert_eq!(
+        (second.recovery_status().await?, files().await?),
+        (RecoveryStatus::Off, Vec::new())
+    );
+    Ok(())
+}
