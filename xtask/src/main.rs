@@ -4,6 +4,7 @@
 //! compile. A command that needs those crates builds and runs a separate program.
 
 mod api_fuzz;
+mod bindings;
 mod cluster;
 mod e2e;
 mod fixtures;
@@ -63,6 +64,10 @@ enum Command {
     Membership(membership::Arguments),
     /// Races 1,000 MLS commits on three nodes while leaders are killed, and fails on a fork.
     Mls,
+    /// Tests the Kotlin SDK, as `test-heavy` does. It needs JDK 17 and Maven.
+    Kotlin,
+    /// Tests the Swift SDK. It needs Swift 6, which root gets in a Debian chroot.
+    Swift,
     /// Kills the offline-first client 1,000 times, and compares its views with the server after random operations.
     Offline(offline::Arguments),
     /// Writes ten times a small volume's size with retention on, and fails if the disk fills. Needs root.
@@ -109,6 +114,8 @@ fn main() -> ExitCode {
         Command::Membership(arguments) => membership::run(&arguments),
         Command::Mls => mls::run(),
         Command::Offline(arguments) => offline::run(&arguments),
+        Command::Kotlin => bindings::run("kotlin"),
+        Command::Swift => bindings::run("swift"),
         Command::Memory => memory::run(),
         Command::Soak(arguments) => soak::run(&arguments),
         Command::Package(arguments) => package::run(&arguments),

@@ -38,6 +38,8 @@ const TOOLS: &[Need] = &[
     ("shellcheck", "shellcheck", &["--version"]),
     ("chromium", "chromium", &["--version"]),
     ("curl", "curl", &["--version"]),
+    ("default-jdk-headless", "javac", &["-version"]),
+    ("maven", "mvn", &["--version"]),
     ("golang-go", "go", &["version"]),
 ];
 

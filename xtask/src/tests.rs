@@ -28,7 +28,7 @@ use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use crate::{
-    native, root, seaweedfs,
+    bindings, native, root, seaweedfs,
     steps::{answers, cargo, exit_code},
 };
 pub(crate) use schedule::Part;
@@ -37,7 +37,7 @@ use tally::Tally;
 /// Builds the process tests and the programs that they start. One command gives them all the features of
 /// the test build, so that nothing is compiled twice.
 const BUILD_FIRST: &str = "build --bin=chatd --bin=chatctl --bin=chat-operator --bin=chat-e2e \
-    --examples --test=app --test=system --test=old_data --test=protocol_rules";
+    --lib --examples --test=app --test=system --test=old_data --test=protocol_rules";
 const BUILD_REST: &str = "test --no-run";
 const UNOPTIMISED_UNIT_TESTS: &str = "xtask/unoptimised-unit-tests.sh";
 /// Jobs that compute at once. The second one uses the core that a job's last test or crate leaves idle.
@@ -184,6 +184,15 @@ fn install(suite: &Suite, part: Part, is_long: bool) -> Result<(Vec<Job>, Variab
         (suite.tally()).skip("ruff and mypy: python3-venv is not installed");
     }
     jobs.extend(web::jobs(suite, part));
+    if answers("mvn", &["--version"]) && answers("javac", &["-version"]) {
+        jobs.push(Job {
+            name: "the Kotlin SDK".to_owned(),
+            command: bindings::tests("kotlin"),
+            has_timeouts: true,
+        });
+    } else {
+        (suite.tally()).skip("the Kotlin SDK: Maven or a JDK is not installed");
+    }
     jobs.extend(kubernetes::scenarios(suite, is_long)?);
     jobs.push(check(DOC_TESTS));
     jobs.extend(is_long.then(|| check(LONG_CHECK)));

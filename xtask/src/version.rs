@@ -26,6 +26,7 @@ const PLACES: &[(&str, &[&str])] = &[
     ("charts/chat-cluster/Chart.yaml", CHART),
     ("charts/chat-cluster/values.yaml", &["version: \"{}\""]),
     ("charts/chat-operator/Chart.yaml", CHART),
+    ("client/kotlin/example/pom.xml", &["<chatd.version>{}<"]),
     ("crds/examples/production.yaml", &["version: {}\n"]),
     ("package.json", &[NPM]),
     ("web/package.json", &[NPM]),
