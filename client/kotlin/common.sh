@@ -58,7 +58,7 @@ dependency() {
 publish() {
 	local base=$repository/dev/chat/$1/$version/$1-$version file
 	mkdir -p "${base%/*}" "$3/META-INF"
-	cp "$root/LICENSE" "$3/META-INF"
+	cp "$root/LICENSE" "$root/client/ffi/NOTICE" "$3/META-INF"
 	jar --create --no-manifest --file "$base.$2" -C "$3" .
 	jar --create --file "$base-sources.jar" -C "$sdk/src/main/kotlin" . -C "$build/bindings" .
 	cat >"$base.pom" <<-END

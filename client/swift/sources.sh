@@ -18,7 +18,7 @@ replace() {
 }
 
 mkdir -p "$package/Sources/ChatdFFI/include"
-cp -R "$here/Package.swift" "$here/Sources" "$here/../../LICENSE" "$package"
+cp -R "$here/Package.swift" "$here/Sources" "$here/../../LICENSE" "$here/../ffi/NOTICE" "$package"
 "$here/../ffi/bindings.sh" swift "$1" "$package/Sources/Chatd"
 mv "$package/Sources/Chatd/ChatdFFI.h" "$package/Sources/ChatdFFI/include"
 

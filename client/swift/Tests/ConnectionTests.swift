@@ -1,4 +1,4 @@
-// Errors, callbacks, transports, and encryption with the TypeScript SDK.
+// Errors, callbacks, transports, previews, recovery, and encryption with the TypeScript SDK.
 
 import Chatd
 import Synchronization
@@ -54,6 +54,36 @@ final class ConnectionTests: XCTestCase {
             let error = try await chat.connectionError()
             XCTAssertEqual(error == nil, pinned == certificate, "\(error as Any)")
         }
+    }
+
+    func testAPreviewDecryptsAMessageThatTheSuspendedClientLacks() async throws {
+        let (user, peer) = (User(), User())
+        let (chat, sender) = try await (user.open(), peer.open())
+        _ = try await sender.createGroup(name: "Publishes the keys", members: [], kind: .encrypted)
+        let group = try await chat.encryptedDirect(user: peer.name)
+        _ = try await chat.send(conversation: group, text: "Hello")
+        try await sender.timeline(conversation: group).until { $0.items.last?.text == "Hello" }
+        _ = try await chat.suspend(flushMs: 5000)
+        let id = try await sender.sendAndAwait("Secret", to: group)
+        let payload = ["conversation": "\(group)", "msg_id": "\(id)"]
+        let entry = try await preview(directory: user.directory.path, user: user.name, options: user.options, payload: payload)
+        XCTAssertEqual(entry?.text, "Secret")
+    }
+
+    func testOnlyTheRightRecoveryKeyRestoresTheHistory() async throws {
+        let user = User()
+        let old = try await user.open()
+        let group = try await old.createGroup(name: "Notes", members: [], kind: .encrypted)
+        _ = try await old.sendAndAwait("Kept", to: group)
+        let key = try await old.createRecoveryKey()
+        try await old.backUpHistory()
+
+        let new = try await Chat.open(directory: user.directory.path + "-new", user: user.name, options: user.options)
+        let wrong = await failure { try await new.restoreHistory(key: String(repeating: "0", count: 64)) }
+        guard case .WrongKey? = wrong as? ChatError else { return XCTFail("\(wrong as Any)") }
+        let count = try await new.restoreHistory(key: key)
+        XCTAssertEqual(count, 1)
+        try await new.timeline(conversation: group).until { $0.items.contains { $0.text == "Kept" } }
     }
 
     func testEncryptedTextsAndFilesGoToTypeScriptAndBack() async throws {

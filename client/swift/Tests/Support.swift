@@ -14,9 +14,10 @@ struct TimedOut: Error {}
 struct User {
     let name = UUID().uuidString.lowercased()
     var directory: URL { FileManager.default.temporaryDirectory.appendingPathComponent(name) }
+    var options: ChatOptions { ChatOptions(address: "ws://\(server)") { "dev:\(name)" } }
 
     func open(_ change: (inout ChatOptions) -> Void = { _ in }) async throws -> Chat {
-        var options = ChatOptions(address: "ws://\(server)") { "dev:\(name)" }
+        var options = options
         change(&options)
         return try await Chat.open(directory: directory.path, user: name, options: options)
     }
@@ -60,6 +61,12 @@ extension AsyncSequence where Self: Sendable, Element: Sendable {
 }
 
 extension Chat {
+    /// Returns the message's id once the server has it.
+    func sendAndAwait(_ text: String, to conversation: UInt64) async throws -> Int64 {
+        let key = try await send(conversation: conversation, text: text)
+        return try await timeline(conversation: conversation).compactMap { $0.items.first { $0.key == key } }.until { $0.unsent == nil }.id
+    }
+
     func connectionError() async throws -> ChatError? {
         switch try await statusUpdates().until({ $0 != .connecting }) {
         case .offline(let error), .stopped(let error): error

@@ -19,7 +19,7 @@ extension ChatError: LocalizedError, CustomStringConvertible {
     /// The cause in English.
     public var description: String {
         switch self {
-        case .Invalid(let reason), .Refused(_, let reason), .Offline(let reason), .Encryption(let reason),
+        case .Invalid(let reason), .Refused(_, let reason), .Offline(let reason), .Encryption(let reason), .WrongKey(let reason),
             .WrongUser(let reason), .InUse(let reason), .DiskFull(let reason), .Corrupt(let reason), .Storage(let reason):
             reason
         case .Closed:

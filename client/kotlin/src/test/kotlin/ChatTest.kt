@@ -42,8 +42,7 @@ class ChatTest {
     fun `a timeline follows insertions, updates and removals, and ends with the client`() = scenario {
         open("cat").use { chat ->
             val peer = chat.direct("dan")
-            chat.send(peer, "one")
-            val id = chat.awaitEntry(peer) { it.unsent == null }.id
+            val id = chat.sendAndAwait(peer, "one")
             val states = chat.timeline(peer).use { it.states().stateIn(this) }
             val (initial, texts) = states.value to states.map { it.items.map(Entry::text) }
             chat.send(peer, "two")
@@ -194,6 +193,36 @@ class ChatTest {
         for (scheme in listOf("quic", "wss")) {
             val status = open("ray", Server.options("ray", scheme)).use { it.firstOutcome() }
             assertContains(status.toString(), "the certificate of 127.0.0.1 is not trusted: PKIX")
+        }
+    }
+
+    @Test
+    fun `a preview decrypts a message that the suspended client lacks`() = scenario {
+        val directory = newDirectory()
+        open("tom").use { tom ->
+            tom.createGroup("Publishes the keys", emptyList(), GroupKind.ENCRYPTED)
+            open("uma", directory = directory).use { uma ->
+                val group = uma.encryptedDirect("tom")
+                uma.send(group, "hello")
+                tom.awaitEntry(group) { it.text == "hello" }
+                uma.suspend(5000u)
+                val payload = mapOf("conversation" to "$group", "msg_id" to "${tom.sendAndAwait(group, "secret")}")
+                assertEquals("secret", preview(directory.path, "uma", Server.options("uma"), payload)?.text)
+            }
+        }
+    }
+
+    @Test
+    fun `only the right recovery key restores the history`() = scenario {
+        val (group, key) = open("val").use { old ->
+            val group = old.createGroup("Notes", emptyList(), GroupKind.ENCRYPTED)
+            old.sendAndAwait(group, "kept")
+            group to old.createRecoveryKey().also { old.backUpHistory() }
+        }
+        open("val").use { new ->
+            assertFailsWith<ChatException.WrongKey> { new.restoreHistory("0".repeat(64)) }
+            assertEquals(1uL, new.restoreHistory(key))
+            new.awaitEntry(group) { it.text == "kept" }
         }
     }
 

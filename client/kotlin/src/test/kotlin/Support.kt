@@ -64,4 +64,10 @@ suspend fun open(user: String, options: ChatOptions = Server.options(user), dire
 suspend fun Chat.awaitEntry(conversation: ULong, matches: (Entry) -> Boolean): Entry =
     timeline(conversation).use { view -> view.states().mapNotNull { it.items.find(matches) }.first() }
 
+/** Returns the message's id once the server has it. */
+suspend fun Chat.sendAndAwait(conversation: ULong, text: String): Long {
+    val key = send(conversation, text)
+    return awaitEntry(conversation) { it.key == key && it.unsent == null }.id
+}
+
 suspend fun Chat.firstOutcome(): Status = statuses().first { it != Status.Connecting }

@@ -36,8 +36,8 @@ public enum DeviceStorage {
         return parent.appendingPathComponent(digest.map { String(format: "%02x", $0) }.joined(), isDirectory: true)
     }
 
-    /// Returns the device's secret from the keychain, and creates it at first. A locked keychain is an error.
-    public static func secret(appGroup: String? = nil) throws -> Data {
+    /// Returns the device's secret from the keychain, and may create a missing one. A locked keychain is an error.
+    public static func secret(appGroup: String? = nil, mayCreate: Bool = true) throws -> Data {
         var query: [CFString: Any] = [
             kSecClass: kSecClassGenericPassword,
             kSecAttrService: "chatd.device-secret",
@@ -54,6 +54,7 @@ public enum DeviceStorage {
         var found: CFTypeRef?
         var status = SecItemCopyMatching(query as CFDictionary, &found)
         if status == errSecItemNotFound {
+            guard mayCreate else { throw ChatError.Storage(reason: "the app has not opened a chat on this device with this App Group") }
             status = SecItemAdd(item as CFDictionary, nil)
             if status == errSecSuccess || status == errSecDuplicateItem {
                 status = SecItemCopyMatching(query as CFDictionary, &found)
