@@ -309,6 +309,8 @@ export abstract class Connection extends Emitter<ChatEvents> {
         return this.#store(update);
       case "events":
         return update.events.forEach((event) => this.#event(event));
+      case "restored":
+        return this.emit("restored", undefined);
       case "push":
         return this.#push(update.body);
       case "error":

@@ -393,7 +393,7 @@ export interface AccountDatum {
 /** The result of `PushSubscription.toJSON()` in a browser, or the token of a mobile app. */
 export type PushTarget =
   | { readonly endpoint?: string; readonly keys?: Readonly<Record<string, string>> }
-  | { readonly provider: "apns" | "fcm"; readonly token: string };
+  | { readonly provider: "apns" | "fcm" | "fcm-data"; readonly token: string };
 
 /** One page of a list. Pass `next` to the same method for the following page; it is absent on the last. */
 export interface Page<Item, Cursor> {
@@ -440,6 +440,8 @@ export interface ChatEvents {
   change: undefined;
   /** Events were missed for good, because of retention or a restore. Read the history again. */
   gap: undefined;
+  /** @internal Encrypted history was restored, so views read again. */
+  restored: undefined;
   /** Something failed that no promise reports, such as a write to the storage. */
   error: ChatError;
 }

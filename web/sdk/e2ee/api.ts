@@ -2,10 +2,18 @@
 
 import type { ChatClient } from "../client.js";
 import { toGroup } from "../convert.js";
-import { ErrorCode, refuse, type ChatError } from "../errors.js";
-import { toId } from "../ids.js";
+import { ChatError, ErrorCode, refuse } from "../errors.js";
+import { hex, randomId, toId } from "../ids.js";
 import type { Conversation, Group, Id, Member } from "../types.js";
-import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions } from "./calls.js";
+import type {
+  Answers,
+  Call,
+  EncryptionStatus,
+  ExportedSecret,
+  ExportOptions,
+  RecoveryJob,
+  RecoveryStatus,
+} from "./calls.js";
 
 const MAX_GROUP_NAME_BYTES = 128;
 
@@ -84,6 +92,49 @@ export async function resetEncryption(client: ChatClient, group: Id): Promise<Gr
 /** Derives a secret that only the group's devices of one epoch can derive (the MLS exporter). */
 export async function exportSecret(client: ChatClient, group: Id, options: ExportOptions): Promise<ExportedSecret> {
   return call(client, { type: "export", group: toId(group), options });
+}
+
+export async function recoveryStatus(client: ChatClient): Promise<RecoveryStatus> {
+  return call(client, { type: "recoveryStatus" });
+}
+
+/** Turns recovery on, and resolves with the key for the user to write down. The first backup runs in the background. */
+export async function createRecoveryKey(client: ChatClient): Promise<string> {
+  const key = crypto.getRandomValues(new Uint8Array(32));
+  await runRecovery(client, { step: "create", key });
+  return hex(key)
+    .toUpperCase()
+    .replace(/.{4}(?!$)/g, "$& ");
+}
+
+/** Restores the archived messages that the server still has, and resolves with how many were new to this device. */
+export async function restoreHistory(client: ChatClient, key: string): Promise<number> {
+  const digits = String(key).replace(/[\s-]/g, "");
+  if (!/^[\da-f]{64}$/i.test(digits)) refuse(ErrorCode.INVALID_ARGUMENT, "a recovery key has 64 hexadecimal digits");
+  const bytes = Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
+  return runRecovery(client, { step: "restore", key: bytes });
+}
+
+/** Brings this device's part of the archive up to date now. */
+export async function backUpHistory(client: ChatClient): Promise<void> {
+  await runRecovery(client, { step: "backUp" });
+}
+
+/** Deletes the archive of all devices and turns recovery off. It needs no key. */
+export async function deleteRecovery(client: ChatClient): Promise<void> {
+  await runRecovery(client, { step: "delete" });
+}
+
+/** A job can take longer than a request may, so this asks for its result again while the client can get online. */
+async function runRecovery(client: ChatClient, job: RecoveryJob): Promise<number> {
+  for (const id = randomId(); ;) {
+    await client.ready();
+    const answer = await call(client, { type: "recovery", id, job }).catch((error: ChatError) => {
+      if (error.code !== ErrorCode.TIMEOUT) throw error;
+    });
+    if (answer?.failure) throw new ChatError(answer.failure);
+    if (answer) return answer.count ?? 0;
+  }
 }
 
 async function call<Value extends Call>(client: ChatClient, value: Value): Promise<Answers[Value["type"]]> {

@@ -1,5 +1,6 @@
 /** What a client asks of its device's cipher, which may run in another tab. All of it is plain data. */
 
+import type { Failure } from "../errors.js";
 import type { Event, GroupState, Search } from "../gen/chat_pb.js";
 import type { Member, UserDevice } from "../types.js";
 
@@ -33,7 +34,15 @@ export interface ExportedSecret {
 
 export type SearchFilter = Pick<Search, "query" | "conversation" | "sender" | "attachments">;
 
+/** Whether the account has no recovery key, has one that this device lacks, or has one that this device knows. */
+export type RecoveryStatus = "off" | "needsKey" | "on";
+
+export type RecoveryJob =
+  { readonly step: "create" | "restore"; readonly key: Uint8Array } | { readonly step: "backUp" | "delete" };
+
 export type Call =
+  | { readonly type: "recoveryStatus" }
+  | { readonly type: "recovery"; readonly id: bigint; readonly job: RecoveryJob }
   | { readonly type: "search"; readonly filter: SearchFilter }
   | { readonly type: "create"; readonly opId: Uint8Array; readonly name: string; readonly members: readonly string[] }
   | { readonly type: "reset"; readonly group: bigint }
@@ -47,4 +56,7 @@ export interface Answers {
   reset: GroupState;
   status: EncryptionStatus;
   export: ExportedSecret;
+  recoveryStatus: RecoveryStatus;
+  /** A failure is part of the answer, because the engine does not pass on retryable errors. */
+  recovery: { readonly count?: number; readonly failure?: Failure };
 }

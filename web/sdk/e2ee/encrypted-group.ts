@@ -6,6 +6,7 @@ import { Sleepers } from "../engine/backoff.js";
 import { ErrorCode, type ChatError } from "../errors.js";
 import { expect } from "../frames.js";
 import { EventSchema, type Event, type HistoryPage, type Member } from "../gen/chat_pb.js";
+import { max, min } from "../ids.js";
 import { deviceOf, serverEpoch } from "./conventions.js";
 import { newGroupRecord, type GroupRecord } from "./group-record.js";
 import type { Identity } from "./identity.js";
@@ -13,7 +14,7 @@ import { MlsGroup } from "./mls/group.js";
 import { Mutex } from "./mutex.js";
 import { Receiver, unreadable } from "./receiver.js";
 import { closed, type Store } from "./store.js";
-import { Transcript } from "./transcript.js";
+import { Transcript, type Copy } from "./transcript.js";
 
 const PAGE_ENTRIES = 200;
 /** How long a message that the group's home has shown may take to reach the inbox. */
@@ -52,7 +53,7 @@ export class EncryptedGroup {
     stored: StoredGroup | undefined,
   ) {
     const { store, identity } = context;
-    this.transcript = new Transcript(store, id, identity.user);
+    this.transcript = new Transcript(store, id, identity.user, identity.since);
     this.#record = stored
       ? { ...stored, mls: stored.mls && MlsGroup.decode(stored.mls) }
       : newGroupRecord(identity.since);
@@ -112,6 +113,29 @@ export class EncryptedGroup {
       await this.transcript.clear();
       Object.assign(draft, { mls: undefined, lacks: 0n, outgoing: [], commits: [] });
     });
+  }
+
+  /** Stores those archived messages that the server's history has, and resolves with how many this device lacked. */
+  async restore(copies: ReadonlyMap<bigint, Copy>): Promise<number> {
+    // A message that is processed after its restore would be stored as unreadable again.
+    await this.catchUp();
+    const ids = [...copies.keys()];
+    const last = ids.reduce(max);
+    let count = 0;
+    for (let after = ids.reduce(min) - 1n, more = true; more && after < last;) {
+      // The page is read under the lock, so a deletion that it lacks is applied after it.
+      ({ next: after, more } = await this.update(async (draft) => {
+        const page = await this.#pageAfter(after);
+        for (const event of page.events) {
+          const copy = event.conversation === this.id && copies.get(event.msgId);
+          if (!copy || !(await this.transcript.restore(event, copy))) continue;
+          draft.lastShown = max(draft.lastShown, event.msgId);
+          count++;
+        }
+        return page;
+      }));
+    }
+    return count;
   }
 
   /** Adds the verified device notices that the server has left out of a page that was read from this message id. */
@@ -181,11 +205,15 @@ export class EncryptedGroup {
 
   async #readHistory(): Promise<void> {
     for (let after = this.#record.cursor, more = true; more;) {
-      const value = { conversation: this.id, from: { case: "after", value: after }, limit: PAGE_ENTRIES } as const;
-      const page = expect(await this.context.host.request({ case: "history", value }), "historyPage");
+      const page = await this.#pageAfter(after);
       await this.#process(page.events);
       ({ next: after, more } = page);
     }
+  }
+
+  async #pageAfter(after: bigint): Promise<HistoryPage> {
+    const value = { conversation: this.id, from: { case: "after", value: after }, limit: PAGE_ENTRIES } as const;
+    return expect(await this.context.host.request({ case: "history", value }), "historyPage");
   }
 
   async #process(events: readonly Event[]): Promise<void> {

@@ -6,6 +6,8 @@ import { VAULT_PREFIX } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 
 export class Store {
+  /** Rises at the end of each write. */
+  version = 0;
   readonly #writes = new Set<Promise<void>>();
   #isStopped = false;
 
@@ -64,6 +66,7 @@ export class Store {
       throw new ChatError(storageFailure(error));
     } finally {
       this.#writes.delete(write);
+      this.version++;
     }
   }
 }

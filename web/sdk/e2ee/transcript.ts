@@ -6,6 +6,7 @@
 
 import { clone, create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { EventSchema, ReactionSchema, type Event, type Operation } from "../gen/chat_pb.js";
+import { max } from "../ids.js";
 import { joinUrl, splitUrl } from "./attachment-url.js";
 import type { Store } from "./store.js";
 
@@ -15,6 +16,8 @@ export const MAX_EMOJI_PER_MESSAGE = 50;
 /** The ids in one record of the index of notices. The index drops none, or new notices could push out an unwanted one. */
 const NOTICES_PER_RECORD = 1_000;
 const DELETIONS_AT_ONCE = 100;
+/** The edits and reactions that are kept for one message that the device cannot read. */
+const MAX_WAITING_OPERATIONS = 200;
 
 interface EventRecord {
   readonly event: Uint8Array;
@@ -25,11 +28,16 @@ interface EventRecord {
   readonly reactions?: readonly (readonly [emoji: string, user: bigint])[];
 }
 
+/** A decrypted message with its reactions, on this device or in the archive. */
+export type Copy = Omit<EventRecord, "event"> & { readonly event: Event };
+
 export class Transcript {
   constructor(
     private readonly store: Store,
     private readonly group: bigint,
     private readonly me: bigint,
+    /** The device has processed no event up to this id. */
+    private readonly since = 0n,
   ) {}
 
   async get(id: bigint): Promise<Event | undefined> {
@@ -55,11 +63,12 @@ export class Transcript {
   /** Deletes a message. The server must not be able to remove a notice. */
   async delete(id: bigint): Promise<void> {
     if ((await this.get(id))?.what.case !== "groupChange") await this.store.delete(this.#key(id));
+    if (await this.#waiting(id)) await this.store.delete(this.#waitingKey(id));
   }
 
   /** Deletes everything, including the notices, which hold names. */
   async clear(): Promise<void> {
-    for (const prefix of [`notices-${this.group}-`, this.#key("")]) {
+    for (const prefix of [`notices-${this.group}-`, this.#key(""), this.#waitingKey("")]) {
       const names = await this.store.list(prefix);
       while (names.length > 0)
         await Promise.all(names.splice(-DELETIONS_AT_ONCE).map((name) => this.store.delete(prefix + name)));
@@ -88,6 +97,7 @@ export class Transcript {
     const record = await this.#read(operation.target);
     if (record && (record.lastOperation ?? 0n) >= carrier.msgId) return;
     const target = record && fromBinary(EventSchema, record.event);
+    await this.#keepForRestore(carrier, operation, target);
     const changed = record && target && this.#apply(record, target, carrier, operation);
     const stored = clone(EventSchema, {
       ...carrier,
@@ -102,8 +112,59 @@ export class Transcript {
     await this.#write(target, { ...record, ...changed, lastOperation: carrier.msgId });
   }
 
+  /** Combines an archived message with the server's copy and this device's, and resolves with whether it was lacking. */
+  async restore(current: Event, archived: Copy): Promise<boolean> {
+    const { msgId, what, deleted, hidden, sender } = current;
+    if (what.case !== "message" || deleted || hidden) return false;
+    if (sender !== archived.event.sender || !isDecrypted(archived.event)) return false;
+    const [record, waiting] = [await this.#read(msgId), await this.#waiting(msgId)];
+    const local = record && toCopy(record);
+    if (local?.event.what.case === "groupChange") return false;
+    const isKnown = local && !waiting && isDecrypted(local.event);
+    const copy = isKnown ? mergeCopies(local, archived) : { ...archived };
+    const included = copy.lastOperation ?? 0n;
+    if (isKnown && copy.event === local.event && included === (local.lastOperation ?? 0n)) return false;
+    const event = { ...current, what: copy.event.what, editedMs: copy.event.editedMs };
+    Object.assign(event, { reactions: this.#count(copy.reactions), asOfSeq: local?.event.asOfSeq ?? 0n });
+    if (event.what.case === "message") event.what.value.thread = what.value.thread;
+    for (const carrier of waiting ?? []) {
+      const operation = carrier.what.value as Operation;
+      const isNew = operation.kind.case === "edited" ? carrier.tsMs >= event.editedMs : carrier.msgId > included;
+      const changed = isNew && this.#apply(copy, event, carrier, operation);
+      if (changed) Object.assign(copy, changed, { lastOperation: max(included, carrier.msgId) });
+    }
+    await this.#write(event, copy);
+    if (waiting) await this.store.delete(this.#waitingKey(msgId));
+    return !isKnown;
+  }
+
+  /** Keeps each user's last edit and reactions for a message that only a restore can bring, and that may lack them. */
+  async #keepForRestore(carrier: Event, operation: Operation, target: Event | undefined): Promise<void> {
+    const waiting = await this.#waiting(operation.target);
+    if (!waiting && (target ? isDecrypted(target) : operation.target > this.since)) return;
+    const subject = ({ sender, what }: Event): string => {
+      const { kind } = what.value as Operation;
+      return `${sender} ${kind.case} ${kind.case === "reacted" ? kind.value.emoji : ""}`;
+    };
+    const event: Event = { ...carrier, senderName: "", what: { case: "operation", value: operation } };
+    const others = (waiting ?? []).filter((it) => subject(it) !== subject(event));
+    const isReaction = ({ what }: Event): boolean => (what.value as Operation).kind.case === "reacted";
+    if (others.length >= MAX_WAITING_OPERATIONS) others.splice(others.findIndex(isReaction), 1);
+    const encoded = [...others, event].map((it) => toBinary(EventSchema, it));
+    await this.store.put(this.#waitingKey(operation.target), encoded);
+  }
+
+  async #waiting(target: bigint): Promise<Event[] | undefined> {
+    return (await this.store.get<Uint8Array[]>(this.#waitingKey(target)))?.map((it) => fromBinary(EventSchema, it));
+  }
+
   /** Changes `target`, and returns the changes of its record. */
-  #apply(record: EventRecord, target: Event, carrier: Event, { kind }: Operation): Partial<EventRecord> | undefined {
+  #apply(
+    record: EventRecord | Copy,
+    target: Event,
+    carrier: Event,
+    { kind }: Operation,
+  ): Partial<EventRecord> | undefined {
     if (target.what.case !== "message") return undefined;
     if (kind.case === "edited") {
       if (carrier.sender !== target.sender) return undefined;
@@ -124,24 +185,32 @@ export class Transcript {
     const reactions = kind.value.removed ? others : [...others, [kind.value.emoji, carrier.sender] as const];
     const kinds = new Set(reactions.map(([emoji]) => emoji));
     if (reactions.length === before.length || kinds.size > MAX_EMOJI_PER_MESSAGE) return undefined;
-    target.reactions = [...kinds].map((emoji) => {
+    target.reactions = this.#count(reactions);
+    return { reactions };
+  }
+
+  #count(reactions: EventRecord["reactions"] = []): Event["reactions"] {
+    return [...new Set(reactions.map(([emoji]) => emoji))].map((emoji) => {
       const users = reactions.filter(([it]) => it === emoji).map(([, user]) => user);
       return create(ReactionSchema, { emoji, count: users.length, mine: users.includes(this.me) });
     });
-    return { reactions };
   }
 
   #read(id: bigint): Promise<EventRecord | undefined> {
     return this.store.get(this.#key(id));
   }
 
-  #write(event: Event, record: Partial<EventRecord>): Promise<void> {
+  #write(event: Event, record: Omit<EventRecord, "event">): Promise<void> {
     return this.store.put(this.#key(event.msgId), { ...record, event: toBinary(EventSchema, event) });
   }
 
   /** The record of the index that holds the notice at this position. */
   #indexKey(position: number): string {
     return `notices-${this.group}-${Math.floor(position / NOTICES_PER_RECORD)}`;
+  }
+
+  #waitingKey(target: bigint | ""): string {
+    return `waiting-${this.group}-${target}`;
   }
 
   #key(id: bigint | ""): string {
@@ -153,6 +222,26 @@ export class Transcript {
 export async function storedEvents(store: Store, group: bigint): Promise<Event[]> {
   const records = await store.values<EventRecord>(group ? `event-${group}-` : "event-");
   return records.map(({ event }) => fromBinary(EventSchema, event));
+}
+
+/** The decrypted messages of all groups, in no order. */
+export async function storedCopies(store: Store): Promise<Copy[]> {
+  return (await store.values<EventRecord>("event-")).map(toCopy).filter(({ event }) => isDecrypted(event));
+}
+
+/** Takes the content of the copy with the latest edit, and the reactions of the one with the highest operation. */
+export function mergeCopies(one: Copy, other: Copy): Copy {
+  const { event, lastEdit } = other.event.editedMs > one.event.editedMs ? other : one;
+  const { reactions, lastOperation } = (other.lastOperation ?? 0n) > (one.lastOperation ?? 0n) ? other : one;
+  return { event, lastEdit, reactions, lastOperation };
+}
+
+function toCopy(record: EventRecord): Copy {
+  return { ...record, event: fromBinary(EventSchema, record.event) };
+}
+
+function isDecrypted({ what }: Event): boolean {
+  return what.case === "message" && what.value.content?.kind.case !== "encrypted";
 }
 
 export function isEmoji(text: string): boolean {

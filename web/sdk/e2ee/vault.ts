@@ -16,6 +16,7 @@ import { EncryptedGroup, groupKey, type Context, type StoredGroup } from "./encr
 import { isUpdateDue } from "./group-record.js";
 import { Identity } from "./identity.js";
 import { unreadable, type Receiver } from "./receiver.js";
+import { Recovery } from "./recovery.js";
 import { sendItem } from "./sender.js";
 import { Store } from "./store.js";
 import { storedEvents } from "./transcript.js";
@@ -41,6 +42,7 @@ export function encryption(host: CipherHost): Cipher {
 
 class Vault implements Cipher {
   readonly #store: Store;
+  readonly #recovery: Recovery;
   #context: Promise<Context> | undefined;
   /** The encrypted groups. A group never leaves this map, whatever the server says later. */
   readonly #groups = new Map<bigint, Promise<EncryptedGroup>>();
@@ -57,6 +59,7 @@ class Vault implements Cipher {
 
   constructor(private readonly host: CipherHost) {
     this.#store = new Store(host.storage);
+    this.#recovery = new Recovery(host, this.#store, (id) => this.#group(id));
   }
 
   async connected(): Promise<void> {
@@ -161,6 +164,7 @@ class Vault implements Cipher {
 
   async stop(): Promise<void> {
     this.#isStopped = true;
+    this.#recovery.stop();
     clearTimeout(this.#packageCheck);
     for (const group of this.#groups.values())
       group.then(
@@ -282,6 +286,8 @@ class Vault implements Cipher {
   async #call(call: Call): Promise<Answers[Call["type"]]> {
     if (call.type === "create") return this.#create(call);
     if (call.type === "search") return this.#search(call.filter);
+    if (call.type === "recoveryStatus") return this.#recovery.status();
+    if (call.type === "recovery") return this.#recovery.run(call.id, call.job);
     if (!isGroup(call.group) || !(await this.covers(call.group))) {
       refuse(ErrorCode.INVALID_ARGUMENT, `the conversation ${call.group} is not encrypted`);
     }

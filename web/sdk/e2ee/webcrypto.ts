@@ -1,4 +1,4 @@
-/** The WebCrypto calls that MLS, attachments and safety numbers share. */
+/** The WebCrypto calls that MLS, attachments, the archive and safety numbers share. */
 
 /** WebCrypto's types exclude shared memory, which this package never uses. */
 export function source(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
@@ -27,4 +27,11 @@ async function runAesGcm(
 
 export async function digest(hash: "SHA-256" | "SHA-512", data: Uint8Array): Promise<Uint8Array> {
   return new Uint8Array(await crypto.subtle.digest(hash, source(data)));
+}
+
+export async function hmacSha256(key: Uint8Array, data: Uint8Array): Promise<Uint8Array> {
+  const imported = await crypto.subtle.importKey("raw", source(key), { name: "HMAC", hash: "SHA-256" }, false, [
+    "sign",
+  ]);
+  return new Uint8Array(await crypto.subtle.sign("HMAC", imported, source(data)));
 }

@@ -21,11 +21,15 @@ export interface CipherHost {
   readonly user: bigint;
   readonly storage: ChatStorage;
   readonly request: Requester;
+  /** The WebSocket URLs of the servers. */
+  readonly urls: readonly string[];
   /** The server's time. */
   now(): number;
   report(error: Failure): void;
   /** Makes sure that the clients get a verified change of devices, even if the inbox does not deliver it. */
   announce(notice: Event): void;
+  /** Makes the views of all tabs read again, because old messages have become readable. */
+  restored(): void;
 }
 
 /** Encrypts and decrypts for one device. Only the tab that runs the engine has one, so its state has one writer. */

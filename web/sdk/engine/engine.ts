@@ -104,9 +104,11 @@ export class Engine {
     this.#subscriptions = new Subscriptions(publish, request);
     const now = (): number => Date.now() + record.clockOffsetMs;
     const report = (error: Failure): void => publish({ type: "error", error });
-    const { encryption, storage } = settings;
+    const { encryption, storage, urls } = settings;
+    const restored = (): void => publish({ type: "restored" });
     const announce = (notice: Event): void => this.#announce(notice);
-    this.#cipher = encryption && new CipherLink(encryption, { storage, request, now, report, announce });
+    this.#cipher =
+      encryption && new CipherLink(encryption, { storage, request, now, report, announce, urls, restored });
     this.#queue = new SendQueue(
       settings.storage,
       publish,

@@ -66,6 +66,12 @@ export function addresses(content: Content | undefined): string[] {
   return [media?.url, media?.thumbnailUrl].flatMap((url) => ADDRESS.exec(url ?? "")?.[1] ?? []);
 }
 
+/** The id of the stored file at a URL. */
+export function fileId(url: string): bigint | undefined {
+  const address = ADDRESS.exec(url)?.[1];
+  return address === undefined ? undefined : numberAt(address, 1);
+}
+
 function numberAt(address: string, index: number): bigint {
   return BigInt(`0x${address.slice(index * 16, index * 16 + 16)}`);
 }

@@ -49,6 +49,7 @@ export type Update =
   /** A draft or a refused message has changed. Any tab may publish this. */
   | { readonly type: "stored"; readonly key: string; readonly value: string | undefined }
   | { readonly type: "events"; readonly events: readonly Event[] }
+  | { readonly type: "restored" }
   | { readonly type: "push"; readonly body: Body }
   | { readonly type: "error"; readonly error: Failure };
 

@@ -3741,7 +3741,7 @@ export const WebPushSchema: GenMessage<WebPush> = /*@__PURE__*/
  */
 export type NativePush = Message$1<"chat.v1.NativePush"> & {
   /**
-   * `apns` or `fcm`.
+   * `apns`, `fcm`, or `fcm-data` for messages without a notification.
    *
    * @generated from field: string provider = 1;
    */

@@ -6,7 +6,7 @@ import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import type { MediaPart } from "../gen/chat_pb.js";
 import { randomId } from "../ids.js";
 import type { MediaContent } from "../types.js";
-import { mediaUrl, nextServer, onServer } from "./address.js";
+import { mediaUrl, nextServer, onServer, type Transport } from "./address.js";
 
 const CONCURRENT_PARTS = 3;
 /** The time for one part of at most 5 MiB. */
@@ -44,8 +44,8 @@ export async function upload(client: Connection, blob: Blob, options: UploadOpti
   return whileOpen(client, options.signal, (signal) => uploadWithRetries(client, blob, options, signal));
 }
 
-async function uploadWithRetries(
-  client: Connection,
+export async function uploadWithRetries(
+  client: Transport,
   blob: Blob,
   options: UploadOptions,
   signal: AbortSignal,
@@ -99,26 +99,26 @@ function acceptableName(given: string): string {
 
 /** Runs a transfer with a signal that aborts when the caller's does, when the client closes, and at the end. */
 async function whileOpen<T>(
-  client: Connection,
+  client: Connection | undefined,
   signal: AbortSignal | undefined,
   transfer: (signal: AbortSignal, abort: () => void) => Promise<T>,
 ): Promise<T> {
   const controller = new AbortController();
   const abort = (): void => controller.abort();
-  const stopListening = client.on("status", ({ status }) => status === "closed" && abort());
+  const stopListening = client?.on("status", ({ status }) => status === "closed" && abort());
   signal?.addEventListener("abort", abort);
-  if (signal?.aborted || client.status === "closed") abort();
+  if (signal?.aborted || client?.status === "closed") abort();
   try {
     return await transfer(controller.signal, abort);
   } finally {
-    stopListening();
+    stopListening?.();
     signal?.removeEventListener("abort", abort);
     abort();
   }
 }
 
 async function sendParts(
-  client: Connection,
+  client: Transport,
   blob: Blob,
   parts: readonly MediaPart[],
   storedBytes: number,
@@ -147,7 +147,8 @@ async function sendParts(
   };
   report();
   refuseIfAborted(signal);
-  await whileOpen(client, signal, (stop, abort) =>
+  // The signal already covers the closing of the client.
+  await whileOpen(undefined, signal, (stop, abort) =>
     Promise.all(Array.from({ length: CONCURRENT_PARTS }, () => send(stop, abort))),
   );
 }
@@ -182,8 +183,8 @@ export async function download(
   return whileOpen(client, signal, (stop) => downloadFromAnyServer(client, media, stop));
 }
 
-async function downloadFromAnyServer(
-  client: Connection,
+export async function downloadFromAnyServer(
+  client: Transport,
   media: Pick<MediaContent, "url" | "sizeBytes">,
   signal: AbortSignal,
 ): Promise<Blob> {

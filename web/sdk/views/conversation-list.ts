@@ -51,7 +51,7 @@ export class ConversationList extends RefreshedView {
     this.follow("edit", (edit) => this.#apply(() => this.#edit(edit)));
     this.follow("receipt", (receipt) => this.#apply(() => this.#receipt(receipt)));
     this.follow("delete", (deletion) => this.#apply(() => this.#delete(deletion)));
-    this.follow("gap", () => void this.refresh());
+    for (const name of ["gap", "restored"] as const) this.follow(name, () => void this.refresh());
     this.follow("status", ({ status }) => {
       if (status === "online" && (this.error || this.isCached)) void this.refresh();
       if (status === "offline") void this.#showCopy();

@@ -27,7 +27,7 @@ export class PinList extends RefreshedView {
       const isAboutMe = notice.deleted || notice.members.some(({ id }) => id === client.me?.id);
       if (notice.conversation === conversation && isAboutMe) refresh();
     });
-    this.follow("gap", refresh);
+    for (const name of ["gap", "restored"] as const) this.follow(name, refresh);
     this.follow("status", ({ status }) => status === "online" && this.error && refresh());
     refresh();
   }

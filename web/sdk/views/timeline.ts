@@ -77,6 +77,7 @@ export class Timeline extends View {
       this.isDeleted = false;
       this.#reload();
     });
+    this.follow("restored", () => isGroup(this.conversation ?? 0n) && this.#reload());
     this.follow("status", ({ status }) => {
       if (status === "offline") void this.#showCopy();
       if (status !== "online") return;

@@ -1,0 +1,307 @@
+/**
+ * Keeps this device's part of the archive of encrypted history, and restores from all parts.
+ *
+ * A file's id is stored before its upload begins and until the file is deleted, so a crash leaves no file behind.
+ */
+
+import type { CipherHost } from "../engine/cipher.js";
+import { fileId } from "../engine/files.js";
+import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
+import { expect } from "../frames.js";
+import { hex, randomId } from "../ids.js";
+import type { Transport } from "../media/address.js";
+import { downloadFromAnyServer, uploadWithRetries } from "../media/transfer.js";
+import { fromUtf8, toUtf8 } from "../utf8.js";
+import { keyId, openChunk, sealChunk, toChunks } from "./archive.js";
+import type { Answers, RecoveryJob, RecoveryStatus } from "./calls.js";
+import type { EncryptedGroup } from "./encrypted-group.js";
+import { Mutex } from "./mutex.js";
+import { closed, type Store } from "./store.js";
+import { mergeCopies, storedCopies, type Copy } from "./transcript.js";
+import { digest } from "./webcrypto.js";
+
+/** The name of the device's record, and of the account's value with the key id. */
+const NAME = "recovery";
+const BACKUP_INTERVAL_MS = 300_000;
+/** The first backup is early, because a page may never stay open for a whole interval. */
+const FIRST_BACKUP_MS = 30_000;
+const TRANSFER_TIMEOUT_MS = 300_000;
+const KEPT_JOBS = 32;
+/** A restore reads the index at most this often, because other devices replace their chunks meanwhile. */
+const MAX_INDEX_READS = 3;
+
+interface RecoveryRecord {
+  readonly key: Uint8Array;
+  /** This device's uploads, each with its name in the index, the start of its chunk and the hash of its plaintext. */
+  files: { readonly id: bigint; readonly name: string; readonly from: bigint; readonly hash: string }[];
+  /** The URLs of the chunks that the last restore has applied. */
+  restored: string[];
+}
+
+interface Index {
+  /** The id of the account's key. It is empty while recovery is off. */
+  readonly keyId: string;
+  readonly entries: readonly IndexEntry[];
+}
+
+interface IndexEntry {
+  readonly name: string;
+  readonly keyId: string;
+  readonly url: string;
+}
+
+export class Recovery {
+  readonly #mutex = new Mutex();
+  readonly #jobs = new Map<bigint, Promise<Answers["recovery"]>>();
+  readonly #server: Transport;
+  #timer: ReturnType<typeof setTimeout>;
+  #transferring: AbortController | undefined;
+  /** The version of the store that the last complete backup has read. */
+  #archivedVersion: number | undefined;
+  #isStopped = false;
+
+  constructor(
+    private readonly host: CipherHost,
+    private readonly store: Store,
+    private readonly group: (id: bigint) => Promise<EncryptedGroup>,
+  ) {
+    this.#server = { urls: host.urls, request: async (body, kind) => expect(await host.request(body), kind) };
+    this.#timer = setTimeout(() => void this.#backUpRegularly(), FIRST_BACKUP_MS);
+  }
+
+  async status(): Promise<RecoveryStatus> {
+    const [index, record] = [await this.#readIndex(), await this.store.get<RecoveryRecord>(NAME)];
+    if (!index.keyId) return "off";
+    return record && (await keyId(record.key)) === index.keyId ? "on" : "needsKey";
+  }
+
+  /** Runs a job once, however often its caller asks for the result. */
+  run(id: bigint, job: RecoveryJob): Promise<Answers["recovery"]> {
+    const answer = this.#jobs.get(id) ?? this.#mutex.run(() => this.#answer(job));
+    this.#jobs.set(id, answer);
+    for (const old of [...this.#jobs.keys()].slice(0, -KEPT_JOBS)) this.#jobs.delete(old);
+    return answer;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    clearTimeout(this.#timer);
+    this.#transferring?.abort();
+  }
+
+  async #answer(job: RecoveryJob): Promise<Answers["recovery"]> {
+    try {
+      if (job.step === "restore") return { count: await this.#restore(job.key) };
+      if (job.step === "create") await this.#create(job.key);
+      else if (job.step === "delete") await this.#delete();
+      else if (!(await this.#backUp()))
+        refuse(ErrorCode.NO_KEYS, "this device has no recovery key: create one, or restore the history with it");
+      return {};
+    } catch (error) {
+      // The tab that takes over repeats the job.
+      if (this.#isStopped) throw closed();
+      return { failure: toFailure(error, ErrorCode.UNSUPPORTED, "the archive cannot be used") };
+    }
+  }
+
+  async #backUpRegularly(): Promise<void> {
+    try {
+      await this.#mutex.run(() => this.#backUp());
+    } catch (error) {
+      const failure = toFailure(error, ErrorCode.UNSUPPORTED, "encryption has failed");
+      const message = `the history cannot be backed up: ${failure.message}`;
+      if (!failure.retryable && !this.#isStopped) this.host.report({ ...failure, message });
+    }
+    clearTimeout(this.#timer);
+    if (!this.#isStopped) this.#timer = setTimeout(() => void this.#backUpRegularly(), BACKUP_INTERVAL_MS);
+  }
+
+  async #create(key: Uint8Array): Promise<void> {
+    const [index, id] = [await this.#readIndex(), await keyId(key)];
+    // The id is the same if another tab has begun this job before it closed.
+    if (index.keyId && index.keyId !== id)
+      refuse(ErrorCode.CONFLICT, "this account already has a recovery key: restore with it, or delete the archive");
+    if (!(await this.#currentRecord(index))) await this.store.put(NAME, { key, files: [], restored: [] });
+    await this.#set(NAME, id);
+    void this.#backUpRegularly();
+  }
+
+  async #delete(): Promise<void> {
+    await this.#set(NAME, "");
+    const index = await this.#readIndex();
+    for (const entry of index.entries) await this.#remove(entry);
+    await this.#currentRecord({ ...index, entries: [] });
+  }
+
+  /** Resolves with whether this device has the account's key. */
+  async #backUp(): Promise<boolean> {
+    if (!(await this.store.get(NAME))) return false;
+    const index = await this.#readIndex();
+    const record = await this.#currentRecord(index);
+    if (!record) return false;
+    const { devices } = await this.#server.request({ case: "devices", value: {} }, "devicesPage");
+    const me = devices.find((it) => it.current) ?? refuse(ErrorCode.NOT_FOUND, "the server does not list this device");
+    // A token can fix the device number, so an entry with this device's number can be from before a sign-out.
+    const abandoned = index.entries.filter(
+      (entry) =>
+        record.restored.includes(entry.url) &&
+        !isOwn(record, entry) &&
+        !devices.some((it) => it !== me && entry.name.startsWith(`${NAME}.${it.device}.`)),
+    );
+    const listed = new Set(index.entries.map(({ url }) => fileId(url)));
+    for (const { id } of record.files) if (!listed.has(id)) await this.#deleteUpload(record, id);
+    const { version } = this.store;
+    if (version !== this.#archivedVersion) await this.#uploadChanges(record, index, me.device);
+    this.#archivedVersion = version;
+    for (const entry of abandoned) await this.#remove(entry);
+    return true;
+  }
+
+  /** The new parts of a split chunk are listed before it is replaced, so the archive never lacks their messages. */
+  async #uploadChanges(record: RecoveryRecord, index: Index, device: bigint): Promise<void> {
+    const unused = new Map(record.files.map((file) => [file.from, file]));
+    const names = freeNames(index, device);
+    for (const { from, plaintext } of toChunks(await storedCopies(this.store), [...unused.keys()])) {
+      const [old, hash] = [unused.get(from), hex(await digest("SHA-256", plaintext))];
+      unused.delete(from);
+      if (old?.hash === hash) continue;
+      const [id, name] = [randomId(), old?.name ?? names.next().value];
+      record.files.push({ id, name, from, hash });
+      await this.store.put(NAME, record);
+      const file = await sealChunk(record.key, plaintext);
+      const { url } = await this.#transfer((signal) =>
+        uploadWithRetries(this.#server, file, { id, name, signal }, signal),
+      );
+      await this.#set(name, `${index.keyId} ${url}`);
+      if (old) await this.#deleteUpload(record, old.id);
+    }
+    for (const { id, name } of unused.values()) {
+      await this.#set(name, "");
+      await this.#deleteUpload(record, id);
+    }
+  }
+
+  async #restore(key: Uint8Array): Promise<number> {
+    const index = await this.#readIndex();
+    if (!index.keyId) refuse(ErrorCode.NOT_FOUND, "this account has no archive, because it has no recovery key");
+    if (index.keyId !== (await keyId(key))) refuse(ErrorCode.INVALID_ARGUMENT, "the recovery key is wrong");
+    const files = (await this.#currentRecord(index))?.files ?? [];
+    const groups = new Map<bigint, Map<bigint, Copy>>();
+    const { restored, failure } = await this.#readChunks(key, index, (copy) => {
+      const { conversation, msgId } = copy.event;
+      const copies = groups.get(conversation) ?? new Map<bigint, Copy>();
+      groups.set(conversation, copies.set(msgId, mergeCopies(copies.get(msgId) ?? copy, copy)));
+    });
+    let count = 0;
+    try {
+      for (const [id, copies] of groups) count += await (await this.group(id)).restore(copies);
+    } finally {
+      this.host.restored();
+    }
+    await this.store.put(NAME, { key, files, restored });
+    if (!failure) return count;
+    const message = `${count} messages were restored, but a part of the archive cannot be read: ${failure.message}`;
+    throw new ChatError({ ...failure, message });
+  }
+
+  /** Passes on every archived message, and resolves with the URLs that it has read and the last failure. */
+  async #readChunks(
+    key: Uint8Array,
+    index: Index,
+    add: (copy: Copy) => void,
+  ): Promise<{ restored: string[]; failure?: Failure }> {
+    const restored: string[] = [];
+    for (let reads = 1, { entries } = index; ; reads++) {
+      let failure: Failure | undefined;
+      for (const { url } of entries.filter((it) => it.keyId === index.keyId && !restored.includes(it.url))) {
+        try {
+          const file = await this.#transfer((signal) => downloadFromAnyServer(this.#server, { url }, signal));
+          (await openChunk(key, file)).forEach(add);
+          restored.push(url);
+        } catch (error) {
+          failure = toFailure(error, ErrorCode.UNDECRYPTABLE, "it is damaged");
+          if (!failure.retryable) failure = { ...failure, code: ErrorCode.UNDECRYPTABLE };
+        }
+      }
+      if (!failure || reads === MAX_INDEX_READS) return { restored, failure };
+      ({ entries } = await this.#readIndex());
+    }
+  }
+
+  /** The device's record. If its key is not the account's, the device deletes its files and forgets the key. */
+  async #currentRecord(index: Index): Promise<RecoveryRecord | undefined> {
+    const record = await this.store.get<RecoveryRecord>(NAME);
+    if (!record || (await keyId(record.key)) === index.keyId) return record;
+    for (const entry of index.entries) if (isOwn(record, entry)) await this.#set(entry.name, "");
+    for (const { id } of record.files) await this.#deleteFile(id);
+    await this.store.delete(NAME);
+    return undefined;
+  }
+
+  async #readIndex(): Promise<Index> {
+    const values = new Map<string, string>();
+    for (let sinceVersion = 0n, more = true; more;) {
+      const page = await this.#server.request(
+        { case: "accountData", value: { sinceVersion, limit: 200 } },
+        "accountDataPage",
+      );
+      for (const { conversation, key, value } of page.entries) if (!conversation) values.set(key, fromUtf8(value));
+      ({ version: sinceVersion, more } = page);
+    }
+    const entries = [...values].flatMap(([name, value]) => {
+      const [keyId = "", url = ""] = value.split(" ");
+      return value && /^recovery\.\d+\.\d+$/.test(name) ? [{ name, keyId, url }] : [];
+    });
+    return { keyId: values.get(NAME) ?? "", entries };
+  }
+
+  async #set(key: string, text: string): Promise<void> {
+    await this.#server.request({ case: "accountDataSet", value: { key, value: toUtf8(text) } }, "done");
+  }
+
+  /** The entry goes last, so that a repetition still finds the file. */
+  async #remove({ name, url }: IndexEntry): Promise<void> {
+    const id = fileId(url);
+    if (id !== undefined) await this.#deleteFile(id);
+    await this.#set(name, "");
+  }
+
+  async #deleteUpload(record: RecoveryRecord, id: bigint): Promise<void> {
+    await this.#deleteFile(id);
+    record.files = record.files.filter((file) => file.id !== id);
+    await this.store.put(NAME, record);
+  }
+
+  async #deleteFile(id: bigint): Promise<void> {
+    await this.#server.request({ case: "mediaDelete", value: { id } }, "done").catch((error: ChatError) => {
+      // A server without media storage has refused the upload too.
+      if (error.code !== ErrorCode.NOT_FOUND && error.code !== ErrorCode.UNSUPPORTED) throw error;
+    });
+  }
+
+  async #transfer<Result>(work: (signal: AbortSignal) => Promise<Result>): Promise<Result> {
+    if (this.#isStopped) throw closed();
+    const controller = (this.#transferring = new AbortController());
+    const timer = setTimeout(() => controller.abort(), TRANSFER_TIMEOUT_MS);
+    try {
+      return await work(controller.signal);
+    } catch (error) {
+      if (!controller.signal.aborted) throw error;
+      throw new ChatError({ code: ErrorCode.TIMEOUT, message: "the transfer of a chunk has stalled", retryable: true });
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+}
+
+function isOwn({ files }: RecoveryRecord, entry: IndexEntry): boolean {
+  return files.some(({ name }) => name === entry.name);
+}
+
+function* freeNames({ entries }: Index, device: bigint): Generator<string, never> {
+  const taken = new Set(entries.map(({ name }) => name));
+  for (let number = 0; ; number++) {
+    const name = `${NAME}.${device}.${number}`;
+    if (!taken.has(name)) yield name;
+  }
+}

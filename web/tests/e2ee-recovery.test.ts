@@ -1,0 +1,275 @@
+/** The recovery key, which restores encrypted history on a new device, also between the SDK and the Rust core. */
+
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { dirname, join } from "node:path";
+import { after, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import { promisify } from "node:util";
+import { backUpHistory, createRecoveryKey, deleteRecovery, recoveryStatus, restoreHistory } from "../sdk/e2ee.js";
+import { createEncryptedGroup, downloadEncrypted, uploadEncrypted } from "../sdk/e2ee.js";
+import { Mutex } from "../sdk/e2ee/mutex.js";
+import { Store } from "../sdk/e2ee/store.js";
+import { deleteFile, listFiles, upload } from "../sdk/media.js";
+import { ErrorCode, memoryStorage, type ChatClient, type ChatOptions, type Message, type Sent } from "../sdk/node.js";
+import { search } from "../sdk/search.js";
+import { device, filesWith, LOCKED, reads } from "./support/encrypted.js";
+import { CHATD, Server, temporaryDirectory } from "./support/server.js";
+import { eventually, numbered, PATIENCE_MS, texts, until } from "./support/waiting.js";
+import { wiretap } from "./support/wiretap.js";
+
+const server = await Server.start();
+after(() => server.stop());
+const peer = await device(server, "peer");
+
+/** A user who has received these messages from the peer, and has archived them. */
+async function archived(
+  name: string,
+  messages: string[],
+  options: Partial<ChatOptions> = {},
+): Promise<{ old: ChatClient; id: bigint; key: string; sent: (at: number) => Sent }> {
+  const old = await device(server, name, options);
+  const { id } = await createEncryptedGroup(peer, name, [name]);
+  const sent = await Promise.all(messages.map((text) => peer.send(id, text)));
+  await eventually(async () => texts((await old.history(id, { limit: 1 })).items), messages.slice(-1));
+  const key = await createRecoveryKey(old);
+  await backUpHistory(old);
+  return { old, id, key, sent: (at: number) => sent[at] ?? assert.fail() };
+}
+
+async function found(client: ChatClient, query: string): Promise<string[]> {
+  const messages = [];
+  for await (const step of search(client, query)) messages.push(...step.messages);
+  return texts(messages).reverse();
+}
+
+/** The messages of a group, as the Rust example prints them. */
+async function lines(client: ChatClient, group: bigint): Promise<string[]> {
+  const line = async ({ text, reactions, content }: Message): Promise<string> => {
+    const file = content.type === "media" ? await (await downloadEncrypted(client, content)).text() : "";
+    return [text, reactions.map(({ emoji, count }) => `${emoji}:${count}`).join(), file].join("\t");
+  };
+  return Promise.all(
+    (await client.history(group)).items
+      .filter((it) => it.kind === "message")
+      .reverse()
+      .map(line),
+  );
+}
+
+test("a key is created once, checked, and forgotten by every device when the archive is deleted", async () => {
+  const fresh = await device(server, "ada");
+  assert.equal(await recoveryStatus(fresh), "off");
+  await assert.rejects(restoreHistory(fresh, "0".repeat(64)), { code: ErrorCode.NOT_FOUND });
+  const { old, key } = await archived("ada", ["a well kept secret"]);
+  assert.match(key, /^[\dA-F]{4}( [\dA-F]{4}){15}$/);
+  assert.deepEqual(filesWith(server.dataDirectory, '"operations":[]'), []);
+  await assert.rejects(createRecoveryKey(fresh), { code: ErrorCode.CONFLICT });
+  await assert.rejects(restoreHistory(fresh, key.slice(1)), /64 hexadecimal digits/);
+  await assert.rejects(restoreHistory(fresh, "0".repeat(64)), /key is wrong/);
+  assert.deepEqual([await recoveryStatus(old), await recoveryStatus(fresh)], ["on", "needsKey"]);
+  await restoreHistory(fresh, key.toLowerCase().replaceAll(" ", "-"));
+  assert.equal(await recoveryStatus(fresh), "on");
+  await deleteRecovery(fresh);
+  assert.deepEqual([await recoveryStatus(old), await listFiles(old)], ["off", []]);
+  await createRecoveryKey(fresh);
+  assert.equal(await recoveryStatus(old), "needsKey");
+  await assert.rejects(backUpHistory(old), { code: ErrorCode.NO_KEYS });
+});
+
+test("the key is returned although the first upload fails", async (t) => {
+  const { old, id } = await archived("bea", ["one"]);
+  await deleteRecovery(old);
+  const refusing = t.mock.method(globalThis, "fetch", () => Promise.resolve(new Response("", { status: 400 })));
+  const key = await createRecoveryKey(old);
+  await assert.rejects(backUpHistory(old), { code: ErrorCode.STORAGE_UNAVAILABLE });
+  refusing.mock.restore();
+  await backUpHistory(old);
+  assert.equal((await listFiles(old)).length, 1);
+  const fresh = await device(server, "bea");
+  await restoreHistory(fresh, key);
+  await reads(fresh, id, ["one"]);
+});
+
+for (const age of ["recent", "old"]) {
+  test(`${age} messages are restored into open views, with the edits and reactions from before and after`, async () => {
+    const { old, id, key, sent } = await archived(age, ["text one", "text two"]);
+    await peer.react(sent(0), "👍");
+    await peer.react(sent(0), "👎");
+    const reply = await peer.send(id, "text reply", { thread: sent(1).id });
+    await peer.pin(sent(1));
+    await reads(old, id, ["text one", "text two", "text reply"]);
+    await backUpHistory(old);
+    const storage = memoryStorage();
+    await (await device(server, age, { storage })).close();
+    // A new device stores nothing about the messages that are more than a minute older than itself.
+    const store = new Store(storage);
+    if (age === "old") await store.put("identity", { ...(await store.get<object>("identity")), since: reply.id });
+    const fresh = await device(server, age, { storage });
+    await peer.edit(sent(0), "text edited");
+    await peer.react(sent(0), "👎", { remove: true });
+    await fresh.react(sent(0), "👍");
+    const [timeline, thread, pins, list] = [
+      fresh.timeline(id),
+      fresh.thread(sent(1)),
+      fresh.pins(id),
+      fresh.conversations(),
+    ];
+    await until("the views are loaded", () => [timeline, thread, pins, list].every((view) => view.loaded));
+
+    assert.equal(await restoreHistory(fresh, key), 3);
+    const expected = ["text edited", "text two", "text reply"];
+    await eventually(() => texts(timeline.entries), expected);
+    await eventually(() => [pins.items[0]?.message.text, ...texts(thread.entries)], expected.slice(1));
+    assert.deepEqual(await found(fresh, "text"), expected);
+    await peer.edit(sent(1), "later");
+    await peer.react(sent(1), "🎉");
+    await eventually(() => [thread.root?.text, thread.root?.reactions.length], ["later", 1]);
+    assert.equal(await restoreHistory(fresh, key), 0);
+    assert.deepEqual(await lines(fresh, id), ["text edited\t👍:2\t", "later\t🎉:1\t", "text reply\t\t"]);
+  });
+}
+
+test("what was deleted, hidden or erased after the backup stays gone", async () => {
+  const { old, id, key, sent } = await archived("cat", ["text kept", "text deleted", "text hidden"]);
+  const eve = await device(server, "eve");
+  const groups = [
+    await createEncryptedGroup(eve, "erased", ["cat"]),
+    await createEncryptedGroup(peer, "deleted", ["cat"]),
+  ] as const;
+  await Promise.all([eve.send(groups[0].id, "text erased"), peer.send(groups[1].id, "text of a group")]);
+  await eventually(async () => (await found(old, "text")).length, 5);
+  await backUpHistory(old);
+  await peer.delete(sent(1), { forEveryone: true });
+  await old.delete(sent(2));
+  await server.api("POST", "users/eve/erasures", { messages: true });
+  await server.api("DELETE", `groups/${groups[1].id}`);
+  await Promise.all([reads(old, id, ["text kept", ""]), reads(old, groups[0].id, [""]), reads(old, groups[1].id, [])]);
+  const fresh = await device(server, "cat");
+  assert.equal(await restoreHistory(fresh, key), 1);
+  assert.deepEqual(await found(fresh, "text"), ["text kept"]);
+  await old.delete(sent(0));
+  await reads(old, id, [""]);
+  await backUpHistory(old);
+  assert.deepEqual(await listFiles(old), []);
+});
+
+test("only changed and unlisted chunks are uploaded, and a bad chunk does not stop the others", async () => {
+  const { old, key, sent } = await archived("dan", numbered(230, "text ".repeat(200)));
+  for (const name of numbered(210)) await old.setAccountData(0n, name, "1");
+  const before = await listFiles(old);
+  assert.deepEqual(
+    before.map(({ sizeBytes }) => sizeBytes < 129_000),
+    [true, true, true],
+  );
+  await peer.edit(sent(0), "text edited");
+  await eventually(() => found(old, "edited"), ["text edited"]);
+  await backUpHistory(old);
+  const kept = (await listFiles(old)).map(({ id }) => before.some((it) => it.id === id));
+  assert.deepEqual(kept, [true, true, false]);
+  await old.setAccountData(0n, before[1]?.name ?? "", "");
+  await backUpHistory(old);
+  const second = await device(server, "dan");
+  assert.equal(await restoreHistory(second, key), 230);
+  await second.close();
+
+  // The chunk with the oldest messages was uploaded last, and stays intact.
+  const [missing, damaged, ...others] = (await listFiles(old)).filter(({ name }) => name !== before[2]?.name);
+  assert.ok(missing && damaged && others.length === 0);
+  await deleteFile(old, missing.id);
+  const { url } = await upload(old, new Blob(["damaged ".repeat(10)]));
+  await old.setAccountData(0n, damaged.name, `${old.accountData(0n, "recovery")} ${url}`);
+  const fresh = await device(server, "dan");
+  await assert.rejects(restoreHistory(fresh, key), { code: ErrorCode.UNDECRYPTABLE, message: /^\d\d messages were/ });
+  assert.deepEqual(await found(fresh, "edited"), ["text edited"]);
+});
+
+test("a crash between an upload and its index entry leaves no file behind", async () => {
+  const [storage, tap] = [memoryStorage(), wiretap()];
+  const { old, id } = await archived("fay", ["one"], { storage, WebSocket: tap.WebSocket });
+  await peer.send(id, "two");
+  await reads(old, id, ["one", "two"]);
+  tap.tamper = (body) => void (body.case === "mediaUpload" && body.value.file?.finished && old.close());
+  await assert.rejects(backUpHistory(old), { code: ErrorCode.CLOSED });
+  await old.close();
+  const again = await device(server, "fay", { storage });
+  assert.equal((await listFiles(again)).length, 2);
+  await backUpHistory(again);
+  assert.equal((await listFiles(again)).length, 1);
+});
+
+test("a revoked device's part is deleted once another device has archived its messages", async () => {
+  const { old, key } = await archived("gil", ["one"]);
+  const fresh = await device(server, "gil");
+  await restoreHistory(fresh, key);
+  await backUpHistory(fresh);
+  assert.equal((await listFiles(fresh)).length, 2);
+  await old.signOut();
+  await backUpHistory(fresh);
+  assert.equal((await listFiles(fresh)).length, 1);
+  assert.equal(await restoreHistory(await device(server, "gil"), key), 1);
+});
+
+test("a restore outlasts the request timeout and the leading tab, and updates the other tabs", async (t) => {
+  const { id, key } = await archived("hal", ["one"]);
+  const held: Record<string, Mutex> = {};
+  const request = (name: string, _: unknown, work: () => Promise<void>): Promise<void> =>
+    (held[name] ??= new Mutex()).run(work);
+  Object.defineProperty(globalThis, "navigator", { value: { locks: { request } }, configurable: true });
+  const options = { storage: { ...memoryStorage(), sharedName: "hal" }, requestTimeoutMs: 3_000 };
+  const tab = (): Promise<ChatClient> => device(server, "hal", options);
+  const [leader, watcher, caller] = [await tab(), await tab(), await tab()];
+  const list = watcher.conversations();
+  await reads(watcher, id, [LOCKED]);
+  const { fetch } = globalThis;
+  t.mock.method(globalThis, "fetch", async (...values: Parameters<typeof fetch>) => {
+    await Promise.all([leader.close(), setTimeout(1_600)]);
+    return fetch(...values);
+  });
+  const timeline = watcher.timeline(id);
+  assert.equal(await restoreHistory(caller, key), 1);
+  await eventually(() => texts(timeline.entries), ["one"]);
+  await until(
+    "the list has no locked message",
+    () => (list.items[0]?.last as Partial<Message>).content?.type !== "encrypted",
+  );
+});
+
+async function rust(directory: string, ...words: string[]): Promise<string[]> {
+  const program = join(dirname(CHATD), "examples/recovery");
+  const { stdout } = await promisify(execFile)(program, [server.address, directory, ...words], {
+    timeout: PATIENCE_MS,
+  });
+  return stdout.split("\n").filter((line) => line);
+}
+
+const SAMPLE = ["edited\t👍:1\t", "caption\t\tthe file"];
+
+async function sendSample(user: string): Promise<bigint> {
+  const { id } = await createEncryptedGroup(peer, "sample", [user]);
+  const first = await peer.send(id, "first");
+  await peer.edit(first, "edited");
+  await peer.react(first, "👍");
+  await peer.send(id, { ...(await uploadEncrypted(peer, new Blob(["the file"]))), caption: "caption" });
+  return id;
+}
+
+test("Rust restores the SDK's archive", async () => {
+  const old = await device(server, "ira");
+  const id = await sendSample("ira");
+  await eventually(() => lines(old, id), SAMPLE);
+  const key = await createRecoveryKey(old);
+  await backUpHistory(old);
+  assert.deepEqual(await rust(temporaryDirectory(), "ira", key), SAMPLE);
+});
+
+test("the SDK restores Rust's archive", async () => {
+  const directory = temporaryDirectory();
+  await rust(directory, "jo");
+  const id = await sendSample("jo");
+  await eventually(() => rust(directory, "jo"), SAMPLE);
+  const key = (await rust(directory, "jo", "create")).at(-1) ?? "";
+  const fresh = await device(server, "jo");
+  assert.equal(await restoreHistory(fresh, key), 2);
+  assert.deepEqual(await lines(fresh, id), SAMPLE);
+});
