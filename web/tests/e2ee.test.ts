@@ -204,3 +204,17 @@ test("messages that arrived while the code could not be loaded are read from the
   await broken.close();
   await reads(await device(server, "max", { storage }), id, ["early", "waiting"]);
 });
+
+test("a direct conversation that moves up between two pages is not created again", async (t) => {
+  const [pam, quin] = [await device(server, "pam paged"), await device(server, "quin paged")];
+  const { id } = await openEncryptedDirect(quin, "pam paged");
+  await quin.send(pam.id, "a newer conversation");
+  await until("it has arrived", async () => (await pam.history(quin.id)).items.length);
+  const call = pam.call.bind(pam);
+  t.mock.method(pam, "call", async (body: Parameters<typeof call>[0]) => {
+    if (body.case !== "conversations") return call(body);
+    if (body.value.cursor) await quin.send(id, "up").then(() => reads(pam, id, ["up"]));
+    return call({ case: "conversations", value: { cursor: body.value.cursor, limit: 1 } });
+  });
+  assert.equal((await openEncryptedDirect(pam, "quin paged")).id, id);
+});

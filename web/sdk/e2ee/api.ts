@@ -36,13 +36,17 @@ export async function openEncryptedDirect(client: ChatClient, user: string): Pro
   const name = directName(names);
   const spellings = directNames(me.name, user);
   const candidates: bigint[] = [];
-  for (let cursor: Uint8Array | undefined, more = true; more;) {
+  const read = async (cursor?: Uint8Array): Promise<Uint8Array | undefined> => {
     const page = await client.request({ case: "conversations", value: { cursor, limit: 200 } }, "conversationsPage");
     candidates.push(
       ...page.conversations.filter((it) => it.encrypted && spellings.includes(it.name)).map((it) => it.conversation),
     );
-    ({ next: cursor, more } = page);
-  }
+    return page.more ? page.next : undefined;
+  };
+  const second = await read();
+  for (let cursor = second; cursor;) cursor = await read(cursor);
+  // A conversation that has moved up between two pages was on none of them.
+  if (second) await read();
   // If both users have created one at the same time, all clients choose the lowest id.
   for (const id of candidates.sort((one, other) => Number(one - other))) {
     // Anybody can give a group this name, and the user may have left it.
