@@ -82,6 +82,11 @@ for (const channel of [false, true]) {
     await eventually(() => list.items[0]?.unread, 55);
     const unread = await dee.timeline(id).revealUnread(list.items[0]?.seenUpTo ?? 0n);
     assert.equal((unread as Message).text, "new0");
+
+    // A slow link has small pages.
+    const history = dee.history.bind(dee);
+    dee.history = (target, options) => history(target, { ...options, limit: 4 });
+    assert.equal(((await dee.timeline(id).revealUnread(0n)) as Message).text, "new0");
   });
 }
 

@@ -12,8 +12,9 @@ import { View, type ViewSource } from "./view.js";
 /** Entries and operations that are kept for pages that arrive later, and for delayed sent copies. */
 const RECENT_EVENTS = 1_000;
 const PAGE_ENTRIES = 50;
-/** The search for the user's join reads at most this many pages. */
-const JOIN_PAGES = 5;
+/** The search for the user's join reads at most this many entries, in pages of at most this size. */
+const JOIN_ENTRIES = 1_000;
+const JOIN_PAGE_ENTRIES = 200;
 
 type From = { before?: bigint; after?: bigint; limit?: number };
 
@@ -180,15 +181,14 @@ export class Timeline extends View {
 
   /** The id of the user's join among the entries that are not loaded, or 0 if it is not near. */
   async #findJoin(): Promise<bigint> {
-    for (
-      let before = this.#before, pages = 0;
-      before && isGroup(this.conversation ?? 0n) && pages < JOIN_PAGES;
-      pages++
-    ) {
-      const { items, next = 0n } = await this.client.history(this.conversation ?? 0n, { before, limit: 200 });
+    for (let before = this.#before, left = JOIN_ENTRIES; before && isGroup(this.conversation ?? 0n) && left > 0;) {
+      const limit = Math.min(left, JOIN_PAGE_ENTRIES);
+      const { items, next = 0n } = await this.client.history(this.conversation ?? 0n, { before, limit });
       const join = items.find((it) => this.#isJoin(it));
       if (join) return join.id;
       before = next;
+      // An empty page counts as a full one, so that the search ends.
+      left -= items.length || limit;
     }
     return 0n;
   }
