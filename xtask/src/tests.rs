@@ -184,14 +184,17 @@ fn install(suite: &Suite, part: Part, is_long: bool) -> Result<(Vec<Job>, Variab
         (suite.tally()).skip("ruff and mypy: python3-venv is not installed");
     }
     jobs.extend(web::jobs(suite, part));
-    if answers("mvn", &["--version"]) && answers("javac", &["-version"]) {
+    if ["mvn", "javac", "node"]
+        .iter()
+        .all(|it| answers(it, &["--version"]))
+    {
         jobs.push(Job {
             name: "the Kotlin SDK".to_owned(),
             command: bindings::tests("kotlin"),
             has_timeouts: true,
         });
     } else {
-        (suite.tally()).skip("the Kotlin SDK: Maven or a JDK is not installed");
+        (suite.tally()).skip("the Kotlin SDK: Maven, a JDK or Node.js is not installed");
     }
     jobs.extend(kubernetes::scenarios(suite, is_long)?);
     jobs.push(check(DOC_TESTS));

@@ -133,7 +133,7 @@ impl From<Refused> for ChatError {
         match refused.code {
             Some(Code::IdentityChanged) => Self::WrongUser {
                 reason: format!(
-                    "{}: check the user's name and the option `app`",
+                    "{}: correct the user's name or the option `app`, and use a new directory",
                     refused.message
                 ),
             },

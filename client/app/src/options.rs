@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_client::{Config, Endpoint, Token, Trust};
-use chat_wire::limits::NAME_BYTES;
 
 use crate::error::{ChatError, Result};
+
+/// The server replaces some subjects, such as long ones, with a name that begins with this.
+const HASHED_NAME_PREFIX: &str = "sub-sha256:";
 
 /// Fetches the user's token from the app's backend. A `String` is a fixed token.
 #[cfg_attr(feature = "ffi", uniffi::export(with_foreign))]
@@ -116,8 +118,8 @@ impl ChatOptions {
             let (tokens, user, report) = (Arc::clone(&tokens), user.clone(), report.clone());
             async move {
                 let token = tokens.token().await?;
-                let Some(other) =
-                    subject(&token).filter(|it| *it != user && it.len() <= NAME_BYTES)
+                let Some(other) = subject(&token)
+                    .filter(|it| *it != user && !user.starts_with(HASHED_NAME_PREFIX))
                 else {
                     return Ok(token);
                 };

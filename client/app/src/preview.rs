@@ -1,7 +1,12 @@
 //! Shows the message of a push notification. It writes nothing and leaves the app's session alone, so another
 //! process can do it while the app runs.
 
-use std::{collections::HashMap, io, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use chat_client::{Client, Code, client::internal};
 use chat_e2ee::internal::{Change, Embedded, Storage};
@@ -17,13 +22,13 @@ use crate::{
     views::render::Renderer,
 };
 
-/// Android gives a messaging service about 10 s for a message, and iOS gives an extension 30 s.
+/// A phone gives an app only seconds for a notification.
 const TIMEOUT: Duration = Duration::from_secs(9);
 /// The capability, and the setting that says whether the server has it.
 pub(crate) const READ_ONLY: &str = "read_only";
 
-/// A device's newer read-only session would replace the older one.
-static CONNECTION: Mutex<()> = Mutex::const_new(());
+/// A device's newer read-only session would replace the older one, so the previews that run at the same time share one.
+static CONNECTIONS: Mutex<BTreeMap<(u64, u64), Weak<Client>>> = Mutex::const_new(BTreeMap::new());
 
 /// The device's keys and one group's state, from one transaction.
 struct Snapshot {
@@ -47,7 +52,7 @@ impl Storage for Snapshot {
 }
 
 /// Reads and decrypts the message of a notification, within 9 seconds. `payload` has its `conversation` and `msg_id`,
-/// and the other arguments are those of `open`. Returns nothing if the message is gone or its sender is blocked. After
+/// and the other arguments are those of `open`. Returns nothing if the message is gone. After
 /// an error, show the text that came with the notification.
 #[cfg_attr(feature = "ffi", uniffi::export)]
 pub async fn preview(
@@ -72,7 +77,7 @@ pub async fn preview(
     })
     .await?;
     match entry.as_ref().map(|it| &it.content) {
-        Some(Content::Deleted | Content::Blocked) => Ok(None),
+        Some(Content::Deleted) => Ok(None),
         Some(Content::Unreadable { reason }) => Err(ChatError::Encryption {
             reason: reason.clone(),
         }),
@@ -87,7 +92,6 @@ async fn read(
     conversation: u64,
     id: i64,
 ) -> Result<Option<Entry>> {
-    let _turn = CONNECTION.lock().await;
     let (store, device) = directory.open_to_read(options.user_id(user), options)?;
     let (row, mut stored, snapshot, is_offered) = store.read(|db| {
         let (row, snapshot) = (
@@ -105,20 +109,43 @@ async fn read(
             // An older server would ignore the capability, and end the app's session.
             return Err(ChatError::refused(
                 Code::Unsupported,
-                "the server did not offer `read_only` when the app last connected",
+                "a preview needs an app that has connected to a cluster of feature level 5",
             ));
         }
-        let (mut config, options, wrong_token) = options.for_client(user, device)?;
-        config.event_buffer = 1;
-        let (client, _events, welcomed) =
-            internal::start(config, internal::read_only(options), UserId(store.me)).await?;
-        tokio::select! {
-            error = wrong_token => return Err(error),
-            welcomed = welcomed => welcomed?,
-        }
-        stored = Box::pin(fetch(client, snapshot, row.is_encrypted, conversation, id)).await?;
+        let client = connect(user, device, options).await?;
+        stored = Box::pin(fetch(
+            Client::clone(&client),
+            snapshot,
+            row.is_encrypted,
+            conversation,
+            id,
+        ))
+        .await?;
     }
-    store.read(|db| Ok(Renderer::new(db, row).entries(stored)?.pop()))
+    store.read(|db| {
+        let mut renderer = Renderer::new(db, row);
+        // The server notifies of no blocked user's message, and the device's list may be outdated.
+        renderer.hides_blocked = false;
+        Ok(renderer.entries(stored)?.pop())
+    })
+}
+
+async fn connect(user: &str, device: u64, options: &ChatOptions) -> Result<Arc<Client>> {
+    let (me, mut connections) = (options.user_id(user), CONNECTIONS.lock().await);
+    if let Some(client) = connections.get(&(me, device)).and_then(Weak::upgrade) {
+        return Ok(client);
+    }
+    let (mut config, options, wrong_token) = options.for_client(user, device)?;
+    config.event_buffer = 1;
+    let (client, _, welcomed) =
+        internal::start(config, internal::read_only(options), UserId(me)).await?;
+    tokio::select! {
+        error = wrong_token => return Err(error),
+        welcomed = welcomed => welcomed?,
+    }
+    let client = Arc::new(client);
+    connections.insert((me, device), Arc::downgrade(&client));
+    Ok(client)
 }
 
 async fn fetch(

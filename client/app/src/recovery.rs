@@ -18,7 +18,6 @@ use crate::{
     error::{ChatError, Result},
     link::Link,
     shared::Shared,
-    store::Db,
 };
 
 /// The value of the account with the key's id, and the start of the names of the chunks.
@@ -27,6 +26,8 @@ const ACCOUNT_KEY: &str = "recovery";
 const KEY: &str = "recovery_key";
 const FILES: &str = "recovery_files";
 const RESTORED: &str = "recovery_restored";
+/// The setting with the number that is added to those of this installation's chunks.
+const FIRST_NUMBER: &str = "recovery_first_number";
 /// A session first serves the screen.
 const FIRST_BACKUP_AFTER: Duration = Duration::from_secs(5);
 const BACKUP_INTERVAL: Duration = Duration::from_mins(5);
@@ -107,13 +108,19 @@ impl<'a> Archive<'a> {
     }
 
     pub(crate) async fn create_key(&self) -> Result<Key> {
-        if self.key_id.is_some() {
-            return Err(ChatError::invalid(
-                "the user already has a recovery key: restore with it, or delete its archive first",
-            ));
+        match (self.key, &self.key_id) {
+            // The user may not have seen the result of the first call.
+            (Some(key), _) => return Ok(key),
+            (_, Some(_)) => {
+                return Err(ChatError::invalid(
+                    "the user already has a recovery key: restore with it, or delete its archive first",
+                ));
+            }
+            _ => {}
         }
-        // This is refused by a server without media storage.
-        self.link.client.media_list(0).await?;
+        // A key would be useless without media storage, quota or the permission to upload.
+        self.upload(vec![0]).await?;
+        self.delete_unused_files().await?;
         let key = Key::random();
         self.shared.store.write(|db| db.set(KEY, &key))?;
         self.set(ACCOUNT_KEY, key.id()).await.map(|()| key)
@@ -132,12 +139,58 @@ impl<'a> Archive<'a> {
     }
 
     pub(crate) async fn delete(mut self) -> Result<()> {
-        for name in self.index.clone().keys() {
-            self.remove(name).await?;
-        }
-        self.delete_unused_files().await?;
         self.set(ACCOUNT_KEY, String::new()).await?;
+        self.key_id = None;
+        self.remove_outdated().await?;
         self.shared.store.write(|db| db.set(KEY, &None::<Key>))
+    }
+
+    /// Removes the chunks of earlier keys, and the files of interrupted backups.
+    async fn remove_outdated(&mut self) -> Result<()> {
+        for (name, value) in self.index.clone() {
+            if self.key_id.as_ref().is_none_or(|id| !value.starts_with(id)) {
+                self.remove(&name).await?;
+            }
+        }
+        self.delete_unused_files().await
+    }
+
+    /// Returns the file's URL.
+    async fn upload(&self, bytes: Vec<u8>) -> Result<String> {
+        let id = rand::random_range(1..=u64::MAX);
+        self.change_files(|it| it.insert(id))?;
+        Ok(self
+            .link
+            .client
+            .upload(Upload::bytes(bytes, "application/octet-stream").id(id))
+            .await?
+            .url)
+    }
+
+    fn own_files(&self) -> Result<BTreeSet<u64>> {
+        Ok(self
+            .shared
+            .store
+            .read(|db| db.setting(FILES))?
+            .unwrap_or_default())
+    }
+
+    /// Makes the next backup replace the files that somebody has deleted.
+    pub(crate) async fn verify_files(self) -> Result<Self> {
+        for id in self.own_files()? {
+            if self
+                .link
+                .client
+                .media_list(id - 1)
+                .await?
+                .files
+                .iter()
+                .all(|it| it.id != id)
+            {
+                self.change_files(|it| it.remove(&id))?;
+            }
+        }
+        Ok(self)
     }
 
     fn change_files(&self, change: impl FnOnce(&mut BTreeSet<u64>) -> bool) -> Result<()> {
@@ -150,12 +203,7 @@ impl<'a> Archive<'a> {
 
     async fn delete_unused_files(&self) -> Result<()> {
         let used = BTreeSet::from_iter(self.index.values().filter_map(|it| Some(address(it)?.id)));
-        let own: BTreeSet<u64> = self
-            .shared
-            .store
-            .read(|db| db.setting(FILES))?
-            .unwrap_or_default();
-        for id in &own - &used {
+        for id in &self.own_files()? - &used {
             self.link.client.media_delete(id).await?;
             self.change_files(|it| it.remove(&id))?;
         }
@@ -164,19 +212,23 @@ impl<'a> Archive<'a> {
 
     /// Uploads the chunks that have changed, or that the index lacks.
     pub(crate) async fn back_up(mut self) -> Result<()> {
-        self.delete_unused_files().await?;
+        self.remove_outdated().await?;
         let key = self.key.ok_or_else(|| {
             ChatError::invalid("this device has no recovery key: create one, or restore with it")
         })?;
-        let (store, client, key_id) = (&self.shared.store, &self.link.client, key.id());
+        let (store, own, key_id) = (&self.shared.store, self.own_files()?, key.id());
+        let (base, mut names) = (self.first_number()?, BTreeSet::new());
         for number in 1..=store.read(|db| db.last_chunk())? {
-            let name = format!("{ACCOUNT_KEY}.{}.{number}", self.shared.device);
+            let name = format!("{ACCOUNT_KEY}.{}.{}", self.shared.device, base + number);
+            names.insert(name.clone());
             let changes = store.read(|db| db.chunk_changes(number))?;
+            // After a restore of the cluster, the index can name an earlier file.
             if changes == 0
                 && self
                     .index
                     .get(&name)
-                    .is_some_and(|it| it.starts_with(&key_id))
+                    .and_then(|it| address(it))
+                    .is_some_and(|it| own.contains(&it.id))
             {
                 continue;
             }
@@ -184,33 +236,48 @@ impl<'a> Archive<'a> {
             if messages.is_empty() {
                 self.remove(&name).await?;
             } else {
-                let id = rand::random_range(1..=u64::MAX);
-                self.change_files(|it| it.insert(id))?;
-                let upload = Upload::bytes(
-                    key.seal(chunk::encode(messages)),
-                    "application/octet-stream",
-                )
-                .id(id);
-                let value = format!("{key_id} {}", client.upload(upload).await?.url);
+                let value = format!(
+                    "{key_id} {}",
+                    self.upload(key.seal(chunk::encode(messages))).await?
+                );
                 self.set(&name, value.clone()).await?;
-                self.index.insert(name, value);
+                if let Some(old) = self.index.insert(name, value).as_deref().and_then(address) {
+                    self.change_files(|it| it.insert(old.id))?;
+                }
                 self.delete_unused_files().await?;
             }
             store.write(|db| db.chunk_uploaded(number, changes))?;
         }
-        self.remove_adopted().await
+        self.remove_adopted(&names).await
+    }
+
+    /// An earlier installation may have had the same device number, and its chunks must not be replaced.
+    fn first_number(&self) -> Result<i64> {
+        self.shared.store.write(|db| {
+            let base = db
+                .setting(FIRST_NUMBER)?
+                .unwrap_or_else(|| rand::random_range(0..1 << 50));
+            db.set(FIRST_NUMBER, &base).map(|()| base)
+        })
     }
 
     /// Removes the restored chunks of devices that are gone. This device's own chunks have their messages now.
-    async fn remove_adopted(&mut self) -> Result<()> {
+    async fn remove_adopted(&mut self, own: &BTreeSet<String>) -> Result<()> {
         let mut restored: BTreeMap<String, String> = self
             .shared
             .store
             .read(|db| db.setting(RESTORED))?
             .unwrap_or_default();
-        restored.retain(|name, value| self.index.get(name) == Some(value));
+        restored.retain(|name, value| self.index.get(name) == Some(value) && !own.contains(name));
         if !restored.is_empty() {
-            for it in self.link.client.devices().await? {
+            for it in self
+                .link
+                .client
+                .devices()
+                .await?
+                .iter()
+                .filter(|it| !it.current)
+            {
                 restored
                     .retain(|name, _| !name.starts_with(&format!("{ACCOUNT_KEY}.{}.", it.device)));
             }
@@ -259,6 +326,24 @@ impl<'a> Archive<'a> {
         }
     }
 
+    /// Reads a group's whole history, so that the device knows of every deletion, expiry and erasure until now.
+    async fn read_history(&self, group: u64) -> Result<()> {
+        let mut after = 0;
+        while after < i64::MAX {
+            if let Some(page) = self
+                .link
+                .load(group, 0, HistoryFrom::After(after), u32::MAX)
+                .await?
+            {
+                self.shared
+                    .decrypted(group, page.newest.unwrap_or(0))
+                    .await?;
+                after = page.high;
+            }
+        }
+        Ok(())
+    }
+
     /// `groups` are those whose history this device has read by now.
     async fn restore_chunk(
         &self,
@@ -291,19 +376,9 @@ impl<'a> Archive<'a> {
         }
         let mut count = 0;
         for (group, messages) in by_group {
-            if groups.insert(group) {
-                // A page is empty if the user has deleted all its messages.
-                let (mut before, mut newest) = (Some(0), None);
-                while let (Some(id), None) = (before, newest) {
-                    if let Some(page) = self
-                        .link
-                        .load(group, 0, HistoryFrom::Before(id), u32::MAX)
-                        .await?
-                    {
-                        (before, newest) = (Some(page.low).filter(|it| *it > 0), page.newest);
-                    }
-                }
-                self.shared.decrypted(group, newest.unwrap_or(0)).await?;
+            if !groups.contains(&group) {
+                self.read_history(group).await?;
+                groups.insert(group);
             }
             count += store.write(|db| db.restore_messages(group, messages))?;
         }
@@ -313,24 +388,26 @@ impl<'a> Archive<'a> {
 
 pub(crate) async fn back_up_regularly(shared: &Shared) -> Result<Infallible> {
     loop {
-        shared
-            .store
-            .wait(|db: &Db<'_>| db.setting::<Key>(KEY))
-            .await?;
+        let key = shared.store.wait(|db| db.setting::<Key>(KEY)).await?;
         tokio::time::sleep(FIRST_BACKUP_AFTER).await;
         let link = shared.online().await;
         let result = async { Archive::read(shared, &link).await?.back_up().await }.await;
-        tokio::time::sleep(BACKUP_INTERVAL - FIRST_BACKUP_AFTER).await;
-        match result {
-            Ok(()) => {
-                shared
-                    .store
-                    .wait(|db| Ok(db.has_changed_chunks()?.then_some(())))
-                    .await?
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the archive of encrypted messages is not up to date")
-            }
+        let has_failed = result
+            .inspect_err(|error| tracing::warn!(%error, "the recovery archive is not up to date"))
+            .is_err();
+        let due = async {
+            tokio::time::sleep(BACKUP_INTERVAL - FIRST_BACKUP_AFTER).await;
+            shared
+                .store
+                .wait(|db| Ok((has_failed || db.has_changed_chunks()?).then_some(())))
+                .await
+        };
+        let replaced = shared
+            .store
+            .wait(|db| Ok((db.setting(KEY)? != Some(key)).then_some(())));
+        tokio::select! {
+            due = due => due?,
+            replaced = replaced => replaced?,
         }
     }
 }

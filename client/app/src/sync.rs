@@ -54,13 +54,17 @@ pub(crate) async fn supervise(
         }
         end_session(&shared).await;
         file_lock = None;
+        let mut was_suspended = false;
         loop {
             // The mode stays borrowed, so that a resume cannot come between it and its status.
             match *mode.borrow_and_update() {
                 Mode::Run => break shared.set_status(Status::Connecting),
+                // A resume has come just before this suspension, which therefore sends the outbox.
+                Mode::Suspend(_) if was_suspended && shared.status() == Status::Connecting => break,
                 Mode::Suspend(_) => shared.set_status(Status::Suspended),
                 Mode::Close => return shared.set_status(Status::Closed),
             }
+            was_suspended = true;
             drop(mode.changed().await);
         }
     }

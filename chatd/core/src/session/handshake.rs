@@ -2,7 +2,7 @@
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use chat_proto::{
-    capability::Capabilities,
+    capability::{Capabilities, Capability},
     error::{Code, Refusal},
     frame::{self, Body},
     ids::{DeviceId, UserId},
@@ -124,7 +124,12 @@ impl Session {
         self.device = device;
         let limit = self.settings.limits.event_credits;
         let event_credits = hello.event_credits.unwrap_or(limit).min(MAX_CREDITS);
-        self.progress.resume = hello.resume.as_ref().map(|resume| Resume {
+        // No quorum confirms the leader that admits a read-only session, so that leader must not replay the inbox.
+        let resume = hello
+            .resume
+            .as_ref()
+            .filter(|_| !self.capabilities.has(Capability::ReadOnly));
+        self.progress.resume = resume.map(|resume| Resume {
             inbox_seq: resume.inbox_seq,
             marks_version: resume.marks_version,
             generation: self.resume_generation(identity.user, resume),

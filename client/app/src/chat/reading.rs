@@ -77,7 +77,8 @@ fn render(shared: &Shared, conversation: u64, stored: Option<Stored>) -> Result<
 
 #[cfg_attr(feature = "ffi", uniffi::export)]
 impl Chat {
-    /// Says that the user has seen a conversation up to this entry. The id 0 of a queued message covers all stored ones.
+    /// Says that the user has seen a conversation up to this entry. A queued message has the id 0, which marks
+    /// the whole conversation.
     pub async fn mark_seen(&self, conversation: u64, message: i64) -> Result<(), ChatError> {
         let (shared, message) = (
             Arc::clone(&self.shared),

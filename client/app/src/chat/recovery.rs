@@ -15,7 +15,8 @@ impl Chat {
     }
 
     /// Creates the user's recovery key, and returns it for the user to write down. The device then archives its
-    /// encrypted messages in the background, which weakens forward secrecy. It needs the server.
+    /// encrypted messages in the background, which weakens forward secrecy. A device that knows the key returns
+    /// it again. It needs the server.
     pub async fn create_recovery_key(&self) -> Result<String, ChatError> {
         self.online(async |link, shared| {
             Ok(Archive::read(&shared, &link)
@@ -39,8 +40,15 @@ impl Chat {
 
     /// Brings this device's part of the archive up to date now. It needs the server.
     pub async fn back_up_history(&self) -> Result<(), ChatError> {
-        self.online(async |link, shared| Archive::read(&shared, &link).await?.back_up().await)
-            .await
+        self.online(async |link, shared| {
+            Archive::read(&shared, &link)
+                .await?
+                .verify_files()
+                .await?
+                .back_up()
+                .await
+        })
+        .await
     }
 
     /// Deletes the archive of all the user's devices, which then forget the key. It needs the server, but not the key.

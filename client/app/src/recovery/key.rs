@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::ChatError;
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Key([u8; 32]);
 
 fn hex(bytes: &[u8]) -> String {

@@ -11,6 +11,9 @@ pub(crate) const ACCOUNT_VERSION: &str = "account_version";
 impl Db<'_> {
     pub(crate) fn store_flag(&self, conversation: u64, key: &str, is_set: bool) -> Result<()> {
         self.change(conversation, |row| {
+            if is_set && key == Flag::Pinned.key() && !row.is_listed {
+                self.add_job(&Job::Describe { conversation })?;
+            }
             row.flags.retain(|it| it != key);
             row.flags.extend(is_set.then(|| key.to_owned()));
             Ok(())

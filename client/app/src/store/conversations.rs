@@ -1,10 +1,8 @@
 //! The table of conversations, with their drafts and read marks.
 
-use chat_wire::ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId};
-
 use super::{
     Db,
-    records::{Item, Row},
+    records::{Item, Row, id_at},
     with_checksum,
 };
 use crate::{conversation::Flag, error::Result, runtime::now_ms};
@@ -13,15 +11,8 @@ use crate::{conversation::Flag, error::Result, runtime::now_ms};
 const QUEUED_PLACE: i64 = i64::MAX - (1 << 40);
 
 fn place_of(item: &Item) -> i64 {
-    let since_epoch_ms = item
-        .stored
-        .entry
-        .event
-        .ts_ms
-        .saturating_sub(MSG_ID_EPOCH_MS)
-        .min(MSG_ID_MAX_MS);
     match item.failure {
-        Some(_) => MsgId::new(since_epoch_ms, ShardId(0), 0).0,
+        Some(_) => id_at(item.stored.entry.event.ts_ms),
         None => QUEUED_PLACE + item.number(),
     }
 }

@@ -11,10 +11,10 @@ use chat_wire::{
 
 use super::{
     Db,
-    records::{Reactor, Row, Stored},
+    records::{Reactor, Row, Stored, id_at},
     with_checksum,
 };
-use crate::error::Result;
+use crate::{error::Result, runtime::now_ms};
 
 /// The operations that a message remembers for the recovery archive.
 const MAX_OPERATIONS: usize = 500;
@@ -69,16 +69,15 @@ impl Db<'_> {
             Some(_) => return Ok(()),
             None => (copy.msg_id, copy.deleted, copy.hidden),
         };
+        // An erasure also deletes the messages that were reactions.
+        if copy.deleted
+            && copy.sender_name.is_empty()
+            && row.erased_users.get(&copy.sender) < Some(&id)
+        {
+            self.erase_reactions(row, copy.sender)?;
+        }
         let Some(old) = self.stored(row, id)? else {
-            // An erasure has deleted a message that was an edit or a reaction.
-            let is_erasure = copy.deleted
-                && copy.sender_name.is_empty()
-                && row.erased_users.get(&copy.sender) < Some(&id);
-            return if is_erasure {
-                self.erase_reactions(row, copy.sender)
-            } else {
-                Ok(())
-            };
+            return Ok(());
         };
         let mut new = old.clone();
         if server.operation().is_none() && copy.sender_name.is_empty() {
@@ -122,7 +121,8 @@ impl Db<'_> {
     }
 
     fn erase_reactions(&self, row: &mut Row, user: u64) -> Result<()> {
-        row.erased_users.insert(user, row.decrypted_to);
+        row.erased_users
+            .insert(user, row.decrypted_to.max(id_at(now_ms().cast_unsigned())));
         for id in self.all_ids(row, 0, &(0..=i64::MAX))? {
             let Some(old) = self.stored(row, id)? else {
                 continue;

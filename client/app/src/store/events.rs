@@ -12,7 +12,7 @@ use chat_wire::{
 use super::{
     Db,
     jobs::Job,
-    records::{Item, Row, Stored},
+    records::{Item, Row, Stored, id_at},
 };
 use crate::{error::Result, runtime::lock};
 
@@ -272,7 +272,7 @@ impl Db<'_> {
     }
 
     fn resubmit(&self, row: &Row, server_ms: u64) -> Result<()> {
-        let since = MsgId::imported(server_ms.saturating_sub(RESUBMITTED_MS), 0).0;
+        let since = id_at(server_ms.saturating_sub(RESUBMITTED_MS));
         let mut items = self.items_on(row, 0)?;
         items.retain(|it| it.is_sent);
         for id in self.all_ids(row, 0, &(since..=i64::MAX))? {

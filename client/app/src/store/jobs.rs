@@ -17,6 +17,10 @@ pub(crate) enum Job {
         root: i64,
         seen_up_to: i64,
     },
+    /// Reads the name and the last entry of a conversation that the list has not reached.
+    Describe {
+        conversation: u64,
+    },
     /// Reads one message again.
     Reload {
         conversation: u64,
@@ -48,6 +52,7 @@ impl Db<'_> {
             } => format!("mark {conversation} {seen_up_to}"),
             Job::Reload { conversation, id } => format!("reload {conversation} {id}"),
             Job::Subscribe { .. } | Job::Unsubscribe => "push".to_owned(),
+            Job::Describe { conversation } => format!("describe {conversation}"),
             Job::DeleteFile { url } => format!("file {url}"),
             Job::DeleteUpload { id } => format!("upload {id}"),
         };

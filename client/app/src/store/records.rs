@@ -4,11 +4,22 @@ use bytes::Bytes;
 use chat_client::{DetailedEvent, EventDetails};
 use chat_e2ee::Entry;
 use chat_wire::frame::{self, content, event::What, group_change, operation};
+use chat_wire::ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId};
 use prost::Message;
 
 /// A conversation is dropped from the list when this many whole reads of it have missed it. One read can miss a
 /// conversation that moves up meanwhile.
 const LIST_READS: u32 = 2;
+
+/// The lowest message id of a time.
+pub(crate) fn id_at(unix_ms: u64) -> i64 {
+    MsgId::new(
+        unix_ms.saturating_sub(MSG_ID_EPOCH_MS).min(MSG_ID_MAX_MS),
+        ShardId(0),
+        0,
+    )
+    .0
+}
 
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Row {
@@ -79,7 +90,7 @@ pub(crate) struct Row {
     /// The keys of the flags that are set.
     #[prost(string, repeated, tag = "25")]
     pub(crate) flags: Vec<String>,
-    /// The users whose encrypted reactions were removed after an erasure, each with the last event at that time.
+    /// The users whose encrypted reactions were removed after an erasure, each with a message id of that time.
     #[prost(btree_map = "fixed64, int64", tag = "26")]
     pub(crate) erased_users: std::collections::BTreeMap<u64, i64>,
     /// The beginning of the last scan of the server's list that has found it.

@@ -28,10 +28,6 @@ impl Db<'_> {
                 self.put(row, Some(&old), &new)?;
                 count += u64::from(old.message().is_none());
             }
-            if count > 0 {
-                // The device may have read the history before a message expired or was erased.
-                (row.revalidated_ms, row.revalidated_to) = (0, 0);
-            }
             Ok(count)
         })
     }
@@ -43,10 +39,6 @@ impl Db<'_> {
                 .stored(row, *id)?
                 .filter(|it| it.entry.event.what.is_none())
             {
-                if operation.entry.event.deleted && operation.entry.event.sender_name.is_empty() {
-                    row.erased_users
-                        .insert(operation.entry.event.sender, row.decrypted_to);
-                }
                 self.discard(row, &operation)?;
             }
         }

@@ -81,7 +81,7 @@ pub(super) async fn run_jobs(shared: &Shared) -> Result<Infallible> {
         let (link, mut outcome) = (shared.online().await, Ok(()));
         for (number, job) in shared.store.read(|db| db.jobs())? {
             let is_flag = matches!(job, Job::SetFlag { .. });
-            match run_job(&link, job).await {
+            match run_job(shared, &link, job).await {
                 Err(error) if !error.is_final() => outcome = Err(error),
                 Err(_) if is_flag => {
                     shared
@@ -96,7 +96,7 @@ pub(super) async fn run_jobs(shared: &Shared) -> Result<Infallible> {
     }
 }
 
-async fn run_job(link: &Link, job: Job) -> Result<()> {
+async fn run_job(shared: &Shared, link: &Link, job: Job) -> Result<()> {
     let client = &link.client;
     match job {
         Job::SetFlag {
@@ -142,6 +142,19 @@ async fn run_job(link: &Link, job: Job) -> Result<()> {
             client
                 .push_subscribe(To::Native(NativePush { provider, token }))
                 .await?;
+        }
+        Job::Describe { conversation } => {
+            if let Some(user) = ConversationId(conversation).user()
+                && let Some(peer) = client.profiles(&[user], Vec::new()).await?.pop()
+            {
+                shared.store.write(|db| {
+                    db.change(conversation, |row| {
+                        row.name = peer.name;
+                        Ok(())
+                    })
+                })?;
+            }
+            link.reload(conversation, i64::MAX).await?;
         }
         Job::Unsubscribe => client.push_unsubscribe().await?,
         Job::DeleteUpload { id } => client.media_delete(link.upload_id(id)).await?,

@@ -23,11 +23,16 @@ use crate::{
 pub(crate) struct Renderer<'a> {
     db: &'a Db<'a>,
     pub(crate) row: Row,
+    pub(crate) hides_blocked: bool,
 }
 
 impl<'a> Renderer<'a> {
     pub(crate) const fn new(db: &'a Db<'a>, row: Row) -> Self {
-        Self { db, row }
+        Self {
+            db,
+            hides_blocked: row.is_group(),
+            row,
+        }
     }
 
     pub(crate) fn by_id(&self, id: i64) -> Result<Option<Entry>> {
@@ -77,7 +82,7 @@ impl<'a> Renderer<'a> {
         let event = &stored.entry.event;
         let (content, text) = match stored.message() {
             _ if event.hidden => return Ok(None),
-            Some(_) if self.row.is_group() && self.db.is_blocked(event.sender)? => {
+            Some(_) if self.hides_blocked && self.db.is_blocked(event.sender)? => {
                 (Content::Blocked, "")
             }
             _ => content(&stored),

@@ -1,7 +1,6 @@
 //! The offline-first client against real nodes.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on says where")]
-#![expect(clippy::too_many_lines, reason = "a scenario reads best in one piece")]
 
 mod deletion;
 mod directory;

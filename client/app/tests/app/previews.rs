@@ -31,6 +31,11 @@ async fn a_preview_changes_neither_the_directory_nor_the_session() -> Result<()>
         preview(&world, 1, 1).await,
         Err(ChatError::Invalid { .. })
     ));
+    world.open_offline("ana").await?;
+    assert!(matches!(
+        preview(&world, 1, 1).await,
+        Err(ChatError::Refused { code: 102, .. })
+    ));
     let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);
     let mut groups = vec![group(&ana, &["ben"], GroupKind::Encrypted).await?];
     let device = ana.devices().await?[0].id;

@@ -1,6 +1,6 @@
 //! A recovery key restores encrypted history on a new phone. The TypeScript SDK's tests exchange archives with Rust.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chat_app::{ChatError, FileInfo, GroupKind, RecoveryStatus, SendOptions};
 
 use crate::support::*;
@@ -138,7 +138,6 @@ async fn the_archive_changes_by_chunks_and_passes_from_phone_to_phone() -> Resul
     second.back_up_history().await?;
     let adopted = files().await?;
     assert!(adopted.len() == 3 && adopted.iter().all(|it| !before.contains(it)));
-    second.suspend(0).await?;
 
     other.media_delete(adopted[0]).await?;
     let third = world.open("ana.third").await?;
@@ -147,12 +146,61 @@ async fn the_archive_changes_by_chunks_and_passes_from_phone_to_phone() -> Resul
         error.contains("but 1 parts of the archive") && !error.starts_with('0'),
         "{error}"
     );
+    second.back_up_history().await?;
+    assert!(third.restore_history(&key).await? > 0);
     third.delete_recovery().await?;
-    second.resume();
     assert!(second.back_up_history().await.is_err());
     assert_eq!(
         (second.recovery_status().await?, files().await?),
         (RecoveryStatus::Off, Vec::new())
     );
-    Ok(())
+    world.api("PATCH", "/permissions", r#"{"upload": false}"#)?;
+    eventually(async || {
+        second.delete_recovery().await?;
+        ensure!(matches!(
+            second.create_recovery_key().await,
+            Err(ChatError::Refused { code: 301, .. })
+        ));
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_replaced_key_gets_an_archive_whose_unread_chunks_stay() -> Result<()> {
+    let world = World::start()?;
+    let (old, other) = (world.open("ana").await?, world.client("ana").await?);
+    post(
+        &old,
+        group(&old, &[], GroupKind::Encrypted).await?,
+        "a note",
+    )
+    .await?;
+    let chunk = async || {
+        other
+            .account_data(0)
+            .await?
+            .entries
+            .into_iter()
+            .find(|it| it.key.starts_with("recovery.") && !it.value.is_empty())
+            .context("no chunk")
+    };
+    let mut key = String::new();
+    for _ in 0..2 {
+        old.delete_recovery().await?;
+        key = old.create_recovery_key().await?;
+        eventually(&chunk).await?;
+    }
+    assert_eq!(old.create_recovery_key().await?, key);
+    old.sign_out().await?;
+    other
+        .media_delete(other.media_list(0).await?.files[0].id)
+        .await?;
+    let new = world.open("ana.new").await?;
+    assert!(matches!(
+        new.restore_history(&key).await,
+        Err(ChatError::Encryption { .. })
+    ));
+    new.back_up_history().await?;
+    chunk().await.map(drop)
 }

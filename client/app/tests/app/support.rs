@@ -20,7 +20,7 @@ use chat_tests::{
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
-const TIMEOUT: Duration = Duration::from_secs(50);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(50);
 const ADMIN_TOKEN: &str = "the admin token of these tests";
 pub(crate) const KINDS: [GroupKind; 3] =
     [GroupKind::Plain, GroupKind::Encrypted, GroupKind::Channel];

@@ -61,7 +61,7 @@ async fn a_timeline_pages_in_both_directions_and_never_joins_across_a_gap() -> R
     Ok(())
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn the_list_pages_and_reports_only_what_has_changed() -> Result<()> {
     let world = World::start()?;
     let (ben, mut groups) = (world.client("ben").await?, Vec::new());
@@ -76,7 +76,9 @@ async fn the_list_pages_and_reports_only_what_has_changed() -> Result<()> {
             .iter()
             .any(|it: &chat_app::Conversation| it.name.is_empty())
     {
-        let update = updates.next().await?.unwrap();
+        let update = tokio::time::timeout(TIMEOUT, updates.next())
+            .await??
+            .unwrap();
         update
             .changes
             .into_iter()
@@ -105,6 +107,32 @@ async fn the_list_pages_and_reports_only_what_has_changed() -> Result<()> {
     assert_eq!(
         (rows.len(), &*rows[0].name, &*rows[1].name),
         (130, "9", "5")
+    );
+
+    ana.resume();
+    ana.suspend(50_000).await?;
+    let relay = Relay::start(
+        world.node.address(),
+        Conditions {
+            round_trip_ms: 900,
+            ..Conditions::PHONE
+        },
+    )
+    .await?;
+    let new = world
+        .open_with("ana.new", |it| {
+            it.address = format!("ws://{}", relay.address())
+        })
+        .await?;
+    row(&new, groups[9], |it| it.name == "9").await?;
+    assert!(
+        new.conversations()
+            .updates()
+            .next()
+            .await?
+            .unwrap()
+            .is_loading,
+        "the pinned conversation has waited for the list"
     );
     Ok(())
 }

@@ -204,13 +204,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let first = attach
             .reattach
             .map_or(self.state.applied + 1, |again| again.first);
-        let delivery = &self.leader.delivery;
-        let is_alike = |other: &SessionId| {
-            delivery
-                .feed(*other)
-                .is_some_and(|it| it.foreground == attach.foreground)
-        };
-        let same = delivery.of_device(user, attach.device).find(is_alike);
+        let same = self.replaced_by(attach);
         let present = same.and_then(|other| self.leader.delivery.feed(other));
         if present.is_some_and(|present| is_later(present, attach.hello_s, first)) {
             return shared.tell(session, ToSession::Replaced);
@@ -289,6 +283,19 @@ impl<S: ShardStore> Leading<'_, S> {
         if acked > has {
             acks.ack(now_ms, user, attach.device, has, acked);
         }
+    }
+
+    /// The device's session of the same kind: its own, or its read-only one.
+    fn replaced_by(&self, attach: &Attach) -> Option<SessionId> {
+        let delivery = &self.leader.delivery;
+        let is_alike = |other: &SessionId| {
+            delivery
+                .feed(*other)
+                .is_some_and(|it| it.foreground == attach.foreground)
+        };
+        delivery
+            .of_device(attach.identity.user, attach.device)
+            .find(is_alike)
     }
 
     /// Closes the sessions of a device that was evicted for another one.

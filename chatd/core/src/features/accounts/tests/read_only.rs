@@ -17,7 +17,7 @@ fn connect_read_only(node: &mut Node, device: u64) -> SessionId {
     let session = node.open(Encoding::Proto);
     let hello = frame::Hello {
         capabilities: vec!["read_only".into()],
-        ..Node::hello("ann", device, Node::resume_from(2))
+        ..Node::hello("ann", device, Node::resume_from(1))
     };
     node.frame(session, 0, Body::Hello(hello));
     node.run(2_000);
@@ -47,6 +47,7 @@ fn a_read_only_session_replaces_nobody_and_changes_nothing() {
     );
     assert_eq!(devices(&mut node, own).len(), 1);
 
+    assert_eq!(node.events(reader), []);
     node.lose(own);
     node.ack(reader, 2);
     node.run(10_000);
