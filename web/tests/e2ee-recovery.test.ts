@@ -77,18 +77,79 @@ test("a key is created once, checked, and forgotten by every device when the arc
   await assert.rejects(backUpHistory(old), { code: ErrorCode.NO_KEYS });
 });
 
-test("the key is returned although the first upload fails", async (t) => {
+test("a device that knows the key returns it again", async () => {
+  const { old, key } = await archived("abe", ["one"]);
+  assert.equal(await createRecoveryKey(old), key);
+});
+
+test("no key is created while the quota is full", async (t) => {
+  const small = await Server.start(["--dev", "--set", "media.file_bytes=1Mi", "--set", "media.quota_bytes=1Mi"]);
+  const client = await device(small, "amy");
+  t.after(() => client.close().then(() => small.stop()));
+  await upload(client, new Blob([new Uint8Array(2 ** 20)]), { id: 1n });
+  await assert.rejects(createRecoveryKey(client), { code: ErrorCode.QUOTA_EXCEEDED });
+  assert.equal(await recoveryStatus(client), "off");
+  await deleteFile(client, 1n);
+  await createRecoveryKey(client);
+  assert.deepEqual(await listFiles(client), []);
+});
+
+test("a new key gets a backup by itself, and a failed upload is repeated", async (t) => {
   const { old, id } = await archived("bea", ["one"]);
   await deleteRecovery(old);
-  const refusing = t.mock.method(globalThis, "fetch", () => Promise.resolve(new Response("", { status: 400 })));
   const key = await createRecoveryKey(old);
+  await eventually(async () => (await listFiles(old)).map((it) => it.finished), [true]);
+  await backUpHistory(old);
+  await peer.send(id, "two");
+  await reads(old, id, ["one", "two"]);
+  const refusing = t.mock.method(globalThis, "fetch", () => Promise.resolve(new Response("", { status: 400 })));
   await assert.rejects(backUpHistory(old), { code: ErrorCode.STORAGE_UNAVAILABLE });
   refusing.mock.restore();
   await backUpHistory(old);
   assert.equal((await listFiles(old)).length, 1);
   const fresh = await device(server, "bea");
   await restoreHistory(fresh, key);
-  await reads(fresh, id, ["one"]);
+  await reads(fresh, id, ["one", "two"]);
+});
+
+test("a backup replaces an index entry that a restore of the cluster has set back", async () => {
+  const { old, id, key } = await archived("ben", ["one"]);
+  const { name, url } = (await listFiles(old))[0] ?? assert.fail();
+  await peer.send(id, "two");
+  await reads(old, id, ["one", "two"]);
+  await backUpHistory(old);
+  await old.setAccountData(0n, name, `${old.accountData(0n, "recovery")} ${url}`);
+  await backUpHistory(old);
+  assert.equal(await restoreHistory(await device(server, "ben"), key), 2);
+  assert.equal((await listFiles(old)).length, 1);
+});
+
+test("a backup replaces a file that the user has deleted", async () => {
+  const { old, key } = await archived("bob", ["one"]);
+  for (const { id } of await listFiles(old)) await deleteFile(old, id);
+  await backUpHistory(old);
+  assert.equal(await restoreHistory(await device(server, "bob"), key), 1);
+});
+
+test("an erased user's reactions are not restored", async () => {
+  const [old, gone] = [await device(server, "bud"), await device(server, "gone")];
+  const { id } = await createEncryptedGroup(peer, "reactions", ["bud", "gone"]);
+  const [sent, deleted] = [await peer.send(id, "one"), await peer.send(id, "two")];
+  await reads(gone, id, ["one", "two"]);
+  await gone.react(sent, "👍");
+  await peer.react(sent, "👍");
+  await peer.delete(deleted, { forEveryone: true });
+  await eventually(async () => (await lines(old, id))[0], "one\t👍:2\t");
+  const key = await createRecoveryKey(old);
+  await backUpHistory(old);
+  const fresh = await device(server, "bud");
+  await gone.react(sent, "🎉");
+  await gone.send(id, "last");
+  await eventually(() => found(fresh, "last"), ["last"]);
+  await server.api("POST", "users/gone/erasures", { messages: true });
+  await until("it is erased", async () => !texts((await fresh.history(id)).items).includes("last"));
+  await restoreHistory(fresh, key);
+  assert.equal((await lines(fresh, id))[0], "one\t👍:1\t");
 });
 
 for (const age of ["recent", "old"]) {

@@ -102,11 +102,10 @@ export async function recoveryStatus(client: ChatClient): Promise<RecoveryStatus
   return call(client, { type: "recoveryStatus" });
 }
 
-/** Turns recovery on, and resolves with the key for the user to write down. The first backup runs in the background. */
+/** Turns recovery on, and resolves with the key for the user to write down. A device that knows it returns it again. */
 export async function createRecoveryKey(client: ChatClient): Promise<string> {
-  const key = crypto.getRandomValues(new Uint8Array(32));
-  await runRecovery(client, { step: "create", key });
-  return hex(key)
+  const { key } = await runRecovery(client, { step: "create" });
+  return hex(key as Uint8Array)
     .toUpperCase()
     .replace(/.{4}(?!$)/g, "$& ");
 }
@@ -116,7 +115,7 @@ export async function restoreHistory(client: ChatClient, key: string): Promise<n
   const digits = String(key).replace(/[\s-]/g, "");
   if (!/^[\da-f]{64}$/i.test(digits)) refuse(ErrorCode.INVALID_ARGUMENT, "a recovery key has 64 hexadecimal digits");
   const bytes = Uint8Array.from(digits.match(/../g) ?? [], (pair) => parseInt(pair, 16));
-  return runRecovery(client, { step: "restore", key: bytes });
+  return (await runRecovery(client, { step: "restore", key: bytes })).count ?? 0;
 }
 
 /** Brings this device's part of the archive up to date now. */
@@ -130,14 +129,14 @@ export async function deleteRecovery(client: ChatClient): Promise<void> {
 }
 
 /** A job can take longer than a request may, so this asks for its result again while the client can get online. */
-async function runRecovery(client: ChatClient, job: RecoveryJob): Promise<number> {
+async function runRecovery(client: ChatClient, job: RecoveryJob): Promise<Answers["recovery"]> {
   for (const id = randomId(); ;) {
     await client.ready();
     const answer = await call(client, { type: "recovery", id, job }).catch((error: ChatError) => {
       if (error.code !== ErrorCode.TIMEOUT) throw error;
     });
     if (answer?.failure) throw new ChatError(answer.failure);
-    if (answer) return answer.count ?? 0;
+    if (answer) return answer;
   }
 }
 

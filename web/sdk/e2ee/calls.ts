@@ -38,7 +38,7 @@ export type SearchFilter = Pick<Search, "query" | "conversation" | "sender" | "a
 export type RecoveryStatus = "off" | "needsKey" | "on";
 
 export type RecoveryJob =
-  { readonly step: "create" | "restore"; readonly key: Uint8Array } | { readonly step: "backUp" | "delete" };
+  { readonly step: "restore"; readonly key: Uint8Array } | { readonly step: "create" | "backUp" | "delete" };
 
 export type Call =
   | { readonly type: "recoveryStatus" }
@@ -58,5 +58,5 @@ export interface Answers {
   export: ExportedSecret;
   recoveryStatus: RecoveryStatus;
   /** A failure is part of the answer, because the engine does not pass on retryable errors. */
-  recovery: { readonly count?: number; readonly failure?: Failure };
+  recovery: { readonly count?: number; readonly key?: Uint8Array; readonly failure?: Failure };
 }

@@ -119,16 +119,18 @@ export class EncryptedGroup {
   async restore(copies: ReadonlyMap<bigint, Copy>): Promise<number> {
     // A message that is processed after its restore would be stored as unreadable again.
     await this.catchUp();
-    const ids = [...copies.keys()];
-    const last = ids.reduce(max);
+    const first = [...copies.keys()].reduce(min);
+    // An erasure deletes the messages that were reactions. Reading backwards finds them before their targets.
+    const erased = new Set<bigint>();
     let count = 0;
-    for (let after = ids.reduce(min) - 1n, more = true; more && after < last;) {
+    for (let before = 0n, more = true; more; more &&= before > first) {
       // The page is read under the lock, so a deletion that it lacks is applied after it.
-      ({ next: after, more } = await this.update(async (draft) => {
-        const page = await this.#pageAfter(after);
+      ({ next: before, more } = await this.update(async (draft) => {
+        const page = await this.#page("before", before);
         for (const event of page.events) {
+          if (event.deleted && !event.senderName) erased.add(event.sender);
           const copy = event.conversation === this.id && copies.get(event.msgId);
-          if (!copy || !(await this.transcript.restore(event, copy))) continue;
+          if (!copy || !(await this.transcript.restore(event, copy, erased))) continue;
           draft.lastShown = max(draft.lastShown, event.msgId);
           count++;
         }
@@ -205,14 +207,14 @@ export class EncryptedGroup {
 
   async #readHistory(): Promise<void> {
     for (let after = this.#record.cursor, more = true; more;) {
-      const page = await this.#pageAfter(after);
+      const page = await this.#page("after", after);
       await this.#process(page.events);
       ({ next: after, more } = page);
     }
   }
 
-  async #pageAfter(after: bigint): Promise<HistoryPage> {
-    const value = { conversation: this.id, from: { case: "after", value: after }, limit: PAGE_ENTRIES } as const;
+  async #page(direction: "before" | "after", id: bigint): Promise<HistoryPage> {
+    const value = { conversation: this.id, from: { case: direction, value: id }, limit: PAGE_ENTRIES };
     return expect(await this.context.host.request({ case: "history", value }), "historyPage");
   }
 

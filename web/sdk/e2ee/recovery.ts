@@ -26,16 +26,27 @@ const BACKUP_INTERVAL_MS = 300_000;
 /** The first backup is early, because a page may never stay open for a whole interval. */
 const FIRST_BACKUP_MS = 30_000;
 const TRANSFER_TIMEOUT_MS = 300_000;
+const KEY_BYTES = 32;
 const KEPT_JOBS = 32;
 /** A restore reads the index at most this often, because other devices replace their chunks meanwhile. */
 const MAX_INDEX_READS = 3;
 
 interface RecoveryRecord {
   readonly key: Uint8Array;
-  /** This device's uploads, each with its name in the index, the start of its chunk and the hash of its plaintext. */
-  files: { readonly id: bigint; readonly name: string; readonly from: bigint; readonly hash: string }[];
+  files: Upload[];
   /** The URLs of the chunks that the last restore has applied. */
   restored: string[];
+}
+
+/** A file of this device. */
+interface Upload {
+  readonly id: bigint;
+  /** Its name in the index. */
+  readonly name: string;
+  /** The start of its chunk. */
+  readonly from: bigint;
+  /** The hash of its plaintext. It is empty if the file must be replaced. */
+  hash: string;
 }
 
 interface Index {
@@ -92,9 +103,9 @@ export class Recovery {
   async #answer(job: RecoveryJob): Promise<Answers["recovery"]> {
     try {
       if (job.step === "restore") return { count: await this.#restore(job.key) };
-      if (job.step === "create") await this.#create(job.key);
-      else if (job.step === "delete") await this.#delete();
-      else if (!(await this.#backUp()))
+      if (job.step === "create") return { key: await this.#create() };
+      if (job.step === "delete") await this.#delete();
+      else if (!(await this.#backUp({ verifyFiles: true })))
         refuse(ErrorCode.NO_KEYS, "this device has no recovery key: create one, or restore the history with it");
       return {};
     } catch (error) {
@@ -106,7 +117,7 @@ export class Recovery {
 
   async #backUpRegularly(): Promise<void> {
     try {
-      await this.#mutex.run(() => this.#backUp());
+      await this.#mutex.run(() => this.#backUp({ verifyFiles: false }));
     } catch (error) {
       const failure = toFailure(error, ErrorCode.UNSUPPORTED, "encryption has failed");
       const message = `the history cannot be backed up: ${failure.message}`;
@@ -116,14 +127,22 @@ export class Recovery {
     if (!this.#isStopped) this.#timer = setTimeout(() => void this.#backUpRegularly(), BACKUP_INTERVAL_MS);
   }
 
-  async #create(key: Uint8Array): Promise<void> {
-    const [index, id] = [await this.#readIndex(), await keyId(key)];
-    // The id is the same if another tab has begun this job before it closed.
-    if (index.keyId && index.keyId !== id)
+  async #create(): Promise<Uint8Array> {
+    const index = await this.#readIndex();
+    const known = await this.#currentRecord(index);
+    // The user may not have seen the result of the first call.
+    if (known) return known.key;
+    if (index.keyId)
       refuse(ErrorCode.CONFLICT, "this account already has a recovery key: restore with it, or delete the archive");
-    if (!(await this.#currentRecord(index))) await this.store.put(NAME, { key, files: [], restored: [] });
-    await this.#set(NAME, id);
+    const key = crypto.getRandomValues(new Uint8Array(KEY_BYTES));
+    const record: RecoveryRecord = { key, files: [], restored: [] };
+    // A key would be useless without media storage, quota or the permission to upload.
+    const probe = { id: randomId(), name: NAME, from: 0n, hash: "" };
+    await this.#upload(record, probe, new Uint8Array());
+    await this.#deleteUpload(record, probe.id);
+    await this.#set(NAME, await keyId(key));
     void this.#backUpRegularly();
+    return key;
   }
 
   async #delete(): Promise<void> {
@@ -134,7 +153,7 @@ export class Recovery {
   }
 
   /** Resolves with whether this device has the account's key. */
-  async #backUp(): Promise<boolean> {
+  async #backUp({ verifyFiles }: { verifyFiles: boolean }): Promise<boolean> {
     if (!(await this.store.get(NAME))) return false;
     const index = await this.#readIndex();
     const record = await this.#currentRecord(index);
@@ -148,13 +167,43 @@ export class Recovery {
         !isOwn(record, entry) &&
         !devices.some((it) => it !== me && entry.name.startsWith(`${NAME}.${it.device}.`)),
     );
-    const listed = new Set(index.entries.map(({ url }) => fileId(url)));
-    for (const { id } of record.files) if (!listed.has(id)) await this.#deleteUpload(record, id);
+    await this.#dropUnlisted(record, index);
+    if (verifyFiles || abandoned.length > 0) await this.#markDeleted(record);
     const { version } = this.store;
     if (version !== this.#archivedVersion) await this.#uploadChanges(record, index, me.device);
     this.#archivedVersion = version;
     for (const entry of abandoned) await this.#remove(entry);
     return true;
+  }
+
+  /** Deletes the uploads that the index lacks. After a restore of the cluster, it can name an earlier file instead. */
+  async #dropUnlisted(record: RecoveryRecord, index: Index): Promise<void> {
+    const listed = new Map(index.entries.map(({ name, url }) => [name, fileId(url)]));
+    for (const file of record.files.filter(({ id, name }) => listed.get(name) !== id)) {
+      const id = listed.get(file.name);
+      if (id && !record.files.some((it) => it.id === id)) record.files.push({ ...file, id, hash: "" });
+      await this.#deleteUpload(record, file.id);
+    }
+  }
+
+  /** Makes the backup replace the files that somebody has deleted. */
+  async #markDeleted(record: RecoveryRecord): Promise<void> {
+    const missing = new Map(record.files.map((file) => [file.id, file]));
+    for (let after = 0n, more = true; more && missing.size > 0; more = after !== 0n) {
+      const page = await this.#server.request({ case: "mediaList", value: { after } }, "mediaPage");
+      for (const { id } of page.files) missing.delete(id);
+      after = page.next;
+    }
+    for (const file of missing.values()) file.hash = "";
+    if (missing.size > 0) await this.store.put(NAME, record);
+  }
+
+  /** Resolves with the file's URL. */
+  async #upload(record: RecoveryRecord, file: Upload, plaintext: Uint8Array): Promise<string> {
+    record.files.push(file);
+    await this.store.put(NAME, record);
+    const [{ id, name }, blob] = [file, await sealChunk(record.key, plaintext)];
+    return (await this.#transfer((signal) => uploadWithRetries(this.#server, blob, { id, name, signal }, signal))).url;
   }
 
   /** The new parts of a split chunk are listed before it is replaced, so the archive never lacks their messages. */
@@ -165,13 +214,8 @@ export class Recovery {
       const [old, hash] = [unused.get(from), hex(await digest("SHA-256", plaintext))];
       unused.delete(from);
       if (old?.hash === hash) continue;
-      const [id, name] = [randomId(), old?.name ?? names.next().value];
-      record.files.push({ id, name, from, hash });
-      await this.store.put(NAME, record);
-      const file = await sealChunk(record.key, plaintext);
-      const { url } = await this.#transfer((signal) =>
-        uploadWithRetries(this.#server, file, { id, name, signal }, signal),
-      );
+      const name = old?.name ?? names.next().value;
+      const url = await this.#upload(record, { id: randomId(), name, from, hash }, plaintext);
       await this.#set(name, `${index.keyId} ${url}`);
       if (old) await this.#deleteUpload(record, old.id);
     }

@@ -113,7 +113,7 @@ export class Transcript {
   }
 
   /** Combines an archived message with the server's copy and this device's, and resolves with whether it was lacking. */
-  async restore(current: Event, archived: Copy): Promise<boolean> {
+  async restore(current: Event, archived: Copy, erasedUsers: ReadonlySet<bigint>): Promise<boolean> {
     const { msgId, what, deleted, hidden, sender } = current;
     if (what.case !== "message" || deleted || hidden) return false;
     if (sender !== archived.event.sender || !isDecrypted(archived.event)) return false;
@@ -121,7 +121,8 @@ export class Transcript {
     const local = record && toCopy(record);
     if (local?.event.what.case === "groupChange") return false;
     const isKnown = local && !waiting && isDecrypted(local.event);
-    const copy = isKnown ? mergeCopies(local, archived) : { ...archived };
+    const merged = isKnown ? mergeCopies(local, archived) : archived;
+    const copy = { ...merged, reactions: merged.reactions?.filter(([, user]) => !erasedUsers.has(user)) };
     const included = copy.lastOperation ?? 0n;
     if (isKnown && copy.event === local.event && included === (local.lastOperation ?? 0n)) return false;
     const event = { ...current, what: copy.event.what, editedMs: copy.event.editedMs };
@@ -130,7 +131,7 @@ export class Transcript {
     for (const carrier of waiting ?? []) {
       const operation = carrier.what.value as Operation;
       const isNew = operation.kind.case === "edited" ? carrier.tsMs >= event.editedMs : carrier.msgId > included;
-      const changed = isNew && this.#apply(copy, event, carrier, operation);
+      const changed = isNew && !erasedUsers.has(carrier.sender) && this.#apply(copy, event, carrier, operation);
       if (changed) Object.assign(copy, changed, { lastOperation: max(included, carrier.msgId) });
     }
     await this.#write(event, copy);
