@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use chat_client::{HistoryFrom, media::Upload};
+use chat_client::{Code, HistoryFrom, media::Upload};
 use chat_wire::{frame::MediaReference, ids::ConversationId, media::Address};
 use key::Key;
 
@@ -175,8 +175,9 @@ impl<'a> Archive<'a> {
             .unwrap_or_default())
     }
 
-    /// Makes the next backup replace the files that somebody has deleted.
-    pub(crate) async fn verify_files(self) -> Result<Self> {
+    /// Makes the next backup replace the files that somebody has deleted. Returns whether all exist.
+    pub(crate) async fn verify_files(&self) -> Result<bool> {
+        let mut is_whole = true;
         for id in self.own_files()? {
             if self
                 .link
@@ -188,9 +189,10 @@ impl<'a> Archive<'a> {
                 .all(|it| it.id != id)
             {
                 self.change_files(|it| it.remove(&id))?;
+                is_whole = false;
             }
         }
-        Ok(self)
+        Ok(is_whole)
     }
 
     fn change_files(&self, change: impl FnOnce(&mut BTreeSet<u64>) -> bool) -> Result<()> {
@@ -204,7 +206,10 @@ impl<'a> Archive<'a> {
     async fn delete_unused_files(&self) -> Result<()> {
         let used = BTreeSet::from_iter(self.index.values().filter_map(|it| Some(address(it)?.id)));
         for id in &self.own_files()? - &used {
-            self.link.client.media_delete(id).await?;
+            match self.link.client.media_delete(id).await {
+                Err(error) if error.code() == Some(Code::Unsupported) => {}
+                deleted => deleted?,
+            }
             self.change_files(|it| it.remove(&id))?;
         }
         Ok(())
@@ -281,6 +286,11 @@ impl<'a> Archive<'a> {
                 restored
                     .retain(|name, _| !name.starts_with(&format!("{ACCOUNT_KEY}.{}.", it.device)));
             }
+        }
+        if !restored.is_empty() && !self.verify_files().await? {
+            return Err(ChatError::offline(
+                "a file of the archive was deleted: the next backup replaces it",
+            ));
         }
         for name in restored.keys() {
             self.remove(name).await?;
@@ -390,7 +400,8 @@ pub(crate) async fn back_up_regularly(shared: &Shared) -> Result<Infallible> {
     loop {
         let key = shared.store.wait(|db| db.setting::<Key>(KEY)).await?;
         tokio::time::sleep(FIRST_BACKUP_AFTER).await;
-        let link = shared.online().await;
+        let mut connection = 0;
+        let link = shared.connected_after(&mut connection).await;
         let result = async { Archive::read(shared, &link).await?.back_up().await }.await;
         let has_failed = result
             .inspect_err(|error| tracing::warn!(%error, "the recovery archive is not up to date"))
@@ -399,7 +410,11 @@ pub(crate) async fn back_up_regularly(shared: &Shared) -> Result<Infallible> {
             tokio::time::sleep(BACKUP_INTERVAL - FIRST_BACKUP_AFTER).await;
             shared
                 .store
-                .wait(|db| Ok((has_failed || db.has_changed_chunks()?).then_some(())))
+                .wait(|db| {
+                    // Another connection may lead to a cluster that was restored.
+                    let is_doubtful = has_failed || shared.connection.borrow().number != connection;
+                    Ok((is_doubtful || db.has_changed_chunks()?).then_some(()))
+                })
                 .await
         };
         let replaced = shared

@@ -41,12 +41,9 @@ impl Chat {
     /// Brings this device's part of the archive up to date now. It needs the server.
     pub async fn back_up_history(&self) -> Result<(), ChatError> {
         self.online(async |link, shared| {
-            Archive::read(&shared, &link)
-                .await?
-                .verify_files()
-                .await?
-                .back_up()
-                .await
+            let archive = Archive::read(&shared, &link).await?;
+            archive.verify_files().await?;
+            archive.back_up().await
         })
         .await
     }

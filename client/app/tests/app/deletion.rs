@@ -1,7 +1,8 @@
 //! Deleted, replaced, expired and erased content leaves the bytes of the directory, even if no view is open.
 
 use anyhow::{Result, ensure};
-use chat_app::Chat;
+use chat_app::{Chat, GroupKind};
+use chat_tests::relay::{Conditions, Relay};
 
 use crate::support::*;
 
@@ -121,4 +122,32 @@ async fn expired_messages_leave_the_disk() -> Result<()> {
     }
     tablet.resume();
     leaves(&world, "ana.tablet", "will expire").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_waits_for_the_decryption_of_its_message() -> Result<()> {
+    let world = World::start()?;
+    let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);
+    let id = group(&ana, &["ben"], GroupKind::Encrypted).await?;
+    ana.suspend(0).await?;
+    let relay = Relay::start(
+        world.node.address(),
+        Conditions {
+            round_trip_ms: 2_000,
+            ..Conditions::PHONE
+        },
+    )
+    .await?;
+    let ana = world
+        .open_with("ana", |it| it.address = format!("ws://{}", relay.address()))
+        .await?;
+    ana.devices().await?;
+    // Nothing is decrypted while this message waits for its answer.
+    ana.send(id, "slow").await?;
+    ben.delete(id, post(&ben, id, "withdrawn").await?, true)
+        .await?;
+    flush(&ana).await?;
+    post(&ben, id, "end").await?;
+    last_is(&ana, id, "end").await?;
+    leaves(&world, "ana", "withdrawn").await
 }

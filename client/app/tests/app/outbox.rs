@@ -227,6 +227,10 @@ async fn a_restored_cluster_gets_the_own_messages_again_and_decrypted_ones_stay(
         group(&ana, &["ben"], GroupKind::Encrypted).await?,
     );
     post(&ana, plain, "backed up").await?;
+    for _ in 0..55 {
+        ben.send(secret, "more than a page").await?;
+    }
+    flush(&ben).await?;
     let backup = world.path("backup");
     world.node.kill();
     copy_directory(world.node.data(), backup.as_ref())?;
@@ -249,7 +253,10 @@ async fn a_restored_cluster_gets_the_own_messages_again_and_decrypted_ones_stay(
         .shows(&["backed up", "mine"])
         .await?;
     View::of(&ana, plain).shows(&["backed up", "mine"]).await?;
-    assert_eq!(View::of(&ana, secret).load_all().await?.texts(), ["lost"]);
+    assert_eq!(
+        View::of(&ana, secret).load_all().await?.texts()[55..],
+        ["lost"]
+    );
     ana.delete(
         secret,
         View::of(&ana, secret)

@@ -223,3 +223,24 @@ async fn a_timeline_around_a_message_keeps_it_when_a_backlog_arrives() -> Result
         .await
         .map(drop)
 }
+
+#[tokio::test]
+async fn an_open_timeline_shows_what_a_former_member_can_read() -> Result<()> {
+    let world = World::start()?;
+    let (ana, ben) = (world.open("ana").await?, world.open("ben").await?);
+    for kind in KINDS {
+        let id = group(&ben, &["ana"], kind).await?;
+        post(&ben, id, "before").await?;
+        let mut view = View::of(&ana, id);
+        view.shows(&["before"]).await?.load_all().await?;
+        ana.leave_group(id).await?;
+        view.find(|it| it.is_mine).await?;
+        view.shows(if kind == GroupKind::Channel {
+            &[]
+        } else {
+            &["before"]
+        })
+        .await?;
+    }
+    Ok(())
+}
