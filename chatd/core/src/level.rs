@@ -194,7 +194,7 @@ impl Feature {
             Capability::Permissions => Self::Permissions,
             Capability::Push => Self::Push,
             Capability::Ranking => Self::Ranking,
-            Capability::ReadOnly => Self::Previews,
+            Capability::Previews | Capability::ReadOnly => Self::Previews,
             Capability::Mentions => Self::Mentions,
             Capability::Pins => Self::Pins,
             Capability::Search => Self::Search,

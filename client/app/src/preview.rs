@@ -25,7 +25,7 @@ use crate::{
 /// A phone gives an app only seconds for a notification.
 const TIMEOUT: Duration = Duration::from_secs(9);
 /// The capability, and the setting that says whether the server has it.
-pub(crate) const READ_ONLY: &str = "read_only";
+pub(crate) const PREVIEWS: &str = "previews";
 
 /// A device's newer read-only session would replace the older one, so the previews that run at the same time share one.
 static CONNECTIONS: Mutex<BTreeMap<(u64, u64), Weak<Client>>> = Mutex::const_new(BTreeMap::new());
@@ -102,7 +102,7 @@ async fn read(
             },
         );
         let stored = db.stored(&row, id)?;
-        Ok((row, stored, snapshot, db.setting(READ_ONLY)? == Some(true)))
+        Ok((row, stored, snapshot, db.setting(PREVIEWS)? == Some(true)))
     })?;
     if stored.is_none() && id > row.decrypted_to {
         if !is_offered {

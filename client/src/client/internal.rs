@@ -25,7 +25,7 @@ pub async fn start(
     Client::start(config, options).await
 }
 
-/// Asks for a read-only session, which only a server with that capability understands.
+/// Asks for a read-only session, which only a server with the capability `previews` understands.
 #[must_use]
 pub fn read_only(options: Options) -> Options {
     Options {

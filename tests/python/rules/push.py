@@ -1,4 +1,4 @@
-"""R114, R115 and R129: push subscriptions, what causes a notification, and what it shows."""
+"""R114, R115, R129, R142 and R143: push subscriptions, notifications and their previews."""
 
 import asyncio
 import time
@@ -13,7 +13,7 @@ from rules.backend import server_api
 from rules.case import World, rule
 from rules.fcm_service import DEAD_TOKEN, FcmService
 from rules.push_service import PushService
-from rules.steps import event_with_id, new_group, op
+from rules.steps import event_with_id, new_group, op, outcome
 
 # R115 allows five seconds. The rest is for the server's batch of ACKs and its commit.
 ACK_WITHIN_S = 4
@@ -142,3 +142,31 @@ async def the_server_notifies_a_native_token_until_it_is_dead(world: World) -> N
     assert (await shown(second, alice.user))[:2] == ("Alice", "again")
     assert await shown(third, group) == ("group", "Alice: to all", 3)
     assert list(fcm.messages[DEAD_TOKEN]) == [str(first)]
+
+
+@rule("R142")
+async def a_read_only_session_reads_beside_the_devices_own(world: World) -> None:
+    alice = await world.session("alice")
+    assert "previews" in alice.welcome.capabilities
+    bob = await world.session("bob", capabilities=list(alice.welcome.capabilities))
+    sent = await bob.send(alice.name, "hello")
+    await event_with_id(alice, sent.msgId)
+    reader = await world.session("alice", capabilities=["read_only"])
+    page = await reader.request(history={"conversation": bob.user})
+    assert [event.msgId for event in page.events] == [sent.msgId]
+    assert await reader.refusal(pushUnsubscribe={}) == "NOT_ALLOWED"
+    await alice.send(bob.name, "still connected")
+    unknown = world.session("alice", device=new_device(), capabilities=["read_only"])
+    assert await outcome(unknown) == "NOT_FOUND"
+
+
+@rule("R143")
+async def a_data_only_message_has_no_notification(world: World) -> None:
+    fcm = FcmService()
+    await fcm.start(world)
+    alice, bob = await world.session("alice"), await world.session("bob")
+    await bob.request(pushSubscribe={"native": {"provider": "fcm-data", "token": "phone"}})
+    message = await fcm.message("phone", (await alice.send(bob.name, "hello")).msgId)
+    assert "notification" not in {*message, *message["android"]}
+    assert (message["data"]["title"], message["data"]["body"]) == (alice.name, "hello")
+    assert message["data"]["tag"]

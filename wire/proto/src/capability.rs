@@ -83,6 +83,8 @@ capability_types! {
     Pins = "pins",
     /// Counts of unread mentions.
     Mentions = "mentions",
-    /// Read-only sessions. A client that announces it gets one.
+    /// Read-only sessions and data-only FCM.
+    Previews = "previews",
+    /// Asks for a read-only session. WELCOME never lists it, because a client may announce all that WELCOME lists.
     ReadOnly = "read_only",
 }

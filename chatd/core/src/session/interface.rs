@@ -162,7 +162,9 @@ impl SessionSettings {
 /// The daemon adds `media` and `push` if it is configured for them.
 fn default_capabilities() -> Vec<String> {
     let needs_settings = |it: &Capability| matches!(it, Capability::Media | Capability::Push);
-    let optional = Capability::ALL.into_iter().filter(|it| !needs_settings(it));
+    let optional = Capability::ALL
+        .into_iter()
+        .filter(|it| !needs_settings(it) && *it != Capability::ReadOnly);
     ["groups", "marks", "presence", "typing"]
         .into_iter()
         .chain(optional.map(Capability::name))

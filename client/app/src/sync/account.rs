@@ -13,7 +13,7 @@ use chat_wire::{
 use crate::{
     error::Result,
     link::Link,
-    preview::READ_ONLY,
+    preview::PREVIEWS,
     shared::{Retries, Shared},
     store::{account::ACCOUNT_VERSION, jobs::Job},
 };
@@ -136,7 +136,7 @@ async fn run_job(shared: &Shared, link: &Link, job: Job) -> Result<()> {
             token,
         } => {
             // Both came with the same feature level.
-            if provider == "fcm-data" && !client.supports(READ_ONLY) {
+            if provider == "fcm-data" && !client.supports(PREVIEWS) {
                 provider = "fcm".to_owned();
             }
             client

@@ -13,7 +13,7 @@ use crate::{
     conversation::Presence,
     error::{ChatError, Result},
     link::Link,
-    preview::READ_ONLY,
+    preview::PREVIEWS,
     runtime::lock,
     shared::{Shared, Status},
     store::Db,
@@ -89,7 +89,7 @@ fn store(
         Incoming::Event(event) | Incoming::ChannelEvent(event) => {
             db.store_event(DetailedEvent::new(event.clone(), details))
         }
-        Incoming::Connected(_) => db.set(READ_ONLY, &link.client.supports(READ_ONLY)),
+        Incoming::Connected(_) => db.set(PREVIEWS, &link.client.supports(PREVIEWS)),
         Incoming::Gap { .. } => db.store_gap(reached.generation, link.client.server_time_ms()),
         Incoming::ChannelGap { group, .. } => db.store_channel_gap(group.0),
         Incoming::GroupDeleted(group) => db.store_group_deletion(group.0),
