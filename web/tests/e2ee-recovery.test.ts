@@ -124,6 +124,16 @@ test("a backup replaces an index entry that a restore of the cluster has set bac
   assert.equal((await listFiles(old)).length, 1);
 });
 
+test("a backup removes an emptied chunk that a restore of the cluster has brought back", async () => {
+  const { old, id, key } = await archived("bex", ["one"]);
+  const { name, url } = (await listFiles(old))[0] ?? assert.fail();
+  for (const it of (await old.history(id)).items) if (it.kind === "message") await old.delete(it);
+  await eventually(() => backUpHistory(old).then(() => listFiles(old)), []);
+  await old.setAccountData(0n, name, `${old.accountData(0n, "recovery")} ${url}`);
+  await backUpHistory(old);
+  assert.equal(await restoreHistory(await device(server, "bex"), key), 0);
+});
+
 test("a backup replaces a file that the user has deleted", async () => {
   const { old, key } = await archived("bob", ["one"]);
   for (const { id } of await listFiles(old)) await deleteFile(old, id);

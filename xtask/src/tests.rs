@@ -183,10 +183,12 @@ fn install(suite: &Suite, part: Part, is_long: bool) -> Result<(Vec<Job>, Variab
     } else {
         (suite.tally()).skip("ruff and mypy: python3-venv is not installed");
     }
-    jobs.extend(web::jobs(suite, part));
-    if ["mvn", "javac", "node"]
-        .iter()
-        .all(|it| answers(it, &["--version"]))
+    let web = web::jobs(suite, part);
+    let has_peer = !web.is_empty();
+    jobs.extend(web);
+    if has_peer
+        && answers("mvn", &["--version"])
+        && answers("javac", &["--release", "17", "--version"])
     {
         jobs.push(Job {
             name: "the Kotlin SDK".to_owned(),
@@ -194,7 +196,7 @@ fn install(suite: &Suite, part: Part, is_long: bool) -> Result<(Vec<Job>, Variab
             has_timeouts: true,
         });
     } else {
-        (suite.tally()).skip("the Kotlin SDK: Maven, a JDK or Node.js is not installed");
+        (suite.tally()).skip("the Kotlin SDK: Maven, JDK 17 or Node.js is not installed");
     }
     jobs.extend(kubernetes::scenarios(suite, is_long)?);
     jobs.push(check(DOC_TESTS));

@@ -18,6 +18,7 @@ use crate::{
     error::{ChatError, Result},
     link::Link,
     shared::Shared,
+    store::records::Stored,
 };
 
 /// The value of the account with the key's id, and the start of the names of the chunks.
@@ -175,24 +176,35 @@ impl<'a> Archive<'a> {
             .unwrap_or_default())
     }
 
-    /// Makes the next backup replace the files that somebody has deleted. Returns whether all exist.
+    /// Makes the next backup replace the own files that cannot be read. Returns whether all can. A restored cluster may
+    /// list a file whose bytes it has lost, so each is downloaded.
     pub(crate) async fn verify_files(&self) -> Result<bool> {
-        let mut is_whole = true;
-        for id in self.own_files()? {
-            if self
-                .link
-                .client
-                .media_list(id - 1)
-                .await?
-                .files
-                .iter()
-                .all(|it| it.id != id)
+        let (own, mut is_whole) = (self.own_files()?, true);
+        for value in self.index.values() {
+            if let (Some(key), Some(file)) = (self.key, address(value))
+                && own.contains(&file.id)
+                && self.download(key, value).await.is_err()
             {
-                self.change_files(|it| it.remove(&id))?;
+                self.change_files(|it| it.remove(&file.id))?;
                 is_whole = false;
             }
         }
         Ok(is_whole)
+    }
+
+    async fn download(&self, key: Key, value: &str) -> Result<Vec<Stored>> {
+        let url = value.split_once(' ').unwrap_or_default().1.to_owned();
+        let file = self
+            .link
+            .client
+            .download(&MediaReference {
+                url,
+                ..MediaReference::default()
+            })
+            .await?;
+        key.open(&file)
+            .and_then(|it| chunk::decode(&it))
+            .ok_or_else(|| ChatError::invalid("the file is damaged"))
     }
 
     fn change_files(&self, change: impl FnOnce(&mut BTreeSet<u64>) -> bool) -> Result<()> {
@@ -289,7 +301,7 @@ impl<'a> Archive<'a> {
         }
         if !restored.is_empty() && !self.verify_files().await? {
             return Err(ChatError::offline(
-                "a file of the archive was deleted: the next backup replaces it",
+                "a file of the archive cannot be read: the next backup replaces it",
             ));
         }
         for name in restored.keys() {
@@ -361,22 +373,7 @@ impl<'a> Archive<'a> {
         value: &str,
         groups: &mut BTreeSet<u64>,
     ) -> Result<u64> {
-        let (store, url) = (
-            &self.shared.store,
-            value.split_once(' ').unwrap_or_default().1.to_owned(),
-        );
-        let file = self
-            .link
-            .client
-            .download(&MediaReference {
-                url,
-                ..MediaReference::default()
-            })
-            .await?;
-        let messages = key
-            .open(&file)
-            .and_then(|it| chunk::decode(&it))
-            .ok_or_else(|| ChatError::invalid("the file is damaged"))?;
+        let (store, messages) = (&self.shared.store, self.download(key, value).await?);
         let mut by_group = BTreeMap::<u64, Vec<_>>::new();
         for it in messages {
             by_group

@@ -36,6 +36,8 @@ interface RecoveryRecord {
   files: Upload[];
   /** The URLs of the chunks that the last restore has applied. */
   restored: string[];
+  /** The names of emptied chunks, which a restore of the cluster can bring back. */
+  retired?: string[];
 }
 
 /** A file of this device. */
@@ -168,7 +170,7 @@ export class Recovery {
         !devices.some((it) => it !== me && entry.name.startsWith(`${NAME}.${it.device}.`)),
     );
     await this.#dropUnlisted(record, index);
-    if (verifyFiles || abandoned.length > 0) await this.#markDeleted(record);
+    if (verifyFiles || abandoned.length > 0) await this.#markUnreadable(record, index);
     const { version } = this.store;
     if (version !== this.#archivedVersion) await this.#uploadChanges(record, index, me.device);
     this.#archivedVersion = version;
@@ -178,6 +180,9 @@ export class Recovery {
 
   /** Deletes the uploads that the index lacks. After a restore of the cluster, it can name an earlier file instead. */
   async #dropUnlisted(record: RecoveryRecord, index: Index): Promise<void> {
+    for (const entry of index.entries)
+      if (record.retired?.includes(entry.name) && record.files.every(({ name }) => name !== entry.name))
+        await this.#remove(entry);
     const listed = new Map(index.entries.map(({ name, url }) => [name, fileId(url)]));
     for (const file of record.files.filter(({ id, name }) => listed.get(name) !== id)) {
       const id = listed.get(file.name);
@@ -186,16 +191,18 @@ export class Recovery {
     }
   }
 
-  /** Makes the backup replace the files that somebody has deleted. */
-  async #markDeleted(record: RecoveryRecord): Promise<void> {
-    const missing = new Map(record.files.map((file) => [file.id, file]));
-    for (let after = 0n, more = true; more && missing.size > 0; more = after !== 0n) {
-      const page = await this.#server.request({ case: "mediaList", value: { after } }, "mediaPage");
-      for (const { id } of page.files) missing.delete(id);
-      after = page.next;
+  /** Makes the backup replace the files that cannot be read. A restored cluster may list a file whose bytes it has lost. */
+  async #markUnreadable(record: RecoveryRecord, index: Index): Promise<void> {
+    for (const { url } of index.entries) {
+      const file = record.files.find(({ id }) => id === fileId(url));
+      if (!file || (await this.#download(record.key, url).catch(() => undefined))) continue;
+      file.hash = "";
+      await this.store.put(NAME, record);
     }
-    for (const file of missing.values()) file.hash = "";
-    if (missing.size > 0) await this.store.put(NAME, record);
+  }
+
+  async #download(key: Uint8Array, url: string): Promise<Copy[]> {
+    return openChunk(key, await this.#transfer((signal) => downloadFromAnyServer(this.#server, { url }, signal)));
   }
 
   /** Resolves with the file's URL. */
@@ -221,6 +228,7 @@ export class Recovery {
     }
     for (const { id, name } of unused.values()) {
       await this.#set(name, "");
+      record.retired = [...new Set(record.retired).add(name)];
       await this.#deleteUpload(record, id);
     }
   }
@@ -229,7 +237,7 @@ export class Recovery {
     const index = await this.#readIndex();
     if (!index.keyId) refuse(ErrorCode.NOT_FOUND, "this account has no archive, because it has no recovery key");
     if (index.keyId !== (await keyId(key))) refuse(ErrorCode.INVALID_ARGUMENT, "the recovery key is wrong");
-    const files = (await this.#currentRecord(index))?.files ?? [];
+    const known = await this.#currentRecord(index);
     const groups = new Map<bigint, Map<bigint, Copy>>();
     const { restored, failure } = await this.#readChunks(key, index, (copy) => {
       const { conversation, msgId } = copy.event;
@@ -242,7 +250,7 @@ export class Recovery {
     } finally {
       this.host.restored();
     }
-    await this.store.put(NAME, { key, files, restored });
+    await this.store.put(NAME, { files: [], ...known, key, restored });
     if (!failure) return count;
     const message = `${count} messages were restored, but a part of the archive cannot be read: ${failure.message}`;
     throw new ChatError({ ...failure, message });
@@ -259,8 +267,7 @@ export class Recovery {
       let failure: Failure | undefined;
       for (const { url } of entries.filter((it) => it.keyId === index.keyId && !restored.includes(it.url))) {
         try {
-          const file = await this.#transfer((signal) => downloadFromAnyServer(this.#server, { url }, signal));
-          (await openChunk(key, file)).forEach(add);
+          (await this.#download(key, url)).forEach(add);
           restored.push(url);
         } catch (error) {
           failure = toFailure(error, ErrorCode.UNDECRYPTABLE, "it is damaged");

@@ -139,7 +139,16 @@ async fn the_archive_changes_by_chunks_and_passes_from_phone_to_phone() -> Resul
     let adopted = files().await?;
     assert!(adopted.len() == 3 && adopted.iter().all(|it| !before.contains(it)));
 
-    other.media_delete(adopted[0]).await?;
+    let stored = chat_tests::disk::files_below(world.node.data())?;
+    std::fs::remove_file(
+        stored
+            .iter()
+            .find(|it| {
+                it.to_string_lossy()
+                    .contains(&format!("{:016x}", adopted[0]))
+            })
+            .context("the file")?,
+    )?;
     let third = world.open("ana.third").await?;
     let error = third.restore_history(&key).await.unwrap_err().to_string();
     assert!(
