@@ -43,7 +43,7 @@ impl<S: ShardStore> Leading<'_, S> {
     pub(in crate::host) fn admit(
         &mut self,
         shared: &mut Shared,
-        attach: Attach,
+        attach: Box<Attach>,
         cursor: Option<u64>,
     ) {
         // The devices of an erased user keep trying, and each proposal would put the name into the WAL
@@ -70,7 +70,7 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let (session, attachment) = (attach.session, attach.attachment);
         let command = self.command_of(&attach);
-        let waiter = Waiter::Attach(Box::new(WaitingAttach { attach, cursor }));
+        let waiter = Waiter::Attach(WaitingAttach { attach, cursor });
         if self
             .leader
             .proposals
@@ -122,7 +122,7 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Attaches a known device if it only reads, or while the disk or the WAL is full. Its command is evaluated
     /// and discarded, so the log does not record the session. Its ACKs wait for space.
-    fn attach_to_read(&mut self, shared: &mut Shared, attach: Attach, cursor: u64) {
+    fn attach_to_read(&mut self, shared: &mut Shared, attach: Box<Attach>, cursor: u64) {
         let session = attach.session;
         let context = Context {
             shard: self.state.id,

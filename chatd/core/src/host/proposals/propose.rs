@@ -175,7 +175,7 @@ impl<S: ShardStore> Leading<'_, S> {
         for waiter in self.leader.proposals.take_queued_waiters() {
             self.count_wal_stall(shared);
             match waiter {
-                Waiter::Attach(waiting) => self.attach_without_wal_space(shared, *waiting),
+                Waiter::Attach(waiting) => self.attach_without_wal_space(shared, waiting),
                 waiter => shared.refuse_waiter(waiter, refusal.clone()),
             }
         }

@@ -22,7 +22,7 @@ const KEPT_SLOTS: usize = 32;
 /// A session whose Attach command is not yet applied.
 #[derive(Debug)]
 pub(in crate::host) struct WaitingAttach {
-    pub(in crate::host) attach: Attach,
+    pub(in crate::host) attach: Box<Attach>,
     /// What the device had acknowledged before: a resume is an ACK too.
     pub(in crate::host) cursor: u64,
 }
@@ -30,7 +30,7 @@ pub(in crate::host) struct WaitingAttach {
 /// The recipient of a command's answer.
 #[derive(Debug)]
 pub(in crate::host) enum Waiter {
-    Attach(Box<WaitingAttach>),
+    Attach(WaitingAttach),
     Request(Origin),
     /// The command needs no answer.
     Nobody,

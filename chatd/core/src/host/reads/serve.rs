@@ -319,7 +319,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.leader.delivery.receipts_page(session, receipts, done);
             }
             (Purpose::Attach(attach), Ok(LookedUp::Cursor(cursor))) => {
-                self.admit(shared, *attach, cursor);
+                self.admit(shared, attach, cursor);
             }
             // An unreadable row must not be treated as absent, so the shard stops.
             (Purpose::Page(_) | Purpose::Attach(_), Err(unreadable)) => {
