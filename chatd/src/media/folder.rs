@@ -253,7 +253,14 @@ impl Folder {
         range: Range<u64>,
     ) -> Result<Chunks, StoreError> {
         let file = self
-            .blocking(move |root| File::open(file_path(root, address)))
+            .blocking(move |root| {
+                let file = File::open(file_path(root, address))?;
+                // A truncated file is lost. A client would retry a response that breaks off.
+                if file.metadata()?.len() < range.end {
+                    return Err(ErrorKind::NotFound.into());
+                }
+                Ok(file)
+            })
             .await?;
         let chunks = stream::try_unfold((file, range), |(file, range)| async move {
             if range.is_empty() {

@@ -140,7 +140,7 @@ async fn the_archive_changes_by_chunks_and_passes_from_phone_to_phone() -> Resul
     assert!(adopted.len() == 3 && adopted.iter().all(|it| !before.contains(it)));
 
     let stored = chat_tests::disk::files_below(world.node.data())?;
-    std::fs::remove_file(
+    std::fs::write(
         stored
             .iter()
             .find(|it| {
@@ -148,6 +148,7 @@ async fn the_archive_changes_by_chunks_and_passes_from_phone_to_phone() -> Resul
                     .contains(&format!("{:016x}", adopted[0]))
             })
             .context("the file")?,
+        "truncated",
     )?;
     let third = world.open("ana.third").await?;
     let error = third.restore_history(&key).await.unwrap_err().to_string();
