@@ -183,8 +183,11 @@ impl<'a> Archive<'a> {
         for value in self.index.values() {
             if let (Some(key), Some(file)) = (self.key, address(value))
                 && own.contains(&file.id)
-                && self.download(key, value).await.is_err()
+                && let Err(error) = self.download(key, value).await
             {
+                if !error.is_final() {
+                    return Err(error);
+                }
                 self.change_files(|it| it.remove(&file.id))?;
                 is_whole = false;
             }

@@ -169,20 +169,23 @@ export class Recovery {
         !isOwn(record, entry) &&
         !devices.some((it) => it !== me && entry.name.startsWith(`${NAME}.${it.device}.`)),
     );
+    const revived = index.entries.filter(({ name }) => record.retired?.includes(name));
     await this.#dropUnlisted(record, index);
-    if (verifyFiles || abandoned.length > 0) await this.#markUnreadable(record, index);
     const { version } = this.store;
     if (version !== this.#archivedVersion) await this.#uploadChanges(record, index, me.device);
     this.#archivedVersion = version;
-    for (const entry of abandoned) await this.#remove(entry);
+    const outdated = [...abandoned, ...revived.filter(({ name }) => record.files.every((it) => it.name !== name))];
+    if ((verifyFiles || outdated.length > 0) && !(await this.#verifyFiles(record))) {
+      await this.#uploadChanges(record, index, me.device);
+      if (!(await this.#verifyFiles(record)))
+        refuse(ErrorCode.STORAGE_UNAVAILABLE, "the server does not return the files of the archive");
+    }
+    for (const entry of outdated) await this.#remove(entry);
     return true;
   }
 
   /** Deletes the uploads that the index lacks. After a restore of the cluster, it can name an earlier file instead. */
   async #dropUnlisted(record: RecoveryRecord, index: Index): Promise<void> {
-    for (const entry of index.entries)
-      if (record.retired?.includes(entry.name) && record.files.every(({ name }) => name !== entry.name))
-        await this.#remove(entry);
     const listed = new Map(index.entries.map(({ name, url }) => [name, fileId(url)]));
     for (const file of record.files.filter(({ id, name }) => listed.get(name) !== id)) {
       const id = listed.get(file.name);
@@ -191,18 +194,28 @@ export class Recovery {
     }
   }
 
-  /** Makes the backup replace the files that cannot be read. A restored cluster may list a file whose bytes it has lost. */
-  async #markUnreadable(record: RecoveryRecord, index: Index): Promise<void> {
-    for (const { url } of index.entries) {
+  /**
+   * Marks the files that are missing or damaged, and resolves with whether there are none. A restored cluster may list a
+   * file whose bytes it has lost, so each is downloaded.
+   */
+  async #verifyFiles(record: RecoveryRecord): Promise<boolean> {
+    for (const { url } of (await this.#readIndex()).entries) {
       const file = record.files.find(({ id }) => id === fileId(url));
-      if (!file || (await this.#download(record.key, url).catch(() => undefined))) continue;
-      file.hash = "";
-      await this.store.put(NAME, record);
+      if (!file) continue;
+      try {
+        await this.#download(record.key, url);
+      } catch (error) {
+        if (this.#isStopped || (error instanceof ChatError && error.retryable)) throw error;
+        file.hash = "";
+        await this.store.put(NAME, record);
+      }
     }
+    return record.files.every(({ hash }) => hash);
   }
 
   async #download(key: Uint8Array, url: string): Promise<Copy[]> {
-    return openChunk(key, await this.#transfer((signal) => downloadFromAnyServer(this.#server, { url }, signal)));
+    const file = this.#transfer((signal) => downloadFromAnyServer(this.#server, { url }, signal, { cache: "reload" }));
+    return openChunk(key, await file);
   }
 
   /** Resolves with the file's URL. */
@@ -216,19 +229,20 @@ export class Recovery {
   /** The new parts of a split chunk are listed before it is replaced, so the archive never lacks their messages. */
   async #uploadChanges(record: RecoveryRecord, index: Index, device: bigint): Promise<void> {
     const unused = new Map(record.files.map((file) => [file.from, file]));
-    const names = freeNames(index, device);
     for (const { from, plaintext } of toChunks(await storedCopies(this.store), [...unused.keys()])) {
       const [old, hash] = [unused.get(from), hex(await digest("SHA-256", plaintext))];
       unused.delete(from);
       if (old?.hash === hash) continue;
-      const name = old?.name ?? names.next().value;
+      // An earlier installation may have had the same device number.
+      const name = old?.name ?? `${NAME}.${device}.${randomId()}`;
       const url = await this.#upload(record, { id: randomId(), name, from, hash }, plaintext);
       await this.#set(name, `${index.keyId} ${url}`);
       if (old) await this.#deleteUpload(record, old.id);
     }
     for (const { id, name } of unused.values()) {
-      await this.#set(name, "");
       record.retired = [...new Set(record.retired).add(name)];
+      await this.store.put(NAME, record);
+      await this.#set(name, "");
       await this.#deleteUpload(record, id);
     }
   }
@@ -347,12 +361,4 @@ export class Recovery {
 
 function isOwn({ files }: RecoveryRecord, entry: IndexEntry): boolean {
   return files.some(({ name }) => name === entry.name);
-}
-
-function* freeNames({ entries }: Index, device: bigint): Generator<string, never> {
-  const taken = new Set(entries.map(({ name }) => name));
-  for (let number = 0; ; number++) {
-    const name = `${NAME}.${device}.${number}`;
-    if (!taken.has(name)) yield name;
-  }
 }

@@ -187,13 +187,14 @@ export async function downloadFromAnyServer(
   client: Transport,
   media: Pick<MediaContent, "url" | "sizeBytes">,
   signal: AbortSignal,
+  options: { cache?: "reload" } = {},
 ): Promise<Blob> {
   for (let attempt = 1; ; attempt++) {
     const url =
       mediaUrl(client, media.url) ?? refuse(ErrorCode.INVALID_ARGUMENT, "the file is not stored by this server");
     let blob: Blob;
     try {
-      blob = await get(url, signal);
+      blob = await get(url, { signal, ...options });
     } catch (error) {
       refuseIfAborted(signal);
       const failure = toFailure(error, ErrorCode.DISCONNECTED, "the download failed");
@@ -212,13 +213,13 @@ export async function downloadFromAnyServer(
  * A browser sends `Origin: null` after a redirect between two other origins, which a bucket's CORS rules refuse. So this
  * asks for the signed URL, and fetches it in a second request. An older server redirects to the file instead.
  */
-async function get(stableUrl: string, signal: AbortSignal): Promise<Blob> {
+async function get(stableUrl: string, init: RequestInit): Promise<Blob> {
   let url = stableUrl;
-  let response = await fetch(url, { signal, headers: { accept: URI_LIST } });
+  let response = await fetch(url, { ...init, headers: { accept: URI_LIST } });
   if (response.ok && response.headers.get("content-type") === URI_LIST) {
     url = new URL((await response.text()).trim(), url).href;
     // The browser may have cached the file for an `<img>`, to which a bucket sends no CORS headers.
-    response = await fetch(url, { signal }).catch(() => fetch(url, { signal, cache: "reload" }));
+    response = await fetch(url, init).catch(() => fetch(url, { ...init, cache: "reload" }));
   }
   if (!response.ok) await response.body?.cancel();
   checkStatus(url, response.status);

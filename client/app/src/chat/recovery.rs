@@ -42,8 +42,10 @@ impl Chat {
     pub async fn back_up_history(&self) -> Result<(), ChatError> {
         self.online(async |link, shared| {
             let archive = Archive::read(&shared, &link).await?;
-            archive.verify_files().await?;
-            archive.back_up().await
+            // New messages are uploaded even while downloads fail.
+            let verified = archive.verify_files().await;
+            archive.back_up().await?;
+            verified.map(drop)
         })
         .await
     }
