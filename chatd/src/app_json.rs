@@ -5,21 +5,19 @@
     reason = "the schema of a flattened field is derived with full paths"
 )]
 
+mod content;
 pub(crate) mod permissions;
 
 use std::borrow::Cow;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
-use bytes::Bytes;
-use chat_proto::{
-    error::{Code, Refusal},
-    frame::{self, content::Kind, event::What, group_change, operation},
-};
+use chat_proto::frame::{self, event::What, group_change, operation};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{ObjectBuilder, RefOr, Schema, Type},
 };
+
+pub(crate) use content::Content;
 
 /// A 64-bit id. It is a decimal string in JSON, because JavaScript rounds such numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,120 +74,6 @@ pub(crate) struct UserRef {
     pub name: String,
 }
 
-/// The content of a message. It has exactly one of these fields.
-#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Content {
-    /// Plain text.
-    Text(String),
-    /// A reference to a file that is stored elsewhere.
-    Media(Media),
-    /// Data that the app defines.
-    Custom(Custom),
-    /// A text of the server, such as the placeholder of a deleted message. It cannot be sent.
-    System(String),
-}
-
-/// A reference to a file.
-#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Media {
-    url: String,
-    #[serde(default)]
-    mime_type: String,
-    #[serde(default)]
-    size_bytes: u64,
-    /// The file's BLAKE3 hash in base64, or empty.
-    #[serde(default)]
-    blake3: String,
-    #[serde(default)]
-    caption: String,
-    /// The file's name.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    name: String,
-    /// A small picture of the file.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    thumbnail_url: String,
-    /// The width of a picture or a video, in pixels.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    width: Option<u32>,
-    /// Its height.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    height: Option<u32>,
-    /// The length of a recording.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    duration_ms: Option<u32>,
-}
-
-/// Data that the app defines.
-#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Custom {
-    r#type: String,
-    /// The data in base64.
-    #[serde(default)]
-    data: String,
-}
-
-impl Content {
-    pub(crate) fn into_frame(self) -> Result<frame::Content, Refusal> {
-        let decode = |field: &str, text: String| {
-            let invalid =
-                |_| Refusal::new(Code::InvalidArgument, format!("`{field}` must be base64"));
-            STANDARD.decode(text).map(Bytes::from).map_err(invalid)
-        };
-        let kind = match self {
-            Self::Text(text) => Kind::Text(text),
-            Self::Media(media) => Kind::Media(frame::MediaReference {
-                url: media.url,
-                mime_type: media.mime_type,
-                size_bytes: media.size_bytes,
-                blake3: decode("media.blake3", media.blake3)?,
-                caption: media.caption,
-                name: media.name,
-                thumbnail_url: media.thumbnail_url,
-                dimensions: (media.width.zip(media.height))
-                    .map(|(width, height)| frame::Dimensions { width, height }),
-                duration_ms: media.duration_ms.unwrap_or(0),
-            }),
-            Self::Custom(custom) => Kind::Custom(frame::Custom {
-                r#type: custom.r#type,
-                data: decode("custom.data", custom.data)?,
-            }),
-            Self::System(_) => {
-                let own =
-                    "`content.system` is written by the server only: send text, media or custom";
-                return Err(Refusal::new(Code::InvalidArgument, own));
-            }
-        };
-        Ok(frame::Content { kind: Some(kind) })
-    }
-
-    pub(crate) fn of(content: Option<frame::Content>) -> Option<Self> {
-        Some(match content?.kind? {
-            Kind::Text(text) => Self::Text(text),
-            Kind::Media(media) => Self::Media(Media {
-                url: media.url,
-                mime_type: media.mime_type,
-                size_bytes: media.size_bytes,
-                blake3: STANDARD.encode(media.blake3),
-                caption: media.caption,
-                name: media.name,
-                thumbnail_url: media.thumbnail_url,
-                width: media.dimensions.map(|it| it.width),
-                height: media.dimensions.map(|it| it.height),
-                duration_ms: Some(media.duration_ms).filter(|ms| *ms > 0),
-            }),
-            Kind::Custom(custom) => Self::Custom(Custom {
-                r#type: custom.r#type,
-                data: STANDARD.encode(custom.data),
-            }),
-            Kind::System(system) => Self::System(system.text),
-            Kind::Encrypted(_) => return None,
-        })
-    }
-}
-
 /// A role in a group.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -225,12 +109,15 @@ impl From<frame::Member> for Member {
 /// A change of a group.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct GroupChange {
-    /// One of `created`, `added`, `removed`, `left`, `renamed`, `role`, `permissions` and `deleted`, or `unspecified` if
+    /// One of `created`, `added`, `removed`, `left`, `renamed`, `role`, `permissions`, `avatar` and `deleted`, or `unspecified` if
     /// only the keys of an encrypted group changed.
     kind: String,
     /// The group's name, if it was created or renamed.
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
+    /// The picture that was set. It is empty if the picture was removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    avatar_url: Option<String>,
     /// The members concerned.
     members: Vec<Member>,
     /// The permissions that were set.
@@ -360,10 +247,12 @@ fn change_of(change: frame::GroupChange) -> GroupChange {
     let kind = match change.kind() {
         _ if change.deleted => "deleted",
         group_change::Kind::Unspecified if change.permissions.is_some() => "permissions",
+        group_change::Kind::Unspecified if change.avatar_url.is_some() => "avatar",
         kind => kind.as_str_name(),
     };
     GroupChange {
         permissions: change.permissions.map(Into::into),
+        avatar_url: change.avatar_url,
         kind: kind.trim_start_matches("KIND_").to_ascii_lowercase(),
         name: Some(change.name).filter(|name| !name.is_empty()),
         members: change.members.into_iter().map(Member::from).collect(),

@@ -26,7 +26,7 @@ use chat_wire::{
 };
 use futures_util::task::AtomicWaker;
 
-use crate::{ConnectError, DetailedEvent, EventDetails, State, channel_item::ChannelItem};
+use crate::{ConnectError, DetailedEvent, EventDetails, Extras, State, channel_item::ChannelItem};
 
 mod events;
 
@@ -493,7 +493,12 @@ impl Arrivals {
     }
 
     /// Takes up to `most` items into `out`, and sets `details` for each event. Returns whether there will be more.
-    fn take(&self, out: &mut Vec<Incoming>, details: &mut EventDetails, most: usize) -> bool {
+    fn take(
+        &self,
+        out: &mut Vec<Incoming>,
+        details: &mut (EventDetails, Extras),
+        most: usize,
+    ) -> bool {
         let mut waiting = self.lock();
         let was_full = waiting.receipts.len() >= MAX_RECEIPTS;
         let before = out.len();
@@ -542,13 +547,13 @@ impl Waiting {
         &mut self,
         item: ChannelItem,
         touched: &mut bool,
-        details: &mut EventDetails,
+        details: &mut (EventDetails, Extras),
     ) -> Option<Incoming> {
         let cursors = &mut self.state.channels;
         match item {
             ChannelItem::Event(it) => {
                 let event = it.event;
-                *details = it.details;
+                *details = (it.details, it.extras);
                 cursors.insert(event.conversation, event.group_seq);
                 self.channel_taken = self.channel_taken.saturating_add(1);
                 *touched = true;
@@ -573,7 +578,7 @@ impl Waiting {
         &mut self,
         auto_ack: bool,
         touched: &mut bool,
-        details: &mut EventDetails,
+        details: &mut (EventDetails, Extras),
     ) -> Option<Incoming> {
         while let Some(ordered) = self.ordered.pop_front() {
             return Some(match ordered {
@@ -583,7 +588,7 @@ impl Waiting {
                 },
                 Ordered::Event(it) => {
                     let event = it.event;
-                    *details = it.details;
+                    *details = (it.details, it.extras);
                     self.state.inbox_seq = event.inbox_seq;
                     self.taken = self.taken.saturating_add(1);
                     if auto_ack {

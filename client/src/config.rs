@@ -11,7 +11,10 @@ use chat_wire::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{Backoff, Endpoint, Network};
+use crate::{
+    Backoff, Endpoint, Network,
+    extras::{Extras, join_content},
+};
 
 /// The configuration of a client. [`Config::new`] sets the defaults.
 #[derive(Clone, Debug)]
@@ -334,7 +337,7 @@ impl Message {
             to: Some(self.to.to_frame()),
             after: 0,
             abandons: Bytes::new(),
-            content: Some(self.content.into_frame()),
+            content: Some(join_content(self.content.into_frame(), &Extras::NONE)),
             reply_to: self.reply_to,
             mentions: self.mentions.into_iter().map(|user| user.0).collect(),
             silent: self.silent,

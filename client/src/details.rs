@@ -3,6 +3,8 @@
 use chat_proto::frame::{self as latest, event::What, operation::Kind};
 use chat_wire::frame;
 
+use crate::extras::{Extras, join_event};
+
 /// What an event says beyond its [`frame::Event`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -21,16 +23,28 @@ pub struct DetailedEvent {
     pub event: frame::Event,
     /// The message's thread, or the pin.
     pub details: EventDetails,
+    /// The app's own fields, further files, or a group's picture.
+    pub extras: Extras,
 }
 
 impl DetailedEvent {
     /// Joins the two parts that [`crate::Events::recv_with_details`] returns.
     #[must_use]
     pub const fn new(event: frame::Event, details: EventDetails) -> Self {
-        Self { event, details }
+        Self {
+            event,
+            details,
+            extras: Extras::NONE,
+        }
     }
 
-    pub(crate) fn from_frame(event: latest::Event) -> Self {
+    /// Adds the third part that [`crate::Events::recv_with_extras`] returns.
+    #[must_use]
+    pub fn with_extras(self, extras: Extras) -> Self {
+        Self { extras, ..self }
+    }
+
+    pub(crate) fn from_frame(mut event: latest::Event) -> Self {
         let mut details = EventDetails::default();
         match &event.what {
             Some(What::Message(message)) => details.thread = message.thread,
@@ -40,13 +54,14 @@ impl DetailedEvent {
             })) => details.pinned = Some(!pinned.removed),
             _ => {}
         }
-        Self::new(event.into(), details)
+        let extras = Extras::take_from(&mut event);
+        Self::new(event.into(), details).with_extras(extras)
     }
 }
 
 impl serde::Serialize for DetailedEvent {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut event = latest::Event::from(self.event.clone());
+        let mut event = join_event(self.event.clone(), &self.extras);
         match (&mut event.what, self.details.pinned) {
             (Some(What::Message(message)), _) => message.thread = self.details.thread,
             (Some(What::Operation(operation)), Some(pinned)) => {

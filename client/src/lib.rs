@@ -29,6 +29,7 @@ mod details;
 mod driver;
 mod endpoint;
 mod error;
+mod extras;
 pub mod media;
 mod options;
 mod permissions;
@@ -51,6 +52,7 @@ pub use config::{Config, Content, Message, Queue, Start, State, Target, Token, T
 pub use details::{DetailedEvent, EventDetails, Page};
 pub use endpoint::{Endpoint, EndpointError};
 pub use error::{ConnectError, Moderated, Refused, RequestError, SendError};
+pub use extras::Extras;
 pub use options::Options;
 pub use permissions::{Allowed, AppPermissions, GroupPermissions, PermissionsChange};
 pub use queue::QueueError;

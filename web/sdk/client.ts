@@ -327,6 +327,14 @@ export class ChatClient extends Connection {
     return this.#group({ case: "groupUpdate", value: { opId: await this.#opId(), group: toId(group), name } });
   }
 
+  /** Sets a group's picture, or removes it with "". It needs the permission `rename`, and is never encrypted. */
+  async setGroupAvatar(group: T.Id, url: string): Promise<T.Group> {
+    return this.#group({
+      case: "groupUpdate",
+      value: { opId: await this.#opId(), group: toId(group), avatarUrl: url },
+    });
+  }
+
   async addMembers(group: T.Id, names: readonly string[]): Promise<T.Group> {
     return this.#group({
       case: "groupAdd",

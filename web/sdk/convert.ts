@@ -2,15 +2,19 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { ErrorCode, refuse } from "./errors.js";
+import { fromFields, toFields } from "./fields.js";
 import type * as wire from "./gen/chat_pb.js";
 import { hex, isGroup } from "./ids.js";
 import { GROUP_DEFAULTS, toPermissions } from "./permissions.js";
 import type { Content, Entry, Group, Member, Operation, OutgoingContent, Profile, Role, Target } from "./types.js";
-import type { Message, PinEvent, Sanction, UserDevice } from "./types.js";
+import type { MediaContent, Message, PinEvent, Sanction, UserDevice } from "./types.js";
 
 /** These lists are indexed by the protocol's enum values. */
 export const ROLES: readonly Role[] = ["member", "member", "admin", "owner"];
 const CHANGES = ["unknown", "created", "added", "removed", "left", "renamed", "role"] as const;
+const MAX_FILES = 10;
+
+type FileInit = MessageInitShape<typeof wire.MediaReferenceSchema>;
 
 export function fromTarget(to: Target): MessageInitShape<typeof wire.TargetSchema> {
   if (typeof to === "string") return { to: { case: "name", value: to } };
@@ -29,35 +33,58 @@ export function fromContent(content: OutgoingContent): MessageInitShape<typeof w
     default:
       refuse(ErrorCode.INVALID_ARGUMENT, "content is a string, or an object of type text, media or custom");
   }
-  if (content.type === "text") return fromContent(content.text);
   if (content.type === "custom") {
     return { kind: { case: "custom", value: { type: content.customType, data: content.data } } };
   }
-  const { url, mimeType, caption, sizeBytes = 0, name, thumbnailUrl, dimensions, durationMs = 0 } = content;
+  const fields = fromFields(content.fields);
+  const moreFiles = content.type === "media" ? fromMoreFiles(content.moreFiles ?? []) : [];
+  const extras = fields || moreFiles.length > 0 ? { fields, moreFiles } : undefined;
+  if (content.type === "media") return { kind: { case: "media", value: fromFile(content) }, extras };
+  return extras ? { kind: { case: "text", value: content.text }, extras } : fromContent(content.text);
+}
+
+function fromFile(file: MediaContent): FileInit {
+  const { url, mimeType, caption, sizeBytes = 0, name, thumbnailUrl, dimensions, durationMs = 0 } = file;
   const details = { name, thumbnailUrl, dimensions, durationMs: Math.round(durationMs) };
-  return { kind: { case: "media", value: { url, mimeType, caption, sizeBytes: BigInt(sizeBytes), ...details } } };
+  return { url, mimeType, caption, sizeBytes: BigInt(sizeBytes), ...details };
+}
+
+function fromMoreFiles(files: readonly MediaContent[]): FileInit[] {
+  const isFile = (it?: MediaContent): boolean => Boolean(it?.url && !it.fields && !it.moreFiles?.length);
+  if (!Array.isArray(files) || !files.every(isFile)) {
+    refuse(ErrorCode.INVALID_ARGUMENT, "moreFiles is a list of files with a url, and without fields or moreFiles");
+  }
+  if (files.length >= MAX_FILES) refuse(ErrorCode.LIMIT_EXCEEDED, `a message has at most ${MAX_FILES} files`);
+  return files.map(fromFile);
+}
+
+function toFile(from: wire.MediaReference): MediaContent {
+  const { url, mimeType, caption, sizeBytes, name, thumbnailUrl, dimensions, durationMs } = from;
+  const details = {
+    ...(name && { name }),
+    ...(thumbnailUrl && { thumbnailUrl }),
+    ...(dimensions && { dimensions: { width: dimensions.width, height: dimensions.height } }),
+    ...(durationMs && { durationMs }),
+  };
+  return { type: "media", url, mimeType, caption, sizeBytes: Number(sizeBytes), ...details };
 }
 
 /** The content, and the text that stands for it. */
 export function toContent(from: wire.Content | undefined): { content: Content; text: string } {
   const kind = from?.kind;
+  const fields = toFields(from?.extras?.fields);
   switch (kind?.case) {
     case "text":
-      return { content: { type: "text", text: kind.value }, text: kind.value };
+      return { content: { type: "text", text: kind.value, ...fields }, text: kind.value };
     case "system":
       return { content: { type: "system", text: kind.value.text }, text: kind.value.text };
     case "custom":
       return { content: { type: "custom", customType: kind.value.type, data: kind.value.data }, text: "" };
     case "media": {
-      const { url, mimeType, caption, sizeBytes, name, thumbnailUrl, dimensions, durationMs } = kind.value;
-      const details = {
-        ...(name && { name }),
-        ...(thumbnailUrl && { thumbnailUrl }),
-        ...(dimensions && { dimensions: { width: dimensions.width, height: dimensions.height } }),
-        ...(durationMs && { durationMs }),
-      };
-      const content = { type: "media", url, mimeType, caption, sizeBytes: Number(sizeBytes), ...details } as const;
-      return { content, text: caption };
+      // The server cannot check an encrypted message.
+      const moreFiles = (from?.extras?.moreFiles ?? []).slice(0, MAX_FILES - 1).map(toFile);
+      const content = { ...toFile(kind.value), ...fields, ...(moreFiles.length > 0 && { moreFiles }) };
+      return { content, text: kind.value.caption };
     }
     case "encrypted":
       return { content: { type: "encrypted" }, text: "" };
@@ -83,11 +110,15 @@ export function toEntry(event: wire.Event, me: bigint): Entry | undefined {
   const sentAt = Number(event.tsMs);
   const base = { id: event.msgId, conversation, sender, senderName, sentAt, mine: sender === me, inboxSeq, groupSeq };
   if (what.case === "groupChange") {
-    const { kind, members, name, mls, permissions, deleted } = what.value;
+    const { kind, members, name, mls, permissions, deleted, avatarUrl } = what.value;
     const change = mls && !kind ? "devices" : (CHANGES[kind] ?? "unknown");
     const list = (from: wire.MlsDevice[]): UserDevice[] => from.map(({ user, device }) => ({ user, device }));
     const devices = mls && { devices: { added: list(mls.added), removed: list(mls.removed), reset: mls.reset } };
-    const set = { ...(permissions && { permissions: toPermissions(permissions) }), ...(deleted && { deleted }) };
+    const set = {
+      ...(permissions && { permissions: toPermissions(permissions) }),
+      ...(deleted && { deleted }),
+      ...(avatarUrl !== undefined && { avatarUrl }),
+    };
     return { ...base, kind: "notice", change, members: members.map(toMember), name, ...devices, ...set };
   }
   if (what.case !== "message" || event.hidden) return undefined;
@@ -145,7 +176,7 @@ export function toMember({ user, name, role }: wire.Member): Member {
 }
 
 export function toGroup(state: wire.GroupState): Group {
-  const { group, name, channel, members, myRole, epoch, permissions, externalId, custom } = state;
+  const { group, name, channel, members, myRole, epoch, permissions, externalId, custom, avatarUrl } = state;
   return {
     id: group,
     name,
@@ -156,6 +187,7 @@ export function toGroup(state: wire.GroupState): Group {
     permissions: { ...GROUP_DEFAULTS, ...toPermissions(permissions) },
     ...(externalId && { externalId }),
     ...(custom && { custom }),
+    ...(avatarUrl && { avatarUrl }),
   };
 }
 

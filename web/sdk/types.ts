@@ -21,6 +21,8 @@ export type DraftTarget = Target | ThreadRef;
 export interface TextContent {
   readonly type: "text";
   readonly text: string;
+  /** The app's own fields: a JSON object of at most 16 KiB. The sender chooses them, so check them before use. */
+  readonly fields?: Readonly<Record<string, unknown>>;
 }
 
 /** A reference to a file that is stored elsewhere. */
@@ -37,6 +39,10 @@ export interface MediaContent {
   readonly dimensions?: { readonly width: number; readonly height: number };
   /** The length of a recording. */
   readonly durationMs?: number;
+  /** The app's own fields: a JSON object of at most 16 KiB. The sender chooses them, so check them before use. */
+  readonly fields?: Readonly<Record<string, unknown>>;
+  /** Up to 9 files that follow this one. They have no `fields` or `moreFiles` of their own. */
+  readonly moreFiles?: readonly MediaContent[];
 }
 
 /** Data whose meaning the application defines. */
@@ -127,6 +133,8 @@ export interface GroupNotice extends EntryBase {
   readonly permissions?: Partial<GroupPermissions>;
   /** The user is removed because the app's backend has deleted the group. */
   readonly deleted?: boolean;
+  /** The picture that this change has set, or "" if it has removed it. Without another change, `change` is `unknown`. */
+  readonly avatarUrl?: string;
 }
 
 export interface UserDevice {
@@ -284,6 +292,8 @@ export interface Group {
   readonly externalId?: string;
   /** Text that the app's backend has set, such as JSON. Changes are not announced. */
   readonly custom?: string;
+  /** The group's picture, if it has one. */
+  readonly avatarUrl?: string;
 }
 
 /** The lowest role that may do something. With `backend`, no user may. */
@@ -358,6 +368,8 @@ export interface Conversation extends Flags {
   readonly encrypted: boolean;
   /** The peer's name or the group's. */
   readonly name: string;
+  /** The group's picture, if it has one. */
+  readonly avatarUrl?: string;
   readonly last: Entry | undefined;
   readonly unread: number;
   /** The unread messages that mention the user, up to 100, except encrypted ones. The client always sets it. */

@@ -25,6 +25,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(["."])
         // It holds two events, and would make every frame in memory three times as large.
         .boxed(".chat.v1.Frame.body.thread_page")
+        // Few messages have it.
+        .boxed(".chat.v1.Content.extras")
         .compile_fds(schema)?)
 }
 

@@ -87,6 +87,8 @@ pub enum Feature {
     Encryption,
     /// Erasing users and purging disks.
     Erasure,
+    /// The app's own fields and several files in a message, and the pictures of groups.
+    Extras,
     /// Importing history.
     Import,
     /// The export of imported messages that are not in their author's inbox.
@@ -174,6 +176,7 @@ impl Feature {
             | Self::Threads => Level(4),
             Self::BackupFormat2
             | Self::Checksums
+            | Self::Extras
             | Self::ImportedAuthors
             | Self::Outlines
             | Self::OwnCopies
@@ -189,6 +192,7 @@ impl Feature {
             Capability::Channels => Self::Channels,
             Capability::E2ee => Self::Encryption,
             Capability::Edits => Self::Edits,
+            Capability::Extras => Self::Extras,
             Capability::Media => Self::Media,
             Capability::Moderation => Self::Moderation,
             Capability::Permissions => Self::Permissions,

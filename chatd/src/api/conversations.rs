@@ -50,6 +50,11 @@ pub(super) struct Conversation {
     kind: ConversationKind,
     /// The other user's name, or the group's.
     name: String,
+    /// The group's picture, if it has one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    #[schema(required = false)]
+    avatar_url: String,
+
     encrypted: bool,
     /// The messages of others that the user has not read.
     unread: u64,
@@ -83,6 +88,7 @@ impl From<frame::Conversation> for Conversation {
                 Some(_) => ConversationKind::Group,
             },
             name: it.name,
+            avatar_url: it.avatar_url,
             encrypted: it.encrypted,
             unread: it.unread,
             mentions: it.mentions,

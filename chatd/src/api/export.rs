@@ -180,7 +180,10 @@ impl Export<'_> {
                     return Ok(Some(Cursor::Inbox(0)));
                 };
                 let (id, name) = (Id(group.group), &group.name);
-                let fields = json!({"id": id, "name": name, "member": group.is_member});
+                let mut fields = json!({"id": id, "name": name, "member": group.is_member});
+                if !group.avatar_url.is_empty() {
+                    fields["avatar_url"] = json!(group.avatar_url);
+                }
                 self.line("group", fields);
                 Cursor::Channel(group.group, 0)
             }

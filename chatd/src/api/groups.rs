@@ -44,6 +44,10 @@ pub(super) struct Group {
     #[serde(skip_serializing_if = "String::is_empty")]
     #[schema(required = false)]
     custom: String,
+    /// The group's picture, if it has one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    #[schema(required = false)]
+    avatar_url: String,
     /// When the group was created, in ms since 1970. Only a list has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_ms: Option<u64>,
@@ -71,16 +75,20 @@ pub(super) struct GroupRequest {
     external_id: Option<String>,
     /// A text that the app defines, such as JSON, of at most 3,072 bytes. Members can read it.
     custom: Option<String>,
+    /// The URL of the group's picture, of at most 1,536 bytes.
+    avatar_url: Option<String>,
 }
 
-/// A group's new name or custom data. A missing field keeps its value.
+/// A group's new name, picture or custom data. A missing field keeps its value.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct GroupUpdate {
     #[schema(nullable = false)]
     name: Option<String>,
     custom: Option<String>,
-    /// With `name`, removes the group's earlier names from its history.
+    /// The URL of the group's picture, of at most 1,536 bytes. An empty one removes the picture.
+    avatar_url: Option<String>,
+    /// With `name`, removes the group's earlier names and pictures from its history.
     #[serde(default)]
     delete_earlier_names: bool,
 }
@@ -116,6 +124,7 @@ pub(super) async fn create_group(
         permissions,
         external_id,
         custom,
+        avatar_url,
     } = input::json(&body)?;
     if permissions.is_some() {
         context.api.caller.check_feature(Feature::Permissions)?;
@@ -134,6 +143,7 @@ pub(super) async fn create_group(
         external_id,
         custom,
         deletes_earlier_names: false,
+        avatar_url,
     };
     change_with(&context, &owner, Body::GroupCreate(create), data).await
 }
@@ -145,7 +155,7 @@ pub(super) async fn get_group(Access(context): Access<GROUPS_READ>) -> Result<Js
     group_of(read(&context, GroupRead::State).await?)
 }
 
-/// Renames a group, or sets its custom data.
+/// Renames a group, or sets its picture or its custom data.
 #[utoipa::path(patch, path = "/groups/{group}", tag = "groups", security(("key" = ["groups:write"])),
     request_body = GroupUpdate, responses((status = OK, description = "The group.", body = Group)))]
 pub(super) async fn rename_group(
@@ -155,14 +165,26 @@ pub(super) async fn rename_group(
     let GroupUpdate {
         name,
         custom,
+        avatar_url,
         delete_earlier_names,
     } = input::json(&body)?;
     let (op_id, group) = (id_bytes(context.operation_id()?), context.id("group")?);
     let frame = match (name, &custom) {
-        (Some(name), _) => Body::GroupUpdate(frame::GroupUpdate { op_id, group, name }),
+        (Some(name), _) => Body::GroupUpdate(frame::GroupUpdate {
+            op_id,
+            group,
+            name,
+            avatar_url: None,
+        }),
         _ if delete_earlier_names => {
             return Err(Error::invalid("`delete_earlier_names` needs a new `name`"));
         }
+        _ if avatar_url.is_some() => Body::GroupUpdate(frame::GroupUpdate {
+            op_id,
+            group,
+            name: String::new(),
+            avatar_url: avatar_url.clone(),
+        }),
         // A change of no permission makes no event.
         (None, Some(_)) => Body::GroupConfigure(frame::GroupConfigure {
             op_id,
@@ -171,7 +193,7 @@ pub(super) async fn rename_group(
         }),
         (None, None) => {
             return Err(Error::invalid(
-                "the body changes nothing: set `name` or `custom`",
+                "the body changes nothing: set `name`, `avatar_url` or `custom`",
             ));
         }
     };
@@ -179,6 +201,7 @@ pub(super) async fn rename_group(
         external_id: None,
         custom,
         deletes_earlier_names: delete_earlier_names,
+        avatar_url,
     };
     change_with(&context, SERVER_NAME, frame, data).await
 }
@@ -351,6 +374,7 @@ pub(super) fn group_of(answer: Body) -> Result<Json<Group>, Error> {
         channel: state.channel,
         external_id: state.external_id,
         custom: state.custom,
+        avatar_url: state.avatar_url,
         created_ms: None,
         permissions: state.permissions.unwrap_or(DEFAULTS).into(),
     }))

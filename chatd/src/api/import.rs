@@ -94,6 +94,8 @@ pub(super) struct ImportedGroup {
     /// In ms since 1970. It must be before the first message.
     created_ms: u64,
     custom: Option<String>,
+    /// The URL of the group's picture.
+    avatar_url: Option<String>,
     #[schema(nullable = false)]
     permissions: Option<GroupPermissions>,
     /// Those of `members` who are admins.
@@ -107,7 +109,7 @@ pub(super) struct ImportedGroup {
     /// An existing group with the same type and `created_ms` counts as the same group if this request names one of its members.
     #[serde(default)]
     match_created_ms: bool,
-    /// An existing group gets this request's name, owner and permissions. Its members in the range are removed or
+    /// An existing group gets this request's name, picture, owner and permissions. Its members in the range are removed or
     /// lose their role, unless the request has them.
     #[schema(nullable = false)]
     replace: Option<ImportedRange>,
@@ -325,12 +327,12 @@ async fn check_part(
             Ok(accounts::check::check(&AccountChange::Profile(profile))?)
         }
         Part::Group(group) => check_group(context, *group).map(drop),
-        Part::Content(content) => Ok(importer.check_content(Some(&content.into_frame()?))?),
+        Part::Content(content) => Ok(importer.check_content(Some(&context.content(*content)?))?),
         Part::Message(message) => {
             check(context, importer, &message)?;
             // The probe is written to the Raft log, so it must not carry the text.
             let message = ImportedMessage {
-                content: Content::Text("?".into()),
+                content: Content::text("?"),
                 ..*message
             };
             Ok(existing::check_place(context, &check(context, importer, &message)?).await?)
@@ -382,6 +384,7 @@ fn check_group(context: &Context, mut source: ImportedGroup) -> Result<GroupImpo
         external_id: Some(source.external_id.clone()),
         custom: source.custom.take(),
         deletes_earlier_names: false,
+        avatar_url: source.avatar_url.clone(),
     };
     // Building the request validates it. This one is never submitted.
     let origin = Origin {
@@ -529,7 +532,7 @@ fn check(
         context.user("pinned_by", user)?;
     }
     let frame = frame::Message {
-        content: Some(message.content.clone().into_frame()?),
+        content: Some(context.content(message.content.clone())?),
         reply_to: message.reply_to.as_ref().map_or(Ok(thread), id_of)?,
         thread,
         mentions: context.mentions(&message.mentions)?,

@@ -11,17 +11,20 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
+    frame,
     ids::{ClientId, GroupId, MsgId, ShardId, UserId},
     limits::PAGE,
 };
-use chatd_core::{features::acting::Actor, placement::map::ShardMap, session::check_name};
+use chatd_core::{
+    features::acting::Actor, level::Feature, placement::map::ShardMap, session::check_name,
+};
 use futures_util::{Stream, StreamExt as _, stream};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 use super::{error::Error, state::Api};
-use crate::app_json::Id;
+use crate::app_json::{Content, Id};
 
 /// The most items in a batch.
 const MAX_BATCH: usize = 1_000;
@@ -97,6 +100,15 @@ impl<T> From<Result<T, Error>> for ItemResult<T> {
 }
 
 impl Context {
+    /// Converts a content, unless it needs a higher feature level.
+    pub(super) fn content(&self, content: Content) -> Result<frame::Content, Refusal> {
+        let content = content.into_frame()?;
+        if content.extras.is_some() {
+            self.api.caller.check_feature(Feature::Extras)?;
+        }
+        Ok(content)
+    }
+
     pub(super) fn new(api: Arc<Api>, params: &RawPathParams, parts: &Parts) -> Self {
         let params = params
             .iter()

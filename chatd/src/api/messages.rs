@@ -238,7 +238,7 @@ pub(super) async fn edit_message(
         op_id: id_bytes(context.operation_id()?),
         conversation: context.id("conversation")?,
         msg_id: context.id("message")?.cast_signed(),
-        content: Some(content.into_frame()?),
+        content: Some(context.content(content)?),
         mentions: context.mentions(&mentions)?,
     };
     operate(&context, Body::Edit(edit)).await
@@ -349,7 +349,7 @@ async fn send(
     let send = frame::Send {
         client_msg_id: id_bytes(id),
         to: Some(frame::Target { to: Some(to) }),
-        content: Some(message.content.into_frame()?),
+        content: Some(context.content(message.content)?),
         reply_to: input::message_id("reply_to", message.reply_to)?.0,
         thread: input::message_id("thread", message.thread)?.0,
         mentions: context.mentions(&message.mentions)?,

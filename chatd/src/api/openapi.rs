@@ -108,22 +108,20 @@ fn simplify_schemas(schemas: &mut Value) {
                 }
             }
         }
-        // An enum has one field in JSON. As `oneOf`, each variant would become a type with a number for a name.
+        // An enum has the fields of one variant in JSON. As `oneOf`, each variant would become a type with a number for a name.
         if let Some(variants) = schema.get("oneOf").and_then(Value::as_array) {
-            let mut fields = json!({});
-            for variant in variants {
-                let field = variant["required"][0]
-                    .as_str()
-                    .expect("a variant has a tag");
-                fields[field] = variant["properties"][field].clone();
-            }
+            let of_each = variants
+                .iter()
+                .filter_map(|it| it["properties"].as_object());
+            let most = of_each.clone().map(serde_json::Map::len).max();
+            let fields = Value::Object(of_each.cloned().flatten().collect());
             *schema = json!({
                 "type": "object",
                 "description": schema["description"],
                 "properties": fields,
                 "additionalProperties": false,
                 "minProperties": 1,
-                "maxProperties": 1,
+                "maxProperties": most,
             });
         }
     }

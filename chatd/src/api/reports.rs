@@ -187,7 +187,11 @@ async fn show_report(context: &Context, mut shown: ShownReport) -> Result<Report
         let Some(Kind::Media(file)) = &mut content.kind else {
             continue;
         };
-        for url in [&mut file.url, &mut file.thumbnail_url] {
+        let more = content.extras.iter_mut().flat_map(|it| &mut it.more_files);
+        for url in more
+            .chain([file])
+            .flat_map(|it| [&mut it.url, &mut it.thumbnail_url])
+        {
             if let Some(address) = find_address(url)
                 .map(|it| it.to_string())
                 .filter(|it| shown.report.files.contains(it))

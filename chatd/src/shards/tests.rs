@@ -161,6 +161,7 @@ impl Node {
         id[12..].copy_from_slice(&number.to_be_bytes());
         let message = frame::Message {
             content: Some(frame::Content {
+                extras: None,
                 kind: Some(frame::content::Kind::Text(format!(
                     "message {number} {}",
                     "x".repeat(300)

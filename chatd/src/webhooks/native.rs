@@ -153,6 +153,11 @@ impl Native {
         self.alerts.of(caller, item).await
     }
 
+    /// The display name of a notification's sender.
+    pub(super) async fn display_name(&self, caller: &Caller, item: &Item) -> Option<String> {
+        self.alerts.name(caller, &item.app, item.event.sender).await
+    }
+
     /// On Android, the notification replaces the one that has the same `tag`.
     pub(super) async fn send(
         &self,

@@ -123,7 +123,10 @@ impl Notifier {
             return Some((device, Pushed::Rejected));
         }
         let (pushed, attempts) = if let Some(To::Web(web)) = &target.subscription.to {
-            (self.push(device, web, item, &tag).await, &metrics.pushes)
+            (
+                self.push(caller, device, web, item, &tag).await,
+                &metrics.pushes,
+            )
         } else {
             let (provider, to) = self.native.provider(item, target)?;
             let alert = alert.get_or_init(|| self.native.alert(caller, item));
@@ -188,7 +191,14 @@ impl Notifier {
         sent.pushed
     }
 
-    async fn push(&self, device: u64, subscription: &WebPush, item: &Item, tag: &str) -> Pushed {
+    async fn push(
+        &self,
+        caller: &Caller,
+        device: u64,
+        subscription: &WebPush,
+        item: &Item,
+        tag: &str,
+    ) -> Pushed {
         let WebPush {
             endpoint,
             p256dh,
@@ -214,7 +224,11 @@ impl Notifier {
         let Some(turn) = turn.filter(|_| paused_ms == 0) else {
             return Pushed::Throttled(paused_ms);
         };
-        let plaintext = payload::notification(item).to_string();
+        let mut plaintext = payload::notification(item);
+        if let Some(name) = self.native.display_name(caller, item).await {
+            plaintext["sender"]["display_name"] = name.into();
+        }
+        let plaintext = plaintext.to_string();
         let Ok(body) = web_push::encrypt(p256dh, auth, plaintext.as_bytes()) else {
             return Pushed::Gone;
         };

@@ -13,6 +13,9 @@ pub struct Conversation {
     pub kind: Option<GroupKind>,
     /// The peer's login name, or the group's name.
     pub name: String,
+    /// The group's picture, or empty.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub avatar_url: String,
     /// The newest entry, which may be a queued message.
     pub last: Option<Entry>,
     /// The messages of others above `seen_up_to`.

@@ -40,6 +40,12 @@ pub struct Entry {
     pub reactions: Vec<Reaction>,
     /// The message itself or a change of it, while the server has not accepted that.
     pub unsent: Option<OutboxItem>,
+    /// The app's own fields as a JSON object, or empty. The sender chooses them.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub fields: String,
+    /// The files that follow the one in `content`.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub more_files: Vec<FileInfo>,
 }
 
 /// What an entry holds.
@@ -107,6 +113,17 @@ pub struct FileInfo {
     pub duration_ms: u32,
 }
 
+/// A file to send.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "ffi", derive(uniffi::Record))]
+#[non_exhaustive]
+pub struct OutgoingFile {
+    /// Where the file is on this device.
+    pub path: String,
+    /// What receivers are told about it.
+    pub info: FileInfo,
+}
+
 /// A change of a group or channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "ffi", derive(uniffi::Record))]
@@ -122,6 +139,9 @@ pub struct GroupNotice {
     pub added_devices: Vec<u64>,
     /// The user of each device that can no longer read it.
     pub removed_devices: Vec<u64>,
+    /// The picture that this change has set. It is empty for a removal.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub avatar_url: Option<String>,
 }
 
 /// The kinds of changes of a group.
@@ -145,7 +165,7 @@ pub enum NoticeKind {
     Devices,
     /// An admin has replaced the keys of an encrypted group.
     Reset,
-    /// Something else has changed, such as the permissions.
+    /// Something else has changed, such as the permissions or the picture.
     Other,
 }
 
@@ -198,4 +218,7 @@ pub struct SendOptions {
     /// Receivers get no push notification.
     #[cfg_attr(feature = "ffi", uniffi(default))]
     pub is_silent: bool,
+    /// The app's own fields of a text or a file, as a JSON object of at most 16 KiB.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub fields: String,
 }

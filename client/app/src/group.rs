@@ -99,6 +99,9 @@ pub struct GroupInfo {
     pub external_id: String,
     /// Text that the app's backend has set.
     pub custom: String,
+    /// The group's picture, or empty.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub avatar_url: String,
 }
 
 /// Who can read an encrypted group.

@@ -33,7 +33,8 @@ pub use chat::{
 };
 pub use conversation::{Conversation, Flag, Presence, Receipt};
 pub use entry::{
-    Content, Entry, FileInfo, GroupNotice, NoticeKind, OutboxItem, Reaction, SendOptions,
+    Content, Entry, FileInfo, GroupNotice, NoticeKind, OutboxItem, OutgoingFile, Reaction,
+    SendOptions,
 };
 pub use error::ChatError;
 pub use group::{EncryptionInfo, GroupInfo, GroupKind, Member, MemberPage, Role};

@@ -170,6 +170,7 @@ async fn fetch(
     Ok(found.map(|(entry, envelope)| Stored {
         entry,
         thread: envelope.thread,
+        extras: envelope.extras,
         ..Stored::default()
     }))
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use chat_proto::search::{Query, QueryError};
 use chat_wire::{
     frame::content::Kind,
     ids::{ConversationId, UserId},
-    search::{Query, QueryError},
 };
 use tokio::sync::Mutex;
 
@@ -93,7 +93,9 @@ impl Search {
             !event.deleted
                 && query.sender.is_none_or(|sender| sender == event.sender)
                 && (!query.has_file || matches!(it.kind(), Some(Kind::Media(_))))
-                && it.content().is_some_and(|content| words.matches(content))
+                && it
+                    .whole_content()
+                    .is_some_and(|content| words.matches(&content))
         };
         let mut local = Vec::new();
         let rows = shared.store.read(|db| {

@@ -5,6 +5,7 @@ mod chunks;
 mod conversations;
 mod decrypted;
 mod events;
+mod files;
 pub(crate) mod jobs;
 mod listing;
 mod messages;

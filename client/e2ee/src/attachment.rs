@@ -94,7 +94,19 @@ impl Device {
         let Some(Kind::Media(media)) = kind else {
             return Err(Error::invalid("the message has no file"));
         };
-        let Some(secrets) = &entry.attachment else {
+        self.download_file(media, entry.attachment.as_ref()).await
+    }
+
+    /// Like [`Device::download`], for a file and its key, which a plain file lacks.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the file was altered, or [`Error::Media`].
+    pub async fn download_file(
+        &self,
+        media: &MediaReference,
+        key: Option<&AttachmentKey>,
+    ) -> Result<Vec<u8>, Error> {
+        let Some(secrets) = key else {
             return Ok(self.client().download(media).await?.into());
         };
         check_size(media.size_bytes)?;

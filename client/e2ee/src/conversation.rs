@@ -7,6 +7,7 @@ mod commit;
 mod events;
 
 use bytes::Bytes;
+use chat_client::{Extras, client::internal::encode_plaintext};
 use chat_wire::{
     frame::{self, MlsPlaintext, mls_plaintext::What},
     ids::{ClientId, GroupId},
@@ -120,6 +121,9 @@ pub(crate) struct OwnMessage {
     /// The root of the message's thread, or 0. It travels outside the ciphertext.
     #[prost(int64, tag = "6")]
     pub(crate) thread: i64,
+    /// They are encrypted with the plaintext.
+    #[prost(message, required, tag = "7")]
+    pub(crate) extras: Extras,
 }
 
 impl OwnMessage {
@@ -210,8 +214,8 @@ impl Conversation {
     pub(crate) fn encrypt(&mut self, id: ClientId) -> Result<(), Error> {
         let mls = self.mls.as_mut().ok_or(Error::NotJoined)?;
         if let Some(own) = &mut self.state.unsent {
-            let message =
-                mls.encrypt_application_message(&own.plaintext.encode_to_vec(), vec![])?;
+            let plaintext = encode_plaintext(own.plaintext.clone(), &own.extras);
+            let message = mls.encrypt_application_message(&plaintext, vec![])?;
             self.state.encryptions += 1;
             own.id = Bytes::copy_from_slice(&id.0);
             own.encrypted = Some(frame::Encrypted {

@@ -161,7 +161,7 @@ impl Device {
                     entries: entries
                         .iter()
                         .cloned()
-                        .zip(envelopes.iter().copied())
+                        .zip(envelopes.iter().cloned())
                         .collect(),
                     accepted: conversation.accepted,
                 };

@@ -94,12 +94,13 @@ pub(crate) fn fold(log: Vec<Entry>, reader: UserId) -> Vec<Entry> {
 }
 
 /// Applies an edit or a reaction. The server cannot check them, so an edit by anyone but the author is ignored here.
-pub fn apply(target: &mut Entry, reactors: &mut Reactors, entry: Entry, reader: UserId) {
+/// Returns whether the content was replaced.
+pub fn apply(target: &mut Entry, reactors: &mut Reactors, entry: Entry, reader: UserId) -> bool {
     let (attachment, target) = (&mut target.attachment, &mut target.event);
     let (Some(What::Operation(operation)), Some(What::Message(message)), false) =
         (entry.event.what, &mut target.what, target.deleted)
     else {
-        return;
+        return false;
     };
     let sender = entry.event.sender;
     match operation.kind {
@@ -112,6 +113,7 @@ pub fn apply(target: &mut Entry, reactors: &mut Reactors, entry: Entry, reader: 
                 .or(attachment.take().filter(|_| is_same_file));
             (message.content, message.mentions) = (edited.content, edited.mentions);
             target.edited_ms = entry.event.ts_ms;
+            return true;
         }
         Some(Kind::Reacted(reacted)) => {
             let key = (reacted.emoji.clone(), sender);
@@ -125,6 +127,7 @@ pub fn apply(target: &mut Entry, reactors: &mut Reactors, entry: Entry, reader: 
         }
         _ => {}
     }
+    false
 }
 
 fn file_url(content: Option<&frame::Content>) -> Option<&str> {

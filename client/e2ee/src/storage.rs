@@ -34,13 +34,15 @@ pub struct Change {
     pub accepted: Option<(ClientId, i64)>,
 }
 
-/// What the server sees of an encrypted message, and an [`Entry`] lacks.
-#[derive(Clone, Copy, Debug, Default)]
+/// What an [`Entry`] lacks of its event.
+#[derive(Clone, Debug, Default)]
 pub struct Envelope {
     /// The root of its thread, or 0.
     pub thread: i64,
     /// Edits and reactions are always silent.
     pub is_silent: bool,
+    /// The decrypted extras of a message or an edit, or the group's new picture.
+    pub extras: chat_client::Extras,
 }
 
 #[derive(Clone)]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{Arrivals, Incoming, length};
-use crate::EventDetails;
+use crate::{EventDetails, Extras};
 
 /// The ordered stream of everything that arrives from the server. Each client has one.
 ///
@@ -33,16 +33,22 @@ impl Events {
 
     /// Like [`Events::recv`], with a message's thread or an operation's pin. The details of other items are empty.
     pub async fn recv_with_details(&mut self) -> Option<(Incoming, EventDetails)> {
-        let mut details = EventDetails::default();
+        let (item, details, _) = self.recv_with_extras().await?;
+        Some((item, details))
+    }
+
+    /// Like [`Events::recv_with_details`], with the app's own fields, further files or a group's picture.
+    pub async fn recv_with_extras(&mut self) -> Option<(Incoming, EventDetails, Extras)> {
+        let mut details = Default::default();
         poll_fn(|cx| poll_take(&self.arrivals, cx, &mut self.one, &mut details, 1)).await;
-        Some((self.one.pop()?, details))
+        Some((self.one.pop()?, details.0, details.1))
     }
 
     /// Waits for at least one item, appends up to `most` to `out`, and returns their number. Returns
     /// 0 after [`Incoming::Closed`].
     pub async fn recv_many(&mut self, out: &mut Vec<Incoming>, most: usize) -> usize {
         let before = out.len();
-        let mut unused = EventDetails::default();
+        let mut unused = Default::default();
         poll_fn(|cx| poll_take(&self.arrivals, cx, out, &mut unused, most.max(1))).await;
         out.len() - before
     }
@@ -50,7 +56,7 @@ impl Events {
     /// Returns the next item if one is waiting.
     pub fn try_recv(&mut self) -> Option<Incoming> {
         self.arrivals
-            .take(&mut self.one, &mut EventDetails::default(), 1);
+            .take(&mut self.one, &mut Default::default(), 1);
         self.one.pop()
     }
 }
@@ -80,7 +86,7 @@ fn poll_take(
     arrivals: &Arrivals,
     cx: &Context<'_>,
     out: &mut Vec<Incoming>,
-    details: &mut EventDetails,
+    details: &mut (EventDetails, Extras),
     most: usize,
 ) -> Poll<()> {
     let before = out.len();

@@ -45,9 +45,7 @@ impl Client {
         let send = chat_proto::frame::Send {
             client_msg_id: Bytes::copy_from_slice(&id.0),
             to: Some(Target::Group(group).to_frame()),
-            content: Some(frame::Content {
-                kind: Some(frame::content::Kind::Encrypted(encrypted)),
-            }),
+            content: Some(chat_proto::frame::content::Kind::Encrypted(encrypted).into()),
             silent,
             thread: root,
             ..Default::default()

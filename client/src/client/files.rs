@@ -15,7 +15,7 @@ use chat_wire::{
 };
 
 use super::requests::done;
-use crate::{Client, HistoryFrom, RequestError};
+use crate::{Client, RequestError};
 
 /// How long a message that was just sent may take to appear in its sender's history.
 const HISTORY_LAG_MS: u64 = 5_000;
@@ -55,9 +55,13 @@ pub(super) fn addresses(content: Option<&frame::Content>) -> Vec<Address> {
     let Some(Kind::Media(media)) = content.and_then(|it| it.kind.as_ref()) else {
         return Vec::new();
     };
+    addresses_of(media).collect()
+}
+
+fn addresses_of(media: &frame::MediaReference) -> impl Iterator<Item = Address> {
     let urls = [&media.url, &media.thumbnail_url].map(|url| url.split('#').next());
     let urls = urls.into_iter().flatten();
-    urls.filter_map(Address::of_url).collect()
+    urls.filter_map(Address::of_url)
 }
 
 impl Client {
@@ -121,20 +125,24 @@ impl Client {
         let is_recent = MsgId(msg_id).unix_ms().abs_diff(self.server_time_ms()) < HISTORY_LAG_MS;
         let mut pause_ms = 5;
         loop {
-            let from = HistoryFrom::Before(msg_id.saturating_add(1));
-            let page = match self.history(conversation, from, 1).await {
+            let found = match self.message(conversation, msg_id).await {
                 // The operation that follows gets a refusal of its own.
                 Err(RequestError::Refused(refused)) if !refused.retryable => return Ok(Vec::new()),
-                page => page?,
+                found => found?,
             };
-            if let Some(event) = page.events.into_iter().find(|it| it.msg_id == msg_id) {
+            if let Some(crate::DetailedEvent { event, extras, .. }) = found {
                 return Ok(match event.what {
                     Some(What::Message(message))
                         if event.sender == self.user().0 && !event.deleted =>
                     {
                         let edits = &self.handle.recent_edits;
                         let edited = edits.files((conversation, msg_id), event.edited_ms);
-                        edited.unwrap_or_else(|| self.dropped_files(message.content.as_ref(), None))
+                        edited.unwrap_or_else(|| {
+                            let mut files = addresses(message.content.as_ref());
+                            files.extend(extras.more_files.iter().flat_map(addresses_of));
+                            files.retain(|it| it.user == event.sender);
+                            files
+                        })
                     }
                     _ => Vec::new(),
                 });

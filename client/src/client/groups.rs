@@ -23,6 +23,8 @@ pub struct GroupDetails {
     pub external_id: String,
     /// A text that the app's backend has set, such as JSON. The server does not announce a change.
     pub custom: String,
+    /// The group's picture, or empty.
+    pub avatar_url: String,
 }
 
 /// What [`Client::group_create_with`] creates.
@@ -155,6 +157,7 @@ impl Client {
                 permissions: GroupPermissions::from_frame(state.permissions.unwrap_or_default()),
                 external_id: state.external_id.clone(),
                 custom: state.custom.clone(),
+                avatar_url: state.avatar_url.clone(),
                 state: state.into(),
             }),
             _ => Err(RequestError::UnexpectedAnswer),
@@ -211,6 +214,26 @@ impl Client {
             op_id: self.new_op(),
             group: group.0,
             name: name.into(),
+            avatar_url: None,
+        }))
+        .await
+    }
+
+    /// Sets a group's picture, or removes it with an empty URL. It needs the permission `rename`.
+    ///
+    /// # Errors
+    /// [`RequestError`], with `UNSUPPORTED` if the server lacks the capability `extras`.
+    pub async fn group_set_avatar(
+        &self,
+        group: GroupId,
+        url: impl Into<String>,
+    ) -> Result<GroupDetails, RequestError> {
+        self.require(Capability::Extras)?;
+        self.details(Body::GroupUpdate(frame::GroupUpdate {
+            op_id: self.new_op(),
+            group: group.0,
+            name: String::new(),
+            avatar_url: Some(url.into()),
         }))
         .await
     }

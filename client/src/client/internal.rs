@@ -3,6 +3,7 @@
 use chat_proto::frame::{self, Body};
 use chat_wire::ids::{ClientId, UserId};
 
+pub use crate::extras::{decode_plaintext, encode_plaintext, join_content, join_event};
 use crate::{
     Client, Config, ConnectError, DetailedEvent, Events, Options, Pending, RequestError, SendError,
 };
@@ -37,6 +38,11 @@ pub fn read_only(options: Options) -> Options {
 /// Makes any request.
 pub async fn ask(client: &Client, body: Body) -> Result<Body, RequestError> {
     client.ask(body).await
+}
+
+/// Fails unless the server has the capability `extras`. An older one would drop them.
+pub fn require_extras(client: &Client) -> Result<(), RequestError> {
+    client.require(chat_proto::capability::Capability::Extras)
 }
 
 /// Queues any message.

@@ -77,7 +77,7 @@ impl Client {
             conversation: conversation.0,
             msg_id,
             reason: reason.into(),
-            content: decrypted,
+            content: decrypted.map(Into::into),
         };
         done(self.ask(Body::Report(report)).await?)
     }

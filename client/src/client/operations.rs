@@ -66,7 +66,7 @@ impl Client {
             mentions: mentions.iter().map(|user| user.0).collect(),
         };
         let files = self.dropped_files(edit.content.as_ref(), None);
-        let sent = (self.operate(|op_id| Body::Edit(frame::Edit { op_id, ..edit }))).await?;
+        let sent = (self.operate(|op_id| Body::Edit(frame::Edit { op_id, ..edit }.into()))).await?;
         self.handle.recent_edits.push(AcceptedEdit {
             message: (conversation, msg_id),
             edited_ms: sent.ts_ms,

@@ -20,9 +20,7 @@ fn message(number: u32, text: &str) -> (ClientId, Box<frame::Send>) {
     let id = id(number);
     let send = frame::Send {
         client_msg_id: Bytes::copy_from_slice(&id.0),
-        content: Some(frame::Content {
-            kind: Some(frame::content::Kind::Text(text.to_owned())),
-        }),
+        content: Some(frame::content::Kind::Text(text.to_owned()).into()),
         ..frame::Send::default()
     };
     (id, Box::new(send))

@@ -44,9 +44,7 @@ fn text(conversation: u64, number: u64) -> (ClientId, frame::Send) {
         to: Some(frame::Target {
             to: Some(frame::target::To::User(conversation)),
         }),
-        content: Some(frame::Content {
-            kind: Some(frame::content::Kind::Text(number.to_string())),
-        }),
+        content: Some(frame::content::Kind::Text(number.to_string()).into()),
         ..frame::Send::default()
     };
     (id, send)

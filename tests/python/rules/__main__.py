@@ -19,6 +19,7 @@ from rules import (  # noqa: F401
     directory,
     encoding,
     encryption,
+    extras,
     groups,
     importing,
     inbox,

@@ -1,6 +1,6 @@
 /**
  * Carries the key of an encrypted file in the fragment of its URL, so that an application handles it like other media.
- * This form exists only on a device. In a message, the key is a field of the MLS plaintext.
+ * In an MLS plaintext, the first file's key is a field of its own, and further files keep this form.
  */
 
 import { base64Decode, base64Encode } from "@bufbuild/protobuf/wire";

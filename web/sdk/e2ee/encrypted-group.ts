@@ -251,13 +251,14 @@ export class EncryptedGroup {
   }
 }
 
-/** A stored notice without the names that the server's copy lacks, because an erasure has removed them. */
+/** A stored notice without the names or picture that the server's copy lacks, because an erasure has removed them. */
 function withNamesOf(stored: Event, current: Event | undefined): Event {
   const notice = clone(EventSchema, stored);
   const change = current?.what.case === "groupChange" ? current.what.value : undefined;
   if (!current?.senderName) notice.senderName = "";
   if (notice.what.case !== "groupChange") return notice;
   if (!change?.name) notice.what.value.name = "";
+  if (change?.avatarUrl === undefined) notice.what.value.avatarUrl = undefined;
   const named = new Set(change?.members.filter(({ name }) => name).map(({ user }) => user));
   for (const member of notice.what.value.members) if (!named.has(member.user)) member.name = "";
   return notice;

@@ -144,7 +144,8 @@ export class Receiver {
     const own = hadKeys ? !record.mls && !kind && removed : record.mls && added;
     if (own && !own.some((it) => isSameDevice(it, me))) own.push(me);
     const value = { ...change, channel: false, mls: mls && create(MlsChangeSchema, { added, removed, reset }) };
-    const isShown = kind || (change.permissions && !mls) || reset || added.length + removed.length > 0;
+    const isSetting = change.permissions || change.avatarUrl !== undefined;
+    const isShown = kind || (isSetting && !mls) || reset || added.length + removed.length > 0;
     const shown = await this.#show(event, isShown ? { case: "groupChange", value } : { case: undefined });
     if (!isNews) return;
     await this.transcript.addNotice(event.msgId);
@@ -220,7 +221,7 @@ export function unreadable(original: Event): Event {
   Object.assign(event, { reactions: [], editedMs: 0n });
   if (what.case === "groupChange") {
     Object.assign(what.value, { mls: undefined, channel: false });
-    if (what.value.kind || what.value.permissions) return event;
+    if (what.value.kind || what.value.permissions || what.value.avatarUrl !== undefined) return event;
   } else if (what.case === "operation") {
     // The server applies deletions and pins. Edits and reactions count only if they come inside a ciphertext.
     if (what.value.kind.case === "deleted" || what.value.kind.case === "pinned") return event;

@@ -63,7 +63,8 @@ export async function deleteFiles(request: Requester, files: readonly string[]):
 /** The stored files of a content. */
 export function addresses(content: Content | undefined): string[] {
   const media = content?.kind.case === "media" ? content.kind.value : undefined;
-  return [media?.url, media?.thumbnailUrl].flatMap((url) => ADDRESS.exec(url ?? "")?.[1] ?? []);
+  const urls = [media, ...(content?.extras?.moreFiles ?? [])].flatMap((it) => [it?.url, it?.thumbnailUrl]);
+  return urls.flatMap((url) => ADDRESS.exec(url ?? "")?.[1] ?? []);
 }
 
 /** The id of the stored file at a URL. */

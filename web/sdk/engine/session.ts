@@ -42,6 +42,12 @@ const NEEDS: Partial<Record<string, string>> = {
   pins: "pins",
 };
 
+function neededCapability(body: BodyInit): string | undefined {
+  if ((body.case === "send" || body.case === "edit") && body.value.content?.extras) return "extras";
+  if (body.case === "groupUpdate" && body.value.avatarUrl !== undefined) return "extras";
+  return body.case === "send" && body.value.thread ? "threads" : NEEDS[body.case ?? ""];
+}
+
 export class Session {
   /** Resolves with the reason when the connection has ended. */
   readonly ended: Promise<Failure>;
@@ -101,7 +107,7 @@ export class Session {
   /** Rejects with the server's error, or with a retryable one if the connection ends first. */
   async request(body: BodyInit): Promise<Body> {
     if (this.#isEnded) throw new ChatError(disconnected("the connection has ended"));
-    const needed = body.case === "send" && body.value.thread ? "threads" : NEEDS[body.case ?? ""];
+    const needed = neededCapability(body);
     if (needed && !this.#welcome?.capabilities.includes(needed)) unsupported(needed);
     const req = (this.#lastReq = (this.#lastReq % 0xffff_ffff) + 1);
     const bytes = encode(body, req);

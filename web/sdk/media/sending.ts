@@ -8,9 +8,10 @@ import type { MediaContent, SendOptions, Sent, Target } from "../types.js";
 /** The second of the numbers in a file's address. */
 const FILE_ID = /\/v1\/media\/[0-9a-f]{16}([0-9a-f]{16})/;
 
-/** Deletes the file and the thumbnail that this client has just uploaded. If that fails, `listFiles` shows them. */
-export async function discardUpload(client: Connection, { url, thumbnailUrl = "" }: MediaContent): Promise<void> {
-  for (const id of [url, thumbnailUrl].flatMap((it) => FILE_ID.exec(it)?.[1] ?? [])) {
+/** Deletes the files and thumbnails that this client has just uploaded. If that fails, `listFiles` shows them. */
+export async function discardUpload(client: Connection, media: MediaContent): Promise<void> {
+  const urls = [media, ...(media.moreFiles ?? [])].flatMap(({ url, thumbnailUrl = "" }) => [url, thumbnailUrl]);
+  for (const id of urls.flatMap((it) => FILE_ID.exec(it)?.[1] ?? [])) {
     await client.request({ case: "mediaDelete", value: { id: BigInt(`0x${id}`) } }, "done").catch(() => undefined);
   }
 }

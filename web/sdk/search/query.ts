@@ -48,7 +48,10 @@ export function matches(terms: readonly Term[], texts: readonly string[]): boole
 
 /** Whether a message is a result. Only texts and files are searched, and with `needsFile` only files. */
 export function isResult({ content }: Message, terms: readonly Term[], needsFile = false): boolean {
-  if (content.type === "media") return matches(terms, [content.caption ?? "", content.name ?? ""]);
+  if (content.type === "media") {
+    const texts = [content, ...(content.moreFiles ?? [])].flatMap(({ caption = "", name = "" }) => [caption, name]);
+    return matches(terms, texts);
+  }
   return content.type === "text" && !needsFile && matches(terms, [content.text]);
 }
 

@@ -85,6 +85,8 @@ capability_types! {
     Mentions = "mentions",
     /// Read-only sessions and data-only FCM.
     Previews = "previews",
+    /// The app's own fields and several files in a message, and the pictures of groups.
+    Extras = "extras",
     /// Asks for a read-only session. WELCOME never lists it, because a client may announce all that WELCOME lists.
     ReadOnly = "read_only",
 }

@@ -9,6 +9,7 @@ pub mod capability;
 pub mod codec;
 pub mod error;
 pub mod event;
+pub mod extras;
 pub mod frame;
 pub mod ids;
 pub mod limits;

@@ -21,6 +21,12 @@ pub const TOKEN_BYTES: usize = 32 * 1024;
 pub const CUSTOM_TYPE_BYTES: usize = 128;
 /// Longest address of a media reference, in bytes.
 pub const MEDIA_URL_BYTES: usize = 2048;
+/// Files in one message.
+pub const MESSAGE_FILES: usize = 10;
+/// Bytes of the app's own fields of a message, as JSON.
+pub const MESSAGE_FIELDS_BYTES: usize = 16 * 1024;
+/// Nesting of those fields.
+pub const MESSAGE_FIELDS_DEPTH: usize = 32;
 /// Longest emoji of a reaction, in bytes. The longest emoji sequences have 35.
 pub const EMOJI_BYTES: usize = 64;
 /// Different emoji in the reactions to one message. All of them must fit into one row.

@@ -9,9 +9,9 @@ const PLACEHOLDER: &str = "This message was deleted.";
 #[must_use]
 pub fn placeholder(message: &frame::Message) -> frame::Message {
     let text = PLACEHOLDER.to_owned();
-    let kind = Some(content::Kind::System(frame::SystemText { text }));
+    let kind = content::Kind::System(frame::SystemText { text });
     frame::Message {
-        content: Some(frame::Content { kind }),
+        content: Some(kind.into()),
         client_msg_id: message.client_msg_id.clone(),
         silent: true,
         thread: message.thread,

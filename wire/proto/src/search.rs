@@ -79,12 +79,15 @@ impl Query {
         self.0.len()
     }
 
-    /// Whether every term occurs in a message's text, or in the caption or the name of its file.
+    /// Whether every term occurs in a message's text, or in the caption or the name of one of its files.
     #[must_use]
     pub fn matches(&self, content: &Content) -> bool {
         let texts = match &content.kind {
-            Some(Kind::Text(text)) => [fold(text), String::new()],
-            Some(Kind::Media(media)) => [fold(&media.caption), fold(&media.name)],
+            Some(Kind::Text(text)) => vec![fold(text)],
+            Some(Kind::Media(_)) => content
+                .files()
+                .flat_map(|it| [fold(&it.caption), fold(&it.name)])
+                .collect(),
             _ => return false,
         };
         let occurs = |term: &Term| texts.iter().any(|text| term.occurs_in(text));
@@ -239,8 +242,8 @@ mod tests {
         let cases: Vec<(String, String, bool)> =
             serde_json::from_str(include_str!("../../tests/search.json")).unwrap();
         for (query, text, expected) in cases {
-            let kind = Some(Kind::Text(text.clone()));
-            let matches = Query::parse(&query).unwrap().matches(&Content { kind });
+            let content = Kind::Text(text.clone()).into();
+            let matches = Query::parse(&query).unwrap().matches(&content);
             assert_eq!(matches, expected, "{query} in {text}");
         }
     }

@@ -328,6 +328,21 @@ fn the_limits_in_the_page_are_those_of_the_code() {
             "bytes; INVALID_ARGUMENT",
         ),
         (
+            "files in a message",
+            limits::MESSAGE_FILES as u64,
+            "LIMIT_EXCEEDED",
+        ),
+        (
+            "the app's own fields of a message",
+            limits::MESSAGE_FIELDS_BYTES as u64,
+            "bytes; LIMIT_EXCEEDED",
+        ),
+        (
+            "address of a group's picture",
+            limits::AVATAR_URL_BYTES as u64,
+            "bytes; INVALID_ARGUMENT",
+        ),
+        (
             "address of a media reference",
             limits::MEDIA_URL_BYTES as u64,
             "bytes; INVALID_ARGUMENT",

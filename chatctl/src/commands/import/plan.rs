@@ -349,7 +349,11 @@ impl<'a> Plan<'a> {
             Record::Message(Message {
                 content: Some(content),
                 ..
-            }) if content["text"].is_null() => json!({"content": content}),
+            }) if content["text"].is_null()
+                || content.as_object().is_some_and(|it| it.len() > 1) =>
+            {
+                json!({"content": content})
+            }
             _ => return Ok(()),
         };
         self.parts += 1;
@@ -526,11 +530,10 @@ impl<'a> Plan<'a> {
             (None, Some(content)) => content,
             _ => return Err("set either `text` or `content`".into()),
         };
-        match content
-            .as_object()
-            .filter(|it| it.len() == 1)
-            .and_then(|it| it.iter().next())
-        {
+        let parts = content.as_object().into_iter().flatten();
+        let mut kinds =
+            parts.filter(|(name, _)| !["fields", "more_files"].contains(&name.as_str()));
+        match kinds.next().filter(|_| kinds.next().is_none()) {
             Some((kind, Value::String(text))) if kind == "text" && text.is_empty() => {
                 return Err("the text is empty".into());
             }

@@ -78,6 +78,8 @@ pub(super) struct Group {
     #[serde(default, deserialize_with = "custom")]
     pub(super) custom: Option<String>,
     pub(super) permissions: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) avatar_url: Option<String>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]

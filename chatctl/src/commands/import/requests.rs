@@ -84,6 +84,9 @@ pub(super) fn group_request(group: &Group, created_ms: u64, terms: Terms) -> Val
         "external_id": group.id, "name": group.name, "owner": group.owner,
         "channel": group.channel, "created_ms": created_ms, "custom": group.custom,
     });
+    if let Some(url) = &group.avatar_url {
+        body["avatar_url"] = json!(url);
+    }
     if let Some(permissions) = &group.permissions {
         body["permissions"] = permissions.clone();
     }

@@ -28,7 +28,7 @@ use crate::{
         moderation::{DeletedGroup, deleted_key},
     },
     shard::{
-        keys::{self, Conversation, Profile, Values},
+        keys::{self, Avatar, Conversation, Profile, Values},
         progress::progress,
     },
     store::Unreadable,
@@ -167,7 +167,7 @@ impl<V: Values> Masks<'_, V> {
         };
         let content = match old.scheme {
             body::SCHEME_GROUP_CHANGE => {
-                self.without_names(&old, header.conversation, header.msg_id)?
+                self.without_names(&old, header.conversation, header.sender, header.msg_id)?
             }
             body::SCHEME_OPERATION => without_edit(&old).map(|it| it.encode_to_vec()),
             _ => Some(placeholder(&frame::Message::default()).encode_to_vec()),
@@ -181,11 +181,12 @@ impl<V: Values> Masks<'_, V> {
         })
     }
 
-    /// A group change without the names of erased members and a deleted name of the group, if it has any.
+    /// A group change without the names of erased members and a deleted name or picture of the group, if it has any.
     pub(crate) fn without_names(
         &self,
         old: &Body,
         group: ConversationId,
+        sender: UserId,
         msg_id: MsgId,
     ) -> Result<Option<Vec<u8>>, Unreadable> {
         let Ok(mut change) = frame::GroupChange::decode(old.content.clone()) else {
@@ -210,6 +211,13 @@ impl<V: Values> Masks<'_, V> {
         }
         if !change.name.is_empty() && msg_id.0 <= self.load_deleted(group)?.names_through {
             change.name.clear();
+            has_changed = true;
+        }
+        if change.avatar_url.is_some()
+            && (self.hides(sender, msg_id.0)?
+                || msg_id.0 <= self.load_deleted(group)?.names_through)
+        {
+            change.avatar_url = None;
             has_changed = true;
         }
         Ok(has_changed.then(|| change.encode_to_vec()))
@@ -240,15 +248,25 @@ impl<V: Values> Masks<'_, V> {
         Ok(())
     }
 
-    /// Masks the name in a group's row.
-    pub(crate) fn group(&self, row: &mut Group) -> Result<(), Unreadable> {
-        if row.is_encrypted() {
-            self.encrypted_name(&row.app, UserId(row.creator), &mut row.name, row.named_id)?;
+    /// Removes a picture that was erased with the messages of its user.
+    pub(crate) fn avatar(&self, avatar: &mut Option<Avatar>) -> Result<(), Unreadable> {
+        if let Some(it) = avatar
+            && self.hides(UserId(it.set_by), it.set_id)?
+        {
+            *avatar = None;
         }
         Ok(())
     }
 
-    /// Masks the name in the row that the inbox of `owner` has for a group.
+    /// Masks the name and the picture in a group's row.
+    pub(crate) fn group(&self, row: &mut Group) -> Result<(), Unreadable> {
+        if row.is_encrypted() {
+            self.encrypted_name(&row.app, UserId(row.creator), &mut row.name, row.named_id)?;
+        }
+        self.avatar(&mut row.avatar)
+    }
+
+    /// Masks the name and the picture in the row that the inbox of `owner` has for a group.
     pub(crate) fn conversation(
         &self,
         owner: InboxKey,
@@ -258,12 +276,13 @@ impl<V: Values> Masks<'_, V> {
         let deleted = self.load_deleted(group)?;
         if row.since_id.max(1) <= deleted.through.max(deleted.names_through) {
             row.name.clear();
+            row.avatar = None;
         } else if row.encrypted
             && let Some(owner) = self.rows.load::<Profile>(&keys::profile(owner))?
         {
             self.encrypted_name(&owner.app, UserId(owner.user), &mut row.name, row.since_id)?;
         }
-        Ok(())
+        self.avatar(&mut row.avatar)
     }
 }
 

@@ -70,7 +70,7 @@ pub(crate) fn resolve(
         item.event.preview = preview;
         match queue {
             PUSH_QUEUE => {
-                item.app = find_native_app(store, UserId(item.event.recipient), &targets)?;
+                item.app = find_app(store, UserId(item.event.recipient), &targets)?;
                 item.targets = targets;
             }
             _ => item.event.target = targets.pop(),
@@ -168,8 +168,8 @@ pub(crate) fn passes_mute(
         && !is_off(ConversationId(0))?)
 }
 
-/// The app of a user who is to be notified on these devices, or nothing if none of them has a native token.
-pub(crate) fn find_native_app(
+/// The app of a user who is to be notified on these devices, if peers of this feature level carry it.
+pub(crate) fn find_app(
     store: &impl ReadRows,
     user: UserId,
     targets: &[PushTarget],
@@ -177,9 +177,12 @@ pub(crate) fn find_native_app(
     let is_native = targets
         .iter()
         .any(|it| matches!(it.subscription.to, Some(To::Native(_))));
-    if !is_native
-        || !settings::current(store)?.is_some_and(|it| it.level().has(Feature::NativePush))
-    {
+    let feature = if is_native {
+        Feature::NativePush
+    } else {
+        Feature::Extras
+    };
+    if !settings::current(store)?.is_some_and(|it| it.level().has(feature)) {
         return Ok(String::new());
     }
     let owner: Profile = store.load(&keys::profile(user.key()))?.unwrap_or_default();

@@ -50,7 +50,7 @@ pub struct Item {
     /// In the push queue, the devices that still need a notification.
     #[prost(message, repeated, tag = "5")]
     pub targets: Vec<PushTarget>,
-    /// The recipient's app, if one of those devices has an APNs or FCM token. It is empty before feature level 4.
+    /// The recipient's app. It is empty before feature level 4, and at that level unless a device has an APNs or FCM token.
     #[prost(string, tag = "70")]
     pub app: String,
 }
@@ -127,8 +127,12 @@ pub(crate) fn mask(
             loses_text = true;
         }
         if let Some(old) = opened.filter(|it| it.scheme == body::SCHEME_GROUP_CHANGE)
-            && let Some(content) =
-                masks.without_names(&old, ConversationId(event.group), MsgId(event.msg_id))?
+            && let Some(content) = masks.without_names(
+                &old,
+                ConversationId(event.group),
+                UserId(event.sender),
+                MsgId(event.msg_id),
+            )?
         {
             *sealed = redacted(&old, content).stored();
         }

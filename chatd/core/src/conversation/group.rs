@@ -10,7 +10,7 @@ use prost::Message;
 use super::permissions::{DEFAULTS, apply_change};
 use crate::{
     rows::family::{GROUP, GROUP_HEAD, GROUP_LOG, MEMBER, ROSTER},
-    shard::keys::{SHARD, Values, two},
+    shard::keys::{Avatar, SHARD, Values, two},
     store::{Key, ReadRows, Unreadable},
 };
 
@@ -109,6 +109,9 @@ pub struct Group {
     /// The names that the group had up to this id are deleted.
     #[prost(int64, tag = "80")]
     pub names_through: i64,
+    /// The picture.
+    #[prost(message, optional, tag = "81")]
+    pub avatar: Option<Avatar>,
 }
 
 impl Group {

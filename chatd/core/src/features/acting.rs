@@ -171,8 +171,9 @@ impl<'a> Actor<'a> {
         origin: Origin,
         salt: [u8; 16],
     ) -> Result<ToShard, Refusal> {
-        if op.feature() == Some(Feature::PublicTexts) && !self.level.has(Feature::PublicTexts) {
-            let early = "`moderate` and `delete_earlier_names` need feature level 5: upgrade all nodes, then run `chatctl cluster finalize`";
+        if matches!(op.feature(), Some(it @ (Feature::PublicTexts | Feature::Extras)) if !self.level.has(it))
+        {
+            let early = "`avatar_url`, `moderate` and `delete_earlier_names` need feature level 5: upgrade all nodes, then run `chatctl cluster finalize`";
             return Err(Refusal::new(Code::Unsupported, early));
         }
         op.by_server = true;

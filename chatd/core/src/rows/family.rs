@@ -44,7 +44,7 @@ families! {
     3 MARK: User, None, Never, [WithInbox, Keeps("the id and the marks, in the inboxes of peers")], Omitted;
     /// `version u64`. The conversation and the user of the mark that this version changed.
     4 MARK_VERSION: User, None, Never, [WithInbox, Keeps("the id, in the inboxes of peers")], Internal;
-    /// `conversation u64`. The name, whether a group is encrypted, and since_id.
+    /// `conversation u64`. The name, whether a group is encrypted, since_id and a group's avatar.
     5 CONVERSATION: User, None, Never, [WithInbox, Masked(Mask::Name(0)), Keeps("the id, and the name unless the messages are erased too")], As("group");
     /// No sub-key. display_name, avatar_url, custom and version.
     6 PROFILE_FIELDS: User, Some(Accounts), Never, [WithInbox], As("profile");
@@ -121,7 +121,7 @@ families! {
     /// lies in the future.
     64 DEDUP: UserOrGroup, None, WithId, [WithInbox, Masked(Mask::Digest), Keeps("the id, at receivers and groups")], Internal;
     /// No sub-key. group, app, name, creator, created_ms, epoch, members, owners, shards, dedup_before_ms,
-    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through and knows_former_members.
+    /// channel, commit_needed, named_id, permissions, sanctions, is_deleted, deleted_through, names_through, avatar and knows_former_members.
     96 GROUP: Group, None, Never, [Masked(Mask::GroupName), Keeps("the id of its creator, and a name that users chose")], Omitted;
     /// `member's inbox key u64`. user, name, role, joined_seq, joined_id and sees_earlier.
     97 MEMBER: Group, None, Never, [WithMembership], Omitted;

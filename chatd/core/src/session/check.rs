@@ -1,10 +1,13 @@
 //! Validates the fields of client frames. A refusal names the invalid field and never echoes its value.
 
+use std::fmt::Display;
+
 use chat_proto::{
     error::{Code, Refusal},
+    extras::parse_fields,
     frame::{self, content::Kind, target::To},
     ids::{ClientId, ConversationId, GroupId, UserId},
-    limits::{CUSTOM_TYPE_BYTES, Limits, MEDIA_URL_BYTES, NAME_BYTES, SCHEME_MLS},
+    limits::{CUSTOM_TYPE_BYTES, Limits, MEDIA_URL_BYTES, MESSAGE_FILES, NAME_BYTES, SCHEME_MLS},
 };
 
 /// Longest cursor of a page, in bytes: the server's own are shorter.
@@ -21,7 +24,11 @@ fn not_found(message: impl Into<String>) -> Refusal {
 }
 
 /// Checks an optional text that may be shown on one line.
-pub(crate) fn plain_text(field: &str, text: &str, most_bytes: usize) -> Result<(), Refusal> {
+pub(crate) fn plain_text(
+    field: impl Display,
+    text: &str,
+    most_bytes: usize,
+) -> Result<(), Refusal> {
     if text.len() > most_bytes || text.contains(char::is_control) {
         return Err(invalid(format!(
             "`{field}` has at most {most_bytes} bytes, without control characters"
@@ -122,24 +129,7 @@ pub(crate) fn content(content: Option<&frame::Content>) -> Result<(), Refusal> {
     match content.kind.as_ref().ok_or_else(empty)? {
         Kind::Text(text) if text.is_empty() => return Err(empty()),
         Kind::Text(_) => {}
-        Kind::Media(media) => {
-            let control = |text: &str| text.chars().any(char::is_control);
-            if media.url.is_empty() || media.url.len() > MEDIA_URL_BYTES || control(&media.url) {
-                return Err(invalid(format!(
-                    "`media.url` must have 1 to {MEDIA_URL_BYTES} bytes without control characters"
-                )));
-            }
-            if media.mime_type.len() > CUSTOM_TYPE_BYTES || control(&media.mime_type) {
-                return Err(invalid(format!(
-                    "`media.mimeType` has at most {CUSTOM_TYPE_BYTES} bytes, without control characters"
-                )));
-            }
-            plain_text("media.name", &media.name, chat_proto::media::NAME_BYTES)?;
-            plain_text("media.thumbnailUrl", &media.thumbnail_url, MEDIA_URL_BYTES)?;
-            if !matches!(media.blake3.len(), 0 | 32) {
-                return Err(invalid("`media.blake3` has 32 bytes, or none"));
-            }
-        }
+        Kind::Media(media) => file("media", media)?,
         Kind::Custom(custom) => {
             if custom.r#type.is_empty()
                 || custom.r#type.len() > CUSTOM_TYPE_BYTES
@@ -158,7 +148,62 @@ pub(crate) fn content(content: Option<&frame::Content>) -> Result<(), Refusal> {
             ));
         }
     }
+    extras(content)
+}
+
+fn file(field: &str, file: &frame::MediaReference) -> Result<(), Refusal> {
+    if file.url.is_empty() || plain_text(field, &file.url, MEDIA_URL_BYTES).is_err() {
+        return Err(invalid(format!(
+            "`{field}.url` must have 1 to {MEDIA_URL_BYTES} bytes without control characters"
+        )));
+    }
+    for (name, text, most_bytes) in [
+        ("mimeType", &file.mime_type, CUSTOM_TYPE_BYTES),
+        ("name", &file.name, chat_proto::media::NAME_BYTES),
+        ("thumbnailUrl", &file.thumbnail_url, MEDIA_URL_BYTES),
+    ] {
+        plain_text(format_args!("{field}.{name}"), text, most_bytes)?;
+    }
+    if !matches!(file.blake3.len(), 0 | 32) {
+        return Err(invalid(format!("`{field}.blake3` has 32 bytes, or none")));
+    }
     Ok(())
+}
+
+fn extras(content: &frame::Content) -> Result<(), Refusal> {
+    let Some(extras) = &content.extras else {
+        return Ok(());
+    };
+    match content.kind {
+        Some(Kind::Media(_)) => {}
+        Some(Kind::Text(_)) if extras.more_files.is_empty() => {}
+        Some(Kind::Encrypted(_)) => {
+            return Err(invalid(
+                "`extras` of an encrypted message belong inside the ciphertext",
+            ));
+        }
+        _ => {
+            return Err(invalid(
+                "`fields` need a text or a file, and further files need a first one in `media`",
+            ));
+        }
+    }
+    if extras.more_files.len() >= MESSAGE_FILES {
+        let many = format!("a message has at most {MESSAGE_FILES} files");
+        return Err(Refusal::new(Code::LimitExceeded, many));
+    }
+    if !extras.fields.is_empty() {
+        parse_fields(&extras.fields)?;
+    }
+    extras
+        .more_files
+        .iter()
+        .try_for_each(|it| file("moreFiles", it))
+}
+
+/// Whether a content needs [`crate::level::Feature::Extras`].
+pub(crate) fn has_extras(content: Option<&frame::Content>) -> bool {
+    content.is_some_and(|it| it.extras.is_some())
 }
 
 /// The content of a SEND, if it is an MLS message to a group.
@@ -181,7 +226,7 @@ pub(crate) fn sent_content(send: &frame::Send) -> Result<(), Refusal> {
         Some(_) if send.reply_to != 0 || !send.mentions.is_empty() => Err(invalid(
             "`replyTo` and `mentions` of an encrypted message belong inside the ciphertext",
         )),
-        Some(_) => Ok(()),
+        Some(_) => send.content.iter().try_for_each(extras),
     }
 }
 

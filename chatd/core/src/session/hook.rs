@@ -71,6 +71,13 @@ pub(crate) fn take_verdict(
     verdict: Verdict,
     out: &mut Vec<Output>,
 ) -> Served {
+    let verdict = match verdict {
+        Verdict::Replace(it) if it.extras.is_some() && !session.has(Feature::Extras) => {
+            let early = "the app's replacement has `fields` or `more_files`, which need a finalized cluster";
+            Verdict::Refuse(Refusal::new(Code::Rejected, early))
+        }
+        other => other,
+    };
     let (mut served, mute) = (Ok(()), check_not_muted(session, now).err());
     if let Some(work) = &mut session.work
         && let Some(at) = work

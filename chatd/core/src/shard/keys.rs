@@ -16,8 +16,8 @@ use crate::{
 };
 
 pub use values::{
-    Answered, Conversation, Device, Head, Incarnation, Last, OpAnswer, OutboxRow, OutboxState,
-    Profile, Source, UnusedIds,
+    Answered, Avatar, Conversation, Device, Head, Incarnation, Last, OpAnswer, OutboxRow,
+    OutboxState, Profile, Source, UnusedIds,
 };
 
 /// The key of the shard's own rows.

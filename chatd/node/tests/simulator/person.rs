@@ -378,9 +378,7 @@ impl Person {
                 }),
             }),
             after: sending.after,
-            content: Some(frame::Content {
-                kind: Some(frame::content::Kind::Text(text)),
-            }),
+            content: Some(frame::content::Kind::Text(text).into()),
             ..frame::Send::default()
         };
         Some(Frame::new(self.req, Body::Send(send)))

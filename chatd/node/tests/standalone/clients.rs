@@ -83,7 +83,7 @@ pub(crate) fn user(name: &str) -> u64 {
 
 fn text(text: &str) -> frame::Content {
     let kind = Some(content::Kind::Text(text.into()));
-    frame::Content { kind }
+    frame::Content { kind, extras: None }
 }
 
 pub(crate) fn block(name: &str) -> Body {

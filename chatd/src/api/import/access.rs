@@ -147,7 +147,7 @@ impl GroupImport<'_> {
             sender: SERVER_NAME,
         };
         let message = frame::Message {
-            content: Some(Content::Text("?".into()).into_frame()?),
+            content: Some(Content::text("?").into_frame()?),
             ..frame::Message::default()
         };
         let mut probe =
@@ -210,11 +210,17 @@ impl GroupImport<'_> {
                 members: batch.to_vec(),
             }));
         }
-        if state.name != source.name {
+        let name = Some(source.name.clone()).filter(|it| *it != state.name);
+        let avatar_url = source
+            .avatar_url
+            .clone()
+            .filter(|it| *it != state.avatar_url);
+        if name.is_some() || avatar_url.is_some() {
             changes.push(Body::GroupUpdate(frame::GroupUpdate {
                 op_id: new_op_id(),
                 group,
-                name: source.name.clone(),
+                name: name.unwrap_or_default(),
+                avatar_url,
             }));
         }
         (changes, gives_more)

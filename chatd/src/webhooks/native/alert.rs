@@ -21,7 +21,7 @@ use chatd_core::{
 use serde_json::{Value, json};
 use tokio::{sync::OnceCell, time::timeout};
 
-use crate::{caller::Caller, clock, webhooks::payload};
+use crate::{caller::Caller, clock, erasure::SERVER_NAME, webhooks::payload};
 
 /// For how long the names are kept.
 const NAMES_KEPT_MS: u64 = 2_000;
@@ -31,7 +31,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// What a notification shows, and what it tells the app.
 #[derive(Default)]
 pub(in crate::webhooks) struct Alert {
-    /// The sender's display name, or else the login name.
+    /// The sender's display name, or else the login name. The server's own messages have a title instead.
     pub sender: String,
     /// The name of the group, unless the conversation is a direct one.
     pub group: Option<String>,
@@ -90,8 +90,14 @@ impl Alerts {
             text if self.shows_text && !text.is_empty() => text,
             _ => "New message",
         };
+        let (sender, group) = match sender {
+            None if event.sender_name == SERVER_NAME => {
+                (group.unwrap_or_else(|| "New message".to_owned()), None)
+            }
+            name => (name.unwrap_or_else(|| event.sender_name.clone()), group),
+        };
         Alert {
-            sender: sender.unwrap_or_else(|| event.sender_name.clone()),
+            sender,
             group,
             body: body.to_owned(),
             badge: match badge {
@@ -104,8 +110,9 @@ impl Alerts {
         }
     }
 
-    async fn name(&self, caller: &Caller, app: &str, id: u64) -> Option<String> {
-        if id == 0 {
+    /// A user's display name, or a group's name.
+    pub(super) async fn name(&self, caller: &Caller, app: &str, id: u64) -> Option<String> {
+        if id == 0 || app.is_empty() {
             return None;
         }
         let name = {

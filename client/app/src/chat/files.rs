@@ -7,7 +7,10 @@ use std::{
 };
 
 use chat_client::Content;
-use chat_wire::frame::{Dimensions, MediaReference, content::Kind};
+use chat_wire::{
+    frame::{Dimensions, MediaReference},
+    limits::MESSAGE_FILES,
+};
 use tokio::io::AsyncWriteExt as _;
 
 use super::{
@@ -16,9 +19,10 @@ use super::{
     reading::fetch,
 };
 use crate::{
-    entry::{FileInfo, SendOptions},
+    entry::{FileInfo, OutgoingFile, SendOptions},
     error::{ChatError, Result},
     runtime::run,
+    shared::Shared,
 };
 
 /// A download's file, which is removed unless it has been renamed.
@@ -42,42 +46,50 @@ impl Chat {
         caption: &str,
         options: SendOptions,
     ) -> Result<i64, ChatError> {
-        let (shared, path) = (Arc::clone(&self.shared), PathBuf::from(path));
-        let or = |given: String, default: &str| {
-            if given.is_empty() {
-                default.to_owned()
-            } else {
-                given
-            }
+        let file = OutgoingFile {
+            path: path.to_owned(),
+            info: file,
         };
-        let mut media = MediaReference {
-            name: or(
-                file.name,
-                &path.file_name().unwrap_or_default().to_string_lossy(),
-            ),
-            mime_type: or(file.mime_type, "application/octet-stream"),
-            caption: caption.to_owned(),
-            dimensions: (file.width > 0).then_some(Dimensions {
-                width: file.width,
-                height: file.height,
-            }),
-            duration_ms: file.duration_ms,
-            ..MediaReference::default()
-        };
+        self.send_files(conversation, vec![file], caption, options)
+            .await
+    }
+
+    /// Like `send_file`, for 1 to 10 files in one message.
+    pub async fn send_files(
+        &self,
+        conversation: u64,
+        files: Vec<OutgoingFile>,
+        caption: &str,
+        options: SendOptions,
+    ) -> Result<i64, ChatError> {
+        if !(1..=MESSAGE_FILES).contains(&files.len()) {
+            return Err(ChatError::invalid(format!(
+                "a message has 1 to {MESSAGE_FILES} files"
+            )));
+        }
+        let (shared, caption) = (Arc::clone(&self.shared), caption.to_owned());
         run(async move {
-            let (file, row) = (open(&path)?, shared.store.read(|db| db.row(conversation))?);
-            if row.is_encrypted && file.metadata()?.len() > chat_e2ee::ATTACHMENT_BYTES {
-                return Err(ChatError::invalid("an encrypted file has at most 100 MiB"));
-            }
-            let id = rand::random_range(1..=u64::MAX);
-            media.size_bytes = shared.directory.write_upload(id, false, file)?;
-            let queued = new_message(Content::Media(media), options).and_then(|mut item| {
-                item.upload = Some(id);
+            let is_encrypted = shared.store.read(|db| db.row(conversation))?.is_encrypted;
+            let ids = Vec::from_iter(files.iter().map(|_| rand::random_range(1..=u64::MAX)));
+            let copies = files
+                .into_iter()
+                .zip(&ids)
+                .map(|(file, id)| copy_to_outbox(&shared, file, *id, is_encrypted));
+            let queued = copies.collect::<Result<Vec<_>>>().and_then(|mut files| {
+                let first = MediaReference {
+                    caption,
+                    ..files.remove(0)
+                };
+                let mut item = new_message(Content::Media(first), options)?;
+                (item.uploads, item.stored.extras.more_files) = (ids.clone(), files);
                 shared
                     .store
                     .write(|db| enqueue(db, &shared, conversation, item))
             });
-            queued.inspect_err(|_| shared.directory.remove_upload(id))
+            queued.inspect_err(|_| {
+                ids.iter()
+                    .for_each(|id| shared.directory.remove_upload(*id))
+            })
         })
         .await
     }
@@ -90,6 +102,17 @@ impl Chat {
         message: i64,
         path: &str,
     ) -> Result<(), ChatError> {
+        self.download_file(conversation, message, 0, path).await
+    }
+
+    /// Like `download`, for any file of a message. The first has the index 0, and `more_files` follow.
+    pub async fn download_file(
+        &self,
+        conversation: u64,
+        message: i64,
+        index: u32,
+        path: &str,
+    ) -> Result<(), ChatError> {
         let (partial, path) = (
             Partial(format!("{path}.{:x}.part", rand::random::<u32>()).into()),
             PathBuf::from(path),
@@ -98,15 +121,24 @@ impl Chat {
             let stored = fetch(&shared, conversation, message)
                 .await?
                 .unwrap_or_default();
-            let Some(Kind::Media(media)) = stored.kind() else {
-                return Err(ChatError::invalid("the message has no file"));
+            let Some((media, key)) = stored.files().into_iter().nth(index as usize) else {
+                return Err(ChatError::invalid(format!(
+                    "the message has no file with the index {index}"
+                )));
             };
             let mut file = tokio::fs::File::create(&partial.0).await?;
-            if stored.entry.attachment.is_some() {
-                file.write_all(&link.device().await?.0.download(&stored.entry).await?)
-                    .await?;
+            if key.is_some() {
+                file.write_all(
+                    &link
+                        .device()
+                        .await?
+                        .0
+                        .download_file(&media, key.as_ref())
+                        .await?,
+                )
+                .await?;
             } else {
-                link.client.download_to(media, &mut file, |_| ()).await?;
+                link.client.download_to(&media, &mut file, |_| ()).await?;
             }
             file.flush().await?;
             file.sync_all().await?;
@@ -114,6 +146,41 @@ impl Chat {
         })
         .await
     }
+}
+
+/// Stores the copy that is uploaded under this id, and describes it.
+fn copy_to_outbox(
+    shared: &Shared,
+    file: OutgoingFile,
+    id: u64,
+    is_encrypted: bool,
+) -> Result<MediaReference> {
+    let (path, info) = (Path::new(&file.path), file.info);
+    let source = open(path)?;
+    if is_encrypted && source.metadata()?.len() > chat_e2ee::ATTACHMENT_BYTES {
+        return Err(ChatError::invalid("an encrypted file has at most 100 MiB"));
+    }
+    let or = |given: String, default: &str| {
+        if given.is_empty() {
+            default.to_owned()
+        } else {
+            given
+        }
+    };
+    Ok(MediaReference {
+        name: or(
+            info.name,
+            &path.file_name().unwrap_or_default().to_string_lossy(),
+        ),
+        mime_type: or(info.mime_type, "application/octet-stream"),
+        size_bytes: shared.directory.write_upload(id, false, source)?,
+        dimensions: (info.width > 0).then_some(Dimensions {
+            width: info.width,
+            height: info.height,
+        }),
+        duration_ms: info.duration_ms,
+        ..MediaReference::default()
+    })
 }
 
 fn open(path: &Path) -> Result<File> {

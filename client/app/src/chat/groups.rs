@@ -4,7 +4,7 @@ use chat_client::NewGroup;
 use chat_e2ee::internal::Embedded;
 use chat_wire::{
     ids::{GroupId, UserId},
-    limits::PAGE,
+    limits::{AVATAR_URL_BYTES, PAGE},
 };
 use tokio::sync::OwnedMutexGuard;
 
@@ -151,6 +151,21 @@ impl Chat {
         .await
     }
 
+    /// Sets a group's picture, or removes it with an empty URL. It is never encrypted. It needs the server.
+    pub async fn set_group_avatar(&self, group: u64, url: &str) -> Result<(), ChatError> {
+        if url.len() > AVATAR_URL_BYTES {
+            return Err(ChatError::invalid(format!(
+                "the URL of a picture has at most {AVATAR_URL_BYTES} bytes"
+            )));
+        }
+        let url = url.to_owned();
+        self.online(async move |link, _| {
+            link.client.group_set_avatar(GroupId(group), url).await?;
+            Ok(())
+        })
+        .await
+    }
+
     /// Gives a member another role. It needs the server.
     pub async fn set_role(&self, group: u64, user: u64, role: Role) -> Result<(), ChatError> {
         self.online(async move |link, _| {
@@ -203,6 +218,7 @@ impl Chat {
             name: state.name,
             external_id: details.external_id,
             custom: details.custom,
+            avatar_url: details.avatar_url,
         })
     }
 

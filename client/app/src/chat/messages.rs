@@ -47,7 +47,15 @@ pub(super) fn new_message(content: Content, options: SendOptions) -> Result<Item
             "a reply needs the `id` of a message that the server has accepted",
         ));
     }
+    if !options.fields.is_empty() {
+        if matches!(content, Content::Custom { .. }) {
+            return Err(ChatError::invalid("`fields` need a text or a file"));
+        }
+        chat_proto::extras::parse_fields(&options.fields)
+            .map_err(|it| ChatError::invalid(it.message))?;
+    }
     let mut item = Item::default();
+    item.stored.extras.fields = options.fields;
     item.stored.thread = options.thread.unwrap_or(0);
     item.stored.entry.event.what = Some(What::Message(frame::Message {
         content: Some(content.into_frame()),
@@ -89,11 +97,10 @@ pub(super) fn enqueue(
 
 /// The files that a message names. The TypeScript SDK puts the key of an encrypted thumbnail in a fragment.
 fn files(stored: &Stored) -> Vec<String> {
-    let Some(content::Kind::Media(media)) = stored.kind() else {
-        return Vec::new();
-    };
-    let urls = [&media.url, &media.thumbnail_url]
-        .into_iter()
+    let files = stored.files();
+    let urls = files
+        .iter()
+        .flat_map(|(it, _)| [&it.url, &it.thumbnail_url])
         .filter_map(|it| it.split('#').next());
     urls.filter(|it| !it.is_empty())
         .map(str::to_owned)
@@ -128,6 +135,7 @@ impl Chat {
             match kind {
                 Kind::Edited(_) if !is_own => return Err(ChatError::invalid("only its author can edit a message")),
                 Kind::Edited(_) | Kind::Reacted(_) if old.entry.event.deleted => return Err(ChatError::invalid("the message was deleted")),
+                Kind::Edited(_) => item.stored.extras = old.extras,
                 Kind::Deleted(it) if it.for_everyone && is_own => item.dropped_files = files(&old),
                 _ => {}
             }
@@ -208,7 +216,7 @@ impl Chat {
         .await
     }
 
-    /// Replaces the text or the caption of the user's own message, and its mentions.
+    /// Replaces the text or the caption of the user's own message, and its mentions. Its files and fields stay.
     pub async fn edit(
         &self,
         conversation: u64,
@@ -239,7 +247,7 @@ impl Chat {
         .await
     }
 
-    /// Deletes a message for this user, or for everyone. The latter also deletes the file of the user's own message.
+    /// Deletes a message for this user, or for everyone. The latter also deletes the files of the user's own message.
     pub async fn delete(
         &self,
         conversation: u64,
@@ -318,15 +326,15 @@ impl Chat {
                         .into_iter()
                         .map(|url| Job::DeleteFile { url });
                     uploaded
-                        .chain(item.upload.map(|id| Job::DeleteUpload { id }))
+                        .chain(item.uploads.first().map(|&id| Job::DeleteUpload { id }))
                         .try_for_each(|it| db.add_job(&it))?;
                 }
-                db.remove_item(&item).map(|()| Some(item.upload))
+                db.remove_item(&item).map(|()| Some(item.uploads))
             })
             .await?;
-        dismissed
-            .flatten()
-            .inspect(|id| self.shared.directory.remove_upload(*id));
+        for id in dismissed.iter().flatten() {
+            self.shared.directory.remove_upload(*id);
+        }
         Ok(dismissed.is_some())
     }
 

@@ -134,7 +134,7 @@ impl Chat {
                 Ok(db
                     .stored(&row, message)?
                     .filter(|_| row.is_encrypted)
-                    .and_then(|it| it.content().cloned()))
+                    .and_then(|it| it.whole_content()))
             })?;
             link.ask(Body::Report(frame::Report {
                 conversation,

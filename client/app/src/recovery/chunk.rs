@@ -1,6 +1,7 @@
 //! The plaintext of one file of the archive.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use chat_client::client::internal::{detailed, join_event};
 use chat_e2ee::Entry;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,7 @@ struct Record {
 
 pub(super) fn encode(messages: Vec<Stored>) -> Vec<u8> {
     let records = messages.into_iter().map(|it| Record {
-        event: STANDARD.encode(it.entry.event.encode_to_vec()),
+        event: STANDARD.encode(join_event(it.entry.event, &it.extras).encode_to_vec()),
         attachment: it
             .entry
             .attachment
@@ -40,9 +41,11 @@ fn message<T: Message + Default>(text: &str) -> Option<T> {
 
 pub(super) fn decode(json: &[u8]) -> Option<Vec<Stored>> {
     let stored = |it: Record| {
+        let whole = detailed(message(&it.event)?);
         Some(Stored {
+            extras: whole.extras,
             entry: Entry {
-                event: message(&it.event)?,
+                event: whole.event,
                 attachment: it.attachment.and_then(|it| message(&it)),
                 ..Entry::default()
             },

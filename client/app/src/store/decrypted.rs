@@ -1,5 +1,6 @@
 //! The events of encrypted groups: the queue of ciphertexts, the MLS state, and the entries that come out of it.
 
+use chat_client::Extras;
 use chat_e2ee::{
     Entry,
     internal::{self, Change},
@@ -97,6 +98,9 @@ impl Db<'_> {
                     .iter_mut()
                     .filter(|it| is_erased(it.user))
                     .for_each(|it| it.name.clear());
+                if server.extras.avatar_url.is_none() {
+                    new.extras.avatar_url = None;
+                }
                 if current.name.is_empty() {
                     change.name.clear();
                 }
@@ -129,6 +133,9 @@ impl Db<'_> {
             };
             let mut new = old.clone();
             new.waiting.retain(|it| it.event.sender != user);
+            if new.entry.event.what.is_none() && new.entry.event.sender == user {
+                new.extras = Extras::default();
+            }
             for it in old.reactors.iter().filter(|it| it.user == user) {
                 react(&mut new, it, true, self.me);
             }
@@ -172,6 +179,7 @@ impl Db<'_> {
                         entry,
                         thread: envelope.thread,
                         is_silent: envelope.is_silent,
+                        extras: envelope.extras,
                         ..Stored::default()
                     },
                 )?;
@@ -191,7 +199,7 @@ impl Db<'_> {
             (None, None) => self.put(row, None, &new),
             (Some(old), Some(_)) => {
                 let mut changed = old.clone();
-                apply(&mut changed, new.entry, self.me);
+                apply(&mut changed, new.entry, new.extras, self.me);
                 self.put(row, Some(&old), &changed)
             }
             // A copy of the directory reads the history again as a new device, and keeps what it could decrypt.
@@ -202,7 +210,7 @@ impl Db<'_> {
 }
 
 /// Applies a decrypted edit or reaction.
-pub(super) fn apply(target: &mut Stored, operation: Entry, me: u64) {
+pub(super) fn apply(target: &mut Stored, operation: Entry, extras: Extras, me: u64) {
     let is_edit = |it: &Entry| {
         matches!(
             &it.event.what,
@@ -217,10 +225,13 @@ pub(super) fn apply(target: &mut Stored, operation: Entry, me: u64) {
         target
             .operations
             .drain(..target.operations.len().saturating_sub(MAX_OPERATIONS));
-        fold(target, operation, me);
+        if fold(target, operation, me) {
+            target.extras = extras;
+        }
     } else if target.entry.problem.is_some() {
         if is_edit(&operation) && operation.event.sender == target.entry.event.sender {
             target.waiting.retain(|it| !is_edit(it));
+            target.extras = extras;
             target.waiting.push(operation);
         } else if !is_edit(&operation) && target.waiting.len() < MAX_OPERATIONS {
             target.waiting.push(operation);
@@ -247,16 +258,18 @@ pub(super) fn react(target: &mut Stored, reactor: &Reactor, removed: bool, me: u
     fold(target, entry, me);
 }
 
-fn fold(target: &mut Stored, operation: Entry, me: u64) {
+/// Returns whether the content was replaced.
+fn fold(target: &mut Stored, operation: Entry, me: u64) -> bool {
     let mut reactors = target
         .reactors
         .drain(..)
         .map(|it| (it.emoji, it.user))
         .collect();
-    internal::apply(&mut target.entry, &mut reactors, operation, UserId(me));
+    let is_edited = internal::apply(&mut target.entry, &mut reactors, operation, UserId(me));
     target.reactors.extend(
         reactors
             .into_iter()
             .map(|(emoji, user)| Reactor { emoji, user }),
     );
+    is_edited
 }

@@ -6,7 +6,6 @@ use chat_client::{DetailedEvent, State};
 use chat_wire::{
     frame::{self, group_change::Kind as Change, operation::Kind},
     ids::MsgId,
-    overlay,
 };
 
 use super::{
@@ -74,13 +73,16 @@ impl Db<'_> {
     /// Updates the name and the counts with an event that the server's list did not include.
     fn count_event(&self, row: &mut Row, new: &Stored) {
         let event = &new.entry.event;
-        // The erasure of a member takes the name of an encrypted conversation of two.
-        let may_be_erasure = row.is_encrypted
+        // The erasure of a member takes the name of an encrypted conversation of two, and that member's picture.
+        let may_be_erasure = (row.is_encrypted || !row.avatar_url.is_empty())
             && new
                 .notice()
                 .is_some_and(|it| matches!(it.kind(), Change::Left | Change::Removed));
         if may_be_erasure || !row.is_listed && event.what.is_some() {
             row.ask_list();
+        }
+        if let Some(url) = &new.extras.avatar_url {
+            row.avatar_url.clone_from(url);
         }
         match new.notice() {
             Some(change) if !change.name.is_empty() => row.name.clone_from(&change.name),
@@ -184,7 +186,7 @@ impl Db<'_> {
             _ => {}
         }
         let mut new = old.clone();
-        overlay::apply(&mut new.entry.event, &event.entry.event, self.me);
+        new.apply(&event.entry.event, &event.extras, self.me);
         self.put(row, Some(&old), &new)
     }
 

@@ -66,7 +66,8 @@ impl Db<'_> {
             return Ok(());
         }
         let last = listed.last_event.map(|it| Stored::of(detailed(it)));
-        let is_erased = listed.name.is_empty() && !row.name.is_empty();
+        let is_erased = listed.name.is_empty() && !row.name.is_empty()
+            || listed.avatar_url.is_empty() && !row.avatar_url.is_empty();
         // The list shows a channel's newest message, whatever notices follow it.
         let newest = self
             .newest(row, 0, row.restored_to + 1..=i64::MAX, 1)?
@@ -76,6 +77,7 @@ impl Db<'_> {
             row.revalidated_ms = 0;
         }
         (row.name, row.list_reads_due, row.confirmed_seen) = (listed.name, 0, listed.seen_up_to);
+        row.avatar_url = listed.avatar_url;
         (row.inbox_seq, row.group_seq) = (inbox_head, row.group_seq.max(listed.group_seq));
         if let Some(last) = last {
             row.extend_to(last.id());
@@ -96,6 +98,7 @@ impl Db<'_> {
             if row.list_reads_due == 0 && std::mem::take(&mut row.is_listed) {
                 row.revalidated_ms = 0;
                 row.name.clear();
+                row.avatar_url.clear();
                 if !row.is_encrypted {
                     (row.unread, row.mentions) = (0, 0);
                 }

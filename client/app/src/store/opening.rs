@@ -225,7 +225,7 @@ impl Directory {
     }
 
     fn remove_unused_uploads(&self, db: &Db<'_>) -> Result<()> {
-        let used = Vec::from_iter(db.unsent()?.iter().filter_map(|it| it.upload));
+        let used = Vec::from_iter(db.unsent()?.into_iter().flat_map(|it| it.uploads));
         for file in fs::read_dir(self.uploads())? {
             let id = file?
                 .path()

@@ -1,7 +1,7 @@
 //! The stored form of conversations, messages and outbox items. Fields may be added, and a tag is never reused.
 
 use bytes::Bytes;
-use chat_client::{DetailedEvent, EventDetails};
+use chat_client::{DetailedEvent, EventDetails, Extras, client::internal::join_content};
 use chat_e2ee::Entry;
 use chat_wire::frame::{self, content, event::What, group_change, operation};
 use chat_wire::ids::{MSG_ID_EPOCH_MS, MSG_ID_MAX_MS, MsgId, ShardId};
@@ -96,6 +96,8 @@ pub(crate) struct Row {
     /// The beginning of the last scan of the server's list that has found it.
     #[prost(int64, tag = "27")]
     pub(crate) scan_ms: i64,
+    #[prost(string, tag = "40")]
+    pub(crate) avatar_url: String,
 }
 
 impl Row {
@@ -143,6 +145,9 @@ pub(crate) struct Stored {
     /// Those that wait until an undecryptable message is restored.
     #[prost(message, repeated, tag = "7")]
     pub(crate) waiting: Vec<Entry>,
+    /// In an undecryptable message, they belong to the edit that waits.
+    #[prost(message, required, tag = "8")]
+    pub(crate) extras: Extras,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -161,6 +166,7 @@ impl Stored {
                 ..Entry::default()
             },
             thread: detailed.details.thread,
+            extras: detailed.extras,
             ..Self::default()
         }
     }
@@ -168,7 +174,7 @@ impl Stored {
     pub(crate) fn into_detailed(self) -> DetailedEvent {
         let mut details = EventDetails::default();
         details.thread = self.thread;
-        DetailedEvent::new(self.entry.event, details)
+        DetailedEvent::new(self.entry.event, details).with_extras(self.extras)
     }
 
     pub(crate) const fn id(&self) -> i64 {
@@ -206,6 +212,19 @@ impl Stored {
         match self.operation().and_then(|it| it.kind.as_ref()) {
             Some(operation::Kind::Edited(edited)) => edited.content.as_ref(),
             _ => self.message()?.content.as_ref(),
+        }
+    }
+
+    /// The same with its extras.
+    pub(crate) fn whole_content(&self) -> Option<chat_proto::frame::Content> {
+        Some(join_content(self.content()?.clone(), &self.extras))
+    }
+
+    /// Applies a plain edit, deletion or reaction, unless this copy includes it. `extras` are those of the operation.
+    pub(crate) fn apply(&mut self, operation: &frame::Event, extras: &Extras, me: u64) {
+        let is_reaction = matches!(&operation.what, Some(What::Operation(it)) if matches!(it.kind, Some(operation::Kind::Reacted(_))));
+        if chat_wire::overlay::apply(&mut self.entry.event, operation, me) && !is_reaction {
+            self.extras.clone_from(extras);
         }
     }
 
@@ -270,9 +289,9 @@ pub(crate) struct Item {
     /// The event that it will become. It gets its client id before the first attempt, and its message id with SENT.
     #[prost(message, required, tag = "1")]
     pub(crate) stored: Stored,
-    /// The id of its file, until that is uploaded.
-    #[prost(fixed64, optional, tag = "2")]
-    pub(crate) upload: Option<u64>,
+    /// The ids of its last files, which are not uploaded yet.
+    #[prost(fixed64, repeated, packed = "false", tag = "2")]
+    pub(crate) uploads: Vec<u64>,
     /// The user's files that no message names once it is accepted.
     #[prost(string, repeated, tag = "3")]
     pub(crate) dropped_files: Vec<String>,

@@ -42,6 +42,7 @@ impl Db<'_> {
                 self.discard(row, &operation)?;
             }
         }
+        let waiting_extras = new.extras.clone();
         let version = archived.operations.last().copied();
         archived
             .reactors
@@ -50,6 +51,7 @@ impl Db<'_> {
             (new.entry.event.what, new.entry.event.edited_ms) =
                 (archived.entry.event.what, archived.entry.event.edited_ms);
             (new.entry.attachment, new.entry.problem) = (archived.entry.attachment, None);
+            new.extras = archived.extras;
         }
         if version > new.operations.last().copied() {
             (new.reactors, new.entry.event.reactions, new.operations) =
@@ -63,7 +65,7 @@ impl Db<'_> {
             .into_iter()
             .filter(|it| Some(it.event.msg_id) > version)
         {
-            apply(&mut new, operation, self.me);
+            apply(&mut new, operation, waiting_extras.clone(), self.me);
         }
         Ok(new)
     }

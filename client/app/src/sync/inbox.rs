@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chat_client::{DetailedEvent, EventDetails, Events, Incoming, State};
+use chat_client::{DetailedEvent, EventDetails, Events, Extras, Incoming, State};
 use chat_wire::frame::{PresenceState, event::What};
 use futures_util::FutureExt as _;
 
@@ -36,18 +36,18 @@ pub(super) async fn run(shared: &Shared, link: &Link, mut events: Events) -> Res
     let mut stored = cursor();
     client.ack(stored.inbox_seq);
     loop {
-        let first = tokio::time::timeout(IDLE_INTERVAL, events.recv_with_details())
+        let first = tokio::time::timeout(IDLE_INTERVAL, events.recv_with_extras())
             .await
             .ok()
             .flatten();
-        let waiting = std::iter::from_fn(|| events.recv_with_details().now_or_never().flatten());
+        let waiting = std::iter::from_fn(|| events.recv_with_extras().now_or_never().flatten());
         let batch = Vec::from_iter(first.into_iter().chain(waiting).take(BATCH_ITEMS));
         let reached = cursor();
         if !batch.is_empty() || reached != stored {
             shared.store.write(|db| {
-                batch
-                    .iter()
-                    .try_for_each(|(item, details)| store(db, link, &reached, item, *details))?;
+                batch.iter().try_for_each(|(item, details, extras)| {
+                    store(db, link, &reached, item, *details, extras)
+                })?;
                 // A new device has no cursor before its first session.
                 if reached == stored {
                     Ok(())
@@ -58,7 +58,7 @@ pub(super) async fn run(shared: &Shared, link: &Link, mut events: Events) -> Res
         }
         if batch
             .iter()
-            .any(|(item, _)| matches!(item, Incoming::Event(_)))
+            .any(|(item, ..)| matches!(item, Incoming::Event(_)))
         {
             client.ack(reached.inbox_seq);
         }
@@ -71,7 +71,7 @@ pub(super) async fn run(shared: &Shared, link: &Link, mut events: Events) -> Res
         if has_ended || !batch.is_empty() {
             batch
                 .into_iter()
-                .try_for_each(|(item, _)| signal(shared, item))?;
+                .try_for_each(|(item, ..)| signal(shared, item))?;
             shared.store.notify();
         }
         tokio::task::yield_now().await;
@@ -84,10 +84,11 @@ fn store(
     reached: &State,
     item: &Incoming,
     details: EventDetails,
+    extras: &Extras,
 ) -> Result<()> {
     match item {
         Incoming::Event(event) | Incoming::ChannelEvent(event) => {
-            db.store_event(DetailedEvent::new(event.clone(), details))
+            db.store_event(DetailedEvent::new(event.clone(), details).with_extras(extras.clone()))
         }
         Incoming::Connected(_) => db.set(PREVIEWS, &link.client.supports(PREVIEWS)),
         Incoming::Gap { .. } => db.store_gap(reached.generation, link.client.server_time_ms()),

@@ -13,9 +13,9 @@ use chat_client::{
     client::internal,
     media::{MediaError, Upload},
 };
-use chat_proto::frame::{Body, Send};
+use chat_proto::frame::{Body, Edit, Send};
 use chat_wire::{
-    frame::{self, content, event::What, mls_plaintext, operation::Kind, target::To},
+    frame::{self, event::What, mls_plaintext, operation::Kind, target::To},
     ids::{ClientId, GroupId},
 };
 use futures_util::FutureExt as _;
@@ -64,7 +64,15 @@ async fn send_next(shared: &Shared, uploading: &Mutex<()>, conversation: u64) ->
             return send_operation(shared, &link, &first).await;
         }
         let row = link.known_row(conversation).await?;
-        if let Some(id) = first.upload {
+        let check_support = |it: &Item| {
+            if row.is_encrypted || it.stored.extras.is_empty() {
+                Ok(())
+            } else {
+                internal::require_extras(&link.client)
+            }
+        };
+        check_support(&first)?;
+        if let Some(&id) = first.uploads.first() {
             let _turn = uploading.lock().await;
             let dismissed = shared
                 .store
@@ -84,7 +92,11 @@ async fn send_next(shared: &Shared, uploading: &Mutex<()>, conversation: u64) ->
             items.truncate(
                 items
                     .iter()
-                    .take_while(|it| it.upload.is_none() && it.stored.message().is_some())
+                    .take_while(|it| {
+                        it.uploads.is_empty()
+                            && it.stored.message().is_some()
+                            && check_support(it).is_ok()
+                    })
                     .count(),
             );
             send_messages(shared, &link, &row, &items).await
@@ -138,7 +150,9 @@ async fn send_messages(shared: &Shared, link: &Link, row: &Row, items: &[Item]) 
                 to: Some(to.clone()),
             }),
             after,
-            content: it.content,
+            content: it
+                .content
+                .map(|it| internal::join_content(it, &stored.extras)),
             reply_to: it.reply_to,
             mentions: it.mentions,
             silent: it.silent,
@@ -169,11 +183,11 @@ async fn send_operation(shared: &Shared, link: &Link, item: &Item) -> Result<()>
         .kind
         .ok_or_else(|| ChatError::invalid("the change needs a newer version of the SDK"))?
     {
-        Kind::Edited(it) => Body::Edit(frame::Edit {
+        Kind::Edited(it) => Body::Edit(Edit {
             op_id,
             conversation,
             msg_id,
-            content: it.content,
+            content: item.stored.whole_content(),
             mentions: it.mentions,
         }),
         Kind::Deleted(it) => Body::Delete(frame::Delete {
@@ -201,7 +215,12 @@ async fn send_operation(shared: &Shared, link: &Link, item: &Item) -> Result<()>
 /// The transaction that stores the MLS state after SENT also records the answer.
 async fn send_encrypted(shared: &Shared, link: &Link, row: &Row, item: &Item) -> Result<()> {
     let (group, mut device) = (GroupId(row.id), link.lock_group(row.id).await?);
-    let Some(Stored { entry, thread, .. }) = begin(shared, link, std::slice::from_ref(item))?.pop()
+    let Some(Stored {
+        entry,
+        thread,
+        extras,
+        ..
+    }) = begin(shared, link, std::slice::from_ref(item))?.pop()
     else {
         return Ok(());
     };
@@ -221,6 +240,7 @@ async fn send_encrypted(shared: &Shared, link: &Link, row: &Row, item: &Item) ->
                 attachment: entry.attachment,
             },
             thread,
+            extras,
         )
         .await;
     let Err(chat_e2ee::Error::NotJoined) = sent else {
@@ -241,11 +261,12 @@ async fn send_encrypted(shared: &Shared, link: &Link, row: &Row, item: &Item) ->
         .unwrap_or(Ok(()))
 }
 
-/// Uploads an item's file, or continues that. An encrypted copy is stored first, so that all parts have one key.
+/// Uploads an item's next file, or continues that. An encrypted copy is stored first, so that all parts have one key.
 async fn upload(shared: &Shared, link: &Link, row: &Row, item: &Item, id: u64) -> Result<()> {
     let (directory, store) = (&shared.directory, &shared.store);
     let lost = |error| ChatError::invalid(format!("the copy of the file cannot be read: {error}"));
-    let Some(content::Kind::Media(mut media)) = item.stored.kind().cloned() else {
+    let files = item.stored.files().into_iter().enumerate();
+    let Some((index, (mut media, mut key))) = files.rev().nth(item.uploads.len() - 1) else {
         return Err(ChatError::corrupt("a queued file has no message"));
     };
     let path = directory.upload(id, row.is_encrypted);
@@ -253,20 +274,21 @@ async fn upload(shared: &Shared, link: &Link, row: &Row, item: &Item, id: u64) -
         if media.size_bytes > chat_e2ee::ATTACHMENT_BYTES {
             return Err(ChatError::invalid("an encrypted file has at most 100 MiB"));
         }
-        if item.stored.entry.attachment.is_none() {
+        if key.is_none() {
             let plain = tokio::fs::read(directory.upload(id, false))
                 .await
                 .map_err(lost)?;
-            let (encrypted, key) = spawn_blocking(move || chat_e2ee::internal::seal(&plain))
+            let (encrypted, new_key) = spawn_blocking(move || chat_e2ee::internal::seal(&plain))
                 .await
                 .map_err(ChatError::invalid)??;
             // A file that does not fit must not end the session, which needs far less space.
             directory
                 .write_upload(id, true, &encrypted[..])
                 .map_err(ChatError::invalid)?;
-            store.write(|db| {
-                db.change_item(item.number(), |it| it.stored.entry.attachment = Some(key))
-            })?;
+            key = Some(new_key);
+            let file = (media.clone(), key.clone());
+            store
+                .write(|db| db.change_item(item.number(), |it| it.stored.set_file(index, file)))?;
         }
         Upload::file(path, "application/octet-stream")
     } else {
@@ -283,10 +305,8 @@ async fn upload(shared: &Shared, link: &Link, row: &Row, item: &Item, id: u64) -
     }
     store.write(|db| {
         db.change_item(item.number(), |item| {
-            if let Some(What::Message(message)) = &mut item.stored.entry.event.what {
-                message.content = Some(chat_client::Content::Media(media).into_frame());
-            }
-            item.upload = None;
+            item.stored.set_file(index, (media, key));
+            item.uploads.retain(|it| *it != id);
         })
     })
 }

@@ -3,7 +3,6 @@
 use chat_wire::{
     frame::{self, content::Kind, group_change::Kind as Change, operation},
     limits::MENTIONS_COUNTED,
-    overlay,
 };
 
 use crate::{
@@ -73,7 +72,7 @@ impl<'a> Renderer<'a> {
         };
         for item in changes {
             if item.failure.is_none() {
-                preview(&mut stored.entry.event, &item.stored, me);
+                preview(&mut stored, &item.stored, me);
             }
             if !item.is_sent && unsent.as_ref().is_none_or(|it| it.failure.is_none()) {
                 unsent = Some(outbox_item(&item));
@@ -86,6 +85,10 @@ impl<'a> Renderer<'a> {
                 (Content::Blocked, "")
             }
             _ => content(&stored),
+        };
+        let (fields, files) = match content {
+            Content::Text | Content::Media { .. } => (stored.extras.fields.clone(), stored.files()),
+            _ => Default::default(),
         };
         let nonzero = |id: i64| Some(id).filter(|it| *it != 0);
         let reaction = |it: &frame::Reaction| Reaction {
@@ -115,6 +118,8 @@ impl<'a> Renderer<'a> {
             edited_at: Some(event.edited_ms).filter(|it| *it != 0),
             reactions: event.reactions.iter().map(reaction).collect(),
             unsent,
+            fields,
+            more_files: files.iter().skip(1).map(|it| file_info(&it.0)).collect(),
         }))
     }
 
@@ -138,6 +143,7 @@ impl<'a> Renderer<'a> {
                 .is_group()
                 .then(|| group_kind(row.is_encrypted, row.is_channel)),
             name: row.name.clone(),
+            avatar_url: row.avatar_url.clone(),
             last,
             unread: row.unread,
             mentions: row.mentions.min(MENTIONS_COUNTED as u64),
@@ -167,7 +173,8 @@ pub(crate) const fn group_kind(is_encrypted: bool, is_channel: bool) -> GroupKin
 }
 
 /// Applies one of the user's operations, which the message may already include.
-fn preview(target: &mut frame::Event, change: &Stored, me: u64) {
+fn preview(stored: &mut Stored, change: &Stored, me: u64) {
+    let target = &mut stored.entry.event;
     match change.operation().and_then(|it| it.kind.as_ref()) {
         Some(operation::Kind::Deleted(it)) => {
             target.hidden |= !it.for_everyone;
@@ -189,7 +196,7 @@ fn preview(target: &mut frame::Event, change: &Stored, me: u64) {
         inbox_seq: target.as_of_seq + 1,
         ..change.entry.event.clone()
     };
-    overlay::apply(target, &event, me);
+    stored.apply(&event, &change.extras, me);
 }
 
 pub(crate) fn outbox_item(item: &Item) -> OutboxItem {
@@ -227,19 +234,12 @@ fn content(stored: &Stored) -> (Content, &str) {
             },
             "",
         ),
-        (Some(Kind::Media(it)), _) => {
-            let frame::Dimensions { width, height } = it.dimensions.unwrap_or_default();
-            let file = FileInfo {
-                name: it.name.clone(),
-                mime_type: it.mime_type.clone(),
-                size_bytes: it.size_bytes,
-                url: it.url.clone(),
-                width,
-                height,
-                duration_ms: it.duration_ms,
-            };
-            (Content::Media { file }, &it.caption)
-        }
+        (Some(Kind::Media(it)), _) => (
+            Content::Media {
+                file: file_info(it),
+            },
+            &it.caption,
+        ),
         _ => {
             let reason = stored
                 .entry
@@ -253,6 +253,19 @@ fn content(stored: &Stored) -> (Content, &str) {
                 "",
             )
         }
+    }
+}
+
+fn file_info(file: &frame::MediaReference) -> FileInfo {
+    let frame::Dimensions { width, height } = file.dimensions.unwrap_or_default();
+    FileInfo {
+        name: file.name.clone(),
+        mime_type: file.mime_type.clone(),
+        size_bytes: file.size_bytes,
+        url: file.url.clone(),
+        width,
+        height,
+        duration_ms: file.duration_ms,
     }
 }
 
@@ -271,6 +284,7 @@ fn notice(stored: &Stored, change: &frame::GroupChange) -> GroupNotice {
         },
         members: change.members.iter().cloned().map(Member::of).collect(),
         name: change.name.clone(),
+        avatar_url: stored.extras.avatar_url.clone(),
         added_devices: stored.entry.added.iter().map(|it| it.user).collect(),
         removed_devices: stored.entry.removed.iter().map(|it| it.user).collect(),
     }

@@ -4,6 +4,7 @@
 
 mod deletion;
 mod directory;
+mod extras;
 mod features;
 mod kills;
 mod model;

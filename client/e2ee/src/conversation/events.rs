@@ -3,6 +3,7 @@
 
 use std::mem::take;
 
+use chat_client::{Extras, client::internal::decode_plaintext};
 use chat_wire::frame::{
     self, MlsChange, MlsDevice, MlsPlaintext, content::Kind, event::What,
     group_change::Kind as Change, mls_plaintext,
@@ -12,7 +13,6 @@ use mls_rs::{
     error::MlsError,
     group::{CommitEffect, ContentType, ReceivedMessage, proposal::Proposal},
 };
-use prost::Message as _;
 
 use super::{Conversation, leaves, mls_id};
 use crate::{
@@ -39,10 +39,10 @@ fn missing_from(all: &[Leaf], other: &[Leaf]) -> Vec<Leaf> {
 }
 
 impl Conversation {
-    /// Processes the group's next message or change. An earlier event is ignored.
-    pub(crate) fn process(&mut self, keys: &Keys, mut event: frame::Event) {
+    /// Processes the group's next message or change, and returns the extras that it has decrypted. An earlier event is ignored.
+    pub(crate) fn process(&mut self, keys: &Keys, mut event: frame::Event) -> Option<Extras> {
         if event.msg_id <= self.state.msg_id {
-            return;
+            return None;
         }
         (self.state.msg_id, self.state.group_seq) = (event.msg_id, event.group_seq);
         // Only encrypted edits and reactions count.
@@ -65,17 +65,18 @@ impl Conversation {
         let result = match what {
             Some(What::Message(_)) if is_deleted => {
                 entry.event.deleted = true;
-                Ok(())
+                Ok(None)
             }
-            Some(What::Message(message)) => self.message(keys, message, &mut entry),
-            Some(What::GroupChange(change)) => self.change(keys, change, &mut entry),
-            Some(What::Operation(_)) | None => return,
+            Some(What::Message(message)) => self.message(keys, message, &mut entry).map(Some),
+            Some(What::GroupChange(change)) => self.change(keys, change, &mut entry).map(|()| None),
+            Some(What::Operation(_)) | None => return None,
         };
-        entry.problem = result.err().map(|error| error.to_string());
+        entry.problem = result.as_ref().err().map(ToString::to_string);
         self.state
             .sent
             .retain(|own| own.msg_id > entry.event.msg_id);
         self.entries.push(entry);
+        result.ok()?
     }
 
     fn message(
@@ -83,17 +84,17 @@ impl Conversation {
         keys: &Keys,
         message: frame::Message,
         entry: &mut Entry,
-    ) -> Result<(), Error> {
+    ) -> Result<Extras, Error> {
         self.has_message = true;
         let Some(Kind::Encrypted(encrypted)) = message.content.and_then(|it| it.kind) else {
             return Err(Error::invalid("the message is not encrypted"));
         };
         let mut own = self.state.sent.iter().chain(&self.state.unsent);
-        let plaintext = match own.find(|own| own.encrypted.as_ref() == Some(&encrypted)) {
+        let (plaintext, extras) = match own.find(|own| own.encrypted.as_ref() == Some(&encrypted)) {
             Some(own)
                 if own.id == message.client_msg_id && entry.event.sender == keys.me().user =>
             {
-                own.plaintext.clone()
+                (own.plaintext.clone(), own.extras.clone())
             }
             _ => self.decrypt(&encrypted, entry.event.sender)?,
         };
@@ -103,14 +104,14 @@ impl Conversation {
             mls_plaintext::What::Message(message) => What::Message(message),
             mls_plaintext::What::Operation(operation) => What::Operation(operation),
         });
-        Ok(())
+        Ok(extras)
     }
 
     fn decrypt(
         &mut self,
         encrypted: &frame::Encrypted,
         sender: u64,
-    ) -> Result<MlsPlaintext, Error> {
+    ) -> Result<(MlsPlaintext, Extras), Error> {
         if encrypted.epoch != self.state.epoch {
             // The server accepts only the current epoch, so this device has missed a commit.
             (self.mls, self.state.epoch) = (None, encrypted.epoch);
@@ -138,7 +139,7 @@ impl Conversation {
         };
         let is_sender = device_at(mls, opened.sender_index)?.user == sender;
         require(is_sender, "another user signed the message")?;
-        MlsPlaintext::decode(opened.data()).map_err(Error::invalid)
+        decode_plaintext(opened.data()).map_err(Error::invalid)
     }
 
     fn change(

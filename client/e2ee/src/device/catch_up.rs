@@ -62,11 +62,16 @@ impl Device {
         if let Some(What::GroupChange(_)) = what {
             self.reload_keys()?;
         }
-        let envelope = Envelope {
+        let mut envelope = Envelope {
             thread: detailed.details.thread,
             is_silent: matches!(what, Some(What::Message(message)) if message.silent),
+            ..Envelope::default()
         };
-        conversation.process(&self.keys, detailed.event);
+        // Of the extras that the server states, only a picture counts.
+        envelope.extras = conversation
+            .process(&self.keys, detailed.event)
+            .unwrap_or_default();
+        envelope.extras.avatar_url = detailed.extras.avatar_url;
         conversation
             .envelopes
             .resize(conversation.entries.len(), envelope);

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chat_client::{Client, DetailedEvent, HistoryFrom};
+use chat_client::{Client, DetailedEvent, Extras, HistoryFrom};
 use chat_wire::{
     frame::{self, event::What},
     ids::{ClientId, GroupId},
@@ -13,7 +13,7 @@ use super::Device;
 use crate::{
     Entry, Error,
     conversation::OwnMessage,
-    entry::fold,
+    entry::{Reactors, apply},
     keys::Keys,
     plaintext,
     storage::{Backend, Envelope, Storage},
@@ -105,16 +105,21 @@ impl Embedded {
             }
             next = page.next;
         }
-        let is_wanted = |it: &Entry| it.event.msg_id == msg_id;
-        let envelope = conversation
-            .entries
-            .iter()
-            .position(is_wanted)
-            .map(|at| conversation.envelopes[at]);
-        Ok(fold(conversation.entries, device.client.user())
-            .into_iter()
-            .find(is_wanted)
-            .zip(envelope))
+        let mut entries = conversation.entries.into_iter().zip(conversation.envelopes);
+        let Some((mut target, mut envelope)) = entries.find(|it| {
+            it.0.event.msg_id == msg_id && !matches!(it.0.event.what, Some(What::Operation(_)))
+        }) else {
+            return Ok(None);
+        };
+        let mut reactors = Reactors::new();
+        for (entry, Envelope { extras, .. }) in entries {
+            if matches!(&entry.event.what, Some(What::Operation(it)) if it.target == msg_id)
+                && apply(&mut target, &mut reactors, entry, device.client.user())
+            {
+                envelope.extras = extras;
+            }
+        }
+        Ok(Some((target, envelope)))
     }
 
     /// Sends a plaintext that has its id. After an error without a refusal, the caller must repeat this plaintext
@@ -124,12 +129,14 @@ impl Embedded {
         group: GroupId,
         plaintext: frame::MlsPlaintext,
         thread: i64,
+        extras: Extras,
     ) -> Result<frame::Sent, Error> {
         plaintext::check(&plaintext)?;
         let (mut conversation, device) = (self.0.load(group)?, &mut self.0);
         let own = OwnMessage {
             plaintext,
             thread,
+            extras,
             ..OwnMessage::default()
         };
         if conversation

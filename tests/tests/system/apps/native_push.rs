@@ -178,6 +178,18 @@ fn devices_are_notified_and_each_error_of_a_provider_has_its_effect() -> Result<
         assert_eq!(needed.json()["data"]["token"], "0770");
     }
     assert!(requests(&providers, "0770")[0].is_empty());
+
+    subscribe(&node, "finn", &both("f1f1"));
+    say("@server", "News", "finn", "Welcome");
+    until("the server's own message is delivered", || {
+        requests(&providers, "f1f1").iter().all(|it| !it.is_empty())
+    });
+    let [apns, fcm] = requests(&providers, "f1f1").map(|all| all[0].body.clone());
+    let shown = json!({"title": "News", "body": "Welcome"});
+    assert_eq!(
+        [&apns["aps"]["alert"], &fcm["message"]["notification"]],
+        [&shown; 2]
+    );
     Ok(())
 }
 

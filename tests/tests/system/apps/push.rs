@@ -267,6 +267,7 @@ fn devices_that_do_not_acknowledge_are_notified() {
         web(format!("{}/carol", service.url)),
     ));
 
+    apis[0].put("/users/alice", json!({"display_name": "Alice Adams"}));
     let mut quiet = message("alice", "bob", "quiet");
     quiet["silent"] = true.into();
     apis[0].post("/messages", quiet);
@@ -283,6 +284,7 @@ fn devices_that_do_not_acknowledge_are_notified() {
         ("aes128gcm", "86400")
     );
     let notification = decrypt(&browser, &pushed.body);
+    assert_eq!(notification["sender"]["display_name"], "Alice Adams");
     assert_eq!(
         (&notification["msg_id"], text(&notification["preview"])),
         (&sent["id"], &*"é".repeat(128))

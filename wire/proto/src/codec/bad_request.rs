@@ -266,9 +266,7 @@ mod tests {
         let id = [1, 2, 3, 4, 5, 6, 0x70, 8, 0x80, 10, 11, 12, 13, 14, 15, 16];
         let send = frame::Send {
             client_msg_id: id.to_vec().into(),
-            content: Some(frame::Content {
-                kind: Some(frame::content::Kind::Text("😀".into())),
-            }),
+            content: Some(frame::content::Kind::Text("😀".into()).into()),
             ..Default::default()
         };
         let mut bytes = Frame::new(9, Body::Send(send)).encode_to_vec();

@@ -7,9 +7,7 @@ use crate::{
 
 fn stored_event() -> Event {
     let message = frame::Message {
-        content: Some(frame::Content {
-            kind: Some(frame::content::Kind::Text("hi".into())),
-        }),
+        content: Some(frame::content::Kind::Text("hi".into()).into()),
         ..Default::default()
     };
     let header = Header {

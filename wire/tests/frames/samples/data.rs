@@ -4,6 +4,7 @@
 #![expect(clippy::too_many_lines, reason = "lists of literals")]
 
 mod apps;
+mod extras;
 mod mls;
 mod moderation;
 mod permissions;
@@ -55,9 +56,7 @@ fn msg_id(counter: u16) -> i64 {
 }
 
 fn text(text: &str) -> Option<Content> {
-    Some(Content {
-        kind: Some(content::Kind::Text(text.into())),
-    })
+    Some(content::Kind::Text(text.into()).into())
 }
 
 fn target(to: target::To) -> Option<Target> {
@@ -120,7 +119,10 @@ fn send(to: target::To, kind: content::Kind) -> Body {
         to: target(to),
         after: msg_id(0),
         abandons: Bytes::new(),
-        content: Some(Content { kind: Some(kind) }),
+        content: Some(Content {
+            extras: None,
+            kind: Some(kind),
+        }),
         reply_to: 0,
         mentions: Vec::new(),
         silent: false,
@@ -521,6 +523,7 @@ fn groups() -> Vec<(&'static str, Frame)> {
                     op_id: op_id.clone(),
                     group: group(),
                     name: "climbers".into(),
+                    avatar_url: None,
                 }),
             ),
         ),
@@ -659,6 +662,7 @@ pub(super) fn samples() -> BTreeMap<&'static str, Frame> {
         mls::all(),
         voice::all(),
         permissions::all(),
+        extras::all(),
         moderation::all(),
         threads::all(),
         apps::all(),

@@ -284,6 +284,7 @@ impl Directory {
             time,
             custom: None,
             permissions: Some(permissions),
+            avatar_url: None,
         })
     }
 }

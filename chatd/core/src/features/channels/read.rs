@@ -15,7 +15,7 @@ use super::message::ChannelHead;
 use crate::{
     access::{
         Actor, GroupAccess, Home, InGroup, Join, Reader, Stored, announced::Announced, authorize,
-        visible,
+        masks, visible,
     },
     conversation::{
         channel::{Index, MembersSeq, index_key, members_applied_key, members_sent_key},
@@ -247,7 +247,10 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
             let seen = Target::new(Log::Group(self.group), self.group.into(), seen);
             mentions = mentions::read::unread(self.store, &seen, self.user)?;
         }
+        let mut avatar = self.row.avatar.clone();
+        masks::of(self.store).avatar(&mut avatar)?;
         Ok(frame::Conversation {
+            avatar_url: keys::Avatar::url_of(avatar.as_ref()),
             conversation: self.group.0,
             name: String::from_utf8_lossy(&self.row.name).into_owned(),
             last_event,

@@ -40,7 +40,7 @@ fn create(node: &mut Node, members: &[&str], channel: bool) -> Result<frame::Gro
     let data = GroupData {
         external_id: Some("order-1042".into()),
         custom: Some(format!("{}", members.len())),
-        deletes_earlier_names: false,
+        ..GroupData::default()
     };
     let actor = Actor::new("default", "ann", &limits, &map, Level::SUPPORTED);
     match node.request(|origin| actor.group_op_with(frame, data, origin, [0; 16]))? {

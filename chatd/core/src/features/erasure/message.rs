@@ -151,4 +151,7 @@ pub struct GroupOfUser {
     /// Whether the user is still a member.
     #[prost(bool, tag = "3")]
     pub is_member: bool,
+    /// The picture that the user last saw. It is empty for a channel.
+    #[prost(string, tag = "80")]
+    pub avatar_url: String,
 }

@@ -104,6 +104,7 @@ fn groups(store: &impl ReadRows, user: UserId, after: u64) -> Result<Vec<GroupOf
         groups.push(GroupOfUser {
             group: group.0,
             name: String::from_utf8_lossy(&row.name).into_owned(),
+            avatar_url: keys::Avatar::url_of(row.avatar.as_ref()),
             is_member: store.get(&group::roster_key(group, user.key()))?.is_some()
                 || store.has(&membership_key(user, group))?,
         });

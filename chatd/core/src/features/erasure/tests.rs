@@ -244,9 +244,7 @@ impl Shards {
         };
         let kind = match verb {
             Verb::Edit => frame::operation::Kind::Edited(frame::Edited {
-                content: Some(frame::Content {
-                    kind: Some(frame::content::Kind::Text(text.into())),
-                }),
+                content: Some(frame::content::Kind::Text(text.into()).into()),
                 ..frame::Edited::default()
             }),
             Verb::React | Verb::Unreact => frame::operation::Kind::Reacted(frame::Reacted {

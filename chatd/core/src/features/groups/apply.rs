@@ -42,14 +42,14 @@ use crate::{
         changes::Changes,
         dedup::Attempt,
         effects::Answer,
-        keys::{Answered, MAX_VALUE_BYTES, OpAnswer, Values as _},
+        keys::{Answered, Avatar, MAX_VALUE_BYTES, OpAnswer, Values as _},
         number,
         outbox::{self, Outboxes},
         view::{Stepped, View, client_id, refuse, user},
     },
 };
 
-/// Encoded bytes of the members that one outbox entry names at most.
+/// Encoded bytes of the members and the picture in one outbox entry, at most.
 const NAMED_BYTES: usize = 3072;
 /// Members that one outbox entry removes at most: 9 bytes each.
 const LEFT_MEMBERS: usize = 64;
@@ -81,6 +81,7 @@ pub(crate) fn op(shard: &View<'_>, op: &GroupOp, changes: &mut Changes) -> Stepp
         if !op.by_server && !shard.has(&group::member_key(group, actor.key()))? {
             (state.external_id, state.custom, state.permissions) = Default::default();
             row.name.clear();
+            state.avatar_url.clear();
         }
         if digests::may_name_deleted_group(&row, &first) {
             state.name = String::from_utf8_lossy(&row.name).into_owned();
@@ -168,6 +169,7 @@ fn apply(
             }
             None => next(shard, &mut head, None, 0, changes)?,
         };
+        data::set_avatar(op, msg_id, &mut plan.row);
         let before = shards_of(&plan.row)?;
         let after = count(shard, &before, &plan)?;
         let destinations = before.keys().chain(after.keys()).copied().collect();
@@ -335,6 +337,7 @@ fn tell(
             left,
             group: found.group.0,
             encrypted: plan.row.is_encrypted(),
+            avatar: plan.row.avatar.clone().map(Box::new),
             earlier_before_id,
             ..GroupChanged::default()
         })
@@ -366,7 +369,8 @@ fn tell(
         }
         let mut push =
             |effect, body| outboxes.push(shard.context.shard, destination, effect, body, changes);
-        let mut joined = in_parts(joined);
+        let avatar_bytes = plan.row.avatar.as_ref().map_or(0, Avatar::encoded_len);
+        let mut joined = in_parts(joined, NAMED_BYTES - avatar_bytes);
         let last = joined.pop().unwrap_or_default();
         for more in joined {
             push(part(None, more, Vec::new()), None)?;
@@ -395,7 +399,9 @@ fn tell_of_channel(
     let (source, event) = (found.shard.context.shard, change.event.as_ref());
     let (seq, msg_id) = event.map_or((0, 0), |event| (event.group_seq, event.msg_id));
     let body = found.shard.body(found.group.0, MsgId(msg_id));
-    let joins = in_parts(joined).into_iter().map(|it| (it, Vec::new()));
+    let joins = in_parts(joined, NAMED_BYTES)
+        .into_iter()
+        .map(|it| (it, Vec::new()));
     let leaves = left
         .chunks(LEFT_MEMBERS)
         .map(|it| (Vec::new(), it.to_vec()));
@@ -417,12 +423,12 @@ fn tell_of_channel(
     Ok(())
 }
 
-fn in_parts(members: Vec<frame::Member>) -> Vec<Vec<frame::Member>> {
+fn in_parts(members: Vec<frame::Member>, most_bytes: usize) -> Vec<Vec<frame::Member>> {
     let mut parts: Vec<Vec<_>> = Vec::new();
     let mut bytes = usize::MAX;
     for member in members {
         let len = member.encoded_len() + 4;
-        if bytes.saturating_add(len) > NAMED_BYTES {
+        if bytes.saturating_add(len) > most_bytes {
             parts.push(Vec::new());
             bytes = 0;
         }
@@ -494,6 +500,7 @@ fn state(
         group: row.group,
         external_id: data.external_id,
         custom: data.custom,
+        avatar_url: Avatar::url_of(row.avatar.as_ref()),
         name: String::from_utf8_lossy(&op.name).into_owned(),
         members: op.members,
         my_role: op.role,

@@ -8,6 +8,7 @@ use crate::{
     conversation::group::GroupHead,
     features::mls::command::MlsOp,
     level::Feature,
+    shard::keys::Avatar,
 };
 
 /// The command that creates or changes a group. Creation is an operation on the group that
@@ -72,7 +73,7 @@ pub struct GroupOp {
     /// The removal is a step of the group's deletion.
     #[prost(bool, tag = "73")]
     pub deletes: bool,
-    /// What the backend sets beside the name.
+    /// What the operation sets beside the name.
     #[prost(message, optional, tag = "74")]
     pub data: Option<GroupData>,
     /// In an import, the lowest id of the change. Otherwise it is 0.
@@ -147,6 +148,9 @@ pub struct GroupChanged {
     /// The id of the change if those who join may read what precedes it, and otherwise 0.
     #[prost(int64, tag = "70")]
     pub earlier_before_id: i64,
+    /// The picture from now on, unless the group is a channel.
+    #[prost(message, optional, boxed, tag = "80")]
+    pub avatar: Option<Box<Avatar>>,
 }
 
 /// What makes the `joined` of a [`GroupChanged`] a complete list of members.
@@ -164,6 +168,11 @@ pub struct CompleteList {
 }
 
 impl GroupOp {
+    /// The picture that the operation sets, which is empty for a removal.
+    pub(crate) fn avatar_url(&self) -> Option<&str> {
+        self.data.as_ref()?.avatar_url.as_deref()
+    }
+
     pub(crate) fn deletes_earlier_names(&self) -> bool {
         self.data
             .as_ref()
@@ -187,6 +196,7 @@ impl GroupOp {
             .filter(move |_| adds || reason.is_some());
         let all = [("group_name", &*self.name)]
             .into_iter()
+            .chain(self.avatar_url().map(|it| ("group_avatar_url", it)))
             .chain(reason)
             .chain(members.map(|it| ("member", &*it.name)));
         all.filter(|(_, text)| !text.is_empty() && !self.by_server)
@@ -217,6 +227,7 @@ impl GroupOp {
             moderation,
             directory,
             import,
+            self.avatar_url().map(|_| Feature::Extras),
             (self.is_checked
                 || self.deletes_earlier_names()
                 || self.permissions.is_some_and(|it| it.moderate != 0))
@@ -228,7 +239,7 @@ impl GroupOp {
     }
 }
 
-/// What the backend sets of a group beside its name.
+/// What an operation sets of a group beside its name. Users can set only the picture.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct GroupData {
     /// The app's own id, in a creation. It cannot change.
@@ -240,6 +251,9 @@ pub struct GroupData {
     /// The renaming deletes all names that the group has had.
     #[prost(bool, tag = "3")]
     pub deletes_earlier_names: bool,
+    /// Replaces the picture. An empty URL removes it.
+    #[prost(string, optional, tag = "4")]
+    pub avatar_url: Option<String>,
 }
 
 /// The id of a group's change that is part of an import, which follows the group's newest event. It is `None`

@@ -3,7 +3,7 @@
 use chat_proto::{
     error::{Code, Refusal},
     ids::GroupId,
-    limits::GROUP_CUSTOM_BYTES,
+    limits::{AVATAR_URL_BYTES, GROUP_CUSTOM_BYTES},
 };
 
 use super::command::GroupData;
@@ -13,7 +13,11 @@ use crate::{
 };
 
 /// The operation with the data, if there is any. A creation with an id of the app is addressed to that id's group.
-pub(crate) fn with_data(mut op: GroupOp, data: GroupData) -> Result<GroupOp, Refusal> {
+pub(crate) fn with_data(mut op: GroupOp, mut data: GroupData) -> Result<GroupOp, Refusal> {
+    match &data.avatar_url {
+        Some(url) => check::plain_text("avatar_url", url, AVATAR_URL_BYTES)?,
+        None => data.avatar_url = op.avatar_url().map(str::to_owned),
+    }
     if let Some(id) = &data.external_id {
         check::name("external_id", id)?;
         op.group = GroupId::of_external(&op.app, id).0;

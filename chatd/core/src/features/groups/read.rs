@@ -12,7 +12,7 @@ use crate::{
         erasure, family,
     },
     shard::{
-        keys::{self, Values as _},
+        keys::{self, Avatar, Values as _},
         view::{Stepped, refuse},
     },
     store::{Key, ReadRows, Row, Unreadable},
@@ -31,6 +31,7 @@ pub(crate) fn state(
     Ok(frame::GroupState {
         external_id: data.external_id,
         custom: data.custom,
+        avatar_url: Avatar::url_of(row.avatar.as_ref()),
         group: group.id.0,
         name: String::from_utf8_lossy(&row.name).into_owned(),
         members: group.row.members,

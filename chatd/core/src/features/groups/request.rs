@@ -6,11 +6,11 @@ use chat_proto::{
     error::{Code, Refusal},
     frame::{self, Body, group_change::Kind as Change},
     ids::{ConversationId, GroupId, UserId},
-    limits::Limits,
+    limits::{AVATAR_URL_BYTES, Limits},
 };
 use prost::Message as _;
 
-use super::command::GroupOp;
+use super::command::{GroupData, GroupOp};
 use crate::{
     command::sanction::{SanctionChange, check_reason},
     conversation::permissions,
@@ -75,8 +75,9 @@ pub(crate) fn group_op(
     let (op_id, group, (change, name, members)) = match frame {
         Body::GroupCreate(create) => return group_create(create, identity, limits),
         Body::GroupUpdate(it) => {
-            check::name("name", &it.name)?;
-            (it.op_id, it.group, (Change::Renamed, it.name, Vec::new()))
+            let change;
+            (change, details.data) = check_update(&it)?;
+            (it.op_id, it.group, (change, it.name, Vec::new()))
         }
         Body::GroupAdd(it) => (
             it.op_id,
@@ -144,6 +145,19 @@ pub(crate) fn group_op(
     };
     details.group = check::group("group", group)?.0;
     op(&op_id, details, change, name, members, identity, limits)
+}
+
+/// The kind of a GROUP_UPDATE, and its picture.
+fn check_update(update: &frame::GroupUpdate) -> Result<(Change, Option<GroupData>), Refusal> {
+    check::plain_text("avatarUrl", update.avatar_url(), AVATAR_URL_BYTES)?;
+    let data = update.avatar_url.clone().map(|url| GroupData {
+        avatar_url: Some(url),
+        ..GroupData::default()
+    });
+    if data.is_some() && update.name.is_empty() {
+        return Ok((Change::Unspecified, data));
+    }
+    check::name("name", &update.name).map(|()| (Change::Renamed, data))
 }
 
 /// The command that deletes a group and removes these members, of whom there may be none.
@@ -289,6 +303,7 @@ pub(crate) fn group_change(op: &GroupOp) -> frame::GroupChange {
         mls: None,
         permissions: op.permissions,
         deleted: op.deletes,
+        avatar_url: op.avatar_url().map(str::to_owned),
     }
 }
 

@@ -56,9 +56,7 @@ fn import(
         |id| (ConversationId(id), ""),
     );
     let message = frame::Message {
-        content: Some(frame::Content {
-            kind: Some(Kind::Text(text.into())),
-        }),
+        content: Some(Kind::Text(text.into()).into()),
         ..Default::default()
     };
     let checked = importer.message(
@@ -89,7 +87,7 @@ fn as_import(node: &mut Node, name: &str, frame: Body) -> Result<(), Code> {
             GroupData {
                 external_id,
                 custom: None,
-                deletes_earlier_names: false,
+                ..GroupData::default()
             },
             origin,
             [0; 16],

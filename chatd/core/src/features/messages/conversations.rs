@@ -186,7 +186,10 @@ fn entries(
         (
             last,
             Conversation {
-                name, encrypted, ..
+                name,
+                encrypted,
+                avatar,
+                ..
             },
         ),
     ) in events.into_iter().zip(names).enumerate()
@@ -217,6 +220,7 @@ fn entries(
             channel: false,
             group_seq: 0,
             encrypted,
+            avatar_url: keys::Avatar::url_of(avatar.as_ref()),
         });
     }
     Ok(entries)

@@ -224,6 +224,7 @@ pub(crate) fn send(ex: &mut Exchange<'_>, send: frame::Send) {
 fn submit(ex: &mut Exchange<'_>, claimed: Option<ClientId>, send: frame::Send) -> Served {
     ex.begin(None)?;
     let has_feature = match check::encrypted(&send) {
+        _ if check::has_extras(send.content.as_ref()) => ex.session.check_feature(Feature::Extras),
         _ if send.thread != 0 => ex.session.check_feature(Feature::Threads),
         Some(_) => ex.session.check_feature(Feature::Encryption),
         None => Ok(()),

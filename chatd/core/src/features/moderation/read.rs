@@ -7,6 +7,7 @@ use chat_proto::{
     frame::{self, event::What},
     ids::{ConversationId, GroupId, MsgId, UserId},
     limits::EVENT_BATCH_BYTES,
+    limits::MESSAGE_FILES,
     overlay::placeholder,
 };
 use prost::Message as _;
@@ -213,12 +214,13 @@ pub(crate) fn evidence(
     } else {
         return Ok(Bytes::new());
     };
-    if let Some(frame::content::Kind::Media(media)) =
-        content.as_ref().and_then(|it| it.kind.as_ref())
+    if let Some(content) = &content
         && has_feature(store, Feature::OwnCopies)?
     {
-        let files = [&media.url, &media.thumbnail_url]
-            .into_iter()
+        let files = content
+            .files()
+            .take(MESSAGE_FILES)
+            .flat_map(|it| [&it.url, &it.thumbnail_url])
             .filter_map(|it| find_address(it));
         report.files = files.map(|it| it.to_string()).collect();
     }

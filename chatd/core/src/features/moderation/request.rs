@@ -31,8 +31,11 @@ pub(crate) fn report(ex: &mut Exchange<'_>, frame: frame::Report) -> Served {
         conversation: check::conversation(frame.conversation)?.0,
     };
     let mut body = Bytes::new();
-    if let Some(content) = frame.content {
+    if let Some(mut content) = frame.content {
+        // The author has chosen the extras, and must not be able to prevent the report with them.
+        let extras = content.extras.take();
         check::content(Some(&content))?;
+        content.extras = extras.filter(|_| ex.session.has(Feature::Extras));
         if content.encoded_len() > ex.limits().content_bytes as usize {
             return Err(Refusal::new(
                 Code::ContentTooLarge,

@@ -1,5 +1,6 @@
 //! Tests moderation through sessions.
 
+mod extras;
 mod limits;
 mod texts;
 
@@ -115,9 +116,7 @@ fn last_error(node: &Node, session: SessionId) -> frame::Error {
 }
 
 fn text(text: &str) -> frame::Content {
-    frame::Content {
-        kind: Some(Kind::Text(text.into())),
-    }
+    Kind::Text(text.into()).into()
 }
 
 fn reports(node: &mut Node) -> Vec<ShownReport> {
@@ -590,9 +589,7 @@ fn a_report_keeps_no_file_of_a_third_user() {
         ..Default::default()
     };
     let send = frame::Send {
-        content: Some(frame::Content {
-            kind: Some(Kind::Media(media)),
-        }),
+        content: Some(Kind::Media(media).into()),
         ..send_to(&mut node, group, "")
     };
     let id = bob.write(&mut node, Body::Send(send)).unwrap().msg_id;

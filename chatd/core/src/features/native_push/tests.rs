@@ -6,7 +6,7 @@ use chat_proto::{
 };
 
 use crate::{
-    access::notification::find_native_app,
+    access::notification::find_app,
     command::settings::Settings,
     fixtures::{
         simulated::{team::Team, users::Op},
@@ -75,13 +75,14 @@ fn only_a_native_token_at_feature_level_4_selects_the_credentials_of_an_app() {
         (3, phone.clone(), ""),
         (4, PushTarget::default(), ""),
         (4, phone, "default"),
+        (5, PushTarget::default(), "default"),
     ] {
         let mut world = World::with(Settings {
             level,
             ..World::new(1).settings
         });
         world.attach(&bob, 1, None);
-        let found = find_native_app(world.store_of(bob.user()), bob.user(), &[target]);
+        let found = find_app(world.store_of(bob.user()), bob.user(), &[target]);
         assert_eq!(found.unwrap(), app);
     }
 }

@@ -43,7 +43,8 @@ pub(crate) fn serve(ex: &mut Exchange<'_>, frame: Body) {
 
 fn submit(ex: &mut Exchange<'_>, conversation: u64, operation: &frame::Operation) -> Served {
     let salt = ex.session.salt();
-    ex.begin(match operation.kind {
+    ex.begin(match &operation.kind {
+        Some(Kind::Edited(it)) if check::has_extras(it.content.as_ref()) => Feature::Extras,
         Some(Kind::Pinned(_)) => Feature::Pins,
         _ => Feature::Edits,
     })?;

@@ -83,6 +83,7 @@ fn restricted(team: &mut Team, action: &str, allowed: Allowed, own: i64) -> Body
                 op_id,
                 group,
                 name: "x".into(),
+                avatar_url: None,
             }),
         ),
         "role" => (

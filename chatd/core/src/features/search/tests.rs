@@ -176,9 +176,7 @@ fn filters_select_the_conversation_the_sender_and_files() {
         caption: "The budget".into(),
         ..Default::default()
     };
-    let content = Some(frame::Content {
-        kind: Some(frame::content::Kind::Media(file)),
-    });
+    let content = Some(frame::content::Kind::Media(file).into());
     let send = frame::Send {
         content,
         ..send_to(node, group, "")
@@ -265,7 +263,7 @@ fn scans_merge_a_memtable_of_several_batches_over_the_older_rows() {
     let (user, last) = (UserId(1), 3 * ROWS as u64);
     let kind = Some(frame::content::Kind::Text("tea".into()));
     let message = frame::Message {
-        content: Some(frame::Content { kind }),
+        content: Some(frame::Content { kind, extras: None }),
         ..Default::default()
     };
     let body = body::seal_short(body::SCHEME_MESSAGE, &message.encode_to_vec());

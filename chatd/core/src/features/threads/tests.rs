@@ -298,7 +298,7 @@ fn encrypted_threads_and_pins_agree_with_history_during_and_after_a_block() {
         }));
         let send = frame::Send {
             thread,
-            content: Some(frame::Content { kind }),
+            content: Some(frame::Content { kind, extras: None }),
             ..send_to(node, conversation, "")
         };
         let msg_id = who.write(node, Body::Send(send)).unwrap().msg_id;

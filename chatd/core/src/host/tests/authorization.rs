@@ -371,6 +371,7 @@ fn body(node: &mut Node, kind: &str, group: u64) -> Body {
             op_id,
             group,
             name: "renamed".into(),
+            avatar_url: None,
         }),
         "group_add" => Body::GroupAdd(frame::GroupAdd {
             op_id,

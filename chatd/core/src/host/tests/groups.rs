@@ -159,6 +159,7 @@ fn roles_rename_leave_and_lists() {
             op_id,
             group,
             name: "new".into(),
+            avatar_url: None,
         })
     };
     let body = rename(op_id(&mut node));

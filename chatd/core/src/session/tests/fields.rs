@@ -16,7 +16,10 @@ fn bad_sends(node: &mut Node) -> Vec<(frame::Send, Code)> {
         )
     };
     let content = |kind| frame::Send {
-        content: Some(frame::Content { kind: Some(kind) }),
+        content: Some(frame::Content {
+            extras: None,
+            kind: Some(kind),
+        }),
         ..good.clone()
     };
     let custom = frame::Custom {

@@ -99,6 +99,32 @@ pub struct Conversation {
     /// The id of the change that wrote the row, or 0 before feature level 4.
     #[prost(int64, tag = "60")]
     pub since_id: i64,
+    /// The picture of a group that is no channel.
+    #[prost(message, optional, tag = "80")]
+    pub avatar: Option<Avatar>,
+}
+
+/// A group's picture. It is erased with the messages of the user who has set it.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct Avatar {
+    /// It is never empty.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub url: Bytes,
+    /// The user who has set it, or 0 for the backend.
+    #[prost(fixed64, tag = "2")]
+    pub set_by: u64,
+    /// The id of that change.
+    #[prost(int64, tag = "3")]
+    pub set_id: i64,
+}
+
+impl Avatar {
+    /// The URL as frames have it, which is empty without a picture.
+    pub(crate) fn url_of(avatar: Option<&Self>) -> String {
+        avatar.map_or_else(String::new, |it| {
+            String::from_utf8_lossy(&it.url).into_owned()
+        })
+    }
 }
 
 /// The first answer to a client id, stored for deduplication.

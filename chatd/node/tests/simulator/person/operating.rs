@@ -112,9 +112,7 @@ impl Person {
             (pending.id.clone(), pending.conversation, pending.msg_id);
         let body = match pending.act.clone() {
             Act::Edit(text) => {
-                let content = Some(frame::Content {
-                    kind: Some(content::Kind::Text(text)),
-                });
+                let content = Some(content::Kind::Text(text).into());
                 Body::Edit(frame::Edit {
                     op_id,
                     conversation,

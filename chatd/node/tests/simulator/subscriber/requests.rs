@@ -11,7 +11,7 @@ const LONG_BYTES: usize = 9_000;
 
 fn text(bytes: usize) -> Option<frame::Content> {
     let kind = Some(frame::content::Kind::Text("c".repeat(bytes)));
-    Some(frame::Content { kind })
+    Some(frame::Content { kind, extras: None })
 }
 
 const fn history(conversation: u64, from: From) -> Body {

@@ -30,9 +30,7 @@ pub(super) async fn send_secret(cluster: &Driven<'_>, from: &str, to: To) -> i64
     let send = frame::Send {
         client_msg_id: cluster.id(),
         to: Some(frame::Target { to: Some(to) }),
-        content: Some(frame::Content {
-            kind: Some(content::Kind::Text(SECRET.into())),
-        }),
+        content: Some(content::Kind::Text(SECRET.into()).into()),
         ..frame::Send::default()
     };
     match cluster.act("default", from, Body::Send(send)).await {

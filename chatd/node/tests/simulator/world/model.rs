@@ -38,9 +38,9 @@ mod steps;
 mod threads;
 
 /// The seeds of a test run. Together they take every step, and the last ones add the rarest steps and orders.
-const SEEDS: [u64; 30] = [
-    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 18, 69, 77, 1086, 1114, 1221, 1231, 1243, 2004, 2046, 2109,
-    2117, 2226, 2318, 2379, 2399, 3053, 3275, 8309,
+const SEEDS: [u64; 33] = [
+    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 18, 69, 77, 500, 501, 502, 1086, 1114, 1221, 1231, 1243,
+    2004, 2046, 2109, 2117, 2226, 2318, 2379, 2399, 3053, 3275, 8309,
 ];
 /// The number of steps of a run.
 const STEPS: usize = 90;
@@ -161,7 +161,8 @@ impl Play<'_> {
         let is_finalized = self.is_finalized;
         let steps = steps::ALL
             .iter()
-            .filter(|it| is_finalized || it.is_before_upgrade);
+            .filter(|it| is_finalized || it.is_before_upgrade)
+            .filter(|it| it.name != steps::SET_PICTURE || self.has_extras());
         let weighted: Vec<_> = steps
             .flat_map(|it| std::iter::repeat_n(it, it.weight))
             .collect();

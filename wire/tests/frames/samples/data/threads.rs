@@ -16,7 +16,7 @@ pub(super) fn all() -> Vec<(&'static str, Frame)> {
         msg_id: REPLY,
         sender: alice(),
         what: Some(frame::event::What::Message(frame::Message {
-            content: Some(frame::Content { kind }),
+            content: Some(frame::Content { kind, extras: None }),
             reply_to: ROOT,
             thread: ROOT,
             ..Default::default()

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use chat_proto::{
     error::Code,
     frame,
-    ids::{GroupId, UserId},
+    ids::{GroupId, MsgId, UserId},
 };
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
     rows::directory::{self, Data},
     shard::{
         changes::Changes,
-        keys::Values as _,
+        keys::{Avatar, Values as _},
         listing::list_entry,
         view::{Stepped, View, refuse},
     },
@@ -64,6 +64,17 @@ pub(crate) fn store_data(
     Ok(())
 }
 
+/// Gives a group the picture that its change with this id sets.
+pub(crate) fn set_avatar(op: &GroupOp, id: MsgId, row: &mut Group) {
+    if let Some(url) = op.avatar_url() {
+        row.avatar = (!url.is_empty()).then(|| Avatar {
+            url: url.to_owned().into(),
+            set_by: if op.by_server { 0 } else { op.actor },
+            set_id: id.0,
+        });
+    }
+}
+
 /// The group that already has the app's id of a creation. It must have been created with the same members, or
 /// have exactly those now.
 pub(crate) fn find_existing(shard: &View<'_>, op: &GroupOp) -> Stepped<Option<(Permit, Group)>> {
@@ -80,11 +91,13 @@ pub(crate) fn find_existing(shard: &View<'_>, op: &GroupOp) -> Stepped<Option<(P
         Some(row) if !row.is_deleted => {}
         _ => return Ok(None),
     }
+    let mut home = Home::load(shard, id)?;
+    home.mask(shard)?;
     let (permit, access) = authorize(
         shard,
         Actor::reader(UserId(0), &op.app),
         InGroup::Read,
-        Home::load(shard, id)?,
+        home,
     )?;
     let (data, members) = (
         shard

@@ -49,6 +49,7 @@ pub(crate) fn open_outboxes(
     } else if op.deletes && !row.is_deleted {
         (row.is_deleted, row.deleted_through, row.sanctions) = (true, through, 0);
         row.name.clear();
+        row.avatar = None;
         for (key, _) in shard.range(&keys::all(group.key(), family::SANCTION, &[], usize::MAX))? {
             changes.delete(key);
         }

@@ -74,7 +74,9 @@ pub(super) fn send_list(
     outboxes: &mut Outboxes,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let mut parts = members.chunks(MEMBERS_PER_ENTRY).peekable();
+    // A picture can take half of an entry.
+    let per_entry = MEMBERS_PER_ENTRY / if row.avatar.is_some() { 2 } else { 1 };
+    let mut parts = members.chunks(per_entry).peekable();
     let mut first = 0;
     loop {
         let listed = parts.next().unwrap_or_default();
@@ -92,6 +94,7 @@ pub(super) fn send_list(
             joined: listed.iter().map(named).collect(),
             group: row.group,
             encrypted: row.is_encrypted(),
+            avatar: row.avatar.clone().map(Box::new),
             list: Some(CompleteList {
                 first,
                 last,

@@ -61,14 +61,14 @@ pub(crate) fn group_change(
     }
     let name = Bytes::copy_from_slice(change.name.as_bytes());
     let named = if change.joined.is_empty() && change.left.is_empty() {
-        // A new name, a role or a commit.
+        // A new name or picture, a role or a commit.
         let blockers = blockers_of_actor(shard, change, &members)?;
         let named = members
             .keys()
             .copied()
             .filter(|it| !blockers.contains(it))
             .collect();
-        if !blockers.is_empty() && is_rename(shard.context.body) {
+        if !blockers.is_empty() && sets_name_or_picture(shard.context.body) {
             members.retain(|inbox, _| !blockers.contains(inbox));
         }
         named
@@ -87,6 +87,7 @@ pub(crate) fn group_change(
         let value = changes.encode(&Conversation {
             name,
             encrypted: change.encrypted,
+            avatar: change.avatar.as_deref().cloned(),
             since_id,
         });
         for inbox in named {
@@ -122,11 +123,13 @@ fn blockers_of_actor(
     Ok(blockers)
 }
 
-fn is_rename(sealed: &Bytes) -> bool {
+fn sets_name_or_picture(sealed: &Bytes) -> bool {
     let change = body::open(sealed)
         .ok()
         .and_then(|it| frame::GroupChange::decode(it.content).ok());
-    change.is_some_and(|it| it.kind() == frame::group_change::Kind::Renamed)
+    change.is_some_and(|it| {
+        it.kind() == frame::group_change::Kind::Renamed || it.avatar_url.is_some()
+    })
 }
 
 fn joined_inboxes(joined: &[Member], members: &BTreeMap<InboxKey, UserId>) -> Vec<InboxKey> {

@@ -33,7 +33,7 @@ use crate::{
     },
     rows::{erasure::load_erased, policy::Right},
     shard::{
-        keys::Values as _,
+        keys::{Avatar, Values as _},
         profile::names,
         view::{Stepped, View, refuse, user},
     },
@@ -88,6 +88,7 @@ pub(crate) fn plan(found: &GroupRequest<'_>, home: Home) -> Stepped<(Permit, Pla
             InGroup::ResetEncryption
         }
         Ok(Kind::Unspecified) if op.permissions.is_some() => InGroup::Configure,
+        Ok(Kind::Unspecified) if op.avatar_url().is_some() => InGroup::Rename,
         _ => InGroup::Commit,
     };
     let actor = Actor {
@@ -126,6 +127,10 @@ pub(crate) fn plan(found: &GroupRequest<'_>, home: Home) -> Stepped<(Permit, Pla
                 ..plan
             })
         }
+        Ok(Kind::Unspecified) if action == InGroup::Rename => Ok(Plan {
+            idle: op.avatar_url() == Some(&Avatar::url_of(same.row.avatar.as_ref())),
+            ..same
+        }),
         Ok(Kind::Unspecified) if op.mls.is_some() => Ok(Plan { idle: true, ..same }),
         _ => refuse(
             Code::Unsupported,

@@ -167,7 +167,7 @@ fn keep_files(
     changes: &mut Changes,
 ) -> Stepped<Vec<String>> {
     /// The addresses must fit in the report's row.
-    const MAX_FILES: usize = 16;
+    const MAX_FILES: usize = 32;
     let mut files = report.files.clone();
     files.retain(|it| !kept.contains(it) && find_address(it).is_some_and(|it| it.user == author.0));
     files.truncate(MAX_FILES - kept.len());

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Each such field, and a request that has `rude` in it. `cnVkZQ==` is that word in base64.
-const PUBLIC: [(&str, &str); 18] = [
+const PUBLIC: [(&str, &str); 21] = [
     ("Content.text", r#""send":{SEND{"text":"rude"}}"#),
     (
         "Content.text",
@@ -40,12 +40,24 @@ const PUBLIC: [(&str, &str); 18] = [
         "MediaReference.thumbnail_url",
         r#""send":{SEND{"media":{"url":"u","thumbnailUrl":"rude"}}}"#,
     ),
+    (
+        "Extras.fields",
+        r#""send":{SEND{"text":"t","extras":{"fields":"{\"a\":\"rude\"}"}}}"#,
+    ),
+    (
+        "Extras.more_files",
+        r#""send":{SEND{"media":{"url":"u"},"extras":{"moreFiles":[{"url":"rude"}]}}}"#,
+    ),
     ("Custom.type", r#""send":{SEND{"custom":{"type":"rude"}}}"#),
     (
         "Custom.data",
         r#""send":{SEND{"custom":{"type":"t","data":"cnVkZQ=="}}}"#,
     ),
     ("React.emoji", r#""react":{TARGET"emoji":"so rude"}"#),
+    (
+        "GroupUpdate.avatar_url",
+        r#""groupUpdate":{CHANGE"avatarUrl":"rude"}"#,
+    ),
     ("GroupUpdate.name", r#""groupUpdate":{CHANGE"name":"rude"}"#),
     (
         "GroupAdd.members MlsCommit.add_members",

@@ -316,7 +316,7 @@ fn a_queued_notification_shows_the_edited_text() {
     let (mut world, msg_id) = waiting();
     let kind = Some(frame::content::Kind::Text("new".into()));
     let edited = frame::operation::Kind::Edited(frame::Edited {
-        content: Some(frame::Content { kind }),
+        content: Some(frame::Content { kind, extras: None }),
         ..frame::Edited::default()
     });
     operate(&mut world, Verb::Edit, msg_id, Some(edited));

@@ -162,6 +162,10 @@ impl Play<'_> {
                 continue;
             };
             let group = &model.groups[at];
+            // In an encrypted group, a member who blocks the author of a change keeps the earlier picture.
+            if group.members.contains_key(&who) && !group.is_encrypted() {
+                model.check_picture(group, &entry.avatar_url);
+            }
             let sent = model
                 .messages
                 .iter()
@@ -258,6 +262,7 @@ impl Play<'_> {
                 let owed = of.shown_permissions();
                 assert_eq!(state.permissions, owed, "model: the permissions of {group}");
                 of.check_data(state);
+                self.model.check_picture(of, &state.avatar_url);
                 state.group_seq
             }
             Err(code) if !is_member => {
@@ -577,6 +582,7 @@ impl Play<'_> {
                 seen.insert(Fact::Conversation(listed.group));
                 seen.extend(facts::in_title(listed.group, &listed.name));
                 seen.extend(facts::in_bytes(listed.name.as_bytes()));
+                seen.extend(facts::in_bytes(listed.avatar_url.as_bytes()));
                 queries.push(Query::Written {
                     group: GroupId(listed.group),
                     user,

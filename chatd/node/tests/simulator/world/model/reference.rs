@@ -21,6 +21,8 @@ pub(super) enum Secret {
     Title(usize),
     /// The custom data of the group with this index.
     Custom(usize),
+    /// A picture of the group with this index, and who has set it unless the backend has.
+    Picture(usize, Option<Who>),
     Profile(Who),
     /// A file, account data, a device's name or a key package.
     Private(Who),
@@ -79,6 +81,8 @@ pub(super) struct Group {
     /// The members with whom it was created under that id.
     pub(super) founders: BTreeSet<Who>,
     pub(super) custom: Option<Marker>,
+    /// The picture that was set last, even if it is erased.
+    pub(super) picture: Option<Marker>,
 }
 
 impl Group {
@@ -98,6 +102,7 @@ impl Group {
             external_id: "",
             founders: BTreeSet::new(),
             custom: None,
+            picture: None,
         }
     }
 

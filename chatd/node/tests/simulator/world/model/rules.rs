@@ -74,6 +74,7 @@ impl Model {
                     && knows(at)
                     && who.is_none_or(is_member)
             }),
+            Secret::Picture(at, _) => knows(at) && !self.must_be_purged(marker),
             Secret::Reason(of) => who == Some(of),
             Secret::Profile(of) => exists(&of) && self.accounts[of].profile == Some(marker),
             Secret::Private(of) => who == Some(of) && self.accounts[of].private.contains(&marker),
@@ -378,6 +379,10 @@ impl Model {
             Secret::Name(id) => self.accounts[self.account_of(id).unwrap()].erased == Some(true),
             Secret::Title(at) => self.groups.get(at).is_some_and(|it| it.is_deleted),
             Secret::Custom(_) => false,
+            Secret::Picture(at, by) => {
+                self.groups[at].is_deleted
+                    || by.is_some_and(|it| self.accounts[it].erased == Some(true))
+            }
             Secret::Token(_) if self.moved_tokens.contains(&marker) => false,
             Secret::Profile(of)
             | Secret::Private(of)

@@ -17,9 +17,12 @@ fn is_match(search: &frame::Search, event: &frame::Event) -> bool {
     let Some(What::Message(message)) = &event.what else {
         return false;
     };
-    let Some(content::Kind::Text(text)) = message.content.as_ref().and_then(|it| it.kind.as_ref())
-    else {
-        return false;
+    let text = match message.content.as_ref().map(|it| (&it.kind, &it.extras)) {
+        Some((Some(content::Kind::Text(text)), _)) => text.clone(),
+        Some((Some(content::Kind::Media(first)), Some(extras))) => {
+            format!("{} {}", extras.more_files[0].name, first.caption)
+        }
+        _ => return false,
     };
     let (text, query) = (text.trim_end().to_lowercase(), search.query.to_lowercase());
     let occurs = |term: &str| {

@@ -15,6 +15,7 @@ use crate::world::driven::Task;
 
 mod accounts;
 mod directory;
+mod extras;
 mod groups;
 mod import;
 mod messages;
@@ -54,7 +55,9 @@ const fn old(name: &'static str, weight: usize, take: Take) -> Step {
     }
 }
 
-pub(super) static ALL: [Step; 52] = [
+pub(super) const SET_PICTURE: &str = "set a picture";
+
+pub(super) static ALL: [Step; 53] = [
     old("send directly", 12, |it| Box::pin(it.send_directly())),
     old("send to a group", 16, |it| Box::pin(it.send_to_group())),
     old("edit", 8, |it| Box::pin(it.edit())),
@@ -111,6 +114,7 @@ pub(super) static ALL: [Step; 52] = [
         Box::pin(it.create_again())
     }),
     step("set custom data", 3, |it| Box::pin(it.set_custom())),
+    step(SET_PICTURE, 60, |it| Box::pin(it.set_picture())),
     step("import a direct message", 14, |it| {
         Box::pin(it.import_directly())
     }),

@@ -139,7 +139,7 @@ impl Play<'_> {
         let data = GroupData {
             external_id: Some(external_id.into()),
             custom: custom.map(|it| it.to_string()),
-            deletes_earlier_names: false,
+            ..GroupData::default()
         };
         let id = imported_ms.map_or(MsgId(0), |it| MsgId::imported(it - 500, 0));
         let answer = self.act_with(app, &name_of(&owner), create, data, id).await;
@@ -188,7 +188,7 @@ impl Play<'_> {
         let data = GroupData {
             external_id: None,
             custom: Some(custom.to_string()),
-            deletes_earlier_names: false,
+            ..GroupData::default()
         };
         let answer = self
             .act_with(group.app, "@server", change, data, MsgId(0))

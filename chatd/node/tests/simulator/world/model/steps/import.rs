@@ -47,7 +47,7 @@ impl Play<'_> {
         };
         let kind = Some(content::Kind::Text(imported.text.to_string()));
         let message = frame::Message {
-            content: Some(frame::Content { kind }),
+            content: Some(frame::Content { kind, extras: None }),
             mentions,
             thread: imported.root.map_or(0, |it| model.messages[it].id),
             ..frame::Message::default()

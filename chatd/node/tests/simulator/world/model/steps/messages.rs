@@ -21,8 +21,10 @@ impl Play<'_> {
         self.long_texts += usize::from(is_long);
         let padding = " ".repeat(if is_long { LONG_TEXT_BYTES } else { 0 });
         let words = self.chance.pick(&search::TEXTS);
-        let kind = Some(content::Kind::Text(format!("{marker} {words}{padding}")));
-        frame::Content { kind }
+        if self.has_extras() && self.chance.permille(600) {
+            return self.content_with_extras(marker, format!("{words}{padding}"));
+        }
+        content::Kind::Text(format!("{marker} {words}{padding}")).into()
     }
 
     /// The ids that a text mentions. Each account is among them with the given chance.
@@ -108,9 +110,7 @@ impl Play<'_> {
             to: Some(frame::Target { to: Some(to) }),
             content: Some(match epoch {
                 0 => text,
-                _ => frame::Content {
-                    kind: Some(encrypted),
-                },
+                _ => encrypted.into(),
             }),
             mentions,
             thread: root.map_or(0, |it| self.model.messages[it].id),

@@ -36,7 +36,7 @@ const FIRST_HOOK: u64 = 200;
 
 fn text_of(marker: Marker) -> frame::Content {
     let kind = Some(content::Kind::Text(marker.to_string()));
-    frame::Content { kind }
+    frame::Content { kind, extras: None }
 }
 
 /// The answer to a request that something refuses with a code, given the answer that it gets otherwise.

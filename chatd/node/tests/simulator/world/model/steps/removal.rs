@@ -206,7 +206,7 @@ impl Play<'_> {
         let send = Body::Send(frame::Send {
             client_msg_id: cluster.id(),
             to: Some(frame::Target { to }),
-            content: Some(frame::Content { kind }),
+            content: Some(frame::Content { kind, extras: None }),
             ..frame::Send::default()
         });
         cluster.act("ballast", &name, send).await.unwrap();
