@@ -7,6 +7,7 @@ pub(crate) mod channel_index;
 pub(crate) mod departures;
 pub(crate) mod fact;
 pub mod group;
+pub(crate) mod heads;
 pub(crate) mod hidings;
 pub(crate) mod history;
 pub(crate) mod imported;

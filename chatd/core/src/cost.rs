@@ -14,6 +14,9 @@
 //! | CONVERSATIONS that is ranked | 200 more |
 //! | THREAD, PINS, THREADS | as HISTORY, with 20 an entry of THREADS |
 //! | SEARCH | as HISTORY + 1 for each 128 entries scanned, or + 256 if more follow |
+//! | UNREAD | 150 + 1 a conversation + 5 a channel |
+//! | UNREAD_THREADS | as THREADS + 10 a shard asked + 1 a thread examined |
+//! | REACTIONS | as HISTORY |
 //! | PIN, THREAD_MARK | as REACT, and 100 |
 //! | PRESENCE_SUBSCRIBE | 50 + 2 a user |
 //! | TYPING | 20 to a user; to a group 20 + 5 a member |
@@ -61,6 +64,10 @@ const SEND_AT_ONCE: u32 = 25;
 const NOTHING_DONE: u32 = 25;
 /// The fixed cost of a read.
 pub(crate) const READ: u32 = 50;
+/// The advance charge for UNREAD.
+pub(crate) const UNREAD: u32 = 100;
+/// The cost of asking one shard for unread threads.
+pub(crate) const SHARD_ASKED: u32 = 10;
 const TYPING: u32 = 20;
 const MEMBER_NAMED: u32 = 40;
 const SHORT_NAME: usize = 16;

@@ -42,6 +42,7 @@ pub mod scan;
 pub(crate) mod screening;
 pub mod search;
 pub mod threads;
+pub(crate) mod unread;
 pub mod voice;
 
 use accounts::command::AccountChange;
@@ -49,7 +50,7 @@ use bytes::Bytes;
 use chat_proto::{
     codec::{self, Encoding},
     frame::{self, Body},
-    ids::{GroupId, UserId},
+    ids::{ConversationId, GroupId, UserId},
     limits::EVENT_BATCH_BYTES,
 };
 
@@ -76,6 +77,7 @@ use crate::{
 };
 
 /// Passes a client's frame to its feature.
+#[expect(clippy::too_many_lines, reason = "one pattern for each kind of frame")]
 pub(crate) fn serve(ex: &mut Exchange<'_>, frame: Body) -> Served {
     match frame {
         Body::Send(send) => messages::request::send(ex, send),
@@ -107,6 +109,9 @@ pub(crate) fn serve(ex: &mut Exchange<'_>, frame: Body) -> Served {
         Body::Thread(get) => threads::request::page(ex, get)?,
         Body::ThreadMark(mark) => threads::request::mark(ex, mark)?,
         Body::Pins(get) => pins::request::list(ex, get)?,
+        Body::Unread(_) => unread::request::total(ex)?,
+        Body::UnreadThreads(get) => threads::request::list_unread(ex, &get)?,
+        Body::Reactions(get) => operations::request::list_reactors(ex, get)?,
         Body::Block(block) => blocks::request::block(ex, block)?,
         Body::Blocked(get) => blocks::request::list(ex, &get)?,
         Body::Devices(_) => accounts::request::devices(ex)?,
@@ -168,6 +173,9 @@ pub(crate) fn serve(ex: &mut Exchange<'_>, frame: Body) -> Served {
         | Body::ThreadsPage(_)
         | Body::ThreadPage(_)
         | Body::PinsPage(_)
+        | Body::UnreadTotal(_)
+        | Body::UnreadThreadsPage(_)
+        | Body::ReactionsPage(_)
         | Body::Done(_) => ex
             .session
             .unexpected("only servers send such a frame", ex.out),
@@ -215,7 +223,7 @@ pub(crate) fn read_inbox(
     ranker: Option<&ranking::read::Ranker>,
 ) -> Stepped<ReadAnswer> {
     authorize(rows, Actor::owner(user), UseInbox, user)?;
-    let (cursor, limit) = match *read {
+    let (only, cursor, limit) = match *read {
         Read::History {
             conversation,
             from,
@@ -264,20 +272,60 @@ pub(crate) fn read_inbox(
         Read::Account(ref read) => {
             return accounts::read::read(rows, user, read).map(ReadAnswer::Page);
         }
-        Read::Conversations { ref cursor, limit } => (cursor, limit),
-        Read::Ranked { limit } => (&Bytes::new(), limit),
+        Read::Unread => return Ok(ReadAnswer::Part(unread::read::count_inbox(rows, user)?)),
+        Read::UnreadThreads(query) => {
+            let part = threads::unread::find_in_inbox(rows, user, query)?;
+            return Ok(ReadAnswer::Part(part));
+        }
+        Read::FoundThreads(ref found) => {
+            let page =
+                threads::unread::complete_page(rows, user, found.clone(), Space::new(encoding))?;
+            return Ok(ReadAnswer::Page(Body::UnreadThreadsPage(page)));
+        }
+        Read::Reactions {
+            conversation,
+            ref query,
+        } => {
+            let of = Transcript::of_inbox(rows, user, conversation)?;
+            if let Some(part) = operations::read::redirect(&of, query)? {
+                return Ok(ReadAnswer::Part(part));
+            }
+            let page = operations::read::list_reactors(&of, query)?;
+            return Ok(ReadAnswer::Page(Body::ReactionsPage(page)));
+        }
+        Read::Selected {
+            ref only,
+            ref cursor,
+            limit,
+        } => (&only[..], cursor, limit),
+        Read::Conversations { ref cursor, limit } => (&[][..], cursor, limit),
+        Read::Ranked { limit } => (&[][..], &Bytes::new(), limit),
     };
+    list_conversations(rows, user, only, cursor, limit, encoding, ranker)
+}
+
+/// The inbox's share of a page of CONVERSATIONS.
+fn list_conversations(
+    rows: &impl ReadRows,
+    user: UserId,
+    only: &[ConversationId],
+    cursor: &Bytes,
+    limit: u32,
+    encoding: Encoding,
+    ranker: Option<&ranking::read::Ranker>,
+) -> Stepped<ReadAnswer> {
     let measure =
         |it: &frame::Conversation| messages::conversations::conversation_len(encoding, it);
     let mut page = messages::conversations::conversations(
         rows,
         user,
+        only,
         cursor,
         limit as usize,
         EVENT_BATCH_BYTES,
         measure,
     )?;
-    let mut part = channels::parts::without_channels(rows, user, cursor, limit, &mut page)?;
+    let mut part = channels::parts::without_channels(rows, user, only, cursor, limit, &mut page)?;
     match (ranker, &mut part) {
         (None, _) => {}
         (Some(ranker), Some(Part::Inbox { page, .. })) => ranker.rank_part(rows, user, page)?,
@@ -344,6 +392,10 @@ pub(crate) fn read_group(
             page
         }
         GroupRead::Search { .. } => unreachable!("a search has a lookup of its own"),
+        GroupRead::Reactions(ref query) => {
+            let of = Transcript::of_group(rows, &access, actor.user);
+            Body::ReactionsPage(operations::read::list_reactors(&of, query)?)
+        }
         GroupRead::MlsDevices => Body::MlsDevicesPage(mls::read::devices(rows, &access)?),
         GroupRead::History {
             from,
@@ -397,6 +449,12 @@ pub(crate) fn read_part(
             Part::Profiles(accounts::read::profiles(rows, actor.app, users)?)
         }
         PartRead::Channels(list) => Part::Channels(channels::read::list(rows, actor, list)?),
+        PartRead::Unread(channels) => {
+            Part::Unread(unread::read::count_channels(rows, actor, channels)?)
+        }
+        PartRead::Threads(query) => {
+            Part::Threads(threads::unread::find_in_groups(rows, actor, *query)?)
+        }
     })
 }
 

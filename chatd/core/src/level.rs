@@ -95,6 +95,8 @@ pub enum Feature {
     ImportedAuthors,
     /// Stored last-seen times.
     LastSeen,
+    /// Single conversations, the unread total, unread threads and who has reacted.
+    Lookups,
     /// Users act on the messages of their own inbox, and reports keep those messages with their files.
     OwnCopies,
     /// Mutes, permissions and the hook cover every text that others can read.
@@ -178,6 +180,7 @@ impl Feature {
             | Self::Checksums
             | Self::Extras
             | Self::ImportedAuthors
+            | Self::Lookups
             | Self::Outlines
             | Self::OwnCopies
             | Self::Previews
@@ -193,6 +196,7 @@ impl Feature {
             Capability::E2ee => Self::Encryption,
             Capability::Edits => Self::Edits,
             Capability::Extras => Self::Extras,
+            Capability::Lookups => Self::Lookups,
             Capability::Media => Self::Media,
             Capability::Moderation => Self::Moderation,
             Capability::Permissions => Self::Permissions,

@@ -4,6 +4,7 @@
 mod between_shards;
 pub(crate) mod parts;
 pub mod restriction;
+pub mod unread;
 pub mod verdict;
 pub mod voice;
 

@@ -172,7 +172,13 @@ impl ToNode {
                 | ToSession::Replaced
                 | ToSession::Close(_) => 6,
                 ToSession::Part { part, .. }
-                    if matches!(**part, Part::AskInbox(_) | Part::Report { .. }) =>
+                    if !matches!(
+                        **part,
+                        Part::AskHome { .. }
+                            | Part::Inbox { .. }
+                            | Part::Channels(_)
+                            | Part::Profiles(_)
+                    ) =>
                 {
                     9
                 }

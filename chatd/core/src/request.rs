@@ -475,10 +475,11 @@ impl Request {
             } => {
                 let (units, feature) = read.describe();
                 It {
-                    list_bytes: if let Read::Outline(it) = read {
-                        it.bytes()
-                    } else {
-                        0
+                    list_bytes: match read {
+                        Read::Outline(it) => it.bytes(),
+                        Read::FoundThreads(it) => it.bytes(),
+                        Read::Selected { only, .. } => size_of_val(&**only),
+                        _ => 0,
                     },
                     content_bytes: if let Read::Evidence { body, .. } = read {
                         body.len()
@@ -506,6 +507,8 @@ impl Request {
                 let (rows, feature) = match read {
                     PartRead::Profiles(users) => (users.len(), Feature::Accounts),
                     PartRead::Channels(list) => (2 * list.channels.len(), Feature::Channels),
+                    PartRead::Unread(channels) => (channels.len(), Feature::Lookups),
+                    PartRead::Threads(query) => (query.limit as usize, Feature::Lookups),
                 };
                 It::new(origin, user, ForSession, cost::page(rows, 0)).needs(feature)
             }

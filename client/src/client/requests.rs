@@ -173,10 +173,11 @@ impl Client {
         limit: u32,
     ) -> Result<frame::ConversationsPage, RequestError> {
         let ranked = false;
-        self.conversations_page(frame::ConversationsGet {
+        self.conversations_page(chat_proto::frame::ConversationsGet {
             cursor,
             limit,
             ranked,
+            only: Vec::new(),
         })
         .await
     }
@@ -194,10 +195,11 @@ impl Client {
         limit: u32,
     ) -> Result<frame::ConversationsPage, RequestError> {
         let (cursor, ranked) = (Bytes::new(), true);
-        self.conversations_page(frame::ConversationsGet {
+        self.conversations_page(chat_proto::frame::ConversationsGet {
             cursor,
             limit,
             ranked,
+            only: Vec::new(),
         })
         .await
     }
@@ -213,10 +215,11 @@ impl Client {
         limit: u32,
         ranked: bool,
     ) -> Result<MentionsPage, RequestError> {
-        let get = Body::Conversations(frame::ConversationsGet {
+        let get = Body::Conversations(chat_proto::frame::ConversationsGet {
             cursor,
             limit,
             ranked,
+            only: Vec::new(),
         });
         let Body::ConversationsPage(page) = self.ask_with(Capability::Mentions, get).await? else {
             return Err(RequestError::UnexpectedAnswer);
@@ -231,7 +234,7 @@ impl Client {
 
     async fn conversations_page(
         &self,
-        get: frame::ConversationsGet,
+        get: chat_proto::frame::ConversationsGet,
     ) -> Result<frame::ConversationsPage, RequestError> {
         match self.ask(Body::Conversations(get)).await? {
             Body::ConversationsPage(page) => Ok(page.into()),

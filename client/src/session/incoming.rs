@@ -84,14 +84,19 @@ impl Session {
                 | Body::ThreadsPage(_)
                 | Body::ThreadPage(_)
                 | Body::PinsPage(_)
+                | Body::UnreadThreadsPage(_)
+                | Body::ReactionsPage(_)
                 | Body::MarksPage(_)),
             ) => {
                 self.bulk_due += 1;
                 self.answered(req, body, out);
             }
-            Some(body @ (Body::GroupState(_) | Body::AppPermissions(_) | Body::Done(_))) => {
-                self.answered(req, body, out)
-            }
+            Some(
+                body @ (Body::GroupState(_)
+                | Body::AppPermissions(_)
+                | Body::UnreadTotal(_)
+                | Body::Done(_)),
+            ) => self.answered(req, body, out),
             // A frame of a later version, or one that only clients send.
             other => tracing::debug!(?other, "ignored an unknown frame"),
         }

@@ -24,6 +24,7 @@ from rules import (  # noqa: F401
     importing,
     inbox,
     liveness,
+    lookups,
     media,
     moderation,
     opening,

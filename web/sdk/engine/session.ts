@@ -31,6 +31,8 @@ const BULK_PAGES: Body["case"][] = [
   "threadsPage",
   "threadPage",
   "pinsPage",
+  "unreadThreadsPage",
+  "reactionsPage",
 ];
 /** The capabilities of requests. They are checked here, because a repeated request can reach an older server. */
 const NEEDS: Partial<Record<string, string>> = {
@@ -40,11 +42,15 @@ const NEEDS: Partial<Record<string, string>> = {
   threadMark: "threads",
   pin: "pins",
   pins: "pins",
+  unread: "lookups",
+  unreadThreads: "lookups",
+  reactions: "lookups",
 };
 
 function neededCapability(body: BodyInit): string | undefined {
   if ((body.case === "send" || body.case === "edit") && body.value.content?.extras) return "extras";
   if (body.case === "groupUpdate" && body.value.avatarUrl !== undefined) return "extras";
+  if (body.case === "conversations" && body.value.only?.length) return "lookups";
   return body.case === "send" && body.value.thread ? "threads" : NEEDS[body.case ?? ""];
 }
 

@@ -87,6 +87,8 @@ capability_types! {
     Previews = "previews",
     /// The app's own fields and several files in a message, and the pictures of groups.
     Extras = "extras",
+    /// Single conversations, the unread total, unread threads and who has reacted.
+    Lookups = "lookups",
     /// Asks for a read-only session. WELCOME never lists it, because a client may announce all that WELCOME lists.
     ReadOnly = "read_only",
 }

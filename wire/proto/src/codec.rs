@@ -192,6 +192,11 @@ fn with_known_names(mut frame: Frame) -> Frame {
                 .flat_map(|it| &mut it.last_reply)
                 .for_each(event);
         }
+        Some(Body::UnreadThreadsPage(page)) => page
+            .threads
+            .iter_mut()
+            .filter_map(|it| it.thread.as_mut()?.last_reply.as_mut())
+            .for_each(event),
         Some(Body::PinsPage(page)) => page
             .pins
             .iter_mut()

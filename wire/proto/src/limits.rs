@@ -91,6 +91,10 @@ pub const ENCRYPTED_GROUP_DEVICES: usize = 250;
 pub const HANDSHAKE_BYTES: usize = 192 * 1024;
 /// The `scheme` of encrypted content that is an MLS message.
 pub const SCHEME_MLS: u32 = 1;
+/// Conversations in `only` of one CONVERSATIONS request.
+pub const CONVERSATIONS_A_REQUEST: u32 = 100;
+/// The conversations other than channels that UNREAD counts, the most recent first.
+pub const CONVERSATIONS_COUNTED: usize = 10_000;
 /// Users in one PROFILES request.
 pub const PROFILES_A_REQUEST: u32 = 100;
 /// Longest display name, in bytes.

@@ -39,6 +39,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("Report", "moderation"),
     ("Search", "search"),
     ("ThreadsGet", "threads"),
+    ("UnreadGet", "lookups"),
 ];
 
 fn page(name: &str) -> PathBuf {
@@ -281,6 +282,16 @@ fn the_limits_in_the_page_are_those_of_the_code() {
             "channels of a user that are followed",
             limits::CHANNELS_LISTED as u64,
             "further ones get no heads and no unread count",
+        ),
+        (
+            "conversations in `only`",
+            limits::CONVERSATIONS_A_REQUEST.into(),
+            "LIMIT_EXCEEDED",
+        ),
+        (
+            "conversations that UNREAD counts",
+            limits::CONVERSATIONS_COUNTED as u64,
+            "older ones do not count",
         ),
         (
             "users in a PROFILES request",

@@ -1,5 +1,6 @@
 //! The position of a page of history, and the space that is left in it.
 
+use bytes::Bytes;
 use chat_proto::{
     codec::{self, Encoding},
     frame,
@@ -39,6 +40,11 @@ codec_enum!(ChannelFrom {
     2 = After(msg_id),
     3 = AfterSeq(seq),
 });
+
+/// The cursor of a list that is ordered by two numbers.
+pub(crate) fn cursor_at(high: u64, low: u64) -> Bytes {
+    [high.to_be_bytes(), low.to_be_bytes()].concat().into()
+}
 
 /// A page of history that is being filled.
 pub(crate) struct Page<'a> {

@@ -7,6 +7,7 @@ pub(crate) mod outline;
 pub(crate) mod read;
 pub(crate) mod request;
 mod rows;
+pub(crate) mod unread;
 
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ mod everything;
 mod fair_queue;
 mod groups;
 mod leader_changes;
+mod lookups;
 mod memory;
 mod noisy_neighbours;
 mod piggybacking;

@@ -9,12 +9,17 @@ use chat_proto::{
     ids::{ConversationId, GroupId, MsgId, ShardId, UserId},
 };
 
+use super::unread::{FoundThreads, OutlinedReply, ThreadQuery};
 use crate::{
     codec::{codec_enum, codec_protobuf, codec_struct},
     command::report::Report,
     conversation::page::ChannelFrom,
     placement::map::ShardMap,
 };
+
+/// The bytes after which one home adds no entry to its part of a list. All homes answer at once, and their
+/// parts must fit into the session's mailbox together.
+pub(crate) const PART_BYTES: usize = 32 * 1024;
 
 /// One shard's share of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +28,10 @@ pub enum PartRead {
     Profiles(Vec<UserId>),
     /// The conversation list's entries for channels whose home is the shard.
     Channels(ChannelList),
+    /// The unread total of channels whose home is the shard, each with the user's read mark.
+    Unread(Vec<(GroupId, MsgId)>),
+    /// The unread threads of groups whose home is the shard.
+    Threads(ThreadQuery),
 }
 
 /// Channels of a user, and the page of the conversation list that is wanted.
@@ -40,13 +49,6 @@ impl ChannelList {
     /// The read of each home that has some of the channels.
     #[must_use]
     pub fn by_home(&self, map: &ShardMap) -> Vec<(ShardId, PartRead)> {
-        let mut by_home: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
-        for channel in &self.channels {
-            by_home
-                .entry(map.shard_of(channel.0.key()))
-                .or_default()
-                .push(*channel);
-        }
         let read = |channels| {
             PartRead::Channels(Self {
                 channels,
@@ -54,11 +56,38 @@ impl ChannelList {
                 limit: self.limit,
             })
         };
-        by_home
-            .into_iter()
-            .map(|(home, channels)| (home, read(channels)))
-            .collect()
+        split_by_home(map, &self.channels, read)
     }
+}
+
+/// Builds a read for each home that has some of the channels.
+pub(crate) fn split_by_home(
+    map: &ShardMap,
+    channels: &[(GroupId, MsgId)],
+    read: impl Fn(Vec<(GroupId, MsgId)>) -> PartRead,
+) -> Vec<(ShardId, PartRead)> {
+    let mut by_home: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
+    for channel in channels {
+        by_home
+            .entry(map.shard_of(channel.0.key()))
+            .or_default()
+            .push(*channel);
+    }
+    by_home
+        .into_iter()
+        .map(|(home, channels)| (home, read(channels)))
+        .collect()
+}
+
+/// A page of the reactions to a message that is wanted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReactionQuery {
+    pub(crate) msg_id: MsgId,
+    /// Empty for all.
+    pub(crate) emoji: String,
+    /// The lowest user id in the page, and how many emoji of that user are skipped.
+    pub(crate) from: (u64, u64),
+    pub(crate) limit: u32,
 }
 
 /// A page of conversations from one shard.
@@ -77,13 +106,6 @@ pub struct Outline {
     pub(crate) page: frame::Body,
     /// The newest replies of each thread in the page, newest first.
     pub(crate) replies: Vec<Vec<OutlinedReply>>,
-}
-
-/// A reply as its group's home knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct OutlinedReply {
-    pub(crate) id: MsgId,
-    pub(crate) is_deleted: bool,
 }
 
 impl Outline {
@@ -128,6 +150,35 @@ pub enum Part {
     Channels(SortedPage),
     /// The answer to [`PartRead::Profiles`].
     Profiles(frame::ProfilesPage),
+    /// The unread total of the inbox, to which the homes of channels add theirs.
+    InboxUnread {
+        /// The total so far.
+        total: frame::UnreadTotal,
+        /// The conversations that were read for it.
+        examined: u32,
+        /// Each channel that counts, with the user's read mark.
+        channels: Vec<(GroupId, MsgId)>,
+    },
+    /// The answer to [`PartRead::Unread`].
+    Unread(frame::UnreadTotal),
+    /// The unread threads of direct conversations, to which the homes of groups add theirs.
+    DirectThreads {
+        /// The threads so far.
+        found: FoundThreads,
+        /// What the homes are asked.
+        query: ThreadQuery,
+        /// The user's groups, or `None` if they are so many that all shards are asked.
+        groups: Option<Vec<GroupId>>,
+    },
+    /// The answer to [`PartRead::Threads`].
+    Threads(FoundThreads),
+    /// The user reads this message from its group's log, so the home has its reactions.
+    ReactionsAtHome {
+        /// The group or channel.
+        group: GroupId,
+        /// What the home is asked.
+        query: ReactionQuery,
+    },
 }
 
 impl Part {
@@ -136,7 +187,9 @@ impl Part {
     pub fn bytes(&self) -> usize {
         use prost::Message as _;
         match self {
-            Self::AskHome { .. } => 0,
+            Self::AskHome { .. } | Self::Unread(_) | Self::ReactionsAtHome { .. } => 0,
+            Self::InboxUnread { channels, .. } => size_of_val(&**channels),
+            Self::DirectThreads { found, .. } | Self::Threads(found) => found.bytes(),
             Self::Report { body, .. } => body.len(),
             Self::AskInbox(outline) => outline.bytes(),
             Self::Inbox { page, .. } | Self::Channels(page) => page.page.encoded_len(),
@@ -148,13 +201,15 @@ impl Part {
 codec_struct! {
     ChannelList { channels, cursor, limit }
     SortedPage { page, orders }
+    ReactionQuery { msg_id, emoji, from, limit }
     Outline { conversation, page, replies }
-    OutlinedReply { id, is_deleted }
 }
 
 codec_enum!(PartRead {
     1 = Profiles(users),
     2 = Channels(list),
+    3 = Unread(channels),
+    4 = Threads(query),
 });
 
 codec_enum!(Part {
@@ -164,9 +219,18 @@ codec_enum!(Part {
     4 = Profiles(page),
     5 = AskInbox(outline),
     6 = Report { report, body },
+    7 = InboxUnread { total, examined, channels },
+    8 = Unread(total),
+    9 = DirectThreads { found, query, groups },
+    10 = Threads(found),
+    11 = ReactionsAtHome { group, query },
 });
 
-codec_protobuf!(frame::ConversationsPage, frame::ProfilesPage);
+codec_protobuf!(
+    frame::ConversationsPage,
+    frame::ProfilesPage,
+    frame::UnreadTotal
+);
 
 /// Sorts the items that have a rank among themselves. The others keep their places.
 pub(crate) fn permute<T: Default>(items: &mut [T], rank: impl Fn(&T) -> Option<usize>) {

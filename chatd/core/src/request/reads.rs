@@ -14,7 +14,10 @@ use crate::{
     cost,
     features::{accounts::message::AccountRead, search::message::Search},
     level::Feature,
-    message::parts::Outline,
+    message::{
+        parts::{Outline, ReactionQuery},
+        unread::{FoundThreads, ThreadQuery},
+    },
 };
 
 /// Reads at the user's shard.
@@ -47,6 +50,28 @@ pub enum Read {
         cursor: Bytes,
         /// Entries at most.
         limit: u32,
+    },
+    /// CONVERSATIONS with `only`.
+    Selected {
+        /// The conversations that are wanted, each once.
+        only: Vec<ConversationId>,
+        /// Opaque; empty for the first page.
+        cursor: Bytes,
+        /// Entries at most.
+        limit: u32,
+    },
+    /// UNREAD: the total of unread messages.
+    Unread,
+    /// UNREAD_THREADS: the inbox's part of a page.
+    UnreadThreads(ThreadQuery),
+    /// Completes a page of unread threads.
+    FoundThreads(FoundThreads),
+    /// REACTIONS: who has reacted to a message.
+    Reactions {
+        /// The conversation of the message.
+        conversation: ConversationId,
+        /// The message and the page.
+        query: Box<ReactionQuery>,
     },
     /// A read of the user's account.
     Account(AccountRead),
@@ -146,6 +171,8 @@ pub enum GroupRead {
         /// Those that have ended at this time are left out.
         now_ms: u64,
     },
+    /// REACTIONS of a message that the member reads from the group's log.
+    Reactions(Box<ReactionQuery>),
     /// MLS_DEVICES: the devices of an encrypted group.
     MlsDevices,
     /// HISTORY: a page of a channel's log, or of a group's messages from before the reader's join.
@@ -180,6 +207,16 @@ impl Read {
         match *self {
             Self::History { limit, .. } => (page(limit), None),
             Self::Conversations { limit, .. } => (page(limit.saturating_mul(2)), None),
+            Self::Selected { ref only, .. } => {
+                (cost::page(4 * only.len(), 0), Some(Feature::Lookups))
+            }
+            Self::Unread => (cost::UNREAD, Some(Feature::Lookups)),
+            Self::UnreadThreads(query) => (page(query.limit), Some(Feature::Lookups)),
+            Self::FoundThreads(ref it) => (
+                cost::page(it.count_unchecked(), it.bytes()),
+                Some(Feature::Lookups),
+            ),
+            Self::Reactions { ref query, .. } => (page(query.limit), Some(Feature::Lookups)),
             Self::Ranked { limit } => (cost::ranked_page_asked(limit), Some(Feature::Ranking)),
             Self::Search(ref search) => (page(search.limit), Some(Feature::Search)),
             Self::Conversation { read, .. } => read.describe(),
@@ -216,6 +253,7 @@ impl GroupRead {
                 (cost::page_asked(search.limit), Some(Feature::Search))
             }
             Self::Conversation { read, .. } => read.describe(),
+            Self::Reactions(ref query) => (cost::page_asked(query.limit), Some(Feature::Lookups)),
             Self::MlsDevices => (2 * cost::READ, Some(Feature::Encryption)),
             Self::History { limit, .. } => (cost::page_asked(limit), Some(Feature::Channels)),
         }
@@ -228,6 +266,11 @@ codec_enum!(Read {
     208 = Ranked { limit },
     130 = Blocked { cursor, limit },
     140 = Account(read),
+    220 = Selected { only, cursor, limit },
+    221 = Unread,
+    222 = UnreadThreads(query),
+    223 = FoundThreads(found),
+    224 = Reactions { conversation, query },
     241 = Permissions { app },
     250 = Search(search),
     251 = Conversation { conversation, read },
@@ -247,6 +290,7 @@ codec_enum!(GroupRead {
     3 = Marks { follow, cursor, limit },
     140 = History { from, limit, encoding },
     188 = MlsDevices,
+    224 = Reactions(query),
     242 = Sanctions { cursor, limit, now_ms },
     250 = Search { search, encoding },
     251 = Conversation { read, encoding },

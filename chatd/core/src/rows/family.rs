@@ -106,7 +106,7 @@ families! {
     51 GROUP_EDIT: Group, Some(Permissions), WithRun, [Masked(Mask::GroupEdit), Keeps("the id, and the name and the text unless the messages are erased too")], As("event");
     /// `user u64 · 0 u64`. When the member last sent a message in slow mode.
     52 LAST_POST: Group, Some(Permissions), WithRun, [Keeps("the id and the time")], Internal;
-    /// `conversation u64 · msg_id u64` of a thread's root. No value. Each reply writes it again.
+    /// `conversation u64 · msg_id u64` of a thread's root. is_indexed. Each reply writes it again.
     53 THREAD: UserOrGroup, Some(Threads), WithRun, [WithInbox, Keeps("the ids of messages")], Internal;
     /// `conversation u64 · msg_id u64 · user u64` of a thread's root and a reader. seen, takes_part and erasure.
     54 THREAD_MARK: UserOrGroup, Some(Threads), WithRun, [WithInbox, Keeps("the id and the mark, at groups")], Omitted;
@@ -116,6 +116,10 @@ families! {
     /// `conversation u64 · msg_id u64` in an inbox, or `user u64 · msg_id u64` in a channel. The sender, and the id
     /// of the edit that has the mention.
     56 MENTION: UserOrGroup, Some(Mentions), WithRun, [WithInbox, Keeps("the id, in other logs")], Internal;
+    /// `user u64 · msg_id u64 · group u64` of a thread's root and a user who takes part. No value. It is written with each mark.
+    57 FOLLOWED_THREAD: Shard, Some(Lookups), WithRun, [Keeps("the id")], Internal;
+    /// `0 u64 · msg_id u64 · conversation u64` of a direct thread's root. No value. Each reply writes it again.
+    58 DIRECT_THREAD: User, Some(Lookups), WithRun, [WithInbox, Keeps("the id, in the inboxes of peers")], Internal;
     /// `sender u64 · client id`. The first answer: seq, msg_id and digest, and for a group change also
     /// name, members, role and epoch. It has the log position if the id was admitted below an id floor that
     /// lies in the future.

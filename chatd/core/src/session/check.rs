@@ -6,7 +6,7 @@ use chat_proto::{
     error::{Code, Refusal},
     extras::parse_fields,
     frame::{self, content::Kind, target::To},
-    ids::{ClientId, ConversationId, GroupId, UserId},
+    ids::{ClientId, ConversationId, GroupId, MsgId, UserId},
     limits::{CUSTOM_TYPE_BYTES, Limits, MEDIA_URL_BYTES, MESSAGE_FILES, NAME_BYTES, SCHEME_MLS},
 };
 
@@ -264,6 +264,23 @@ pub(crate) fn cursor(cursor: &bytes::Bytes) -> Result<bytes::Bytes, Refusal> {
         ));
     }
     Ok(bytes::Bytes::copy_from_slice(cursor))
+}
+
+/// The two numbers in a cursor, unless it is empty.
+pub(crate) fn position(cursor: &[u8]) -> Result<Option<(u64, u64)>, Refusal> {
+    match cursor.as_chunks() {
+        ([], []) => Ok(None),
+        (&[high, low], []) => Ok(Some((u64::from_be_bytes(high), u64::from_be_bytes(low)))),
+        _ => Err(invalid(
+            "that is not a cursor of this list: begin without one",
+        )),
+    }
+}
+
+/// An id that must name a message.
+pub(crate) fn message_id(field: &str, id: i64) -> Result<MsgId, Refusal> {
+    let missing = || invalid(format!("`{field}` must be the msg_id of a message"));
+    (id > 0).then_some(MsgId(id)).ok_or_else(missing)
 }
 
 /// How many entries a page has: what is asked for, within the limit.

@@ -42,6 +42,8 @@ pub(super) fn describe_frame(body: &Body) -> Description {
         Body::ThreadPage(it) => page(it.events.len()),
         Body::ThreadsPage(it) => page(it.threads.len() * cost::THREAD_ROWS as usize),
         Body::PinsPage(it) => page(it.pins.len()),
+        Body::UnreadThreadsPage(it) => page(it.threads.len() * cost::THREAD_ROWS as usize),
+        Body::ReactionsPage(it) => page(it.reactors.len()),
         Body::MembersPage(it) => page(it.members.len()),
         Body::MarksPage(it) => page(it.marks.len()),
         Body::BlockedPage(it) => page(it.users.len()),
@@ -83,6 +85,10 @@ pub(super) fn describe_frame(body: &Body) -> Description {
         | Body::Thread(_)
         | Body::ThreadMark(_)
         | Body::Pins(_)
+        | Body::Unread(_)
+        | Body::UnreadTotal(_)
+        | Body::UnreadThreads(_)
+        | Body::Reactions(_)
         | Body::Block(_)
         | Body::Blocked(_)
         | Body::Devices(_)

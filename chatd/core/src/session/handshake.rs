@@ -1,5 +1,7 @@
 //! The session handshake from HELLO to WELCOME, and REAUTH. Both establish the client's identity.
 
+use std::cell::Cell;
+
 use bytes::{BufMut as _, Bytes, BytesMut};
 use chat_proto::{
     capability::{Capabilities, Capability},
@@ -22,6 +24,11 @@ use crate::{
 
 /// Bytes of a resume token: a generation (u32) and 16 bytes of MAC.
 const RESUME_TOKEN_BYTES: usize = 20;
+
+thread_local! {
+    /// The strings of the last WELCOME's capabilities. The next one overwrites them, and so allocates none.
+    static NAME_BUFFERS: Cell<Vec<String>> = const { Cell::new(Vec::new()) };
+}
 
 impl Session {
     pub(super) fn hello(&mut self, now: Now, hello: frame::Hello, out: &mut Vec<Output>) {
@@ -239,7 +246,11 @@ impl Session {
                 .map_or_else(Bytes::new, |it| it.public_key.clone()),
         };
         self.state = State::Live;
-        self.write(0, Body::Welcome(welcome), out);
+        let frame = Body::Welcome(welcome).into();
+        self.write_frame(&frame, false, out);
+        if let Some(Body::Welcome(welcome)) = frame.body {
+            NAME_BUFFERS.set(welcome.capabilities);
+        }
         match attached.resumed {
             Resumed::Fresh => {}
             Resumed::From(from) => self.write(0, Body::Resumed(frame::Resumed { from }), out),
@@ -251,7 +262,8 @@ impl Session {
 
     /// The configured capabilities whose feature level the cluster has reached.
     fn offered_capabilities(&self) -> Vec<String> {
-        let mut names = self.settings.capabilities.clone();
+        let mut names = NAME_BUFFERS.take();
+        names.clone_from(&self.settings.capabilities);
         names.retain(|name| Feature::of_capability(name).is_none_or(|it| self.has(it)));
         names
     }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use chat_proto::{
     codec::{self, Encoding},
     frame::{self, Body},
@@ -11,7 +10,8 @@ use chat_proto::{
 };
 
 use crate::{
-    message::{Part, SortedPage, parts::permute},
+    conversation::page::{Space, cursor_at},
+    message::{Part, SortedPage, parts::permute, unread::FoundThreads},
     shard::keys::word,
 };
 
@@ -32,15 +32,28 @@ pub(crate) enum Received {
         pages: Vec<SortedPage>,
         limit: u32,
     },
+    Unread(frame::UnreadTotal),
+    Threads {
+        found: FoundThreads,
+        limit: u32,
+    },
 }
 
 impl Parts {
     /// Takes a shard's part. Returns false for a duplicate, which a retry can cause.
-    pub(super) fn add(&mut self, shard: ShardId, part: Part) -> bool {
+    pub(super) fn add(&mut self, shard: ShardId, part: Part, encoding: Encoding) -> bool {
         match (&mut self.received, part) {
             _ if !self.missing.contains(&shard) => return false,
             (Received::Profiles(all), Part::Profiles(page)) => all.extend(page.profiles),
             (Received::Conversations { pages, .. }, Part::Channels(page)) => pages.push(page),
+            (Received::Unread(total), Part::Unread(part)) => {
+                total.messages += part.messages;
+                total.conversations += part.conversations;
+            }
+            (Received::Threads { found, limit }, Part::Threads(part)) => {
+                found.merge(part);
+                found.truncate(*limit as usize, Space::new(encoding));
+            }
             _ => return false,
         }
         self.missing.remove(&shard)
@@ -50,6 +63,8 @@ impl Parts {
 impl Received {
     pub(super) fn merge(self, encoding: Encoding) -> Body {
         match self {
+            Self::Unread(total) => Body::UnreadTotal(total),
+            Self::Threads { found, .. } => Body::UnreadThreadsPage(found.into()),
             Self::Profiles(mut profiles) => {
                 profiles.sort_unstable_by_key(|profile| profile.user);
                 Body::ProfilesPage(frame::ProfilesPage { profiles })
@@ -107,7 +122,7 @@ pub fn merge_pages(
     });
     merged.more = end.is_some();
     if let Some((order, conversation)) = end.or(last) {
-        merged.next = Bytes::from([order.to_be_bytes(), conversation.to_be_bytes()].concat());
+        merged.next = cursor_at(order, conversation);
     }
     merged
 }

@@ -1,5 +1,7 @@
 //! Sends a read to several shards, or on to another one, under the client's request number.
 
+use std::collections::BTreeSet;
+
 use chat_proto::{frame::Body, ids::ShardId};
 
 use super::{
@@ -8,10 +10,17 @@ use super::{
     state::Session,
 };
 use crate::{
+    conversation::page::Space,
     cost,
-    message::{Now, Origin, Part, PartRead},
+    message::{Now, Origin, Part, PartRead, parts::split_by_home},
     request::{GroupRead, Read, Request, ToShard},
 };
+
+/// How a read continues after a shard's part.
+enum Next {
+    Forward(ToShard),
+    Scatter(Received, Vec<(ShardId, PartRead)>),
+}
 
 impl Session {
     /// Asks each shard for its part of a read.
@@ -55,60 +64,123 @@ impl Session {
     ) -> Option<Body> {
         let work = self.work.as_mut()?;
         work.in_flight.get(&req)?;
-        if let Some(parts) = work.parts.get_mut(&req) {
-            parts.add(shard, part).then_some(())?;
-            work.unanswered.answered_at(req, shard);
-            parts.missing.is_empty().then_some(())?;
-            return Some(work.parts.remove(&req)?.received.merge(self.encoding));
-        }
         let origin = Origin {
             session: self.id,
             req,
         };
-        match part {
-            Part::AskHome { group, from, limit } => {
-                work.unanswered.answered(req);
-                let read = GroupRead::History {
+        let Some(parts) = work.parts.get_mut(&req) else {
+            return self.continue_read(now, origin, part, out);
+        };
+        let units = match &part {
+            Part::Threads(found) => Some(cost::SHARD_ASKED + found.examined),
+            _ => None,
+        };
+        parts.add(shard, part, self.encoding).then_some(())?;
+        work.unanswered.answered_at(req, shard);
+        let complete = parts.missing.is_empty().then(|| work.parts.remove(&req));
+        if let Some(units) = units {
+            self.spend(now, units);
+        }
+        match complete??.received {
+            Received::Threads { found, .. } if found.count_unchecked() > 0 => {
+                self.spend(now, cost::page(found.count_unchecked(), 0));
+                let to =
+                    ToShard::read_inbox(&self.map, origin, self.user()?, Read::FoundThreads(found));
+                self.forward(now, req, to, out);
+                None
+            }
+            received => Some(received.merge(self.encoding)),
+        }
+    }
+
+    /// Asks the shards that a part refers to. Returns the answer if there are none.
+    fn continue_read(
+        &mut self,
+        now: Now,
+        origin: Origin,
+        part: Part,
+        out: &mut Vec<Output>,
+    ) -> Option<Body> {
+        let (next, req) = (self.plan_next(now, origin, part)?, origin.req);
+        self.work.as_mut()?.unanswered.answered(req);
+        match next {
+            Next::Forward(to) => self.forward(now, req, to, out),
+            Next::Scatter(received, reads) if reads.is_empty() => {
+                return Some(received.merge(self.encoding));
+            }
+            Next::Scatter(received, reads) => self.scatter(now, req, received, reads, out),
+        }
+        None
+    }
+
+    /// Decides how a read continues, and charges that. Returns `None` for a late duplicate of a scattered part.
+    fn plan_next(&mut self, now: Now, origin: Origin, part: Part) -> Option<Next> {
+        let (identity, encoding) = (self.identity.as_ref()?, self.encoding);
+        let to_home = |group, read| {
+            Next::Forward(ToShard::read_group(
+                &self.map, origin, identity, group, read,
+            ))
+        };
+        Some(match part {
+            Part::AskHome { group, from, limit } => to_home(
+                group,
+                GroupRead::History {
                     from,
                     limit,
-                    encoding: self.encoding,
-                };
-                let to =
-                    ToShard::read_group(&self.map, origin, self.identity.as_ref()?, group, read);
-                self.forward(now, req, to, out);
+                    encoding,
+                },
+            ),
+            Part::ReactionsAtHome { group, query } => {
+                to_home(group, GroupRead::Reactions(Box::new(query)))
             }
-            Part::Report { report, body } => {
-                work.unanswered.answered(req);
-                let shard = self.map.shard_of(report.id.home());
-                let request = Request::Report {
+            Part::Report { report, body } => Next::Forward(ToShard {
+                shard: self.map.shard_of(report.id.home()),
+                request: Request::Report {
                     origin,
                     report,
                     body,
-                };
-                self.forward(now, req, ToShard { shard, request }, out);
-            }
+                },
+            }),
             Part::AskInbox(outline) => {
-                work.unanswered.answered(req);
                 self.spend(now, cost::page(outline.count_replies(), 0));
-                let to =
-                    ToShard::read_inbox(&self.map, origin, self.user()?, Read::Outline(outline));
-                self.forward(now, req, to, out);
+                let read = Read::Outline(outline);
+                Next::Forward(ToShard::read_inbox(&self.map, origin, self.user()?, read))
             }
             Part::Inbox { page, channels } => {
-                work.unanswered.answered(req);
                 self.spend(now, cost::page(channels.channels.len(), 0));
                 let (pages, limit) = (vec![page], channels.limit);
-                let reads = channels.by_home(&self.map);
-                self.scatter(
-                    now,
-                    req,
+                Next::Scatter(
                     Received::Conversations { pages, limit },
-                    reads,
-                    out,
-                );
+                    channels.by_home(&self.map),
+                )
             }
-            Part::Channels(_) | Part::Profiles(_) => {}
-        }
-        None
+            Part::InboxUnread {
+                total,
+                examined,
+                channels,
+            } => {
+                self.spend(now, examined + cost::page(channels.len(), 0));
+                let reads = split_by_home(&self.map, &channels, PartRead::Unread);
+                Next::Scatter(Received::Unread(total), reads)
+            }
+            Part::DirectThreads {
+                mut found,
+                query,
+                groups,
+            } => {
+                self.spend(now, found.examined);
+                let homes: BTreeSet<_> = match groups {
+                    Some(ids) => ids.iter().map(|it| self.map.shard_of(it.key())).collect(),
+                    None => self.map.shards().collect(),
+                };
+                let reads = homes.into_iter().map(|it| (it, PartRead::Threads(query)));
+                let limit = query.limit;
+                found.truncate(limit as usize, Space::new(encoding));
+                Next::Scatter(Received::Threads { found, limit }, reads.collect())
+            }
+            Part::Channels(_) | Part::Profiles(_) | Part::Unread(_) | Part::Threads(_) => {
+                return None;
+            }
+        })
     }
 }

@@ -32,7 +32,7 @@ const PAGE: usize = 50;
 /// The most row reads, block decodes and allocations of one request, with the work that follows it.
 /// One more read or allocation in each request exceeds them. Lower a bound when its count falls.
 const BOUNDS: [(&str, [f64; 3]); 6] = [
-    ("connect", [19.5, 14.3, 163.3]),
+    ("connect", [19.5, 14.3, 144.3]),
     ("conversation list", [45.5, 32.6, 260.5]),
     ("history page", [226.5, 20.6, 726.0]),
     ("send to an offline user", [11.0, 3.5, 88.4]),

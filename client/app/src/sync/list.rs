@@ -84,7 +84,7 @@ async fn read_page(
     let get = ConversationsGet {
         cursor: from.clone().into(),
         limit: link.page_entries(),
-        ranked: false,
+        ..Default::default()
     };
     let answer = link
         .ask(Body::Conversations(get))

@@ -5,6 +5,7 @@
 
 mod apps;
 mod extras;
+mod lookups;
 mod mls;
 mod moderation;
 mod permissions;
@@ -399,7 +400,7 @@ fn messages_from_clients() -> Vec<(&'static str, Frame)> {
                 Body::Conversations(ConversationsGet {
                     cursor: Bytes::from_static(b"next"),
                     limit: 20,
-                    ranked: false,
+                    ..Default::default()
                 }),
             ),
         ),
@@ -665,6 +666,7 @@ pub(super) fn samples() -> BTreeMap<&'static str, Frame> {
         extras::all(),
         moderation::all(),
         threads::all(),
+        lookups::all(),
         apps::all(),
     ]
     .into_iter()

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use chat_proto::{
     frame,
-    ids::{ConversationId, MsgId, UserId},
+    ids::{ConversationId, GroupId, MsgId, UserId},
 };
 
 use crate::{
     conversation::{
         channel::{self, membership_key},
+        heads::read_heads,
         marks::{self, Mark},
         page::{ChannelFrom, HistoryFrom},
     },
     message::{ChannelList, Part, SortedPage},
-    rows::family,
     shard::keys::{self, Values as _},
     store::{ReadRows, Unreadable},
 };
@@ -45,6 +45,7 @@ pub(crate) fn redirect(
 pub(crate) fn without_channels(
     rows: &impl ReadRows,
     user: UserId,
+    only: &[ConversationId],
     cursor: &Bytes,
     limit: u32,
     page: &mut frame::ConversationsPage,
@@ -53,11 +54,7 @@ pub(crate) fn without_channels(
         let last = entry.last_event.as_ref().and_then(|it| it.what.as_ref());
         entry.channel = matches!(last, Some(frame::event::What::GroupChange(it)) if it.channel);
     }
-    let mut channels = Vec::new();
-    for (group, _) in channel::read_memberships(rows, user)? {
-        let mark = rows.load::<Mark>(&marks::mark_key(user.key(), group.into(), user))?;
-        channels.push((group, MsgId(mark.map_or(0, |mark| mark.seen))));
-    }
+    let channels = read_marks(rows, user, only)?;
     if channels.is_empty() {
         return Ok(None);
     }
@@ -67,8 +64,7 @@ pub(crate) fn without_channels(
         !channels.iter().any(|(channel, _)| Some(*channel) == group)
     });
     let before = (!cursor.is_empty()).then(|| (keys::word(cursor, 0), keys::word(cursor, 8)));
-    let families = [family::INCOMING, family::OWN];
-    let heads = rows.groups(user.key(), &families, before, limit as usize)?;
+    let heads = read_heads(rows, user.key(), only, before, limit as usize)?;
     let orders: BTreeMap<_, _> = heads.iter().map(|it| (it.group, it.order)).collect();
     let order = |entry: &frame::Conversation| orders.get(&entry.conversation).map_or(0, |it| *it);
     let orders = page.conversations.iter().map(order).collect();
@@ -80,4 +76,24 @@ pub(crate) fn without_channels(
             limit,
         },
     }))
+}
+
+/// The user's channels with their read marks: those in `only`, or all if that is empty.
+pub(crate) fn read_marks(
+    rows: &impl ReadRows,
+    user: UserId,
+    only: &[ConversationId],
+) -> Result<Vec<(GroupId, MsgId)>, Unreadable> {
+    let mut channels = Vec::new();
+    if only.is_empty() {
+        channels.extend(channel::read_memberships(rows, user)?.iter().map(|it| it.0));
+    }
+    for group in only.iter().filter_map(|it| it.group()) {
+        channels.extend(rows.has(&membership_key(user, group))?.then_some(group));
+    }
+    let with_mark = |group: GroupId| {
+        let mark = rows.load::<Mark>(&marks::mark_key(user.key(), group.into(), user))?;
+        Ok((group, MsgId(mark.map_or(0, |mark| mark.seen))))
+    };
+    channels.into_iter().map(with_mark).collect()
 }

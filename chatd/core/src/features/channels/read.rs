@@ -2,7 +2,6 @@
 //! and the newest events for other shards. A member reads from the entry of the member's join on, unless
 //! the channel shared its earlier history then.
 
-use bytes::Bytes;
 use chat_proto::{
     error::Code,
     frame,
@@ -21,10 +20,10 @@ use crate::{
         channel::{Index, MembersSeq, index_key, members_applied_key, members_sent_key},
         group::{self, Group, load_head},
         log::{Log, Target},
-        page::{ChannelFrom, Page},
+        page::{ChannelFrom, Page, cursor_at},
     },
     features::mentions,
-    message::{ChannelList, SortedPage},
+    message::{ChannelList, SortedPage, parts::PART_BYTES},
     shard::{
         keys::{self, Values as _},
         view::{Stepped, answer_of, refuse},
@@ -40,10 +39,6 @@ pub(crate) fn has_members_of(
     let applied: MembersSeq = (store.load(&members_applied_key(head.group))?).unwrap_or_default();
     Ok(applied.seq == head.members_seq && !applied.has_diverged)
 }
-
-/// The bytes after which one home adds no entry to its part of a conversation list. All homes
-/// answer at once, and their parts must fit into the session's mailbox together.
-const LIST_PART_BYTES: usize = 32 * 1024;
 
 /// The most unread messages that stop counting because their reader has deleted them for themselves.
 const MAX_HIDDEN_UNREAD: usize = 100;
@@ -83,6 +78,13 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
             join: Join::of(&access),
             row: access.row,
         })
+    }
+
+    /// The actor as a reader of a channel, if the actor is still a member.
+    fn find(store: &'a S, actor: Actor<'_>, group: GroupId) -> Result<Option<Self>, Unreadable> {
+        let access = authorize(store, actor, InGroup::Read, Home::load(store, group)?);
+        let reader = access.and_then(|(_, access)| Self::new(store, access, actor.user));
+        Ok(answer_of(reader)?.ok())
     }
 
     /// The event as this member sees it.
@@ -297,9 +299,7 @@ pub(crate) fn list(
     let before = (!cursor.is_empty()).then(|| (keys::word(cursor, 0), keys::word(cursor, 8)));
     let mut found = Vec::new();
     for (group, seen) in &wanted.channels {
-        let access = authorize(store, actor, InGroup::Read, Home::load(store, *group)?);
-        let reader = access.and_then(|(_, access)| Subscriber::new(store, access, actor.user));
-        let Ok(reader) = answer_of(reader)? else {
+        let Some(reader) = Subscriber::find(store, actor, *group)? else {
             continue;
         };
         let newest = reader.newest()?;
@@ -311,7 +311,7 @@ pub(crate) fn list(
     found.sort_unstable_by_key(|(place, ..)| std::cmp::Reverse(*place));
     let (mut sorted, mut bytes) = (SortedPage::default(), 0);
     for ((order, group), reader, seen, last_seq) in found {
-        if sorted.orders.len() >= wanted.limit as usize || bytes > LIST_PART_BYTES {
+        if sorted.orders.len() >= wanted.limit as usize || bytes > PART_BYTES {
             sorted.page.more = true;
             break;
         }
@@ -319,9 +319,19 @@ pub(crate) fn list(
         bytes += entry.encoded_len();
         sorted.orders.push(order);
         sorted.page.conversations.push(entry);
-        sorted.page.next = Bytes::from([order.to_be_bytes(), group.to_be_bytes()].concat());
+        sorted.page.next = cursor_at(order, group);
     }
     Ok(sorted)
+}
+
+/// The unread messages of a channel as the conversation list shows them, or 0 for a user who is no member.
+pub(crate) fn count_unread(
+    store: &impl ReadRows,
+    actor: Actor<'_>,
+    group: GroupId,
+    seen: MsgId,
+) -> Result<u64, Unreadable> {
+    Subscriber::find(store, actor, group)?.map_or(Ok(0), |it| it.unread(seen))
 }
 
 /// The head of a channel with its newest events above `after_seq`. Their `members_seq` is unset.

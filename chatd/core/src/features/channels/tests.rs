@@ -152,7 +152,7 @@ impl Channel {
             let get = Body::Conversations(frame::ConversationsGet {
                 cursor,
                 limit,
-                ranked: false,
+                ..Default::default()
             });
             let Ok(Body::ConversationsPage(page)) = ask(&mut self.node, session, get) else {
                 panic!("no page");

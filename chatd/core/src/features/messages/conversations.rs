@@ -15,10 +15,11 @@ use crate::{
     access::{Reader, Stored, Visible, masks, visible},
     conversation::{
         group,
+        heads::read_heads,
         history::{read_head, read_history},
         log::{Log, Target},
         marks::{self, Mark},
-        page::HistoryFrom,
+        page::{HistoryFrom, cursor_at},
     },
     features::mentions,
     rows::family,
@@ -36,10 +37,11 @@ const GROUPS_PER_PAGE: usize = 1_024;
 const HIDDEN_PER_READ: usize = 16;
 
 /// A page of an inbox's conversations: at most `limit`, and `byte_budget` bytes as
-/// `measure` counts them unless one alone is longer.
+/// `measure` counts them unless one alone is longer. An empty `only` selects all conversations.
 pub(crate) fn conversations(
     store: &impl ReadRows,
     user: UserId,
+    only: &[ConversationId],
     cursor: &Bytes,
     limit: usize,
     byte_budget: usize,
@@ -57,9 +59,9 @@ pub(crate) fn conversations(
     };
     let inbox = user.key();
     let head = read_head(store, inbox)?;
-    let mut heads = store.groups(inbox, &[family::INCOMING, family::OWN], before, limit + 1)?;
+    let mut heads = read_heads(store, inbox, only, before, limit + 1)?;
     let mut unscanned_below = None;
-    if heads.len() <= limit && compaction::progress(store)?.expired_through > 0 {
+    if only.is_empty() && heads.len() <= limit && compaction::progress(store)?.expired_through > 0 {
         let below = before.and_then(|(order, group)| (order == 0).then_some(group));
         unscanned_below = add_expired_groups(store, inbox, below, &mut heads)?;
     }
@@ -116,10 +118,6 @@ fn is_deleted(
             masks::of(store).is_deleted(id, row.map_or(0, |it| it.since_id).max(1))
         }
     }
-}
-
-fn cursor_at(order: u64, group: u64) -> Bytes {
-    [order.to_be_bytes(), group.to_be_bytes()].concat().into()
 }
 
 /// Adds the user's groups whose events have all expired, by falling id and with the order 0.

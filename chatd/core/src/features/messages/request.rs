@@ -7,7 +7,7 @@ use chat_proto::{
     error::{Code, Refusal},
     frame::{self, target::To},
     ids::{ClientId, ConversationId, GroupId, MsgId, UserId},
-    limits::Limits,
+    limits::{CONVERSATIONS_A_REQUEST, Limits},
 };
 use prost::Message as _;
 
@@ -335,6 +335,9 @@ pub(crate) fn history(ex: &mut Exchange<'_>, get: frame::HistoryGet) -> Served {
 
 /// Serves CONVERSATIONS.
 pub(crate) fn conversations(ex: &mut Exchange<'_>, get: &frame::ConversationsGet) -> Served {
+    if !get.only.is_empty() {
+        return select_conversations(ex, get);
+    }
     ex.begin(None)?;
     let (cursor, limit) = (check::cursor(&get.cursor)?, ex.page_limit(get.limit));
     // No app has a model before ranking exists, and an older leader could not read the request.
@@ -344,4 +347,28 @@ pub(crate) fn conversations(ex: &mut Exchange<'_>, get: &frame::ConversationsGet
         Read::Conversations { cursor, limit }
     };
     ex.ask_page(ex.to_inbox(read))
+}
+
+/// Serves CONVERSATIONS with `only`.
+fn select_conversations(ex: &mut Exchange<'_>, get: &frame::ConversationsGet) -> Served {
+    ex.begin(Feature::Lookups)?;
+    if get.only.len() > CONVERSATIONS_A_REQUEST as usize {
+        let many = format!(
+            "`only` takes at most {CONVERSATIONS_A_REQUEST} conversations: send several requests"
+        );
+        return Err(Refusal::new(Code::LimitExceeded, many));
+    }
+    let mut only: Vec<_> = get.only.iter().copied().map(ConversationId).collect();
+    only.sort_unstable();
+    only.dedup();
+    let cursor = check::cursor(&get.cursor)?;
+    let limit = ex.page_limit(match get.limit {
+        0 => CONVERSATIONS_A_REQUEST,
+        limit => limit,
+    });
+    ex.ask_page(ex.to_inbox(Read::Selected {
+        only,
+        cursor,
+        limit,
+    }))
 }

@@ -1,4 +1,4 @@
-//! Serves EDIT, DELETE, REACT and PIN in a session.
+//! Serves EDIT, DELETE, REACT, PIN and REACTIONS in a session.
 
 use bytes::Bytes;
 use chat_proto::{
@@ -20,9 +20,9 @@ use crate::{
         operations::command::Operation,
     },
     level::Feature,
-    message::Identity,
+    message::{Identity, parts::ReactionQuery},
     placement::map::ShardMap,
-    request::{Request, ToShard},
+    request::{Read, Request, ToShard},
     router::{of_conversation, of_user},
     session::{
         check,
@@ -185,6 +185,25 @@ fn check_edit(edited: &frame::Edited, limits: &Limits) -> Result<(), Refusal> {
     }
     check::count("mentions", edited.mentions.len(), limits.mentions)?;
     check::mentions(&edited.mentions)
+}
+
+/// Serves REACTIONS.
+pub(crate) fn list_reactors(ex: &mut Exchange<'_>, get: frame::ReactionsGet) -> Served {
+    ex.begin(Feature::Lookups)?;
+    let conversation = check::conversation(get.conversation)?;
+    if !get.emoji.is_empty() {
+        check_emoji(&get.emoji)?;
+    }
+    let query = Box::new(ReactionQuery {
+        msg_id: check::message_id("msgId", get.msg_id)?,
+        emoji: get.emoji,
+        from: check::position(&get.cursor)?.unwrap_or_default(),
+        limit: ex.page_limit(get.limit),
+    });
+    ex.ask_page(ex.to_inbox(Read::Reactions {
+        conversation,
+        query,
+    }))
 }
 
 fn check_emoji(emoji: &str) -> Result<&str, Refusal> {

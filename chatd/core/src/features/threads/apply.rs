@@ -8,7 +8,7 @@ use chat_proto::{
 
 use super::{
     command::ThreadMark,
-    rows::{self, List, Mark},
+    rows::{self, Followed, List, Mark, Thread},
 };
 use crate::{
     access::{
@@ -38,6 +38,8 @@ use crate::{
 
 /// For this long after its commit, a message may still be on its way to its author's inbox. That includes a failover.
 const IN_TRANSIT_MS: u64 = 30_000;
+/// The most marks that are read to index a thread from before feature level 5.
+const MAX_OLD_MARKS: usize = 4_096;
 
 /// Lists a reply, which has the number `seq` in the fact's log. The shard that commits it also checks its root.
 pub(crate) fn index_reply(
@@ -100,12 +102,35 @@ pub(crate) fn index_reply(
     }
     changes.put_number(rows::posting(&root, List::Replies, id.0), seq);
     changes.put_number(rows::root_of(&reply.message), root.msg_id.0.cast_unsigned());
-    changes.put(rows::thread(&root), &());
+    list_thread(shard, &root, changes)?;
     if root.log == Log::Inbox(reply.actor.key()) {
         update_mark(shard, &root, reply.actor, changes, |it| {
             it.seen = it.seen.max(id.0)
         })?;
     }
+    Ok(())
+}
+
+/// Lists a thread in its conversation, and for those users whose marks do not list it.
+fn list_thread(shard: &View<'_>, root: &Target, changes: &mut Changes) -> Stepped<()> {
+    let (key, is_indexed) = (
+        rows::thread(root),
+        shard.context.rules.indexes_threads_by_user(),
+    );
+    match root.log {
+        _ if !is_indexed => {}
+        Log::Inbox(inbox) => changes.put(Followed::Direct(inbox).key_of(root), &()),
+        Log::Group(_) if shard.load::<Thread>(&key)?.is_some_and(|it| it.is_indexed) => {}
+        Log::Group(_) => {
+            let [from, to] = [0, u64::MAX].map(|user| rows::mark(root, UserId(user)));
+            for (key, row) in shard.range(&keys::headers(from, to, MAX_OLD_MARKS))? {
+                if keys::decode::<Mark>(&key, &row)?.takes_part {
+                    changes.put(Followed::InGroups(UserId(key.number(16))).key_of(root), &());
+                }
+            }
+        }
+    }
+    changes.put(key, &Thread { is_indexed });
     Ok(())
 }
 
@@ -234,6 +259,9 @@ fn update_mark(
         mark.erasure = erased.map_or(0, |it| it.erasure);
     }
     changes.put(rows::mark(root, user), &mark);
+    if mark.takes_part && shard.context.rules.indexes_threads_by_user() {
+        changes.put(Followed::InGroups(user).key_of(root), &());
+    }
     Ok(())
 }
 

@@ -16,7 +16,7 @@ use super::{
 use crate::{
     access::no_such_message,
     conversation::{locate::find_seq, page::Space, transcript::Transcript},
-    message::parts::{Outline, OutlinedReply},
+    message::{parts::Outline, unread::OutlinedReply},
     shard::{keys::Values as _, view::Stepped},
     store::{ReadRows, Unreadable},
 };
@@ -64,19 +64,27 @@ pub(crate) fn reduce_page(
     let mut replies = Vec::new();
     for thread in threads {
         thread.last_reply = None;
-        let (root, mut newest) = (home.target(MsgId(thread.root)), Vec::new());
-        search_replies(home.rows, &root, home.first_id, |id, _| {
-            let is_deleted = home.rows.has(&rows::posting(&root, List::Deleted, id.0))?;
-            newest.push(OutlinedReply { id, is_deleted });
-            Ok(None)
-        })?;
-        replies.push(newest);
+        replies.push(outline_replies(home, thread)?);
     }
     Ok(Outline {
         conversation: home.conversation,
         page,
         replies,
     })
+}
+
+/// The newest replies of a thread.
+pub(super) fn outline_replies(
+    home: &Transcript<'_, impl ReadRows>,
+    thread: &frame::Thread,
+) -> Result<Vec<OutlinedReply>, Unreadable> {
+    let (root, mut newest) = (home.target(MsgId(thread.root)), Vec::new());
+    search_replies(home.rows, &root, home.first_id, |id, _| {
+        let is_deleted = home.rows.has(&rows::posting(&root, List::Deleted, id.0))?;
+        newest.push(OutlinedReply { id, is_deleted });
+        Ok(None)
+    })?;
+    Ok(newest)
 }
 
 /// Completes an outline with the messages of the reader's inbox.
@@ -147,7 +155,7 @@ pub(crate) fn complete_page(
 
 /// Finds a thread's last reply among its newest ones, and takes those that the inbox lacks out of its counts.
 /// Returns false if the inbox has no reply at all.
-fn complete_thread(
+pub(super) fn complete_thread(
     inbox: &Transcript<'_, impl ReadRows>,
     thread: &mut frame::Thread,
     newest: &[OutlinedReply],

@@ -64,7 +64,7 @@ fn count(
 }
 
 /// A thread without its last reply, or `None` if the reader can see none of its replies.
-fn summary(
+pub(super) fn summary(
     of: &Transcript<'_, impl ReadRows>,
     root: &Target,
 ) -> Result<Option<frame::Thread>, Unreadable> {
@@ -90,7 +90,7 @@ fn summary(
 }
 
 /// The newest reply from an id on that the reader can see.
-fn last_reply(
+pub(super) fn last_reply(
     of: &Transcript<'_, impl ReadRows>,
     root: &Target,
     from: i64,

@@ -1,7 +1,7 @@
-//! Serves THREADS, THREAD and THREAD_MARK in a session.
+//! Serves THREADS, THREAD, THREAD_MARK and UNREAD_THREADS in a session.
 
 use chat_proto::{
-    error::{Code, Refusal},
+    error::Refusal,
     frame::{self, thread_get::From},
     ids::{GroupId, MsgId},
 };
@@ -11,9 +11,9 @@ use crate::{
     conversation::page::HistoryFrom,
     cost,
     level::Feature,
-    message::{Identity, Origin},
+    message::{Identity, Origin, unread::ThreadQuery},
     placement::map::ShardMap,
-    request::{ConversationRead, Request, ToShard},
+    request::{ConversationRead, Read, Request, ToShard},
     session::{
         check,
         exchange::{Exchange, Served},
@@ -38,11 +38,25 @@ pub(crate) fn page(ex: &mut Exchange<'_>, get: frame::ThreadGet) -> Served {
         From::Before(id) => HistoryFrom::Before(MsgId(check::msg_id("before", id)?)),
         From::After(id) => HistoryFrom::After(MsgId(check::msg_id("after", id)?)),
     };
-    let (root, limit) = (message("root", get.root)?, ex.page_limit(get.limit));
+    let (root, limit) = (
+        check::message_id("root", get.root)?,
+        ex.page_limit(get.limit),
+    );
     ex.ask_conversation(
         get.conversation,
         ConversationRead::Thread { root, from, limit },
     )
+}
+
+/// Serves UNREAD_THREADS.
+pub(crate) fn list_unread(ex: &mut Exchange<'_>, get: &frame::UnreadThreadsGet) -> Served {
+    ex.begin(Feature::Lookups)?;
+    let query = ThreadQuery {
+        from: check::position(&get.cursor)?.unwrap_or((u64::MAX, u64::MAX)),
+        limit: ex.page_limit(get.limit),
+        has_blocks: false,
+    };
+    ex.ask_page(ex.to_inbox(Read::UnreadThreads(query)))
 }
 
 /// Serves THREAD_MARK.
@@ -66,21 +80,11 @@ pub(crate) fn marking(
         app: identity.app.clone(),
         user: identity.user.0,
         conversation: mark.conversation,
-        root: message("root", mark.root)?.0,
-        seen: message("seenUpTo", mark.seen_up_to)?.0,
+        root: check::message_id("root", mark.root)?.0,
+        seen: check::message_id("seenUpTo", mark.seen_up_to)?.0,
     };
     Ok(ToShard {
         shard: map.shard_of(group.map_or(identity.user.key(), GroupId::key)),
         request: Request::ThreadMark { origin, mark },
     })
-}
-
-fn message(field: &str, id: i64) -> Result<MsgId, Refusal> {
-    let missing = || {
-        Refusal::new(
-            Code::InvalidArgument,
-            format!("`{field}` must be the msg_id of a message"),
-        )
-    };
-    (id > 0).then_some(MsgId(id)).ok_or_else(missing)
 }

@@ -1,11 +1,13 @@
 //! The rows of threads. A reply's postings are written with it, so both expire together.
 
-use chat_proto::ids::{MsgId, UserId, mix64};
+use chat_proto::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId, mix64};
 use prost::Message;
 
 use crate::{
-    conversation::log::Target,
+    conversation::log::{Log, Target},
+    message::unread::Position,
     rows::family,
+    shard::keys,
     store::{Direction, Key, Range},
 };
 
@@ -55,6 +57,46 @@ pub(super) fn root_of(reply: &Target) -> Key {
 /// The row that lists a thread in its conversation.
 pub(super) fn thread(root: &Target) -> Key {
     root.key_in(family::THREAD)
+}
+
+/// The value of that row.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(super) struct Thread {
+    /// The thread is in the [`Followed`] list of everyone who takes part.
+    #[prost(bool, tag = "1")]
+    pub(super) is_indexed: bool,
+}
+
+/// A list of the threads in which a user takes part, whether they are unread or not.
+#[derive(Clone, Copy)]
+pub(super) enum Followed {
+    /// Those of the groups whose home is this shard.
+    InGroups(UserId),
+    /// Those of the direct conversations of an inbox.
+    Direct(InboxKey),
+}
+
+impl Followed {
+    pub(super) fn key(self, (root, conversation): Position) -> Key {
+        let (owner, family, user) = match self {
+            Self::InGroups(user) => (keys::SHARD, family::FOLLOWED_THREAD, user.0),
+            Self::Direct(inbox) => (inbox, family::DIRECT_THREAD, 0),
+        };
+        let sub = [user, root, conversation].map(u64::to_be_bytes);
+        Key::new(owner.0, family, sub.as_flattened())
+    }
+
+    pub(super) fn key_of(self, root: &Target) -> Key {
+        self.key((root.msg_id.0.cast_unsigned(), root.conversation.0))
+    }
+
+    pub(super) const fn root_at(self, (root, conversation): Position) -> Target {
+        let log = match self {
+            Self::InGroups(_) => Log::Group(GroupId(conversation)),
+            Self::Direct(inbox) => Log::Inbox(inbox),
+        };
+        Target::new(log, ConversationId(conversation), MsgId(root.cast_signed()))
+    }
 }
 
 /// The id in the key of a thread or of a posting.

@@ -559,7 +559,7 @@ fn a_stranger_reads_nothing_by_any_read() {
                     Body::Conversations(frame::ConversationsGet {
                         cursor: Bytes::copy_from_slice(cursor),
                         limit: 0,
-                        ranked: false,
+                        ..Default::default()
                     }),
                 ]
             };

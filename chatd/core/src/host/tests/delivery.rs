@@ -571,7 +571,7 @@ fn a_page_of_conversations_in_json_is_cut_by_what_it_takes_in_json() {
         let get = frame::ConversationsGet {
             cursor,
             limit: 0,
-            ranked: false,
+            ..Default::default()
         };
         node.frame(bobs, req, Body::Conversations(get));
         let answer = node.wait(bobs, req);

@@ -28,6 +28,7 @@ use crate::{
 
 mod cases;
 mod facts;
+mod lookups;
 mod queues;
 mod reads;
 mod reference;

@@ -5,7 +5,7 @@ use chat_proto::frame::{self, Body, Frame};
 
 use super::{alice, group, permissions::OP_ID};
 
-const ROOT: i64 = 132_271_570_944_001_024;
+pub(super) const ROOT: i64 = 132_271_570_944_001_024;
 const REPLY: i64 = 132_271_570_948_195_328;
 
 pub(super) fn all() -> Vec<(&'static str, Frame)> {

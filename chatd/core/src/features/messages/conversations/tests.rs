@@ -16,6 +16,7 @@ fn list(world: &World, who: &str, cursor: &Bytes, limit: usize) -> frame::Conver
     conversations(
         world.store_of(user),
         user,
+        &[],
         cursor,
         limit,
         1 << 20,
@@ -159,7 +160,7 @@ fn a_page_ends_at_its_budget_but_has_one_entry_at_least() {
     }
     let user = bob.user();
     let store = world.store_of(user);
-    let page = conversations(store, user, &Bytes::new(), 10, 1, |_| 2).unwrap();
+    let page = conversations(store, user, &[], &Bytes::new(), 10, 1, |_| 2).unwrap();
     assert_eq!((page.conversations.len(), page.more), (1, true));
 }
 
@@ -170,6 +171,7 @@ fn a_cursor_of_something_else_is_refused() {
     let answer = conversations(
         world.store_of(user),
         user,
+        &[],
         &Bytes::from_static(b"x"),
         1,
         1,

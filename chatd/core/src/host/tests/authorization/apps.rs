@@ -1,4 +1,4 @@
-//! The rows and frames of the capabilities of feature level 4.
+//! The rows and frames of the capabilities of feature levels 4 and 5.
 
 use chat_proto::frame::{self, Body};
 
@@ -46,6 +46,15 @@ pub(super) const TABLE: &[Row] = &[
     ("pin", ADMINS),
     ("pins", MEMBERS),
     ("pins_page", SERVERS),
+    ("unread", ALL_OK),
+    ("unread_total", SERVERS),
+    ("unread_threads", ALL_OK),
+    ("unread_threads_page", SERVERS),
+    (
+        "reactions",
+        ["ok", "ok", "ok", "NOT_FOUND", "NOT_FOUND", "NOT_FOUND"],
+    ),
+    ("reactions_page", SERVERS),
 ];
 
 pub(super) const OF_A_GROUP: &[&str] = &[
@@ -136,6 +145,16 @@ pub(super) fn body(node: &mut Node, kind: &str, group: u64, msg_id: i64) -> Opti
             before: 0,
         }),
         "pins_page" => Body::PinsPage(frame::PinsPage::default()),
+        "unread" => Body::Unread(frame::UnreadGet {}),
+        "unread_total" => Body::UnreadTotal(frame::UnreadTotal::default()),
+        "unread_threads" => Body::UnreadThreads(frame::UnreadThreadsGet::default()),
+        "unread_threads_page" => Body::UnreadThreadsPage(frame::UnreadThreadsPage::default()),
+        "reactions" => Body::Reactions(frame::ReactionsGet {
+            conversation,
+            msg_id,
+            ..Default::default()
+        }),
+        "reactions_page" => Body::ReactionsPage(frame::ReactionsPage::default()),
         _ => return None,
     })
 }

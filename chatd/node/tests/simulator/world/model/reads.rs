@@ -39,6 +39,9 @@ impl Play<'_> {
             paths.push(Box::pin(self.resume(who)));
             paths.push(Box::pin(self.profiles(who)));
             paths.push(Box::pin(self.histories(who)));
+            if self.has_turn(who) {
+                paths.push(Box::pin(self.unread_threads(who)));
+            }
             for conversation in self.conversations_to_try(who) {
                 if (self.has_turn(who) || self.step == steps::plans::FOLLOW.name)
                     && model.has_threads_or_pins(who, conversation)
@@ -87,7 +90,7 @@ impl Play<'_> {
     }
 
     /// Those groups, and the direct conversations of every account that has had this name.
-    fn conversations_to_try(&self, who: Who) -> BTreeSet<u64> {
+    pub(super) fn conversations_to_try(&self, who: Who) -> BTreeSet<u64> {
         let model = &self.model;
         let ids =
             |it: &Message| [it.author, who].map(|of| model.conversation(of, it.author, it.place));
@@ -156,6 +159,9 @@ impl Play<'_> {
         let seen = facts::in_frames(answer);
         self.check("the conversation list", Reader::User(who), &seen, &owed);
         self.badge(who, &conversations).await;
+        if self.has_turn(who) {
+            self.selection_and_total(who, &conversations).await;
+        }
         for entry in conversations {
             model.check_mentions(who, &entry);
             let Some(at) = model.group_of(entry.conversation) else {
@@ -224,6 +230,9 @@ impl Play<'_> {
         let history = results.split_off(searches.len()).concat();
         for (search, found) in searches.iter().zip(results) {
             search::check(who, search, found, &history);
+        }
+        if self.has_turn(who) {
+            self.reactors(who, &history).await;
         }
     }
 

@@ -11,7 +11,7 @@ use super::{
 };
 
 /// It is small, so that some lists take several pages.
-const LIMIT: u32 = 2;
+pub(super) const LIMIT: u32 = 2;
 
 /// The least and the most that a count of these messages may be.
 fn bounds<'a>(
@@ -38,7 +38,7 @@ impl Model {
     }
 
     /// The covered messages of a conversation, without those that a block has dropped.
-    fn covered(&self, who: Who, conversation: u64) -> impl Iterator<Item = &Message> {
+    pub(super) fn covered(&self, who: Who, conversation: u64) -> impl Iterator<Item = &Message> {
         self.messages.iter().filter(move |it| {
             self.conversation(who, it.author, it.place) == conversation
                 && self.covers(who, it)
@@ -47,7 +47,7 @@ impl Model {
     }
 
     /// The version of a covered message that threads and pins show.
-    fn current<'a>(&self, who: Who, message: &'a Message) -> Option<&'a Version> {
+    pub(super) fn current<'a>(&self, who: Who, message: &'a Message) -> Option<&'a Version> {
         match self.kind(message.place) {
             None => message.copies.get(&who),
             Some(_) => message
@@ -193,8 +193,12 @@ impl Play<'_> {
         self.check(path, Reader::User(who), &seen, &owed);
     }
 
-    async fn threads(&self, who: Who, conversation: u64) {
-        let (model, mut listed, mut next) = (&self.model, BTreeMap::new(), Some(0));
+    pub(super) async fn list_threads(
+        &self,
+        who: Who,
+        conversation: u64,
+    ) -> BTreeMap<i64, frame::Thread> {
+        let (mut listed, mut next) = (BTreeMap::new(), Some(0));
         while let Some(before) = next {
             let request = frame::ThreadsGet {
                 conversation,
@@ -209,6 +213,11 @@ impl Play<'_> {
             next = page.more.then_some(page.next);
             listed.extend(page.threads.into_iter().map(|it| (it.root, it)));
         }
+        listed
+    }
+
+    async fn threads(&self, who: Who, conversation: u64) {
+        let (model, mut listed) = (&self.model, self.list_threads(who, conversation).await);
         let mut threads: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for reply in model.covered(who, conversation) {
             if let Some(root) = reply.root {

@@ -106,8 +106,15 @@ fn an_encrypted_direct_conversation_loses_the_name_of_an_erased_user() {
         let world = shards.world();
         let state = world.read_group(&bob, group, |store, it| Ok(groups::read::state(store, it)?));
         let store = world.store_of(bob.user());
-        let list =
-            messages::conversations::conversations(store, bob.user(), &Bytes::new(), 9, 999, |_| 1);
+        let list = messages::conversations::conversations(
+            store,
+            bob.user(),
+            &[],
+            &Bytes::new(),
+            9,
+            999,
+            |_| 1,
+        );
         let mut list = list.unwrap().conversations.into_iter();
         let entry = list.find(|it| ConversationId(it.conversation) == group.into());
         [state.unwrap().name, entry.unwrap().name]
