@@ -53,7 +53,10 @@ test("fields and files arrive, a report keeps them, and edits and deletions dele
   };
   assert.equal(items.length, 2);
   for (const { content } of items) {
-    assert.deepEqual([content.fields, (await fetch(content.more_files[0].url)).status], [{ paid: true }, 200]);
+    assert.deepEqual(
+      [content.fields, (await fetch(server.url + content.more_files[0].url)).status],
+      [{ paid: true }, 200],
+    );
   }
 });
 
@@ -92,9 +95,11 @@ test("a picture is announced and exported, and goes with an erasure or the earli
     await server.api("PATCH", `groups/${id}`, { name: "Clean", deleteEarlierNames: true });
     await dee.setGroupAvatar(id, "face.png");
   }
+  const channel = await dee.createGroup("Channel", ["eve"], { channel: true });
+  groups.push(await dee.setGroupAvatar(channel.id, "face.png"));
   const pictures = async (): Promise<unknown> => (await exported("eve")).match(/\w+\.png/g);
-  // Each group has a line of its own and an event.
-  await eventually(pictures, Array(4).fill("face.png"));
+  // Each group has a line of its own, and the inbox has the events of all but the channel.
+  await eventually(pictures, Array(5).fill("face.png"));
   await server.api("POST", "users/dee/erasures", { messages: true });
   await eventually(pictures, null);
   for (const { id } of groups) await eventually(async () => (await eve.group(id)).avatarUrl, undefined);

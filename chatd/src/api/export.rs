@@ -17,11 +17,11 @@ use chatd_core::{
         accounts::message::AccountRead,
         erasure::{
             self,
-            message::{LogPlace, Query},
+            message::{GroupOfUser, LogPlace, Query},
         },
     },
     level::Feature,
-    request::Read,
+    request::{GroupRead, Read},
 };
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,6 +29,7 @@ use serde_json::{Value, json};
 use super::{
     access::{Access, USERS_EXPORT},
     error::Error,
+    groups,
     input::{Context, unknown_cursor},
     users::{read_inbox, read_of, user_of},
 };
@@ -181,8 +182,8 @@ impl Export<'_> {
                 };
                 let (id, name) = (Id(group.group), &group.name);
                 let mut fields = json!({"id": id, "name": name, "member": group.is_member});
-                if !group.avatar_url.is_empty() {
-                    fields["avatar_url"] = json!(group.avatar_url);
+                if let Some(url) = self.avatar_url(group).await? {
+                    fields["avatar_url"] = url.into();
                 }
                 self.line("group", fields);
                 Cursor::Channel(group.group, 0)
@@ -205,6 +206,19 @@ impl Export<'_> {
             }
             Cursor::Imported(shard, from) => return self.imported(shard, from).await,
         }))
+    }
+
+    /// The picture that the user sees of a group. Only its home has that of a channel.
+    async fn avatar_url(&self, group: &GroupOfUser) -> Result<Option<String>, Error> {
+        let mut url = group.avatar_url.clone();
+        if url.is_empty() && group.is_member {
+            match groups::read_of(self.context, group.group, GroupRead::State).await {
+                Ok(Body::GroupState(state)) if state.channel => url = state.avatar_url,
+                Err(refusal) if refusal.code != Code::NotFound => return Err(refusal.into()),
+                _ => {}
+            }
+        }
+        Ok(Some(url).filter(|it| !it.is_empty()))
     }
 
     async fn is_erased(&self) -> Result<bool, Error> {
