@@ -218,7 +218,7 @@ pub(crate) fn what(event: &Event) -> String {
                     Some(mls) if mls.commit.is_empty() => "* asked for the keys for a device",
                     Some(mls) if mls.reset => "* reset the encryption",
                     Some(_) => "* changed the keys",
-                    None => "* changed the permissions",
+                    None => "* changed the permissions or the picture",
                 }
                 .to_owned(),
             }

@@ -3,7 +3,7 @@
 use std::{pin::pin, time::Duration};
 
 use chat_client::{
-    Client, DetailedEvent, EventDetails, Events, Incoming, Start,
+    Client, DetailedEvent, EventDetails, Events, Extras, Incoming, Start,
     frame::{PresenceState, Receipt},
     ids::{ConversationId, MsgId},
 };
@@ -94,7 +94,7 @@ async fn follow(
     let mut interrupted = pin!(tokio::signal::ctrl_c());
     loop {
         let incoming = tokio::select! {
-            incoming = events.recv_with_details() => incoming,
+            incoming = events.recv_with_extras() => incoming,
             _ = save.tick() => {
                 device.save(client.state())?;
                 continue;
@@ -104,7 +104,7 @@ async fn follow(
                 break;
             }
         };
-        let Some((incoming, details)) = incoming else {
+        let Some((incoming, details, extras)) = incoming else {
             break;
         };
         if let Incoming::Connected(connected) = &incoming {
@@ -123,7 +123,15 @@ async fn follow(
         if let Incoming::Closed(error) = incoming {
             return Err(error.into());
         }
-        show(global.output, client, &mut names, &incoming, details).await?;
+        show(
+            global.output,
+            client,
+            &mut names,
+            &incoming,
+            details,
+            extras,
+        )
+        .await?;
         if let Incoming::Event(event) | Incoming::ChannelEvent(event) = &incoming {
             printed += 1;
             if options.mark_seen {
@@ -150,9 +158,10 @@ async fn show(
     names: &mut Known,
     incoming: &Incoming,
     details: EventDetails,
+    extras: Extras,
 ) -> Result<(), Failure> {
     if format == Format::Json {
-        if let Some(line) = as_json(incoming, details)? {
+        if let Some(line) = as_json(incoming, details, extras)? {
             output::json(&line);
         }
         return Ok(());
@@ -227,7 +236,11 @@ async fn receipt_line(client: &Client, names: &mut Known, receipt: &Receipt) -> 
     Some(format!("({name} {verb} everything up to {time})"))
 }
 
-fn as_json(incoming: &Incoming, details: EventDetails) -> Result<Option<Value>, Failure> {
+fn as_json(
+    incoming: &Incoming,
+    details: EventDetails,
+    extras: Extras,
+) -> Result<Option<Value>, Failure> {
     Ok(Some(match incoming {
         Incoming::ChannelGap { group, next_seq } => {
             json!({"channelGap": {"group": group.to_string(), "nextSeq": next_seq.to_string()}})
@@ -235,7 +248,7 @@ fn as_json(incoming: &Incoming, details: EventDetails) -> Result<Option<Value>, 
         Incoming::GroupDeleted(group) => json!({"groupDeleted": {"group": group.to_string()}}),
         Incoming::AccountData(entry) => json!({"accountData": output::value(entry)?}),
         Incoming::Event(event) | Incoming::ChannelEvent(event) => {
-            json!({"event": output::value(&DetailedEvent::new(event.clone(), details))?})
+            json!({"event": output::value(&DetailedEvent::new(event.clone(), details).with_extras(extras))?})
         }
         Incoming::Gap { oldest, head } => {
             json!({"gap": {"oldest": oldest.to_string(), "head": head.to_string()}})

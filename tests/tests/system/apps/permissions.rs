@@ -41,7 +41,7 @@ fn the_page_runs_as_written() -> Result<()> {
     for part in [
         "alice: welcome",
         "carol: * joined",
-        "alice: * changed the permissions",
+        "alice: * changed the permissions or the picture",
         r#""post":"admins""#,
         "alice: still readable",
     ] {
