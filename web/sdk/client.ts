@@ -15,12 +15,13 @@ import type * as T from "./types.js";
 import { Typists } from "./typists.js";
 import { toUtf8 } from "./utf8.js";
 import { ViewCache } from "./views/cache.js";
-import { ConversationList } from "./views/conversation-list.js";
+import { ConversationList, readConversation } from "./views/conversation-list.js";
 import { People } from "./views/people.js";
 import { PinList } from "./views/pin-list.js";
 import { ThreadSummaries } from "./views/thread-summaries.js";
 import { Thread } from "./views/thread.js";
 import { Timeline } from "./views/timeline.js";
+import { UnreadThreads, UnreadTotal } from "./views/unread.js";
 
 /** A frame with more than 8,192 fields would end the session. */
 const MAX_LIST_ITEMS = 8_000;
@@ -111,6 +112,16 @@ export class ChatClient extends Connection {
     await this.enqueue(value.opId, { case: "react", value });
   }
 
+  /** One page of those who have reacted to a message. It can be short or empty, so read until it has no `next`. */
+  async reactions(
+    message: AnyMessageRef,
+    { emoji, cursor }: { emoji?: string; cursor?: Uint8Array } = {},
+  ): Promise<T.Page<T.Reactor, Uint8Array>> {
+    const value = { conversation: toId(message.conversation), msgId: toId(message.id), emoji, cursor, limit: 100 };
+    const { reactors, more, next } = await this.request({ case: "reactions", value }, "reactionsPage");
+    return { items: reactors.map(({ user, emoji }) => ({ user, emoji })), next: more ? next : undefined };
+  }
+
   /** Pins a message for everyone. Unlike the methods above, it is not queued. */
   async pin(message: AnyMessageRef): Promise<void> {
     await this.#pin(message, false);
@@ -163,23 +174,27 @@ export class ChatClient extends Connection {
 
   /** Returns a text that was not sent to a draft, above what the user has typed since. */
   restoreDraft(target: T.DraftTarget, unsent: T.Draft): void {
-    const { text, replyTo = unsent.replyTo } = this.draft(target);
-    this.setDraft(target, { text: [unsent.text, text].filter(Boolean).join("\n"), replyTo });
+    const { text, replyTo = unsent.replyTo, chosen = unsent.chosen } = this.draft(target);
+    this.setDraft(target, { text: [unsent.text, text].filter(Boolean).join("\n"), replyTo, ...(chosen && { chosen }) });
   }
 
   /** Sends a draft unless it is blank, and empties it. If the message cannot be queued, its text returns to the draft. */
-  async sendDraft(target: T.DraftTarget, options: T.AnySendOptions = {}): Promise<T.Sent | undefined> {
-    const { text, replyTo } = this.draft(target);
+  async sendDraft(target: T.DraftTarget, { fields, ...options }: T.DraftOptions = {}): Promise<T.Sent | undefined> {
+    const { text, replyTo, chosen } = this.draft(target);
     if (text.trim() === "") return undefined;
     const { conversation, thread } = typeof target === "object" ? target : { conversation: target };
     const to = this.idOf(conversation);
-    const sending = this.send(conversation, text.trim(), { replyTo, thread, ...options });
+    const sending = this.send(
+      conversation,
+      { type: "text", text: text.trim(), fields },
+      { replyTo, thread, ...options },
+    );
     this.setDraft(target, { text: "", replyTo: undefined });
     if (to !== undefined) this.typing(to, false);
     try {
       return await sending;
     } catch (error) {
-      if (wasNotQueued(error)) this.restoreDraft(target, { text, replyTo });
+      if (wasNotQueued(error)) this.restoreDraft(target, { text, replyTo, chosen });
       throw error;
     }
   }
@@ -219,7 +234,22 @@ export class ChatClient extends Connection {
 
   /** A live view of the user's conversations. Close it when it is no longer shown. */
   conversations({ ranked = false } = {}): ConversationList {
-    return new ConversationList(this, () => this.#accountData.having("pinned"), ranked, this.#cache);
+    return new ConversationList(this, () => this.flagged("pinned"), ranked, this.#cache);
+  }
+
+  /** One conversation, or undefined if the user does not have it. */
+  async conversation(id: T.Id): Promise<T.Conversation | undefined> {
+    return readConversation(this, toId(id));
+  }
+
+  /** A live view of the total of unread messages. Close it when it is no longer shown. */
+  unread(): UnreadTotal {
+    return new UnreadTotal(this);
+  }
+
+  /** A live view of the unread threads of all conversations. Close it when it is no longer shown. */
+  unreadThreads(): UnreadThreads {
+    return new UnreadThreads(this);
   }
 
   /** A live view of the profiles that it is asked for. Close it when it is no longer shown. */
@@ -488,6 +518,11 @@ export class ChatClient extends Connection {
   flags(conversation: T.Id): T.Flags {
     const has = (key: string): boolean => this.accountData(conversation, key) !== undefined;
     return { muted: has("muted"), pinned: has("pinned"), archived: has("archived") };
+  }
+
+  /** The ids of all conversations that have this flag. */
+  flagged(flag: keyof T.Flags): bigint[] {
+    return this.#accountData.having(flag);
   }
 
   async setFlags(conversation: T.Id, flags: Partial<T.Flags>): Promise<void> {

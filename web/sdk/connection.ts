@@ -80,6 +80,11 @@ export abstract class Connection extends Emitter<ChatEvents> {
     return this.#state.status;
   }
 
+  /** Why the client is offline or closed. */
+  get error(): ChatError | undefined {
+    return this.#state.error && new ChatError(this.#state.error);
+  }
+
   /** The user. It is undefined until the first connection. */
   get me(): Me | undefined {
     return this.#state.me;
@@ -88,6 +93,12 @@ export abstract class Connection extends Emitter<ChatEvents> {
   /** @internal Whether the client is online, and a backlog holds back new events. */
   get isBehind(): boolean {
     return this.status === "online" && this.#state.isBehind === true;
+  }
+
+  /** @internal */
+  get settings(): Pick<Settings, "storage" | "cache" | "encryption"> {
+    const { storage, cache, encryption } = this.#settings;
+    return { storage, cache, encryption };
   }
 
   /** @internal The WebSocket URLs of the servers. */

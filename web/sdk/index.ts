@@ -15,3 +15,4 @@ export type { PinList } from "./views/pin-list.js";
 export type { ThreadSummaries } from "./views/thread-summaries.js";
 export type { Thread } from "./views/thread.js";
 export type { Timeline } from "./views/timeline.js";
+export type { UnreadThread, UnreadThreads, UnreadTotal } from "./views/unread.js";

@@ -1,12 +1,19 @@
 "use client";
 /** The entry point `chatd-client/react`: a provider and hooks for React 18 or later, and for React Native. */
 
-import { createContext, createElement, useContext, useEffect, useReducer, useRef, useState } from "react";
+import { createContext, createElement, useContext, useEffect, useMemo, useReducer, useRef, useState } from "react";
 import type { ReactElement, ReactNode } from "react";
 import { ChatClient } from "./client.js";
 import { ErrorCode, refuse, type ChatError } from "./errors.js";
+import { toId } from "./ids.js";
 import type { ChatOptions } from "./options.js";
-import type { Conversation, Id, Me, PendingMessage, Preview, AnySendOptions, Status, Target } from "./types.js";
+import type { SearchOptions } from "./search.js";
+import { SearchResults } from "./search/results.js";
+import type { Conversation, DraftOptions, DraftTarget, Entry, Id, Me, Message, PendingMessage } from "./types.js";
+import type { Pin, Preview, Status, Target, ThreadSummary } from "./types.js";
+import { useView } from "./use-view.js";
+import type { Timeline } from "./views/timeline.js";
+import type { UnreadThread } from "./views/unread.js";
 import type { View } from "./views/view.js";
 
 export interface ChatState {
@@ -18,7 +25,6 @@ export interface ChatState {
   readonly error: ChatError | undefined;
 }
 
-const STARTING: ChatState = { client: undefined, status: "connecting", me: undefined, error: undefined };
 const ChatContext = createContext<ChatState | undefined>(undefined);
 
 /**
@@ -26,7 +32,7 @@ const ChatContext = createContext<ChatState | undefined>(undefined);
  * With a token function, give it the user as its `key`.
  */
 export function ChatProvider({ children, ...options }: ChatOptions & { children?: ReactNode }): ReactElement {
-  const [state, setState] = useState(STARTING);
+  const [client, setClient] = useState<ChatClient>();
   const latest = useRef(options);
   useEffect(() => void (latest.current = options));
   const { url, token, storage } = options;
@@ -36,14 +42,30 @@ export function ChatProvider({ children, ...options }: ChatOptions & { children?
       return typeof token === "string" ? token : token();
     };
     const client = new ChatClient({ ...options, token: typeof token === "function" ? current : token });
-    const stop = client.on("status", ({ status, error }) => setState({ client, status, me: client.me, error }));
-    setState({ ...STARTING, client });
-    return () => {
-      stop();
-      void client.close();
-    };
+    setClient(client);
+    return () => void client.close();
   }, [String(url), typeof token === "function" || token, storage?.sharedName]);
-  return createElement(ChatContext.Provider, { value: state }, children);
+  return createElement(ClientProvider, { client }, children);
+}
+
+/** Like `ChatProvider`, for a client that the app creates and closes itself. */
+export function ClientProvider({
+  client,
+  children,
+}: {
+  client: ChatClient | undefined;
+  children?: ReactNode;
+}): ReactElement {
+  const [changes, render] = useReducer((count: number) => count + 1, 0);
+  useEffect(() => {
+    render();
+    return client?.on("status", () => render());
+  }, [client]);
+  const value = useMemo(
+    () => ({ client, status: client?.status ?? "connecting", me: client?.me, error: client?.error }),
+    [client, changes],
+  );
+  return createElement(ChatContext.Provider, { value }, children);
 }
 
 /** The client and the state of its connection. */
@@ -61,14 +83,14 @@ export interface ConversationsState {
 
 /** The user's conversations, pinned ones first and then the most recent. */
 export function useConversations(): ConversationsState {
-  const list = useView((client) => client.conversations());
+  const list = useClientView((client) => client.conversations());
   const { items = [], loaded = false, error, hasMore = false } = list ?? {};
   return { items, loaded, error, hasMore, loadMore: () => void list?.loadMore() };
 }
 
 /** A function that gives a user's display name, or else `name`. */
 export function useNames(): (user: Id, name?: string) => string {
-  return useView((client) => client.people())?.nameOf ?? ((_, name = "") => name);
+  return useClientView((client) => client.people())?.nameOf ?? ((_, name = "") => name);
 }
 
 export interface ConversationState {
@@ -89,28 +111,113 @@ export interface ConversationState {
   /** Also tells the others that the user is typing. */
   readonly setDraft: (text: string) => void;
   /** Sends the draft. A refused message appears in `pending` with its `error`. */
-  readonly send: (options?: AnySendOptions) => void;
+  readonly send: (options?: DraftOptions) => void;
   readonly retry: (message: PendingMessage) => void;
   readonly dismiss: (message: PendingMessage) => void;
 }
 
-/** One conversation. It is marked as read while the page is visible, unless `markSeen` is false. */
-export function useConversation(target: Target, { markSeen = true } = {}): ConversationState {
-  const { client } = useChat();
-  const timeline = useView((it) => it.timeline(target), target);
+/**
+ * One conversation. It is marked as read while the page is visible, unless `markSeen` is false. With `threads`, the
+ * result has the summaries of the loaded threads by the ids of their roots.
+ */
+export function useConversation(
+  target: Target,
+  { markSeen = true, threads = false } = {},
+): ConversationState & { readonly threads?: ReadonlyMap<bigint, ThreadSummary> } {
+  const timeline = useClientView((client) => client.timeline(target), target);
+  const summaries = useClientView(
+    (client) => (threads && timeline ? client.threads(timeline) : undefined),
+    timeline,
+    threads,
+  );
+  const state = useTimeline(timeline, target, markSeen ? (client, entry) => client.markSeen(entry) : undefined);
+  return { ...state, threads: summaries?.items };
+}
+
+/** The replies to a message, with a draft and a read mark of their own. `root` is null if the user cannot read it. */
+export function useThread(
+  root: { readonly conversation: Id; readonly id: Id },
+  { markSeen = true } = {},
+): ConversationState & { readonly root: Message | null | undefined } {
+  const target = { conversation: toId(root.conversation), thread: toId(root.id) };
+  const thread = useClientView((client) => client.thread(root), target.conversation, target.thread);
+  // After a failure, the next connection tries again.
+  const mark = (client: ChatClient, reply: Entry): void => void client.markThreadSeen(reply).catch(() => undefined);
+  return { ...useTimeline(thread, target, markSeen ? mark : undefined), root: thread?.root };
+}
+
+interface Loading {
+  readonly loaded: boolean;
+  readonly error: ChatError | undefined;
+}
+
+/** The pinned messages of a conversation, the newest first. */
+export function usePins(conversation: Id): Loading & { readonly items: readonly Pin[] } {
+  const {
+    items = [],
+    loaded = false,
+    error,
+  } = useClientView((client) => client.pins(conversation), conversation) ?? {};
+  return { items, loaded, error };
+}
+
+/** The unread messages of all conversations that are neither muted nor archived, and how many of those have any. */
+export function useUnread(): Loading & { readonly messages: number; readonly conversations: number } {
+  const { messages = 0, conversations = 0, loaded = false, error } = useClientView((client) => client.unread()) ?? {};
+  return { messages, conversations, loaded, error };
+}
+
+/** The threads of all conversations in which the user takes part and has unread replies. */
+export function useUnreadThreads(): Omit<ConversationsState, "items"> & { readonly items: readonly UnreadThread[] } {
+  const threads = useClientView((client) => client.unreadThreads());
+  const { items = [], loaded = false, error, hasMore = false } = threads ?? {};
+  return { items, loaded, error, hasMore, loadMore: () => void threads?.loadMore() };
+}
+
+export interface SearchState {
+  /** The results, newest first. They follow edits and deletions. */
+  readonly messages: readonly Message[];
+  readonly isSearching: boolean;
+  /** From 0 to 1. */
+  readonly progress: number;
+  /** The encrypted conversations, whose results cover only the messages that this device has. */
+  readonly deviceOnly: readonly bigint[];
+  readonly error: ChatError | undefined;
+  readonly hasMore: boolean;
+  readonly loadMore: () => void;
+}
+
+/** Searches messages after a pause in typing. A blank query without a sender or `attachments` searches nothing. */
+export function useSearch(query: string, options: Omit<SearchOptions, "signal"> = {}): SearchState {
+  const [words, { conversation, sender, attachments }] = [query.trim(), options];
+  const isWanted = Boolean(words || sender || attachments);
+  const open = (client: ChatClient): SearchResults | undefined =>
+    isWanted ? new SearchResults(client, words, options) : undefined;
+  const results = useClientView(open, words, conversation, sender, attachments);
+  const { messages = [], isSearching = isWanted, error, hasMore = false, step } = results ?? {};
+  const { progress = 0, deviceOnly = [] } = step ?? {};
+  return { messages, isSearching, progress, deviceOnly, error, hasMore, loadMore: () => results?.loadMore() };
+}
+
+function useTimeline(
+  timeline: Timeline | undefined,
+  target: DraftTarget,
+  markSeen: ((client: ChatClient, entry: Entry) => void) | undefined,
+): ConversationState {
+  const { client, status } = useChat();
   // React moves the caret unless an input's value changes during its event, and a view reports changes later.
   const [, render] = useReducer((renders: number) => renders + 1, 0);
   const { preview: entries = [], pending = [], loaded = false, error, hasOlder = false, conversation } = timeline ?? {};
 
   const incoming = entries.filter((it) => it.kind === "message" && !it.mine).at(-1);
   useEffect(() => {
-    if (!markSeen || !incoming) return undefined;
+    if (!markSeen || !incoming || !client) return undefined;
     const page = typeof document === "undefined" ? undefined : document;
-    const mark = (): void => void (page?.hidden || client?.markSeen(incoming));
+    const mark = (): void => void (page?.hidden || markSeen(client, incoming));
     mark();
     page?.addEventListener("visibilitychange", mark);
     return () => page?.removeEventListener("visibilitychange", mark);
-  }, [client, markSeen, incoming?.id]);
+  }, [client, !markSeen, incoming?.id, status === "online"]);
 
   const setDraft = (text: string): void => {
     client?.setDraft(target, { text });
@@ -131,20 +238,10 @@ export function useConversation(target: Target, { markSeen = true } = {}): Conve
   };
 }
 
-/** Keeps a view open, and renders again when it changes. A view of another client or key is never returned. */
-function useView<Opened extends View>(open: (client: ChatClient) => Opened, key?: Target): Opened | undefined {
+function useClientView<Opened extends View>(
+  open: (client: ChatClient) => Opened | undefined,
+  ...inputs: unknown[]
+): Opened | undefined {
   const { client } = useChat();
-  const [state, setState] = useState<{ client: ChatClient; key: Target | undefined; view: Opened }>();
-  useEffect(() => {
-    if (!client) return undefined;
-    const view = open(client);
-    const update = (): void => setState({ client, key, view });
-    const stop = view.on("change", update);
-    update();
-    return () => {
-      stop();
-      view.close();
-    };
-  }, [client, key]);
-  return state && state.client === client && state.key === key ? state.view : undefined;
+  return useView(() => client && open(client), [client, ...inputs]);
 }

@@ -30,6 +30,9 @@ const MASK = "\0";
 /** A link ends before these: direction controls could disguise it, and East Asian punctuation has no space before it. */
 const LINK_BREAKS = /[\u200e\u200f\u202a-\u202e\u2066-\u2069\u3000-\u3002\u300c-\u3011\uff01\uff0c\uff1a\uff1b\uff1f]/g;
 
+/** A name does not end before a letter, except in the scripts in which a particle or a word follows without a space. */
+const CONTINUES_NAME = /(?![\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Hangul}\p{sc=Thai}])[\w\p{L}\p{M}]/u;
+
 /**
  * Splits a text at `**bold**`, `*italic*`, `_italic_`, `~~strike~~`, code in one or three backticks, web addresses, and
  * the `@name` of each of these names.
@@ -79,18 +82,46 @@ export function parseText(text: string, names: readonly string[] = []): Span[] {
   return spans;
 }
 
-/** The members whose `@name` is in a text. Pass their ids as the `mentions` of `send`. */
-export function findMentions<User extends { readonly name: string }>(text: string, members: readonly User[]): User[] {
-  const names = members.map(({ name }) => name);
-  const found = new Set(parseText(text, names).map(({ mention }) => mention));
-  return members.filter(({ name }) => found.has(name));
+interface Named {
+  readonly name: string;
+  readonly displayName?: string;
+}
+
+/** The ways in which a text can mention a user, which `parseText` takes as its names. */
+export function mentionNames({ name, displayName = "" }: Named): string[] {
+  const shown = displayName.trim();
+  return [...new Set([name, shown, shown.normalize("NFC"), shown.normalize("NFD")])].filter(Boolean);
+}
+
+/**
+ * The users whose name or display name follows an `@` in a text. Pass their ids as the `mentions` of `send`.
+ * A display name that several members share mentions those among `chosen`, and otherwise nobody.
+ */
+export function findMentions<User extends Named>(
+  text: string,
+  members: readonly User[],
+  chosen: readonly User[] = [],
+): User[] {
+  if (!text.includes("@")) return [];
+  const isCandidate = (user: User): boolean => mentionNames(user).some((name) => text.includes(`@${name}`));
+  const users = [...new Map([...members, ...chosen].filter(isCandidate).map((it) => [it.name, it])).values()];
+  const found = parseText(text, users.flatMap(mentionNames)).flatMap(({ mention }) => mention ?? []);
+  const meant = [...new Set(found)].flatMap((mention) => {
+    const named = users.filter((it) => mentionNames(it).includes(mention));
+    // The latest choices count, because the user may have deleted a mention and chosen another.
+    const picked = chosen.filter((it) => named.includes(it)).slice(-found.filter((it) => it === mention).length);
+    return picked.length > 0 ? picked : named.filter(({ name }) => named.length === 1 || name === mention);
+  });
+  return users.filter((it) => meant.includes(it));
 }
 
 /** The places of the names that follow an `@` as whole words. The longest name wins. */
 function locate(text: string, names: readonly string[]): { name: string; start: number }[] {
   const sorted = names.filter((name) => name && text.includes(`@${name}`)).sort((a, b) => b.length - a.length);
   return [...text.matchAll(/(?<![\w@])@/g)].flatMap(({ index: start }) => {
-    const name = sorted.find((it) => text.startsWith(it, start + 1) && !/\w/.test(text.charAt(start + 1 + it.length)));
+    const name = sorted.find(
+      (it) => text.startsWith(it, start + 1) && !CONTINUES_NAME.test(text.charAt(start + 1 + it.length)),
+    );
     return name === undefined ? [] : [{ name, start }];
   });
 }

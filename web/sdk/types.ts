@@ -80,6 +80,14 @@ export interface AnySendOptions extends Pick<SendOptions, "silent"> {
   readonly mentions?: readonly Id[];
 }
 
+export type DraftOptions = AnySendOptions & Pick<TextContent, "fields">;
+
+/** One reaction of one user. */
+export interface Reactor {
+  readonly user: bigint;
+  readonly emoji: string;
+}
+
 export interface Reaction {
   readonly emoji: string;
   readonly count: number;
@@ -239,6 +247,8 @@ export type Preview = Entry & { readonly waiting?: boolean };
 export interface Draft {
   readonly text: string;
   readonly replyTo?: bigint;
+  /** The users who were chosen from a list of mentions, which tells apart those with the same display name. */
+  readonly chosen?: readonly Person[];
   /** A message that is being edited, and its new text. */
   readonly edit?: { readonly id: bigint; readonly text: string };
 }
@@ -386,6 +396,9 @@ export interface Profile {
   readonly avatarUrl: string;
   readonly custom: string;
 }
+
+/** A user with the names that a search or a mention can use. */
+export type Person = Pick<Profile, "id" | "name" | "displayName">;
 
 export interface Device {
   readonly id: bigint;

@@ -41,3 +41,23 @@ test("a mention is a whole name, and the longest one wins", () => {
   assert.equal(show("@ann lee, @ann!", ["ann", "ann lee"]), "<mention @ann lee>, <mention @ann>!");
   assert.deepEqual(findMentions("@ann lee @bob me@cy `@bo`", members), [{ name: "ann lee" }]);
 });
+
+test("a display name mentions its one user, or those who were chosen", () => {
+  const users = ["An", "Maria", "Maria", "Hương", "Maria Lopez"].map((displayName, at) => ({
+    name: `u${at}`,
+    displayName,
+  }));
+  const find = (text: string, ...chosen: number[]): string =>
+    findMentions(
+      text,
+      users,
+      chosen.map((at) => users[at] ?? assert.fail()),
+    )
+      .map(({ name }) => name)
+      .join();
+  assert.equal(find("@Anđrea @Maria Lopez @Hương".normalize("NFD")), "u3,u4");
+  assert.equal(find("@Anさん @Maria"), "u0");
+  assert.equal(find("@Maria", 1, 2), "u2");
+  assert.equal(find("@Maria @Maria", 1, 2), "u1,u2");
+  assert.equal(find("@An", 1), "u0");
+});

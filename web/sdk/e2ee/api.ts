@@ -73,7 +73,7 @@ export async function encryptedPeer(
 }
 
 /** The Rust client sorts by code point instead of UTF-16 unit, and names the user twice in notes to oneself. */
-function directNames(me: string, user: string): string[] {
+export function directNames(me: string, user: string): string[] {
   return [[...new Set([me, user])].sort(), [me, user], [user, me]].map(directName);
 }
 

@@ -7,6 +7,7 @@
 import { clone, create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { EventSchema, ReactionSchema, type Event, type Operation } from "../gen/chat_pb.js";
 import { max } from "../ids.js";
+import type { Reactor } from "../types.js";
 import { joinUrl, splitUrl } from "./attachment-url.js";
 import type { Store } from "./store.js";
 
@@ -54,6 +55,10 @@ export class Transcript {
       }
     }
     return event;
+  }
+
+  async reactors(id: bigint): Promise<Reactor[]> {
+    return (await this.#read(id))?.reactions?.map(([emoji, user]) => ({ emoji, user })) ?? [];
   }
 
   put(event: Event): Promise<void> {

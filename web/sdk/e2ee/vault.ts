@@ -1,12 +1,14 @@
 /** The cipher of a device. It knows which groups are encrypted, and routes their events, requests and items. */
 
+import { create } from "@bufbuild/protobuf";
 import { toMember, toMessage } from "../convert.js";
 import type { Cipher, CipherCall, CipherHost, Requester } from "../engine/cipher.js";
 import type { Confirmed } from "../engine/messages.js";
 import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import { expect, type Body, type BodyInit } from "../frames.js";
-import type { Conversation, Event, GroupState, Member, Thread } from "../gen/chat_pb.js";
-import { isGroup } from "../ids.js";
+import { ReactionsPageSchema } from "../gen/chat_pb.js";
+import type { Conversation, Event, GroupState, Member, Receipt, Thread } from "../gen/chat_pb.js";
+import { isGroup, max } from "../ids.js";
 import { isResult, parseQuery } from "../search/query.js";
 import type { Queued } from "../storage/records.js";
 import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions, SearchFilter } from "./calls.js";
@@ -105,6 +107,12 @@ class Vault implements Cipher {
       if (content && content.kind.case !== "encrypted")
         return send({ case: "report", value: { conversation, msgId, reason, content } });
     }
+    if (body.case === "reactions") {
+      const { conversation = 0n, msgId = 0n, emoji } = body.value;
+      const all = await (await this.#readable(conversation, false))?.transcript.reactors(msgId);
+      const reactors = all?.filter((it) => !emoji || it.emoji === emoji);
+      if (reactors) return { case: "reactionsPage", value: create(ReactionsPageSchema, { reactors }) };
+    }
     const answer = await send(body);
     if (answer.case === "historyPage" && body.case === "history") {
       const { conversation = 0n, from } = body.value;
@@ -121,6 +129,11 @@ class Vault implements Cipher {
       await this.#lookUp(conversation, lastReplies);
       if (await this.knows(conversation))
         await Promise.all(answer.value.threads.map((it) => this.#recount(conversation, it, send)));
+    } else if (answer.case === "unreadThreadsPage") {
+      for (const { conversation, thread } of answer.value.threads) {
+        await this.#lookUp(conversation, [thread?.lastReply]);
+        if (thread && (await this.knows(conversation))) await this.#recount(conversation, thread, send);
+      }
     } else if (answer.case === "pinsPage" && body.case === "pins") {
       const pinned = answer.value.pins.map((it) => it.event);
       await this.#lookUp(body.value.conversation, pinned);
@@ -160,6 +173,11 @@ class Vault implements Cipher {
     }
     this.#warnings.set(group, names);
     return sent;
+  }
+
+  async marked({ conversation, seenUpTo }: Receipt): Promise<void> {
+    const group = await this.#readable(conversation, false).catch((error: unknown) => this.#report(error));
+    if (group) this.#markOperations(group, seenUpTo);
   }
 
   async stop(): Promise<void> {
@@ -270,6 +288,15 @@ class Vault implements Cipher {
     return { groups: conversation ? [conversation] : [...new Set(stored.map((it) => it.conversation))], events };
   }
 
+  /** Reads a group's row if an operation lies above this mark, so that `#conversation` can mark it. */
+  #markOperations({ id, record }: EncryptedGroup, seenUpTo: bigint): void {
+    const newest = record.operations.at(-1) ?? 0n;
+    if (newest <= seenUpTo) return;
+    this.#inBackground(`mark ${id} ${newest} ${seenUpTo}`, async () => {
+      await this.request({ case: "conversations", value: { only: [id], limit: 1 } }, this.host.request);
+    });
+  }
+
   async #conversation(row: Conversation): Promise<void> {
     const group = await this.#readable(row.conversation, row.encrypted);
     if (!(await this.knows(row.conversation))) return;
@@ -278,8 +305,10 @@ class Vault implements Cipher {
     const [shown] = await group.reveal([row.lastEvent]);
     const isEntry = shown?.what.case === "message" || shown?.what.case === "groupChange";
     const { lastShown, operations } = group.record;
-    const hidden = operations.filter((id) => id > row.seenUpTo && id <= (row.lastEvent?.msgId ?? 0n)).length;
-    row.unread = row.unread > hidden ? row.unread - BigInt(hidden) : 0n;
+    const hidden = operations.filter((id) => id > row.seenUpTo && id <= (row.lastEvent?.msgId ?? 0n));
+    // The server counts edits and reactions as messages, and no view could ever mark them as read.
+    if (hidden.length > 0 && row.unread === BigInt(hidden.length)) this.host.markSeen(group.id, hidden.reduce(max));
+    row.unread = max(row.unread - BigInt(hidden.length), 0n);
     row.lastEvent = isEntry ? shown : await group.transcript.get(lastShown);
   }
 
@@ -322,6 +351,7 @@ class Vault implements Cipher {
   #processed(group: EncryptedGroup, receiver: Receiver): void {
     const { usedPackages, hasStalePackages, problems, isJoinRequested } = receiver;
     const { identity } = group.context;
+    if (receiver.hasMessage) this.#markOperations(group, group.record.lastShown);
     for (const notice of receiver.notices) this.host.announce(notice);
     for (const problem of problems) this.host.report(problem);
     if (hasStalePackages) identity.publish(true).catch((error: unknown) => this.#report(error));

@@ -2,7 +2,7 @@
 
 import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
 import type { Body, BodyInit } from "../frames.js";
-import type { Event, Welcome } from "../gen/chat_pb.js";
+import type { Event, Receipt, Welcome } from "../gen/chat_pb.js";
 import type { Queued } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
 import type { Confirmed } from "./messages.js";
@@ -30,6 +30,7 @@ export interface CipherHost {
   announce(notice: Event): void;
   /** Makes the views of all tabs read again, because old messages have become readable. */
   restored(): void;
+  markSeen(group: bigint, upTo: bigint): void;
 }
 
 /** Encrypts and decrypts for one device. Only the tab that runs the engine has one, so its state has one writer. */
@@ -45,6 +46,8 @@ export interface Cipher {
   /** Whether this device remembers a group as encrypted. It does not ask the server. */
   knows(group: bigint): Promise<boolean>;
   send(group: bigint, item: Queued): Promise<Confirmed>;
+  /** Gets each change of the user's own marks. It reports its errors itself. */
+  marked?(receipt: Receipt): Promise<void>;
   /** Resolves when the cipher has written its last record. */
   stop(): Promise<void>;
 }
@@ -101,6 +104,10 @@ export class CipherLink {
 
   async knows(group: bigint): Promise<boolean> {
     return (await this.#loaded())?.knows(group) ?? false;
+  }
+
+  async marked(receipt: Receipt): Promise<void> {
+    await (await this.#loaded())?.marked?.(receipt);
   }
 
   async stop(): Promise<void> {

@@ -107,8 +107,9 @@ export class Engine {
     const { encryption, storage, urls } = settings;
     const restored = (): void => publish({ type: "restored" });
     const announce = (notice: Event): void => this.#announce(notice);
+    const markSeen = (group: bigint, upTo: bigint): void => this.#inbox.mark(group, upTo, this.#session !== undefined);
     this.#cipher =
-      encryption && new CipherLink(encryption, { storage, request, now, report, announce, urls, restored });
+      encryption && new CipherLink(encryption, { storage, request, now, report, announce, urls, restored, markSeen });
     this.#queue = new SendQueue(
       settings.storage,
       publish,
@@ -315,6 +316,7 @@ export class Engine {
         break;
       case "receipt":
         this.#inbox.receipt(body.value);
+        if (body.value.user === this.#state.me?.id) void this.#cipher?.marked(body.value);
         break;
       case "pong":
         return;

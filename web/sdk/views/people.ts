@@ -7,6 +7,8 @@ import { View, type ViewSource } from "./view.js";
 export class People extends View {
   /** A profile is undefined while it is being fetched, or if the user has none. */
   readonly #profiles = new Map<bigint, Profile | undefined>();
+  /** The users whose profiles this connection has been asked for. */
+  readonly #asked = new Set<bigint>();
   readonly #wanted = new Set<bigint>();
 
   /** @internal */
@@ -14,7 +16,11 @@ export class People extends View {
     super(client);
     this.loaded = true;
     this.follow("status", ({ status }) => {
-      if (status === "online") for (const id of this.#profiles.keys()) this.refresh(id);
+      if (status !== "online") return;
+      // A large account has thousands of profiles, so a known one is fetched again only when it is next used.
+      this.#asked.clear();
+      for (const [id, profile] of this.#profiles) if (!profile) this.refresh(id);
+      this.changed();
     });
   }
 
@@ -25,7 +31,7 @@ export class People extends View {
 
   /** A missing profile is fetched, together with all others that are asked for before the next microtask. */
   profile(user: Id): Profile | undefined {
-    if (!this.#profiles.has(toId(user))) this.refresh(user);
+    if (!this.#asked.has(toId(user))) this.refresh(user);
     return this.#profiles.get(toId(user));
   }
 
@@ -40,6 +46,7 @@ export class People extends View {
     const id = toId(user);
     if (id === 0n) return;
     this.#profiles.set(id, this.#profiles.get(id));
+    this.#asked.add(id);
     if (this.client.status !== "online" || !this.client.me?.capabilities.includes("accounts")) return;
     if (this.#wanted.size === 0) queueMicrotask(() => void this.#fetch());
     this.#wanted.add(id);

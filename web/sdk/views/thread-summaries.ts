@@ -1,6 +1,7 @@
 /** A live view of the threads whose roots a timeline has loaded. */
 
 import { toMessage } from "../convert.js";
+import type * as wire from "../gen/chat_pb.js";
 import { max, min } from "../ids.js";
 import type { ThreadSummary } from "../types.js";
 import { RefreshedView } from "./refreshed-view.js";
@@ -55,10 +56,7 @@ export class ThreadSummaries extends RefreshedView {
         this.#stale = join(stale, this.#stale);
         throw error;
       });
-      for (const { root, replies, lastReply, takesPart, unread, seenUpTo } of page.threads) {
-        const counts = { replies: Number(replies), unread: Number(unread) };
-        found.push({ root, takesPart, seenUpTo, ...counts, lastReply: toMessage(lastReply, this.client.me?.id ?? 0n) });
-      }
+      found.push(...page.threads.map((it) => toSummary(this.client, it)));
       ({ next: before, more } = page);
     }
     this.#set([...[...this.items.values()].filter(({ root }) => !contains(stale, root)), ...found]);
@@ -87,6 +85,12 @@ export class ThreadSummaries extends RefreshedView {
     this.items = new Map(all.filter(({ root }) => contains(this.#range, root)).map((it) => [it.root, it]));
     this.changed();
   }
+}
+
+export function toSummary({ me }: ViewSource, thread: wire.Thread): ThreadSummary {
+  const { root, replies, lastReply, takesPart, unread, seenUpTo } = thread;
+  const counts = { replies: Number(replies), unread: Number(unread) };
+  return { root, takesPart, seenUpTo, ...counts, lastReply: toMessage(lastReply, me?.id ?? 0n) };
 }
 
 function contains(range: Range | undefined, id: bigint): boolean {

@@ -129,7 +129,9 @@ export class Timeline extends View {
   async revealUnread(seenUpTo: Id): Promise<Entry | undefined> {
     await this.reveal();
     // The messages from before the user's join are not unread.
-    const own = this.entries.filter((it) => (it.kind === "message" ? it.mine : this.#isJoin(it))).at(-1);
+    // A reply in a thread does not imply that the user has read the conversation.
+    const isAnswer = ({ mine, thread }: Message): boolean => mine && thread === this.scope?.root;
+    const own = this.entries.filter((it) => (it.kind === "message" ? isAnswer(it) : this.#isJoin(it))).at(-1);
     const from = max(toId(seenUpTo), own?.id ?? 0n) || (await this.#findJoin().catch(() => 0n));
     await this.reveal(from);
     return this.entries.find((it) => it.kind === "message" && !it.mine && it.id > from);
