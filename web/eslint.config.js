@@ -20,4 +20,9 @@ export default typescript.config(
       ],
     },
   },
+  {
+    files: ["**/*.jsx"],
+    extends: [typescript.configs.disableTypeChecked],
+    rules: { "no-undef": "off", "@typescript-eslint/explicit-function-return-type": "off" },
+  },
 );

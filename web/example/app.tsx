@@ -1,4 +1,3 @@
-/** @jsxImportSource react */
 /** A chat with the hooks of `chatd-client/react`. Open it as `/?as=alice&to=bob` while `chatd --dev` is running. */
 
 import { browserStorage, type Target } from "chatd-client";

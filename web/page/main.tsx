@@ -1,18 +1,25 @@
 /** Starts the page, and switches between the sign-in form and the chat. */
 
-import { render } from "preact";
+import type { ReactNode } from "react";
+import { createRoot } from "react-dom/client";
 import { browserStorage, ChatClient, ErrorCode } from "../sdk/index.js";
 import { readToken } from "../sdk/token.js";
-import { Shell } from "./components/shell.js";
-import { Banned, Elsewhere, SignIn } from "./components/sign-in.js";
+import { ClientProvider } from "../sdk/ui.js";
+import { Frame } from "../sdk/ui/components/root.js";
+import { explain, isRevoked } from "../sdk/ui/problems.js";
+import { translator } from "../sdk/ui/texts.js";
 import { currentToken, deviceName, forget, remember, signOutOfTab, takeLink } from "./credentials.js";
-import { Model } from "./model.js";
 import { currentSubscription } from "./notifications.js";
 import { keepPageForOffline } from "./offline.js";
-import { explain, isRevoked } from "./problems.js";
 import { forgetInvitation, keepInvitation } from "./route.js";
+import { Banned, Elsewhere, SignIn } from "./sign-in.js";
+import { SignedIn } from "./signed-in.js";
 
-const root = document.getElementById("app") as HTMLElement;
+const LOOK = { fullPage: true, theme: "auto", locale: navigator.language } as const;
+const t = translator(LOOK.locale);
+const root = createRoot(document.getElementById("app") as HTMLElement);
+const show = (screen: ReactNode): void => root.render(<Frame {...LOOK}>{screen}</Frame>);
+let starts = 0;
 /** Ends the current client without signing out. */
 let leave: (() => Promise<void>) | undefined;
 
@@ -25,7 +32,7 @@ function start(isDev: boolean, problem?: string): void {
       start(isDev);
     };
     document.title = "chatd";
-    return render(<SignIn isDev={isDev} problem={problem} onSignIn={signIn} />, root);
+    return show(<SignIn isDev={isDev} problem={problem} onSignIn={signIn} />);
   }
   const { owner } = readToken(token);
   const storage = browserStorage(`${location.pathname} ${owner}`);
@@ -38,11 +45,11 @@ function start(isDev: boolean, problem?: string): void {
     if (status !== "closed") return;
     leave = undefined;
     // Without Web Locks, which need HTTPS, only one tab at a time can have the device.
-    if (error?.code === ErrorCode.REPLACED) return render(<Elsewhere onReturn={() => start(isDev)} />, root);
+    if (error?.code === ErrorCode.REPLACED) return show(<Elsewhere onReturn={() => start(isDev)} />);
     if (error?.code === ErrorCode.BANNED) {
       const restart = (): void => void client.close().finally(() => start(isDev));
       const onSwitch = (): void => (forget(token, { allOfUser: true }), signOutOfTab(), restart());
-      return render(<Banned problem={explain(error)} onRetry={restart} onSwitch={onSwitch} />, root);
+      return show(<Banned problem={explain(t, error)} onRetry={restart} onSwitch={onSwitch} />);
     }
     forget(token, { allOfUser: false });
     const isSameUser = readToken(currentToken(isDev) ?? "").owner === owner;
@@ -51,35 +58,24 @@ function start(isDev: boolean, problem?: string): void {
     if (isFinal) forget(token, { allOfUser: true });
     if (client.me && !isSameUser) signOutOfTab();
     if (isFinal) void currentSubscription().then((subscription) => subscription?.unsubscribe());
-    void (error && isFinal ? client.signOut() : client.close()).finally(() => start(isDev, error && explain(error)));
+    void (error && isFinal ? client.signOut() : client.close()).finally(() => start(isDev, error && explain(t, error)));
   });
   leave = () => (stop(), client.close());
-  const model = new Model(client, storage);
-  if (problem) model.showAlert("The link is not valid, or has expired. The earlier sign-in is used instead.");
-  render(<Shell key={client} model={model} isDev={isDev} />, root);
+  const alert = problem && t("page.badLink");
+  root.render(
+    <ClientProvider key={++starts} client={client}>
+      <SignedIn {...LOOK} isDev={isDev} alert={alert} />
+    </ClientProvider>,
+  );
 }
 
-/** Keys that an input method has taken reach no handler. Safari marks the Enter that confirms a word only by its code. */
-function ignoreInputMethod(event: KeyboardEvent): void {
-  if (!event.isComposing && event.keyCode !== 229) return;
-  event.stopImmediatePropagation();
-  if (event.key === "Enter" || event.key === "Escape") event.preventDefault();
-}
-
-/** The browser would leave the page for a file that is dropped beside a conversation. */
-function ignoreFiles(event: DragEvent): void {
-  if (event.dataTransfer?.types.includes("Files")) event.preventDefault();
-}
-
-addEventListener("keydown", ignoreInputMethod, true);
-addEventListener("dragover", ignoreFiles);
-addEventListener("drop", ignoreFiles);
+document.documentElement.lang = t.language;
 takeLink();
 fetch("config.json")
   .then((response) => response.json() as Promise<{ dev: boolean }>)
   .then(({ dev }) => {
     addEventListener("hashchange", () => takeLink() && void Promise.resolve(leave?.()).then(() => start(dev)));
     start(dev);
-    keepPageForOffline();
+    keepPageForOffline(t("page.newMessage"));
   })
-  .catch(() => (root.textContent = "The chat cannot start. Check your connection, and reload the page."));
+  .catch(() => show(t("page.cannotStart")));

@@ -1,14 +1,14 @@
 /** Turns Web Push on and off for this browser. */
 
 import type { ChatClient } from "../sdk/index.js";
+import { Problem } from "../sdk/ui/problems.js";
+import type { TextKey } from "../sdk/ui/texts.js";
 import { installWorker } from "./offline.js";
-import { Problem } from "./problems.js";
 
 /** Why this browser cannot get notifications, if it cannot. */
-export function pushObstacle(client: ChatClient): string | undefined {
-  if (!client.me?.pushPublicKey.length) return "This chat does not send notifications.";
-  if (!("serviceWorker" in navigator && "PushManager" in globalThis))
-    return "This browser cannot show notifications for this site.";
+export function pushObstacle(client: ChatClient): TextKey | undefined {
+  if (!client.me?.pushPublicKey.length) return "page.noPush";
+  if (!("serviceWorker" in navigator && "PushManager" in globalThis)) return "page.noBrowserPush";
   return undefined;
 }
 
@@ -19,7 +19,7 @@ export async function currentSubscription(): Promise<PushSubscription | undefine
 
 export async function enablePush(client: ChatClient): Promise<void> {
   if ((await Notification.requestPermission()) !== "granted") {
-    throw new Problem("Notifications are blocked. Allow them in the browser's settings for this site.");
+    throw new Problem("page.pushBlocked");
   }
   const { pushManager } = await installWorker();
   const applicationServerKey = (await client.ready()).pushPublicKey;

@@ -17,12 +17,14 @@ export async function installWorker(): Promise<ServiceWorkerRegistration> {
 }
 
 /** Browsers offer this only on HTTPS and on localhost. The next start tries again after a failure. */
-export function keepPageForOffline(): void {
+export function keepPageForOffline(newMessage: string): void {
   if (!("serviceWorker" in navigator)) return;
   const loaded = performance.getEntriesByType("resource").map(({ name }) => name);
   const files = loaded.filter((url) => url.startsWith(location.origin) && /\.(js|css)$/.test(url));
   installWorker()
     .then(() => caches.open("page"))
+    // The worker has no catalogue, and reads its one text from here.
+    .then((cache) => cache.put("new-message", new Response(newMessage)).then(() => cache))
     .then((cache) => cache.addAll([...new Set(["./", "config.json", "icon.svg", ...files])]))
     .catch(() => undefined);
 }

@@ -22,7 +22,7 @@ interface FetchEvent {
 interface Payload {
   readonly conversation: string;
   readonly msg_id: string;
-  readonly sender: { readonly name: string };
+  readonly sender: { readonly name: string; readonly display_name?: string };
   readonly preview?: string;
 }
 
@@ -34,8 +34,9 @@ async function showNewest(pushed: Payload): Promise<void> {
   const notifications = await worker.registration.getNotifications({ tag }).catch(() => []);
   const shown = notifications.at(-1)?.data as Payload | null | undefined;
   const data = shown && BigInt(shown.msg_id) > BigInt(pushed.msg_id) ? shown : pushed;
-  const options = { body: data.preview || "New message", tag, icon: "icon.svg", data };
-  await worker.registration.showNotification(data.sender.name, options);
+  const stored = async (): Promise<string | undefined> => (await caches.match("new-message"))?.text();
+  const options = { body: data.preview || (await stored().catch(() => "")), tag, icon: "icon.svg", data };
+  await worker.registration.showNotification(data.sender.display_name || data.sender.name, options);
 }
 
 // Pushes that arrive together take turns, so that each sees the notification of the one before it.

@@ -1,24 +1,16 @@
-/** The open conversation, which is the fragment of the URL: `#c/<id>`, `#to/<name>` for a user, or `#join/<id>`. */
+/** The place of the chat, which is the fragment of the URL: `#c/<id>`, `#c/<id>/<thread>`, `#to/<name>` or `#join/<id>`. */
 
-import { useEffect, useState } from "preact/hooks";
-import type { Target } from "../sdk/index.js";
+import { useLayoutEffect, useState } from "react";
+import { toId } from "../sdk/ids.js";
+import type { Place } from "../sdk/ui.js";
 
 const JOIN = "#join/";
 const INVITATION_KEY = "chatd:invitation";
 
-/** It has no query, which in development mode names the user. */
-export function joinLink(group: bigint): string {
-  return `${location.origin}${location.pathname}${JOIN}${group}`;
-}
-
-export function isInvitation(): boolean {
-  return location.hash.startsWith(JOIN);
-}
-
 /** Keeps a join link through a sign-in, which may replace the fragment. */
 export function keepInvitation(): void {
   const kept = sessionStorage.getItem(INVITATION_KEY);
-  if (isInvitation()) sessionStorage.setItem(INVITATION_KEY, location.hash);
+  if (location.hash.startsWith(JOIN)) sessionStorage.setItem(INVITATION_KEY, location.hash);
   else if (kept && !location.hash) history.replaceState(null, "", kept);
 }
 
@@ -26,31 +18,37 @@ export function forgetInvitation(): void {
   sessionStorage.removeItem(INVITATION_KEY);
 }
 
-export function linkTo(target: Target | undefined): string {
-  if (target === undefined) return "#";
-  return typeof target === "bigint" ? `#c/${target}` : `#to/${encodeURIComponent(target)}`;
+export function linkTo({ conversation, thread, invitation }: Place): string {
+  if (conversation === undefined) return "#";
+  // A join link has no query, which in development mode names the user.
+  if (invitation) return `${location.origin}${location.pathname}${JOIN}${conversation}`;
+  if (typeof conversation === "string") return `#to/${encodeURIComponent(conversation)}`;
+  return thread ? `#c/${conversation}/${thread}` : `#c/${conversation}`;
 }
 
-export function go(target: Target | undefined): void {
-  location.hash = linkTo(target);
-}
-
-export function useRoute(): Target | undefined {
-  const [, setHash] = useState(location.hash);
-  useEffect(() => {
-    const update = (): void => setHash(location.hash);
+export function useRoute(): [Place, (place: Place) => void] {
+  const [place, setPlace] = useState(read);
+  useLayoutEffect(() => {
+    const update = (): void => setPlace(read());
     addEventListener("hashchange", update);
-    update();
     return () => removeEventListener("hashchange", update);
   }, []);
-  return read();
+  const go = (next: Place): void => {
+    // Going back returns neither to an invitation that was answered, nor to a thread that was closed.
+    const now = read();
+    const replaces = now.invitation || (now.conversation === next.conversation && (now.thread || !next.thread));
+    history[replaces ? "replaceState" : "pushState"](null, "", linkTo(next));
+    setPlace(next);
+  };
+  return [place, go];
 }
 
-function read(): Target | undefined {
-  const [, id, name] = /^#(?:(?:c|join)\/(\d{1,20})|to\/(.+))$/.exec(location.hash) ?? [];
+function read(): Place {
+  const [, kind, id, thread, name] = /^#(?:(c|join)\/(\d{1,20})(?:\/(\d{1,19}))?|to\/(.+))$/.exec(location.hash) ?? [];
   try {
-    return id ? BigInt(id) : name && decodeURIComponent(name);
+    const conversation = id ? toId(id) : name && decodeURIComponent(name);
+    return { conversation, thread: thread ? toId(thread) : undefined, invitation: kind === "join" };
   } catch {
-    return undefined;
+    return {};
   }
 }

@@ -4,10 +4,11 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { create } from "@bufbuild/protobuf";
 import NodeSocket from "ws";
-import { noticeText } from "../page/format.js";
 import { createEncryptedGroup, encryption, encryptionStatus, resetEncryption } from "../sdk/e2ee.js";
 import { groupKey, type StoredGroup } from "../sdk/e2ee/encrypted-group.js";
 import { MlsGroup } from "../sdk/e2ee/mls/group.js";
+import { noticeText } from "../sdk/ui/format.js";
+import { translator } from "../sdk/ui/texts.js";
 import { Store } from "../sdk/e2ee/store.js";
 import { Transcript } from "../sdk/e2ee/transcript.js";
 import type { Requester } from "../sdk/engine/cipher.js";
@@ -105,7 +106,7 @@ test("nothing that the server supplies hides or changes the notice of a new devi
       await eventually(() => announced.filter(isAddition).length, name === "reuses its id" ? 2 : 1);
       const stored = (await victim.history(id)).items.filter(isAddition);
       const texts = [...announced.filter(isAddition).slice(-1), ...stored].map((it) =>
-        noticeText(it, (user) => `${user}`),
+        noticeText(translator("en"), it, (user) => `${user}`),
       );
       assert.equal(texts.filter((it) => it.includes(`A new device of ${phone.id} was added`)).length, 2, texts.join());
     });

@@ -7,7 +7,8 @@ import { join } from "node:path";
 import { after, afterEach, test, type TestContext } from "node:test";
 import { gzipSync } from "node:zlib";
 import { build, createServer, type Rolldown } from "vite";
-import { Browsers, button, composer, withoutChromium } from "./support/browser.js";
+import { Browsers, button, check, composer, message, say, withoutChromium } from "./support/browser.js";
+import { useChat } from "./support/components.js";
 import { Project } from "./support/project.js";
 import { freePort, Server, WEB } from "./support/server.js";
 import { eventually, until } from "./support/waiting.js";
@@ -90,10 +91,10 @@ test("the guide issues a token, creates a group and receives webhooks", async (t
     app.write({ "index.html": blocks("add-chat.md", "html")[0] ?? "" });
     const page = await (await browsers.device()).newPage();
     await page.goto(await serve(t, "."));
-    await page.getByText("bob: It ships today.").waitFor();
+    await message(page, "It ships today.").getByText("Bob").waitFor();
     await composer(page).fill("<b>Thanks</b>");
     await composer(page).press("Enter");
-    await page.getByText("alice: <b>Thanks</b>").waitFor();
+    await message(page, "<b>Thanks</b>").waitFor();
   });
 });
 
@@ -127,6 +128,86 @@ test(
     await page.reload();
     await eventually(() => composer(page).inputValue(), "a draft");
     await page.getByText("eli is online").waitFor();
+  },
+);
+
+const HOST_PAGE = `<!doctype html><html lang="en"><title>Shop</title>
+<style>:root { --chatd-accent: rgb(0, 110, 90) } .row { margin: 33px } .badge { padding: 7px } button { text-transform: uppercase }</style>
+<main><h1 class="message">Shop</h1><div id="app"></div></main>`;
+
+test("the short example of the components is a whole chat in a Vite app", { skip: withoutChromium }, async (t) => {
+  const [example = ""] = blocks("apps/components.md", "jsx");
+  assert.ok(example.trimEnd().split("\n").length <= MAX_EXAMPLE_LINES);
+  app.write({
+    "short/index.html": `${HOST_PAGE}<script type="module" src="./main.jsx"></script>`,
+    "short/App.jsx": example,
+    "short/main.jsx": `import { StrictMode } from "react"; import { createRoot } from "react-dom/client"; import App from "./App.jsx";
+      createRoot(document.getElementById("app")).render(<StrictMode><App /></StrictMode>);`,
+  });
+  const page = await (await browsers.device()).newPage();
+  await page.goto(await serve(t, "short"));
+  await useChat(server, page, "vite");
+});
+
+test("one script gives a page of another origin the same chat", { skip: withoutChromium }, async (t) => {
+  app.write({ "plain/index.html": HOST_PAGE + blocks("apps/components.md", "html")[0] });
+  const page = await (await browsers.device()).newPage();
+  await page.goto(await serve(t, "plain"));
+  await useChat(server, page, "element");
+});
+
+test(
+  "the parts share a page with another user's chat, and with the app's styles",
+  { skip: withoutChromium },
+  async (t) => {
+    const uma = await server.user("uma");
+    const { id } = await uma.createGroup("Canteen", ["vic"]);
+    const root = await (await server.user("vic")).send(id, "Lunch?");
+    await uma.send(id, "At noon", { thread: root.id });
+    await uma.pin(root);
+    app.write({
+      "host/index.html": `${HOST_PAGE}<script type="module" src="./main.jsx"></script>`,
+      "host/main.jsx": readFileSync(join(WEB, "tests/support/host-app.jsx"), "utf8"),
+    });
+    const page = await (await browsers.device()).newPage();
+    await page.goto(`${await serve(t, "host")}?url=${server.url}&group=${id}&root=${root.id}`);
+    const [whole, talk] = [page.locator(".whole"), page.locator(".chatd.talk")];
+    await talk.getByText("عضوان").waitFor();
+    await page.locator(".list").getByText("Chủ đề chưa đọc (1)").waitFor();
+    assert.deepEqual(await page.evaluate("[scrollY, document.activeElement.tagName]"), [0, "BODY"]);
+    await whole.getByRole("button", { name: /Canteen/ }).click();
+    await whole
+      .locator("input[type=file]")
+      .setInputFiles({ name: "menu.txt", mimeType: "text/plain", buffer: Buffer.from("soup") });
+    await say(whole, "The menu");
+    await talk.getByText("Order 1042").waitFor();
+
+    const style = (selector: string, name: string): Promise<string> =>
+      page
+        .locator(selector)
+        .first()
+        .evaluate((it, name) => getComputedStyle(it).getPropertyValue(name), name);
+    assert.equal(await style("h1", "display"), "block");
+    assert.equal(await style(".whole .row", "margin"), "0px");
+    assert.equal(await style(".whole .row", "text-transform"), "none");
+    assert.equal(await style(".whole .mine .bubble", "background-color"), "rgb(0, 110, 90)");
+    for (const own of ["b.badge", "i.badge"]) assert.equal(await style(own, "padding"), "7px");
+    assert.equal(await style(".chatd-own .text", "white-space"), "pre-wrap");
+    assert.ok(((await talk.locator("article u").boundingBox())?.x ?? 0) > 550);
+    await check(page);
+    // The conversation and the thread are below the window, so they stay unread.
+    await eventually(() => page.locator("output").textContent(), "Lunch?,1,1,1,1,2,1");
+
+    await page.locator(".finder").getByLabel("Search messages").fill("menu");
+    await page.locator(".finder .row").click();
+    await say(page.locator(".writer"), "Thanks");
+    await whole.locator("article", { hasText: "Thanks" }).waitFor();
+    await talk.locator(".log").scrollIntoViewIfNeeded();
+    await eventually(() => page.locator("output").textContent(), "Lunch?,1,1,1,1,0,1");
+    await page.locator(".side textarea").scrollIntoViewIfNeeded();
+    await eventually(() => page.locator("output").textContent(), "Lunch?,1,1,1,1,0,0");
+    if (process.env.CHAT_SCREENSHOTS)
+      await page.screenshot({ path: `${process.env.CHAT_SCREENSHOTS}/parts.png`, fullPage: true });
   },
 );
 

@@ -239,7 +239,7 @@ test("mentions and names are completed, and emoji, videos and a profile picture 
   await button(ida, "Insert an emoji").click();
   await ida.getByLabel("Search emoji").fill("rocket");
   await button(ida, "rocket").click();
-  await ida.locator("#composer:focus").waitFor();
+  await ida.locator("[name=composer]:focus").waitFor();
   await ida.keyboard.press("Enter");
   await eventually(() => received.map((it) => [it.text, it.mentions]), [["**hi** @hal 9 🚀", [hal.id]]]);
   await eventually(() => ida.locator(".text :is(strong, .mention)").allTextContents(), ["hi", "@hal 9"]);

@@ -71,9 +71,9 @@ test("the page sends pictures without their location, files and voice notes", in
   await button(bea, "Send").click();
   await bea.getByRole("progressbar", { name: "Uploading tower.jpg" }).waitFor();
   release();
-  await until("both files have arrived", () => received.length === 2);
+  await until("both files have arrived", () => received[0]);
   const { content } = received[0] ?? assert.fail();
-  assert.ok(content.type === "media" && content.thumbnailUrl);
+  assert.ok(content.type === "media" && content.thumbnailUrl && content.moreFiles?.length === 1);
   assert.deepEqual(content.dimensions, { width: 900, height: 600 });
   const stored = await bytesOf(await download(cy, content));
   assert.ok(photo.includes(LOCATION) && !stored.includes(LOCATION) && stored.includes(jpeg.subarray(-2000)));

@@ -4,17 +4,17 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Browsers, button, check, composer, say, shows, withoutChromium } from "./support/browser.js";
 import { Server } from "./support/server.js";
-import { eventually } from "./support/waiting.js";
+import { eventually, numbered } from "./support/waiting.js";
 
 const server = await Server.start();
 const browsers = new Browsers(["--use-fake-device-for-media-stream", "--use-fake-ui-for-media-stream"]);
 after(() => Promise.all([browsers.close(), server.stop()]));
 
-test("in slow mode, a second file and a voice note wait in the composer", { skip: withoutChromium }, async () => {
+test("in slow mode, an eleventh file and a voice note wait in the composer", { skip: withoutChromium }, async () => {
   const { id } = await (await server.user("ida")).createGroup("slow", ["jo"], { permissions: { slowModeSeconds: 60 } });
   const jo = await browsers.open(server, "jo", `#c/${id}`);
   await jo.getByText("between messages").waitFor();
-  const files = ["one.txt", "two.txt"].map((name) => ({ name, mimeType: "text/plain", buffer: Buffer.from(name) }));
+  const files = numbered(11).map((name) => ({ name, mimeType: "text/plain", buffer: Buffer.from(name) }));
   await jo.locator(".composer input[type=file]").setInputFiles(files);
   await button(jo, "Send").click();
   await jo.getByText("you can send again").waitFor();

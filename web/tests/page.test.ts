@@ -164,9 +164,9 @@ test("the keyboard alone signs in, writes, edits, reacts, deletes and switches c
   for (const peer of ["lee", "max"]) {
     await until(
       "the search field has the focus",
-      async () => (await press("Control+k"), kim.locator("#search:focus").count()),
+      async () => (await press("Control+k"), kim.locator("[name=search]:focus").count()),
     );
-    await enter("#search", peer);
+    await enter("[name=search]", peer);
     await enter(`[placeholder="Message ${peer}"]`, `helo ${peer}`);
     await kim.locator(".row[aria-current]", { hasText: peer }).waitFor();
   }
@@ -175,7 +175,7 @@ test("the keyboard alone signs in, writes, edits, reacts, deletes and switches c
   await press("ArrowUp");
   await eventually(() => composer(kim).inputValue(), "helo lee");
   await press("Control+a");
-  await enter("#composer", "hello lee");
+  await enter("[name=composer]", "hello lee");
   await shows(kim, ["hello lee"]);
   await press("Shift+Tab", "Tab", "Enter");
   await kim.getByRole("button", { name: "👍 1", pressed: true }).waitFor();

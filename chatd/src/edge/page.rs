@@ -74,9 +74,10 @@ impl Page {
                 Allow: GET, HEAD\r\nContent-Length: 0\r\n\r\n";
             return Some(refusal.into());
         }
+        // The pages of apps load the custom element as a module, which needs CORS. No file is private.
         let shared = format!(
             "Connection: close\r\nCache-Control: no-cache\r\nVary: Accept-Encoding\r\n\
-             ETag: {}\r\n{}",
+             Access-Control-Allow-Origin: *\r\nETag: {}\r\n{}",
             file.etag, self.security_headers
         );
         if has_token(request.headers, "if-none-match", &file.etag) {

@@ -8,6 +8,7 @@ import { after, afterEach, test } from "node:test";
 import { runInNewContext } from "node:vm";
 import { WebSocket } from "ws";
 import { Browsers, withoutChromium } from "../support/browser.js";
+import { useChat } from "../support/components.js";
 import { environment, Project } from "../support/project.js";
 import { freePort, Server, WEB } from "../support/server.js";
 import { collect, eventually, texts, until } from "../support/waiting.js";
@@ -25,40 +26,50 @@ after(() => Promise.all([browsers.close(), server.stop()]));
 const project = await Project.create();
 await project.shell(`echo {} > package.json && npm install --ignore-scripts ./chatd-client-*.tgz ${TOOLS.join(" ")}`);
 
-test("Next.js renders the hooks on the server, and then chats in the browser", { skip: withoutChromium }, async (t) => {
-  const guide = readFileSync(join(WEB, "../docs/apps/react.md"), "utf8").replaceAll("127.0.0.1:7443", server.address);
-  project.write({
-    "app/layout.jsx": 'export default ({ children }) => <html lang="en"><body>{children}</body></html>;',
-    "app/page.jsx": /^```jsx\n(.*?)^```/ms.exec(guide)?.[1] ?? assert.fail(),
-    "app/notify/route.js": `import { ChatClient } from "chatd-client";
+test(
+  "Next.js renders hooks and components on the server, and then chats in the browser",
+  { skip: withoutChromium },
+  async (t) => {
+    const example = (name: string): string => {
+      const guide = readFileSync(join(WEB, "../docs/apps", name), "utf8").replaceAll("127.0.0.1:7443", server.address);
+      return /^```jsx\n(.*?)^```/ms.exec(guide)?.[1] ?? assert.fail();
+    };
+    project.write({
+      "app/layout.jsx": 'export default ({ children }) => <html lang="en"><body>{children}</body></html>;',
+      "app/page.jsx": example("react.md"),
+      "app/chat/page.jsx": example("components.md"),
+      "app/notify/route.js": `import { ChatClient } from "chatd-client";
       export async function POST() {
         const chat = new ChatClient({ url: "${server.url}", token: "dev:bob" });
         await chat.send("alice", "from the server").finally(() => chat.close());
         return new Response();
       }`,
-  });
-  await project.shell("npx next build");
-  const port = String(await freePort());
-  const flags = ["node_modules/next/dist/bin/next", "start", "--hostname", "127.0.0.1", "--port", port];
-  const next = spawn(process.execPath, flags, { cwd: project.path, env: environment(), stdio: "ignore" });
-  t.after(() => next.kill());
-  const url = `http://127.0.0.1:${port}`;
-  assert.match(await (await until("Next.js answers", () => fetch(url).catch(() => undefined))).text(), /<input/);
-  assert.equal((await fetch(`${url}/notify`, { method: "POST" })).status, 200);
-  const page = await (await browsers.device()).newPage();
-  await page.goto(url);
-  await page.getByText("bob: from the server").waitFor();
-  await page.getByRole("textbox").fill(TEXT);
-  await page.keyboard.press("Enter");
-  await page.getByText(`alice: ${TEXT}`).waitFor();
-});
+    });
+    await project.shell("npx next build");
+    const port = String(await freePort());
+    const flags = ["node_modules/next/dist/bin/next", "start", "--hostname", "127.0.0.1", "--port", port];
+    const next = spawn(process.execPath, flags, { cwd: project.path, env: environment(), stdio: "ignore" });
+    t.after(() => next.kill());
+    const url = `http://127.0.0.1:${port}`;
+    assert.match(await (await until("Next.js answers", () => fetch(url).catch(() => undefined))).text(), /<input/);
+    assert.equal((await fetch(`${url}/notify`, { method: "POST" })).status, 200);
+    const page = await (await browsers.device()).newPage();
+    await page.goto(url);
+    await page.getByText("bob: from the server").waitFor();
+    await page.getByRole("textbox").fill(TEXT);
+    await page.keyboard.press("Enter");
+    await page.getByText(`alice: ${TEXT}`).waitFor();
+    await page.goto(`${url}/chat`);
+    await useChat(server, page, "next");
+  },
+);
 
 for (const environment of ["node", "jsdom"]) {
   test(`Jest loads the package without a transform in its ${environment} environment, and exits by itself`, async () => {
     const received = collect(await server.user(environment), "message");
     project.write({
       "chat.test.js": `const { ChatClient } = require("chatd-client");
-        for (const entry of ["media", "react", "text"]) require("chatd-client/" + entry);
+        for (const entry of ["media", "react", "text", "directory", "ui"]) require("chatd-client/" + entry);
         test("sends", async () => {
           const chat = new ChatClient({ url: "${server.url}", token: "dev:jest" });
           const { conversation } = await chat.send("${environment}", "${TEXT}");

@@ -29,13 +29,13 @@ export class Browsers {
     context.setDefaultTimeout(PATIENCE_MS);
     context.on("weberror", (error) => this.#problems.push(String(error.error().stack)));
     context.on("console", (message) => {
-      if (/Content Security Policy|Trusted ?(Type|HTML|Script)/.test(message.text()))
+      if (/Content Security Policy|react\.dev|%s|Trusted ?(Type|HTML|Script)/.test(message.text()))
         this.#problems.push(message.text());
     });
     // This tries a new build of the page without compiling it into chatd.
     if (process.env.CHAT_PAGE_FROM_DISK) {
       await context.grantPermissions(["local-network-access"]);
-      await context.route(/^http:\/\/[^/]+\/[\w.-]+\.(js|css)$/, async (route) => {
+      await context.route(/^http:\/\/127[^/]+\/[\w.-]+\.(js|css)$/, async (route) => {
         await route.fulfill({ path: join(WEB, "../chatd/page", new URL(route.request().url()).pathname) });
       });
     }
@@ -61,7 +61,7 @@ export class Browsers {
   }
 }
 
-export function composer(page: Page): Locator {
+export function composer(page: Page | Locator): Locator {
   return page.getByRole("textbox", { name: "Message", exact: true });
 }
 
@@ -73,7 +73,7 @@ export function message(page: Page, text: string): Locator {
   return page.locator("article:not(.pending)", { has: page.locator(".text", { hasText: text }) });
 }
 
-export async function say(page: Page, text: string): Promise<void> {
+export async function say(page: Page | Locator, text: string): Promise<void> {
   await composer(page).fill(text);
   await composer(page).press("Enter");
 }
@@ -89,15 +89,15 @@ export async function act(page: Page, text: string, action: string): Promise<voi
   await button(message(page, text), action).click();
 }
 
-/** Fails if a page that is 320 px wide breaks a rule of accessibility, or scrolls sideways. */
-export async function check(page: Page): Promise<void> {
+/** Fails if a page, or this part of it, breaks a rule of accessibility, or scrolls sideways. */
+export async function check(page: Page, part = "html"): Promise<void> {
   await page.evaluate(axe.source);
-  const { violations } = await page.evaluate<axe.AxeResults>("axe.run()");
+  const { violations } = await page.evaluate<axe.AxeResults>(`axe.run("${part}")`);
   assert.deepEqual(
     violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)),
     [],
   );
-  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 320);
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), page.viewportSize()?.width);
 }
 
 /** Answers the open question with yes. */

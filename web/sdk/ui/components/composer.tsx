@@ -1,0 +1,265 @@
+/** The field in which the user writes, replies and edits. Its state is the conversation's draft. */
+
+import {
+  useId,
+  useLayoutEffect,
+  useRef,
+  useState,
+  type ClipboardEvent,
+  type KeyboardEvent,
+  type ReactElement,
+  type SyntheticEvent,
+} from "react";
+import { wasNotQueued } from "../../errors.js";
+import { isGroup, type DraftTarget, type Group, type Message, type Timeline } from "../../index.js";
+import { findMentions, mentionNames, parseText, type Span } from "../../text.js";
+import { EmojiPicker } from "../dialogs/emoji-picker.js";
+import { duration, minutes } from "../format.js";
+import { useModel } from "../model.js";
+import { useTexts } from "../texts.js";
+import { AttachButton, Files, VoiceNote } from "./attach.js";
+import { leaveEdit } from "./draft.js";
+import { mayTakeFocus } from "./focus.js";
+import { Icon, IconButton } from "./icon.js";
+import { useCompletion, useMembers } from "./mentions.js";
+import { mentioned, previewText } from "./rich-text.js";
+import { canTalk, TalkButton } from "./talk.js";
+
+/** The server takes this many files in one message. */
+const MAX_FILES = 10;
+
+interface Props {
+  target: DraftTarget;
+  timeline: Timeline;
+  /** The group, unless the conversation is a direct one. */
+  group: Group | undefined;
+  title: string;
+  /** The seconds until the user may send again, or undefined if no slow mode binds the user. */
+  wait: number | undefined;
+}
+
+export function Composer({ target, timeline, group, title, wait }: Props): ReactElement {
+  const t = useTexts();
+  const model = useModel();
+  const { client, uploads } = model;
+  const field = useRef<HTMLTextAreaElement>(null);
+  const [caret, setCaret] = useState(0);
+  const [picksEmoji, setPicksEmoji] = useState(false);
+  /** Where the caret belongs once an insertion is rendered. */
+  const nextCaret = useRef<number>(undefined);
+  const { conversation: id } = timeline;
+  const isThread = typeof target === "object";
+  const slowModeId = useId();
+  const { fields } = model.options;
+  const isTouch = matchMedia("(pointer: coarse)").matches;
+  // An edit borrows the field, and the draft returns afterwards.
+  const { edit, replyTo, text: draft, chosen = [] } = client.draft(target);
+  const text = edit?.text ?? draft;
+  const subjectId = edit?.id ?? replyTo;
+  const subject = subjectId === undefined ? undefined : timeline.message(subjectId);
+  const waiting = edit ? [] : uploads.of(target).filter(({ cancel }) => !cancel);
+
+  const isSlow = wait !== undefined;
+  // The countdown starts only once a file under way has become a message.
+  const mustWait = !edit && isSlow && (wait > 0 || uploads.of(target).some(({ cancel }) => cancel));
+
+  const hasMention = /(?<![\w@])@/.test(text);
+  const members = useMembers(id !== undefined && isGroup(id) ? id : undefined, hasMention);
+  const everyone = hasMention ? (members?.matching("") ?? []) : [];
+  const isMember = (user: bigint): boolean => !members?.loaded || everyone.some((it) => it.id === user);
+  const recent = id !== undefined && isGroup(id) ? timeline.entries.map(({ sender }) => sender).reverse() : [id ?? 0n];
+  const users = hasMention
+    ? model.account.distinct([...mentioned(model, [...new Set(recent)].filter(isMember)), ...everyone])
+    : [];
+  const preferred = [...(edit ? mentioned(model, subject?.mentions) : []), ...chosen];
+  const isReadingMembers =
+    id !== undefined && isGroup(id) && !members?.loaded && !members?.error && client.status === "online";
+  /** The text that is sent once the members are known. */
+  const [held, setHeld] = useState<string>();
+  useLayoutEffect(() => {
+    if (held !== text) setHeld(undefined);
+    else if (!isReadingMembers) submit();
+  }, [held, text, isReadingMembers]);
+
+  const firstSubject = useRef(subjectId);
+  useLayoutEffect(() => {
+    // On a phone the keyboard would cover the conversation that was just opened.
+    if ((subjectId !== undefined || !isTouch) && (mayTakeFocus(model) || subjectId !== firstSubject.current))
+      field.current?.focus();
+  }, [subjectId]);
+  useLayoutEffect(() => {
+    if (!field.current) return;
+    field.current.style.height = "auto";
+    field.current.style.height = `${field.current.scrollHeight}px`;
+    if (nextCaret.current === undefined) return;
+    field.current.focus();
+    field.current.setSelectionRange(nextCaret.current, nextCaret.current);
+    nextCaret.current = undefined;
+  }, [text, picksEmoji]);
+
+  const write = (value: string, at: number): void => {
+    setCaret(at);
+    client.setDraft(target, edit ? { edit: { ...edit, text: value } } : { text: value });
+    // React moves the caret unless a field's value changes during its event.
+    model.account.onChange();
+    if (id !== undefined && !edit) client.typing(id, value !== "");
+  };
+  /** Replaces the selection, and this many characters before it. */
+  const insert = (length: number, value: string): void => {
+    const { selectionStart = 0, selectionEnd = 0 } = field.current ?? {};
+    const before = text.slice(0, selectionStart - length) + value;
+    write(before + text.slice(selectionEnd), (nextCaret.current = before.length));
+  };
+  const completion = useCompletion(text.slice(0, caret), users, (length, value, { id, name, displayName }) => {
+    insert(length, value);
+    client.setDraft(target, { chosen: [...chosen.filter((it) => it.id !== id), { id, name, displayName }] });
+  });
+  const cancel = (): void => void leaveEdit(model, timeline, target, edit ? {} : { replyTo: undefined });
+
+  const submit = (event?: SyntheticEvent): void => {
+    event?.preventDefault();
+    if (mustWait) return;
+    const value = field.current?.value.trim() ?? "";
+    const isOpen = ({ text, mention, code, href }: Span): boolean =>
+      !mention && !code && !href && /(?<![\w@])@\S/.test(text);
+    // A name that was typed or pasted can be anybody's. Sending again does not wait for the rest of a large channel.
+    if (isReadingMembers && held === undefined && parseText(value, preferred.flatMap(mentionNames)).some(isOpen))
+      return setHeld(text);
+    setHeld(undefined);
+    const mentions = findMentions(value, users, preferred).map((user) => user.id);
+    if (edit) {
+      if (!value || id === undefined) return;
+      client.setDraft(target, { edit: undefined });
+      if (value === subject?.text) return;
+      const kept = subject?.content.type === "text" ? subject.content : undefined;
+      const editing = client.edit({ conversation: id, id: edit.id }, { ...kept, type: "text", text: value }, mentions);
+      editing.catch((error: unknown) => wasNotQueued(error) && client.setDraft(target, { edit }));
+      model.queue(editing);
+    } else if (waiting.length > 0) {
+      client.setDraft(target, { text: "", replyTo: undefined });
+      const perMessage = model.has("extras") ? MAX_FILES : 1;
+      uploads.send(target, waiting.slice(0, perMessage), value, { replyTo, mentions, fields });
+      for (let at = perMessage; at < waiting.length && !isSlow; at += perMessage)
+        uploads.send(target, waiting.slice(at, at + perMessage), "", { fields });
+    } else {
+      model.queue(client.sendDraft(target, { mentions, fields }));
+    }
+  };
+  const mayAttach = model.account.mayUpload && !edit;
+  const attach = (file: File, durationMs?: number): void => {
+    uploads.add(target, file, durationMs);
+    field.current?.focus();
+  };
+  const sendRecording = (file: File, durationMs?: number): void => {
+    if (mustWait) return attach(file, durationMs);
+    uploads.send(target, [uploads.add(target, file, durationMs)], "", { replyTo, fields });
+    client.setDraft(target, { replyTo: undefined });
+  };
+  const onPaste = (event: ClipboardEvent): void => {
+    const { files = [], types = [] } = event.clipboardData ?? {};
+    // An office program offers a picture of the text that was copied.
+    if (!mayAttach || files.length === 0 || types.includes("text/plain")) return;
+    event.preventDefault();
+    for (const file of files) attach(file);
+  };
+
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (completion.takes(event)) return event.preventDefault();
+    // A phone has no Shift+Enter, so there Enter starts a new line.
+    if (event.key === "Enter" && !event.shiftKey && (!isTouch || event.ctrlKey || event.metaKey)) submit(event);
+    if (event.key === "Escape" && subjectId !== undefined) {
+      // The same key would close the question that this may open.
+      event.preventDefault();
+      cancel();
+    }
+    if (event.key === "ArrowUp" && text === "" && !event.altKey && !edit && model.has("edits")) {
+      event.preventDefault();
+      const last = timeline.preview.findLast(
+        (it) => it.kind === "message" && it.mine && !it.deleted && (isThread || !it.thread),
+      ) as Message | undefined;
+      if (last?.content.type === "text") client.setDraft(target, { edit: { id: last.id, text: last.text } });
+    }
+  };
+
+  const isEmpty = text.trim() === "" && waiting.length === 0;
+  return (
+    <>
+      {group && wait !== undefined && (
+        <p className="slow-mode muted" id={slowModeId} role="timer">
+          {wait > 0
+            ? t("composer.slowModeWait", { duration: minutes(wait * 1000) })
+            : t("composer.slowMode", { duration: duration(t, group.permissions?.slowModeSeconds ?? 0) })}
+        </p>
+      )}
+      {held !== undefined && (
+        <p className="slow-mode muted" role="status">
+          {t("composer.readingMembers")}
+        </p>
+      )}
+      <form className={`composer ${isEmpty ? "empty" : ""}`} onSubmit={submit}>
+        <Files target={target} />
+        {subjectId !== undefined && (
+          <div className="intent">
+            <Icon name={edit ? "edit" : "reply"} />
+            <div className="lines">
+              <strong>
+                {edit
+                  ? t("composer.edit")
+                  : subject
+                    ? t("composer.replyTo", { name: model.nameOf(subject.sender, subject.senderName) })
+                    : t("composer.reply")}
+              </strong>
+              <span className="muted" dir="auto">
+                {subject && previewText(model, subject)}
+              </span>
+            </div>
+            <IconButton icon="close" label={t("common.cancel")} onClick={cancel} />
+          </div>
+        )}
+        {completion.list}
+        <div className="entry">
+          <textarea
+            name="composer"
+            ref={field}
+            rows={1}
+            dir="auto"
+            aria-label={isThread ? t("composer.threadLabel") : t("composer.label")}
+            aria-describedby={wait === undefined ? undefined : slowModeId}
+            aria-autocomplete="list"
+            aria-controls={completion.listId}
+            aria-activedescendant={completion.activeId}
+            placeholder={
+              waiting.length > 0
+                ? t("composer.caption")
+                : isThread
+                  ? t("composer.threadLabel")
+                  : t("composer.placeholder", { name: title })
+            }
+            enterKeyHint="enter"
+            value={text}
+            onChange={({ currentTarget }) => write(currentTarget.value, currentTarget.selectionStart)}
+            onKeyDown={onKeyDown}
+            onKeyUp={({ currentTarget }) => setCaret(currentTarget.selectionStart)}
+            onClick={({ currentTarget }) => setCaret(currentTarget.selectionStart)}
+            onPaste={onPaste}
+          />
+          <IconButton icon="emoji" label={t("composer.emoji")} onClick={() => setPicksEmoji(true)} />
+          {mayAttach && <AttachButton onFile={attach} />}
+          {mayAttach && <VoiceNote onSend={sendRecording} onKeep={attach} />}
+          {id !== undefined && !isThread && canTalk(client.me?.capabilities) && (
+            <TalkButton key={id} conversation={id} onFile={model.account.mayUpload ? sendRecording : undefined} />
+          )}
+          <button
+            className="icon-button accent send"
+            aria-label={edit ? t("composer.save") : t("composer.send")}
+            disabled={isEmpty || mustWait}
+            onClick={() => field.current?.focus()}
+          >
+            <Icon name={edit ? "sent" : "send"} />
+          </button>
+        </div>
+      </form>
+      {picksEmoji && <EmojiPicker onPick={(emoji) => insert(0, emoji)} onClose={() => setPicksEmoji(false)} />}
+    </>
+  );
+}

@@ -1,0 +1,38 @@
+/** The question before an action that cannot be undone. */
+
+import type { ReactElement } from "react";
+import { useTexts } from "../texts.js";
+import { Dialog } from "./dialog.js";
+
+export interface Question {
+  readonly title: string;
+  /** What is lost, as sentences. */
+  readonly losses: readonly string[];
+  /** The label of the button that goes ahead. */
+  readonly action: string;
+}
+
+export function Confirm({
+  question,
+  onAnswer,
+}: {
+  question: Question;
+  onAnswer: (isYes: boolean) => void;
+}): ReactElement {
+  const t = useTexts();
+  return (
+    <Dialog title={question.title} role="alertdialog" onClose={() => onAnswer(false)}>
+      {question.losses.map((text) => (
+        <p key={text}>{text}</p>
+      ))}
+      <div className="inline end">
+        <button className="button" data-autofocus onClick={() => onAnswer(false)}>
+          {t("common.cancel")}
+        </button>
+        <button className="button danger" onClick={() => onAnswer(true)}>
+          {question.action}
+        </button>
+      </div>
+    </Dialog>
+  );
+}
