@@ -26,6 +26,7 @@ const scratch = mkdtempSync(join(tmpdir(), "chatd-web-"));
 try {
   execFileSync("buf", ["generate", "--output", scratch], { stdio: "inherit" });
   compare("sdk/gen", join(scratch, "sdk/gen"));
+  execFileSync("tsx", ["scripts/unicode.ts", "--check"], { stdio: "inherit" });
   await build({ logLevel: "warn", build: { outDir: join(scratch, "page") } });
   compare("../chatd/page", join(scratch, "page"));
   const manifest = join(scratch, "package.json");

@@ -1,77 +1,68 @@
-/** The form in which a search compares texts. It must equal `fold` of wire/proto/src/search.rs. */
+/** The form in which names and messages are compared. It must equal that of wire/proto/src/search/fold.rs. */
 
-/** These symbols belong to terms such as `c++` and `@ann`. */
-const KEPT = /[a-z0-9#$%&+<=>@]/;
-/** Invisible characters, and the optional marks of Hebrew and Arabic. */
-const IGNORED =
-  /[\ufe00-\ufe0f\u0591-\u05bd\u05bf-\u05c7\u064b-\u065f\u0670\xad\u200b-\u200f\u202a-\u202e\u2060-\u206f\ufeff\u0640]/;
-const SEPARATOR = /[\0-\xa1©«®·»¿\u02bc\u05be\u060c\u061b\u061f\u0964\u2000-\u205f\u3001-\u3003\u3008-\u301f\u30fb]/;
-const ACCENT = /[\u0300-\u036f]/;
-/** Arabic and Thai digits. */
-const DIGIT = /[\u0660-\u0669\u06f0-\u06f9\u0e50-\u0e59]/;
-/** ASCII, and the Hangul letters that stand alone and must not form a syllable with their neighbours. */
-const WHOLE = /[\0-\x7fㄱ-ㆎ]/;
-const KATAKANA = /[ァ-ヶ]/;
-/** Thai, Lao, Tibetan, Burmese, Hangul, Khmer, kana and Han, beside which spaces and punctuation are ignored. */
-export const HAS_OPTIONAL_SPACES =
-  /[\u0e00-\u109f\u1100-\u11ff\uac00-\ud7a3\u1780-\u17ff\u2e80-\u9fff\uf900-\ufaff\u{20000}-\u{3ffff}]/u;
+import { classOf, digitValue, type Class } from "./characters.js";
+import { BASE_LETTERS } from "./collation.js";
+
+/** The classes that are not decomposed, so that `ℹ` does not become a letter. */
+const WHOLE: readonly Class[] = ["Space", "Break", "Emoji"];
+/** A Hangul letter that stands alone must not form a syllable with its neighbour. */
+const LONE_HANGUL = /[ㄱ-ㆎ]/;
 /** Marks, and the vowels and final consonants of Hangul. */
 const COMPOSES = /[\p{M}\u1160-\u11ff]/u;
-/** Letters without a decomposition, and Arabic letters that writers exchange. */
-const REPLACED: Partial<Record<string, string>> = {
-  ...{ đ: "d", ð: "d", ı: "i", ł: "l", ø: "o", ħ: "h", ß: "ss", æ: "ae", œ: "oe", ς: "σ" },
-  ...{ "\u0671": "\u0627", "\u0629": "\u0647", "\u0649": "\u064a", "\u06cc": "\u064a", "\u06a9": "\u0643" },
-};
+const REPLACED = new Map(BASE_LETTERS.split(" ").map(([letter, ...base]) => [letter, base.join("")]));
 
 /** A folded letter with its marks, and its place in the original text in UTF-16 units. */
 export interface Piece {
   text: string;
   readonly start: number;
   end: number;
+  /** An apostrophe or a half space was left out before it. */
+  readonly followsBreak: boolean;
 }
 
-/** A text in lower case, without accents, and with one space between words. */
+/** A text in lower case, without accents and apostrophes, and with one space between words. */
 export function fold(text: string): string {
-  const pieces = decompose(text).map((piece) => piece.text);
-  return pieces.join("").normalize("NFC");
+  return join(foldInPieces(text));
 }
 
-/** The same in pieces. */
-export function foldInPieces(text: string): Piece[] {
-  return decompose(text).map((piece) => ({ ...piece, text: piece.text.normalize("NFC") }));
+export function join(pieces: readonly Piece[]): string {
+  return pieces.map((piece) => piece.text).join("");
 }
 
-function decompose(text: string): Piece[] {
+/** The same in pieces. An apostrophe or a half space counts as a character of the class `breaks`. */
+export function foldInPieces(text: string, breaks: Class = "Break"): Piece[] {
   const pieces: Piece[] = [];
-  let [end, last] = [0, ""];
+  let [end, last, followsBreak] = [0, "Space" as Class, false];
   for (const original of text) {
     const start = end;
     end += original.length;
-    for (const part of (WHOLE.test(original) ? original : original.normalize("NFKD")).toLowerCase()) {
-      const folded = foldPart(part, last);
-      if (folded === " " && HAS_OPTIONAL_SPACES.test(last)) continue;
-      if (last === " " && HAS_OPTIONAL_SPACES.test(folded)) pieces.pop();
-      const before = pieces[pieces.length - 1];
-      if (before && (folded === "" || (folded > "\x7f" && COMPOSES.test(folded)))) {
-        before.text += folded;
+    for (const part of decompose(original)) {
+      const [before, found] = [pieces[pieces.length - 1], classOf(part)];
+      const kind = found === "Break" ? breaks : found;
+      if (kind === "Break") {
+        followsBreak = true;
+      } else if (kind === "Ignored") {
+        if (!before || followsBreak) continue;
+        // The breve of `й` is kept, because it makes another letter.
+        if (part === "\u0306" && /[а-я]$/.test(before.text)) before.text += part;
         before.end = end;
-      } else if (folded !== "") {
-        pieces.push({ text: folded, start, end });
+      } else if (kind !== "Space" || (last !== "Space" && last !== "Unspaced")) {
+        if (kind === "Unspaced" && last === "Space") pieces.pop();
+        const folded = kind === "Space" ? " " : kind === "Digit" ? `${digitValue(part)}` : (REPLACED.get(part) ?? part);
+        const base = part > "\x7f" && !followsBreak && last !== "Space" && COMPOSES.test(part) ? before : undefined;
+        if (base) [base.text, base.end] = [base.text + folded, end];
+        else pieces.push({ text: folded, start, end, followsBreak });
+        [last, followsBreak] = [kind, false];
       }
-      last = folded || last;
     }
   }
-  if (last === " ") pieces.pop();
+  if (last === "Space") pieces.pop();
+  for (const piece of pieces) if (piece.text.length > 1) piece.text = piece.text.normalize("NFC");
   return pieces;
 }
 
-/** What a decomposed character in lower case becomes after `last`. */
-function foldPart(part: string, last: string): string {
-  if (KEPT.test(part)) return part;
-  if (IGNORED.test(part)) return "";
-  if (SEPARATOR.test(part)) return last === "" || last === " " ? "" : " ";
-  // The breve of `й` is kept, because it makes another letter.
-  if (ACCENT.test(part) && (part !== "\u0306" || last < "\u0400")) return "";
-  if (KATAKANA.test(part)) return String.fromCharCode(part.charCodeAt(0) - 0x60);
-  return DIGIT.test(part) ? String(part.charCodeAt(0) & 0xf) : (REPLACED[part] ?? part);
+function decompose(original: string): string {
+  if (original <= "\x7f") return original.toLowerCase();
+  const isWhole = LONE_HANGUL.test(original) || WHOLE.includes(classOf(original));
+  return isWhole ? original : original.normalize("NFKD").toLowerCase();
 }

@@ -3,16 +3,17 @@
 import { ErrorCode, refuse } from "../errors.js";
 import type { Message } from "../types.js";
 import { toUtf8 } from "../utf8.js";
-import { fold, foldInPieces, HAS_OPTIONAL_SPACES, type Piece } from "./fold.js";
+import { classOf, type Class } from "./characters.js";
+import { fold, foldInPieces, join, type Piece } from "./fold.js";
 
 const MAX_QUERY_BYTES = 512;
 const MAX_TERMS = 32;
 const QUOTE = /["“”„«»「」『』＂]/;
-const WORD_CHARACTER = /[\p{Alphabetic}\p{N}\p{M}]/u;
-const HEBREW_OR_ARABIC = /[\u0590-\u06ff]/;
 
 export interface Term {
   readonly folded: string;
+  /** The same with spaces in the place of apostrophes and half spaces. */
+  readonly spaced: string;
   /** A phrase must also end where a word does. */
   readonly isPhrase: boolean;
 }
@@ -31,8 +32,9 @@ export function parseQuery(query: string): Term[] {
   }
   const terms = query.split(QUOTE).flatMap((part, at) => {
     const isPhrase = at % 2 === 1;
-    const words = (isPhrase ? [part] : part.split(/[\p{White_Space}，、。]/u)).map(fold);
-    return words.filter(Boolean).map((folded) => ({ folded, isPhrase }));
+    const words = isPhrase ? [part] : part.split(/[\p{White_Space}，、。]/u);
+    const parsed = words.map((it) => ({ folded: fold(it), spaced: join(foldInPieces(it, "Space")), isPhrase }));
+    return parsed.filter((it) => it.folded);
   });
   if (terms.length > MAX_TERMS) {
     refuse(ErrorCode.LIMIT_EXCEEDED, `the query has more than ${MAX_TERMS} words and phrases`);
@@ -42,7 +44,7 @@ export function parseQuery(query: string): Term[] {
 
 /** Whether every term occurs in one of the texts. */
 export function matches(terms: readonly Term[], texts: readonly string[]): boolean {
-  const folded = texts.map(fold);
+  const folded = texts.map(toFolded);
   return terms.every((term) => folded.some((text) => occurrences(term, text).length > 0));
 }
 
@@ -57,15 +59,8 @@ export function isResult({ content }: Message, terms: readonly Term[], needsFile
 
 /** The places at which any term of a query occurs in a text, for highlighting. They are in order and do not touch. */
 export function matchRanges(query: string, text: string): MatchRange[] {
-  const pieces = foldInPieces(text);
-  const folded = pieces.map((piece) => piece.text).join("");
-  const pieceAt = pieces.flatMap((piece) => Array<Piece>(piece.text.length).fill(piece));
-  const found = parseQuery(query).flatMap((term) =>
-    occurrences(term, folded).map((at) => ({
-      start: (pieceAt[at] as Piece).start,
-      end: (pieceAt[at + term.folded.length - 1] as Piece).end,
-    })),
-  );
+  const folded = toFolded(text);
+  const found = parseQuery(query).flatMap((term) => occurrences(term, folded));
   const ranges: typeof found = [];
   for (const range of found.sort((a, b) => a.start - b.start)) {
     const last = ranges.at(-1);
@@ -75,18 +70,38 @@ export function matchRanges(query: string, text: string): MatchRange[] {
   return ranges;
 }
 
-function occurrences({ folded, isPhrase }: Term, text: string): number[] {
-  const starts = [];
-  for (let at = text.indexOf(folded); at >= 0; at = text.indexOf(folded, at + 1)) {
-    if (!isInsideWord(text, at) && !(isPhrase && isInsideWord(text, at + folded.length))) starts.push(at);
-  }
-  return starts;
+/** A folded text, with the piece of each of its units. */
+interface Folded {
+  readonly text: string;
+  readonly pieceAt: readonly Piece[];
 }
 
-/** Whether the characters on both sides of a position belong to one word. Each has up to two units. */
-function isInsideWord(text: string, at: number): boolean {
-  const sides = [[...text.slice(Math.max(at - 2, 0), at)].pop(), [...text.slice(at, at + 2)][0]];
-  return sides.every(
-    (it = "") => WORD_CHARACTER.test(it) && !HAS_OPTIONAL_SPACES.test(it) && !HEBREW_OR_ARABIC.test(it),
-  );
+function toFolded(text: string): Folded {
+  const [pieces, pieceAt] = [foldInPieces(text), [] as Piece[]];
+  for (const piece of pieces) for (let left = piece.text.length; left > 0; left--) pieceAt.push(piece);
+  return { text: join(pieces), pieceAt };
+}
+
+/** The places of a term in the original text. */
+function occurrences(term: Term, folded: Folded): { start: number; end: number }[] {
+  const { text, pieceAt } = folded;
+  const found = [];
+  for (const spelling of new Set([term.folded, term.spaced])) {
+    for (let at = text.indexOf(spelling); at >= 0; at = text.indexOf(spelling, at + 1)) {
+      const [sides, end] = [insideWord(folded, at), at + spelling.length];
+      // A term can also begin between a letter and a digit.
+      if ((sides && sides[0] === sides[1]) || (term.isPhrase && insideWord(folded, end))) continue;
+      found.push({ start: (pieceAt[at] as Piece).start, end: (pieceAt[end - 1] as Piece).end });
+    }
+  }
+  return found;
+}
+
+/** The classes on both sides of a position, if it lies between the letters and digits of one word. */
+function insideWord({ text, pieceAt }: Folded, at: number): Class[] | undefined {
+  if (pieceAt[at]?.followsBreak && pieceAt[at] !== pieceAt[at - 1]) return undefined;
+  // A character has up to two units.
+  const characters = [[...text.slice(Math.max(at - 2, 0), at)].pop(), [...text.slice(at, at + 2)][0]];
+  const sides = characters.map((it = " ") => classOf(it));
+  return sides.every((it) => it === "Letter" || it === "Digit") ? sides : undefined;
 }

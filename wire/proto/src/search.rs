@@ -1,10 +1,13 @@
 //! The rules by which a query matches a message. The server and the clients, which search encrypted
 //! conversations themselves, share them. `wire/tests/search.json` has the cases that all must pass.
 
-use unicode_normalization::{
-    UnicodeNormalization as _,
-    char::{decompose_compatible, is_combining_mark},
-};
+mod class;
+mod fold;
+mod tables;
+
+use class::Class;
+use fold::Folded;
+pub use fold::fold;
 
 use crate::{
     frame::{Content, content::Kind},
@@ -37,7 +40,8 @@ pub struct Query(Vec<Term>);
 
 #[derive(Clone, PartialEq, Eq)]
 struct Term {
-    folded: String,
+    /// The folded term. If it has apostrophes or half spaces, a second spelling has spaces in their place.
+    spellings: Vec<String>,
     /// A phrase must also end where a word does.
     is_phrase: bool,
 }
@@ -63,8 +67,7 @@ impl Query {
             let is_phrase = at % 2 == 1;
             let words =
                 part.split(|it: char| !is_phrase && (it.is_whitespace() || COMMAS.contains(&it)));
-            let folded = words.map(fold).filter(|it| !it.is_empty());
-            terms.extend(folded.map(|folded| Term { folded, is_phrase }));
+            terms.extend(words.filter_map(|it| Term::new(it, is_phrase)));
         }
         match terms.len() {
             0 => Err(QueryError::Empty),
@@ -83,11 +86,12 @@ impl Query {
     #[must_use]
     pub fn matches(&self, content: &Content) -> bool {
         let texts = match &content.kind {
-            Some(Kind::Text(text)) => vec![fold(text)],
-            Some(Kind::Media(_)) => content
-                .files()
-                .flat_map(|it| [fold(&it.caption), fold(&it.name)])
-                .collect(),
+            Some(Kind::Text(text)) => &[Folded::new(text)][..],
+            Some(Kind::Media(_)) => &Vec::from_iter(
+                content
+                    .files()
+                    .flat_map(|it| [&*it.caption, &it.name].map(Folded::new)),
+            ),
             _ => return false,
         };
         let occurs = |term: &Term| texts.iter().any(|text| term.occurs_in(text));
@@ -96,141 +100,31 @@ impl Query {
 }
 
 impl Term {
-    fn occurs_in(&self, text: &str) -> bool {
-        let joins = |left: &str, right: &str| {
-            left.chars().next_back().is_some_and(is_in_word)
-                && right.chars().next().is_some_and(is_in_word)
-        };
-        // `contains` is fast, and most texts lack the term. Occurrences can overlap, so each start is tried.
-        let first = self
-            .folded
-            .chars()
-            .next()
-            .filter(|_| text.contains(&self.folded));
-        let mut starts = first.into_iter().flat_map(|it| text.match_indices(it));
-        starts.any(|(at, _)| {
-            !joins(&text[..at], &self.folded)
-                && (text[at..].strip_prefix(&self.folded))
-                    .is_some_and(|after| !(self.is_phrase && joins(&self.folded, after)))
+    fn new(text: &str, is_phrase: bool) -> Option<Self> {
+        let mut spellings = vec![fold(text), Folded::with_breaks_as(Class::Space, text).text];
+        spellings.dedup();
+        (!spellings[0].is_empty()).then_some(Self {
+            spellings,
+            is_phrase,
         })
     }
-}
 
-/// The form in which texts are compared: in lower case, without accents, and with one space between words.
-#[must_use]
-pub fn fold(text: &str) -> String {
-    let (mut folded, mut may_compose) = (String::with_capacity(text.len()), false);
-    for original in text.chars() {
-        match original {
-            'a'..='z' | '0'..='9' => folded.push(original),
-            // A Hangul letter that stands alone, as in `ㅋㅋ ㅠㅠ`, must not form a syllable with its neighbour.
-            '\u{4e00}'..='\u{9fff}' | '가'..='힣' | 'ㄱ'..='ㆎ' => {
-                push_letter(&mut folded, original)
-            }
-            '\0'..='\x7f' => push(&mut folded, original.to_ascii_lowercase()),
-            _ => decompose_compatible(original, |part| {
-                let end = folded.len();
-                part.to_lowercase().for_each(|it| push(&mut folded, it));
-                let is_jamo = ('\u{1160}'..='\u{11ff}').contains(&part);
-                may_compose |= folded.len() > end && (is_jamo || is_combining_mark(part));
-            }),
-        }
+    fn occurs_in(&self, folded: &Folded) -> bool {
+        let text = &folded.text;
+        self.spellings.iter().any(|term| {
+            // `contains` is fast, and most texts lack the term. Occurrences can overlap, so each start is tried.
+            let first = term.chars().next().filter(|_| text.contains(term));
+            let mut starts = first.into_iter().flat_map(|it| text.match_indices(it));
+            starts.any(|(at, _)| {
+                // A term can also begin between a letter and a digit.
+                text[at..].starts_with(term)
+                    && folded
+                        .inside_word(at)
+                        .is_none_or(|[left, right]| left != right)
+                    && !(self.is_phrase && folded.inside_word(at + term.len()).is_some())
+            })
+        })
     }
-    folded.truncate(folded.trim_end_matches(' ').len());
-    if may_compose {
-        folded.nfc().collect()
-    } else {
-        folded
-    }
-}
-
-/// Appends a decomposed character in lower case.
-fn push(folded: &mut String, it: char) {
-    let last = folded.chars().next_back();
-    match it {
-        // These symbols belong to terms such as `c++` and `@ann`.
-        'a'..='z' | '0'..='9' | '#' | '$' | '%' | '&' | '+' | '<'..='>' | '@' => folded.push(it),
-        // Invisible characters, and the optional marks of Hebrew and Arabic.
-        '\u{ad}'
-        | '\u{200b}'..='\u{200f}'
-        | '\u{202a}'..='\u{202e}'
-        | '\u{2060}'..='\u{206f}'
-        | '\u{fe00}'..='\u{fe0f}'
-        | '\u{feff}'
-        | '\u{591}'..='\u{5bd}'
-        | '\u{5bf}'..='\u{5c7}'
-        | '\u{640}'
-        | '\u{64b}'..='\u{65f}'
-        | '\u{670}' => {}
-        // Spaces and punctuation.
-        '\0'..='\u{a1}'
-        | '©'
-        | '«'
-        | '®'
-        | '·'
-        | '»'
-        | '¿'
-        | '\u{2bc}'
-        | '\u{5be}'
-        | '\u{60c}'
-        | '\u{61b}'
-        | '\u{61f}'
-        | '\u{964}'
-        | '\u{2000}'..='\u{205f}'
-        | '\u{3001}'..='\u{3003}'
-        | '\u{3008}'..='\u{301f}'
-        | '\u{30fb}' => {
-            let separates = last.is_some_and(|it| it != ' ' && !has_optional_spaces(it));
-            folded.extend(separates.then_some(' '));
-        }
-        // Accents of Latin and Greek letters, and of Cyrillic ones except the breve of `й`.
-        '\u{300}'..='\u{36f}' if it != '\u{306}' || last.is_none_or(|it| it < '\u{400}') => {}
-        'đ' | 'ð' => folded.push('d'),
-        'ı' => folded.push('i'),
-        'ł' => folded.push('l'),
-        'ø' => folded.push('o'),
-        'ħ' => folded.push('h'),
-        'ß' => folded.push_str("ss"),
-        'æ' => folded.push_str("ae"),
-        'œ' => folded.push_str("oe"),
-        'ς' => folded.push('σ'),
-        // Arabic letters that writers exchange, and Arabic and Thai digits.
-        '\u{671}' => folded.push('\u{627}'),
-        '\u{629}' => folded.push('\u{647}'),
-        '\u{649}' | '\u{6cc}' => folded.push('\u{64a}'),
-        '\u{6a9}' => folded.push('\u{643}'),
-        '\u{660}'..='\u{669}' | '\u{6f0}'..='\u{6f9}' | '\u{e50}'..='\u{e59}' => {
-            folded.extend(char::from_digit(u32::from(it) & 0xf, 10));
-        }
-        // Katakana becomes hiragana.
-        'ァ'..='ヶ' => push_letter(folded, char::from_u32(u32::from(it) - 0x60).unwrap_or(it)),
-        _ => push_letter(folded, it),
-    }
-}
-
-fn push_letter(folded: &mut String, it: char) {
-    if folded.ends_with(' ') && has_optional_spaces(it) {
-        folded.pop();
-    }
-    folded.push(it);
-}
-
-/// Whether writers of a character's script leave out the spaces between words, or differ in where they put them.
-const fn has_optional_spaces(it: char) -> bool {
-    matches!(it,
-        '\u{e00}'..='\u{fff}' // Thai, Lao and Tibetan
-        | '\u{1000}'..='\u{109f}' // Burmese
-        | '\u{1100}'..='\u{11ff}' | '가'..='힣' // Hangul
-        | '\u{1780}'..='\u{17ff}' // Khmer
-        | '\u{2e80}'..='\u{9fff}' | '\u{f900}'..='\u{faff}' | '\u{20000}'..='\u{3ffff}' // Kana and Han
-    )
-}
-
-/// Whether a character belongs to a word that a term must match from its start. That excludes Hebrew and Arabic,
-/// which attach articles and particles to a word.
-fn is_in_word(it: char) -> bool {
-    let matches_anywhere = has_optional_spaces(it) || ('\u{590}'..='\u{6ff}').contains(&it);
-    !matches_anywhere && (it.is_alphanumeric() || is_combining_mark(it))
 }
 
 #[cfg(test)]
