@@ -150,6 +150,8 @@ enum Suite {
     Import(rows::import::Plan),
     /// The time of searches in a large inbox, a large channel and the replay corpus, and other users' latency meanwhile.
     Search(rows::search::Plan),
+    /// The requests of a search among many groups, and its CPU in one conversation of a growing inbox.
+    SearchScale(rows::search::scale::Plan),
     /// The cost per message, in runs interleaved with another build of chatd.
     Cost(cost::Plan),
     /// Compares one node with NATS JetStream and with PostgreSQL behind a gateway. Needs Go and PostgreSQL.
@@ -248,6 +250,7 @@ fn main() -> Result<()> {
         Suite::Directory(plan) => runtime.block_on(rows::directory::run(&plan)),
         Suite::Import(plan) => runtime.block_on(rows::import::run(&plan)),
         Suite::Search(plan) => runtime.block_on(rows::search::run(&plan)),
+        Suite::SearchScale(plan) => runtime.block_on(rows::search::scale::run(&plan)),
         Suite::Cost(plan) => runtime.block_on(cost::run(&plan)),
         #[cfg(feature = "compare")]
         Suite::Compare(plan) => runtime.block_on(compare::run(&plan)),

@@ -32,7 +32,9 @@ function findBaseLetters(): Map<string, string> {
   const viramas = letters.filter((it) => /(?=\p{Mn})\p{Diacritic}/u.test(it));
   const pairs = [
     ...ascii.flatMap((first) => ascii.map((second) => first + second)),
-    ...viramas.flatMap((mark) => letters.filter((it) => pointOf(it) >> 7 === pointOf(mark) >> 7).map((it) => it + mark)),
+    ...viramas.flatMap((mark) =>
+      letters.filter((it) => pointOf(it) >> 7 === pointOf(mark) >> 7).map((it) => it + mark),
+    ),
   ];
   const isArabic = (it: string): boolean => /\p{sc=Arab}/u.test(it);
   const bases = new Map<string, string>();
@@ -75,7 +77,8 @@ function toRanges(characters: string[]): string {
 
 function write(file: URL, text: string): void {
   if (!checks) writeFileSync(file, text);
-  else if (readFileSync(file, "utf8") !== text) throw new Error(`${file.pathname} is stale: run \`npx tsx scripts/unicode.ts\``);
+  else if (readFileSync(file, "utf8") !== text)
+    throw new Error(`${file.pathname} is stale: run \`npx tsx scripts/unicode.ts\``);
 }
 
 const bases = [...findBaseLetters()];
@@ -109,7 +112,7 @@ write(
   TABLES,
   `//! ${HEADER}
 
-use super::class::Class::{self, Break, Digit, Emoji, Ignored, Letter, Other, Space, Unspaced};
+use super::class::Class::{self, Break, Digit, Ignored, Letter, Other, Space, Symbol, Unspaced};
 
 /// The first code point of each range, with the class of its characters.
 #[rustfmt::skip]

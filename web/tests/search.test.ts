@@ -42,6 +42,7 @@ test("the ranges of matches are those of the original text", () => {
   assert.deepEqual(marked('strasse "a b"', "Straße: a -- b, a bc"), ["Straße", "a -- b"]);
   assert.deepEqual(marked("バッタ 한", "とﾊﾞｯﾀ \u1112\u1161\u11ab글"), ["ﾊﾞｯﾀ", "\u1112\u1161\u11ab"]);
   assert.deepEqual(marked("lun lunch", "lunch, blunt lungs"), ["lunch", "lun"]);
+  assert.deepEqual(marked("dont ecole 30", "Don’t: l’école, Nr30"), ["Don’t", "école", "30"]);
   assert.deepEqual(marked("", "text"), []);
 });
 
@@ -59,6 +60,15 @@ test("a search merges the inbox and the channels by time, with at most 4 request
   await ana.send("ben", { type: "media", url: "https://example.com/a", name: "fig.pdf", caption: "a file" });
   const expected = sent.sort((a, b) => Number(b.id - a.id)).map(({ text }) => text);
   await eventually(() => find(ana, "PLUM"), expected);
+  assert.equal(tap.mostSearches, 1);
+
+  // From this cursor on, the server answers for one log at a time, as it does at feature level 4.
+  const [request, cursor] = [ana.request.bind(ana), new Uint8Array(9).fill(255).fill(1, 0, 1)];
+  ana.request = (body, kind) => {
+    if (body.case === "search" && !body.value.cursor?.length) body.value.cursor = cursor;
+    return request(body, kind);
+  };
+  assert.deepEqual(await find(ana, "PLUM"), expected);
   assert.equal(tap.mostSearches, 4);
   const progress = (await steps(ana, "plum")).map((step) => step.progress);
   assert.equal(progress.indexOf(1), progress.length - 1);

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "compare")]
 mod postgres;
+pub(crate) mod scale;
 
 use std::time::Instant;
 

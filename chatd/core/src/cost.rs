@@ -13,7 +13,7 @@
 //! | HISTORY, CONVERSATIONS, MEMBERS, MARKS, GROUP_GET | 50 + 5 an entry, 10 of CONVERSATIONS and 5 a mention, + 1 for each 256 bytes of the page |
 //! | CONVERSATIONS that is ranked | 200 more |
 //! | THREAD, PINS, THREADS | as HISTORY, with 20 an entry of THREADS |
-//! | SEARCH | as HISTORY + 1 for each 128 entries scanned, or + 256 if more follow |
+//! | SEARCH | as HISTORY + 1 for each 128 entries scanned, or + 256 if more follow; + 10 for each read of a shard, and 1 for each log in it |
 //! | UNREAD | 150 + 1 a conversation + 5 a channel |
 //! | UNREAD_THREADS | as THREADS + 10 a shard asked + 1 a thread examined |
 //! | REACTIONS | as HISTORY |
@@ -166,6 +166,11 @@ pub(crate) fn scan(page: &SearchPage) -> u32 {
         Ok(units) if !page.more => units.min(SCAN),
         _ => SCAN,
     }
+}
+
+/// The surcharge for one read of a shard by SEARCH.
+pub(crate) fn search_round(spans: usize) -> u32 {
+    SHARD_ASKED + count(spans)
 }
 
 /// The cost of a catch-up page of events, in the separate units of the user's catch-up bucket.

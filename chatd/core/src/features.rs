@@ -445,6 +445,7 @@ pub(crate) fn read_part(
     read: &PartRead,
 ) -> Result<Part, Unreadable> {
     Ok(match read {
+        PartRead::Search(_) => unreachable!("a search has a lookup of its own"),
         PartRead::Profiles(users) => {
             Part::Profiles(accounts::read::profiles(rows, actor.app, users)?)
         }

@@ -107,6 +107,8 @@ pub enum Feature {
     Membership,
     /// Counts of unread mentions, and their notification in muted groups.
     Mentions,
+    /// The server merges the logs of a search by time.
+    MergedSearch,
     /// Bans, mutes, reports, the hook before sending, and deletions by the backend.
     Moderation,
     /// Notifications through APNs and FCM.
@@ -181,6 +183,7 @@ impl Feature {
             | Self::Extras
             | Self::ImportedAuthors
             | Self::Lookups
+            | Self::MergedSearch
             | Self::Outlines
             | Self::OwnCopies
             | Self::Previews

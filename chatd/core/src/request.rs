@@ -505,6 +505,7 @@ impl Request {
                 ..
             } => {
                 let (rows, feature) = match read {
+                    PartRead::Search(round) => (round.count_spans(), Feature::MergedSearch),
                     PartRead::Profiles(users) => (users.len(), Feature::Accounts),
                     PartRead::Channels(list) => (2 * list.channels.len(), Feature::Channels),
                     PartRead::Unread(channels) => (channels.len(), Feature::Lookups),

@@ -6,9 +6,12 @@
 
 use chat_proto::ids::ShardId;
 use chatd_core::{
-    features::{lookup::Lookup, scan::Scan},
+    features::{
+        lookup::Lookup,
+        scan::{Newest, Scan},
+    },
     host::ToHost,
-    store::{Key, Row, Unreadable},
+    store::Unreadable,
 };
 use logstore::reads::SegmentReader;
 
@@ -34,7 +37,7 @@ pub enum Work {
     /// A lookup that is run for what it brings into memory.
     Prefetch(Box<Lookup>),
     /// A scan, with its rows in the active memtable.
-    Scan(Box<Scan>, Result<Vec<(Key, Row)>, Unreadable>),
+    Scan(Box<Scan>, Result<Newest, Unreadable>),
 }
 
 impl Read {

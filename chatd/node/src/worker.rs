@@ -12,7 +12,6 @@ use chatd_core::{
         settings,
         walk::{INBOXES_PER_PAGE, WalkPage, WalkRequest, Walked},
     },
-    store::ReadRows as _,
 };
 use logstore::{
     engine::Append, flush::Flushed, reads::ReadError, replicas::ReplicaKey, segment::SegmentFiles,
@@ -295,7 +294,7 @@ impl Worker {
                     scan,
                 } => {
                     let work = |of: &Shard| {
-                        let newest = Rows::new(of.unfrozen()).range(&scan.newest());
+                        let newest = scan.newest(&Rows::new(of.unfrozen()));
                         Work::Scan(scan, newest)
                     };
                     self.read(shard, ticket, work, out);

@@ -6,8 +6,15 @@ use axum::{Json, body::Bytes};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_proto::frame::{self, Body};
 use chatd_core::{
-    features::search::cursor::{Cursor, Sequence},
+    features::{
+        acting::Actor,
+        search::{
+            cursor::{Cursor, Sequence},
+            pager::Pager,
+        },
+    },
     level::Feature,
+    message::{Part, ToSession},
 };
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -19,7 +26,10 @@ use super::{
     input::{self, Page},
     messages::Recipient,
 };
-use crate::{app_json::Event, caller::unexpected};
+use crate::{
+    app_json::Event,
+    caller::{Caller, unexpected},
+};
 
 /// The time after which a request returns what it has found so far.
 const TIME_BUDGET: Duration = Duration::from_secs(1);
@@ -73,13 +83,21 @@ pub(super) async fn search_messages(
     let (map, deadline) = (caller.shards.map(), Instant::now() + TIME_BUDGET);
     let (actor, mut events) = (context.actor(context.name("user")?, &map), Vec::new());
     let mut sequence = Sequence::default();
+    let is_merged =
+        caller.check_feature(Feature::MergedSearch).is_ok() && Pager::accepts(&search.cursor);
     loop {
-        let cursor = Cursor::decode(&search.cursor).ok_or_else(input::unknown_cursor)?;
-        let answer = caller.frame(|origin| actor.search(search.clone(), origin));
-        let Body::SearchPage(page) = answer.await? else {
-            return Err(unexpected().into());
+        let (next, page) = if is_merged {
+            let page = merge_page(caller, &actor, search.clone()).await?;
+            (page.more.then(|| page.next.clone()), page)
+        } else {
+            let cursor = Cursor::decode(&search.cursor).ok_or_else(input::unknown_cursor)?;
+            let Body::SearchPage(page) =
+                caller.frame(|origin| actor.search(&search, origin)).await?
+            else {
+                return Err(unexpected().into());
+            };
+            (sequence.next(cursor, &page), page)
         };
-        let next = sequence.next(cursor, &page);
         let found = u32::try_from(page.events.len()).unwrap_or(u32::MAX);
         let more = next.is_some();
         events.extend(page.events);
@@ -90,4 +108,27 @@ pub(super) async fn search_messages(
             return Ok(Json(Page::of_shard(events, more, &search.cursor)));
         }
     }
+}
+
+/// Reads the next page of all of the user's logs.
+async fn merge_page(
+    caller: &Caller,
+    actor: &Actor<'_>,
+    search: frame::Search,
+) -> Result<frame::SearchPage, Error> {
+    let mut pager = actor.begin_search(search)?;
+    loop {
+        let answer = match actor.plan_round(&mut pager) {
+            Some(request) => caller.request(|origin| Ok(request(origin))).await?,
+            None => break,
+        };
+        let ToSession::Part { part, .. } = answer else {
+            return Err(unexpected().into());
+        };
+        let Part::Search(findings) = *part else {
+            return Err(unexpected().into());
+        };
+        pager.take(*findings);
+    }
+    Ok(pager.finish(false))
 }

@@ -1,4 +1,4 @@
-//! Searches messages. The server answers for one log at a time, and the client merges the logs by time.
+//! Searches messages. A server can answer with several cursors, whose results the client merges by time.
 
 use bytes::Bytes;
 use chat_proto::{

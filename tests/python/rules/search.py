@@ -81,7 +81,7 @@ async def a_query_needs_a_word_and_has_limits(world: World) -> None:
 
 
 @rule("R134")
-async def pages_and_other_cursors_cover_the_inbox_channels_and_earlier_history(
+async def pages_cover_the_inbox_channels_and_earlier_history_with_the_newest_first(
     world: World,
 ) -> None:
     names = ("alice", "bob")
@@ -95,7 +95,9 @@ async def pages_and_other_cursors_cover_the_inbox_channels_and_earlier_history(
     ids = [(await alice.send(bob.name, f"word {number}")).msgId for number in range(3)]
     first, *rest = await pages(bob, "word", limit=2)
     assert [event.msgId for event in first.events] == [ids[2], ids[1]]
-    assert first.more and first.others and first.scanned and first.remaining
+    assert first.more and first.scanned and not first.others
+    later = [event.message.content.text for page in rest for event in page.events]
+    assert later == ["word 0", "word in a channel", "word earlier"]
     assert all(len(page.events) <= 2 for page in rest)
     texts = ["word 0", "word 1", "word 2", "word earlier", "word in a channel"]
     assert await found(bob, "word", limit=2) == texts

@@ -24,11 +24,13 @@ const DISPATCH_TABLES: &[&str] = &[
     "features/screening",
     "host/requests",
     "message/between_shards",
+    "message/parts",
     "peer/schema",
     "peer/service_schema",
     "request",
     "request/reads",
     "service",
+    "session/parts",
 ];
 
 /// The files outside `access/` that may open a body, each with the reason why it needs no `visible`.

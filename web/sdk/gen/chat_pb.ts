@@ -5519,7 +5519,7 @@ export const SearchSchema: GenMessage<Search> = /*@__PURE__*/
   messageDesc(file_chat, 120);
 
 /**
- * Server to client, answers SEARCH. It covers a part of one log, so it can be empty and still
+ * Server to client, answers SEARCH. It covers a part of the logs, so it can be empty and still
  * have `more`.
  *
  * @generated from message chat.v1.SearchPage
@@ -5547,29 +5547,29 @@ export type SearchPage = Message$1<"chat.v1.SearchPage"> & {
   more: boolean;
 
   /**
-   * Cursors that begin the same search in other logs, such as those of channels.
+   * Cursors that continue the same search in the logs that `next` does not cover.
    *
    * @generated from field: repeated bytes others = 4;
    */
   others: Uint8Array[];
 
   /**
-   * The next page has events that were sent or edited before this msg_id, unless they were
-   * imported.
+   * The next page has events that were sent or edited up to this msg_id. Before feature level 5,
+   * that does not hold after an import.
    *
    * @generated from field: int64 reached = 5;
    */
   reached: bigint;
 
   /**
-   * The entries of the log that this page has covered.
+   * The entries of the logs that this page has covered.
    *
    * @generated from field: uint64 scanned = 6;
    */
   scanned: bigint;
 
   /**
-   * The entries of the log that are left.
+   * The entries of the logs that are known to be left.
    *
    * @generated from field: uint64 remaining = 7;
    */

@@ -15,7 +15,7 @@ const RULES = [
   ["Break", new RegExp(`[${INSIDE_WORDS}\`´\u200c]`, "u")],
   ["Ignored", /\p{Default_Ignorable_Code_Point}/u],
   ["Space", /[\p{White_Space}\p{P}\p{Cc}^|~©®™]/u],
-  ["Emoji", /[\p{Extended_Pictographic}\p{Me}]/u],
+  ["Symbol", /[\p{Extended_Pictographic}\p{Me}\p{Cn}]/u],
   ["Digit", /\p{Nd}/u],
   // Their marks make other words, so they are not accents.
   ["Unspaced", UNSPACED],

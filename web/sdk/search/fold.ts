@@ -4,7 +4,7 @@ import { classOf, digitValue, type Class } from "./characters.js";
 import { BASE_LETTERS } from "./collation.js";
 
 /** The classes that are not decomposed, so that `ℹ` does not become a letter. */
-const WHOLE: readonly Class[] = ["Space", "Break", "Emoji"];
+const WHOLE: readonly Class[] = ["Space", "Break", "Symbol"];
 /** A Hangul letter that stands alone must not form a syllable with its neighbour. */
 const LONE_HANGUL = /[ㄱ-ㆎ]/;
 /** Marks, and the vowels and final consonants of Hangul. */

@@ -205,7 +205,7 @@ fn read_in_batches(
 }
 
 /// Postings of both kinds, merged.
-fn read_postings(
+pub(crate) fn read_postings(
     store: &impl ReadRows,
     inbox: InboxKey,
     conversation: ConversationId,

@@ -12,7 +12,9 @@ use chat_proto::{
 use crate::{
     features::{
         groups::{self, command::GroupData},
-        messages, operations, search, threads,
+        messages, operations,
+        search::{self, pager::Pager},
+        threads,
     },
     level::{Feature, Level},
     message::{Identity, Origin},
@@ -95,8 +97,19 @@ impl<'a> Actor<'a> {
             .filter(|_| self.level.has(Feature::OwnCopies))
     }
 
-    /// The request for a page of SEARCH, which needs [`Feature::Search`].
-    pub fn search(&self, search: frame::Search, origin: Origin) -> Result<ToShard, Refusal> {
+    /// Begins a page of SEARCH in all logs, which needs [`Feature::MergedSearch`].
+    pub fn begin_search(&self, search: frame::Search) -> Result<Pager, Refusal> {
+        Pager::new(search, self.limits, Encoding::Proto)
+    }
+
+    /// Plans the next round of that page, and returns what builds its request. Returns `None` if the page is complete.
+    pub fn plan_round(&self, pager: &mut Pager) -> Option<impl Fn(Origin) -> ToShard> {
+        let has_round = pager.plan(self.map, &self.identity);
+        has_round.then_some(move |origin| pager.request(self.map, &self.identity, origin))
+    }
+
+    /// The request for a page of SEARCH in one log, which needs [`Feature::Search`].
+    pub fn search(&self, search: &frame::Search, origin: Origin) -> Result<ToShard, Refusal> {
         let search = search::request::check(search, self.limits)?;
         Ok(search::request::route(
             search,

@@ -9,4 +9,4 @@ pub(crate) mod apply;
 pub mod command;
 pub mod request;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

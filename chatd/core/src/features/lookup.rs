@@ -16,7 +16,10 @@ use crate::{
     features::{
         self, ReadAnswer,
         ranking::read::{Noted, Ranker},
-        search::read::{Searching, Step},
+        search::{
+            read::{Searching, Step},
+            visit::Visit,
+        },
     },
     message::{Part, PartRead},
     request::{GroupRead, Read},
@@ -45,6 +48,8 @@ pub enum Lookup {
     },
     /// The next step of a search.
     Search(Box<Searching>),
+    /// The next step of a round of a merged search.
+    SearchRound(Box<Visit>),
     /// The training samples of some sends.
     Samples(Noted),
     /// A page of a group, at its home.
@@ -153,10 +158,21 @@ impl Lookup {
         }
     }
 
+    /// The lookup that answers a shard's part of a read.
+    pub(crate) fn of_part(user: UserId, app: String, read: PartRead) -> Self {
+        match read {
+            PartRead::Search(round) => Self::SearchRound(Visit::new(user, app, round)),
+            read => Self::Part { user, app, read },
+        }
+    }
+
     /// Takes the result of the scan for which the lookup has waited.
     pub(crate) fn resume(&mut self, scanned: Result<Scanned, Unreadable>) {
-        if let Self::Search(searching) = self {
-            searching.scanned = Some(scanned.map(|Scanned::Search(it)| it));
+        let scanned = Some(scanned.map(|Scanned::Search(it)| it));
+        match self {
+            Self::Search(searching) => searching.scanned = scanned,
+            Self::SearchRound(visit) => visit.scanned = scanned,
+            _ => {}
         }
     }
 
@@ -182,14 +198,15 @@ impl Lookup {
             Self::Search(searching) => match answer_of(searching.clone().step(rows))? {
                 Ok(Step::Scan(searching, scan)) => {
                     return Ok(LookedUp::Scan {
-                        user: searching.user,
+                        user: searching.user(),
                         rest: Box::new(Self::Search(searching)),
-                        scan: Box::new(Scan::Search(*scan)),
+                        scan: Box::new(Scan::Search(scan)),
                     });
                 }
                 Ok(Step::Done(page)) => Ok(ReadAnswer::Page(Body::SearchPage(page))),
                 Err(refusal) => Err(refusal),
             },
+            Self::SearchRound(visit) => return step_round(rows, visit.clone()),
             Self::Samples(noted) => return Ok(LookedUp::Service(Box::new(noted.samples(rows)?))),
             Self::Part { user, app, read } => {
                 let part = features::read_part(rows, Actor::reader(*user, app), read)?;
@@ -262,4 +279,16 @@ impl Lookup {
             Err(refusal) => LookedUp::Page(Box::new(Err(refusal))),
         })
     }
+}
+
+fn step_round(rows: &impl ReadRows, mut visit: Box<Visit>) -> Result<LookedUp, Unreadable> {
+    Ok(match answer_of(visit.step(rows))? {
+        Ok(Some(scans)) => LookedUp::Scan {
+            user: visit.user(),
+            rest: Box::new(Lookup::SearchRound(visit)),
+            scan: Box::new(Scan::Search(scans)),
+        },
+        Ok(None) => LookedUp::Part(Box::new(Part::Search(visit.finish()))),
+        Err(refusal) => LookedUp::Page(Box::new(Err(refusal))),
+    })
 }

@@ -1,28 +1,33 @@
 //! The kinds of scan. A scan reads too many rows for a shard's thread, so a background thread runs it.
 
 use super::search;
-use crate::store::{Key, Range, ReadRows, Row, Unreadable};
+use crate::store::{Key, ReadRows, Row, Unreadable};
 
 /// A scan of one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scan {
     /// It finds the candidates for a page of SEARCH.
-    Search(search::scan::Scan),
+    Search(search::scan::Scans),
 }
 
 /// The result of a [`Scan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scanned {
     /// The candidates for a page of SEARCH.
-    Search(search::scan::Scanned),
+    Search(Vec<search::scan::Scanned>),
 }
 
+/// The rows of a scan in the active memtable, for each of its logs.
+pub type Newest = Vec<Vec<(Key, Row)>>;
+
 impl Scan {
-    /// The rows that the caller must read from the memtable that no other thread can see.
-    #[must_use]
-    pub fn newest(&self) -> Range {
+    /// Copies the scan's rows from the memtable that no other thread can see.
+    ///
+    /// # Errors
+    /// [`Unreadable`] if a row cannot be read.
+    pub fn newest(&self, memtable: &impl ReadRows) -> Result<Newest, Unreadable> {
         match self {
-            Self::Search(scan) => scan.newest(),
+            Self::Search(scan) => scan.newest(memtable),
         }
     }
 
@@ -30,11 +35,7 @@ impl Scan {
     ///
     /// # Errors
     /// [`Unreadable`] if a row cannot be read or verified.
-    pub fn run(
-        &self,
-        newest: Vec<(Key, Row)>,
-        older: &impl ReadRows,
-    ) -> Result<Scanned, Unreadable> {
+    pub fn run(&self, newest: Newest, older: &impl ReadRows) -> Result<Scanned, Unreadable> {
         match self {
             Self::Search(scan) => scan.run(newest, older).map(Scanned::Search),
         }

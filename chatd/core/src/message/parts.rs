@@ -14,6 +14,7 @@ use crate::{
     codec::{codec_enum, codec_protobuf, codec_struct},
     command::report::Report,
     conversation::page::ChannelFrom,
+    features::search::round::{Findings, Round},
     placement::map::ShardMap,
 };
 
@@ -24,6 +25,8 @@ pub(crate) const PART_BYTES: usize = 32 * 1024;
 /// One shard's share of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartRead {
+    /// A round of a search.
+    Search(Box<Round>),
     /// The profiles of users who live in the shard.
     Profiles(Vec<UserId>),
     /// The conversation list's entries for channels whose home is the shard.
@@ -146,6 +149,8 @@ pub enum Part {
         /// What the homes are asked.
         channels: ChannelList,
     },
+    /// The answer to [`PartRead::Search`].
+    Search(Box<Findings>),
     /// The answer to [`PartRead::Channels`].
     Channels(SortedPage),
     /// The answer to [`PartRead::Profiles`].
@@ -190,6 +195,7 @@ impl Part {
             Self::AskHome { .. } | Self::Unread(_) | Self::ReactionsAtHome { .. } => 0,
             Self::InboxUnread { channels, .. } => size_of_val(&**channels),
             Self::DirectThreads { found, .. } | Self::Threads(found) => found.bytes(),
+            Self::Search(findings) => findings.bytes(),
             Self::Report { body, .. } => body.len(),
             Self::AskInbox(outline) => outline.bytes(),
             Self::Inbox { page, .. } | Self::Channels(page) => page.page.encoded_len(),
@@ -210,6 +216,7 @@ codec_enum!(PartRead {
     2 = Channels(list),
     3 = Unread(channels),
     4 = Threads(query),
+    5 = Search(round),
 });
 
 codec_enum!(Part {
@@ -224,6 +231,7 @@ codec_enum!(Part {
     9 = DirectThreads { found, query, groups },
     10 = Threads(found),
     11 = ReactionsAtHome { group, query },
+    12 = Search(findings),
 });
 
 codec_protobuf!(

@@ -11,6 +11,7 @@ use chat_proto::{
 
 use crate::{
     conversation::page::{Space, cursor_at},
+    features::search::pager::Pager,
     message::{Part, SortedPage, parts::permute, unread::FoundThreads},
     shard::keys::word,
 };
@@ -26,6 +27,8 @@ pub(super) struct Parts {
 /// The parts that have arrived.
 #[derive(Debug)]
 pub(crate) enum Received {
+    /// A search, which asks one shard after the other.
+    Search(Box<Pager>),
     Profiles(Vec<frame::Profile>),
     /// The first page is that of the inbox.
     Conversations {
@@ -44,6 +47,11 @@ impl Parts {
     pub(super) fn add(&mut self, shard: ShardId, part: Part, encoding: Encoding) -> bool {
         match (&mut self.received, part) {
             _ if !self.missing.contains(&shard) => return false,
+            (Received::Search(pager), Part::Search(findings)) => {
+                if !pager.take(*findings) {
+                    return false;
+                }
+            }
             (Received::Profiles(all), Part::Profiles(page)) => all.extend(page.profiles),
             (Received::Conversations { pages, .. }, Part::Channels(page)) => pages.push(page),
             (Received::Unread(total), Part::Unread(part)) => {
@@ -65,6 +73,7 @@ impl Received {
         match self {
             Self::Unread(total) => Body::UnreadTotal(total),
             Self::Threads { found, .. } => Body::UnreadThreadsPage(found.into()),
+            Self::Search(pager) => Body::SearchPage(pager.finish(true)),
             Self::Profiles(mut profiles) => {
                 profiles.sort_unstable_by_key(|profile| profile.user);
                 Body::ProfilesPage(frame::ProfilesPage { profiles })

@@ -53,6 +53,41 @@ impl Session {
         }
     }
 
+    /// The searches whose page is being filled.
+    pub(crate) fn count_searches(&self) -> usize {
+        let parts = self.work.iter().flat_map(|it| it.parts.values());
+        parts
+            .filter(|it| matches!(it.received, Received::Search(_)))
+            .count()
+    }
+
+    /// Plans and charges the next round of a read that has several. Returns the parts if there is none.
+    pub(crate) fn plan_round(
+        &mut self,
+        now: Now,
+        req: u32,
+        mut received: Received,
+    ) -> Result<ToShard, Received> {
+        let (Received::Search(pager), Some(identity)) = (&mut received, &self.identity) else {
+            return Err(received);
+        };
+        if !pager.plan(&self.map, identity) {
+            return Err(received);
+        }
+        let to = pager.request(
+            &self.map,
+            identity,
+            Origin {
+                session: self.id,
+                req,
+            },
+        );
+        self.spend(now, cost::search_round(pager.count_asked()));
+        let (work, missing) = (self.work.get_or_insert_default(), [to.shard].into());
+        work.parts.insert(req, Parts { missing, received });
+        Ok(to)
+    }
+
     /// Takes a shard's part of a read. Returns the answer once it is complete.
     pub(super) fn take_part(
         &mut self,
@@ -89,7 +124,13 @@ impl Session {
                 self.forward(now, req, to, out);
                 None
             }
-            received => Some(received.merge(self.encoding)),
+            received => match self.plan_round(now, req, received) {
+                Ok(to) => {
+                    self.forward(now, req, to, out);
+                    None
+                }
+                Err(received) => Some(received.merge(self.encoding)),
+            },
         }
     }
 
@@ -178,7 +219,11 @@ impl Session {
                 found.truncate(limit as usize, Space::new(encoding));
                 Next::Scatter(Received::Threads { found, limit }, reads.collect())
             }
-            Part::Channels(_) | Part::Profiles(_) | Part::Unread(_) | Part::Threads(_) => {
+            Part::Channels(_)
+            | Part::Profiles(_)
+            | Part::Search(_)
+            | Part::Unread(_)
+            | Part::Threads(_) => {
                 return None;
             }
         })

@@ -6,11 +6,11 @@ use chat_tests::node::Node;
 use serde_json::json;
 
 use super::{
-    backend::{Api, one_node_with_metrics, until},
+    backend::{Api, one_node, one_node_with_metrics, text, until},
     manual::run_page,
 };
 
-/// The ids of all results. Small pages make the client continue and merge the logs.
+/// The ids of all results. Small pages make the client continue.
 async fn find(client: &Client, words: &str) -> Result<Vec<i64>> {
     let mut query = SearchQuery::new(words);
     query.page_size = 2;
@@ -116,6 +116,9 @@ async fn messages_are_found_in_memory_in_segments_and_after_a_restart_and_no_que
     }
     let all = send_needles().await?;
     assert_eq!(find(&alice, "needle").await?, all);
+    let direct = json!({"query": "needle", "conversation": {"user": "bob"}});
+    let page = api.post("/users/alice/search", direct);
+    assert_eq!(page["items"].as_array().map(Vec::len), Some(6));
 
     search_for_xylophone(&node, &alice, &api).await?;
 
@@ -128,5 +131,59 @@ async fn messages_are_found_in_memory_in_segments_and_after_a_restart_and_no_que
         !log.contains("xylophone") && !log.contains("needle"),
         "{log}"
     );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_newest_results_among_a_thousand_groups_and_channels_take_one_request() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let (node, api) = one_node(
+        folder.path(),
+        &[
+            "api.requests_per_second=100000",
+            "limits.sends_burst=100000",
+        ],
+    );
+    let share = |at: usize| -> i64 {
+        let group = json!({"name": "ticket", "owner": "customer", "channel": at < 25, "permissions": {"earlier_history": true}});
+        let id = api.post("/groups", group)["id"].take();
+        let message =
+            json!({"from": "customer", "to": {"group": id}, "content": {"text": "my invoice"}});
+        let sent = api.post("/messages", message);
+        api.post(
+            &format!("/groups/{}/members", text(&id)),
+            json!({"members": ["agent"]}),
+        );
+        text(&sent["id"]).parse().unwrap()
+    };
+    let mut sent = std::thread::scope(|scope| {
+        let threads = [(); 10].map(|()| scope.spawn(|| Vec::from_iter((0..100).map(share))));
+        threads.map(|it| it.join().unwrap()).concat()
+    });
+    sent.sort_unstable_by(|a, b| b.cmp(a));
+    let (agent, _events) = node.connect("agent").await?;
+    let mut query = SearchQuery::new("invoice");
+    query.page_size = 200;
+    until("the server API finds them all in that order", || {
+        let (mut search, mut found) = (
+            json!({"query": "invoice", "limit": 200, "cursor": ""}),
+            Vec::<i64>::new(),
+        );
+        while !search["cursor"].is_null() {
+            let mut page = api.post("/users/agent/search", search.clone());
+            let items = page["items"].as_array().unwrap().iter();
+            found.extend(items.map(|it| text(&it["id"]).parse::<i64>().unwrap()));
+            search["cursor"] = page["next_cursor"].take();
+        }
+        found == sent
+    });
+    let mut search = agent.search(query);
+    for expected in sent.chunks(200) {
+        let results = search.next_results().await?.unwrap_or_default();
+        assert_eq!(
+            Vec::from_iter(results.iter().map(|it| it.event.msg_id)),
+            expected
+        );
+    }
     Ok(())
 }

@@ -53,7 +53,7 @@ fn one_cursor_leads_a_search_through_the_inbox_channels_and_earlier_history() {
     post(&api, "alice", "plan later", json!({}));
     let (in_team, of_team) = (
         json!({"query": "PLA", "conversation": {"external_id": "team"}}),
-        "plan later, plan earlier, plan edited",
+        "plan later, plan edited, plan earlier",
     );
     until("Bob has the group's messages", || {
         found(&api, in_team.clone()) == of_team
@@ -87,17 +87,9 @@ fn one_cursor_leads_a_search_through_the_inbox_channels_and_earlier_history() {
     assert_eq!(found(&api, json!({"attachments": true})), "a file");
     let direct = json!({"query": "plan", "conversation": {"user": "alice"}});
     assert_eq!(found(&api, direct), "plan two, plan one");
-    let of_inbox = "a file, plan two, plan one, plan later";
-    let all = found(&api, json!({"query": "plan"}));
-    let in_either_order = [
-        "plan news, plan earlier, plan edited",
-        "plan earlier, plan edited, plan news",
-    ];
-    assert!(
-        in_either_order
-            .iter()
-            .any(|it| all == format!("{of_inbox}, {it}")),
-        "{all}"
+    assert_eq!(
+        found(&api, json!({"query": "plan"})),
+        format!("a file, plan two, plan one, plan news, {of_team}")
     );
     let nothing = api.post("/users/bob/search", json!({"query": "private"}));
     assert_eq!(nothing["items"], json!([]));

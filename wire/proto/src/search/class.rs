@@ -15,8 +15,9 @@ pub(super) enum Class {
     Ignored,
     /// A character of a script with optional spaces, which are ignored beside it.
     Unspaced,
-    /// A symbol that is not decomposed, so that `ℹ` does not become a letter.
-    Emoji,
+    /// An emoji or an unassigned character. It is not decomposed, so `ℹ` does not become a letter, and a library with
+    /// newer Unicode data changes nothing.
+    Symbol,
     /// Any other symbol, or a letter at which a term can always begin.
     Other,
 }

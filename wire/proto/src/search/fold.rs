@@ -75,7 +75,7 @@ impl Folded {
 
     fn decompose(&mut self, original: char) {
         let class = class_of(original);
-        if matches!(class, Class::Space | Class::Break | Class::Emoji) {
+        if matches!(class, Class::Space | Class::Break | Class::Symbol) {
             return self.push(original, class);
         }
         decompose_compatible(original, |part| {

@@ -38,7 +38,7 @@ const IN_2019: u64 = 1_560_000_000_000;
 const IN_2025: u64 = 1_750_000_000_000;
 
 /// Imports a message whose key is its text. `to` is a user's name, or else the id of a group.
-fn import(
+pub(crate) fn import(
     node: &mut Node,
     (sender, to): (&str, &str),
     (unix_ms, ordinal): (u64, u16),

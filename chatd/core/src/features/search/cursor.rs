@@ -1,9 +1,10 @@
-//! The position of a search. A cursor grants nothing, because each page is authorized again.
+//! The position of a search in one log. A cursor grants nothing, because each page is authorized again.
 
 use bytes::Bytes;
 use chat_proto::{
+    error::{Code, Refusal},
     frame::SearchPage,
-    ids::{ConversationId, GroupId},
+    ids::{ConversationId, GroupId, InboxKey, UserId},
 };
 
 use crate::codec::{Codec as _, codec_enum, codec_struct};
@@ -19,6 +20,39 @@ pub(crate) enum Source {
     Log(GroupId),
     /// The current edits of the messages before that join, by the id of their message.
     Edits(GroupId),
+    /// The messages of one conversation in the inbox, by id.
+    Postings,
+    /// The current edits of those messages, by the id of their message.
+    Overlays,
+}
+
+impl Source {
+    /// The group at whose home the source is.
+    pub(super) const fn home(self) -> Option<GroupId> {
+        match self {
+            Self::Inbox | Self::Groups | Self::Postings | Self::Overlays => None,
+            Self::Log(group) | Self::Edits(group) => Some(group),
+        }
+    }
+
+    /// The inbox or the group that has the source's rows.
+    pub(super) fn owner(self, user: UserId) -> InboxKey {
+        self.home().map_or_else(|| user.key(), GroupId::key)
+    }
+
+    pub(super) const fn has_only_edits(self) -> bool {
+        matches!(self, Self::Edits(_) | Self::Overlays)
+    }
+
+    pub(super) fn is_valid(self) -> bool {
+        self.home()
+            .is_none_or(|it| ConversationId(it.0).group().is_some())
+    }
+}
+
+pub(super) fn unknown_cursor() -> Refusal {
+    let unknown = "`cursor` is not the cursor of a search: begin with an empty one";
+    Refusal::new(Code::InvalidArgument, unknown)
 }
 
 /// A source, and the position below which it is read.
@@ -45,10 +79,8 @@ impl Cursor {
         }
         let mut rest = bytes.clone();
         let cursor = Self::take(&mut rest).filter(|_| rest.is_empty())?;
-        let is_valid = cursor
-            .home()
-            .is_none_or(|it| ConversationId(it.0).group().is_some());
-        is_valid.then_some(cursor)
+        let is_of_level_4 = !matches!(cursor.source, Source::Postings | Source::Overlays);
+        (is_of_level_4 && cursor.source.is_valid()).then_some(cursor)
     }
 
     pub(crate) fn encode(self) -> Bytes {
@@ -57,20 +89,12 @@ impl Cursor {
         out.freeze()
     }
 
-    /// The group at whose home the source is.
-    pub(crate) const fn home(self) -> Option<GroupId> {
-        match self.source {
-            Source::Inbox | Source::Groups => None,
-            Source::Log(group) | Source::Edits(group) => Some(group),
-        }
-    }
-
     /// The cursor that follows the page of this one. It lists the user's groups again after each log.
     pub(super) fn following(self, page: &SearchPage) -> Option<Bytes> {
         let rest = match self.source {
             _ if page.more => return Some(page.next.clone()),
             Source::Groups => return page.others.first().cloned(),
-            Source::Inbox => Self::of(Source::Groups),
+            Source::Inbox | Source::Postings | Source::Overlays => Self::of(Source::Groups),
             Source::Log(group) => Self::of(Source::Edits(group)),
             Source::Edits(group) => Self {
                 source: Source::Groups,
@@ -106,6 +130,8 @@ codec_enum!(Source {
     2 = Groups,
     3 = Log(group),
     4 = Edits(group),
+    5 = Postings,
+    6 = Overlays,
 });
 
 codec_struct! {
@@ -132,7 +158,10 @@ mod tests {
             let channel = group_state(ann.ask(&mut node, create).unwrap()).group;
             ann.say(&mut node, channel, "needle");
         }
-        let (mut sequence, mut next) = (Sequence::default(), Some(Bytes::new()));
+        let (mut sequence, mut next) = (
+            Sequence::default(),
+            Some(Cursor::of(Source::Inbox).encode()),
+        );
         let (mut pages, mut found) = (0, 0);
         while let Some(cursor) = next {
             let position = Cursor::decode(&cursor).unwrap();

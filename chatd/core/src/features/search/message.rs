@@ -1,34 +1,58 @@
 //! A search on its way to a shard.
 
 use chat_proto::{
+    error::{Code, Refusal},
     event::Header,
+    frame,
     search::{Query, QueryError},
 };
 
 use super::cursor::Cursor;
 use crate::codec::codec_struct;
 
-/// A validated SEARCH.
-#[derive(Clone, PartialEq, Eq)]
+/// A validated SEARCH in one log.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Search {
+    pub(crate) filter: Filter,
+    pub(crate) cursor: Cursor,
+    pub(crate) limit: u32,
+}
+
+/// What a search looks for.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct Filter {
     pub(crate) query: String,
     /// The only conversation that is searched, or 0.
     pub(crate) conversation: u64,
     /// The only sender whose messages are found, or 0.
     pub(crate) sender: u64,
     pub(crate) attachments: bool,
-    pub(crate) cursor: Cursor,
-    pub(crate) limit: u32,
 }
 
 /// The query stays out of logs and crash reports.
-impl std::fmt::Debug for Search {
+impl std::fmt::Debug for Filter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Search({:?})", self.cursor)
+        f.write_str("Filter")
     }
 }
 
-impl Search {
+impl Filter {
+    pub(super) fn check(frame: &frame::Search) -> Result<Self, Refusal> {
+        let filter = Self {
+            query: frame.query.clone(),
+            conversation: frame.conversation,
+            sender: frame.sender,
+            attachments: frame.attachments,
+        };
+        match filter.parse() {
+            Ok(_) => Ok(filter),
+            Err(empty @ QueryError::Empty) => {
+                Err(Refusal::new(Code::InvalidArgument, empty.to_string()))
+            }
+            Err(large) => Err(Refusal::new(Code::LimitExceeded, large.to_string())),
+        }
+    }
+
     /// The query, which may be empty beside a filter.
     pub(super) fn parse(&self) -> Result<Query, QueryError> {
         match Query::parse(&self.query) {
@@ -45,5 +69,6 @@ impl Search {
 }
 
 codec_struct! {
-    Search { query, conversation, sender, attachments, cursor, limit }
+    Search { filter, cursor, limit }
+    Filter { query, conversation, sender, attachments }
 }

@@ -5,10 +5,13 @@ use chat_proto::{
     error::{Code, Refusal},
     frame,
     limits::Limits,
-    search::QueryError,
 };
 
-use super::{cursor::Cursor, message::Search};
+use super::{
+    cursor::{Cursor, unknown_cursor},
+    message::{Filter, Search},
+    pager::Pager,
+};
 use crate::{
     level::Feature,
     message::{Identity, Origin},
@@ -18,13 +21,33 @@ use crate::{
     session::{
         check,
         exchange::{Exchange, Served},
+        parts::Received,
+        work::Waiting,
     },
 };
+
+/// The most searches in progress in a session, which holds their cursors and results.
+const MAX_SEARCHES: usize = 8;
 
 /// Serves SEARCH.
 pub(crate) fn serve(ex: &mut Exchange<'_>, frame: frame::Search) -> Served {
     ex.begin(Feature::Search)?;
-    let (search, session) = (check(frame, ex.limits())?, &*ex.session);
+    if ex.session.has(Feature::MergedSearch) && Pager::accepts(&frame.cursor) {
+        let pager = Pager::new(frame, ex.limits(), ex.session.encoding)?;
+        ex.admit_page()?;
+        if ex.session.count_searches() >= MAX_SEARCHES {
+            let many = format!("this session has {MAX_SEARCHES} searches in progress: try again");
+            return Err(Refusal::new(Code::Overloaded, many));
+        }
+        let received = Received::Search(Box::new(pager));
+        let to = ex
+            .session
+            .plan_round(ex.now, ex.req, received)
+            .expect("a page has a round");
+        ex.submit_page(to, Waiting::Bulk);
+        return Ok(());
+    }
+    let (search, session) = (check(&frame, ex.limits())?, &*ex.session);
     ex.ask_page(route(
         search,
         &session.map,
@@ -34,25 +57,13 @@ pub(crate) fn serve(ex: &mut Exchange<'_>, frame: frame::Search) -> Served {
     ))
 }
 
-/// Validates SEARCH.
-pub(crate) fn check(frame: frame::Search, limits: &Limits) -> Result<Box<Search>, Refusal> {
-    let unknown = "`cursor` is not the cursor of a search: begin with an empty one";
-    let search = Search {
-        cursor: Cursor::decode(&frame.cursor)
-            .ok_or_else(|| Refusal::new(Code::InvalidArgument, unknown))?,
-        query: frame.query,
-        conversation: frame.conversation,
-        sender: frame.sender,
-        attachments: frame.attachments,
+/// Validates SEARCH in one log.
+pub(crate) fn check(frame: &frame::Search, limits: &Limits) -> Result<Box<Search>, Refusal> {
+    Ok(Box::new(Search {
+        cursor: Cursor::decode(&frame.cursor).ok_or_else(unknown_cursor)?,
+        filter: Filter::check(frame)?,
         limit: check::page(frame.limit, limits),
-    };
-    match search.parse() {
-        Ok(_) => Ok(Box::new(search)),
-        Err(empty @ QueryError::Empty) => {
-            Err(Refusal::new(Code::InvalidArgument, empty.to_string()))
-        }
-        Err(large) => Err(Refusal::new(Code::LimitExceeded, large.to_string())),
-    }
+    }))
 }
 
 /// Addresses a search to the shard that has its source.
@@ -63,7 +74,7 @@ pub(crate) fn route(
     identity: &Identity,
     encoding: Encoding,
 ) -> ToShard {
-    if let Some(group) = search.cursor.home() {
+    if let Some(group) = search.cursor.source.home() {
         return ToShard::read_group(
             map,
             origin,

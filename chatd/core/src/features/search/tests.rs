@@ -1,5 +1,7 @@
 //! Tests search through sessions. Pages cover 4 KiB in these tests.
 
+mod merged;
+
 use bytes::Bytes;
 use chat_proto::{
     body,
@@ -8,14 +10,14 @@ use chat_proto::{
     event::{Header, Kind},
     frame::{self, Body},
     ids::{ConversationId, MsgId, ReplicaId, UserId},
-    limits::Limits,
 };
 use prost::Message as _;
 
 use super::{
     cursor::{Cursor, Source},
-    request::check,
-    scan::{ROWS, Scan},
+    message::Filter,
+    scan::{ROWS, Scan, Scans},
+    span::{self, Span},
 };
 use crate::{
     fixtures::simulated::{
@@ -26,7 +28,7 @@ use crate::{
     },
     rows::family,
     shard::keys,
-    store::{Key, ReadRows as _, Row, memory::MemoryStore},
+    store::{Key, Row, memory::MemoryStore},
 };
 
 fn of(query: &str) -> frame::Search {
@@ -37,6 +39,14 @@ fn of(query: &str) -> frame::Search {
     }
 }
 
+/// A search that reads one log in each page, as at feature level 4.
+fn by_log(query: &str) -> frame::Search {
+    frame::Search {
+        cursor: Cursor::of(Source::Inbox).encode(),
+        ..of(query)
+    }
+}
+
 fn page(node: &mut Node, who: User, search: frame::Search) -> Result<frame::SearchPage, Code> {
     let Body::SearchPage(page) = who.try_page(node, Body::Search(search))? else {
         panic!("no page");
@@ -44,12 +54,14 @@ fn page(node: &mut Node, who: User, search: frame::Search) -> Result<frame::Sear
     Ok(page)
 }
 
-/// The sorted results, which must be the same with `others` as with one cursor after the other.
+/// The sorted results, which must be the same if the server merges the logs, with `others`, and with one log after the other.
 fn found(node: &mut Node, who: User, search: &frame::Search) -> Vec<String> {
-    let [merged, in_turn] = [false, true].map(|is_in_turn| {
-        let (mut cursors, mut texts) = (vec![Bytes::new()], Vec::new());
+    let ways = [(of(""), false), (by_log(""), false), (by_log(""), true)];
+    let [merged, with_others, in_turn] = ways.map(|(start, is_in_turn)| {
+        let (mut cursors, mut texts) = (vec![start.cursor], Vec::new());
+        let mut pages = 0;
         while let Some(cursor) = cursors.pop() {
-            let position = Cursor::decode(&cursor).unwrap();
+            let position = Cursor::decode(&cursor);
             let page = page(
                 node,
                 who,
@@ -59,9 +71,11 @@ fn found(node: &mut Node, who: User, search: &frame::Search) -> Vec<String> {
                 },
             )
             .unwrap();
+            pages += 1;
+            assert!(pages < 1_000, "the search does not end");
             texts.extend(page.events.iter().map(described));
             if is_in_turn {
-                cursors.extend(position.following(&page));
+                cursors.extend(position.unwrap().following(&page));
             } else {
                 cursors.extend(
                     page.others
@@ -73,7 +87,7 @@ fn found(node: &mut Node, who: User, search: &frame::Search) -> Vec<String> {
         texts.sort();
         texts
     });
-    assert_eq!(merged, in_turn);
+    assert_eq!([&with_others, &in_turn], [&merged; 2]);
     merged
 }
 
@@ -139,8 +153,9 @@ fn a_forged_cursor_finds_nothing_for_a_stranger_another_app_or_a_member_without_
             User::attach(node, "eve", 1),
             User::attach(node, "other/ann", 1),
         ] {
-            for source in [Source::Log(group), Source::Edits(group)] {
-                let cursor = Cursor::of(source).encode();
+            let cursors = [Source::Log(group), Source::Edits(group)]
+                .map(|it| [Cursor::of(it).encode(), span::encode(&[Span::of(it)])]);
+            for cursor in cursors.concat() {
                 let page = page(
                     node,
                     who,
@@ -224,8 +239,8 @@ fn a_page_ends_at_its_bytes_and_does_not_reveal_that_deleted_texts_have_matched(
         let id = bob.say(node, ann.id, "secret");
         bob.operate(node, ann.id, id, Op::Delete).unwrap();
     }
-    let first = page(node, ann, of("secret")).unwrap();
-    assert_eq!(first, page(node, ann, of("absent")).unwrap());
+    let first = page(node, ann, by_log("secret")).unwrap();
+    assert_eq!(first, page(node, ann, by_log("absent")).unwrap());
     assert_eq!(
         (
             first.events.len(),
@@ -236,8 +251,10 @@ fn a_page_ends_at_its_bytes_and_does_not_reveal_that_deleted_texts_have_matched(
         (0, true, 41, 3)
     );
     assert_eq!(found(node, ann, &of("oldest")), ["the oldest"]);
-    let costly = page(node, ann, of(&"a ".repeat(32))).unwrap();
-    assert!(costly.more && costly.scanned < 10, "{costly:?}");
+    for search in [of, by_log] {
+        let costly = page(node, ann, search(&"a ".repeat(32))).unwrap();
+        assert!(costly.more && costly.scanned < 10, "{costly:?}");
+    }
     assert_eq!(first.reached, long);
 }
 
@@ -286,7 +303,7 @@ fn scans_merge_a_memtable_of_several_batches_over_the_older_rows() {
     };
     let (older, memtable) = (layer(1, |it| it % 3 != 0), layer(2, |it| it % 2 == 0));
     let mut scan = Scan {
-        search: check(of("tea"), &Limits::default()).unwrap(),
+        listed: None,
         prefix: Key::first(user.key().0, family::EVENT),
         first: 1,
         before: last + 1,
@@ -295,8 +312,15 @@ fn scans_merge_a_memtable_of_several_batches_over_the_older_rows() {
     };
     let mut found = Vec::new();
     while scan.before > scan.first {
-        let newest = memtable.range(&scan.newest()).unwrap();
-        let scanned = scan.run(newest, &older).unwrap();
+        let scans = Scans {
+            filter: Filter::check(&of("tea")).unwrap(),
+            scans: vec![scan.clone()],
+            bytes: usize::MAX,
+        };
+        let scanned = scans
+            .run(scans.newest(&memtable).unwrap(), &older)
+            .unwrap()
+            .remove(0);
         found.extend(scanned.candidates.iter().map(|it| (it.position, it.id.0)));
         scan.before = scanned.floor;
     }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use chat_proto::ids::UserId;
 
-use crate::request::Request;
+use crate::{message::PartRead, request::Request};
 
 /// The most reads that a shard holds. Further reads are served without waiting.
 const MAX_HELD: usize = 256;
@@ -46,7 +46,12 @@ impl SentCopies {
 
     /// Keeps a read that has to wait, and gives any other back.
     pub(in crate::host) fn hold(&mut self, now_ms: u64, read: Request) -> Option<Request> {
-        if let Request::Read { user, .. } = read
+        if let Request::Read { user, .. }
+        | Request::ReadPart {
+            user,
+            read: PartRead::Search(_),
+            ..
+        } = read
             && self.held.len() < MAX_HELD
             && let Some(last) = self.senders.iter().rposition(|sender| *sender == user)
         {

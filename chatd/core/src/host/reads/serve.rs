@@ -63,7 +63,7 @@ impl<S: ShardStore> Leading<'_, S> {
         app: String,
         read: PartRead,
     ) {
-        let lookup = Lookup::Part { user, app, read };
+        let lookup = Lookup::of_part(user, app, read);
         self.look_up(shared, lookup, Purpose::Answer(origin));
     }
 

@@ -4,6 +4,7 @@ use chat_proto::{
     frame::{self, Body, content, event::What},
     ids::mix64,
 };
+use chatd_core::features::search::pager::Pager;
 
 use super::{reference::Secret, *};
 
@@ -71,6 +72,7 @@ impl Play<'_> {
     /// The results of all pages and all logs.
     pub(super) async fn search(&self, who: Who, search: &frame::Search) -> Vec<frame::Event> {
         let (mut found, mut open) = (Vec::new(), vec![bytes::Bytes::new()]);
+        let mut is_merged = true;
         while let Some(cursor) = open.pop() {
             let request = Body::Search(frame::Search {
                 cursor: cursor.clone(),
@@ -84,6 +86,7 @@ impl Play<'_> {
                 page.events.len() <= LIMIT as usize && (!page.more || page.next != cursor),
                 "model: a search of u{who} passes its limit or never ends, {page:?}"
             );
+            is_merged &= Pager::accepts(&page.next);
             found.extend(page.events);
             open.extend(
                 page.others
@@ -91,6 +94,13 @@ impl Play<'_> {
                     .chain(page.more.then_some(page.next)),
             );
         }
+        let unedited = found.iter().filter(|it| it.edited_ms == 0);
+        assert!(
+            search.conversation == 0
+                || !is_merged
+                || unedited.rev().is_sorted_by_key(|it| it.msg_id),
+            "model: {search:?} of u{who} is out of order, {found:?}"
+        );
         found
     }
 }
