@@ -15,7 +15,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ("msg_id".to_owned(), msg_id),
     ];
     if let Some(entry) = preview(&directory, &user, options, payload.into()).await? {
-        println!("{}: {}", entry.sender_name, entry.text);
+        println!("{}: {}", entry.sender_display_name, entry.text);
     }
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     status

@@ -2,6 +2,7 @@
 
 mod files;
 mod groups;
+pub(crate) mod lookups;
 mod messages;
 pub(crate) mod people;
 pub(crate) mod push;
@@ -159,7 +160,7 @@ impl Chat {
     /// Opens a view of the first 50 conversations.
     #[must_use]
     pub fn conversations(&self) -> ConversationList {
-        ConversationList::new(&self.shared)
+        ConversationList::new(&self.shared, None)
     }
 
     /// Opens a view of a conversation's newest 50 entries.

@@ -13,6 +13,12 @@ pub struct Conversation {
     pub kind: Option<GroupKind>,
     /// The peer's login name, or the group's name.
     pub name: String,
+    /// The name to show: the peer's display name, or the group's name.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub title: String,
+    /// The other user of a plain or encrypted direct conversation.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub peer: Option<u64>,
     /// The group's picture, or empty.
     #[cfg_attr(feature = "ffi", uniffi(default))]
     pub avatar_url: String,

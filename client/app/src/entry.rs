@@ -18,6 +18,9 @@ pub struct Entry {
     pub sender: u64,
     /// The author's login name. It is empty after an erasure.
     pub sender_name: String,
+    /// The author's name to show. It is empty after an erasure, and for the app's backend.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub sender_display_name: String,
     /// Whether this user is the author, on any device.
     pub is_mine: bool,
     /// When it was sent, or queued.

@@ -2,6 +2,8 @@
 
 use chat_wire::frame;
 
+use crate::{error::Result, store::Db};
+
 /// The kinds of groups. A group never changes its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "ffi", derive(uniffi::Enum))]
@@ -55,17 +57,24 @@ pub struct Member {
     pub id: u64,
     /// The login name.
     pub name: String,
+    /// The name to show.
+    #[cfg_attr(feature = "ffi", uniffi(default))]
+    pub display_name: String,
     /// The user's rank.
     pub role: Role,
 }
 
 impl Member {
-    pub(crate) fn of(member: frame::Member) -> Self {
-        Self {
-            id: member.user,
-            role: Role::of(member.role()),
-            name: member.name,
-        }
+    pub(crate) fn list(db: &Db<'_>, members: &[frame::Member]) -> Result<Vec<Self>> {
+        let of = |it: &frame::Member| {
+            Ok(Self {
+                id: it.user,
+                name: it.name.clone(),
+                display_name: db.display_name(it.user, &it.name)?,
+                role: Role::of(it.role()),
+            })
+        };
+        members.iter().map(of).collect()
     }
 }
 

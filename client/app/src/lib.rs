@@ -12,6 +12,7 @@ mod chat;
 mod conversation;
 mod entry;
 mod error;
+mod finding;
 mod group;
 mod link;
 mod options;
@@ -27,6 +28,7 @@ mod views;
 pub use async_trait::async_trait;
 pub use chat::{
     Chat,
+    lookups::{Reactor, ReactorPage, UnreadThread, UnreadThreadPage},
     people::{DeviceInfo, Profile},
     push::PushProvider,
     reading::{Pin, ThreadPage, ThreadSummary},
@@ -37,6 +39,7 @@ pub use entry::{
     SendOptions,
 };
 pub use error::ChatError;
+pub use finding::MemberSearch;
 pub use group::{EncryptionInfo, GroupInfo, GroupKind, Member, MemberPage, Role};
 pub use options::{ChainVerifier, ChatOptions, TokenSource};
 pub use preview::preview;
@@ -47,6 +50,7 @@ pub use views::{
     StatusUpdates,
     list::{ConversationList, ListChange, ListUpdate, ListUpdates},
     timeline::{Timeline, TimelineChange, TimelineUpdate, TimelineUpdates},
+    unread::{UnreadTotal, UnreadUpdates},
 };
 
 #[cfg(feature = "ffi")]

@@ -15,6 +15,7 @@ use crate::{
     runtime::run,
     shared::{Shared, Status},
     store::records::Stored,
+    sync::names::refresh_names,
     views::render::Renderer,
 };
 
@@ -167,6 +168,10 @@ impl State {
                         .remote
                         .extend(results.into_iter().rev().map(Stored::of)),
                     None => self.server = None,
+                }
+                let authors = self.remote.iter().map(|it| it.entry.event.sender).collect();
+                if let Some(link) = self.shared.link() {
+                    refresh_names(&self.shared, &link, authors).await?;
                 }
                 continue;
             }

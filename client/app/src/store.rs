@@ -9,6 +9,7 @@ mod files;
 pub(crate) mod jobs;
 mod listing;
 mod messages;
+mod names;
 pub(crate) mod opening;
 mod outbox;
 pub(crate) mod pages;

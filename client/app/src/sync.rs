@@ -3,13 +3,14 @@
 mod account;
 mod decrypting;
 mod inbox;
-mod list;
+pub(crate) mod list;
+pub(crate) mod names;
 mod revalidation;
 mod sending;
 mod subscriptions;
 mod workers;
 
-use std::{convert::Infallible, fs::File, sync::Arc, time::Duration};
+use std::{collections::HashSet, convert::Infallible, fs::File, sync::Arc, time::Duration};
 
 use chat_client::{Code, Start, client::internal};
 use chat_wire::ids::UserId;
@@ -137,20 +138,18 @@ async fn run_session(shared: &Shared, file_lock: &mut Option<File>) -> Result<In
     shared
         .connection
         .send_modify(|it| it.link = Some(Arc::clone(&link)));
-    for row in shared.store.read(|db| db.unconfirmed_marks())? {
-        link.client
-            .mark(chat_wire::ids::ConversationId(row.id), row.seen);
-    }
     let first_connection = async {
         welcomed.await?;
         std::future::pending().await
     };
     let (ended, ..) = select_all([
         wrong_token.map(Err).boxed(),
+        send_marks(shared, &link).boxed(),
         first_connection.boxed(),
         inbox::run(shared, &link, events).boxed(),
         sending::run(shared).boxed(),
         list::run(shared).boxed(),
+        names::run(shared).boxed(),
         decrypting::run(shared).boxed(),
         sending::expire_accepted(shared).boxed(),
         account::read(shared).boxed(),
@@ -163,6 +162,21 @@ async fn run_session(shared: &Shared, file_lock: &mut Option<File>) -> Result<In
     ])
     .await;
     ended
+}
+
+/// Passes the read marks that the server lacks to the session, which repeats them after a reconnect.
+async fn send_marks(shared: &Shared, link: &Link) -> Result<Infallible> {
+    let mut sent = HashSet::new();
+    loop {
+        let change = shared.store.next_change();
+        let rows = shared.store.read(|db| db.unconfirmed_marks())?;
+        let due = HashSet::<_>::from_iter(rows.iter().map(|it| (it.id, it.seen)));
+        for (id, seen) in due.difference(&sent) {
+            link.client.mark(chat_wire::ids::ConversationId(*id), *seen);
+        }
+        sent = due;
+        change.await;
+    }
 }
 
 async fn end_session(shared: &Shared) {

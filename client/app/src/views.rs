@@ -4,6 +4,7 @@ mod diff;
 pub(crate) mod list;
 pub(crate) mod render;
 pub(crate) mod timeline;
+pub(crate) mod unread;
 mod window;
 
 use std::sync::{Arc, Mutex};

@@ -24,7 +24,7 @@ do {
         var shown = Set<Int64>()
         for try await snapshot in chat.timeline(conversation: conversation) {
             for entry in snapshot.items where entry.content == .text && shown.insert(entry.key).inserted {
-                show("<\(entry.senderName)> \(entry.text)")
+                show("<\(entry.senderDisplayName)> \(entry.text)")
             }
         }
     }

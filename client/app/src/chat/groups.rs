@@ -4,14 +4,15 @@ use chat_client::NewGroup;
 use chat_e2ee::internal::Embedded;
 use chat_wire::{
     ids::{GroupId, UserId},
-    limits::{AVATAR_URL_BYTES, PAGE},
+    limits::AVATAR_URL_BYTES,
 };
 use tokio::sync::OwnedMutexGuard;
 
 use super::{Chat, check_name};
 use crate::{
     error::{ChatError, Result},
-    group::{EncryptionInfo, GroupInfo, GroupKind, Member, MemberPage, Role},
+    finding::{name_members, read_members},
+    group::{EncryptionInfo, GroupInfo, GroupKind, MemberPage, Role},
     link::Link,
     views::render::group_kind,
 };
@@ -228,21 +229,14 @@ impl Chat {
         group: u64,
         cursor: Option<Vec<u8>>,
     ) -> Result<MemberPage, ChatError> {
-        let cursor = cursor.unwrap_or_default().into();
-        let page = self
-            .online(async move |link, _| {
-                Ok(link.client.members(GroupId(group), cursor, PAGE).await?)
-            })
-            .await?;
-        Ok(MemberPage {
-            items: page.members.into_iter().map(Member::of).collect(),
-            next: page.more.then(|| page.next.to_vec()),
-        })
+        let cursor = cursor.unwrap_or_default();
+        self.online(async move |link, shared| read_members(&shared, &link, group, cursor).await)
+            .await
     }
 
     /// Who can read an encrypted group, as of its last decrypted event. It needs the server.
     pub async fn encryption(&self, group: u64) -> Result<EncryptionInfo, ChatError> {
-        self.online(async move |link, _| {
+        self.online(async move |link, shared| {
             let device = lock_encrypted(&link, group).await?;
             let (leaves, others) = (
                 device.0.devices(GroupId(group))?,
@@ -251,7 +245,7 @@ impl Chat {
             Ok(EncryptionInfo {
                 safety_number: chat_e2ee::safety_number(&leaves),
                 devices: leaves.iter().map(|it| it.user).collect(),
-                unreadable_by: others.into_iter().map(Member::of).collect(),
+                unreadable_by: name_members(&shared, &link, &others).await?,
             })
         })
         .await

@@ -1,13 +1,13 @@
 //! Profiles, presence, typing, blocks, reports and the user's devices.
 
 use chat_proto::frame::{self, Body};
-use chat_wire::{
-    ids::{ConversationId, DeviceId, UserId},
-    limits::PROFILES_A_REQUEST,
-};
+use chat_wire::ids::{ConversationId, DeviceId};
 
 use super::Chat;
-use crate::error::{ChatError, Result};
+use crate::{
+    error::{ChatError, Result},
+    sync::names::read_profiles,
+};
 
 /// What a user shows to others.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,21 +45,15 @@ pub struct DeviceInfo {
 impl Chat {
     /// The profiles of those of these users who exist. It needs the server.
     pub async fn profiles(&self, users: Vec<u64>) -> Result<Vec<Profile>, ChatError> {
-        let users = Vec::from_iter(users.into_iter().map(UserId));
-        self.online(async move |link, _| {
-            let mut all = Vec::new();
-            for some in users.chunks(PROFILES_A_REQUEST as usize) {
-                for it in link.client.profiles(some, Vec::new()).await? {
-                    all.push(Profile {
-                        id: it.user,
-                        name: it.name,
-                        display_name: it.display_name,
-                        avatar_url: it.avatar_url,
-                        custom: it.custom,
-                    });
-                }
-            }
-            Ok(all)
+        self.online(async move |link, shared| {
+            let all = read_profiles(&shared, &link, &users).await?.into_iter();
+            Ok(Vec::from_iter(all.map(|it| Profile {
+                id: it.user,
+                name: it.name,
+                display_name: it.display_name,
+                avatar_url: it.avatar_url,
+                custom: it.custom,
+            })))
         })
         .await
     }
@@ -76,8 +70,13 @@ impl Chat {
             avatar_url,
             custom,
         });
-        self.online(async move |link, _| link.ask(set).await.map(drop))
-            .await
+        self.online(async move |link, shared| {
+            link.ask(set).await?;
+            read_profiles(&shared, &link, &[shared.store.me])
+                .await
+                .map(drop)
+        })
+        .await
     }
 
     /// Shows the presence of these users in their direct conversations, in place of the earlier ones. The server tells

@@ -13,6 +13,7 @@ use crate::{
     search::{Search, SearchQuery},
     shared::Shared,
     store::{jobs::Job, records::Stored},
+    sync::names::refresh_names,
     views::render::Renderer,
 };
 
@@ -214,7 +215,10 @@ impl Chat {
     pub async fn pins(&self, conversation: u64) -> Result<Vec<Pin>, ChatError> {
         self.online(async move |link, shared| {
             let (row, mut pins) = (link.known_row(conversation).await?, Vec::new());
-            for it in link.client.pins(ConversationId(conversation)).await? {
+            let listed = link.client.pins(ConversationId(conversation)).await?;
+            let authors = listed.iter().map(|it| it.message.event.sender).collect();
+            refresh_names(&shared, &link, authors).await?;
+            for it in listed {
                 let stored = match Stored::of(it.message) {
                     copy if row.is_encrypted => fetch(&shared, conversation, copy.id()).await?,
                     copy => Some(copy),

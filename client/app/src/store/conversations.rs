@@ -40,7 +40,13 @@ impl Db<'_> {
         change: impl FnOnce(&mut Row) -> Result<T>,
     ) -> Result<T> {
         let mut row = self.row(id)?;
+        let had_name = !row.name.is_empty();
         let result = change(&mut row)?;
+        match (row.is_group(), row.name.is_empty()) {
+            (false, false) => self.keep_name(id)?,
+            (false, true) if had_name => self.drop_name(id)?,
+            _ => {}
+        }
         self.save_row(&row).map(|()| result)
     }
 
@@ -93,6 +99,11 @@ impl Db<'_> {
     pub(crate) fn listed(&self, limit: u32) -> Result<Vec<Row>> {
         let sql = "SELECT body FROM conversations WHERE place IS NOT NULL ORDER BY is_pinned DESC, place DESC LIMIT ?";
         self.bodies(sql, [limit])
+    }
+
+    pub(crate) fn listed_row(&self, id: u64) -> Result<Option<Row>> {
+        let sql = "SELECT body FROM conversations WHERE id = ? AND place IS NOT NULL";
+        Ok(self.bodies(sql, [id.cast_signed()])?.pop())
     }
 
     pub(crate) fn conversation_ids(&self) -> Result<Vec<u64>> {

@@ -6,7 +6,7 @@ use chat_e2ee::{
     internal::{self, Change},
 };
 use chat_wire::{
-    frame::{Operation, Reacted, event::What, operation::Kind},
+    frame::{Operation, Reacted, event::What, group_change, operation::Kind},
     ids::UserId,
 };
 
@@ -190,8 +190,27 @@ impl Db<'_> {
 
     fn store_decrypted(&self, row: &mut Row, mut new: Stored) -> Result<()> {
         row.decrypted_to = new.id();
+        // This precedes any look at the content, so that no request for a profile tells a reaction from a message.
+        self.keep_names_of(&new)?;
         if new.entry.event.sender != self.me && new.notice().is_none() {
+            // The server counts an edit or a reaction as unread, and the app has no entry to mark it with.
+            if new.operation().is_some() && row.seen >= row.last_incoming {
+                self.raise_seen(row, new.id())?;
+            }
             row.last_incoming = new.id();
+        }
+        if let Some(change) = new.notice() {
+            let others = change.members.iter().map(|it| it.user);
+            match (
+                change.kind(),
+                &Vec::from_iter(others.filter(|it| *it != self.me))[..],
+            ) {
+                (group_change::Kind::Created, [other]) => row.sole_other = *other,
+                (group_change::Kind::Added, added) if added != [row.sole_other] => {
+                    row.sole_other = 0
+                }
+                _ => {}
+            }
         }
         self.settle(row, &mut new)?;
         let old = self.stored(row, new.operation().map_or(new.id(), |it| it.target))?;

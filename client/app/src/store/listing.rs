@@ -11,10 +11,11 @@ use super::{
 use crate::error::{ChatError, Result};
 
 impl Db<'_> {
-    /// Stores the page that begins at the cursor `from`. `scan` is the one that was under way when it was requested.
+    /// Stores the page that begins at the cursor `from`, or else one of selected conversations. `scan` is the one
+    /// that was under way when it was requested.
     pub(crate) fn store_list(
         &self,
-        from: &[u8],
+        from: Option<&[u8]>,
         mut scan: Scan,
         page: ConversationsPage,
         generation: u32,
@@ -28,7 +29,7 @@ impl Db<'_> {
                 self.store_listed(row, it, page.inbox_head)
             })?;
         }
-        if scan.next.as_deref() != Some(from) {
+        if from.is_none() || scan.next.as_deref() != from {
             return Ok(());
         }
         if !page.more {

@@ -77,6 +77,13 @@ impl Db<'_> {
         Ok(self.column(sql, [row.key(), root])?.pop().unwrap_or(0))
     }
 
+    /// The replies of others above a mark that a timeline shows.
+    pub(crate) fn unread_replies(&self, row: &Row, root: i64, seen: i64) -> Result<u64> {
+        let sql = format!("SELECT count(*) {} AND is_incoming", within(root));
+        let count = self.number(&sql, [row.key(), root, seen.saturating_add(1), i64::MAX])?;
+        Ok(count.unwrap_or(0).cast_unsigned())
+    }
+
     /// Replaces the copy `old`, if there is one.
     pub(super) fn put(&self, row: &mut Row, old: Option<&Stored>, new: &Stored) -> Result<()> {
         if old == Some(new) {
@@ -84,6 +91,10 @@ impl Db<'_> {
         }
         self.recount(row, old, -1);
         self.recount(row, Some(new), 1);
+        old.map_or(Ok(()), |old| self.drop_erased_names(old, new))?;
+        if !row.is_encrypted {
+            self.keep_names_of(new)?;
+        }
         let (event, (is_incoming, is_mention)) =
             (&new.entry.event, new.is_incoming_and_mention(self.me));
         let seq = if row.is_channel {

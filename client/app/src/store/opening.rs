@@ -163,6 +163,7 @@ impl Directory {
             } else {
                 Some(self.identity(db)?)
             };
+            db.sql.execute_batch(include_str!("names.sql"))?;
             let verdict: Vec<String> = db.column("PRAGMA integrity_check(outbox)", ())?;
             if verdict != ["ok"] {
                 return Err(ChatError::corrupt(verdict.join("; ")));

@@ -96,6 +96,9 @@ pub(crate) struct Row {
     /// The beginning of the last scan of the server's list that has found it.
     #[prost(int64, tag = "27")]
     pub(crate) scan_ms: i64,
+    /// The other user of an encrypted group that was created for two and has had no third member, or 0.
+    #[prost(fixed64, tag = "28")]
+    pub(crate) sole_other: u64,
     #[prost(string, tag = "40")]
     pub(crate) avatar_url: String,
 }

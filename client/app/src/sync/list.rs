@@ -1,5 +1,5 @@
-//! Reads the server's conversation list: all of it on a new device, its first page after each connection, and as much
-//! as is needed when events do not tell a name or a count.
+//! Reads the server's conversation list: all of it on a new device, its first page after each connection, and single
+//! conversations when events do not tell a name or a count.
 
 use std::{
     collections::HashSet,
@@ -8,7 +8,10 @@ use std::{
 };
 
 use chat_client::RequestError;
-use chat_proto::frame::{Body, ConversationsGet};
+use chat_proto::{
+    frame::{Body, ConversationsGet},
+    limits::CONVERSATIONS_A_REQUEST,
+};
 
 use crate::{
     error::Result,
@@ -57,18 +60,42 @@ async fn read(shared: &Shared, link: &Link) -> Result<()> {
         }
         db.stale_ids()
     })?;
-    let (mut missing, mut cursor) = (HashSet::from_iter(stale), Some(Vec::new()));
-    while let Some(from) = cursor {
-        cursor = read_page(shared, link, from, &mut missing)
-            .await?
-            .filter(|_| !missing.is_empty());
+    let mut missing = HashSet::from_iter(stale);
+    let next = read_page(shared, link, &[], Vec::new(), &mut missing).await?;
+    if let Some(from) = next {
+        read_missing(shared, link, from, &mut missing).await?;
     }
     store.write(|db| missing.drain().try_for_each(|id| db.store_unlisted(id)))?;
     for _ in 0..SCAN_PAGES {
         let Some(from) = store.read(|db| db.scan())?.next else {
             break;
         };
-        read_page(shared, link, from, &mut missing).await?;
+        read_page(shared, link, &[], from, &mut missing).await?;
+    }
+    Ok(())
+}
+
+/// Reads those conversations of `missing` that the user has, and takes them out of it. A server without lookups
+/// is asked for its list from this cursor on.
+pub(crate) async fn read_missing(
+    shared: &Shared,
+    link: &Link,
+    from: Vec<u8>,
+    missing: &mut HashSet<u64>,
+) -> Result<()> {
+    let ids = Vec::from_iter(missing.iter().copied());
+    let reads = if link.client.supports("lookups") {
+        Vec::from_iter(
+            ids.chunks(CONVERSATIONS_A_REQUEST as usize)
+                .map(|only| (only, Some(Vec::new()))),
+        )
+    } else {
+        vec![(&[][..], Some(from))]
+    };
+    for (only, mut cursor) in reads {
+        while let Some(from) = cursor.filter(|_| !missing.is_empty()) {
+            cursor = read_page(shared, link, only, from, missing).await?;
+        }
     }
     Ok(())
 }
@@ -77,6 +104,7 @@ async fn read(shared: &Shared, link: &Link) -> Result<()> {
 async fn read_page(
     shared: &Shared,
     link: &Link,
+    only: &[u64],
     from: Vec<u8>,
     missing: &mut HashSet<u64>,
 ) -> Result<Option<Vec<u8>>> {
@@ -84,7 +112,8 @@ async fn read_page(
     let get = ConversationsGet {
         cursor: from.clone().into(),
         limit: link.page_entries(),
-        ..Default::default()
+        ranked: false,
+        only: only.to_vec(),
     };
     let answer = link
         .ask(Body::Conversations(get))
@@ -98,8 +127,9 @@ async fn read_page(
         missing.remove(&it.conversation);
     }
     let next = page.more.then(|| page.next.to_vec());
+    let from = only.is_empty().then_some(&from[..]);
     shared
         .store
-        .write(|db| db.store_list(&from, scan, page, link.client.generation()))
+        .write(|db| db.store_list(from, scan, page, link.client.generation()))
         .map(|()| next)
 }

@@ -9,6 +9,7 @@ use super::{Updates, diff::changes, render::Renderer};
 use crate::{
     conversation::Conversation,
     error::{ChatError, Result},
+    finding::NameQuery,
     shared::Shared,
 };
 
@@ -25,7 +26,7 @@ pub struct ListUpdate {
     pub changes: Vec<ListChange>,
     /// Whether `load_more` would add rows.
     pub has_more: bool,
-    /// Whether the device is reading the server's whole list.
+    /// Whether the device is reading the server's whole list, or names that the view's query may match.
     pub is_loading: bool,
 }
 
@@ -34,13 +35,15 @@ pub struct ListUpdate {
 pub struct ConversationList {
     shared: Arc<Shared>,
     rows: Arc<AtomicU32>,
+    query: Option<NameQuery>,
 }
 
 impl ConversationList {
-    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>, query: Option<NameQuery>) -> Self {
         Self {
             shared: Arc::clone(shared),
             rows: Arc::new(PAGE_ROWS.into()),
+            query,
         }
     }
 }
@@ -56,20 +59,32 @@ impl ConversationList {
     /// Starts a reader of the view's changes.
     #[must_use]
     pub fn updates(&self) -> ListUpdates {
-        let rows = Arc::clone(&self.rows);
+        let (rows, query) = (Arc::clone(&self.rows), self.query.clone());
         ListUpdates(Updates::new(&self.shared, move |shared| {
             shared.store.read(|db| {
                 let wanted = rows.load(Ordering::Relaxed);
-                let rows = db.listed(wanted.saturating_add(1))?;
+                let mut rows = Vec::new();
+                for row in db.listed(
+                    query
+                        .as_ref()
+                        .map_or(wanted.saturating_add(1), |_| u32::MAX),
+                )? {
+                    let row = Renderer::new(db, row);
+                    match &query {
+                        _ if rows.len() > wanted as usize => break,
+                        Some(query) if !query.matches(row.title_and_peer(shared)?.0) => {}
+                        _ => rows.push(row),
+                    }
+                }
                 let update = ListUpdate {
                     changes: Vec::new(),
                     has_more: rows.len() > wanted as usize,
-                    is_loading: db.scan()?.next.is_some(),
+                    is_loading: db.scan()?.next.is_some() || query.is_some() && db.lacks_names()?,
                 };
                 let rows = rows
                     .into_iter()
                     .take(wanted as usize)
-                    .map(|row| Renderer::new(db, row).conversation(shared));
+                    .map(|row| row.conversation(shared));
                 Ok((rows.collect::<Result<_>>()?, update))
             })
         }))

@@ -79,10 +79,14 @@ impl<'a> Renderer<'a> {
             }
         }
         let event = &stored.entry.event;
-        let (content, text) = match stored.message() {
+        let (content, text) = match (stored.message(), stored.notice()) {
             _ if event.hidden => return Ok(None),
-            Some(_) if self.hides_blocked && self.db.is_blocked(event.sender)? => {
+            (Some(_), _) if self.hides_blocked && self.db.is_blocked(event.sender)? => {
                 (Content::Blocked, "")
+            }
+            (_, Some(change)) => {
+                let notice = notice(self.db, &stored, change)?;
+                (Content::Notice { notice }, "")
             }
             _ => content(&stored),
         };
@@ -102,6 +106,7 @@ impl<'a> Renderer<'a> {
             conversation: self.row.id,
             sender: event.sender,
             sender_name: event.sender_name.clone(),
+            sender_display_name: self.db.display_name(event.sender, &event.sender_name)?,
             is_mine: event.sender == me,
             sent_at: event.ts_ms,
             content,
@@ -123,6 +128,30 @@ impl<'a> Renderer<'a> {
         }))
     }
 
+    /// An encrypted direct conversation is a group that is named after its two users. Anybody can give a group such
+    /// a name, so it keeps both names unless its history shows that it has no other member.
+    pub(crate) fn title_and_peer(&self, shared: &Shared) -> Result<(String, Option<u64>)> {
+        let (db, row, own) = (self.db, &self.row, &shared.name);
+        if !row.is_group() {
+            return Ok((db.display_name(row.id, &row.name)?, Some(row.id)));
+        }
+        let second = row
+            .name
+            .strip_prefix(own)
+            .and_then(|it| it.strip_prefix(" & "));
+        let other = second.or_else(|| row.name.strip_suffix(own)?.strip_suffix(" & "));
+        let Some(other) = other.filter(|_| row.is_encrypted) else {
+            return Ok((row.name.clone(), None));
+        };
+        let peer = shared.options.user_id(other);
+        let name = db.display_name(peer, other)?;
+        Ok(if peer == row.sole_other {
+            (name, Some(peer))
+        } else {
+            (format!("{name} & {}", db.display_name(db.me, own)?), None)
+        })
+    }
+
     pub(crate) fn conversation(&self, shared: &Shared) -> Result<Conversation> {
         let row = &self.row;
         let (mut last, mut below) = (
@@ -136,6 +165,7 @@ impl<'a> Renderer<'a> {
         {
             (below, last) = (stored.id() - 1, self.entry(stored, None)?);
         }
+        let (title, peer) = self.title_and_peer(shared)?;
         let (draft, signals) = (self.db.draft(row.id, 0)?, lock(&shared.signals));
         Ok(Conversation {
             id: row.id,
@@ -143,6 +173,8 @@ impl<'a> Renderer<'a> {
                 .is_group()
                 .then(|| group_kind(row.is_encrypted, row.is_channel)),
             name: row.name.clone(),
+            title,
+            peer,
             avatar_url: row.avatar_url.clone(),
             last,
             unread: row.unread,
@@ -217,24 +249,18 @@ pub(crate) fn outbox_item(item: &Item) -> OutboxItem {
 
 /// The content and its text.
 fn content(stored: &Stored) -> (Content, &str) {
-    match (stored.kind(), stored.notice()) {
-        (_, Some(change)) => (
-            Content::Notice {
-                notice: notice(stored, change),
-            },
-            "",
-        ),
+    match stored.kind() {
         _ if stored.entry.event.deleted => (Content::Deleted, ""),
-        (Some(Kind::Text(text)), _) => (Content::Text, text),
-        (Some(Kind::System(it)), _) => (Content::System, &it.text),
-        (Some(Kind::Custom(it)), _) => (
+        Some(Kind::Text(text)) => (Content::Text, text),
+        Some(Kind::System(it)) => (Content::System, &it.text),
+        Some(Kind::Custom(it)) => (
             Content::Custom {
                 custom_type: it.r#type.clone(),
                 payload: it.data.to_vec(),
             },
             "",
         ),
-        (Some(Kind::Media(it)), _) => (
+        Some(Kind::Media(it)) => (
             Content::Media {
                 file: file_info(it),
             },
@@ -269,8 +295,8 @@ fn file_info(file: &frame::MediaReference) -> FileInfo {
     }
 }
 
-fn notice(stored: &Stored, change: &frame::GroupChange) -> GroupNotice {
-    GroupNotice {
+fn notice(db: &Db<'_>, stored: &Stored, change: &frame::GroupChange) -> Result<GroupNotice> {
+    Ok(GroupNotice {
         change: match (change.kind(), &change.mls) {
             (_, Some(mls)) if mls.reset => NoticeKind::Reset,
             (Change::Created, _) => NoticeKind::Created,
@@ -282,10 +308,10 @@ fn notice(stored: &Stored, change: &frame::GroupChange) -> GroupNotice {
             (Change::Unspecified, Some(_)) => NoticeKind::Devices,
             (Change::Unspecified, None) => NoticeKind::Other,
         },
-        members: change.members.iter().cloned().map(Member::of).collect(),
+        members: Member::list(db, &change.members)?,
         name: change.name.clone(),
         avatar_url: stored.extras.avatar_url.clone(),
         added_devices: stored.entry.added.iter().map(|it| it.user).collect(),
         removed_devices: stored.entry.removed.iter().map(|it| it.user).collect(),
-    }
+    })
 }

@@ -7,6 +7,7 @@ mod directory;
 mod extras;
 mod features;
 mod kills;
+mod lookups;
 mod model;
 mod outbox;
 mod previews;

@@ -74,6 +74,13 @@ extension StatusUpdates: AsyncSequence, AsyncIteratorProtocol {
     public func makeAsyncIterator() -> StatusUpdates { self }
 }
 
+/// The total of unread messages and then each change. Call `unreadUpdates()` once for each loop.
+extension UnreadUpdates: AsyncSequence, AsyncIteratorProtocol {
+    public typealias Element = UnreadTotal
+
+    public func makeAsyncIterator() -> UnreadUpdates { self }
+}
+
 /// The pages of results. A second loop continues where the first has stopped.
 extension Search: AsyncSequence, AsyncIteratorProtocol {
     public typealias Element = [Entry]

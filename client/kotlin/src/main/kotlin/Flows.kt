@@ -11,6 +11,9 @@ data class ViewState<out Item, out Update>(val items: List<Item>, val update: Up
 /** Emits the current status and then its changes, until the client is closed. */
 fun Chat.statuses(): Flow<Status> = read({ statusUpdates() }) { next() }
 
+/** Emits the total of unread messages and then its changes, until the client is closed. */
+fun Chat.unreadTotals(): Flow<UnreadTotal> = read({ unreadUpdates() }) { next() }
+
 /** Emits the stored conversations and then their changes, until the client is closed. */
 fun ConversationList.states(): Flow<ViewState<Conversation, ListUpdate>> =
     read({ updates() }) { next() }.withItems { update ->

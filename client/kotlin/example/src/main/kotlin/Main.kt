@@ -12,7 +12,7 @@ suspend fun main() {
 
         chat.timeline(bob).use { timeline ->
             val sent = timeline.states().first { state -> state.items.any { it.key == key && it.unsent == null } }
-            for (entry in sent.items) println("${entry.senderName}: ${entry.text}")
+            for (entry in sent.items) println("${entry.senderDisplayName}: ${entry.text}")
         }
     }
 }

@@ -1,0 +1,101 @@
+//! The table of display names. The server announces no change of a profile, so each name is read again after a while.
+
+use std::collections::HashSet;
+
+use super::{Db, records::Stored, with_checksum};
+use crate::{error::Result, runtime::now_ms};
+
+/// A new message, or a call that lists its user, makes an older name due.
+const FRESH_MS: i64 = 10 * 60 * 1000;
+/// The login name of the app's backend.
+const SERVER_NAME: &str = "@server";
+
+/// The author and the members of an entry, unless they are erased.
+fn named_users(stored: &Stored) -> impl Iterator<Item = u64> {
+    let event = &stored.entry.event;
+    let members = stored.notice().into_iter().flat_map(|it| &it.members);
+    let users = members
+        .map(|it| (it.user, &it.name))
+        .chain([(event.sender, &event.sender_name)]);
+    users
+        .filter(|(_, name)| !name.is_empty())
+        .map(|(user, _)| user)
+}
+
+impl Db<'_> {
+    /// What is shown for a user with this login name. An erased user and the backend have no name.
+    pub(crate) fn display_name(&self, user: u64, login: &str) -> Result<String> {
+        if login.is_empty() || login == SERVER_NAME {
+            return Ok(String::new());
+        }
+        let stored = self.stored_name(user)?.filter(|it| !it.is_empty());
+        Ok(stored.unwrap_or_else(|| login.to_owned()))
+    }
+
+    /// The display name or else the login name. It is empty if the user does not exist.
+    pub(crate) fn stored_name(&self, user: u64) -> Result<Option<String>> {
+        let sql = "SELECT body FROM names WHERE user = ? AND body IS NOT NULL";
+        Ok(self.bodies(sql, [user.cast_signed()])?.pop())
+    }
+
+    pub(crate) fn store_name(&self, user: u64, name: String) -> Result<()> {
+        let sql = "INSERT INTO names VALUES (?1, ?2, 0, ?3) ON CONFLICT DO UPDATE SET read_ms = ?2, body = ?3";
+        self.execute(sql, (user.cast_signed(), now_ms(), with_checksum(&name)))
+    }
+
+    /// Has the background work read a name, and keep it current.
+    pub(super) fn keep_name(&self, user: u64) -> Result<()> {
+        let sql = "INSERT INTO names SELECT ?1, 0, 1, NULL WHERE ?1 > 0 ON CONFLICT DO UPDATE SET is_kept = 1 WHERE NOT is_kept";
+        self.execute(sql, [user.cast_signed()])
+    }
+
+    /// Does that for the users whom an entry names.
+    pub(super) fn keep_names_of(&self, stored: &Stored) -> Result<()> {
+        named_users(stored).try_for_each(|it| self.keep_name(it))?;
+        let sql = "UPDATE names SET read_ms = 0 WHERE user = ? AND read_ms BETWEEN 1 AND ?";
+        self.execute(
+            sql,
+            [stored.entry.event.sender.cast_signed(), now_ms() - FRESH_MS],
+        )
+    }
+
+    /// Drops the name of an erased user, and stops reading it, because a new account can have the same id.
+    pub(super) fn drop_name(&self, user: u64) -> Result<()> {
+        self.execute("DELETE FROM names WHERE user = ?", [user.cast_signed()])
+    }
+
+    /// Does that for the users whom the new copy of an entry no longer names.
+    pub(super) fn drop_erased_names(&self, old: &Stored, new: &Stored) -> Result<()> {
+        let kept: HashSet<_> = named_users(new).collect();
+        named_users(old)
+            .filter(|it| !kept.contains(it))
+            .try_for_each(|it| self.drop_name(it))
+    }
+
+    pub(crate) fn has_fresh_name(&self, user: u64) -> Result<bool> {
+        let read_ms = self.number(
+            "SELECT read_ms FROM names WHERE user = ?",
+            [user.cast_signed()],
+        )?;
+        Ok(read_ms.is_some_and(|it| (now_ms() - it).abs() < FRESH_MS))
+    }
+
+    /// Whether some name has never been read.
+    pub(crate) fn lacks_names(&self) -> Result<bool> {
+        let sql = "SELECT user FROM names WHERE read_ms = 0 AND body IS NULL LIMIT 1";
+        Ok(self.number(sql, ())?.is_some())
+    }
+
+    /// Users whose last read is further than this from now, in either direction.
+    pub(crate) fn due_names(&self, age_ms: i64, limit: u32) -> Result<Vec<u64>> {
+        let sql = "SELECT user FROM names WHERE read_ms < ?1 - ?2 OR read_ms > ?1 + ?2 LIMIT ?3";
+        let users = self.column(sql, (now_ms(), age_ms, limit))?;
+        Ok(users.into_iter().map(i64::cast_unsigned).collect())
+    }
+
+    /// Drops the names of that age which only a call has needed.
+    pub(crate) fn drop_unused_names(&self, age_ms: i64) -> Result<()> {
+        let sql = "DELETE FROM names WHERE read_ms < ? AND NOT is_kept";
+        self.execute(sql, [now_ms() - age_ms])
+    }
+}
