@@ -39,9 +39,10 @@ test("scrolling reads each row once, and a change reads only its row", async (t)
   const list = client.conversations();
   while (list.items.length < CONVERSATIONS / 10) await list.loadMore();
   const tenth = read.bytes;
-  while (list.hasMore) await list.loadMore();
+  while (list.items.length < CONVERSATIONS) await list.loadMore();
   t.diagnostic(`ten times the conversations take ${(read.bytes / tenth).toFixed(1)} times the bytes`);
   assert.ok(read.bytes <= 11 * tenth);
+  await list.loadAll();
   assert.deepEqual([list.items.length, read.rows], [CONVERSATIONS + 3, CONVERSATIONS + 3]);
 
   const peer = await server.user(uuid(1));

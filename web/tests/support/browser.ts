@@ -28,8 +28,9 @@ export class Browsers {
     this.#contexts.push(context);
     context.setDefaultTimeout(PATIENCE_MS);
     context.on("weberror", (error) => this.#problems.push(String(error.error().stack)));
+    // The warnings of React have placeholders.
     context.on("console", (message) => {
-      if (/Content Security Policy|react\.dev|%s|Trusted ?(Type|HTML|Script)/.test(message.text()))
+      if (/Content Security Policy|%s|Trusted ?(Type|HTML|Script)/.test(message.text()))
         this.#problems.push(message.text());
     });
     // This tries a new build of the page without compiling it into chatd.

@@ -25,7 +25,11 @@ export async function post(server: Server, messages: readonly object[]): Promise
 
 export async function createGroup(server: Server, name: string, users: readonly number[]): Promise<bigint> {
   const [owner, ...members] = users.map(uuid);
-  return BigInt(((await server.api("POST", "groups", { name, owner, members })) as { id: string }).id);
+  const { id } = (await server.api("POST", "groups", { name, owner, members: members.splice(0, 1_000) })) as {
+    id: string;
+  };
+  while (members.length > 0) await server.api("POST", `groups/${id}/members`, { members: members.splice(0, 1_000) });
+  return BigInt(id);
 }
 
 export function range(from: number, count: number): number[] {

@@ -249,12 +249,15 @@ function Content({ message }: { message: Message }): ReactElement {
     );
   return (
     <>
-      {content.type === "media" &&
-        [content, ...(content.moreFiles ?? [])].map((media, at) => (
-          <Replaceable key={`${at} ${media.url}`} render={options.renderAttachment} value={media}>
-            <File media={media} />
-          </Replaceable>
-        ))}
+      {content.type === "media" && (
+        <div className={content.moreFiles?.length ? "gallery" : undefined}>
+          {[content, ...(content.moreFiles ?? [])].map((media, at) => (
+            <Replaceable key={`${at} ${media.url}`} render={options.renderAttachment} value={media}>
+              <File media={media} />
+            </Replaceable>
+          ))}
+        </div>
+      )}
       <RichText text={text} mentions={mentions} />
     </>
   );
