@@ -82,14 +82,15 @@ export interface FoundConversation extends Conversation {
 
 export class ConversationDirectory extends Directory<FoundConversation> {
   readonly #list: ConversationList;
-  readonly #peers = new Map<bigint, Person | undefined>();
+  readonly #peers = new Map<bigint, Person>();
+  readonly #checked = new Set<bigint>();
 
   /** It loads all pages of `list`, or else of a list of its own. */
   constructor(client: ChatClient, list?: ConversationList) {
     super(client);
     this.#list = list ?? client.conversations();
     if (!list) this.onClose(() => this.#list.close());
-    this.follow("group", ({ conversation }) => this.#peers.delete(conversation));
+    this.follow("group", ({ conversation }) => this.#checked.delete(conversation));
     const follow = (): void => {
       if (!this.isReading && !this.error && this.#unnamed().length > 0) void this.refresh();
       this.changed();
@@ -122,7 +123,7 @@ export class ConversationDirectory extends Directory<FoundConversation> {
   }
 
   #unnamed(): Conversation[] {
-    return this.#list.items.filter((it) => (it.kind === "direct" || it.encrypted) && !this.#peers.has(it.id));
+    return this.#list.items.filter((it) => (it.kind === "direct" || it.encrypted) && !this.#checked.has(it.id));
   }
 
   async #name(conversations: readonly Conversation[]): Promise<void> {
@@ -136,7 +137,10 @@ export class ConversationDirectory extends Directory<FoundConversation> {
     for (const groups = conversations.filter((it) => it.encrypted); groups.length > 0;)
       await Promise.all(groups.splice(0, GROUPS_AT_ONCE).map(check));
     const named = await withDisplayNames(this.client, peers);
-    for (const { id } of conversations) this.#peers.set(id, undefined);
+    for (const { id } of conversations) {
+      this.#checked.add(id);
+      this.#peers.delete(id);
+    }
     for (const { conversation, ...peer } of named) this.#peers.set(conversation, peer);
     this.changed();
   }
@@ -149,11 +153,16 @@ export class MemberDirectory extends Directory<Member & Person> {
   readonly #changes: { members: readonly Member[]; areGone: boolean }[] = [];
   /** It is unset after the last page. */
   #cursor: Uint8Array | undefined = new Uint8Array();
+  #hasGap = false;
 
   constructor(client: ChatClient, group: Id) {
     const id = toId(group);
     super(client);
     this.#group = id;
+    this.follow("gap", () => {
+      this.#hasGap = true;
+      void this.refresh();
+    });
     this.follow("group", ({ conversation, change, members }) => {
       if (conversation !== id || members.length === 0) return;
       this.#changes.push({ members, areGone: change === "left" || change === "removed" });
@@ -166,6 +175,10 @@ export class MemberDirectory extends Directory<Member & Person> {
   }
 
   protected async read(): Promise<void> {
+    if (this.#hasGap) {
+      [this.#hasGap, this.#cursor, this.loaded] = [false, new Uint8Array(), false];
+      this.#members.clear();
+    }
     while (this.#cursor && !this.isClosed) {
       const { items, next } = await this.client.members(this.#group, this.#cursor);
       await this.#add(items);

@@ -30,8 +30,8 @@ const MASK = "\0";
 /** A link ends before these: direction controls could disguise it, and East Asian punctuation has no space before it. */
 const LINK_BREAKS = /[\u200e\u200f\u202a-\u202e\u2066-\u2069\u3000-\u3002\u300c-\u3011\uff01\uff0c\uff1a\uff1b\uff1f]/g;
 
-/** A name does not end before a letter, except in the scripts in which a particle or a word follows without a space. */
-const CONTINUES_NAME = /(?![\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Hangul}\p{sc=Thai}])[\w\p{L}\p{M}]/u;
+/** A letter or a digit, except in the scripts in which a particle or a word follows a name without a space. */
+const LETTER = /(?![\p{sc=Han}\p{sc=Hiragana}\p{sc=Katakana}\p{sc=Hangul}\p{sc=Thai}])[\w\p{L}]/u;
 
 /**
  * Splits a text at `**bold**`, `*italic*`, `_italic_`, `~~strike~~`, code in one or three backticks, web addresses, and
@@ -118,10 +118,13 @@ export function findMentions<User extends Named>(
 /** The places of the names that follow an `@` as whole words. The longest name wins. */
 function locate(text: string, names: readonly string[]): { name: string; start: number }[] {
   const sorted = names.filter((name) => name && text.includes(`@${name}`)).sort((a, b) => b.length - a.length);
-  return [...text.matchAll(/(?<![\w@])@/g)].flatMap(({ index: start }) => {
-    const name = sorted.find(
-      (it) => text.startsWith(it, start + 1) && !CONTINUES_NAME.test(text.charAt(start + 1 + it.length)),
-    );
-    return name === undefined ? [] : [{ name, start }];
+  const continues = (at: number): boolean =>
+    /\p{M}/u.test(text.charAt(at)) || LETTER.test(text.charAt(at)) || /^-\p{Lu}/u.test(text.slice(at, at + 2));
+  let end = 0;
+  return [...text.matchAll(/(?<![\w@\p{Lu}\p{Ll}])@/gu)].flatMap(({ index: start }) => {
+    const name = sorted.find((it) => text.startsWith(it, start + 1) && !continues(start + 1 + it.length));
+    if (name === undefined || start < end) return [];
+    end = start + 1 + name.length;
+    return [{ name, start }];
   });
 }

@@ -59,5 +59,6 @@ test("a display name mentions its one user, or those who were chosen", () => {
   assert.equal(find("@Anさん @Maria"), "u0");
   assert.equal(find("@Maria", 1, 2), "u2");
   assert.equal(find("@Maria @Maria", 1, 2), "u1,u2");
+  assert.equal(find("josé@An.com @An-Luc"), "");
   assert.equal(find("@An", 1), "u0");
 });

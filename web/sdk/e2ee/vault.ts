@@ -307,8 +307,10 @@ class Vault implements Cipher {
     const { lastShown, operations } = group.record;
     const hidden = operations.filter((id) => id > row.seenUpTo && id <= (row.lastEvent?.msgId ?? 0n));
     // The server counts edits and reactions as messages, and no view could ever mark them as read.
-    if (hidden.length > 0 && row.unread === BigInt(hidden.length)) this.host.markSeen(group.id, hidden.reduce(max));
-    row.unread = max(row.unread - BigInt(hidden.length), 0n);
+    const isRead =
+      hidden.length > 0 && (row.unread === BigInt(hidden.length) || (lastShown > 0n && lastShown <= row.seenUpTo));
+    if (isRead) this.host.markSeen(group.id, hidden.reduce(max));
+    row.unread = isRead ? 0n : max(row.unread - BigInt(hidden.length), 0n);
     row.lastEvent = isEntry ? shown : await group.transcript.get(lastShown);
   }
 

@@ -47,6 +47,15 @@ interface StoredPeople {
   readonly names?: [user: string, displayName: string][];
 }
 
+/** A browser that blocks storage, and a sandboxed frame, have none. */
+function preferences(): Storage | undefined {
+  try {
+    return localStorage;
+  } catch {
+    return undefined;
+  }
+}
+
 const accounts = new WeakMap<ChatClient, Account>();
 
 export class Account extends Emitter<{ change: undefined }> {
@@ -58,7 +67,7 @@ export class Account extends Emitter<{ change: undefined }> {
   blocked = new Map<bigint, string>();
   /** What the app lets its users do. */
   allowed = APP_DEFAULTS;
-  wantsRanking = localStorage.getItem(RANKING_KEY) === "true";
+  wantsRanking = preferences()?.getItem(RANKING_KEY) === "true";
   /** The display names of the last run, which stand in until the profiles have arrived. */
   storedNames = new Map<bigint, string>();
   /** The other user of each encrypted direct conversation. */
@@ -175,6 +184,11 @@ export class Account extends Emitter<{ change: undefined }> {
     return this.#peers.get(conversation.id);
   }
 
+  /** Whether `peerOf` has its answer for an encrypted conversation. */
+  knowsPeer({ id }: Conversation): boolean {
+    return this.#peers.has(id);
+  }
+
   /** Each of these users once, except this user and the blocked and erased ones. */
   distinct<Item extends User>(users: readonly Item[]): Item[] {
     const others = users.filter(
@@ -195,7 +209,7 @@ export class Account extends Emitter<{ change: undefined }> {
   }
 
   async setRanking(isWanted: boolean): Promise<void> {
-    localStorage.setItem(RANKING_KEY, String(isWanted));
+    preferences()?.setItem(RANKING_KEY, String(isWanted));
     await this.list.setRanked((this.wantsRanking = isWanted));
   }
 
@@ -263,7 +277,7 @@ export class Account extends Emitter<{ change: undefined }> {
 
   #checkPeer(conversation: Conversation): void {
     const set = (peer: User | undefined): void => {
-      if (this.#peers.get(conversation.id)?.id === peer?.id) return;
+      if (this.#peers.has(conversation.id) && this.#peers.get(conversation.id)?.id === peer?.id) return;
       this.#peers.set(conversation.id, peer);
       this.#savePeople();
       this.#watchPeers();

@@ -39,10 +39,12 @@ export function translator(tag: string, texts: Partial<Texts> = {}): Translate {
     const text: Text = own ?? en[key];
     const form =
       typeof text === "string" ? text : (text[(own ? plurals : english).select(Number(values.count))] ?? text.other);
-    return form.replace(/\{(\w+)\}/g, (placeholder, name: string) => {
+    const filled = form.replace(/\{(\w+)\}/g, (placeholder, name: string) => {
       const value = values[name] ?? placeholder;
       return typeof value === "number" ? numbers.format(value) : isolate(value, isRightToLeft);
     });
+    // An English sentence keeps its order among texts that run from right to left.
+    return isRightToLeft && own === undefined ? `\u2066${filled}\u2069` : filled;
   };
   return Object.assign(translate, { locale: locale.toString(), language, isRightToLeft });
 }

@@ -4,6 +4,7 @@ import { wasNotQueued } from "../errors.js";
 import {
   isGroup,
   type ChatClient,
+  type Draft,
   type DraftTarget,
   type DraftOptions,
   type MediaContent,
@@ -73,11 +74,11 @@ export class Uploads {
     target: DraftTarget,
     uploads: readonly Upload[],
     caption: string,
-    { fields, ...options }: DraftOptions & SendOptions,
+    { fields, chosen, ...options }: DraftOptions & SendOptions & Pick<Draft, "chosen">,
   ): void {
     const { client } = this;
     const { conversation: to, thread } = typeof target === "object" ? target : { conversation: target };
-    const restoreCaption = (): void => client.restoreDraft(target, { text: caption, replyTo: options.replyTo });
+    const restoreCaption = (): void => client.restoreDraft(target, { text: caption, replyTo: options.replyTo, chosen });
     const run = async (): Promise<void> => {
       const isEncrypted = typeof to === "bigint" && isGroup(to) && (await client.group(to)).encrypted;
       for (const upload of uploads) await this.#store(upload, isEncrypted);

@@ -63,6 +63,12 @@ export class ConversationList extends RefreshedView {
     this.follow("edit", (edit) => this.#apply(() => this.#edit(edit)));
     this.follow("receipt", (receipt) => this.#apply(() => this.#receipt(receipt)));
     this.follow("delete", (deletion) => this.#apply(() => this.#delete(deletion)));
+    // In an encrypted group these are messages to the server, which move the row above the cursor.
+    for (const name of ["edit", "reaction", "delete"] as const)
+      this.follow(name, ({ conversation: id }) => {
+        const isMissing = (): boolean => !this.#rows.has(id) || this.#unconfirmed.has(id);
+        if (isGroup(id) && isMissing()) this.#apply(() => isMissing() && this.#expire(id));
+      });
     for (const name of ["gap", "restored"] as const) this.follow(name, () => void this.#reload());
     this.follow("status", ({ status }) => {
       if (status === "online" && (this.error || this.isCached)) void this.refresh();
@@ -93,8 +99,9 @@ export class ConversationList extends RefreshedView {
     const id = toId(conversation);
     const item = this.items.find((it) => it.id === id);
     if (!this.#requested.has(id)) {
-      this.#requested.set(id, this.#rows.has(id));
-      if (!this.#rows.has(id)) void this.refresh();
+      const isKnown = this.#rows.has(id) && !this.#unconfirmed.has(id);
+      this.#requested.set(id, isKnown);
+      if (!isKnown) void this.refresh();
     }
     return item ?? (this.#requested.get(id) ? null : undefined);
   }

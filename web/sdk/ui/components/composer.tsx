@@ -24,6 +24,7 @@ import { Icon, IconButton } from "./icon.js";
 import { useCompletion, useMembers } from "./mentions.js";
 import { mentioned, previewText } from "./rich-text.js";
 import { canTalk, TalkButton } from "./talk.js";
+import type { Twin } from "./warnings.js";
 
 /** The server takes this many files in one message. */
 const MAX_FILES = 10;
@@ -36,9 +37,10 @@ interface Props {
   title: string;
   /** The seconds until the user may send again, or undefined if no slow mode binds the user. */
   wait: number | undefined;
+  twin: Twin;
 }
 
-export function Composer({ target, timeline, group, title, wait }: Props): ReactElement {
+export function Composer({ target, timeline, group, title, wait, twin }: Props): ReactElement {
   const t = useTexts();
   const model = useModel();
   const { client, uploads } = model;
@@ -68,18 +70,19 @@ export function Composer({ target, timeline, group, title, wait }: Props): React
   const everyone = hasMention ? (members?.matching("") ?? []) : [];
   const isMember = (user: bigint): boolean => !members?.loaded || everyone.some((it) => it.id === user);
   const recent = id !== undefined && isGroup(id) ? timeline.entries.map(({ sender }) => sender).reverse() : [id ?? 0n];
-  const users = hasMention
-    ? model.account.distinct([...mentioned(model, [...new Set(recent)].filter(isMember)), ...everyone])
-    : [];
+  const users = hasMention ? [...mentioned(model, [...new Set(recent)].filter(isMember)), ...everyone] : [];
   const preferred = [...(edit ? mentioned(model, subject?.mentions) : []), ...chosen];
   const isReadingMembers =
     id !== undefined && isGroup(id) && !members?.loaded && !members?.error && client.status === "online";
-  /** The text that is sent once the members are known. */
+  /** The text that is sent once the members are known, or once no encrypted conversation with the peer is found. */
   const [held, setHeld] = useState<string>();
   useLayoutEffect(() => {
-    if (held !== text) setHeld(undefined);
-    else if (!isReadingMembers) submit();
-  }, [held, text, isReadingMembers]);
+    if (held === text && (isReadingMembers || twin === "searching")) return;
+    setHeld(undefined);
+    if (held !== text || twin) return;
+    if (members?.error) model.report(members.error);
+    else submit();
+  }, [held, text, isReadingMembers, twin === "searching"]);
 
   const firstSubject = useRef(subjectId);
   useLayoutEffect(() => {
@@ -110,15 +113,20 @@ export function Composer({ target, timeline, group, title, wait }: Props): React
     const before = text.slice(0, selectionStart - length) + value;
     write(before + text.slice(selectionEnd), (nextCaret.current = before.length));
   };
-  const completion = useCompletion(text.slice(0, caret), users, (length, value, { id, name, displayName }) => {
-    insert(length, value);
-    client.setDraft(target, { chosen: [...chosen.filter((it) => it.id !== id), { id, name, displayName }] });
-  });
+  const completion = useCompletion(
+    text.slice(0, caret),
+    model.account.distinct(users),
+    (length, value, { id, name, displayName }) => {
+      insert(length, value);
+      client.setDraft(target, { chosen: [...chosen.filter((it) => it.id !== id), { id, name, displayName }] });
+    },
+  );
   const cancel = (): void => void leaveEdit(model, timeline, target, edit ? {} : { replyTo: undefined });
 
   const submit = (event?: SyntheticEvent): void => {
     event?.preventDefault();
     if (mustWait) return;
+    if (twin === "searching") return setHeld(text);
     const value = field.current?.value.trim() ?? "";
     const isOpen = ({ text, mention, code, href }: Span): boolean =>
       !mention && !code && !href && /(?<![\w@])@\S/.test(text);
@@ -138,7 +146,7 @@ export function Composer({ target, timeline, group, title, wait }: Props): React
     } else if (waiting.length > 0) {
       client.setDraft(target, { text: "", replyTo: undefined });
       const perMessage = model.has("extras") ? MAX_FILES : 1;
-      uploads.send(target, waiting.slice(0, perMessage), value, { replyTo, mentions, fields });
+      uploads.send(target, waiting.slice(0, perMessage), value, { replyTo, mentions, fields, chosen });
       for (let at = perMessage; at < waiting.length && !isSlow; at += perMessage)
         uploads.send(target, waiting.slice(at, at + perMessage), "", { fields });
     } else {
@@ -151,7 +159,7 @@ export function Composer({ target, timeline, group, title, wait }: Props): React
     field.current?.focus();
   };
   const sendRecording = (file: File, durationMs?: number): void => {
-    if (mustWait) return attach(file, durationMs);
+    if (mustWait || twin === "searching") return attach(file, durationMs);
     uploads.send(target, [uploads.add(target, file, durationMs)], "", { replyTo, fields });
     client.setDraft(target, { replyTo: undefined });
   };
@@ -193,7 +201,7 @@ export function Composer({ target, timeline, group, title, wait }: Props): React
       )}
       {held !== undefined && (
         <p className="slow-mode muted" role="status">
-          {t("composer.readingMembers")}
+          {t(twin ? "encryption.searching" : "composer.readingMembers")}
         </p>
       )}
       <form className={`composer ${isEmpty ? "empty" : ""}`} onSubmit={submit}>

@@ -35,8 +35,8 @@ interface Props {
 }
 
 export function ConversationPane(props: Props): ReactElement | null {
-  const { client, account, place } = useModel();
-  const { conversation: wanted, invitation } = place;
+  const { client, account, place, given } = useModel();
+  const { conversation: wanted, invitation } = props.part === "thread" || props.part === "composer" ? given : place;
   // A conversation that was opened by name stays open when the place names its id, so that the focus stays too.
   const [opened, setOpened] = useState(wanted);
   const target = opened !== undefined && wanted !== undefined && client.idOf(opened) === wanted ? opened : wanted;
@@ -106,6 +106,8 @@ function OpenConversation({
     if (peerId !== undefined) model.people.refresh(peerId);
   }, [peerId]);
 
+  const isNew = !conversation && !isGroup(id ?? 0n) && timeline.entries.length === 0;
+  const twin = useEncryptedTwin(isGroup(id ?? 0n) ? undefined : id, isNew && !(timeline.loaded && id === undefined));
   // A group that the user has left stays in the list.
   if (group === "left" && id !== undefined && place.invitation) return <Join group={id} />;
 
@@ -132,13 +134,7 @@ function OpenConversation({
       : presenceText(t, model.account.presence.get(peerId ?? 0n)) || (details && t("conversation.encrypted"));
   const isBlocked = peerId !== undefined && model.account.blocked.has(peerId);
   const mayPost = !details || may(details, "post");
-  const isStranger =
-    (id === undefined || !isGroup(id)) &&
-    id !== client.me?.id &&
-    timeline.loaded &&
-    !conversation &&
-    timeline.entries.length === 0;
-  const twin = useEncryptedTwin(details ? undefined : peerId, isStranger);
+  const isStranger = isNew && id !== client.me?.id && timeline.loaded;
   const obstacle = timeline.isDeleted
     ? t("conversation.deleted")
     : group === "left"
@@ -147,9 +143,7 @@ function OpenConversation({
         ? t(`readOnly.${details.permissions?.post as Exclude<Allowed, "members">}`)
         : details?.encrypted && !model.has("e2ee")
           ? t("encryption.unavailable")
-          : twin === "searching"
-            ? t("encryption.searching")
-            : isStranger && !model.account.allowed.startDirect && t("conversation.cannotStart");
+          : isStranger && !model.account.allowed.startDirect && t("conversation.cannotStart");
   const mayWrite = !obstacle && !isBlocked;
   const isUnknown = mayWrite && timeline.loaded && id === undefined && model.has("accounts");
 
@@ -208,7 +202,14 @@ function OpenConversation({
           </button>
         </p>
       ) : (
-        <Composer target={to} timeline={source} group={peer ? undefined : details} title={title} wait={wait} />
+        <Composer
+          target={to}
+          timeline={source}
+          group={peer ? undefined : details}
+          title={title}
+          wait={wait}
+          twin={twin}
+        />
       )}
     </>
   );

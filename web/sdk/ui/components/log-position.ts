@@ -57,10 +57,10 @@ export function useLogPosition({ timeline, thread, reading, goal, openThread }: 
   const mark = useReadMark(scroller, timeline, opening && reading);
   /** Unlike `scrollIntoView`, this leaves the app's page where it is. */
   const scrollTo = (row: Element | null | undefined, offset: (free: number) => number): void => {
+    mark.onLeap();
     if (!row || !scroller.current) return;
     const [inner, outer] = [row.getBoundingClientRect(), scroller.current.getBoundingClientRect()];
     scroller.current.scrollTop += inner.top - outer.top - offset(outer.height - inner.height);
-    mark.onLeap();
   };
   const onScroll = (): void => {
     if (!scroller.current) return;
@@ -81,7 +81,7 @@ export function useLogPosition({ timeline, thread, reading, goal, openThread }: 
   };
   const showUnread = async (): Promise<void> => {
     const first = reading?.unread ? await timeline.revealUnread(reading.seenUpTo) : undefined;
-    if (timeline.error) return setOpening({});
+    if (timeline.error || !reading) return setOpening({});
     mark.skipTo(first ? first.id - 1n : (timeline.entries.at(-1)?.id ?? 0n));
     setOpening({ firstUnread: first?.id });
   };

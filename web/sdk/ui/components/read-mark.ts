@@ -5,6 +5,8 @@ import type { Entry, Timeline } from "../../index.js";
 
 /** While a loaded message is unread, the log is looked at this often. No event tells when the app's page uncovers it. */
 const PAUSE_MS = 200;
+/** A mark that has had no effect is repeated after this time. */
+const RETRY_MS = 10_000;
 /** A message counts as shown when this much of its height is. */
 const SHOWN_PX = 16;
 
@@ -31,7 +33,13 @@ export function useReadMark(
 ): ReadMark {
   const [isBehind, setIsBehind] = useState(false);
   /** The user is following from the moment when the first unread message is in view, until the next leap. */
-  const state = useRef({ skipped: 0n, isFollowing: false, look: (): void => undefined }).current;
+  const state = useRef({
+    skipped: 0n,
+    isFollowing: false,
+    marked: 0n,
+    markedAt: 0,
+    look: (): void => undefined,
+  }).current;
   const { entries, hasOlder, hasNewer } = timeline;
   const unread = entries.filter((it) => it.kind === "message" && !it.mine && reading && it.id > reading.seenUpTo);
   state.look = () => {
@@ -54,7 +62,10 @@ export function useReadMark(
     // The unread messages may lie above a page of the user's own, or be none that the log can show.
     const rest = unread.length === 0 && reading.unread > 0 && !hasNewer ? entries.at(-1) : undefined;
     const mark = seen ?? rest;
-    if (mark && mark.id > reading.seenUpTo) reading.markSeen(mark);
+    if (!mark || mark.id <= reading.seenUpTo || (mark.id <= state.marked && Date.now() - state.markedAt < RETRY_MS))
+      return;
+    [state.marked, state.markedAt] = [mark.id, Date.now()];
+    reading.markSeen(mark);
   };
   const isDue = unread.length > 0 || Boolean(reading?.unread);
   useEffect(() => {

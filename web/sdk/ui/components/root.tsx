@@ -89,12 +89,17 @@ interface Props extends Options, Place {
 /** It is empty on a server, and until the provider has a client. */
 export function Root(props: Props): ReactElement {
   const { client } = useChat();
+  const isInBrowser = useSyncExternalStore(
+    followLanguage,
+    () => true,
+    () => false,
+  );
   const root = useRef<HTMLDivElement>(null);
   // Nothing that one user's client has shown may stay for the next.
   const key = useMemo(() => Math.random(), [client]);
   return (
     <Frame {...props} root={root}>
-      {client && <Connected key={key} {...props} client={client} root={root} />}
+      {client && isInBrowser && <Connected key={key} {...props} client={client} root={root} />}
     </Frame>
   );
 }

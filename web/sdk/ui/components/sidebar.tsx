@@ -51,11 +51,12 @@ export function Sidebar({ onNew, onSettings }: { onNew?: () => void; onSettings?
   // Enter waits for all conversations, or it could open a plain one in place of an encrypted one that is not loaded.
   const [entered, setEntered] = useState<string>();
   useLayoutEffect(() => {
-    if (entered !== name) return setEntered(undefined);
+    if (entered !== name || (!directory?.loaded && (error || client.status === "offline")))
+      return setEntered(undefined);
     if (!directory?.loaded) return;
     if (found[0] || account.allowed.startDirect) model.go({ conversation: found[0]?.id ?? name });
     setQuery("");
-  }, [entered, name, directory?.loaded]);
+  }, [entered, name, directory?.loaded, error, client.status]);
   const onSearchKey = (event: KeyboardEvent): void => {
     if (event.key === "Enter") setEntered(name);
     else if (event.key === "Escape") setQuery("");

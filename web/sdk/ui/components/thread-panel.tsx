@@ -24,7 +24,7 @@ export function ThreadPanel({ thread, title, goal, composer, log, onClose }: Pro
   const { client } = useModel();
   const { seenUpTo, entries } = thread;
   const unread = entries.filter((it) => !it.mine && it.id > seenUpTo).length;
-  // After a failure, the next scroll or reply tries again.
+  // After a failure, the log tries again.
   const markSeen = (reply: Entry): void => {
     if (client.status === "online") client.markThreadSeen(reply).catch(() => undefined);
   };

@@ -9,17 +9,21 @@ import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
 import { Link } from "./host.js";
 
-type Twin = Conversation | "searching" | undefined;
+export type Twin = Conversation | "searching" | "unknown" | undefined;
 
 /** The encrypted conversation with the peer of a plain one. Before the first plain message, the whole list is read. */
 export function useEncryptedTwin(peer: bigint | undefined, isNew: boolean): Twin {
   const { account, client, list, people } = useModel();
-  const name = peer !== undefined && peer !== client.me?.id && account.has("e2ee") && people.profile(peer)?.name;
-  useEffect(() => void (name && isNew && list.loadAll()), [name, isNew]);
-  if (!name) return undefined;
-  const spellings = directNames(client.me?.name ?? "", name);
-  const twin = list.items.find((it) => it.encrypted && spellings.includes(it.name) && account.peerOf(it)?.id === peer);
-  return twin ?? (isNew && list.hasMore && !list.error && client.status === "online" ? "searching" : undefined);
+  const isPossible = account.has("e2ee") && peer !== client.me?.id;
+  const name = isPossible && peer !== undefined && people.profile(peer)?.name;
+  const isAbsent = name && isNew && list.get(peer) === null;
+  useEffect(() => void (isAbsent && list.loadAll()), [isAbsent]);
+  const spellings = name ? directNames(client.me?.name ?? "", name) : [];
+  const candidates = list.items.filter((it) => it.encrypted && spellings.includes(it.name));
+  const twin = candidates.find((it) => account.peerOf(it)?.id === peer);
+  const isOpen = list.hasMore || list.isCached || candidates.some((it) => !account.knowsPeer(it));
+  if (twin || !isPossible || !isNew || !isOpen) return twin;
+  return list.error || client.status !== "online" ? "unknown" : "searching";
 }
 
 export function Warnings(props: {
@@ -38,10 +42,10 @@ export function Warnings(props: {
           {t("conversation.unknownName", { name: unknown })}
         </p>
       )}
-      {typeof twin === "object" && (
+      {twin && twin !== "searching" && (
         <p className="instead warning" role="status">
           {t("encryption.plainWarning")}
-          <Link to={{ conversation: twin.id }}>{t("encryption.open")}</Link>
+          {twin !== "unknown" && <Link to={{ conversation: twin.id }}>{t("encryption.open")}</Link>}
         </p>
       )}
       {encryption?.hasKeys === false && (
