@@ -6,7 +6,11 @@ use super::reference::{Message, Model, Place, Who};
 /// Whether a step has led to a situation, given the model after it, and a message before and after it.
 type IsReached = fn(&Model, &Message, &Message) -> bool;
 
-pub(super) static ALL: [(&str, IsReached); 14] = [
+pub(super) static ALL: [(&str, IsReached); 15] = [
+    ("a picture is erased with its user", |model, _, _| {
+        let mut accounts = model.accounts.iter().enumerate();
+        accounts.any(|(who, it)| it.erased == Some(true) && model.has_set_picture(who))
+    }),
     ("an encrypted reply precedes a block", |model, _, it| {
         is_encrypted_reply(model, it)
             && it

@@ -8,6 +8,16 @@ use super::{
 };
 
 impl Model {
+    /// Whether an account has set the last picture of a group that still exists.
+    pub(in super::super) fn has_set_picture(&self, who: Who) -> bool {
+        let mut pictures = self
+            .groups
+            .iter()
+            .filter(|it| !it.is_deleted)
+            .filter_map(|it| it.picture);
+        pictures.any(|it| matches!(self.secrets[&it], Secret::Picture(_, by) if by == Some(who)))
+    }
+
     pub(in super::super) fn check_picture(&self, group: &Group, shown: &str) {
         let owed = group.picture.filter(|it| !self.must_be_purged(*it));
         let owed = owed.map(|it| it.to_string()).unwrap_or_default();

@@ -26,13 +26,18 @@ impl Play<'_> {
     /// Takes an erasure to the stage `hidden`. Other steps follow before it is finished.
     pub(super) async fn erase(&mut self) -> Option<()> {
         let has_written = |model: &Model, who| model.messages.iter().any(|it| it.author == who);
-        let who = self.account(has_written)?;
+        let who = match self.has_extras() {
+            true => self.account(Model::has_set_picture)?,
+            false => self.account(has_written)?,
+        };
         self.erase_account(who).await
     }
 
     pub(super) async fn erase_account(&mut self, who: Who) -> Option<()> {
         let (account, cluster) = (&self.model.accounts[who], self.cluster);
-        let messages = self.chance.permille(500);
+        let messages = self
+            .chance
+            .permille(if self.has_extras() { 900 } else { 500 });
         // Most users remain.
         if self.model.active().count() < 5 || self.erasure.is_some() {
             return None;
