@@ -114,7 +114,7 @@ fn simplify_schemas(schemas: &mut Value) {
                 .iter()
                 .filter_map(|it| it["properties"].as_object());
             let most = of_each.clone().map(serde_json::Map::len).max();
-            let fields = Value::Object(of_each.cloned().flatten().collect());
+            let fields = Value::Object(of_each.flat_map(Clone::clone).collect());
             *schema = json!({
                 "type": "object",
                 "description": schema["description"],

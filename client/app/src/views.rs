@@ -7,7 +7,10 @@ pub(crate) mod timeline;
 pub(crate) mod unread;
 mod window;
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use crate::{
     error::{ChatError, Result},
@@ -21,6 +24,8 @@ type Read<T> = Arc<dyn Fn(&Shared) -> Result<T> + Send + Sync>;
 struct Updates<T> {
     shared: Arc<Shared>,
     read: Read<T>,
+    /// The time before each read but the first, in which a costly view merges changes.
+    pause: Option<Duration>,
     last: Mutex<Option<Arc<T>>>,
 }
 
@@ -32,6 +37,7 @@ impl<T: PartialEq + Send + Sync + 'static> Updates<T> {
         Self {
             shared: Arc::clone(shared),
             read: Arc::new(read),
+            pause: None,
             last: None.into(),
         }
     }
@@ -43,8 +49,12 @@ impl<T: PartialEq + Send + Sync + 'static> Updates<T> {
             Arc::clone(&self.read),
             lock(&self.last).clone(),
         );
+        let pause = self.pause.filter(|_| last.is_some());
         let next = run(async move {
             loop {
+                if let Some(pause) = pause {
+                    tokio::time::sleep(pause).await;
+                }
                 let change = shared.store.next_change();
                 if shared.status() == Status::Closed {
                     return Err(ChatError::Closed);

@@ -58,7 +58,7 @@ pub(super) fn addresses(content: Option<&frame::Content>) -> Vec<Address> {
     addresses_of(media).collect()
 }
 
-fn addresses_of(media: &frame::MediaReference) -> impl Iterator<Item = Address> {
+pub(super) fn addresses_of(media: &frame::MediaReference) -> impl Iterator<Item = Address> {
     let urls = [&media.url, &media.thumbnail_url].map(|url| url.split('#').next());
     let urls = urls.into_iter().flatten();
     urls.filter_map(Address::of_url)

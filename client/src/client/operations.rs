@@ -9,7 +9,7 @@ use chat_wire::{
 };
 
 use super::{
-    files::{AcceptedEdit, addresses},
+    files::{AcceptedEdit, addresses, addresses_of},
     requests::done,
 };
 use crate::{Client, Content, RequestError, Target};
@@ -39,7 +39,13 @@ impl Client {
         mentions: &[UserId],
     ) -> Result<frame::Sent, RequestError> {
         let mut files = self.message_files(conversation, msg_id).await?;
-        let kept = addresses(Some(&content.clone().into_frame()));
+        let mut kept = addresses(Some(&content.clone().into_frame()));
+        // A `Content` cannot name further files, so an edit of the caption must not delete them.
+        if files.iter().any(|it| kept.contains(it)) && files.iter().any(|it| !kept.contains(it)) {
+            let old = self.message(conversation, msg_id).await?;
+            let further = old.iter().flat_map(|it| &it.extras.more_files);
+            kept.extend(further.flat_map(addresses_of));
+        }
         files.retain(|it| !kept.contains(it));
         let edit = self.edit_keeping_files(conversation, msg_id, content, mentions);
         let sent = edit.await?;

@@ -293,7 +293,12 @@ class Vault implements Cipher {
     const newest = record.operations.at(-1) ?? 0n;
     if (newest <= seenUpTo) return;
     this.#inBackground(`mark ${id} ${newest} ${seenUpTo}`, async () => {
-      await this.request({ case: "conversations", value: { only: [id], limit: 1 } }, this.host.request);
+      await this.request({ case: "conversations", value: { only: [id], limit: 1 } }, this.host.request).catch(
+        (error: ChatError) => {
+          // With an older server, the next read of the list marks it.
+          if (error.code !== ErrorCode.UNSUPPORTED) throw error;
+        },
+      );
     });
   }
 

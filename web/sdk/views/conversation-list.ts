@@ -240,9 +240,9 @@ export class ConversationList extends RefreshedView {
     if (!row || this.#unconfirmed.has(row.id)) this.#expire(entry.conversation, entry.inboxSeq);
     if (!row) return;
     const sequence = row.kind === "channel" ? entry.groupSeq : entry.inboxSeq;
-    // A change of devices can be ahead of the inbox, and the erasure of a member takes the name of a one-to-one group.
+    // A change of devices can be ahead of the inbox, and an erasure can take the name or the picture of a group.
     const isDeparture = entry.kind === "notice" && (entry.change === "left" || entry.change === "removed");
-    if (row.encrypted && (sequence === 0n || isDeparture)) this.#expire(row.id);
+    if (row.encrypted ? sequence === 0n || isDeparture : isDeparture && row.avatarUrl) this.#expire(row.id);
     if (sequence <= row.asOf) return;
     row.asOf = sequence;
     if (entry.id > (row.last?.id ?? 0n)) [row.last, row.place] = [entry, undefined];

@@ -72,9 +72,9 @@ impl Chat {
         });
         self.online(async move |link, shared| {
             link.ask(set).await?;
-            read_profiles(&shared, &link, &[shared.store.me])
-                .await
-                .map(drop)
+            // The change is committed, even if its name cannot be read back.
+            let _ = read_profiles(&shared, &link, &[shared.store.me]).await;
+            Ok(())
         })
         .await
     }

@@ -39,7 +39,7 @@ pub(super) async fn run(shared: &Shared) -> Result<Infallible> {
     }
 }
 
-/// Reads those of these users' names that were not read lately.
+/// Reads those of these users' names that were not read lately. If the server refuses, the known ones stay.
 pub(crate) async fn refresh_names(
     shared: &Shared,
     link: &Link,
@@ -52,7 +52,10 @@ pub(crate) async fn refresh_names(
         }
         Ok(())
     })?;
-    read_names(shared, link, &due).await
+    match read_names(shared, link, &due).await {
+        Err(error) if error.ends_session() => Err(error),
+        _ => Ok(()),
+    }
 }
 
 async fn read_names(shared: &Shared, link: &Link, users: &[u64]) -> Result<()> {

@@ -1,7 +1,7 @@
 //! The live total of unread messages. The device adds it up, because it has the whole list, the unsent read marks,
 //! and the exact counts of encrypted groups.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use super::Updates;
 use crate::{
@@ -10,6 +10,9 @@ use crate::{
     shared::Shared,
     store::Db,
 };
+
+/// A count reads every conversation.
+const PAUSE: Duration = Duration::from_millis(250);
 
 /// The unread messages of all conversations that are neither muted nor archived.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +33,10 @@ pub struct UnreadUpdates(Updates<UnreadTotal>);
 
 impl UnreadUpdates {
     pub(crate) fn new(shared: &Arc<Shared>) -> Self {
-        Self(Updates::new(shared, |it| it.store.read(count)))
+        Self(Updates {
+            pause: Some(PAUSE),
+            ..Updates::new(shared, |it| it.store.read(count))
+        })
     }
 }
 
