@@ -13,7 +13,7 @@
 //! | HISTORY, CONVERSATIONS, MEMBERS, MARKS, GROUP_GET | 50 + 5 an entry, 10 of CONVERSATIONS and 5 a mention, + 1 for each 256 bytes of the page |
 //! | CONVERSATIONS that is ranked | 200 more |
 //! | THREAD, PINS, THREADS | as HISTORY, with 20 an entry of THREADS |
-//! | SEARCH | as HISTORY + 1 for each 128 entries scanned, or + 256 if more follow; + 10 for each read of a shard, and 1 for each log in it |
+//! | SEARCH | as HISTORY + 1 for each 128 entries scanned, or + 256 if more follow; + 10 for each read of a shard, 1 for each log in it, and 1 for each 128 entries scanned again |
 //! | UNREAD | 150 + 1 a conversation + 5 a channel |
 //! | UNREAD_THREADS | as THREADS + 10 a shard asked + 1 a thread examined |
 //! | REACTIONS | as HISTORY |
@@ -81,6 +81,7 @@ pub(crate) const RANKED_ROWS: usize = 40;
 pub(crate) const THREAD_ROWS: u32 = 4;
 /// The most that the scan of a search is charged. It is little, because a background thread scans.
 const SCAN: u32 = 256;
+const SCANNED_PER_UNIT: u64 = if cfg!(test) { 8 } else { 128 };
 const SUBSCRIPTION: u32 = 2;
 /// The fixed cost of a catch-up page.
 const PAGE_OF_EVENTS: usize = 8;
@@ -162,10 +163,16 @@ pub(crate) fn page_asked(limit: u32) -> u32 {
 
 /// The surcharge for the scan behind a page of SEARCH. It must not reveal what the page leaves out.
 pub(crate) fn scan(page: &SearchPage) -> u32 {
-    match u32::try_from(page.scanned / 128) {
-        Ok(units) if !page.more => units.min(SCAN),
-        _ => SCAN,
+    if page.more {
+        SCAN
+    } else {
+        scanned_entries(page.scanned)
     }
+}
+
+/// The cost of scanning this many entries.
+pub(crate) fn scanned_entries(entries: u64) -> u32 {
+    u32::try_from(entries / SCANNED_PER_UNIT).map_or(SCAN, |it| it.min(SCAN))
 }
 
 /// The surcharge for one read of a shard by SEARCH.

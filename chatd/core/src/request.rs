@@ -504,14 +504,15 @@ impl Request {
                 ref read,
                 ..
             } => {
-                let (rows, feature) = match read {
-                    PartRead::Search(round) => (round.count_spans(), Feature::MergedSearch),
-                    PartRead::Profiles(users) => (users.len(), Feature::Accounts),
-                    PartRead::Channels(list) => (2 * list.channels.len(), Feature::Channels),
-                    PartRead::Unread(channels) => (channels.len(), Feature::Lookups),
-                    PartRead::Threads(query) => (query.limit as usize, Feature::Lookups),
+                let rows = |count| cost::page(count, 0);
+                let (units, feature) = match read {
+                    PartRead::Search(it) => (cost::page_asked(it.limit), Feature::MergedSearch),
+                    PartRead::Profiles(users) => (rows(users.len()), Feature::Accounts),
+                    PartRead::Channels(list) => (rows(2 * list.channels.len()), Feature::Channels),
+                    PartRead::Unread(channels) => (rows(channels.len()), Feature::Lookups),
+                    PartRead::Threads(query) => (rows(query.limit as usize), Feature::Lookups),
                 };
-                It::new(origin, user, ForSession, cost::page(rows, 0)).needs(feature)
+                It::new(origin, user, ForSession, units).needs(feature)
             }
             Self::ReadTail {
                 origin,

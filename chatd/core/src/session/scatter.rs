@@ -108,6 +108,7 @@ impl Session {
         };
         let units = match &part {
             Part::Threads(found) => Some(cost::SHARD_ASKED + found.examined),
+            Part::Search(found) => Some(cost::scanned_entries(found.rescanned)),
             _ => None,
         };
         parts.add(shard, part, self.encoding).then_some(())?;

@@ -194,7 +194,7 @@ impl Pager {
 
     /// The spans of the round in progress.
     pub(crate) fn count_asked(&self) -> usize {
-        self.round.as_ref().map_or(0, Round::count_spans)
+        self.round.as_ref().map_or(0, |it| it.spans.len())
     }
 
     /// Takes the answer to the round in progress. Returns false for any other answer.

@@ -17,13 +17,7 @@ pub struct Round {
     /// No further span is begun after this many bytes.
     pub(super) bytes: u64,
     /// The most results.
-    pub(super) limit: u32,
-}
-
-impl Round {
-    pub(crate) const fn count_spans(&self) -> usize {
-        self.spans.len()
-    }
+    pub(crate) limit: u32,
 }
 
 /// The answer to a [`Round`].
@@ -36,6 +30,8 @@ pub struct Findings {
     pub(super) rest: Vec<Span>,
     /// The entries that were scanned for the first time.
     pub(super) entries: u64,
+    /// The other entries that were scanned. They cost as much, but are no progress.
+    pub(crate) rescanned: u64,
     pub(super) scanned_bytes: u64,
 }
 
@@ -56,7 +52,7 @@ pub(super) struct Hit {
 
 codec_struct! {
     Round { number, filter, spans, bytes, limit }
-    Findings { number, hits, rest, entries, scanned_bytes }
+    Findings { number, hits, rest, entries, rescanned, scanned_bytes }
     Hit { event, span }
 }
 

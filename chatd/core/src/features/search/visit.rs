@@ -201,6 +201,8 @@ impl Visit {
                 rest.newest = reached.unwrap_or(span.newest);
                 rest.remaining = self.count_entries(rows, &rest)?;
                 self.findings.entries += scanned.rows;
+            } else {
+                self.findings.rescanned += scanned.rows;
             }
             self.findings.scanned_bytes += scanned.bytes as u64;
             self.findings

@@ -2,10 +2,21 @@
 
 use std::cmp::Reverse;
 
-use chat_proto::ids::{GroupId, mix64};
+use chat_proto::{
+    ids::{GroupId, mix64},
+    limits::Limits,
+};
 
 use super::*;
-use crate::{features::import::tests::import, fixtures::simulated::requests::group_state};
+use crate::{
+    features::{
+        import::tests::import,
+        search::{pager::Pager, round::Findings},
+    },
+    fixtures::simulated::requests::group_state,
+    message::Identity,
+    placement::map::ShardMap,
+};
 
 const IN_2019: u64 = 1_560_000_000_000;
 
@@ -294,4 +305,111 @@ fn a_session_holds_eight_searches_at_once() {
     let lane = frame::Lane::Bulk.into();
     node.frame(ann.session, 0, Body::Credit(frame::Credit { lane, n: 8 }));
     assert!(matches!(node.wait(ann.session, 108), Body::SearchPage(_)));
+}
+
+fn spent(node: &Node, who: User) -> u64 {
+    node.clients[&who.session].session.spent()
+}
+
+#[test]
+fn a_search_pays_for_a_full_page_in_advance() {
+    let (mut node, ann, _) = unlimited();
+    let before = spent(&node, ann);
+    node.frame(ann.session, 101, Body::Search(of("tea")));
+    assert!(spent(&node, ann) - before >= crate::cost::page_asked(2).into());
+}
+
+#[test]
+fn a_cursor_that_claims_an_earlier_scan_pays_as_much() {
+    let (mut node, ann, bob) = unlimited();
+    for _ in 0..24 {
+        ann.say(&mut node, bob.id, "milk");
+    }
+    let [short, long] = [2, 25].map(|before| {
+        let span = Span {
+            before,
+            next_result: 1,
+            ..Span::of(Source::Inbox)
+        };
+        let (cursor, earlier) = (span::encode(&[span]), spent(&node, bob));
+        let page = page(
+            &mut node,
+            bob,
+            frame::Search {
+                cursor,
+                ..of("tea")
+            },
+        );
+        assert!(!page.unwrap().more);
+        node.run(80);
+        spent(&node, bob) - earlier
+    });
+    assert_eq!(long, short + 3);
+}
+
+#[test]
+fn a_member_who_leaves_during_a_scan_or_between_pages_gets_no_further_result() {
+    for channel in [false, true] {
+        let mut team = Team::new(channel);
+        let sue = team.sue;
+        team.open(true);
+        for _ in 0..5 {
+            team.say(team.ann, "tea").unwrap();
+        }
+        team.join(sue).unwrap();
+        let search = frame::Search {
+            cursor: page(&mut team.node, sue, of("tea")).unwrap().next,
+            ..of("tea")
+        };
+        assert_eq!(ids(&pages(&mut team.node, sue, search.clone())).len(), 3);
+        let lane = frame::Lane::Bulk.into();
+        let node = &mut team.node;
+        node.frame(sue.session, 0, Body::Credit(frame::Credit { lane, n: 1 }));
+        node.readers_hang = true;
+        node.frame(sue.session, 901, Body::Search(search.clone()));
+        node.run(80);
+        team.leave(sue);
+        team.node.readers_hang = false;
+        let late = team.node.wait(sue.session, 901);
+        assert!(
+            matches!(&late, Body::SearchPage(it) if it.events.is_empty()),
+            "{late:?}"
+        );
+        assert_eq!(ids(&pages(&mut team.node, sue, search)), [0; 0]);
+    }
+}
+
+#[test]
+fn a_page_ends_after_128_rounds() {
+    let (mut node, ann, _) = unlimited();
+    // A round reads one of these.
+    let cursor = span::encode(&[Span::of(Source::Postings); 130]);
+    let page = page(
+        &mut node,
+        ann,
+        frame::Search {
+            cursor,
+            ..of("tea")
+        },
+    );
+    assert_eq!(span::decode(page.unwrap().next).unwrap().len(), 2);
+}
+
+#[test]
+fn a_page_takes_each_answer_once_and_keeps_postponed_spans_for_the_server_api() {
+    let cursor = span::encode(&[Span::of(Source::Inbox); 128]);
+    let search = frame::Search {
+        cursor: cursor.clone(),
+        ..of("tea")
+    };
+    let mut pager = Pager::new(search, &Limits::default(), Encoding::Proto).unwrap();
+    assert!(pager.plan(&ShardMap::even(1), &Identity::of("default", "ann")));
+    let taken = [0, 1, 1].map(|number| {
+        pager.take(Findings {
+            number,
+            ..Findings::default()
+        })
+    });
+    assert_eq!(taken, [false, true, false]);
+    assert_eq!(pager.finish(false).next, cursor);
 }
