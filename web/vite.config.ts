@@ -15,7 +15,11 @@ export default defineConfig({
   build: {
     outDir: "../../chatd/page",
     emptyOutDir: true,
-    modulePreload: { polyfill: false },
+    // An app that bundles the element moves its chunks, so only the page preloads them.
+    modulePreload: {
+      polyfill: false,
+      resolveDependencies: (_, files, { hostType }) => (hostType === "html" ? files : []),
+    },
     rolldownOptions: {
       // "use client" is for the bundlers of apps.
       checks: { moduleLevelDirective: false },

@@ -36,8 +36,8 @@ async function showNewest(pushed: Payload): Promise<void> {
   const data = shown && BigInt(shown.msg_id) > BigInt(pushed.msg_id) ? shown : pushed;
   const stored = async (): Promise<string | undefined> => (await caches.match("new-message"))?.text();
   const options = { body: data.preview || (await stored().catch(() => "")), tag, icon: "icon.svg", data };
-  const { display_name: shown, name } = data.sender;
-  await worker.registration.showNotification(shown || (name === "@server" ? "chatd" : name), options);
+  const { display_name: displayName, name } = data.sender;
+  await worker.registration.showNotification(displayName || (name === "@server" ? "chatd" : name), options);
 }
 
 // Pushes that arrive together take turns, so that each sees the notification of the one before it.

@@ -184,6 +184,8 @@ export class ChatClient extends Connection {
     if (text.trim() === "") return undefined;
     const { conversation, thread } = typeof target === "object" ? target : { conversation: target };
     const to = this.idOf(conversation);
+    // Invalid fields are refused before the draft is emptied.
+    fromContent({ type: "text", text, fields });
     const sending = this.send(
       conversation,
       { type: "text", text: text.trim(), fields },
@@ -450,10 +452,12 @@ export class ChatClient extends Connection {
 
   async block(user: T.Target): Promise<void> {
     await this.request({ case: "block", value: { user: fromTarget(user), blocked: true } }, "done");
+    this.emit("blocks", undefined);
   }
 
   async unblock(user: T.Target): Promise<void> {
     await this.request({ case: "block", value: { user: fromTarget(user), blocked: false } }, "done");
+    this.emit("blocks", undefined);
   }
 
   async blocked(): Promise<Pick<T.Member, "id" | "name">[]> {

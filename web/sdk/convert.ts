@@ -12,7 +12,7 @@ import type { MediaContent, Message, PinEvent, Sanction, UserDevice } from "./ty
 /** These lists are indexed by the protocol's enum values. */
 export const ROLES: readonly Role[] = ["member", "member", "admin", "owner"];
 const CHANGES = ["unknown", "created", "added", "removed", "left", "renamed", "role"] as const;
-const MAX_FILES = 10;
+export const MAX_FILES = 10;
 
 type FileInit = MessageInitShape<typeof wire.MediaReferenceSchema>;
 

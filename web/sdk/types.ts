@@ -451,6 +451,8 @@ export interface ChatEvents {
   receipt: Receipt;
   /** @internal This client has raised the read mark of a thread. */
   threadSeen: ThreadRef & { readonly seenUpTo: bigint };
+  /** @internal This client has blocked or unblocked a user. */
+  blocks: undefined;
   typing: Typing;
   /** @internal A frame for `chatd-client/voice`. */
   voiceFrame: Extract<Body, { case: "floor" | "voice" }>;

@@ -112,3 +112,21 @@ test("encrypted reactions are listed by emoji, and are marked as read only after
   lu.markSeen(sent);
   await eventually(() => unread(server, "lu"), 0);
 });
+
+test("a search in one conversation finds a message once after the edit of a hidden one", async () => {
+  const [max, nia] = [await server.user("max"), await server.user("nia")];
+  const received = collect(nia, "message");
+  const hidden = await max.send("nia", "hay");
+  await nia.delete(await until("it has arrived", () => received[0]));
+  await max.send("nia", "needle");
+  await max.edit(hidden, "straw");
+  const page = await nia.request({ case: "search", value: { query: "needle", conversation: max.id } }, "searchPage");
+  assert.equal(page.events.length, 1);
+});
+
+test("a draft stays if its fields are refused", async () => {
+  const oli = await server.user("oli");
+  oli.setDraft("max", { text: "kept" });
+  await assert.rejects(oli.sendDraft("max", { fields: { id: 1n } }));
+  assert.equal(oli.draft("max").text, "kept");
+});

@@ -1,6 +1,7 @@
 /** Converts between queued items, the plaintext inside an MLS message, and what an event shows. */
 
 import { clone, create, fromBinary, toBinary, type MessageInitShape } from "@bufbuild/protobuf";
+import { MAX_FILES } from "../convert.js";
 import { ErrorCode, refuse } from "../errors.js";
 import { ContentSchema, MlsPlaintextSchema, type Content, type MlsPlaintext } from "../gen/chat_pb.js";
 import type { Queued } from "../storage/records.js";
@@ -43,10 +44,12 @@ function toInit(body: Exclude<Queued["body"], { case: "delete" }>): Init {
 
 /** Decodes a plaintext. It throws for content that a member may not send, such as a system text. */
 export function fromPlaintext(bytes: Uint8Array): MlsPlaintext["what"] {
-  const { what, attachment } = fromBinary(MlsPlaintextSchema, bytes);
+  const { what, attachment } = fromBinary(MlsPlaintextSchema, bytes, { readUnknownFields: false });
   const holder = what.case === "message" ? what.value : what.value?.kind.case === "edited" && what.value.kind.value;
   if (!holder) return what;
   if (!isReadable(holder.content)) throw new Error("the content is empty or of an unknown kind");
+  // A report repeats the content, and a frame with thousands of fields would end the session.
+  holder.content.extras?.moreFiles.splice(MAX_FILES - 1);
   const { kind } = holder.content;
   if (kind.case === "media" && attachment) kind.value.url = joinUrl(kind.value.url, attachment);
   return what;

@@ -16,7 +16,7 @@ abstract class AccountView extends RefreshedView {
   /** @internal */
   constructor(client: ViewSource) {
     super(client);
-    for (const name of ["delete", "gap"] as const) this.follow(name, () => this.expire());
+    for (const name of ["delete", "gap", "blocks"] as const) this.follow(name, () => this.expire());
     this.follow("group", (it) => (it.deleted || it.members.some(({ id }) => id === client.me?.id)) && this.expire());
     this.follow("status", ({ status }) => status === "online" && (this.loaded || this.error) && this.expire());
     // No event announces the thread marks of another device, but that device usually marks a conversation too.

@@ -73,8 +73,10 @@ impl Chat {
         self.online(async move |link, shared| {
             link.ask(set).await?;
             // The change is committed, even if its name cannot be read back.
-            let _ = read_profiles(&shared, &link, &[shared.store.me]).await;
-            Ok(())
+            match read_profiles(&shared, &link, &[shared.store.me]).await {
+                Err(error) if error.ends_session() => Err(error),
+                _ => Ok(()),
+            }
         })
         .await
     }

@@ -10,6 +10,7 @@ import {
   type ReactElement,
   type SyntheticEvent,
 } from "react";
+import { fromContent, MAX_FILES } from "../../convert.js";
 import { wasNotQueued } from "../../errors.js";
 import { isGroup, type DraftTarget, type Group, type Message, type Timeline } from "../../index.js";
 import { findMentions, mentionNames, parseText, type Span } from "../../text.js";
@@ -25,9 +26,6 @@ import { useCompletion, useMembers } from "./mentions.js";
 import { mentioned, previewText } from "./rich-text.js";
 import { canTalk, TalkButton } from "./talk.js";
 import type { Twin } from "./warnings.js";
-
-/** The server takes this many files in one message. */
-const MAX_FILES = 10;
 
 interface Props {
   target: DraftTarget;
@@ -123,9 +121,18 @@ export function Composer({ target, timeline, group, title, wait, twin }: Props):
   );
   const cancel = (): void => void leaveEdit(model, timeline, target, edit ? {} : { replyTo: undefined });
 
+  const hasValidFields = (): boolean => {
+    try {
+      fromContent({ type: "text", text, fields });
+      return true;
+    } catch (error) {
+      model.report(error);
+      return false;
+    }
+  };
   const submit = (event?: SyntheticEvent): void => {
     event?.preventDefault();
-    if (mustWait) return;
+    if (mustWait || !hasValidFields()) return;
     if (twin === "searching") return setHeld(text);
     const value = field.current?.value.trim() ?? "";
     const isOpen = ({ text, mention, code, href }: Span): boolean =>
@@ -136,7 +143,7 @@ export function Composer({ target, timeline, group, title, wait, twin }: Props):
     setHeld(undefined);
     const mentions = findMentions(value, users, preferred).map((user) => user.id);
     if (edit) {
-      if (!value || id === undefined) return;
+      if (!value || id === undefined || subject === undefined) return;
       client.setDraft(target, { edit: undefined });
       if (value === subject?.text) return;
       const kept = subject?.content.type === "text" ? subject.content : undefined;
@@ -159,7 +166,7 @@ export function Composer({ target, timeline, group, title, wait, twin }: Props):
     field.current?.focus();
   };
   const sendRecording = (file: File, durationMs?: number): void => {
-    if (mustWait || twin === "searching") return attach(file, durationMs);
+    if (mustWait || twin === "searching" || !hasValidFields()) return attach(file, durationMs);
     uploads.send(target, [uploads.add(target, file, durationMs)], "", { replyTo, fields });
     client.setDraft(target, { replyTo: undefined });
   };

@@ -22,6 +22,7 @@ import { Landmark, Title } from "./host.js";
 import { IconButton } from "./icon.js";
 import { Join } from "./join.js";
 import { MessageLog, type LogOptions } from "./message-log.js";
+import { PendingRow } from "./message.js";
 import { PinBar } from "./pin-bar.js";
 import { mentioned } from "./rich-text.js";
 import { useSlowMode } from "./slow-mode.js";
@@ -108,6 +109,8 @@ function OpenConversation({
 
   const isNew = !conversation && !isGroup(id ?? 0n) && timeline.entries.length === 0;
   const twin = useEncryptedTwin(isGroup(id ?? 0n) ? undefined : id, isNew && !(timeline.loaded && id === undefined));
+  // The text on the screen is for the user, and this one names the cause for the developer.
+  useEffect(() => void (timeline.error && console.warn(timeline.error)), [timeline.error]);
   // A group that the user has left stays in the list.
   if (group === "left" && id !== undefined && place.invitation) return <Join group={id} />;
 
@@ -216,6 +219,10 @@ function OpenConversation({
   if (part === "composer")
     return (
       <div className="thread" onDrop={onDrop}>
+        {timeline.pending.map(
+          (it) =>
+            it.error && it.thread === root && <PendingRow key={it.clientId} message={it} onRevise={log.onRevise} />,
+        )}
         {root === undefined ? footer(target, timeline) : open && thread && footer(open, thread)}
       </div>
     );

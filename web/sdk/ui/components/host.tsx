@@ -41,6 +41,12 @@ export function Replaceable<Value>(props: {
   value: Value;
   children: ReactNode;
 }): ReactElement {
-  const custom = props.render?.(props.value, <span className="chatd-own">{props.children}</span>);
+  let custom: ReactNode;
+  try {
+    custom = props.render?.(props.value, <span className="chatd-own">{props.children}</span>);
+  } catch (error) {
+    // The sender chooses the content, and must not be able to unmount the app.
+    console.error(error);
+  }
   return custom === undefined ? <>{props.children}</> : <span className="chatd-app">{custom}</span>;
 }

@@ -77,6 +77,7 @@ export function useReadMark(
 
 /** The part of an element's height that is in the window, and that nothing clips or covers. */
 function visiblePart(element: HTMLElement): { top: number; bottom: number } | undefined {
+  if (element.checkVisibility?.({ opacityProperty: true }) === false) return undefined;
   const { left, right, top, bottom } = element.getBoundingClientRect();
   const middle = (Math.max(left, 0) + Math.min(right, innerWidth)) / 2;
   const isShown = (y: number): boolean => {

@@ -126,6 +126,7 @@ function Connected({
     const timer = alert && setTimeout(() => setAlert(undefined), ALERT_SHOWN_MS);
     return () => clearTimeout(timer);
   }, [alert]);
+  useEffect(() => void (client.status === "closed" && client.error && console.warn(client.error)), [client.status]);
   const problem = client.status === "closed" && client.error ? explain(t, client.error) : alert?.text;
   return (
     <ModelContext.Provider value={model}>

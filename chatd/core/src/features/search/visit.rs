@@ -170,7 +170,16 @@ impl Visit {
                 direction: Direction::Falling,
                 ..keys::headers(from, to, limit)
             })? {
-                listed.push((key.number(8), keys::decode::<Overlay>(&key, &row)?.edit_seq));
+                let overlay = keys::decode::<Overlay>(&key, &row)?;
+                // The edit of a hidden message has no event, so its number is that of another one.
+                listed.push((
+                    key.number(8),
+                    if overlay.is_withdrawn() {
+                        0
+                    } else {
+                        overlay.edit_seq
+                    },
+                ));
             }
         } else {
             return Ok(());
