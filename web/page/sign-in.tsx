@@ -30,7 +30,7 @@ export function SignIn(props: { isDev: boolean; problem?: string; onSignIn: (tex
             placeholder={isDev ? "alice" : "eyJ…"}
             autoComplete="off"
             autoCapitalize="none"
-            spellCheck={false}
+            spellCheck="false"
             autoFocus
             required
           />

@@ -139,6 +139,7 @@ test("a message mentions those whom its text shows, whether they are pasted, cho
   await page.getByRole("dialog").getByText(displayName(2_504)).waitFor();
   await button(page, "Close").click();
   await button(page, "Details").click();
+  await page.locator("dialog .members li").first().waitFor();
   await showsNoIds(page);
 });
 

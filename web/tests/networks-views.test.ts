@@ -26,7 +26,7 @@ describe("views", { concurrency: true, timeout: 120_000 }, () => {
       await owner.send(channel.id, "moves up");
       await client.ready();
       await owner.send(channel.id, "new");
-      await eventually(() => [list.items.length, list.items[0]?.name, messages.at(-1)?.text], [100, "news", "new"]);
+      await eventually(() => [list.items.length, list.items[0]?.name, messages.at(-1)?.text], [101, "news", "new"]);
     };
     await onPhone(server, "ana", 256, scenario, false);
   });

@@ -66,6 +66,7 @@ async def an_encrypted_reply_that_a_block_has_dropped_is_not_unread(world: World
 async def those_who_see_a_message_see_who_has_reacted(world: World) -> None:
     group, alice, bob, carol = await team(world)
     message = await post(alice, group, "news")
+    await event_with_id(alice, message)
 
     async def reactors(session: Session, **fields: Any) -> list[tuple[int, str]]:
         page = await session.request(reactions={"conversation": group, "msgId": message, **fields})

@@ -64,7 +64,7 @@ export class ConversationList extends RefreshedView {
     this.follow("receipt", (receipt) => this.#apply(() => this.#receipt(receipt)));
     this.follow("delete", (deletion) => this.#apply(() => this.#delete(deletion)));
     // In an encrypted group these are messages to the server, which move the row above the cursor.
-    for (const name of ["edit", "reaction", "delete"] as const)
+    for (const name of ["edit", "reaction"] as const)
       this.follow(name, ({ conversation: id }) => {
         const isMissing = (): boolean => !this.#rows.has(id) || this.#unconfirmed.has(id);
         if (isGroup(id) && isMissing()) this.#apply(() => isMissing() && this.#expire(id));

@@ -48,6 +48,7 @@ export class Browsers {
     const page = await (device ?? (await this.device())).newPage();
     await page.goto(`${server.url}/?as=${encodeURIComponent(name)}${fragment}`);
     await page.getByText("Connected", { exact: true }).waitFor({ state: "attached" });
+    await page.locator(".sidebar").getByText("Loading…").waitFor({ state: "detached" });
     return page;
   }
 

@@ -1,6 +1,6 @@
 /** The parts whose markup depends on the page around the chat: links, landmarks, headings and the app's own renderings. */
 
-import { type HTMLAttributes, type MouseEvent, type ReactElement, type ReactNode } from "react";
+import { Component, type HTMLAttributes, type MouseEvent, type ReactElement, type ReactNode } from "react";
 import { useModel } from "../model.js";
 import type { Place, Renderer } from "../options.js";
 
@@ -48,5 +48,24 @@ export function Replaceable<Value>(props: {
     // The sender chooses the content, and must not be able to unmount the app.
     console.error(error);
   }
-  return custom === undefined ? <>{props.children}</> : <span className="chatd-app">{custom}</span>;
+  return custom === undefined ? (
+    <>{props.children}</>
+  ) : (
+    <Boundary fallback={props.children}>
+      <span className="chatd-app">{custom}</span>
+    </Boundary>
+  );
+}
+
+/** Shows the fallback once its children have thrown an exception. */
+class Boundary extends Component<{ fallback: ReactNode; children: ReactNode }> {
+  override state = { hasFailed: false };
+
+  static getDerivedStateFromError(): object {
+    return { hasFailed: true };
+  }
+
+  override render(): ReactNode {
+    return this.state.hasFailed ? this.props.fallback : this.props.children;
+  }
 }

@@ -38,17 +38,10 @@ export function useNameField(label: string, isList: boolean, except: readonly st
   const [chosen, setChosen] = useState<readonly Person[]>([]);
   const done = isList ? text.slice(0, text.lastIndexOf(",") + 1) : "";
   const known = text ? knownPeople(model) : model.account.distinct(model.people.known);
-  // A display name that only one known user has stands for that user, unless people know them by a user name.
-  const resolve = (typed: string): string => {
-    const [first, second] = known.filter(({ name, displayName }) => name === typed || displayName === typed);
-    return first && !second && isOpaque(first.name) ? first.name : typed;
-  };
   const names = [
-    ...new Set([...chosen.map(({ name }) => name), ...(isList ? splitNames(text) : [text.trim()]).map(resolve)]),
+    ...new Set([...chosen.map(({ name }) => name), ...(isList ? splitNames(text) : [text.trim()])]),
   ].filter(Boolean);
-  const offered = known.filter(
-    ({ name }) => !except.includes(name) && !chosen.some((it) => it.name === name) && !splitNames(text).includes(name),
-  );
+  const offered = known.filter(({ name }) => !except.includes(name) && !names.includes(name));
   const choose = (person: Person): void => {
     setChosen(isList ? [...chosen, person] : [person]);
     setText(done);
@@ -62,7 +55,7 @@ export function useNameField(label: string, isList: boolean, except: readonly st
           ref={field}
           dir="auto"
           autoCapitalize="none"
-          spellCheck={false}
+          spellCheck="false"
           data-autofocus={!isList}
           required={!isList && chosen.length === 0}
           placeholder={isList ? t("members.placeholder") : undefined}

@@ -16,14 +16,16 @@ export function useEncryptedTwin(peer: bigint | undefined, isNew: boolean): Twin
   const { account, client, list, people } = useModel();
   const isPossible = account.has("e2ee") && peer !== client.me?.id;
   const name = isPossible && peer !== undefined && people.profile(peer)?.name;
-  const isAbsent = name && isNew && list.get(peer) === null;
+  const isAbsent = isPossible && peer !== undefined && isNew && list.get(peer) === null;
   useEffect(() => void (isAbsent && list.loadAll()), [isAbsent]);
   const spellings = name ? directNames(client.me?.name ?? "", name) : [];
-  const candidates = list.items.filter((it) => it.encrypted && spellings.includes(it.name));
+  const candidates = list.items.filter(
+    (it) => isPossible && peer !== undefined && it.encrypted && (!name || spellings.includes(it.name)),
+  );
   const twin = candidates.find((it) => account.peerOf(it)?.id === peer);
-  const isOpen = list.hasMore || list.isCached || candidates.some((it) => !account.knowsPeer(it));
+  const isOpen = !list.loaded || list.hasMore || list.isCached || candidates.some((it) => !account.knowsPeer(it));
   if (twin || !isPossible || !isNew || !isOpen) return twin;
-  return list.error || client.status !== "online" ? "unknown" : "searching";
+  return list.error || client.status === "offline" ? "unknown" : "searching";
 }
 
 export function Warnings(props: {
