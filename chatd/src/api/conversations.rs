@@ -92,7 +92,7 @@ impl From<frame::Conversation> for Conversation {
             encrypted: it.encrypted,
             unread: it.unread,
             mentions: it.mentions,
-            last_event: it.last_event.map(Event::from),
+            last_event: it.last_event.map(|event| Event::from(*event)),
         }
     }
 }

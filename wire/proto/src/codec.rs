@@ -205,7 +205,7 @@ fn with_known_names(mut frame: Frame) -> Frame {
         Some(Body::ConversationsPage(page)) => page
             .conversations
             .iter_mut()
-            .filter_map(|conversation| conversation.last_event.as_mut())
+            .filter_map(|conversation| conversation.last_event.as_deref_mut())
             .for_each(event),
         _ => {}
     }

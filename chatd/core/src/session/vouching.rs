@@ -31,7 +31,10 @@ impl Vouching {
                 body: Body::ConversationsPage(page),
                 ..
             } => {
-                let events = page.conversations.iter().flat_map(|it| &it.last_event);
+                let events = page
+                    .conversations
+                    .iter()
+                    .filter_map(|it| it.last_event.as_deref());
                 events.map(|event| event.msg_id).max()
             }
             _ => None,

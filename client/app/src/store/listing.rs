@@ -20,7 +20,9 @@ impl Db<'_> {
         page: ConversationsPage,
         generation: u32,
     ) -> Result<()> {
-        if !self.is_generation(generation)? || self.scan()? != scan {
+        // The scan may have advanced while an app has asked for one conversation.
+        let current = self.scan()?;
+        if !self.is_generation(generation)? || current.began_ms != scan.began_ms {
             return Err(ChatError::offline("the page is from before a gap"));
         }
         for it in page.conversations {
@@ -29,7 +31,7 @@ impl Db<'_> {
                 self.store_listed(row, it, page.inbox_head)
             })?;
         }
-        if from.is_none() || scan.next.as_deref() != from {
+        if from.is_none() || current != scan || scan.next.as_deref() != from {
             return Ok(());
         }
         if !page.more {
@@ -66,7 +68,7 @@ impl Db<'_> {
             }
             return Ok(());
         }
-        let last = listed.last_event.map(|it| Stored::of(detailed(it)));
+        let last = listed.last_event.map(|it| Stored::of(detailed(*it)));
         let is_erased = listed.name.is_empty() && !row.name.is_empty()
             || listed.avatar_url.is_empty() && !row.avatar_url.is_empty();
         // The list shows a channel's newest message, whatever notices follow it.

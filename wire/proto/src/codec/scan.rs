@@ -199,15 +199,26 @@ mod tests {
 
     #[test]
     fn the_schema_itself_stays_within_the_depth() {
-        fn deepest(kind: u16) -> usize {
-            1 + MESSAGES[usize::from(kind)]
+        use prost::Message as _;
+        use prost_types::{DescriptorProto, FileDescriptorSet, field_descriptor_proto::Label};
+
+        /// In JSON an element of a list is one level deeper.
+        fn deepest(all: &[DescriptorProto], name: &str) -> usize {
+            let Some(message) = all
                 .iter()
-                .map(|(_, child)| deepest(*child))
-                .max()
-                .unwrap_or(0)
+                .find(|it| name.strip_prefix(".chat.v1.") == Some(it.name()))
+            else {
+                return 0;
+            };
+            let depths = message.field.iter().map(|it| {
+                usize::from(it.label() == Label::Repeated) + deepest(all, it.type_name())
+            });
+            1 + depths.max().unwrap_or(0)
         }
-        // In JSON an element of a list is one level deeper. A frame and its body are in no list.
-        assert!(2 * deepest(FRAME) - 2 <= limits::FRAME_DEPTH);
+        let schema = FileDescriptorSet::decode(crate::frame::DESCRIPTORS).unwrap();
+        let all = &schema.file[0].message_type;
+        assert!(all.iter().all(|it| it.nested_type.is_empty()));
+        assert!((13..=limits::FRAME_DEPTH).contains(&deepest(all, ".chat.v1.Frame")));
     }
 
     #[test]

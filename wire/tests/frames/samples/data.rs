@@ -478,7 +478,7 @@ fn messages_from_servers() -> Vec<(&'static str, Frame)> {
                     conversations: vec![Conversation {
                         conversation: alice(),
                         name: "alice".into(),
-                        last_event: Some(received(42)),
+                        last_event: Some(received(42).into()),
                         unread: 1,
                         delivered_up_to: msg_id(1),
                         seen_up_to: msg_id(0),

@@ -255,7 +255,7 @@ impl<'a, S: ReadRows> Subscriber<'a, S> {
             avatar_url: keys::Avatar::url_of(avatar.as_ref()),
             conversation: self.group.0,
             name: String::from_utf8_lossy(&self.row.name).into_owned(),
-            last_event,
+            last_event: last_event.map(Box::new),
             unread,
             mentions,
             delivered_up_to: seen.0,

@@ -209,7 +209,7 @@ fn entries(
             mentions,
             conversation: ids[at].0,
             name: String::from_utf8_lossy(&name).into_owned(),
-            last_event: shown,
+            last_event: shown.map(Box::new),
             unread: unread[at],
             delivered_up_to: own.delivered,
             seen_up_to: own.seen,
@@ -308,13 +308,12 @@ type Found = Option<(Key, Row)>;
 /// `keys`, unless bodies exceed `body_bytes`.
 fn read_each(
     store: &impl ReadRows,
-    keys: impl Iterator<Item = Option<Key>>,
+    keys: impl Iterator<Item = Option<Key>> + Clone,
     body_bytes: usize,
 ) -> Result<Vec<Found>, Unreadable> {
-    let keys: Vec<_> = keys.collect();
-    let given: Vec<_> = keys.iter().flatten().copied().collect();
+    let given: Vec<_> = keys.clone().flatten().collect();
     let mut rows = store.get_many(&given, body_bytes)?.into_iter();
-    let found = keys.into_iter().map_while(|key| match key {
+    let found = keys.map_while(|key| match key {
         Some(key) => rows.next().map(|row| row.map(|row| (key, row))),
         None => Some(None),
     });

@@ -91,11 +91,11 @@ const EXEMPT: [(&str, &str); 5] = [
     (
         "the server writes them, or copies them from the fields above",
         "Welcome Goaway Error SystemText Event Conversation Member GroupState GroupChange Reacted Reaction \
-         Profile Sanction SearchPage MediaPart MediaFile Floor next",
+         Reactor Profile Sanction SearchPage MediaPart MediaFile Floor next",
     ),
     (
         "no other user reads them",
-        "Hello Resume Reauth Device AccountDataSet AccountDatum WebPush NativePush ProfilesGet GroupJoin Report Search cursor",
+        "Hello Resume Reauth Device AccountDataSet AccountDatum WebPush NativePush ProfilesGet GroupJoin Report Search ReactionsGet cursor",
     ),
     (
         "they are ids and keys",
