@@ -39,7 +39,7 @@ export function useCompletion(
   const listId = useId();
   const [selected, setSelected] = useState({ beforeCaret, at: 0, isClosed: false });
   const { at, isClosed } = selected.beforeCaret === beforeCaret ? selected : { at: 0, isClosed: false };
-  const typed = /(?<![\w@])@(?!\s)([^\n@]{0,64})$/.exec(beforeCaret.slice(-70))?.[1];
+  const typed = /(?<![\w@`])@(?!\s)([^\n@`]{0,64})$/.exec(beforeCaret.slice(-70))?.[1];
   // After a space, the user may be writing the message already, so only the next word of a name keeps the list open.
   const query = typed === undefined || isClosed || /[\s\p{Term}]$/u.test(typed) ? undefined : typed;
   const continues = ({ name, displayName }: Person): boolean =>
