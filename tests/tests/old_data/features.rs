@@ -120,6 +120,11 @@ fn assert_contains(now: &Value, then: &Value, path: &str) {
                 assert_contains(now, then, &format!("{path}/{label}[{at}]"));
             }
         }
+        // The releases parsed JSON numbers inexactly, so the last bit of a recorded fraction can be wrong.
+        (Value::Number(new), Value::Number(old)) if new.is_f64() && old.is_f64() => {
+            let [new, old] = [new, old].map(|it| it.as_f64().map_or(0, f64::to_bits));
+            assert!(new.abs_diff(old) <= 1, "{now} is not {then} at {path}");
+        }
         _ => assert_eq!(now, then, "at {path}"),
     }
 }
