@@ -12,6 +12,7 @@ pub mod report;
 pub mod rules;
 pub mod sanction;
 pub mod settings;
+pub mod split;
 pub mod subscription;
 pub mod veto;
 
@@ -22,6 +23,7 @@ use chat_proto::ids::ConversationId;
 use compaction::{Expire, Flush, LowWaterMark, Merge};
 use outbox::{Deliver, Handshake, Incarnation, OutboxConfirm};
 use settings::{Bootstrap, Settings};
+use split::{Split, SplitOrder};
 
 use self::report::Report as MessageReport;
 use crate::{
@@ -59,6 +61,7 @@ use crate::{
     topology::{
         change::{Report, TopologyChange},
         placement::Placement,
+        split::SplitStep,
     },
 };
 
@@ -216,6 +219,12 @@ commands! {
     77 ImportMark, WithSettings => import::apply::mark,
     /// How far a user has read a thread.
     78 ThreadMark, WithSettings => threads::apply::mark,
+    /// Records the stage and the progress of a split, in shard 0.
+    80 SplitStep, Always => shard::split::step,
+    /// Seals a shard for a doubling, or unseals it.
+    81 SplitOrder, Always => shard::split::seal,
+    /// The shard keeps half of its keys. It stands alone in its entry.
+    82 Split, Always => split,
 }
 
 impl Command {
@@ -223,7 +232,7 @@ impl Command {
     pub(crate) const fn changes_runs(&self) -> bool {
         matches!(
             self,
-            Self::Flush(_) | Self::Cut(_) | Self::Merge(_) | Self::Expire(_)
+            Self::Flush(_) | Self::Cut(_) | Self::Merge(_) | Self::Expire(_) | Self::Split(_)
         )
     }
 }
@@ -239,6 +248,11 @@ fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Stepped<()> {
 fn flush(shard: &View<'_>, _: &Flush, changes: &mut Changes) -> Stepped<()> {
     shard::compaction::flush(shard, changes);
     erasure::apply::flush(shard, changes)
+}
+
+fn split(shard: &View<'_>, split: &Split, changes: &mut Changes) -> Stepped<()> {
+    shard::compaction::flush(shard, changes);
+    shard::split::split(shard, *split, changes)
 }
 
 fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> Stepped<()> {

@@ -34,6 +34,7 @@ mod requests;
 mod service;
 mod settings;
 pub(crate) mod shared;
+mod split;
 mod step;
 mod storage;
 mod topology;
@@ -356,7 +357,13 @@ impl<S: ShardStore> Host<S> {
             return false;
         };
         // A shard serves nothing without settings. The caller retries once shard 0 has sent them.
-        let Some(settings) = &to.state.settings else {
+        // A Split would drop the queued commands, so it goes first.
+        let Some(settings) = to
+            .state
+            .settings
+            .as_ref()
+            .filter(|_| to.state.has_map(self.map()))
+        else {
             return false;
         };
         settings::generation_bump(shard, settings, now, generation, incarnation)

@@ -81,6 +81,8 @@ pub enum Feature {
     Compaction,
     /// The lists of users and groups, and the app's own ids and data of groups.
     Directory,
+    /// Doubling the shards.
+    Doubling,
     /// Edits, deletions and reactions.
     Edits,
     /// End-to-end encryption.
@@ -180,6 +182,7 @@ impl Feature {
             | Self::Threads => Level(4),
             Self::BackupFormat2
             | Self::Checksums
+            | Self::Doubling
             | Self::Extras
             | Self::ImportedAuthors
             | Self::Lookups

@@ -154,7 +154,10 @@ impl ToNode {
                 ShardPayload::WatchesChecksum(_)
                 | ShardPayload::WatchesDiffer
                 | ShardPayload::HeadsChecksum(_)
-                | ShardPayload::HeadsDiffer(_) => 9,
+                | ShardPayload::HeadsDiffer(_)
+                | ShardPayload::SplitOrder(_)
+                | ShardPayload::SplitReport(_)
+                | ShardPayload::ReplicaReady { .. } => 9,
             },
             Self::Session(_, message) => match message {
                 ToSession::Attached(_)

@@ -127,6 +127,18 @@ mod planted {
         ServesHiddenFiles,
         /// A blocked user can add the blocker to a group.
         AddsBlocker,
+        /// A shard is sealed for a doubling although its outboxes have entries.
+        SealsBeforeDrain,
+        /// A new shard starts with its parent's counters of outboxes.
+        ChildKeepsOutboxCounters,
+        /// A shard that has split still reads the rows of the other half.
+        ShowsOtherHalf,
+        /// A shard serves requests that were routed by another map.
+        IgnoresRequestEpoch,
+        /// The map doubles when only one shard is sealed.
+        DoublesBeforeAllSeals,
+        /// A parent applies its Split without waiting for its child's replica.
+        SplitsWithoutChild,
     }
 
     thread_local! {

@@ -10,7 +10,7 @@ use chat_proto::ids::ReplicaId;
 use crate::{
     command::{self, BatchBuilder, Command, rules::Rules},
     message::Now,
-    placement::map::{SYSTEM, ShardMap},
+    placement::map::SYSTEM,
     replica::{MemberChange, membership_batch},
     shard::{settings, topology},
     store::{HardState, LogEntry, ShardStore, Unreadable},
@@ -18,6 +18,7 @@ use crate::{
         Member, ShardPlacement, Topology,
         change::TopologyChange,
         placement::{PlacedReplica, Placement},
+        split::{SplitProgress, Stage},
     },
 };
 
@@ -42,6 +43,12 @@ pub struct LogEnd {
     has_pending_change: bool,
     /// The time of the newest unflushed entry, if there is one.
     pub newest_ms: Option<u64>,
+    /// The epoch of the shard's map.
+    pub epoch: u32,
+    /// The placement at the Split to that epoch, if the Split is not flushed.
+    at_split: Option<Placement>,
+    /// The replica is an empty child, which takes its entry only after it has its parent's segments.
+    pub awaits_parent: bool,
 }
 
 impl LogEnd {
@@ -64,6 +71,9 @@ impl LogEnd {
             state: store.hard_state(),
             has_pending_change: false,
             newest_ms: None,
+            epoch: settings::current(store)?.map_or(1, |it| it.epoch),
+            at_split: None,
+            awaits_parent: false,
         };
         end.state.term = end.state.term.max(store.term(end.position).unwrap_or(1));
         let unflushed = (store.flushed() + 1).max(store.first_position())..=end.position;
@@ -88,6 +98,9 @@ impl LogEnd {
                 Command::Placement(next) if next.revision == self.placement.revision + 1 => {
                     self.placement = next;
                 }
+                Command::Split(split) if split.epoch == self.epoch + 1 => {
+                    (self.epoch, self.at_split) = (split.epoch, Some(self.placement.clone()));
+                }
                 Command::TopologyChange(change) => {
                     self.known_nodes.extend(change.add.map(|node| node.node));
                 }
@@ -95,6 +108,22 @@ impl LogEnd {
             }
         }
         Ok(())
+    }
+
+    /// What an empty child will be after this parent's Split to an epoch. It is `None` if the parent has skipped
+    /// that entry, or if the child is not its own.
+    #[must_use]
+    pub fn forked(&self, child: &Self, epoch: u32) -> Option<Self> {
+        let placement = if self.epoch < epoch {
+            &self.placement
+        } else {
+            self.at_split.as_ref()?
+        };
+        (child.id == self.id && child.position == 0).then(|| Self {
+            placement: placement.clone(),
+            awaits_parent: true,
+            ..self.clone()
+        })
     }
 
     /// Whether the replica votes. A learner may have received only a part of the shard.
@@ -126,40 +155,66 @@ impl Recovery {
     /// If `ends` does not have a voter of every shard.
     #[must_use]
     pub fn plan(old: &Topology, own: &Member, ends: &[LogEnd], now: Now) -> Option<Self> {
-        assert!(ends.len() == old.shards.len() && ends.iter().all(LogEnd::is_voter));
+        assert!(ends.len() >= old.shards.len() && ends.iter().all(LogEnd::is_voter));
         if old.members.len() == 1 && ends.iter().all(LogEnd::is_only_member) {
             return None;
         }
         let topology = alone(old, own, ends);
-        let shards = u16::try_from(ends.len() - 1).expect("at most 4,095");
-        let epoch = ShardMap::even(shards).epoch;
-        let entry = |((shard, placed), end): ((u16, &ShardPlacement), &LogEnd)| {
-            // Every finalized cluster applies these rules, also in a shard that missed a later level.
-            let mut batch = BatchBuilder::with_rules(Rules::Three, now.unix_ms, epoch);
-            batch.push(&placed.reported.clone().into(), &[]);
-            if shard == SYSTEM.0 {
-                batch.push(&TopologyChange::initialize(topology.clone()).into(), &[]);
-            }
-            // A replica takes its members from the row, however many of them change.
-            let change = MemberChange::Promote(placed.reported.voters[0]);
-            let entry = LogEntry {
-                position: end.position + 1,
-                term: end.state.term,
-                kind: MEMBERSHIP_ENTRY,
-                payload: change.encode(batch.finish()),
-            };
-            let commit = entry.position;
-            (
-                entry,
-                HardState {
-                    commit,
-                    ..end.state
-                },
-            )
-        };
-        let entries = topology.numbered_shards().zip(ends).map(entry).collect();
+        let entries = (0..)
+            .zip(ends)
+            .map(|(shard, end)| entry(&topology, shard, end, now))
+            .collect();
         Some(Self { topology, entries })
     }
+
+    /// The entry for a child that was empty at the recovery, and has since got its parent's segments with the
+    /// former members.
+    pub fn of_child(
+        topology: &Topology,
+        shard: u16,
+        id: ReplicaId,
+        store: &impl ShardStore,
+        now: Now,
+    ) -> Option<(LogEntry, HardState)> {
+        let is_new = store.flushed() > 0 && store.last_position() == store.flushed();
+        if !is_new || !is_recovered(topology) || topology.split_stage() != Stage::Splitting {
+            return None;
+        }
+        let (end, reported) = (
+            LogEnd::read(id, store).ok()?,
+            &topology.shard(shard)?.reported,
+        );
+        let lacks_entry = reported.revision == end.placement.revision + 1
+            && reported.members().map(|it| it.replica).eq([id.0]);
+        lacks_entry.then(|| entry(topology, shard, &end, now))
+    }
+}
+
+/// The entry that gives a shard its placement in the recovered topology, and the hard state that commits it.
+fn entry(topology: &Topology, shard: u16, end: &LogEnd, now: Now) -> (LogEntry, HardState) {
+    let placed = &topology.shards[usize::from(shard)].reported;
+    // Every finalized cluster applies these rules, also in a shard that missed a later level.
+    let mut batch = BatchBuilder::with_rules(Rules::Three, now.unix_ms, end.epoch);
+    batch.push(&placed.clone().into(), &[]);
+    if shard == SYSTEM.0 {
+        batch.push(&TopologyChange::initialize(topology.clone()).into(), &[]);
+    }
+    // A replica takes its members from the row, however many of them change.
+    let change = MemberChange::Promote(placed.voters[0]);
+    let commit = end.position + 1;
+    let entry = LogEntry {
+        position: commit,
+        term: end.state.term,
+        kind: MEMBERSHIP_ENTRY,
+        payload: change.encode(batch.finish()),
+    };
+    (
+        entry,
+        HardState {
+            commit,
+            ..end.state
+        },
+    )
 }
 
 /// Whether a topology descends from a recovery.
@@ -188,6 +243,21 @@ fn alone(old: &Topology, own: &Member, ends: &[LogEnd]) -> Topology {
             topology_revision: placement_revision,
         },
     };
+    // A doubling that has begun is finished, and no further one follows.
+    let has_doubled = ends.len() > old.shards.len();
+    let is_splitting =
+        has_doubled || matches!(old.split_stage(), Stage::Splitting | Stage::Trimming);
+    let split = old.split.as_ref().map(|old| {
+        Box::new(SplitProgress {
+            target: u32::try_from(ends.len() - 1).expect("at most 4,095"),
+            attempt: old.attempt + REVISION_STEP,
+            ..old.next(if is_splitting {
+                Stage::Splitting
+            } else {
+                Stage::Ended
+            })
+        })
+    });
     Topology {
         revision: old.revision + REVISION_STEP,
         placement_revision,
@@ -199,5 +269,7 @@ fn alone(old: &Topology, own: &Member, ends: &[LogEnd]) -> Topology {
         removed,
         shards: ends.iter().map(shard).collect(),
         limits: old.limits,
+        doublings: old.doublings + u32::from(has_doubled),
+        split,
     }
 }

@@ -16,8 +16,10 @@ pub mod restore;
 pub(crate) mod run;
 
 pub mod settings;
+pub(crate) mod split;
 pub(crate) mod step;
 pub mod topology;
+pub mod trimming;
 pub mod walk;
 
 pub(crate) mod changes;

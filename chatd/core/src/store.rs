@@ -14,6 +14,7 @@ pub mod memory;
 pub use logstore_types::{
     entry::{HardState, LogEntry},
     erase::InboxFloors,
+    filter::KeyFilter,
     key::{BodyRef, Direction, Key, Row, Value, Write},
     run::{MergePlan, Run, RunId},
 };
@@ -201,6 +202,9 @@ pub trait ShardStore: RaftLog + ReadRows {
 
     /// Deletes the rows that inboxes had when these positions were frozen.
     fn hide_inboxes(&mut self, tombstones: InboxFloors);
+
+    /// Hides all rows that the filter does not keep.
+    fn show_only(&mut self, filter: KeyFilter);
 
     /// Bytes applied since the last freeze.
     fn unflushed_bytes(&self) -> u64;

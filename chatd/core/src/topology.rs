@@ -9,9 +9,12 @@ mod moves;
 pub mod placement;
 pub mod planner;
 pub mod registry;
+pub mod split;
 
 use placement::{PlacedReplica, Placement};
 use registry::RegisteredNode;
+
+use crate::placement::map::ShardMap;
 
 pub use moves::{Move, MoveStep};
 
@@ -41,6 +44,12 @@ pub struct Topology {
     /// The limits on moves. Without them the defaults apply.
     #[prost(message, optional, tag = "7")]
     pub limits: Option<MoveLimits>,
+    /// How often the shards have doubled since their count was first chosen.
+    #[prost(uint32, tag = "8")]
+    pub doublings: u32,
+    /// The running or the last split.
+    #[prost(message, optional, boxed, tag = "9")]
+    pub split: Option<Box<split::SplitProgress>>,
 }
 
 /// A member of the cluster.
@@ -149,6 +158,36 @@ impl Topology {
             shards: placements.into_iter().map(shard).collect(),
             ..Self::default()
         }
+    }
+
+    /// The shard map.
+    #[must_use]
+    pub fn map(&self) -> ShardMap {
+        let count = u16::try_from(self.shards.len().saturating_sub(1))
+            .expect("a map has at most 4,095 shards");
+        ShardMap::new(count.max(1), self.doublings)
+    }
+
+    /// The running or the last split. It has ended if there has been none.
+    #[must_use]
+    pub fn split_progress(&self) -> split::SplitProgress {
+        self.split.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// The stage of the split.
+    #[must_use]
+    pub fn split_stage(&self) -> split::Stage {
+        self.split
+            .as_ref()
+            .map_or(split::Stage::Ended, |it| it.stage())
+    }
+
+    /// Whether a shard's child may still lack a quorum. The shard's replicas must then apply their Split themselves,
+    /// so they neither move nor skip it through a snapshot.
+    #[must_use]
+    pub fn awaits_child_of(&self, shard: u16) -> bool {
+        self.split_stage() == split::Stage::Splitting
+            && (1..=self.map().count() / 2).contains(&shard)
     }
 
     /// The member that has this node id.

@@ -9,10 +9,11 @@ use chatd_core::{host::ShardPosition, peer::ToNode};
 use logstore::{
     flush::{FlushError, FlushJob},
     retire::Remains,
+    snapshot::LinkJob,
 };
 
 use crate::{
-    message::{ToLog, ToWorker},
+    message::{ForkStep, ToLog, ToWorker},
     repair::DiskJob,
     segments::{Copying, Writing, Written},
 };
@@ -95,6 +96,26 @@ impl Flusher {
             }
             Err(error) => out.push(FromFlusher::Failed(error.to_string())),
         }
+    }
+
+    /// Gives a child its parent's segments.
+    pub fn link(child: ShardId, job: LinkJob, out: &mut Vec<FromFlusher>) {
+        let arrived = match job.run() {
+            Ok(arrived) => Some(Box::new(arrived)),
+            Err(FlushError::DiskFull { .. }) => {
+                out.push(FromFlusher::Log(ToLog::ReleaseBallast));
+                None
+            }
+            Err(error) => {
+                return out.push(FromFlusher::Failed(format!(
+                    "shard {child} cannot take its parent's segments: {error}"
+                )));
+            }
+        };
+        out.push(FromFlusher::Worker(
+            child,
+            ToWorker::Fork(child, Box::new(ForkStep::Linked(arrived))),
+        ));
     }
 
     /// Deletes the files of a retired replica.

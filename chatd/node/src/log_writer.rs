@@ -214,6 +214,9 @@ impl LogWriter {
                     self.log.begin_purge();
                 }
             }
+            ToLog::Fork(shard, step) => {
+                out.push(FromLog::Worker(shard, ToWorker::Fork(shard, step)))
+            }
             ToLog::Stop => return true,
         }
         false

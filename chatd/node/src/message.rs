@@ -13,6 +13,7 @@ use logstore::{
     replicas::ReplicaKey,
     retire::Remains,
     shard::Retired,
+    snapshot::{Arrived, LinkJob, Snapshot},
 };
 
 use crate::{
@@ -47,6 +48,8 @@ pub enum ToWorker {
     Created(ReplicaKey),
     /// From the WAL writer: the retirement of this replica is durable.
     Retired(ReplicaKey),
+    /// A step in handing a parent's segments to its child. The shard is the one on this worker.
+    Fork(ShardId, Box<ForkStep>),
     /// The node is shutting down, so no new work may begin.
     Finish,
 }
@@ -61,6 +64,25 @@ impl ToWorker {
             _ => 0,
         }
     }
+}
+
+/// The steps by which a child gets its parent's segments. The two may be on different workers.
+pub enum ForkStep {
+    /// To the child: the parent has flushed everything before its Split.
+    Offered(Fork),
+    /// To the child, from the flusher: the hard links are durable, or the disk was full.
+    Linked(Option<Box<Arrived>>),
+    /// To the parent: it may apply its Split to this epoch.
+    Released(u32),
+}
+
+/// A parent's state before its Split.
+pub struct Fork {
+    pub(crate) parent: ShardId,
+    pub(crate) epoch: u32,
+    pub(crate) snapshot: Snapshot,
+    /// Whether the parent leads here. The child then campaigns at once.
+    pub(crate) leads: bool,
 }
 
 /// A message to the WAL writer.
@@ -95,6 +117,8 @@ pub enum ToLog {
     Purge(u64),
     /// A file was made, or not.
     Prepared(Prepared),
+    /// Passes this on to the shard's worker, because workers have no reliable queues between them.
+    Fork(ShardId, Box<ForkStep>),
     /// Sync and end.
     Stop,
 }
@@ -123,6 +147,8 @@ pub enum ToFlusher {
     Copy(Copying),
     /// Write a piece that has come from one.
     Write(Writing),
+    /// Hard-links a parent's segments for this child.
+    Link(ShardId, Box<LinkJob>),
     /// A job of the scrub or of a repair. A worker has one under way at most.
     Repair(Box<DiskJob>),
 }
@@ -132,7 +158,7 @@ impl ToFlusher {
     /// flush.
     #[must_use]
     pub const fn is_transfer(&self) -> bool {
-        matches!(self, Self::Copy(_) | Self::Write(_))
+        matches!(self, Self::Copy(_) | Self::Write(_) | Self::Link(..))
     }
 }
 

@@ -53,16 +53,16 @@ impl Queues {
             sessions: SESSION_EVENTS,
             shards: SHARD_EVENTS,
             // Commits and merges that are done, reads that are warm, and of each shard one flush, which is entered, to
-            // be tried again, or impossible, and a piece of what arrives.
+            // be tried again, or impossible, a piece of what arrives, and a step of its split.
             worker: SHARD_EVENTS
                 + COMMITS_IN_FLIGHT
                 + MERGES_IN_FLIGHT
                 + MAX_WARMING
-                + 2 * of_worker
+                + 3 * of_worker
                 + OTHERS,
             // Commits; of each shard the segments of a flush, what it gave free, and that it is stuck or
-            // has no leader, and its creation or retirement; files that are prepared.
-            log: workers * COMMITS_IN_FLIGHT + 5 * shards + 8,
+            // has no leader, its creation or retirement, and a step of its split; files that are prepared.
+            log: workers * COMMITS_IN_FLIGHT + 6 * shards + 8,
             // A flush, a memtable to free, what was owed after a loss, and a piece for and from others; of
             // each worker a job of the scrub or of a repair.
             flusher: 4 * shards + PIECES + workers,
@@ -99,6 +99,7 @@ impl Queues {
             | ToWorker::Merge(..)
             | ToWorker::Topology(_)
             | ToWorker::Created(_)
+            | ToWorker::Fork(..)
             | ToWorker::Retired(_)
             | ToWorker::Finish => true,
         }

@@ -3,9 +3,13 @@
 //! The caller stores the new topology first, and then [commits](Survivor::commit) the recovery. After a
 //! crash in between, the node links with no former member, and a second run completes the work.
 
-use std::{io, sync::Arc};
+use std::{collections::BTreeMap, io, sync::Arc};
 
-use chatd_core::recovery::{LogEnd, Recovery};
+use chat_proto::ids::ShardId;
+use chatd_core::{
+    placement::map::ShardMap,
+    recovery::{LogEnd, Recovery},
+};
 use logstore::{
     engine::{Append, Log, LogError},
     loss,
@@ -57,7 +61,7 @@ impl Survivor {
         if let Some(down) = opened.down.first() {
             return Err(RecoveryError::Corrupt(down.shard, down.reason.clone()));
         }
-        let (mut keys, mut ends) = (Vec::new(), Vec::new());
+        let mut found = BTreeMap::new();
         for (identity, shard) in opened.shards {
             let key = shard.key();
             let corrupt = |why: String| RecoveryError::Corrupt(key.shard, why);
@@ -66,13 +70,25 @@ impl Survivor {
             }
             let store = RaftStore::new(shard, identity.voters, Hooks::NONE.applies);
             let end = LogEnd::read(identity.id, &store).map_err(|it| corrupt(it.to_string()))?;
-            if end.is_voter() {
-                keys.push(key);
-                ends.push(end);
-            }
+            found.insert(key.shard, (key, end));
         }
-        let is_missing = |shard: &u16| keys.binary_search_by_key(shard, |it| it.shard).is_err();
-        let missing: Vec<_> = (0..=config.shards).filter(is_missing).collect();
+        let mut map = ShardMap::new(config.shards, config.doublings);
+        if found.values().any(|(_, end)| end.epoch > map.epoch) {
+            map = map.doubled();
+        }
+        let voter = |shard: u16| {
+            let (key, end) = found.get(&shard)?;
+            let parent = map
+                .lineage(ShardId(shard))
+                .nth(1)
+                .filter(|_| shard > map.count() / 2);
+            let forked = parent.and_then(|it| found.get(&it.0)?.1.forked(end, map.epoch));
+            Some((*key, forked.unwrap_or_else(|| end.clone()))).filter(|(_, end)| end.is_voter())
+        };
+        let (keys, ends) = (0..=map.count()).filter_map(voter).unzip();
+        let missing: Vec<_> = (0..=map.count())
+            .filter(|shard| voter(*shard).is_none())
+            .collect();
         if !missing.is_empty() {
             return Err(RecoveryError::Missing(missing));
         }
@@ -91,6 +107,9 @@ impl Survivor {
             loss::note(&*self.storage, key.shard)?;
         }
         for (&key, (entry, state)) in self.keys.iter().zip(&recovery.entries) {
+            if self.ends[usize::from(key.shard)].awaits_parent {
+                continue;
+            }
             let (entries, state) = (vec![entry.clone()], *state);
             let appends = [
                 Append::Entries { key, entries },

@@ -11,7 +11,10 @@ use chatd_core::{
     message::Now,
     placement::map::{SYSTEM, ShardMap},
     shard::settings,
-    topology::placement::{PlacedReplica, Placement},
+    topology::{
+        placement::{PlacedReplica, Placement},
+        split::MAX_SPLIT_SHARDS,
+    },
 };
 use logstore::{
     cache::BlockCache,
@@ -55,8 +58,11 @@ pub struct Config {
     pub maps: MapLimits,
     /// How many workers share the shards.
     pub workers: usize,
-    /// How many ranges the map has: taken at the first start only.
+    /// How many ranges the map has. A member takes it from its cached topology, and a standalone node uses it at
+    /// the first start only.
     pub shards: u16,
+    /// How often a member's shards have doubled, by the same topology.
+    pub doublings: u32,
     /// What each host is told; `map` and `entry_bytes` follow from what the directory holds, and
     /// `hosts`, `held_bytes` and `memory` from `workers`.
     pub host: HostSettings,
@@ -211,9 +217,17 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
     let snapshot_bytes = config.host.max_memory_bytes / 16;
     let limits = ReceiveLimits::new(config.engine.resume_free_bytes, snapshot_bytes);
     let count = config.workers.max(1);
+    // A member's shards can double while it runs.
+    let most_shards = config
+        .initial_voters
+        .as_ref()
+        .map_or(0, |_| MAX_SPLIT_SHARDS)
+        .max(map.count());
     let all_shards = || [SYSTEM].into_iter().chain(map.shards());
     let worker = |index| {
-        let own = all_shards().filter(|shard| worker_of(*shard, count) == index);
+        let own = (0..=most_shards)
+            .map(ShardId)
+            .filter(|shard| worker_of(*shard, count) == index);
         let files = Arc::clone(&files);
         let replicas = ReplicaSet::new(
             config.host.node,
@@ -272,7 +286,7 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
         worker.host_mut().step(now, ToHost::DiskFull(disk_full));
     }
     Ok(Node {
-        queues: Queues::new(count, map.len_with_system()),
+        queues: Queues::new(count, usize::from(most_shards) + 1),
         map,
         workers,
         log: LogWriter::new(log, wal_space, stuck, entry_bytes, disk_full),
@@ -296,6 +310,9 @@ fn unopened(config: &Config, log: &Log, key: ReplicaKey) -> Unopened {
         key,
         id: identity.map(|identity| identity.id),
         needs_rebuild: config.panicked.iter().all(|it| it.shard != key.shard),
+        is_unused: log
+            .replica(key)
+            .is_some_and(|it| it.hard_state.term == 0 && it.flushed.0 == 0),
     }
 }
 
@@ -350,10 +367,10 @@ pub(crate) fn open_directory(config: &Config) -> Result<Opened, OpenError> {
         Some(_) => config.shards,
         None => known.copied().max().unwrap_or(config.shards),
     };
-    let map = Arc::new(ShardMap::even(highest));
+
     // The data may have more shards than the settings of its first start say now.
     let largest = largest_entry_bytes(&config.host.limits);
-    wal_space::check(&config.engine, largest, map.len() + 1)?;
+    wal_space::check(&config.engine, largest, usize::from(highest) + 1)?;
     let mut stuck: Vec<_> = damaged.iter().map(|damaged| damaged.key).collect();
     let found = replicas
         .values()
@@ -367,9 +384,23 @@ pub(crate) fn open_directory(config: &Config) -> Result<Opened, OpenError> {
     stuck.extend(take_panicked(config, &mut replicas, &mut down));
     let files = segment_files(config)?;
     let shards = open_shards(config, replicas, &files, &mut down, &mut stuck)?;
+    down.retain(|it| it.shard <= highest);
+    // A standalone node has doubled shards if it was restored from a cluster's backup.
+    let stored = |(_, shard): &(_, Shard)| {
+        Some(
+            settings::current(&Rows::new(shard.rows()))
+                .ok()??
+                .map()
+                .doublings(),
+        )
+    };
+    let doublings = match config.initial_voters {
+        Some(_) => config.doublings,
+        None => shards.iter().find_map(stored).unwrap_or(0),
+    };
     Ok(Opened {
         log,
-        map,
+        map: Arc::new(ShardMap::new(highest, doublings)),
         shards,
         files,
         stuck,

@@ -167,6 +167,10 @@ impl ShardStore for RaftStore {
         self.shard.hide_inboxes(tombstones);
     }
 
+    fn show_only(&mut self, filter: chatd_core::store::KeyFilter) {
+        self.shard.show_only(filter);
+    }
+
     fn unflushed_bytes(&self) -> u64 {
         self.shard.memtable_bytes()
     }

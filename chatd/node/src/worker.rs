@@ -34,6 +34,8 @@ mod repair;
 mod replica_set;
 mod replicas;
 mod snapshots;
+mod split_state;
+mod splits;
 mod state;
 mod truncation;
 
@@ -63,6 +65,13 @@ impl Worker {
     ) -> Result<(), HostError> {
         let id = ShardId(shard.key().shard);
         let replica = identity.id;
+        if id.0 > self.host.map().count()
+            && shard.flushed() == 0
+            && shard.log().hard_state().term == 0
+        {
+            self.own_unopened(Unopened::child(shard.key(), replica));
+            return Ok(());
+        }
         if shard.log().first_position() <= shard.flushed() {
             self.kept.insert(id);
         }
@@ -141,6 +150,7 @@ impl Worker {
             self.repairs.deadline_ms(),
             self.replicas.check_ms,
             self.incoming.deadline_ms(),
+            self.splits.due_ms,
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -148,6 +158,9 @@ impl Worker {
     /// Handles one message.
     pub fn take(&mut self, now: Now, to: ToWorker, out: &mut Vec<FromWorker>) {
         match to {
+            ToWorker::Host(ToHost::Peer { shard, .. }) | ToWorker::Segments(_, shard, _)
+                if self.splits.expected.contains_key(&shard) => {}
+            ToWorker::Fork(shard, step) => self.take_fork_step(now.mono_ms, shard, *step),
             ToWorker::Host(event) => {
                 if let ToHost::FlushWanted { shard } = event {
                     if self.kept.contains(&shard) {
@@ -202,7 +215,7 @@ impl Worker {
             }
             ToWorker::FlushBlocked(shard, error) => self.flush_blocked(now, shard, &error, out),
             ToWorker::Repair(shard, done) => self.repairs.job_done(now.mono_ms, shard, *done),
-            ToWorker::Topology(topology) => self.adopt_topology(&topology),
+            ToWorker::Topology(topology) => self.adopt_topology(now, &topology, out),
             ToWorker::Created(key) => self.created(now, key, out),
             ToWorker::Retired(key) => self.retired(key, out),
             ToWorker::Finish => self.host.finish(),
@@ -230,6 +243,7 @@ impl Worker {
         self.follow_topology(now, out);
         let topology = self.host.take_topology();
         out.extend(topology.map(|topology| FromWorker::Topology(topology.into())));
+        self.step_split(now, out);
         self.admit_arrived();
         self.step_repairs(now, out);
         self.start_merge(now.mono_ms, out);
@@ -279,6 +293,9 @@ impl Worker {
                 Effect::Led { shard, term } => out.push(FromWorker::Led(shard, term)),
                 Effect::Behind { shard, node } => self.ship(now.mono_ms, shard, node, out),
                 Effect::Flush { shard, .. } => self.flush(shard, out),
+                Effect::Fork { shard, child } => {
+                    self.splits.parents.insert(shard, child);
+                }
                 Effect::MergePlanned { shard } => self.merges.changed(shard),
                 Effect::DryRun { shard, request } => {
                     self.merges.dry_runs.insert(shard, request);

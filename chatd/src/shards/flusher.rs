@@ -84,6 +84,7 @@ impl FlushThread {
             Some(ToFlusher::Renewed(shard)) => self.renewed(shard),
             Some(ToFlusher::Copy(copying)) => Flusher::copy(copying, &mut self.outputs),
             Some(ToFlusher::Write(writing)) => Flusher::write(writing, &mut self.outputs),
+            Some(ToFlusher::Link(child, job)) => Flusher::link(child, *job, &mut self.outputs),
             Some(ToFlusher::Repair(job)) => self.flusher.repair(*job, &mut self.outputs),
             Some(ToFlusher::Flush(_)) | None => {}
         }

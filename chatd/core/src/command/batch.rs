@@ -145,7 +145,7 @@ impl BatchBuilder {
     }
 }
 
-/// Whether an entry holds nothing but a Flush, a Merge or an Expire.
+/// Whether an entry holds nothing but a flush, a Merge or an Expire.
 pub(crate) fn frees_space(payload: &[u8]) -> bool {
     let Some(&[0, 0, 0, 1, kind]) = payload.get(BATCH_HEADER_BYTES - 4..=BATCH_HEADER_BYTES) else {
         return false;

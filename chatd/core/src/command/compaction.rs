@@ -32,6 +32,9 @@ pub struct Merge {
     /// If this is not 0, the merge removes what was erased or deleted up to this run's position.
     #[prost(uint64, tag = "60")]
     pub rewrite_through: u64,
+    /// The inputs are the oldest runs that still hold the other half of a split shard.
+    #[prost(bool, tag = "80")]
+    pub trims: bool,
 }
 
 /// Raises the shard's retention floor.

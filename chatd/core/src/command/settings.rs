@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use super::subscription::Subscription;
 use crate::{
+    command::split::{Phase, SplitOrder},
     level::Level,
+    placement::map::ShardMap,
     topology::{placement::Placement, registry::Registry},
 };
 
@@ -41,13 +43,13 @@ pub struct Bootstrap {
 /// `step` finds them in its own log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Settings {
-    /// Orders changes of the generation and the shard map.
+    /// Orders changes of the generation.
     #[prost(uint64, tag = "1")]
     pub version: u64,
     /// The cluster's generation.
     #[prost(uint32, tag = "2")]
     pub generation: u32,
-    /// The epoch of the shard map.
+    /// The epoch of the shard map. Only a Split in the shard's own log changes the map.
     #[prost(uint32, tag = "3")]
     pub epoch: u32,
     /// How many ranges the map has.
@@ -106,6 +108,9 @@ pub struct Settings {
     /// reads its app's policy only if that bit is set. Each shard sets the bits when it gets a policy.
     #[prost(fixed64, tag = "70")]
     pub restricted_apps: u64,
+    /// The last order that has sealed or unsealed this shard. Like the map, it never comes from another shard.
+    #[prost(message, optional, boxed, tag = "80")]
+    pub seal: Option<Box<SplitOrder>>,
 }
 
 /// An administrator's change of the settings. A field that is `None` keeps its value.
@@ -138,6 +143,23 @@ impl Settings {
         Level(self.level)
     }
 
+    /// The shard map.
+    #[must_use]
+    pub fn map(&self) -> ShardMap {
+        ShardMap::new(
+            u16::try_from(self.shards).unwrap_or(u16::MAX),
+            self.epoch.saturating_sub(1),
+        )
+    }
+
+    /// Whether the shard refuses all writes until it splits.
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
+        self.seal
+            .as_ref()
+            .is_some_and(|it| it.phase() == Phase::Seal)
+    }
+
     pub(crate) const fn is_retention_paused(&self) -> bool {
         (self.retention_age_ms | self.retention_bytes) & RETENTION_PAUSED != 0
     }
@@ -164,6 +186,9 @@ impl Settings {
             self
         };
         let merged = Self {
+            epoch: self.epoch,
+            shards: self.shards,
+            seal: self.seal.clone(),
             level: self.level.max(new.level),
             restricted_apps: self.restricted_apps | new.restricted_apps,
             backup_begun: self.backup_begun.max(new.backup_begun),

@@ -7,7 +7,10 @@ use crate::{
     command::compaction::Merge,
     plant::is_planted,
     rows::erasure::{self, State},
-    shard::compaction::{self, Progress},
+    shard::{
+        compaction::{self, Progress},
+        trimming::{self, OwnKeys, Trimming},
+    },
     store::{MergePlan, ReadRows, Run, RunId, Unreadable},
 };
 
@@ -30,6 +33,10 @@ pub struct Pending {
     pub is_format_2: bool,
     /// Whether the later parts of a long output are larger.
     pub has_large_parts: bool,
+    /// The merge drops the rows of all other keys.
+    pub keeps: Option<OwnKeys>,
+    /// The epoch of the shard's last split before the plan, or 0.
+    pub epoch: u32,
 }
 
 impl Pending {
@@ -47,6 +54,8 @@ pub(crate) struct Hold {
     pub(super) through: u64,
     /// Purges wait too, unless the disk is full: then the backup fails instead of the writes.
     pub(super) delays_purges: bool,
+    /// Trimming waits while other shards still split, because their writes are paused.
+    pub(crate) delays_trimming: bool,
 }
 
 impl Hold {
@@ -54,6 +63,7 @@ impl Hold {
         Self {
             through,
             delays_purges: !is_disk_full,
+            delays_trimming: false,
         }
     }
 
@@ -79,6 +89,7 @@ pub(super) enum Skips {
 pub struct Layout {
     pub(super) progress: Progress,
     pub(super) erasure: State,
+    pub(super) trimming: Trimming,
     pub(super) flushed: u64,
     pub(super) hold: Hold,
     pub(super) skips: Skips,
@@ -97,6 +108,7 @@ impl Layout {
         let mut layout = Self {
             progress: compaction::progress(rows)?,
             erasure: erasure::load_state(rows)?,
+            trimming: trimming::load(rows)?,
             flushed,
             hold: Hold::default(),
             skips: Skips::None,
@@ -107,12 +119,40 @@ impl Layout {
         };
         layout.apply_plans(rows)?;
         layout.order_rewrites();
+        layout.order_trimming();
         Ok(layout)
     }
 
     /// The same layout, in which the next step respects a backup.
     pub(crate) fn holding(self, hold: Hold) -> Self {
         Self { hold, ..self }
+    }
+
+    /// Holds back a trimming merge behind the plans from before its split. Those keep a tombstone of the other half
+    /// only if an older run has the row, so their outputs would depend on the order of execution.
+    fn order_trimming(&mut self) {
+        let oldest = self.pending.iter().map(|it| it.epoch).min().unwrap_or(0);
+        let must_wait = |it: &Pending| it.keeps.is_some() && it.epoch > oldest;
+        let delays_purge = self
+            .pending
+            .iter()
+            .any(|it| must_wait(it) && it.frees_space);
+        for pending in &mut self.pending {
+            pending.is_ready &= !must_wait(pending);
+            pending.frees_space |= delays_purge && pending.epoch == oldest;
+        }
+    }
+
+    /// The epoch of the shard's map, once this replica's runs hold only the keys that it owns there.
+    #[must_use]
+    pub fn trimmed_epoch(&self) -> Option<u32> {
+        let is_trimmed = self.flushed >= self.trimming.split_at
+            && !self
+                .planned
+                .iter()
+                .any(|run| self.trimming.needs(run.id.position))
+            && self.pending.iter().all(|it| it.keeps.is_none());
+        is_trimmed.then_some(self.trimming.epoch.max(1))
     }
 
     /// Works from the newest run to the oldest, because a plan's later inputs may be the outputs
@@ -147,6 +187,8 @@ impl Layout {
                     rewrite_through: stored.rewrite_through,
                     is_format_2: stored.is_format_2,
                     has_large_parts: stored.has_large_parts,
+                    keeps: stored.keeps,
+                    epoch: stored.epoch,
                 });
                 self.planned.splice(start.., [output]);
                 first = id;

@@ -135,7 +135,11 @@ impl Layout {
             return start..start;
         }
         let by_age = retention.age_ms.map(|age| self.end_by_age(age, now_ms));
-        let by_size = retention.bytes.map(|limit| self.end_by_size(limit));
+        // Until they are trimmed, the runs hold the sibling's messages too.
+        let shards = if self.trimmed_epoch().is_some() { 1 } else { 2 };
+        let by_size = retention
+            .bytes
+            .map(|limit| self.end_by_size(limit.saturating_mul(shards)));
         start..by_age.max(by_size).unwrap_or(start)
     }
 

@@ -105,17 +105,23 @@ impl Layout {
             let next = next.unwrap_or(through).min(through);
             runs = &runs[runs.partition_point(|run| run.id.position < next)..];
         }
-        let has_expired = |position| position <= self.progress.expired_through;
-        let side = runs
-            .chunk_by(|a, b| has_expired(a.id.position) == has_expired(b.id.position))
-            .next()?;
-        let last = side.iter().position(|run| run.id.level < LAST_LEVEL);
-        let inputs = &side[..=last.unwrap_or(0)];
+        let inputs = self.first_alone(runs)?;
         Some(Merge {
             number: self.progress.number + 1,
             inputs: inputs.iter().map(|run| run.id.into()).collect(),
             rewrite_through: through.max(inputs.last()?.id.position),
+            trims: false,
         })
+    }
+
+    /// The inputs that rewrite the first of these runs. One at the last level takes newer ones along.
+    pub(super) fn first_alone<'a>(&self, runs: &'a [Run]) -> Option<&'a [Run]> {
+        let has_expired = |run: &Run| run.id.position <= self.progress.expired_through;
+        let side = runs
+            .chunk_by(|a, b| has_expired(a) == has_expired(b))
+            .next()?;
+        let last = side.iter().position(|run| run.id.level < LAST_LEVEL);
+        Some(&side[..=last.unwrap_or(0)])
     }
 
     /// Whether a merge would join the round's last run, which is always rewritten, with runs that may be clean.
@@ -138,6 +144,8 @@ impl Layout {
     pub fn has_rewritten(&self, round: u64) -> bool {
         let erasure = &self.erasure;
         erasure.round >= round
+// The other half may hold texts that the sibling has deleted since the split.
+&& self.trimmed_epoch().is_some()
             && !erasure.rewrites_next_flush
             && !erasure.has_unplanned_rewrites()
             && self.flushed >= self.rewritten_through()
@@ -149,7 +157,10 @@ impl Layout {
     #[must_use]
     pub fn is_left_over(&self, position: u64, level: u8) -> bool {
         let mut runs = self.stored.iter().map(|run| run.id);
-        position <= self.rewritten_through()
+        position
+            <= self
+                .rewritten_through()
+                .max(self.trimming.split_at.saturating_sub(1))
             && !runs.any(|run| run.position == position && run.level <= level)
     }
 }

@@ -53,6 +53,7 @@ impl Layout {
                 number,
                 inputs,
                 rewrite_through: 0,
+                trims: false,
             }
         };
         // A purge has a fixed cost, so a leader that is behind lets the next one grow. Only the age
@@ -73,11 +74,38 @@ impl Layout {
         if let Some(expire) = self.expire(enforced, steady_ms) {
             return Some(Step::Expire(expire));
         }
+        if let Some(step) = self.trimming_step() {
+            return Some(step);
+        }
         if let Some(window) = self.ordinary_merge(limits, retention) {
             return Some(Step::Merge(merge(window)));
         }
         let awaits_flush = self.flushed < self.progress.expired_at;
         (awaits_flush || self.needs_dating(retention, clock_ms)).then_some(Step::Flush)
+    }
+
+    /// Trims one run at a time, so that retention keeps its granularity. It waits for a backup even on a full
+    /// disk, because it frees nothing while the sibling shares the files.
+    fn trimming_step(&self) -> Option<Step> {
+        if self.hold.delays_trimming {
+            return None;
+        }
+        if self.flushed < self.trimming.split_at {
+            return Some(Step::Flush);
+        }
+        let next = self
+            .planned
+            .iter()
+            .position(|run| self.trimming.needs(run.id.position))?;
+        let inputs = self.first_alone(&self.planned[next..])?;
+        (inputs[0].id.position > self.hold.through).then(|| {
+            Step::Merge(Merge {
+                number: self.progress.number + 1,
+                inputs: inputs.iter().map(|run| run.id.into()).collect(),
+                rewrite_through: 0,
+                trims: true,
+            })
+        })
     }
 
     /// The oldest runs that still hold hidden rows. Earlier survivors join them up to a bound,

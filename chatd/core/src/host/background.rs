@@ -9,12 +9,18 @@ use crate::store::{ShardStore, Unreadable};
 impl<S: ShardStore> Leading<'_, S> {
     /// Does what a leader can do now.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
+        self.propose_split(shared);
+        if !self.state.has_map(&shared.settings.map) {
+            self.propose(shared);
+            return Ok(());
+        }
         if !shared.finishing {
             self.resume_after_cut(shared);
             self.on_time(shared)?;
             self.plan_compaction(shared)?;
         }
         self.advance_move(shared)?;
+        self.advance_split(shared)?;
         self.propose(shared);
         self.read_confirmed(shared);
         Ok(())

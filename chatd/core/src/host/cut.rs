@@ -17,6 +17,7 @@ use crate::{
     message::ShardPayload,
     shard::backup,
     store::{ShardStore, Unreadable},
+    topology::split::Stage,
 };
 
 /// The most messages that wait for a cut. Further ones are dropped, and their sources resend them.
@@ -94,13 +95,14 @@ impl<S: ShardStore> Leading<'_, S> {
     /// The runs that compaction must leave alone. A change makes the planner look again.
     pub(super) fn compaction_hold(&mut self, shared: &Shared) -> Hold {
         let applied = self.leader.cut.applied;
-        let hold = if self.wanted_cut().is_some() {
+        let mut hold = if self.wanted_cut().is_some() {
             Hold::new(u64::MAX, shared.disk_full)
         } else if applied.number > self.backup_ended() {
             Hold::new(applied.position, shared.disk_full)
         } else {
             Hold::default()
         };
+        hold.delays_trimming = shared.split_stage() == Stage::Splitting;
         if std::mem::replace(&mut self.leader.cut.hold, hold) != hold {
             self.state.layout_version += 1;
         }

@@ -29,6 +29,7 @@ use crate::{
     command::settings::Settings,
     delivery::Delivery,
     features::leader::Features,
+    host::split::state::SplitState,
     message::{Now, ToSession},
     store::{ShardStore, Unreadable},
 };
@@ -56,6 +57,7 @@ pub(crate) struct Leader {
     pub(super) planner: Planner,
     pub(super) wal_full: WalStall,
     pub(super) moves: Moves,
+    pub(super) split: SplitState,
     pub(super) throttle: Throttle,
 }
 
@@ -107,6 +109,7 @@ impl Leader {
             self.features.due_ms(),
             self.planner.due_ms(),
             self.moves.due_ms(),
+            self.split.due_ms,
         ]
         .into_iter()
         .flatten()
@@ -191,6 +194,21 @@ impl<S: ShardStore> Leading<'_, S> {
                 shared,
             },
         )
+    }
+
+    /// Whether the shard is sealed for a doubling, or has proposed that.
+    pub(super) fn is_sealed(&self) -> bool {
+        self.state.applied < self.leader.split.seal_at
+            || self
+                .state
+                .settings
+                .as_ref()
+                .is_some_and(Settings::is_sealed)
+    }
+
+    /// Whether a doubling has paused the writes of sessions. Those wait and retry as they do without a leader.
+    pub(super) fn is_paused(&self, shared: &Shared) -> bool {
+        shared.now.mono_ms < self.leader.split.paused_until_ms || self.is_sealed()
     }
 
     /// Records that a request was refused for lack of WAL space.

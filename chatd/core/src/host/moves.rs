@@ -99,7 +99,11 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.leader.moves.next_report_ms = now_ms + REPORT_INTERVAL_MS;
                 shared.send_to_shard(self.state.id, SYSTEM, ShardPayload::Placed(row));
             }
-        } else if row.revision == reported && topology.placement_revision >= row.topology_revision {
+        } else if row.revision == reported
+            && topology.placement_revision >= row.topology_revision
+            && !self.is_paused(shared)
+            && !topology.awaits_child_of(self.state.id.0)
+        {
             self.state.replica.contact_new_learners();
             self.take_step(shared, topology, &placed.desired, &row);
         }

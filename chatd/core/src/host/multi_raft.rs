@@ -7,5 +7,6 @@ pub(super) mod leadership_transfer;
 mod prefetch;
 pub(super) mod replica_state;
 pub(super) mod shard;
+mod status;
 pub(super) mod ticks;
 pub(super) mod timers;

@@ -70,6 +70,16 @@ impl OutboxState {
         self.outgoing.depth()
     }
 
+    /// Whether other shards have applied all entries and marks.
+    pub(super) fn is_drained(&self) -> bool {
+        self.depth().0 == 0 && self.relay.is_drained()
+    }
+
+    /// Makes [`Self::is_drained`] learn the number of pending marks soon.
+    pub(super) fn count_marks(&mut self, now_ms: u64) {
+        self.relay.scan_if_unknown(now_ms);
+    }
+
     /// The memory of the streams.
     pub(super) fn bytes(&self) -> usize {
         self.outgoing.bytes() + self.incoming.bytes() + self.relay.bytes()

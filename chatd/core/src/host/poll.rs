@@ -75,7 +75,7 @@ impl<S: ShardStore> Host<S> {
     /// Serves the reads that ReadIndex has confirmed and the fair queue releases.
     fn serve_confirmed(&mut self) {
         while let Some(to) = self.shared.confirmed_reads.next(self.shared.now.mono_ms) {
-            if !self.leads(to.shard) {
+            if !self.leads(to.shard) || !self.has_epoch(to.shard, to.epoch) {
                 self.shared.not_led(to.shard, &to.request);
                 continue;
             }

@@ -60,6 +60,10 @@ impl<S: ShardStore> Leading<'_, S> {
                 ..
             } => {
                 self.seen(shared, session, conversation, seen);
+                // A Split drops the collected marks, and a session repeats only those from shortly before a redirect.
+                if self.is_paused(shared) {
+                    shared.tell(session, ToSession::NotLed(self.state.id));
+                }
             }
             Request::Credit {
                 session, events, ..
@@ -184,6 +188,21 @@ impl<S: ShardStore> Leading<'_, S> {
             ShardPayload::Settings(settings) => self.receive_settings(shared, settings),
             ShardPayload::Placed(placement) => self.placement_reported(from, placement),
             ShardPayload::Rebuild(replica) => self.rebuild_wanted(replica),
+            ShardPayload::SplitOrder(order) => {
+                let taken = self.take_order(shared, order);
+                self.stop_unless(taken);
+            }
+            ShardPayload::SplitReport(report) => {
+                self.leader
+                    .split
+                    .coordinator()
+                    .shard_reported(shared.now.mono_ms, from, report)
+            }
+            ShardPayload::ReplicaReady { attempt, replica } => self
+                .leader
+                .split
+                .coordinator()
+                .replica_reported(shared.now.mono_ms, from, attempt, replica),
             ShardPayload::FlushWanted => self.leader.flush.want(&self.state.flushes),
             ShardPayload::Outbox(items) => {
                 let arrived = self.outbox_arrives(shared, from, items);

@@ -24,7 +24,7 @@ use crate::{
     pace::Pace,
     request::{Description, Request},
     service::Reply,
-    topology::Topology,
+    topology::{Topology, split::Stage},
 };
 
 /// The most RECEIPTs per second for the subscribers of groups.
@@ -125,6 +125,13 @@ impl Shared {
             counters: Counters::default(),
             effects: Vec::new(),
         }
+    }
+
+    /// The stage of the split in the node's cached topology.
+    pub(super) fn split_stage(&self) -> Stage {
+        self.topology
+            .as_ref()
+            .map_or(Stage::Ended, |it| it.split_stage())
     }
 
     /// Takes the backlog report of the links.
@@ -236,7 +243,13 @@ impl Shared {
     }
 
     pub(crate) fn send_to_shard(&mut self, from: ShardId, to: ShardId, payload: ShardPayload) {
-        let message = Box::new(ShardMessage { from, to, payload });
+        let epoch = self.settings.map.epoch;
+        let message = Box::new(ShardMessage {
+            from,
+            to,
+            epoch,
+            payload,
+        });
         self.effects.push(Effect::ToShard(message));
     }
 

@@ -9,8 +9,10 @@ use chat_proto::{
 
 use super::{Host, PeerMessage, ToHost, rate_limit::fair_queue::Admitted, refusals};
 use crate::{
+    host::multi_raft::shard::Shard,
     message::{Now, ShardMessage},
-    request::ToShard,
+    plant::is_planted,
+    request::{Request, ToShard},
     store::ShardStore,
 };
 
@@ -89,8 +91,24 @@ impl<S: ShardStore> Host<S> {
     }
 
     /// Passes a cross-shard message to its destination.
-    pub(super) fn message(&mut self, ShardMessage { from, to, payload }: ShardMessage) {
-        self.at(to, |shard, shared| shard.message(shared, from, payload));
+    pub(super) fn message(
+        &mut self,
+        ShardMessage {
+            from,
+            to,
+            epoch,
+            payload,
+        }: ShardMessage,
+    ) {
+        if payload.suits_any_map() || self.has_epoch(to, epoch) {
+            self.at(to, |shard, shared| shard.message(shared, from, payload));
+        }
+    }
+
+    /// Whether this node and a shard both have the map of this epoch. Shard 0 owns no keys, so any map suits it.
+    pub(super) fn has_epoch(&self, shard: ShardId, epoch: u32) -> bool {
+        let has_map = |it: &Shard<S>| it.state.has_map(self.map());
+        shard.0 == 0 || epoch == self.map().epoch && self.shards.get(&shard).is_none_or(has_map)
     }
 
     /// Passes a session's request through the fair queue.
@@ -110,6 +128,14 @@ impl<S: ShardStore> Host<S> {
 
     /// Serves a request that the fair queue has released.
     pub(super) fn serve(&mut self, to: ToShard) {
+        let epoch = if is_planted!(IgnoresRequestEpoch) {
+            self.map().epoch
+        } else {
+            to.epoch
+        };
+        if !self.has_epoch(to.shard, epoch) && !matches!(to.request, Request::Detach { .. }) {
+            return self.shared.not_led(to.shard, &to.request);
+        }
         if !self.shards.contains_key(&to.shard) {
             let refusal = match self.down.get(&to.shard) {
                 Some(down) if down.has_other_replicas => {

@@ -84,6 +84,7 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(TopologyOutcome::Pending);
         };
         let feature = match change.new_addresses {
+            _ if change.split_to.is_some() => Feature::Doubling,
             Some(_) => Feature::AddressChange,
             None => Feature::Membership,
         };

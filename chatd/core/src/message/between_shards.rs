@@ -9,7 +9,12 @@ use prost::Message as _;
 
 pub use crate::features::channels::message::ChannelHead;
 use crate::{
-    command::{marks::RemoteMark, outbox::Deliver, settings::Settings},
+    command::{
+        marks::RemoteMark,
+        outbox::Deliver,
+        settings::Settings,
+        split::{SplitOrder, SplitReport},
+    },
     topology::placement::Placement,
 };
 
@@ -21,6 +26,8 @@ pub struct ShardMessage {
     pub from: ShardId,
     /// The destination shard.
     pub to: ShardId,
+    /// The epoch of the map by which the source has routed it.
+    pub epoch: u32,
     /// The content.
     pub payload: ShardPayload,
 }
@@ -93,9 +100,33 @@ pub enum ShardPayload {
     /// A node asks the shard's leader to remove the replica with this id, which can never run again.
     /// It sends this with the shard as the source.
     Rebuild(u64),
+    /// An order of the coordinator of a split, from shard 0.
+    SplitOrder(SplitOrder),
+    /// A leader's answer to those orders.
+    SplitReport(SplitReport),
+    /// A node tells shard 0 that its replica of the source has finished a stage of a split.
+    ReplicaReady {
+        /// The attempt, which identifies the stage.
+        attempt: u64,
+        /// The replica's id.
+        replica: u64,
+    },
 }
 
 impl ShardPayload {
+    /// Whether it concerns the destination as a whole, and so holds under any map.
+    pub(crate) const fn suits_any_map(&self) -> bool {
+        matches!(
+            self,
+            Self::Settings(_)
+                | Self::FlushWanted
+                | Self::Placed(_)
+                | Self::Rebuild(_)
+                | Self::SplitReport(_)
+                | Self::ReplicaReady { .. }
+        )
+    }
+
     /// The bytes of the outbox entries that it carries.
     pub(crate) fn outbox_bytes(&self) -> usize {
         match self {

@@ -15,7 +15,12 @@ use prost::Message as _;
 use super::{RepairMessage, Segments, SessionCount, ToNode};
 use crate::{
     codec::{Codec, codec_enum, codec_protobuf, codec_struct, put_length},
-    command::{marks::RemoteMark, outbox::Deliver, settings::Settings},
+    command::{
+        marks::RemoteMark,
+        outbox::Deliver,
+        settings::Settings,
+        split::{SplitOrder, SplitReport},
+    },
     features::{accounts, blocks, groups, messages, operations},
     level::Level,
     message::{
@@ -166,6 +171,9 @@ codec_enum!(ShardPayload {
     143 = HeadsDiffer(checksum),
     11 = WatchesChecksum(checksum),
     12 = WatchesDiffer,
+    150 = SplitOrder(order),
+    151 = SplitReport(report),
+    152 = ReplicaReady { attempt, replica },
 });
 
 codec_enum!(Encoding {
@@ -184,6 +192,8 @@ codec_protobuf!(
     RemoteMark,
     Settings,
     Placement,
+    SplitOrder,
+    SplitReport,
     frame::Sent,
     frame::Receipt,
     frame::Presence,

@@ -57,6 +57,20 @@ impl<S: ShardStore> Replica<S> {
         }
     }
 
+    /// Tells the followers the commit index without waiting for the next heartbeat.
+    pub(crate) fn announce_commit(&mut self) {
+        if self.is_leader() {
+            self.raft.raft.bcast_append();
+        }
+    }
+
+    /// Whether it is a voter that knows no leader and is not counting votes.
+    pub(crate) fn may_campaign(&self) -> bool {
+        self.is_voter()
+            && self.leader().is_none()
+            && self.raft.raft.state != raft::StateRole::Candidate
+    }
+
     /// The highest log index that all members have, so that no replica will ask for it again.
     pub(crate) fn everywhere(&self) -> u64 {
         if self.is_only_member() {

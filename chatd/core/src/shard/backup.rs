@@ -24,6 +24,7 @@ use crate::{
     rows::family::{self, BACKUP_PROGRESS},
     service::Reply,
     store::{Key, Range, ReadRows, Row, Unreadable},
+    topology::split::Stage,
 };
 
 /// The longest label or backup ID.
@@ -128,6 +129,12 @@ pub(crate) fn begin(shard: &View<'_>, asked: &BackupJob, changes: &mut Changes) 
         );
         return refuse(Code::Conflict, busy);
     }
+    if super::topology::split_stage(shard)? == Stage::Splitting {
+        return refuse(
+            Code::Unavailable,
+            "the shards are splitting: try again in a few seconds",
+        );
+    }
     let (settings, now_ms) = (current(shard), shard.context.ts_ms);
     let last = jobs.job.as_ref().map_or(0, |job| job.number);
     // The clock keeps a job newer than one that shard 0 has lost and other shards remember.
@@ -230,7 +237,7 @@ fn current(shard: &View<'_>) -> Settings {
     shard.settings().cloned().unwrap_or_default()
 }
 
-fn put_settings(settings: Settings, changes: &mut Changes) {
+pub(super) fn put_settings(settings: Settings, changes: &mut Changes) {
     changes.put(keys::settings(), &settings);
     changes.notice(Notice::Settings(settings));
 }

@@ -19,6 +19,7 @@ use super::{
 use crate::{
     command::compaction::{Expire, Merge, RunName},
     rows::family,
+    shard::trimming::{self, OwnKeys, Trimming},
     store::{Direction, Key, MergePlan, Range, ReadRows, Run, RunId, Unreadable},
 };
 
@@ -48,6 +49,12 @@ pub(crate) struct StoredPlan {
     pub(crate) is_format_2: bool,
     #[prost(bool, tag = "63")]
     pub(crate) has_large_parts: bool,
+    /// The merge drops the rows of all other keys.
+    #[prost(message, optional, tag = "80")]
+    pub(crate) keeps: Option<OwnKeys>,
+    /// The epoch of the shard's last split before the plan, or 0.
+    #[prost(uint32, tag = "81")]
+    pub(crate) epoch: u32,
 }
 
 impl StoredPlan {
@@ -119,6 +126,22 @@ pub(crate) fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> S
         progress.purged_through = progress.purged_through.max(output.position);
     } else {
         keep_latest_time(shard, &plan.inputs, output, changes)?;
+    }
+    let trimming = trimming::load(shard)?;
+    stored.epoch = trimming.epoch;
+    if plan.inputs.iter().any(|run| trimming.needs(run.position)) {
+        // A restart must not replay the Split against runs that lack the other half.
+        stored.after_flush = stored.after_flush.max(trimming.split_at);
+        stored.keeps = trimming.keys;
+        if merge.trims {
+            changes.put(
+                trimming::key(),
+                &Trimming {
+                    planned_through: output.position,
+                    ..trimming
+                },
+            );
+        }
     }
     for input in plan.inputs.iter().rev().skip(1) {
         changes.delete(flush_time_key(input.position));

@@ -49,6 +49,7 @@ pub fn writes(
         retention_bytes: old.retention_bytes | pause,
         generation: cluster.generation,
         backup_ended: old.backup_begun,
+        seal: None,
         ..old
     };
     changes.put(keys::settings(), &new);

@@ -16,6 +16,7 @@ use crate::{
     topology::{
         ShardPlacement, Topology,
         change::{Report, TopologyChange},
+        split::Stage,
     },
 };
 
@@ -49,7 +50,7 @@ pub(super) fn list<M: Message + Default, E: From<Unreadable>>(
     Ok(values.collect::<Result<_, _>>()?)
 }
 
-fn load<E: From<Unreadable>>(
+pub(super) fn load<E: From<Unreadable>>(
     range: impl Fn(&Range) -> Result<Vec<(Key, Row)>, E>,
 ) -> Result<Option<Topology>, E> {
     let Some(head) = list(HEAD, &range)?.pop() else {
@@ -80,11 +81,28 @@ pub(crate) fn change(
     changes: &mut Changes,
 ) -> Stepped<()> {
     let old = load(|range| shard.range(range))?.unwrap_or_default();
-    let mut new = match old.apply(change) {
-        Ok(new) if new == old => return Ok(()),
-        Ok(new) => new,
+    match old.apply(change) {
+        Ok(new) if new == old => {}
+        Ok(new) => put(&old, new, changes),
         Err(refusal) => return refuse(Code::InvalidArgument, refusal.to_string()),
-    };
+    }
+    Ok(())
+}
+
+/// The stage of the split in the stored topology. It reads one row.
+pub(crate) fn split_stage(rows: &impl Values) -> Result<Stage, Unreadable> {
+    Ok(rows
+        .load::<Topology>(&key(HEAD, 0))?
+        .unwrap_or_default()
+        .split_stage())
+}
+
+/// Writes the rows that differ.
+pub(super) fn put(old: &Topology, mut new: Topology, changes: &mut Changes) {
+    // A forced recovery takes back a doubling that no shard has begun.
+    for number in new.shards.len()..old.shards.len() {
+        changes.delete(key(SHARD, number as u64));
+    }
     for member in std::mem::take(&mut new.members) {
         if old.member(member.id()) != Some(&member) {
             changes.put(key(MEMBER, member.id()), &member);
@@ -103,7 +121,6 @@ pub(crate) fn change(
     }
     changes.put(key(HEAD, 0), &new);
     changes.notice(Notice::Topology);
-    Ok(())
 }
 
 pub(crate) fn report(shard: &View<'_>, report: &Report, changes: &mut Changes) -> Stepped<()> {

@@ -113,7 +113,7 @@ impl<'a> View<'a> {
         self.settings
     }
 
-    /// Refuses commands before the shard knows its settings, or by another map.
+    /// Refuses commands before the shard knows its settings, by another map, or while it is sealed.
     pub(crate) fn ready(&self) -> Stepped<()> {
         match &self.settings {
             None => refuse(
@@ -124,6 +124,9 @@ impl<'a> View<'a> {
                 Code::WrongShard,
                 "the shard map changed while the request was in flight: try again",
             ),
+            Some(settings) if settings.is_sealed() => {
+                refuse(Code::Unavailable, "the shard is about to split: try again")
+            }
             Some(_) => Ok(()),
         }
     }
@@ -135,8 +138,13 @@ impl<'a> View<'a> {
 
     /// Which shard owns a key.
     pub(crate) fn shard_of(&self, key: InboxKey) -> ShardId {
-        let shards = self.settings.map_or(1, |settings| settings.shards);
-        ShardMap::even_owner(u16::try_from(shards).unwrap_or(u16::MAX), key)
+        self.map().shard_of(key)
+    }
+
+    /// The shard map as of this log entry.
+    pub(crate) fn map(&self) -> ShardMap {
+        self.settings
+            .map_or_else(|| ShardMap::even(1), Settings::map)
     }
 
     /// Every shard that has inboxes.

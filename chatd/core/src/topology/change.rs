@@ -5,6 +5,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 use prost::Message as _;
 
 use super::{Member, MoveLimits, Topology, placement::Placement, registry::RegisteredNode};
+use crate::topology::split::{SplitProgress, SplitStep, Stage, doublings_to};
 
 /// The highest number of members.
 pub const MAX_MEMBERS: usize = 1000;
@@ -52,6 +53,10 @@ pub struct TopologyChange {
     /// is proposed only from feature level 4 on.
     #[prost(message, optional, boxed, tag = "11")]
     pub new_addresses: Option<Box<RegisteredNode>>,
+    /// The number of shards that a split is to reach. The current number cancels the remaining doublings. It is
+    /// proposed only from feature level 5 on.
+    #[prost(uint32, optional, tag = "12")]
+    pub split_to: Option<u32>,
 }
 
 /// The desired placement of one shard.
@@ -205,6 +210,9 @@ impl Topology {
         for desired in &change.desired {
             next.place(desired)?;
         }
+        if let Some(target) = change.split_to {
+            next.set_split_target(target)?;
+        }
         if let Some(node) = change.removes {
             next.expel(node)?;
         }
@@ -215,6 +223,34 @@ impl Topology {
             next.check_desired(shard, &placement.desired)?;
         }
         Ok(next)
+    }
+
+    fn set_split_target(&mut self, target: u32) -> Result<(), Refusal> {
+        let doublings = doublings_to(self.map().count(), target).map_err(Refusal::Invalid)?;
+        let split = SplitProgress {
+            target,
+            ..self.split_progress()
+        };
+        self.split = Some(Box::new(match (split.stage(), doublings) {
+            (Stage::Ended, 0) if split.reason.is_empty() => return Ok(()),
+            (Stage::Ended | Stage::Preparing, 0) => split.next(Stage::Ended),
+            (Stage::Ended, _) => split.next(Stage::Preparing),
+            _ => split,
+        }));
+        Ok(())
+    }
+
+    /// The topology after a step of a split, or `None` if the step is outdated.
+    pub(crate) fn after_step(&self, step: &SplitStep) -> Option<Self> {
+        let mut next = (step.revision == self.revision).then(|| self.clone())?;
+        if (self.split_stage(), step.next.stage()) == (Stage::Preparing, Stage::Splitting) {
+            next.shards.extend_from_within(1..);
+            next.doublings += 1;
+            next.placement_revision += 1;
+        }
+        next.revision += 1;
+        next.split = Some(Box::new(step.next.clone()));
+        Some(next)
     }
 
     fn position(&self, node: u64) -> Result<usize, Refusal> {

@@ -53,6 +53,8 @@ pub(super) struct Merges {
     pub(super) ready: BTreeMap<ShardId, Pending>,
     /// The result of [`Layout::backlog_bytes`](chatd_core::compaction::Layout::backlog_bytes) from that time.
     pub(super) backlog_bytes: BTreeMap<ShardId, u64>,
+    /// The same for [`Layout::trimmed_epoch`](chatd_core::compaction::Layout::trimmed_epoch).
+    pub(super) trimmed_epochs: BTreeMap<ShardId, Option<u32>>,
     /// The dry runs that leaders have asked for, until they start.
     pub(super) dry_runs: BTreeMap<ShardId, DryRun>,
     /// Shards whose last merge failed, and when they are tried again.

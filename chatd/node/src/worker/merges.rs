@@ -9,7 +9,7 @@ use chatd_core::{
     host::ToHost,
     message::Now,
     placement::map::SYSTEM,
-    shard::redaction,
+    shard::{redaction, trimming::OwnKeys},
     store::ShardStore as _,
 };
 use logstore::{
@@ -38,7 +38,8 @@ fn job(shard: &Shard, pending: &Pending) -> Option<MergeJob> {
     };
     Some(
         job?.in_format(segment_format(pending.is_format_2))
-            .with_large_parts(pending.has_large_parts),
+            .with_large_parts(pending.has_large_parts)
+            .keeping(pending.keeps.map(OwnKeys::filter)),
     )
 }
 
@@ -93,6 +94,9 @@ impl Worker {
             let layout = self.layout(shard).unwrap_or_default();
             let backlog_bytes = layout.backlog_bytes(self.host.compaction_limits());
             self.merges.backlog_bytes.insert(shard, backlog_bytes);
+            self.merges
+                .trimmed_epochs
+                .insert(shard, layout.trimmed_epoch());
             match layout.next_merge() {
                 Some(pending) => self.merges.ready.insert(shard, pending.clone()),
                 None => self.merges.ready.remove(&shard),

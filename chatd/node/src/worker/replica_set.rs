@@ -3,6 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
     sync::Arc,
 };
 
@@ -22,7 +23,7 @@ pub enum ReplicaChange {
     Retired(ShardId),
 }
 
-/// A replica that is in the WAL and could not be opened.
+/// A replica that is in the WAL and could not be opened, or an empty child before its doubling.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unopened {
     pub(crate) key: ReplicaKey,
@@ -30,6 +31,25 @@ pub(crate) struct Unopened {
     pub(crate) id: Option<ReplicaId>,
     /// False for a replica that has panicked, which is kept as evidence.
     pub(crate) needs_rebuild: bool,
+    /// It has neither segments nor a term.
+    pub(crate) is_unused: bool,
+}
+
+impl Unopened {
+    /// An empty child, which starts when the node's map has doubled.
+    pub(super) const fn child(key: ReplicaKey, id: ReplicaId) -> Self {
+        Self {
+            key,
+            id: Some(id),
+            needs_rebuild: false,
+            is_unused: true,
+        }
+    }
+
+    /// The id of an intact empty child.
+    pub(super) fn child_id(&self) -> Option<ReplicaId> {
+        self.id.filter(|_| self.is_unused && !self.needs_rebuild)
+    }
 }
 
 /// How far the creation or the retirement of a replica has come.
@@ -45,7 +65,8 @@ pub(super) enum Transition {
 /// What a worker needs to create and retire replicas.
 pub(crate) struct ReplicaSet {
     pub(super) node: NodeId,
-    /// The shards that belong to this worker, whether or not the node has a replica of them.
+    /// The shards that belong to this worker, whether or not the node has a replica of them. Those that later
+    /// splits can add are included.
     pub(super) shards: Vec<ShardId>,
     pub(super) files: Arc<SegmentFiles>,
     pub(super) options: SegmentOptions,
@@ -82,6 +103,16 @@ impl ReplicaSet {
             check_ms: None,
             next_request_ms: 0,
         }
+    }
+
+    /// This worker's shards with these numbers.
+    pub(super) fn shards_in(&self, numbers: RangeInclusive<u16>) -> Vec<ShardId> {
+        let shards = self
+            .shards
+            .iter()
+            .copied()
+            .take_while(|it| it.0 <= *numbers.end());
+        shards.filter(|it| numbers.contains(&it.0)).collect()
     }
 
     pub(super) const fn check_soon(&mut self) {

@@ -3,19 +3,19 @@
 //!
 //! The topology is durable here and never goes back, and a replica id is never reused. A retired replica
 //! is therefore never created again. A voter is never created at all, because it would have forgotten
-//! its votes.
+//! its votes. The replica of a child is created before its shard exists, and runs only afterwards.
 
 use std::sync::Arc;
 
 use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 use chatd_core::{
     message::{Now, ShardMessage, ShardPayload},
-    topology::Topology,
+    topology::{Topology, split::Stage},
 };
 use logstore::{log_index::LogIndex, replicas::ReplicaKey, shard::Shard};
 
 use super::{
-    replica_set::{ReplicaChange, Transition},
+    replica_set::{ReplicaChange, Transition, Unopened},
     state::{FromWorker, Worker},
 };
 use crate::{
@@ -30,10 +30,26 @@ const CHECK_INTERVAL_MS: u64 = 100;
 const REQUEST_INTERVAL_MS: u64 = 1_000;
 
 impl Worker {
-    pub(super) fn adopt_topology(&mut self, topology: &Arc<Topology>) {
+    pub(super) fn adopt_topology(
+        &mut self,
+        now: Now,
+        topology: &Arc<Topology>,
+        out: &mut Vec<FromWorker>,
+    ) {
+        let count = self.host.map().count();
         if !self.host.set_topology(Arc::clone(topology)) {
             return;
         }
+        for child in self.replicas.shards_in(count + 1..=self.host.map().count()) {
+            self.host
+                .set_down(child, "its replicas are on other nodes".to_owned(), true);
+            if let Some((key, id)) = self.idle_child(child) {
+                self.replicas.unopened.remove(&child);
+                self.splits.expect(now.mono_ms, child);
+                self.start_empty(now, key, id, out);
+            }
+        }
+        self.splits.next_report_ms = 0;
         self.incoming.set_limits(topology.move_limits());
         self.replicas.check_soon();
         for (shard, replica) in &mut self.repairs.replicas {
@@ -50,7 +66,11 @@ impl Worker {
         };
         let may_request = now.mono_ms >= self.replicas.next_request_ms;
         let mut is_unfinished = false;
-        for shard in self.replicas.shards.clone() {
+        let count = self.host.map().count();
+        for child in self.replicas.shards_in(count + 1..=2 * count) {
+            self.prepare_child(&topology, child, out);
+        }
+        for shard in self.replicas.shards_in(0..=count) {
             let damaged = self.follow_shard(&topology, shard, out);
             if let Some(replica) = damaged.filter(|_| may_request) {
                 self.replicas.next_request_ms = now.mono_ms + REQUEST_INTERVAL_MS;
@@ -58,6 +78,7 @@ impl Worker {
                 out.push(FromWorker::Shard(Box::new(ShardMessage {
                     from,
                     to,
+                    epoch: self.host.map().epoch,
                     payload,
                 })));
             }
@@ -120,20 +141,72 @@ impl Worker {
         if self.replicas.missing.remove(&shard) {
             out.push(FromWorker::Replica(ReplicaChange::Retired(shard)));
         }
-        let (id, voters) = (named?, Vec::new());
-        let name = Identity { id, voters }.encode();
-        out.push(FromWorker::Log(ToLog::Create(shard, name)));
-        (self.replicas.transitions).insert(shard, Transition::Creating(id));
+        self.create(shard, named?, out);
         None
     }
 
-    /// Starts an empty learner that the WAL has recorded.
+    fn create(&mut self, shard: ShardId, id: ReplicaId, out: &mut Vec<FromWorker>) {
+        out.push(FromWorker::Log(ToLog::Create(
+            shard,
+            Identity {
+                id,
+                voters: Vec::new(),
+            }
+            .encode(),
+        )));
+        self.replicas
+            .transitions
+            .insert(shard, Transition::Creating(id));
+    }
+
+    /// The empty replica of a child, if it is durable and has not started.
+    pub(super) fn idle_child(&self, child: ShardId) -> Option<(ReplicaKey, ReplicaId)> {
+        let unopened = self
+            .replicas
+            .unopened
+            .get(&child)
+            .filter(|_| !self.replicas.is_ending(child))?;
+        Some((unopened.key, unopened.child_id()?))
+    }
+
+    /// Keeps an empty replica of a child beside each parent while a doubling is prepared. It has its parent's id.
+    fn prepare_child(&mut self, topology: &Topology, child: ShardId, out: &mut Vec<FromWorker>) {
+        if self.replicas.transitions.contains_key(&child) || self.host.store(child).is_some() {
+            return;
+        }
+        let parent = topology.replica_on(child.0 - self.host.map().count(), self.replicas.node.0);
+        let wanted = parent
+            .filter(|_| topology.split_stage() == Stage::Preparing)
+            .map(|it| ReplicaId(it.replica));
+        match (self.replicas.unopened.get(&child), wanted) {
+            (None, Some(id)) => self.create(child, id, out),
+            (Some(it), _) if it.is_unused && (wanted.is_none() || it.child_id() != wanted) => {
+                out.push(FromWorker::Log(ToLog::Retire(it.key)));
+                self.replicas
+                    .transitions
+                    .insert(child, Transition::Retiring(None));
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes an empty learner or child that the WAL has recorded.
     pub(super) fn created(&mut self, now: Now, key: ReplicaKey, out: &mut Vec<FromWorker>) {
         let (shard, set) = (ShardId(key.shard), &mut self.replicas);
         let Some(Transition::Creating(id)) = set.transitions.remove(&shard) else {
             unreachable!("a replica is created only on request");
         };
         set.check_soon();
+        if shard.0 > self.host.map().count() {
+            set.unopened.insert(shard, Unopened::child(key, id));
+            self.splits.next_report_ms = 0;
+        } else {
+            self.start_empty(now, key, id, out);
+        }
+    }
+
+    fn start_empty(&mut self, now: Now, key: ReplicaKey, id: ReplicaId, out: &mut Vec<FromWorker>) {
+        let (shard, set) = (ShardId(key.shard), &self.replicas);
         let empty = Shard::open(key, LogIndex::new(), 0, &[], &set.files, set.options);
         let empty = empty.expect("an empty shard reads no file");
         let store = RaftStore::new(empty, Vec::new(), set.applies);

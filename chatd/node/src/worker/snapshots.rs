@@ -1,8 +1,14 @@
 //! Sends snapshots to replicas that are too far behind for the log, and installs those that arrive.
 
 use chat_proto::ids::{NodeId, ShardId};
-use chatd_core::{host::ShardStatus, message::Now, peer::Segments, plant, topology::MoveLimits};
-use logstore::snapshot::{ArrivalError, Arrived, SegmentList, Wanted};
+use chatd_core::{
+    host::ShardStatus, message::Now, peer::Segments, plant, shard::trimming, store::HardState,
+    topology::MoveLimits,
+};
+use logstore::{
+    engine::Append,
+    snapshot::{ArrivalError, Arrived, SegmentList, Wanted},
+};
 
 use super::state::{FromWorker, Installing, Worker};
 use crate::{
@@ -47,9 +53,28 @@ impl Worker {
         let Some(store) = self.host.store(shard).map(|store| store.shard()) else {
             return;
         };
+        if self.would_skip_split(shard) {
+            return;
+        }
         let (first, flushed) = (store.log().first_position(), || store.snapshot());
         let output = self.outgoing.offer(now_ms, (shard, node), first, flushed);
         out.extend(output.map(|output| FromWorker::Segments(node, shard, output)));
+    }
+
+    /// Whether a snapshot would take its receiver past a Split, although the child there may need that entry.
+    fn would_skip_split(&self, shard: ShardId) -> bool {
+        let awaits_child = self
+            .host
+            .topology()
+            .is_some_and(|it| it.awaits_child_of(shard.0));
+        self.host
+            .store(shard)
+            .filter(|_| awaits_child)
+            .is_some_and(|store| {
+                trimming::load(store).is_ok_and(|it| {
+                    it.epoch == self.host.map().epoch && it.split_at <= store.shard().flushed()
+                })
+            })
     }
 
     pub(super) fn hear(
@@ -161,7 +186,21 @@ impl Worker {
                 continue;
             };
             let taken = self.host.take_shard(shard);
-            let (replica, store) = taken.expect("it is here");
+            let (replica, mut store) = taken.expect("it is here");
+            // A child has not heard of the term in which its parent's segments end.
+            let log = store.shard_mut().log_mut();
+            if let Append::Installed { key, term, .. } = append
+                && log.hard_state().term < term
+                && self.splits.children.contains_key(&shard)
+            {
+                let state = HardState {
+                    term,
+                    vote: 0,
+                    ..log.hard_state()
+                };
+                log.set_hard_state(state);
+                self.commit.appends.push(Append::HardState { key, state });
+            }
             // No ready has the number 0. It only makes the WAL writer report the commit.
             self.commit.readies.push((shard, 0));
             self.commit.appends.push(append);
@@ -205,7 +244,7 @@ impl Worker {
                 ..
             } = installing;
             let retired = store.shard_mut().replace(*arrived);
-            self.installed += 1;
+            self.installed += u64::from(!self.splits.children.contains_key(&shard));
             if let Some((from, position)) = self.incoming.installed(shard) {
                 out.push(FromWorker::Segments(
                     from,

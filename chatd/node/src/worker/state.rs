@@ -17,6 +17,7 @@ use logstore::{replicas::ReplicaKey, snapshot::Arrived};
 use super::{
     merge_queue::{Merges, SegmentWrites},
     replica_set::{ReplicaChange, ReplicaSet},
+    split_state::Splits,
 };
 use crate::{
     generation_bump::GenerationBump,
@@ -97,6 +98,7 @@ pub struct Worker {
     /// The shards whose writes are throttled for a transfer.
     pub(super) throttled: BTreeMap<ShardId, u64>,
     pub(super) merges: Merges,
+    pub(super) splits: Splits,
     pub(super) segment_writes: SegmentWrites,
     pub(super) repairs: Repairs,
     /// Received snapshots that are not yet recorded in the WAL.
@@ -139,6 +141,7 @@ impl Worker {
             outgoing: Outgoing::default(),
             throttled: BTreeMap::new(),
             merges: Merges::default(),
+            splits: Splits::default(),
             segment_writes: SegmentWrites::default(),
             repairs: Repairs::default(),
             arrived: BTreeMap::new(),

@@ -170,7 +170,7 @@ impl<S: ShardStore> Leading<'_, S> {
             // Applying has already stored the settings. Shard 0 now sends them to the other shards.
             Notice::Settings(_) => self.leader.settings_due_ms = 0,
             // Every replica of shard 0 reads the topology from its rows.
-            Notice::Topology => {}
+            Notice::Topology => self.leader.split.topology = None,
             Notice::Account(user, notice) => {
                 let is_erased = notice == AccountNotice::Erased;
                 for (session, refusal) in Features::announce_account_change(&mut cx, user, notice) {

@@ -65,6 +65,9 @@ impl<S: ShardStore> Leading<'_, S> {
                 ToSession::Close(Refusal::new(Code::Unsupported, early)),
             );
         }
+        if self.is_paused(shared) || !self.state.has_map(&shared.settings.map) {
+            return shared.tell(attach.session, ToSession::NotLed(self.state.id));
+        }
         if shared.disk_full || !attach.foreground {
             return self.attach_to_read(shared, attach, cursor);
         }
@@ -413,14 +416,22 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Makes commands of the ACKs and MARKs that were collected, if it is time.
     pub(in crate::host) fn propose_acks(&mut self, shared: &Shared) -> Result<(), Unreadable> {
-        let leader = &mut *self.leader;
-        if !leader
+        if self
+            .leader
             .sessions
             .acks
             .is_time(shared.now.mono_ms, &shared.settings)
         {
+            self.propose_acks_now(shared)?;
+        }
+        Ok(())
+    }
+
+    pub(in crate::host) fn propose_acks_now(&mut self, shared: &Shared) -> Result<(), Unreadable> {
+        if self.is_paused(shared) {
             return Ok(());
         }
+        let leader = &mut *self.leader;
         // Without WAL space they keep accumulating, which is safe because cursors and marks only grow.
         if shared.disk_full || !self.state.is_ready() || leader.proposals.is_short() {
             return Ok(());

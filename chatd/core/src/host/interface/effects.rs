@@ -56,6 +56,14 @@ pub enum Effect {
         /// The position of the flush.
         position: u64,
     },
+    /// The shard has reached its Split. Once [`Host::awaits_child`](crate::host::Host::awaits_child) says so, give
+    /// its segments to the local replica of its child.
+    Fork {
+        /// The parent.
+        shard: ShardId,
+        /// The shard that takes the upper half of its keys.
+        child: ShardId,
+    },
     /// The shard's merge plans have changed. Execute those that are ready, and step
     /// `ToHost::Merged` after each.
     MergePlanned {

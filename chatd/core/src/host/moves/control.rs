@@ -29,6 +29,9 @@ impl<S: ShardStore> Host<S> {
                 self.dirty.insert(*id);
             }
         }
+        if topology.doublings > self.map().doublings() {
+            self.shared.settings.map = Arc::new(topology.map());
+        }
         let own = self.shared.settings.node.0;
         for (id, down) in &mut self.down {
             let placed = topology.shards.get(usize::from(id.0));

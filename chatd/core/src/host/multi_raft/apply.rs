@@ -2,12 +2,15 @@
 //! leader acts on the resulting effects.
 
 use bytes::Bytes;
+use chat_proto::ids::ShardId;
 
 use super::replica_state::ReplicaState;
 use crate::{
-    command::{self, Batch, Command, settings::Settings},
+    command::{self, Batch, Command, Item, settings::Settings},
     features::caches::Caches,
     host::{interface::Effect, shared::Shared},
+    placement::map::ShardMap,
+    plant::is_planted,
     replica::{Committed, Content},
     rows::erasure,
     shard::{
@@ -40,6 +43,8 @@ pub(in crate::host) enum Applied {
         effects: Vec<Effects>,
         /// A flush was among them.
         froze: bool,
+        /// The shard has given up half of its keys.
+        has_split: bool,
     },
 }
 
@@ -78,6 +83,20 @@ impl<S: ShardStore> ReplicaState<S> {
         if froze && !self.freeze(shared, position, batch.rules) {
             return Ok(Applied::Not);
         }
+        let split = self.split_in(&batch)?;
+        if let Some(map) = split
+            .as_ref()
+            .filter(|it| self.id.0 <= it.count() / 2 && self.forked_epoch < it.epoch)
+            && !is_planted!(SplitsWithoutChild)
+        {
+            self.awaits_child = Some(map.epoch);
+            self.replica.announce_commit();
+            shared.effects.push(Effect::Fork {
+                shard: self.id,
+                child: ShardId(self.id.0 + map.count() / 2),
+            });
+            return Ok(Applied::Not);
+        }
         let blocks = blocks || changes_runs(&batch) || matches!(entry.content, Content::Members(_));
         let Some(effects) = self.run(shared, &batch, position, payload, blocks)? else {
             return Ok(Applied::Uncached);
@@ -91,17 +110,38 @@ impl<S: ShardStore> ReplicaState<S> {
         if froze && erasure::load_state(self.replica.store())?.emptied_at == position {
             self.hide_inboxes()?;
         }
-        if erases(&batch) {
+        if split.is_some() {
+            self.hide_other_half()?;
+        }
+        if erases(&batch) || split.is_some() {
             shared.caches = Caches::default();
         }
-        if !froze && changes_runs(&batch) {
+        if !froze && changes_runs(&batch) || split.is_some() {
             self.compaction_applied(shared)?;
         }
         Ok(Applied::Ran {
             batch,
             effects,
             froze,
+            has_split: split.is_some(),
         })
+    }
+
+    /// The new map, if the entry makes this shard give up half of its keys.
+    fn split_in(&self, batch: &Batch) -> Result<Option<ShardMap>, Unreadable> {
+        let [
+            Some(Item {
+                command: Command::Split(split),
+                ..
+            }),
+        ] = &batch.items[..]
+        else {
+            return Ok(None);
+        };
+        let old = crate::shard::settings::current(self.replica.store())?;
+        Ok(old
+            .filter(|it| it.epoch + 1 == split.epoch && self.id.0 != 0)
+            .map(|it| it.map().doubled()))
     }
 
     /// Steps the commands, and writes their rows. Returns `None` if they need the disk and must not block.
@@ -203,7 +243,12 @@ impl<S: ShardStore> ReplicaState<S> {
 
 fn flushes(batch: &Batch) -> bool {
     let mut commands = batch.items.iter().flatten().map(|item| &item.command);
-    commands.any(|command| matches!(command, Command::Flush(_) | Command::Cut(_)))
+    commands.any(|command| {
+        matches!(
+            command,
+            Command::Flush(_) | Command::Cut(_) | Command::Split(_)
+        )
+    })
 }
 
 fn erases(batch: &Batch) -> bool {

@@ -10,10 +10,11 @@ use crate::{
     compaction::Findings,
     host::{proposals::unsent::Unsent, refusals, storage::flushes::Flushes},
     level::{Feature, Level},
+    placement::map::ShardMap,
     plant::is_planted,
     replica::{PeerMessage, Replica},
     rows::erasure,
-    shard::{compaction, run::Cache},
+    shard::{compaction, run::Cache, trimming},
     store::{InboxFloors, ShardStore, Unreadable},
 };
 
@@ -42,6 +43,10 @@ pub(crate) struct ReplicaState<S: ShardStore> {
     pub(in crate::host) stopped: Option<Stopped>,
     /// It has stopped because its log lacks entries that it had acknowledged.
     pub(in crate::host) has_lost_log: bool,
+    /// The next entry is a Split to this epoch, which waits until the local child has the flushed segments.
+    pub(in crate::host) awaits_child: Option<u32>,
+    /// The epoch of the last Split that need not wait any more.
+    pub(in crate::host) forked_epoch: u32,
 }
 
 /// Why a shard stopped.
@@ -67,8 +72,14 @@ impl<S: ShardStore> ReplicaState<S> {
             topology_read_at: None,
             stopped: None,
             has_lost_log: false,
+            awaits_child: None,
+            forked_epoch: 0,
         };
-        if let Err(unreadable) = state.hide_expired().and_then(|()| state.hide_inboxes()) {
+        if let Err(unreadable) = state
+            .hide_expired()
+            .and_then(|()| state.hide_other_half())
+            .and_then(|()| state.hide_inboxes())
+        {
             state.stop(unreadable.to_string());
         }
         state
@@ -92,6 +103,31 @@ impl<S: ShardStore> ReplicaState<S> {
             self.cache.clear();
         }
         Ok(())
+    }
+
+    /// Hides the rows that the shard has given up in its splits.
+    pub(in crate::host) fn hide_other_half(&mut self) -> Result<(), Unreadable> {
+        if let Some(keys) = trimming::load(self.replica.store())?.keys
+            && !is_planted!(ShowsOtherHalf)
+        {
+            self.replica.store_mut().show_only(keys.filter());
+            self.cache.clear();
+        }
+        Ok(())
+    }
+
+    /// Whether a leader owns the keys that this map gives it. It serves only while that holds for its node's map.
+    pub(in crate::host) fn has_map(&self, map: &ShardMap) -> bool {
+        self.id.0 == 0
+            || self
+                .settings
+                .as_ref()
+                .is_none_or(|it| it.epoch == map.epoch)
+    }
+
+    /// Whether the next entry waits for a flush or for the shard's child.
+    pub(in crate::host) const fn is_blocked(&self) -> bool {
+        self.flushes.is_blocked() || self.awaits_child.is_some()
     }
 
     /// Whether it can serve as soon as it leads.

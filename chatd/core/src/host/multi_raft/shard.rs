@@ -26,6 +26,7 @@ use crate::{
     request::Request,
     shard::settings,
     store::{ShardStore, Unreadable},
+    topology::split::Stage,
 };
 
 /// The most `Ready`s that are processed in one go. After a start, Raft hands out all committed entries
@@ -132,7 +133,7 @@ impl<S: ShardStore> Shard<S> {
         more
     }
 
-    fn leaderless_at(&self, now: Now) -> Leaderless {
+    pub(super) fn leaderless_at(&self, now: Now) -> Leaderless {
         let replica = &self.state.replica;
         let follows = !replica.is_leader() && replica.leader().is_some();
         let is_served = replica.has_caught_up() && (follows || self.serves());
@@ -155,11 +156,13 @@ impl<S: ShardStore> Shard<S> {
         }
         if let Some(mut leading) = self.leading() {
             leading.send_pages(shared);
-            leading.send_to_other_shards(shared)?;
+            if leading.state.has_map(&shared.settings.map) {
+                leading.send_to_other_shards(shared)?;
+            }
         }
         let leader = self.leader.as_ref();
         let more = leader.is_some_and(|leader| leader.has_more(shared.now.mono_ms));
-        let to_apply = self.is_time_to_apply(shared.now) && !self.waits_for_disk(shared.now);
+        let to_apply = self.is_time_to_apply(shared) && !self.waits_for_disk(shared.now);
         Ok(more || to_apply || self.state.replica.has_ready())
     }
 
@@ -347,7 +350,7 @@ impl<S: ShardStore> Shard<S> {
     }
 
     /// Whether committed entries should be applied now, instead of waiting for a larger batch.
-    fn is_time_to_apply(&mut self, now: Now) -> bool {
+    fn is_time_to_apply(&mut self, shared: &Shared) -> bool {
         if !self.has_committed() || self.awaits_turn {
             self.waits = None;
             return false;
@@ -356,7 +359,11 @@ impl<S: ShardStore> Shard<S> {
         if self.may_lead_soon() || self.state.replica.has_pending_change() {
             return true;
         }
-        let log_bytes = self.state.log_bytes();
+        // Writes wait until a quorum has applied its Split.
+        if matches!(shared.split_stage(), Stage::Preparing | Stage::Splitting) {
+            return true;
+        }
+        let (now, log_bytes) = (shared.now, self.state.log_bytes());
         let (since_ms, bytes) = *self.waits.get_or_insert((now.mono_ms, log_bytes));
         now.mono_ms >= align(since_ms + FOLLOWS_WITHIN_MS)
             || log_bytes >= bytes + FOLLOWS_WITHIN_BYTES
@@ -364,7 +371,7 @@ impl<S: ShardStore> Shard<S> {
 
     /// Whether the next entry waits for a flush, or for its rows.
     fn waits_for_disk(&mut self, now: Now) -> bool {
-        self.prefetch.waits(now.mono_ms) || self.state.flushes.is_blocked()
+        self.prefetch.waits(now.mono_ms) || self.state.is_blocked()
     }
 
     fn has_applied(&mut self, position: u64) {
@@ -375,7 +382,7 @@ impl<S: ShardStore> Shard<S> {
 
     /// Applies what is committed, as far as the disk allows.
     fn apply_committed(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
-        if !self.is_time_to_apply(shared.now) {
+        if !self.is_time_to_apply(shared) {
             return Ok(());
         }
         while self.has_committed()
@@ -414,8 +421,13 @@ impl<S: ShardStore> Shard<S> {
                 batch,
                 effects,
                 froze,
+                has_split,
             } = applied
             {
+                if has_split {
+                    // The leader's soft state covers both halves, so it starts again as after an election.
+                    self.end_leadership(shared);
+                }
                 self.admit_early(shared);
                 if let Some(mut leading) = self.leading() {
                     if froze {
@@ -451,11 +463,15 @@ impl<S: ShardStore> Shard<S> {
         }
         let prefetch_ms = self.prefetch.deadline_ms();
         let Some(leader) = self.leader.as_ref() else {
-            let waits = self.waits.filter(|_| !self.state.flushes.is_blocked());
+            let waits = self.waits.filter(|_| !self.state.is_blocked());
             return prefetch_ms.or(waits.map(|(since_ms, _)| align(since_ms + FOLLOWS_WITHIN_MS)));
         };
         let repeats_settings = self.state.id.0 == 0 && self.state.settings.is_some();
-        let due_ms = leader.due_ms(settings, repeats_settings);
+        let due_ms = if self.state.has_map(&settings.map) {
+            leader.due_ms(settings, repeats_settings)
+        } else {
+            leader.split.due_ms
+        };
         due_ms.into_iter().chain(prefetch_ms).min()
     }
 
@@ -588,7 +604,9 @@ impl<S: ShardStore> Shard<S> {
 
     /// Redirects a request to the leader, or refuses it if there is no other replica.
     fn not_led(&self, shared: &mut Shared, request: &Request) {
-        if self.state.replica.is_sole_voter() {
+        if self.state.replica.is_sole_voter()
+            && (self.state.stopped.is_some() || shared.split_stage() != Stage::Splitting)
+        {
             shared.refuse_request(request, self.state.unavailable());
         } else {
             shared.not_led(self.state.id, request);
@@ -608,7 +626,7 @@ impl<S: ShardStore> Shard<S> {
         if leader.is_some() {
             shared.effects.push(Effect::Led { shard, term: None });
         }
-        if self.state.replica.is_sole_voter() {
+        if self.state.replica.is_sole_voter() && self.state.stopped.is_some() {
             let refusal = self.state.unavailable();
             shared.refuse_reads(reads, &refusal);
             if let Some(leader) = leader {
@@ -630,72 +648,6 @@ impl<S: ShardStore> Shard<S> {
             shard: self.state.id,
             position: self.state.applied,
             served: self.leader.is_some(),
-        }
-    }
-
-    pub(in crate::host) fn status(&self, now: Now) -> ShardStatus {
-        let store = self.state.replica.store();
-        ShardStatus {
-            segment_bytes: store.runs().iter().map(|run| run.bytes).sum(),
-            // A row that cannot be read stops the shard when a command needs it.
-            ids_ahead_ms: crate::shard::number::highest(store)
-                .ok()
-                .filter(|id| id.0 > 0)
-                .map_or(0, |id| id.unix_ms().saturating_sub(now.unix_ms)),
-            ..self.brief_status(now)
-        }
-    }
-
-    pub(in crate::host) fn brief_status(&self, now: Now) -> ShardStatus {
-        let ReplicaState {
-            id,
-            replica,
-            settings,
-            stopped,
-            applied,
-            ..
-        } = &self.state;
-        let (last, committed) = replica.positions();
-        let age = |since: Option<u64>| since.map_or(0, |since| now.mono_ms.saturating_sub(since));
-        let leader = self.leader.as_deref();
-        let (outbox_entries, outbox_since) =
-            leader.map_or((0, None), |leader| leader.outbox.depth());
-        let behind_since = leader.and_then(|leader| leader.delivery.slowest_since_ms());
-        let (lags, counts) = (self.lags(), replica.counts());
-        let in_bytes =
-            |(node, lag): &(NodeId, u64)| (*node, replica.store().bytes_after(last - lag));
-        ShardStatus {
-            shard: *id,
-            replica: replica.id(),
-            learner: !replica.is_voter(),
-            serves: self.serves(),
-            led_by: self.led_by(),
-            leaderless_ms: self.leaderless_at(now).for_ms(now.mono_ms),
-            lag_bytes: lags.iter().map(in_bytes).collect(),
-            lags,
-            elections: counts.elections,
-            transfers: counts.transfers,
-            read_rounds: counts.read_rounds,
-            caught_up: replica.has_caught_up(),
-            term: replica.term(),
-            last,
-            committed,
-            applied: *applied,
-            flushed: replica.store().flushed(),
-            queued: leader.map_or(0, |leader| leader.proposals.queued()),
-            sessions: leader.map_or(0, |leader| leader.delivery.len()),
-            outbox_entries,
-            outbox_age_ms: age(outbox_since),
-            inbox_lag_ms: age(behind_since),
-            no_room_ms: leader.map_or(0, |leader| leader.wal_full.for_ms(now.mono_ms)),
-            segment_bytes: 0,
-            ids_ahead_ms: 0,
-            generation: settings.as_ref().map_or(0, |settings| settings.generation),
-            retention_paused: settings.as_ref().is_some_and(|it| it.is_retention_paused()),
-            level: self.state.level(),
-            stopped: stopped.as_ref().map(|stopped| stopped.reason.clone()),
-            transfer: None,
-            throttled_bytes_per_second: leader.and_then(|it| it.throttle.bytes_per_second),
         }
     }
 }

@@ -87,12 +87,34 @@ impl<S: ShardStore> Leading<'_, S> {
         leader.outbox.relay.repeat(now_ms, settings, store)
     }
 
+    /// Proposes all confirmations and queued commands without the usual delays.
+    pub(in crate::host) fn hurry_outboxes(&mut self, shared: &Shared) {
+        let (outbox, proposals, now_ms) = (
+            &mut self.leader.outbox,
+            &mut self.leader.proposals,
+            shared.now.mono_ms,
+        );
+        outbox
+            .outgoing
+            .confirm(now_ms + shared.settings.confirm_ms, |confirm| {
+                proposals.push_own(confirm, Bytes::new())
+            });
+        outbox.relay.confirm(u64::MAX, |marks| {
+            proposals.push_own(MarksConfirm { marks }, Bytes::new())
+        });
+        proposals.hurry(now_ms);
+    }
+
     /// Whether deliveries from other shards may be proposed. If not, their source resends them.
     fn takes_deliveries(&self, shared: &Shared) -> bool {
         let has_room = shared.wal_space.takes_deliveries(self.state.log_bytes())
             && !shared.is_memory_full
             && self.leader.throttle.is_open(shared.now.mono_ms);
-        self.state.is_ready() && !shared.disk_full && !shared.finishing && has_room
+        self.state.is_ready()
+            && !shared.disk_full
+            && !shared.finishing
+            && has_room
+            && !self.is_sealed()
     }
 
     /// Entries of another shard's outbox arrive.

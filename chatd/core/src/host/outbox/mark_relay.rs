@@ -152,6 +152,18 @@ impl MarkRelay {
         Ok(())
     }
 
+    /// Whether the confirmations of all marks are known to be proposed.
+    pub(super) fn is_drained(&self) -> bool {
+        self.unconfirmed.as_ref().is_some_and(BTreeMap::is_empty)
+    }
+
+    /// Scans the pending rows at once, if only that can tell whether any are left.
+    pub(super) fn scan_if_unknown(&mut self, now_ms: u64) {
+        if self.unconfirmed.is_none() {
+            self.repeat_due_ms = Some(now_ms);
+        }
+    }
+
     /// The nodes of a tree are about half full.
     pub(super) fn bytes(&self) -> usize {
         2 * self.unconfirmed.as_ref().map_or(0, BTreeMap::len)

@@ -358,7 +358,11 @@ impl Outgoing {
 
     /// Proposes the confirmations of all streams together, so that they share an entry. A refused one
     /// is retried at `retry_ms`.
-    fn confirm(&mut self, retry_ms: u64, mut propose: impl FnMut(OutboxConfirm) -> bool) {
+    pub(super) fn confirm(
+        &mut self,
+        retry_ms: u64,
+        mut propose: impl FnMut(OutboxConfirm) -> bool,
+    ) {
         for (destination, stream) in &mut self.streams {
             if stream.confirm_due_ms.is_none() {
                 continue;

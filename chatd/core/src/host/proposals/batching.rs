@@ -107,6 +107,11 @@ impl Proposals {
         self.asked.commands.len() + self.own.commands.len()
     }
 
+    /// Whether no command is queued or in flight.
+    pub(in crate::host) fn is_idle(&self) -> bool {
+        self.queued() == 0 && self.in_flight.is_empty()
+    }
+
     /// The memory of the queued commands.
     pub(in crate::host) fn bytes(&self) -> usize {
         self.asked.bytes + self.own.bytes + self.queued() * size_of::<Queued>()

@@ -14,7 +14,7 @@ use crate::{
         shared::Shared,
         storage::{flushes::Gain, wal_space::MAX_WAIT_MS},
     },
-    message::Origin,
+    message::{Origin, ToSession},
     request::{Description, Request},
     shard::view::answer_of,
     store::ShardStore,
@@ -53,6 +53,9 @@ impl<S: ShardStore> Leading<'_, S> {
     ) {
         if let Err(refusal) = self.may_write(shared) {
             return shared.refuse_waiter(waiter, refusal);
+        }
+        if let Some(session) = waiter.session().filter(|_| self.is_paused(shared)) {
+            return shared.tell(session, ToSession::NotLed(self.state.id));
         }
         if !shared.wal_space.takes_requests(self.state.log_bytes()) {
             self.count_wal_stall(shared);
@@ -110,7 +113,13 @@ impl<S: ShardStore> Leading<'_, S> {
 
     /// Proposes the queued commands, after a flush if one is due.
     pub(in crate::host) fn propose(&mut self, shared: &mut Shared) {
-        let (now, epoch) = (shared.now, shared.settings.map.epoch);
+        let (now, epoch) = (
+            shared.now,
+            self.state
+                .settings
+                .as_ref()
+                .map_or(shared.settings.map.epoch, |it| it.epoch),
+        );
         // A backup's cut takes the place of the next flush, and is as urgent as a full memtable.
         let cut = self.wanted_cut().filter(|_| !shared.finishing);
         let gain = cut.map_or_else(|| self.gain_of_flush(shared), |_| Gain::Memory);

@@ -148,7 +148,10 @@ impl Process {
             Some(ToFlusher::Repair(job)) => running.flusher.repair(*job, &mut out),
             Some(ToFlusher::Delete(remains)) => running.flusher.delete(remains, &mut out),
             Some(ToFlusher::Renewed(shard)) => drop(running.node.losses.renewed(shard)),
-            Some(ToFlusher::Free(_) | ToFlusher::Copy(_) | ToFlusher::Write(_)) | None => {}
+            Some(
+                ToFlusher::Free(_) | ToFlusher::Copy(_) | ToFlusher::Write(_) | ToFlusher::Link(..),
+            )
+            | None => {}
         }
         self.flusher_outputs(out);
     }
@@ -157,6 +160,7 @@ impl Process {
         let mut out = Vec::new();
         self.with(|running| match running.to_transfer.pop_front() {
             Some(ToFlusher::Copy(copying)) => Flusher::copy(copying, &mut out),
+            Some(ToFlusher::Link(child, job)) => Flusher::link(child, *job, &mut out),
             Some(ToFlusher::Write(writing)) => Flusher::write(writing, &mut out),
             _ => {}
         });

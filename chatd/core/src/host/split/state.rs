@@ -1,0 +1,32 @@
+//! A leader's state of a doubling.
+
+use super::coordinator::Coordinator;
+use crate::{
+    command::split::{SplitOrder, SplitReport},
+    topology::Topology,
+};
+
+/// What a leader has been told and has proposed for a doubling.
+#[derive(Debug, Default)]
+pub(in crate::host) struct SplitState {
+    /// The newest order that this leader has received, and the applied index at that time.
+    pub(super) order: SplitOrder,
+    pub(super) ordered_at: u64,
+    pub(super) reported: Option<SplitReport>,
+    /// A pause ends by itself unless the shard is sealed.
+    pub(in crate::host) paused_until_ms: u64,
+    /// The log index of the last proposal that seals or unseals the shard.
+    pub(in crate::host) seal_at: u64,
+    /// The log index of the last proposed Split or step.
+    pub(super) proposed_at: u64,
+    pub(in crate::host) due_ms: Option<u64>,
+    /// On shard 0, the applied topology, once it has been read.
+    pub(in crate::host) topology: Option<Box<Topology>>,
+    pub(super) coordinator: Option<Box<Coordinator>>,
+}
+
+impl SplitState {
+    pub(in crate::host) fn coordinator(&mut self) -> &mut Coordinator {
+        self.coordinator.get_or_insert_default()
+    }
+}

@@ -1,0 +1,140 @@
+//! Applies the commands of a doubling: its steps in shard 0, and the seal and the Split in every other shard.
+
+use chat_proto::{error::Code, ids::ShardId};
+
+use super::{
+    backup::{self, put_settings},
+    changes::Changes,
+    keys::{self, OutboxState, Values},
+    topology,
+    trimming::{self, OwnKeys, Trimming},
+    view::{Stepped, View, refuse},
+};
+use crate::{
+    command::{
+        backup::Backups,
+        settings::Settings,
+        split::{Phase, Split, SplitOrder},
+    },
+    placement::map::SYSTEM,
+    plant::is_planted,
+    rows::family,
+    store::{Range, Unreadable},
+    topology::split::SplitStep,
+};
+
+/// The work in shard 0 that counts on the current map, and for which a doubling therefore waits.
+pub(crate) fn obstacle(rows: &impl Values) -> Result<Option<&'static str>, Unreadable> {
+    let jobs: Backups = rows.load(&backup::jobs_key())?.unwrap_or_default();
+    Ok(jobs.running().map(|_| "a backup job is running"))
+}
+
+pub(crate) fn step(shard: &View<'_>, step: &SplitStep, changes: &mut Changes) -> Stepped<()> {
+    let old = topology::load(|range| shard.range(range))?.unwrap_or_default();
+    let Some(new) = old.after_step(step) else {
+        return Ok(());
+    };
+    if new.doublings == old.doublings || obstacle(shard)?.is_none() {
+        topology::put(&old, new, changes);
+    }
+    Ok(())
+}
+
+pub(crate) fn seal(shard: &View<'_>, order: &SplitOrder, changes: &mut Changes) -> Stepped<()> {
+    let is_newer = |it: &&Settings| {
+        it.epoch == order.epoch && it.seal.as_ref().is_none_or(|last| order.is_after(last))
+    };
+    let Some(old) = shard.settings().filter(is_newer) else {
+        return Ok(());
+    };
+    if order.phase() == Phase::Seal && !is_drained(shard)? && !is_planted!(SealsBeforeDrain) {
+        return refuse(Code::Conflict, "the shard's outboxes are not empty");
+    }
+    put_settings(
+        Settings {
+            seal: Some(Box::new(*order)),
+            ..old.clone()
+        },
+        changes,
+    );
+    Ok(())
+}
+
+fn is_drained(shard: &View<'_>) -> Stepped<bool> {
+    for (key, row) in shard.range(&keys::outbox_states())? {
+        let state: OutboxState = keys::decode(&key, &row)?;
+        if state.confirmed < state.last {
+            return Ok(false);
+        }
+    }
+    Ok(shard
+        .range(&keys::all(keys::SHARD, family::PENDING_MARK, &[], 1))?
+        .is_empty())
+}
+
+/// A parent and its child each apply this to the same rows. The host then hides the other half.
+pub(crate) fn split(shard: &View<'_>, split: Split, changes: &mut Changes) -> Stepped<()> {
+    let Some(old) = shard.settings().filter(|it| it.epoch + 1 == split.epoch) else {
+        return Ok(());
+    };
+    let (here, map) = (shard.context.shard, old.map().doubled());
+    put_settings(
+        Settings {
+            epoch: map.epoch,
+            shards: map.count().into(),
+            seal: None,
+            ..old.clone()
+        },
+        changes,
+    );
+    if here == SYSTEM {
+        return Ok(());
+    }
+    let (first, last) = map.keys_of(here).into_inner();
+    changes.put(
+        trimming::key(),
+        &Trimming {
+            epoch: map.epoch,
+            keys: Some(OwnKeys { first, last }),
+            split_at: shard.context.position,
+            planned_through: 0,
+        },
+    );
+    if !old.is_sealed() || is_planted!(SealsBeforeDrain) {
+        discard_undelivered(shard, changes)?;
+    }
+    if here > ShardId(old.map().count()) && !is_planted!(ChildKeepsOutboxCounters) {
+        delete_all(shard, family::OUTBOX_STATE, changes)?;
+        delete_all(shard, family::SOURCE, changes)?;
+    }
+    Ok(())
+}
+
+/// Only a data loss lets a shard split without its seal. Its outbox entries and marks were addressed by the old
+/// map, so they become part of that loss.
+fn discard_undelivered(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+    for (key, row) in shard.range(&keys::outbox_states())? {
+        let state: OutboxState = keys::decode(&key, &row)?;
+        changes.put(
+            key,
+            &OutboxState {
+                confirmed: state.last,
+                confirmed_bytes: state.sum_bytes,
+                ..state
+            },
+        );
+    }
+    delete_all(shard, family::OUTBOX, changes)?;
+    delete_all(shard, family::PENDING_MARK, changes)
+}
+
+fn delete_all(shard: &View<'_>, family: u8, changes: &mut Changes) -> Stepped<()> {
+    let all = Range {
+        body_bytes: 0,
+        ..keys::all(keys::SHARD, family, &[], usize::MAX)
+    };
+    for (key, _) in shard.range(&all)? {
+        changes.delete(key);
+    }
+    Ok(())
+}
