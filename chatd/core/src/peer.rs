@@ -133,6 +133,9 @@ impl ToNode {
         reason = "every new kind has to name its protocol"
     )]
     pub fn protocol(&self) -> u32 {
+        if self.epoch() > 1 {
+            return 9;
+        }
         match self {
             Self::Request(to) => to.request.describe().peer_protocol(),
             Self::Shard(message) => match message.payload {
@@ -214,10 +217,37 @@ impl ToNode {
         }
     }
 
+    /// The epoch of the map that has routed the message, or 1 if none has.
+    fn epoch(&self) -> u32 {
+        match self {
+            Self::Request(to) => to.epoch,
+            Self::Shard(message) => message.epoch,
+            _ => 1,
+        }
+    }
+
+    fn take_with_epoch(frame: &mut Bytes) -> Option<Self> {
+        if frame.first() != Some(&schema::IN_EPOCH) {
+            return Self::take(frame);
+        }
+        frame.advance(1);
+        let epoch = u32::take(frame).filter(|it| *it > 1)?;
+        let mut message = Self::take(frame)?;
+        match &mut message {
+            Self::Request(to) => to.epoch = epoch,
+            Self::Shard(it) => it.epoch = epoch,
+            _ => return None,
+        }
+        Some(message)
+    }
+
     /// Appends the message with its length prefix.
     pub fn encode(&self, out: &mut BytesMut) {
         let at = out.len();
         out.put_u32_le(0);
+        if let epoch @ 2.. = self.epoch() {
+            (schema::IN_EPOCH, epoch).put(out);
+        }
         self.put(out);
         let length = u32::try_from(out.len() - at - 4).expect("below 4 GiB");
         out[at..at + 4].copy_from_slice(&length.to_le_bytes());
@@ -261,7 +291,7 @@ impl ToNode {
         }
         from.advance(4);
         let mut frame: Bytes = from.split_to(length).freeze();
-        match Self::take(&mut frame) {
+        match Self::take_with_epoch(&mut frame) {
             Some(message) if frame.is_empty() => Ok(Some(message)),
             _ => Err(NoFrame),
         }

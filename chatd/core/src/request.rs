@@ -37,11 +37,23 @@ pub use reads::{ConversationRead, GroupRead, Read};
 pub struct ToShard {
     /// The shard of the user or group, as `router` computes it.
     pub shard: ShardId,
+    /// The epoch of the map by which its shard and its content were chosen.
+    pub epoch: u32,
     /// The request, which passes through the host's fair queue.
     pub request: Request,
 }
 
 impl ToShard {
+    /// A request for a shard of this map.
+    #[must_use]
+    pub const fn new(map: &ShardMap, shard: ShardId, request: Request) -> Self {
+        Self {
+            shard,
+            epoch: map.epoch,
+            request,
+        }
+    }
+
     /// A user's read of a conversation, which a group's home answers, and otherwise the user's inbox.
     #[must_use]
     pub fn read_conversation(
@@ -69,6 +81,7 @@ impl ToShard {
     pub fn read_inbox(map: &ShardMap, origin: Origin, user: UserId, read: Read) -> Self {
         Self {
             shard: map.shard_of(user.key()),
+            epoch: map.epoch,
             request: Request::Read { origin, user, read },
         }
     }
@@ -84,6 +97,7 @@ impl ToShard {
         let (user, app) = (identity.user, identity.app.clone());
         Self {
             shard: map.shard_of(group.key()),
+            epoch: map.epoch,
             request: Request::ReadGroup {
                 origin,
                 user,

@@ -17,6 +17,8 @@ pub(crate) const MAX_MARKS: usize = 256;
 pub struct Resend {
     /// When the owner should resend them.
     pub(crate) due_ms: u64,
+    /// The newest epoch among the requests.
+    epoch: u32,
     attach: Option<ToShard>,
     ack: u64,
     credits: u32,
@@ -32,6 +34,7 @@ pub struct Resend {
 impl Resend {
     /// Keeps a request. False if the marks are too many.
     pub fn keep(&mut self, to: ToShard) -> bool {
+        self.epoch = self.epoch.max(to.epoch);
         match to.request {
             Request::Attach(_) => self.attach = Some(to),
             Request::Ack { inbox_seq, .. } => self.ack = self.ack.max(inbox_seq),
@@ -69,6 +72,7 @@ impl Resend {
     pub(crate) fn only_detach(&mut self) {
         *self = Self {
             due_ms: self.due_ms,
+            epoch: self.epoch,
             spent: self.spent,
             inboxes: self.inboxes,
             detach: std::mem::take(&mut self.detach),
@@ -99,7 +103,13 @@ impl Resend {
         shard: chat_proto::ids::ShardId,
     ) -> Vec<ToShard> {
         let mut offers: Vec<_> = self.attach.into_iter().collect();
-        let mut push = |request| offers.push(ToShard { shard, request });
+        let mut push = |request| {
+            offers.push(ToShard {
+                shard,
+                epoch: self.epoch,
+                request,
+            })
+        };
         if self.credits > 0 {
             push(Request::Credit {
                 session,
@@ -150,6 +160,7 @@ mod tests {
         let mut resend = Resend::default();
         for request in requests {
             let to = ToShard {
+                epoch: 1,
                 shard: SHARD,
                 request,
             };
@@ -257,6 +268,7 @@ mod tests {
         let mut resend = resend((1..=MAX_MARKS as u64).map(|of| mark(of, 5)).collect());
         let mut keep = |request| {
             resend.keep(ToShard {
+                epoch: 1,
                 shard: SHARD,
                 request,
             })

@@ -128,7 +128,13 @@ impl Node {
             &self.shards.map(),
             chat_proto::ids::ConversationId(conversation),
         );
-        self.shards.submit_here(ToShard { shard, request }).unwrap();
+        self.shards
+            .submit_here(ToShard {
+                shard,
+                epoch: 1,
+                request,
+            })
+            .unwrap();
     }
 
     fn attach(&self, name: &str, resume: Option<u64>) -> (Registration, Attached) {
@@ -419,9 +425,14 @@ fn a_node_whose_memory_is_exhausted_takes_no_request() {
     for is_exhausted in [true, false] {
         node.shards.memory.set_exhausted(is_exhausted);
         let request = history_request(&bob, 1);
-        let submitted = node
-            .shards
-            .submit(bob.mailbox(), ToShard { shard, request });
+        let submitted = node.shards.submit(
+            bob.mailbox(),
+            ToShard {
+                shard,
+                epoch: 1,
+                request,
+            },
+        );
         assert_eq!(submitted.is_err(), is_exhausted);
     }
 }

@@ -63,7 +63,7 @@ impl<'a> Actor<'a> {
         if let Request::Send { send, .. } = &mut request {
             send.by_server = self.level.has(Feature::Permissions);
         }
-        Ok(ToShard { shard, request })
+        Ok(ToShard::new(self.map, shard, request))
     }
 
     /// The request for an EDIT, a DELETE, a REACT or a PIN, which needs [`Feature::Moderation`]. An edit must be in the name of
@@ -80,7 +80,7 @@ impl<'a> Actor<'a> {
         op.by_server = true;
         let (shard, op) = (operations::request::route(self.map, &op), Box::new(op));
         let request = Request::Operation { origin, op, body };
-        Ok(ToShard { shard, request })
+        Ok(ToShard::new(self.map, shard, request))
     }
 
     /// The actor of whom only the id is known. Its events have no sender's name.
@@ -193,6 +193,6 @@ impl<'a> Actor<'a> {
         let shard = router::of_conversation(self.map, ConversationId(op.group));
         let (body, op) = (groups::request::group_body(&op, salt), Box::new(op));
         let request = Request::GroupOp { origin, op, body };
-        Ok(ToShard { shard, request })
+        Ok(ToShard::new(self.map, shard, request))
     }
 }

@@ -33,6 +33,8 @@ use crate::{
 
 /// The number of [`ToNode::Replica`] below.
 pub(super) const REPLICA: u8 = 1;
+/// The kind that puts an epoch above 1 in front of a request or of a message between shards.
+pub(super) const IN_EPOCH: u8 = 150;
 
 codec_enum!(ToNode {
     1 = Replica(shard, message),
@@ -90,7 +92,6 @@ codec_struct! {
     SessionId { node, start, number }
     SessionCount { sessions, since_unix_ms }
     Origin { session, req }
-    ToShard { shard, request }
     Reattach { first, acked, gap, units }
     Resume { inbox_seq, marks_version, generation }
     Attached {
@@ -98,7 +99,6 @@ codec_struct! {
     }
     Allowance { device_units, wait_ms, new_inbox_wait_ms }
     Refusal { code, message, retry_after_ms }
-    ShardMessage { from, to, payload }
     OutboxApplied { incarnation, number, previous }
     OutboxItem { deliver, body }
     Limits {
@@ -198,6 +198,39 @@ codec_protobuf!(
     frame::Receipt,
     frame::Presence,
 );
+
+/// The epoch is not among the fields: see [`IN_EPOCH`].
+impl Codec for ToShard {
+    fn put(&self, out: &mut BytesMut) {
+        self.shard.put(out);
+        self.request.put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        Some(Self {
+            shard: Codec::take(from)?,
+            epoch: 1,
+            request: Codec::take(from)?,
+        })
+    }
+}
+
+/// The epoch is not among the fields: see [`IN_EPOCH`].
+impl Codec for ShardMessage {
+    fn put(&self, out: &mut BytesMut) {
+        (self.from, self.to).put(out);
+        self.payload.put(out);
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        Some(Self {
+            from: Codec::take(from)?,
+            to: Codec::take(from)?,
+            epoch: 1,
+            payload: Codec::take(from)?,
+        })
+    }
+}
 
 /// The last field of its frame. It is empty at the initial level, and omits the number of level 3.
 impl Codec for ShardState {

@@ -305,13 +305,25 @@ fn replicas() -> Vec<PeerMessage> {
 fn all() -> Vec<ToNode> {
     let shard = ShardId(3);
     let requests = requests().into_iter();
-    let requests = requests.map(|request| ToNode::Request(ToShard { shard, request }));
+    let requests = requests.map(|request| {
+        ToNode::Request(ToShard {
+            shard,
+            epoch: 1,
+            request,
+        })
+    });
     let sessions = to_sessions().into_iter();
     let sessions = sessions.map(|message| ToNode::Session(nth(5), message));
     let (from, to) = (shard, ShardId(4));
     let payload = payloads().into_iter();
-    let payload =
-        payload.map(|payload| ToNode::Shard(Box::new(ShardMessage { from, to, payload })));
+    let payload = payload.map(|payload| {
+        ToNode::Shard(Box::new(ShardMessage {
+            from,
+            to,
+            epoch: 1,
+            payload,
+        }))
+    });
     let replicas = replicas().into_iter();
     let replicas = replicas.map(|message| ToNode::Replica(shard, Box::new(message)));
     let rest = payload.chain(replicas).chain([ToNode::Leads(shard, 6)]);
@@ -362,7 +374,12 @@ fn a_form_keeps_its_bytes() {
     let request = Request::Detach { session, user };
     let mut bytes = BytesMut::new();
     let shard = ShardId(1);
-    ToNode::Request(ToShard { shard, request }).encode(&mut bytes);
+    ToNode::Request(ToShard {
+        shard,
+        epoch: 1,
+        request,
+    })
+    .encode(&mut bytes);
     let expected = "1c000000 03 0100 02 0200000000000000 03000000 04000000 0500000000000000";
     let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(hex, expected.replace(' ', ""));
@@ -425,6 +442,7 @@ fn operations_and_blocks_need_protocol_7_and_survive_encoding() {
     ] {
         let message = ToNode::Request(ToShard {
             shard: ShardId(3),
+            epoch: 1,
             request,
         });
         assert_eq!(message.protocol(), 7);
@@ -487,7 +505,12 @@ fn reports_and_rebuild_requests_need_protocol_7_and_survive_encoding() {
         after_cut,
     ] {
         let (from, to) = (ShardId(1), ShardId(0));
-        let message = ToNode::Shard(Box::new(ShardMessage { from, to, payload }));
+        let message = ToNode::Shard(Box::new(ShardMessage {
+            from,
+            to,
+            epoch: 1,
+            payload,
+        }));
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes);
         assert_eq!(message.protocol(), 7);
@@ -499,7 +522,11 @@ fn reports_and_rebuild_requests_need_protocol_7_and_survive_encoding() {
 fn an_attach_with_a_time_of_issue_or_a_device_name_needs_protocol_7_unless_it_is_stripped() {
     let to_node = |request| {
         let shard = ShardId(3);
-        ToNode::Request(ToShard { shard, request })
+        ToNode::Request(ToShard {
+            shard,
+            epoch: 1,
+            request,
+        })
     };
     for (issued_ms, name) in [(Some(5), ""), (None, "phone")] {
         let mut request = attach(None);
@@ -532,7 +559,12 @@ fn an_encrypted_message_needs_protocol_7() {
         };
         let shard = ShardId(3);
         assert_eq!(
-            ToNode::Request(ToShard { shard, request }).protocol(),
+            ToNode::Request(ToShard {
+                shard,
+                epoch: 1,
+                request
+            })
+            .protocol(),
             protocol
         );
     }

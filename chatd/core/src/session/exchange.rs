@@ -142,6 +142,7 @@ impl Exchange<'_> {
     pub(crate) fn to_own_shard(&self, request: Request) -> ToShard {
         ToShard {
             shard: self.own_shard(),
+            epoch: self.session.map.epoch,
             request,
         }
     }

@@ -158,7 +158,7 @@ pub(crate) fn build_request(
         }),
     };
     let shard = router::of_floor(&session.map, identity.user, conversation);
-    Some(ToShard { shard, request })
+    Some(ToShard::new(&session.map, shard, request))
 }
 
 /// Renews the listening at one home, or at all. No request of the client awaits the answers.

@@ -404,7 +404,11 @@ mod tests {
             send: Box::default(),
             body: vec![0; KEPT_BYTES].into(),
         };
-        let to = ToShard { shard, request };
+        let to = ToShard {
+            shard,
+            epoch: 1,
+            request,
+        };
         let mut sessions: Vec<Unanswered> = Vec::new();
         let is_kept = |sessions: &mut Vec<Unanswered>| {
             let mut unanswered = Unanswered::default();

@@ -137,7 +137,7 @@ impl Session {
     fn repeat(&mut self, shard: ShardId, out: &mut Vec<Output>) {
         let Some(work) = &mut self.work else { return };
         let requests = work.unanswered.repeat(shard);
-        out.extend(requests.map(|request| Output::Submit(ToShard { shard, request })));
+        out.extend(requests.map(|request| Output::Submit(ToShard::new(&self.map, shard, request))));
         for group in self.work.iter().flat_map(|work| work.followed.keys()) {
             if router::of_group(&self.map, *group) == shard {
                 out.extend(self.renew_receipt_subscription(*group, Bytes::new()));
@@ -218,7 +218,7 @@ impl Session {
             users: self.progress.watched().to_vec(),
         };
         let shard = router::of_user(&self.map, user);
-        Some(Output::Submit(ToShard { shard, request }))
+        Some(Output::Submit(ToShard::new(&self.map, shard, request)))
     }
 
     /// Nothing is asked again any more.
@@ -257,7 +257,7 @@ impl Session {
             }),
         };
         let request = Request::Attach(attach);
-        Some(ToShard { shard, request })
+        Some(ToShard::new(&self.map, shard, request))
     }
 
     /// Records an attachment. Returns false if the session was not waiting for it.
@@ -330,7 +330,7 @@ impl Session {
             return self.end(Refusal::new(Code::Unavailable, many), out);
         };
         let session = self.id;
-        let mut say = |request| out.push(Output::Submit(ToShard { shard, request }));
+        let mut say = |request| out.push(Output::Submit(ToShard::new(&self.map, shard, request)));
         say(Request::Ack {
             session,
             user,

@@ -49,7 +49,7 @@ impl Session {
                 app: app.clone(),
                 read,
             };
-            self.forward(now, req, ToShard { shard, request }, out);
+            self.forward(now, req, ToShard::new(&self.map, shard, request), out);
         }
     }
 
@@ -177,6 +177,7 @@ impl Session {
             }
             Part::Report { report, body } => Next::Forward(ToShard {
                 shard: self.map.shard_of(report.id.home()),
+                epoch: self.map.epoch,
                 request: Request::Report {
                     origin,
                     report,

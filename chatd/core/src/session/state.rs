@@ -291,6 +291,7 @@ impl Session {
         out.extend(shards.into_iter().map(|shard| {
             Output::Submit(ToShard {
                 shard,
+                epoch: self.map.epoch,
                 request: request.clone(),
             })
         }));
@@ -312,7 +313,7 @@ impl Session {
                 inboxes,
             };
             let shard = router::of_user(&self.map, user);
-            out.push(Output::Submit(ToShard { shard, request }));
+            out.push(Output::Submit(ToShard::new(&self.map, shard, request)));
         }
     }
 
@@ -323,7 +324,7 @@ impl Session {
             return;
         }
         let shard = router::of_user(&self.map, user);
-        let to = ToShard { shard, request };
+        let to = ToShard::new(&self.map, shard, request);
         if self.resend.is_some() {
             self.keep_on(to, out);
         } else {

@@ -11,7 +11,7 @@ use std::{collections::VecDeque, io::IoSlice};
 
 use bytes::{Buf, BufMut as _, Bytes, BytesMut};
 use chatd_core::{
-    message::ToSession,
+    message::{ShardPayload, ToSession},
     peer::{NoFrame, RepairMessage, Segments, ToNode},
     request::{Request, ToShard},
 };
@@ -63,6 +63,17 @@ impl Class {
             | ToNode::TopologyRevision(_)
             | ToNode::Sessions(_)
             | ToNode::WantTopology => Self::Control,
+            // Writes are paused while these are on their way.
+            ToNode::Shard(message)
+                if matches!(
+                    message.payload,
+                    ShardPayload::SplitOrder(_)
+                        | ShardPayload::SplitReport(_)
+                        | ShardPayload::ReplicaReady { .. }
+                ) =>
+            {
+                Self::Control
+            }
             // Segments could fill the share of the bulk class, and votes must not wait for a topology.
             ToNode::Topology(_) => Self::Data,
             ToNode::Shard(_)

@@ -6,37 +6,42 @@ use chatd_core::{
     peer::{NoFrame, ToNode},
 };
 
-/// The last head that was sent in full on a connection, with its home. Both ends keep it.
+/// The last head that was sent in full on a connection, with its home and its epoch. Both ends keep it.
 #[derive(Debug, Default)]
-pub(super) struct LastHead(Option<(ShardId, ChannelHead)>);
+pub(super) struct LastHead(Option<(ShardId, u32, ChannelHead)>);
 
 impl LastHead {
     /// Returns the short form of a message that is about to be queued, if the link's protocol has one.
     pub(super) fn shorten(&mut self, message: &ToNode, protocol: u32) -> Option<ToNode> {
         let (message, head) = as_head(message)?;
         let short = ToNode::SameHead(message.to, head.members_seq);
-        if let Some((home, last)) = &mut self.0 {
+        if let Some((home, epoch, last)) = &mut self.0 {
             last.members_seq = head.members_seq;
-            if *home == message.from && last == head {
+            if (*home, *epoch) == (message.from, message.epoch) && last == head {
                 return (short.protocol() <= protocol).then_some(short);
             }
         }
-        self.0 = Some((message.from, head.clone()));
+        self.0 = Some((message.from, message.epoch, head.clone()));
         None
     }
 
     /// Returns the full form of a message that has arrived.
     pub(super) fn expand(&mut self, message: ToNode) -> Result<ToNode, NoFrame> {
         if let ToNode::SameHead(to, members_seq) = message {
-            let (from, head) = self.0.clone().ok_or(NoFrame)?;
+            let (from, epoch, head) = self.0.clone().ok_or(NoFrame)?;
             let payload = ShardPayload::ChannelHead(ChannelHead {
                 members_seq,
                 ..head
             });
-            return Ok(ToNode::Shard(Box::new(ShardMessage { from, to, payload })));
+            return Ok(ToNode::Shard(Box::new(ShardMessage {
+                from,
+                to,
+                epoch,
+                payload,
+            })));
         }
         if let Some((message, head)) = as_head(&message) {
-            self.0 = Some((message.from, head.clone()));
+            self.0 = Some((message.from, message.epoch, head.clone()));
         }
         Ok(message)
     }

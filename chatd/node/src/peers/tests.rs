@@ -31,6 +31,7 @@ fn session(node: NodeId) -> SessionId {
 fn detach(node: NodeId) -> ToShard {
     ToShard {
         shard: SHARD,
+        epoch: 1,
         request: Request::Detach {
             session: session(node),
             user: UserId(1),
@@ -52,6 +53,7 @@ pub(crate) fn read(node: NodeId, req: u32) -> ToShard {
     };
     ToShard {
         shard: SHARD,
+        epoch: 1,
         request,
     }
 }
@@ -254,6 +256,7 @@ fn marks_and_credits_that_wait_are_merged() {
     let (session, user, conversation) = (session(B), UserId(1), ConversationId(7));
     let to = |request| ToShard {
         shard: SHARD,
+        epoch: 1,
         request,
     };
     let mark = |seen| {
@@ -296,6 +299,7 @@ fn marks_and_credits_that_wait_are_merged() {
 fn messages_that_shards_resend_are_dropped_before_a_link_breaks() {
     let (peers, [to_b, ..]) = connected();
     let long = ToNode::Shard(Box::new(ShardMessage {
+        epoch: 1,
         from: SHARD,
         to: SHARD,
         payload: ShardPayload::Watch {
@@ -318,6 +322,7 @@ fn acknowledgements_that_wait_are_one() {
     let (mut inbound, mut here) = (InboundStream::new(B), Node::default());
     let ack = |inbox_seq| ToShard {
         shard: SHARD,
+        epoch: 1,
         request: Request::Ack {
             session: session(B),
             user: UserId(1),
@@ -429,6 +434,7 @@ fn a_session_that_goes_on_where_the_queue_is_full_comes_again() {
     let request = Request::Attach(attach);
     let attach = ToNode::Request(ToShard {
         shard: SHARD,
+        epoch: 1,
         request,
     });
     InboundStream::new(B).take(&peers, &mut Node::default(), attach);
@@ -558,6 +564,7 @@ fn what_was_spent_stays_that_of_its_device_while_it_waits_with_other_things() {
     };
     let spent = ToShard {
         shard: SHARD,
+        epoch: 1,
         request,
     };
     for to in [spent.clone(), detach(B)] {
@@ -606,6 +613,7 @@ fn a_head_for_many_shards_is_sent_in_full_once_on_each_connection() {
             events: Vec::new(),
         });
         ToNode::Shard(Box::new(ShardMessage {
+            epoch: 1,
             from: SHARD,
             to: ShardId(shard),
             payload,

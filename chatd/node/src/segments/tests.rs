@@ -188,6 +188,7 @@ fn a_replica_takes_over_what_has_arrived_when_the_log_says_so_durably() {
     // Meanwhile whoever asks is sent to the others.
     let asks = ToShard {
         shard: SHARD,
+        epoch: 1,
         ..read(NodeId(7), 1)
     };
     let (worker, mut told) = (&mut node.workers[0], Vec::new());

@@ -199,6 +199,7 @@ fn who_asks_for_a_shard_that_is_damaged_here_alone_is_sent_to_the_others() {
     let shard = ShardId(SHARDS);
     let asks = ToShard {
         shard,
+        epoch: 1,
         ..crate::peers::tests::read(NODE, 1)
     };
     let (worker, mut out) = (&mut node.workers[0], Vec::new());
@@ -416,7 +417,11 @@ fn a_sent_copy_leaves_before_sent() {
             send,
             body: body::seal(body::SCHEME_MESSAGE, [1; 16], b"hello"),
         };
-        ToWorker::Host(ToHost::Session(ToShard { shard, request }))
+        ToWorker::Host(ToHost::Session(ToShard {
+            shard,
+            epoch: 1,
+            request,
+        }))
     };
     let (workers, mut out, mut copies) = (&mut node.workers, Vec::new(), 0);
     while now.mono_ms < 900 {

@@ -80,8 +80,13 @@ impl Carrier {
         chance: &mut Chance,
         mut message: ShardMessage,
     ) -> Vec<ShardMessage> {
-        let (from, to) = (message.to, message.from);
-        let answer = |payload| ShardMessage { from, to, payload };
+        let (from, to, epoch) = (message.to, message.from, message.epoch);
+        let answer = |payload| ShardMessage {
+            from,
+            to,
+            epoch,
+            payload,
+        };
         match (self, &mut message.payload) {
             (Self::DropsConfirmations, ShardPayload::OutboxApplied(_))
             | (Self::DropsFlushRequests, ShardPayload::FlushWanted) => Vec::new(),

@@ -328,7 +328,11 @@ impl Node {
         let session = self.submit(|origin| {
             let (user, call) = (UserId(origin.session.number.into()), Box::new(call));
             let request = Request::Service { origin, user, call };
-            ToShard { shard, request }
+            ToShard {
+                shard,
+                epoch: 1,
+                request,
+            }
         });
         match self.reply(session) {
             ToSession::Service(reply) => *reply,

@@ -251,7 +251,11 @@ impl Stepped {
         let shard = router::of_conversation(&map, to);
         self.parts
             .shards
-            .submit_here(ToShard { shard, request })
+            .submit_here(ToShard {
+                shard,
+                epoch: 1,
+                request,
+            })
             .unwrap();
     }
 

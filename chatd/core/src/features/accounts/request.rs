@@ -51,7 +51,7 @@ pub(crate) fn submit(
     let (shard, origin) = (router::of_user(&ex.session.map, user), ex.origin());
     let request = Request::Account { origin, account };
     let units = cost::account(request.describe().units).saturating_add(surcharge);
-    let to = ToShard { shard, request };
+    let to = ToShard::new(&ex.session.map, shard, request);
     if !is_profile {
         return ex.ask_for(units, to);
     }

@@ -628,7 +628,12 @@ fn a_head_that_overtook_the_join_is_sent_with_the_next_poll() {
     head.seq += 1;
     head.members_seq = head.seq;
     let (joined_seq, payload) = (head.seq, ShardPayload::ChannelHead(head));
-    let message = Box::new(ShardMessage { from, to, payload });
+    let message = Box::new(ShardMessage {
+        from,
+        to,
+        epoch: 1,
+        payload,
+    });
     channel.node.effect(Effect::ToShard(message));
     channel.node.run(100);
     channel.add(&name);

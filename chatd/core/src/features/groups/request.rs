@@ -397,7 +397,7 @@ pub(crate) fn submit(
     let shard = router::of_conversation(&ex.session.map, ConversationId(op.group));
     let (origin, op) = (ex.origin(), Box::new(op));
     let request = Request::GroupOp { origin, op, body };
-    hook::submit_request(ex, pending, ToShard { shard, request });
+    hook::submit_request(ex, pending, ToShard::new(&ex.session.map, shard, request));
 }
 
 /// Serves GROUP_GET.

@@ -161,6 +161,7 @@ impl Checked {
         });
         ToShard {
             shard: router::of_conversation(map, ConversationId(message.to)),
+            epoch: map.epoch,
             request: Request::Import {
                 origin,
                 message,

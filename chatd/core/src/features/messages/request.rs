@@ -271,7 +271,7 @@ fn submit(ex: &mut Exchange<'_>, claimed: Option<ClientId>, send: frame::Send) -
     let salt = ex.session.salt();
     let request = build_send(checked, ex.identity(), previous, ex.origin(), salt);
     let shard = router::of_conversation(&ex.session.map, to);
-    hook::submit_request(ex, pending, ToShard { shard, request });
+    hook::submit_request(ex, pending, ToShard::new(&ex.session.map, shard, request));
     Ok(())
 }
 

@@ -72,7 +72,7 @@ pub(crate) fn report(ex: &mut Exchange<'_>, frame: frame::Report) -> Served {
             body,
         },
     );
-    ex.ask_for(units, ToShard { shard, request })
+    ex.ask_for(units, ToShard::new(&ex.session.map, shard, request))
 }
 
 /// Serves SANCTIONS.

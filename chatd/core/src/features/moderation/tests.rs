@@ -101,6 +101,7 @@ fn in_app(node: &mut Node, name: &str, change: SanctionChange) {
     node.request(|origin| {
         Ok(ToShard {
             shard,
+            epoch: 1,
             request: Request::Account { origin, account },
         })
     })

@@ -69,7 +69,7 @@ fn submit(ex: &mut Exchange<'_>, conversation: u64, operation: &frame::Operation
         let work = ex.session.work.get_or_insert_default();
         work.fallbacks.push((ex.req, fallback));
     }
-    hook::submit_request(ex, pending, ToShard { shard, request });
+    hook::submit_request(ex, pending, ToShard::new(&ex.session.map, shard, request));
     Ok(())
 }
 
@@ -263,6 +263,7 @@ pub(crate) fn build_fallback(map: &ShardMap, first: &Request) -> Option<ToShard>
     op.is_local = true;
     Some(ToShard {
         shard: route(map, &op),
+        epoch: map.epoch,
         request: Request::Operation { origin, op, body },
     })
 }

@@ -183,6 +183,7 @@ impl Pager {
         let source = round.spans.first().map_or(Source::Inbox, |it| it.0.source);
         ToShard {
             shard: map.shard_of(source.owner(user)),
+            epoch: map.epoch,
             request: Request::ReadPart {
                 origin,
                 user,

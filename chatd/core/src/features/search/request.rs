@@ -86,6 +86,7 @@ pub(crate) fn route(
     let (user, read) = (identity.user, Read::Search(search));
     ToShard {
         shard: router::of_user(map, user),
+        epoch: map.epoch,
         request: Request::Read { origin, user, read },
     }
 }

@@ -85,6 +85,7 @@ pub(crate) fn marking(
     };
     Ok(ToShard {
         shard: map.shard_of(group.map_or(identity.user.key(), GroupId::key)),
+        epoch: map.epoch,
         request: Request::ThreadMark { origin, mark },
     })
 }

@@ -170,7 +170,11 @@ pub(crate) fn speak(ex: &mut Exchange<'_>, voice: frame::Voice) -> Verdict {
     let session = ex.session.id;
     let request = Request::Audio { session, packet };
     ex.out.push(Output::Voice(VoiceOutput::Received));
-    ex.out.push(Output::Submit(ToShard { shard, request }));
+    ex.out.push(Output::Submit(ToShard::new(
+        &ex.session.map,
+        shard,
+        request,
+    )));
     Verdict::Signal
 }
 

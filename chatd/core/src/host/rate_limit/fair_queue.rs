@@ -277,6 +277,7 @@ mod tests {
         let request = short_read(session, req, UserId(user));
         ToShard {
             shard: ShardId(1),
+            epoch: 1,
             request,
         }
     }

@@ -48,11 +48,20 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.read_when_confirmed(shared, read);
             }
         }
+        let epoch = self
+            .state
+            .settings
+            .as_ref()
+            .map_or(shared.settings.map.epoch, |it| it.epoch);
         for request in reads {
-            match shared
-                .confirmed_reads
-                .admit(ToShard { shard, request }, now_ms)
-            {
+            match shared.confirmed_reads.admit(
+                ToShard {
+                    shard,
+                    epoch,
+                    request,
+                },
+                now_ms,
+            ) {
                 Admitted::Now(to) => self.serve_read(shared, to.request),
                 Admitted::Later => {}
                 Admitted::Refused(refused) => {

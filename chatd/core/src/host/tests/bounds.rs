@@ -53,6 +53,7 @@ fn send_as(node: &Node, id: ClientId, req: u32, body_bytes: usize) -> ToShard {
     };
     ToShard {
         shard: crate::router::of_user(&node.settings.map, to),
+        epoch: 1,
         request,
     }
 }
@@ -300,6 +301,7 @@ pub(super) fn attach(session: u64) -> ToShard {
     };
     ToShard {
         shard: ShardId(1),
+        epoch: 1,
         request: Request::Attach(attach),
     }
 }
@@ -338,6 +340,7 @@ fn a_session_that_is_lost_while_it_attaches_leaves_nothing_behind() {
     };
     node.submit(ToShard {
         shard: ShardId(1),
+        epoch: 1,
         request,
     });
     node.run(500);
@@ -359,7 +362,11 @@ fn a_session_that_is_lost_before_the_settings_come_never_begins() {
         user: UserId::of("default", "ann"),
     };
     let shard = ShardId(1);
-    node.submit(ToShard { shard, request });
+    node.submit(ToShard {
+        shard,
+        epoch: 1,
+        request,
+    });
     node.faults = Faults::NONE;
     node.run(3_000);
     assert!(node.host.status()[1].serves);

@@ -299,6 +299,7 @@ fn read(node: &Node, req: u32) -> ToShard {
     let user = UserId::of("default", "bob");
     ToShard {
         shard: node.shard_of("bob"),
+        epoch: 1,
         request: Request::Read {
             origin: Origin {
                 session: nth(999),
@@ -340,6 +341,7 @@ fn attach(node: &Node, number: u64) -> ToShard {
     };
     ToShard {
         shard,
+        epoch: 1,
         request: Request::Attach(attach),
     }
 }
@@ -416,6 +418,7 @@ fn what_finds_no_room_is_refused_or_waits_its_turn() {
         let session = nth(10_000 + number);
         node.submit(ToShard {
             shard: node.shard_of("bob"),
+            epoch: 1,
             request: Request::Detach { session, user },
         });
     }
@@ -456,7 +459,7 @@ fn who_has_waited_for_room_leaves_a_place_to_the_next() {
     let node = Node::new(1, 1);
     let mut reads = ColdReads::default();
     for number in 0..=MAX_WAITING as u64 {
-        let ToShard { shard, request } = attach(&node, number);
+        let ToShard { shard, request, .. } = attach(&node, number);
         let Request::Attach(attach) = request else {
             panic!("{request:?}")
         };

@@ -543,7 +543,11 @@ fn accounts_of_users_who_left_are_bounded() {
             units: 1_000,
             inboxes: 1,
         };
-        node.submit(ToShard { shard, request });
+        node.submit(ToShard {
+            shard,
+            epoch: 1,
+            request,
+        });
     }
     let accounts = node.host.accounts();
     assert!((MAX_LEFT..=MAX_LEFT + 1).contains(&accounts), "{accounts}");

@@ -217,7 +217,11 @@ fn with_confirmed_reads(reads: u32) -> (OneOfThree, Vec<ToSession>) {
     for req in 0..reads {
         let request = short_read(nth(1), req, UserId(1));
         let shard = ShardId(0);
-        let asks = ToHost::Session(ToShard { shard, request });
+        let asks = ToHost::Session(ToShard {
+            shard,
+            epoch: 1,
+            request,
+        });
         leads.host.step(leads.now, asks);
     }
     while leads.host.has_requests_waiting() {
@@ -487,7 +491,11 @@ fn with_a_held_read() -> OneOfThree {
     let leader = leads.host.shards.get_mut(&shard).unwrap().leader.as_mut();
     leader.unwrap().reads.sent_copy_arrived(user);
     let request = short_read(nth(1), 1, user);
-    let asks = ToHost::Session(ToShard { shard, request });
+    let asks = ToHost::Session(ToShard {
+        shard,
+        epoch: 1,
+        request,
+    });
     leads.host.step(leads.now, asks);
     assert_eq!(leads.run(20), []);
     leads

@@ -32,6 +32,7 @@ fn page(node: &Node, session: u64, user: u64, req: u32) -> ToShard {
     let origin = origin(session, req);
     ToShard {
         shard: crate::router::of_user(&node.settings.map, user),
+        epoch: 1,
         request: Request::Read { origin, user, read },
     }
 }
@@ -213,7 +214,11 @@ fn the_end_of_a_session_waits_for_nothing_and_takes_along_what_nobody_reads() {
     }
     let shard = node.shard_of("ann");
     let request = Request::Detach { session, user: ann };
-    node.submit(ToShard { shard, request });
+    node.submit(ToShard {
+        shard,
+        epoch: 1,
+        request,
+    });
     assert_eq!(
         node.host
             .status()
@@ -339,7 +344,14 @@ fn a_change_that_was_asked_for_is_made_although_its_session_has_ended() {
     };
     let mut admit = |request| {
         let shard = ShardId(1);
-        fair_queue.admit(ToShard { shard, request }, 0)
+        fair_queue.admit(
+            ToShard {
+                shard,
+                epoch: 1,
+                request,
+            },
+            0,
+        )
     };
     assert!(matches!(admit(change), Admitted::Later));
     assert!(matches!(admit(end), Admitted::Now(_)));

@@ -292,6 +292,7 @@ fn a_leader_change_ends_the_grant_and_renews_the_listening() {
         node.now,
         ToHost::Session(ToShard {
             shard: home,
+            epoch: 1,
             request: Request::Detach {
                 session: bob.session,
                 user: UserId(bob.id),

@@ -337,7 +337,11 @@ fn a_refused_receipt_subscription_causes_no_reattach_loop() {
         let user = UserId::of("default", "bob");
         let request = Request::Read { origin, user, read };
         let shard = node.shard_of("bob");
-        node.submit(ToShard { shard, request });
+        node.submit(ToShard {
+            shard,
+            epoch: 1,
+            request,
+        });
     }
     node.run(10);
     assert_eq!(node.warming(), MAX_WARMING);

@@ -323,7 +323,12 @@ fn typing_between_shards_is_dropped_as_early_as_that_for_sessions() {
         on: true,
     };
     let (from, to) = (SHARD, SHARD);
-    let typing = ToNode::Shard(Box::new(ShardMessage { from, to, payload }));
+    let typing = ToNode::Shard(Box::new(ShardMessage {
+        from,
+        to,
+        epoch: 1,
+        payload,
+    }));
     let (peers, _connections) = connected();
     assert!(peers.send_to_node(B, &typing) && peers.send_to_node(B, &data(LONG)));
     assert!(!peers.send_to_node(B, &typing));

@@ -103,6 +103,7 @@ impl Pair {
             *now,
             ToHost::Session(ToShard {
                 shard: SHARD,
+                epoch: 1,
                 request,
             }),
         );

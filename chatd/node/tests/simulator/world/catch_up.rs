@@ -82,6 +82,7 @@ impl World {
         };
         let to = ToShard {
             shard: SHARD,
+            epoch: 1,
             request,
         };
         let process = &mut self.nodes[at];

@@ -160,7 +160,14 @@ impl World {
                     body: body.clone(),
                 };
                 let shard = to.shard;
-                drop(self.ask(at, ToShard { shard, request }));
+                drop(self.ask(
+                    at,
+                    ToShard {
+                        shard,
+                        epoch: to.epoch,
+                        request,
+                    },
+                ));
             }
             if let Some(to) = self.ask(at, to) {
                 let more = self.people[at].came_back(self.now, to);

@@ -253,7 +253,7 @@ impl<'w> Driven<'w> {
         let answer = self.request(|origin| {
             let (user, call) = (UserId(origin.req.into()), Box::new(call.clone()));
             let request = Request::Service { origin, user, call };
-            ToShard { shard, request }
+            ToShard::new(&self.map, shard, request)
         });
         match answer.await? {
             ToSession::Service(reply) => Ok(*reply),

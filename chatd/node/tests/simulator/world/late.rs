@@ -40,6 +40,7 @@ impl World {
         };
         ToHost::Session(ToShard {
             shard: SHARD,
+            epoch: 1,
             request,
         })
     }

@@ -178,10 +178,14 @@ impl World {
                 send: Box::new(send),
                 body: body::seal(body::SCHEME_MESSAGE, [1; 16], &[]),
             };
-            if let Forwarded::Here(to) = process
-                .peers
-                .forward(&InFlightRequests::default(), ToShard { shard, request })
-            {
+            if let Forwarded::Here(to) = process.peers.forward(
+                &InFlightRequests::default(),
+                ToShard {
+                    shard,
+                    epoch: 1,
+                    request,
+                },
+            ) {
                 process.tell_worker(shard, ToWorker::Host(ToHost::Session(to)));
             }
         }

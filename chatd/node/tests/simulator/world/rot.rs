@@ -312,6 +312,7 @@ fn sends(shard: ShardId, map: &ShardMap, count: u32, bytes: usize) -> Vec<ToShar
         };
         ToShard {
             shard,
+            epoch: 1,
             request: Request::Send {
                 origin: Origin { session, req },
                 send: Box::new(send),

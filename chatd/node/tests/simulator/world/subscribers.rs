@@ -158,7 +158,14 @@ impl World {
             }),
         };
         let shard = router::of_user(&ShardMap::even(self.scenario.shards), user);
-        self.subscriber_submits(0, ToShard { shard, request });
+        self.subscriber_submits(
+            0,
+            ToShard {
+                shard,
+                epoch: 1,
+                request,
+            },
+        );
     }
 
     fn subscriber_input(&mut self, at: usize, input: Input) {

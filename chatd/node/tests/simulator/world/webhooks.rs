@@ -213,6 +213,7 @@ impl World {
             let (origin, user) = (Origin { session, req: 1 }, UserId(QUEUE));
             let to = ToShard {
                 shard: ShardId(shard as u16),
+                epoch: 1,
                 request: Request::Service { origin, user, call },
             };
             let process = &mut self.nodes[at];

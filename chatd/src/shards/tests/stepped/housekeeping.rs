@@ -374,7 +374,13 @@ fn what_sessions_ask_leaves_room_in_a_full_queue() {
     let shard = ShardId(1);
     let ask = || {
         let request = Request::Detach { session, user };
-        shards.submit_here(ToShard { shard, request }).is_ok()
+        shards
+            .submit_here(ToShard {
+                shard,
+                epoch: 1,
+                request,
+            })
+            .is_ok()
     };
     let taken = (0..100_000).take_while(|_| ask()).count();
     let bounds = shards.shared.bounds;

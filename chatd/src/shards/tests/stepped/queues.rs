@@ -20,7 +20,13 @@ fn a_stalled_thread_takes_requests_up_to_half_of_the_bytes_and_replication_up_to
             report: Box::default(),
             body: body.clone(),
         };
-        shards.submit_here(ToShard { shard, request }).is_ok()
+        shards
+            .submit_here(ToShard {
+                shard,
+                epoch: 1,
+                request,
+            })
+            .is_ok()
     };
     let taken = (1..100).filter(|req| submit(*req)).count();
     assert_eq!(taken, MAX_QUEUED_BYTES / 2 / BODY_BYTES + 1);
@@ -30,6 +36,7 @@ fn a_stalled_thread_takes_requests_up_to_half_of_the_bytes_and_replication_up_to
             body: body.clone(),
         };
         let message = ShardMessage {
+            epoch: 1,
             from: ShardId(2),
             to: shard,
             payload: ShardPayload::Outbox(vec![item]),
@@ -59,7 +66,11 @@ fn a_thread_returns_the_bytes_that_it_takes() {
     assert!(
         node.parts
             .shards
-            .submit_here(ToShard { shard, request })
+            .submit_here(ToShard {
+                shard,
+                epoch: 1,
+                request
+            })
             .is_ok()
     );
     assert_eq!(node.parts.shards.queued_bytes(), 4);

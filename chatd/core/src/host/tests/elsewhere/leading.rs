@@ -67,7 +67,11 @@ fn a_leader_that_is_cut_off_answers_no_read() {
     leads.is_cut_off = true;
     let request = short_read(nth(1), 1, UserId(1));
     let shard = ShardId(0);
-    let asks = ToHost::Session(ToShard { shard, request });
+    let asks = ToHost::Session(ToShard {
+        shard,
+        epoch: 1,
+        request,
+    });
     leads.host.step(leads.now, asks);
     assert_eq!(leads.run(500), []);
     leads.is_cut_off = false;
@@ -86,9 +90,14 @@ fn confirmed_reads_are_spread_over_passes() {
     let ask = |leads: &mut OneOfThree, user, req| {
         let request = short_read(nth(user), req, UserId(user));
         let shard = ShardId(0);
-        leads
-            .host
-            .step(leads.now, ToHost::Session(ToShard { shard, request }));
+        leads.host.step(
+            leads.now,
+            ToHost::Session(ToShard {
+                shard,
+                epoch: 1,
+                request,
+            }),
+        );
     };
     (0..READS).for_each(|req| ask(&mut leads, 1, req));
     // The first rounds are lost.
@@ -107,7 +116,11 @@ fn confirmed_reads_are_spread_over_passes() {
 fn confirmed_reads_end_with_their_session() {
     let (shard, session, user) = (ShardId(0), nth(1), UserId(1));
     let request = Request::Detach { session, user };
-    let detach = ToHost::Session(ToShard { shard, request });
+    let detach = ToHost::Session(ToShard {
+        shard,
+        epoch: 1,
+        request,
+    });
     for end in [detach, ToHost::Left { node: session.node }] {
         let (mut leads, _) = with_confirmed_reads(2_000);
         leads.host.step(leads.now, end);

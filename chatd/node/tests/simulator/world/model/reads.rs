@@ -450,6 +450,7 @@ impl Play<'_> {
         let user = UserId(user);
         let answer = self.cluster.request(|origin| ToShard {
             shard: router::of_user(&self.cluster.map, user),
+            epoch: self.cluster.map.epoch,
             request: Request::Read {
                 origin,
                 user,
@@ -469,6 +470,7 @@ impl Play<'_> {
     ) -> Option<ToSession> {
         let answer = self.cluster.request(|origin| ToShard {
             shard: router::of_group(&self.cluster.map, group),
+            epoch: self.cluster.map.epoch,
             request: Request::ReadGroup {
                 origin,
                 user: UserId(user),

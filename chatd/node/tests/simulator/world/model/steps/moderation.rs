@@ -168,6 +168,7 @@ impl Play<'_> {
         });
         let answer = self.cluster.request(|origin| ToShard {
             shard: self.cluster.home(UserId(of.id).key()),
+            epoch: self.cluster.map.epoch,
             request: Request::Account {
                 origin,
                 account: account.clone(),
