@@ -22,6 +22,8 @@ impl Vouching {
     pub(crate) fn observe(&mut self, message: &ToSession) {
         let highest = match message {
             ToSession::Attached(attached) => Some(attached.shard.highest_id.0),
+            // Retention may remove the message from the receiver's shard before the next one names it.
+            ToSession::Sent { sent, .. } => Some(sent.msg_id),
             ToSession::Events(events) => events.iter().map(|it| it.header.msg_id.0).max(),
             ToSession::Answer {
                 body: Body::HistoryPage(page),
@@ -45,5 +47,26 @@ impl Vouching {
     /// Whether the server has assigned `after` or a higher id.
     pub(crate) fn covers(&self, after: i64) -> bool {
         (1..=self.0.0).contains(&after)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_vouches_for_the_id_in_its_own_sent() {
+        let mut vouching = Vouching::default();
+        let sent = chat_proto::frame::Sent {
+            msg_id: 7,
+            ..Default::default()
+        };
+        vouching.observe(&ToSession::Sent {
+            req: 1,
+            sent,
+            members: 0,
+            inboxes: 0,
+        });
+        assert!(vouching.covers(7) && !vouching.covers(8));
     }
 }
