@@ -24,7 +24,7 @@ use crate::{
 };
 
 pub use between_shards::{ChannelHead, OutboxApplied, OutboxItem, ShardMessage, ShardPayload};
-pub use parts::{ChannelList, Part, PartRead, SortedPage};
+pub use parts::{ChannelList, Part, PartEpoch, PartRead, SortedPage};
 
 /// The current time, which the caller passes in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -171,6 +171,8 @@ pub enum ToSession {
         shard: ShardId,
         /// What the shard has found.
         part: Box<Part>,
+        /// The shard's epoch. A part from before a doubling covers the keys of two shards.
+        epoch: PartEpoch,
     },
     /// The user's tokens that were issued before this time, in ms since 1970, are revoked.
     TokensNotBefore(u64),

@@ -2,6 +2,7 @@
 //! so the mechanisms that queue, retry and forward requests need not know them.
 
 mod reads;
+mod reroute;
 
 use std::sync::Arc;
 

@@ -17,8 +17,8 @@ pub(crate) const MAX_MARKS: usize = 256;
 pub struct Resend {
     /// When the owner should resend them.
     pub(crate) due_ms: u64,
-    /// The newest epoch among the requests.
-    epoch: u32,
+    /// The epoch under which the coalesced requests are resent.
+    pub(crate) epoch: u32,
     attach: Option<ToShard>,
     ack: u64,
     credits: u32,

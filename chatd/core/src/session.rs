@@ -14,6 +14,7 @@ mod answers;
 mod app_rate_limiter;
 pub(crate) mod check;
 mod description;
+mod doubling;
 pub(crate) mod exchange;
 mod handshake;
 pub(crate) mod hook;
@@ -96,6 +97,7 @@ impl Session {
                 reconnect_within_ms,
                 endpoint,
             } => self.redirect(reconnect_within_ms, endpoint, out),
+            Input::Map(map) => self.change_map(now, map, out),
             Input::Lost => self.over(out),
             Input::Tick => self.tick(now, out),
         }

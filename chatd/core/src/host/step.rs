@@ -10,7 +10,7 @@ use chat_proto::{
 use super::{Host, PeerMessage, ToHost, rate_limit::fair_queue::Admitted, refusals};
 use crate::{
     host::multi_raft::shard::Shard,
-    message::{Now, ShardMessage},
+    message::{Now, ShardMessage, ToSession},
     plant::is_planted,
     request::{Request, ToShard},
     store::ShardStore,
@@ -134,6 +134,10 @@ impl<S: ShardStore> Host<S> {
             to.epoch
         };
         if !self.has_epoch(to.shard, epoch) && !matches!(to.request, Request::Detach { .. }) {
+            // A session repeats only the marks from shortly before a redirect.
+            if let Request::Mark { session, .. } = to.request {
+                self.shared.tell(session, ToSession::NotLed(to.shard));
+            }
             return self.shared.not_led(to.shard, &to.request);
         }
         if !self.shards.contains_key(&to.shard) {

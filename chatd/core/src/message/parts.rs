@@ -37,6 +37,46 @@ pub enum PartRead {
     Threads(ThreadQuery),
 }
 
+impl PartRead {
+    /// The reads that replace this one, which `shard` of the `old` map was to answer. A search is left to its pager.
+    pub(crate) fn divide(
+        self,
+        shard: ShardId,
+        old: &ShardMap,
+        map: &ShardMap,
+    ) -> Vec<(ShardId, Self)> {
+        match self {
+            Self::Profiles(users) => Self::of_profiles(map, users),
+            Self::Channels(list) => list.by_home(map),
+            Self::Unread(channels) => split_by_home(map, &channels, Self::Unread),
+            Self::Threads(query) => (shard.0..=map.count())
+                .step_by(old.len())
+                .map(|heir| (ShardId(heir), Self::Threads(query)))
+                .collect(),
+            Self::Search(_) => Vec::new(),
+        }
+    }
+
+    /// The read of each shard that has some of the users.
+    pub(crate) fn of_profiles(map: &ShardMap, users: Vec<UserId>) -> Vec<(ShardId, Self)> {
+        let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for user in users {
+            by_shard
+                .entry(map.shard_of(user.key()))
+                .or_default()
+                .push(user);
+        }
+        by_shard
+            .into_iter()
+            .map(|(shard, users)| (shard, Self::Profiles(users)))
+            .collect()
+    }
+}
+
+/// The epoch of the map under which a shard has read a [`Part`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartEpoch(pub u32);
+
 /// Channels of a user, and the page of the conversation list that is wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChannelList {

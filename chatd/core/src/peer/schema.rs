@@ -24,8 +24,9 @@ use crate::{
     features::{accounts, blocks, groups, messages, operations},
     level::Level,
     message::{
-        Allowance, Attach, Attached, Identity, Origin, OutboxApplied, OutboxItem, Reattach, Resume,
-        Resumed, ShardMessage, ShardPayload, ShardState, ToSession, Wait, restriction::Restriction,
+        Allowance, Attach, Attached, Identity, Origin, OutboxApplied, OutboxItem, PartEpoch,
+        Reattach, Resume, Resumed, ShardMessage, ShardPayload, ShardState, ToSession, Wait,
+        restriction::Restriction,
     },
     request::ToShard,
     topology::placement::Placement,
@@ -122,7 +123,7 @@ codec_enum!(ToSession {
     12 = Close(refusal),
     13 = NotLed(shard),
     14 = Led(shard),
-    140 = Part { req, shard, part },
+    140 = Part { req, shard, part, epoch },
     141 = TokensNotBefore(unix_ms),
     196 = Audio(audio),
     197 = AudioDropped,
@@ -250,6 +251,22 @@ impl Codec for ShardState {
         let highest_id = MsgId::take(from)?;
         let level = Level(if from.is_empty() { 3 } else { u32::take(from)? });
         Some(Self { level, highest_id })
+    }
+}
+
+/// The last field of its frame. It is empty for epoch 1, and a higher one answers only a request of protocol 9.
+impl Codec for PartEpoch {
+    fn put(&self, out: &mut BytesMut) {
+        if self.0 > 1 {
+            self.0.put(out);
+        }
+    }
+
+    fn take(from: &mut Bytes) -> Option<Self> {
+        if from.is_empty() {
+            return Some(Self(1));
+        }
+        u32::take(from).filter(|it| *it > 1).map(Self)
     }
 }
 

@@ -346,6 +346,21 @@ fn messages_arrive_unchanged_however_the_stream_is_split() {
     }
 }
 
+#[test]
+fn an_epoch_above_the_first_arrives_and_needs_protocol_9() {
+    for mut message in all() {
+        match &mut message {
+            ToNode::Request(to) => to.epoch = 3,
+            ToNode::Shard(it) => it.epoch = 3,
+            _ => continue,
+        }
+        let mut bytes = BytesMut::new();
+        message.encode(&mut bytes);
+        assert_eq!(message.protocol(), 9);
+        assert_eq!(ToNode::decode(&mut bytes), Ok(Some(message)));
+    }
+}
+
 /// A small message in a mailbox must not pin the link's 256 KiB receive buffer.
 #[test]
 fn a_queued_frame_does_not_retain_the_whole_read_buffer() {

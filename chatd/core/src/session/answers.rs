@@ -42,16 +42,23 @@ impl Session {
                 return self.not_led(now, shard);
             }
         }
-        if !refusal.code.retryable() && work.unanswered.may_yet_be_done(req) {
-            let unknown = "the shard's leader has changed meanwhile: try again";
-            refusal = Refusal::new(Code::Unavailable, unknown);
-        }
+        let is_uncertain = !refusal.code.retryable() && work.unanswered.may_yet_be_done(req);
+        // After a doubling, NOT_FOUND is the usual answer of the first shard that is asked for an older message.
         if refusal.code == Code::NotFound
+            && (!is_uncertain || self.map.epoch > 1)
             && let Some(at) = work.fallbacks.iter().position(|(of, _)| *of == req)
         {
-            let (_, fallback) = work.fallbacks.swap_remove(at);
+            let (_, fallback) = work.fallbacks.remove(at);
             work.unanswered.answered(req);
-            return hook::apply_mute_and_forward(self, now, req, fallback, out);
+            hook::apply_mute_and_forward(self, now, req, fallback, out);
+            if is_uncertain && let Some(work) = &mut self.work {
+                work.unanswered.mark_last_repeated();
+            }
+            return;
+        }
+        if is_uncertain {
+            let unknown = "the shard's leader has changed meanwhile: try again";
+            refusal = Refusal::new(Code::Unavailable, unknown);
         }
         // Otherwise the session has forgotten the request, and nothing waits for it.
         let Some(pending) = work.answered(req) else {
@@ -129,7 +136,11 @@ impl Session {
             } => {
                 self.sent(now, req, sent, members, inboxes, out);
             }
-            ToSession::Part { req, shard, part } => {
+            // The read has been asked again by the newer map.
+            ToSession::Part { epoch, .. } if epoch.0 < self.map.epoch => {}
+            ToSession::Part {
+                req, shard, part, ..
+            } => {
                 if let Some(body) = self.take_part(now, req, shard, *part, out) {
                     self.write_answer(now, req, body, out);
                 }

@@ -1,6 +1,9 @@
 //! The interface between a session and its connection: settings, inputs and outputs.
 
-use std::sync::{Arc, atomic::AtomicUsize};
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, AtomicUsize},
+};
 
 use bytes::Bytes;
 use chat_proto::{
@@ -14,6 +17,7 @@ use super::{
 use crate::{
     address::Policy,
     message::{Identity, ToSession},
+    placement::map::ShardMap,
     request::ToShard,
 };
 
@@ -47,6 +51,8 @@ pub enum Input {
         /// The `host:port` of that node, or empty if it has none of its own.
         endpoint: String,
     },
+    /// The node's shard map. If it is newer, the session attaches again and reroutes its requests.
+    Map(Arc<ShardMap>),
     /// The connection is gone, or the edge ends it: nothing more can be written. The
     /// session detaches; step it until `Session::is_over`.
     Lost,
@@ -129,6 +135,8 @@ pub struct SessionSettings {
     pub attach_timeout_ms: u64,
     /// Whether other nodes may lead shards. If so, unanswered requests are kept for retries.
     pub retries: bool,
+    /// Whether a doubling of the shards may pause writes now. Requests then wait longer for a leader.
+    pub is_doubling: Arc<AtomicBool>,
     /// The bytes that all sessions with these settings keep for retries.
     pub kept_bytes: Arc<AtomicUsize>,
     /// The per-app rate limiter of those sessions.
@@ -151,6 +159,7 @@ impl SessionSettings {
             mailbox_bytes: 8 << 20,
             attach_timeout_ms: 10_000,
             retries: true,
+            is_doubling: Arc::default(),
             kept_bytes: Arc::default(),
             apps: Arc::default(),
             hooks: Arc::default(),

@@ -20,6 +20,7 @@ use crate::{
     access::restrictions::Restrictions,
     level::{Feature, Level},
     message::{Now, Resume, ToSession, restriction::Restriction},
+    placement::map::ShardMap,
     request::{Class, Request, ToShard},
 };
 
@@ -29,7 +30,9 @@ const PATIENCE_MS: u64 = 1_000;
 /// The bytes of requests that a session keeps for retries. A single larger request is kept too. Requests
 /// beyond this are refused when their leader fails.
 const KEPT_BYTES: usize = 256 * 1024;
-/// The same for all sessions of a node together.
+/// During a doubling, a session waits this many times as long and keeps this many times as much.
+const DOUBLING_FACTOR: u8 = 8;
+/// The bytes that all sessions of a node keep together.
 const ALL_KEPT_BYTES: usize = 64 * 1024 * 1024;
 /// Within this time a leader has logged a MARK or is known to have failed.
 const MARK_MS: u64 = 10_000;
@@ -278,7 +281,8 @@ pub(super) struct RetryState {
 #[derive(Debug)]
 struct Asked {
     req: u32,
-    asked_ms: u64,
+    /// From then on, it is refused if its shard has no leader.
+    until_ms: u64,
     shard: ShardId,
     /// `None` if the request exceeded the bytes that are kept for retries.
     kept: Option<Kept>,
@@ -309,9 +313,17 @@ pub(super) struct Unanswered {
 
 impl Unanswered {
     /// `all` has the bytes that the sessions of this node keep.
-    pub(super) fn keep(&mut self, now: Now, req: u32, to: &ToShard, all: &Arc<AtomicUsize>) {
+    pub(super) fn keep(
+        &mut self,
+        now: Now,
+        req: u32,
+        to: &ToShard,
+        all: &Arc<AtomicUsize>,
+        is_doubling: bool,
+    ) {
+        let factor = if is_doubling { DOUBLING_FACTOR } else { 1 };
         let bytes = to.request.describe().content_bytes;
-        let fits = (self.bytes == 0 || self.bytes + bytes <= KEPT_BYTES)
+        let fits = (self.bytes == 0 || self.bytes + bytes <= KEPT_BYTES * usize::from(factor))
             && all.load(Ordering::Relaxed) + bytes <= ALL_KEPT_BYTES;
         let kept = fits.then(|| {
             self.bytes += bytes;
@@ -323,7 +335,7 @@ impl Unanswered {
         });
         self.asked.push_back(Asked {
             req,
-            asked_ms: now.mono_ms,
+            until_ms: now.mono_ms + PATIENCE_MS * u64::from(factor),
             shard: to.shard,
             kept,
             is_repeated: false,
@@ -349,7 +361,7 @@ impl Unanswered {
         led: Option<ShardId>,
         waits_for: impl Fn(ShardId) -> bool,
     ) -> Vec<u32> {
-        let is_old = |asked: &Asked| now.mono_ms >= asked.asked_ms + PATIENCE_MS;
+        let is_old = |asked: &Asked| now.mono_ms >= asked.until_ms;
         let late = |asked: &&Asked| {
             waits_for(asked.shard)
                 && (asked.kept.is_none() || (led != Some(asked.shard) && is_old(asked)))
@@ -372,6 +384,33 @@ impl Unanswered {
             asked.is_repeated = true;
             Some(asked.kept.as_ref()?.request.clone())
         })
+    }
+
+    /// Removes the kept requests, which `map` has routed, and returns them in their order.
+    pub(super) fn take_kept(&mut self, map: &ShardMap) -> Vec<(u32, ToShard)> {
+        let kept = self
+            .asked
+            .iter()
+            .filter_map(|it| {
+                let request = it.kept.as_ref()?.request.clone();
+                Some((it.req, ToShard::new(map, it.shard, request)))
+            })
+            .collect();
+        self.asked.retain(|it| it.kept.is_none());
+        self.bytes = 0;
+        kept
+    }
+
+    /// Records that the answer to an earlier attempt of the newest request may still come.
+    pub(super) fn mark_last_repeated(&mut self) {
+        if let Some(asked) = self.asked.back_mut() {
+            asked.is_repeated = true;
+        }
+    }
+
+    /// The shard of each request.
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> {
+        self.asked.iter().map(|it| it.shard)
     }
 
     /// Whether the request writes, and another attempt may still be in flight behind the answered one.
@@ -412,7 +451,7 @@ mod tests {
         let mut sessions: Vec<Unanswered> = Vec::new();
         let is_kept = |sessions: &mut Vec<Unanswered>| {
             let mut unanswered = Unanswered::default();
-            unanswered.keep(Now::default(), 1, &to, &all);
+            unanswered.keep(Now::default(), 1, &to, &all, false);
             let is_kept = unanswered.not_kept(shard).is_empty();
             sessions.push(unanswered);
             is_kept

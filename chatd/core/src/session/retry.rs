@@ -10,6 +10,8 @@
 //! their ids, and reads change nothing. A refusal is not recorded, so the refusal of one attempt says
 //! nothing about another, and the client is told to retry.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use chat_proto::{
     capability::Capability,
@@ -44,7 +46,8 @@ impl Session {
     pub(crate) fn forward(&mut self, now: Now, req: u32, to: ToShard, out: &mut Vec<Output>) {
         if self.settings.retries {
             let unanswered = &mut self.work.get_or_insert_default().unanswered;
-            unanswered.keep(now, req, &to, &self.settings.kept_bytes);
+            let is_doubling = self.settings.is_doubling.load(Ordering::Relaxed);
+            unanswered.keep(now, req, &to, &self.settings.kept_bytes, is_doubling);
         }
         if !self.waits_for(to.shard) {
             out.push(Output::Submit(to));

@@ -273,17 +273,7 @@ impl Session {
             return;
         };
         self.report_spending(out);
-        let mut shards = BTreeSet::from([router::of_user(&self.map, user)]);
-        if let Some(voice) = work.as_ref().and_then(|work| work.voice.as_ref()) {
-            let home = |conversation| router::of_floor(&self.map, user, conversation);
-            shards.extend(voice.conversations().map(home));
-        }
-        let followed = work.map(|work| work.followed).unwrap_or_default();
-        shards.extend(
-            followed
-                .into_keys()
-                .map(|group| router::of_group(&self.map, group)),
-        );
+        let shards = self.list_homes(user, work.as_deref());
         let request = Request::Detach {
             session: self.id,
             user,
@@ -295,6 +285,21 @@ impl Session {
                 request: request.clone(),
             })
         }));
+    }
+
+    /// The shards whose leaders keep state for the session.
+    pub(super) fn list_homes(&self, user: UserId, work: Option<&Work>) -> BTreeSet<ShardId> {
+        let mut shards = BTreeSet::from([router::of_user(&self.map, user)]);
+        if let Some(work) = work {
+            let floors = work.voice.iter().flat_map(|it| it.conversations());
+            shards.extend(floors.map(|it| router::of_floor(&self.map, user, it)));
+            shards.extend(
+                work.followed
+                    .keys()
+                    .map(|it| router::of_group(&self.map, *it)),
+            );
+        }
+        shards
     }
 
     /// Reports the session's spending to the user's shard.

@@ -1,5 +1,6 @@
 //! Tests of a session's rules, each driven by frames through a whole node on virtual time.
 
+mod doubling;
 mod fields;
 mod handshake;
 mod leaders;

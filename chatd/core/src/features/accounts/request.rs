@@ -1,7 +1,5 @@
 //! Validates and submits a client's requests for devices, profiles and account data.
 
-use std::collections::BTreeMap;
-
 use chat_proto::{error::Refusal, frame, ids::UserId, limits::PROFILES_A_REQUEST};
 
 use super::{
@@ -99,17 +97,9 @@ pub(crate) fn profiles(ex: &mut Exchange<'_>, get: &frame::ProfilesGet) -> Serve
     let users = users_of(get, ex.identity())?;
     ex.admit()?;
     ex.start(Pending::new(cost::profiles(users.len()), Waiting::Other));
-    let mut by_shard: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for user in users {
-        let shard = router::of_user(&ex.session.map, user);
-        by_shard.entry(shard).or_default().push(user);
-    }
-    let reads = by_shard
-        .into_iter()
-        .map(|(shard, users)| (shard, PartRead::Profiles(users)));
+    let reads = PartRead::of_profiles(&ex.session.map, users);
     let received = Received::Profiles(Vec::new());
-    ex.session
-        .scatter(ex.now, ex.req, received, reads.collect(), ex.out);
+    ex.session.scatter(ex.now, ex.req, received, reads, ex.out);
     Ok(())
 }
 

@@ -29,7 +29,7 @@ use crate::{
     delivery::Feed,
     host::context::LeaderContext,
     level::Feature,
-    message::{Origin, Part, ShardPayload, ToSession},
+    message::{Origin, Part, PartEpoch, ShardPayload, ToSession},
     plant::is_planted,
     router,
     shard::{effects::ChannelNotice, keys::Values as _},
@@ -115,7 +115,7 @@ impl Channels {
         let (now_ms, store) = (cx.shared.now.mono_ms, cx.store());
         while let Some((of, after_seq)) = self.announcer.next(now_ms) {
             let head = read::announcement(store, of, cx.shard.generation(), Some(after_seq))?;
-            for shard in group::member_shards(store, of)? {
+            for shard in group::member_shards(store, &cx.shared.settings.map, of)? {
                 self.announce(cx, shard, head.clone())?;
             }
             let row = store.load::<Group>(&group::group_key(of))?;
@@ -213,7 +213,7 @@ impl Channels {
         to: ShardId,
         mut head: ChannelHead,
     ) -> Result<(), Unreadable> {
-        head.members_seq = read::members_seq(cx.store(), head.group, to)?;
+        head.members_seq = channel::load_members_sent(cx.store(), &cx.shared.settings.map, head.group, to)?;
         self.with_members.count_head(to, &head);
         cx.send_to_shard(to, ShardPayload::ChannelHead(head));
         Ok(())
@@ -301,6 +301,7 @@ impl Channels {
             None => ToSession::Part {
                 req,
                 shard: cx.shard.id,
+                epoch: PartEpoch(cx.shard.epoch()),
                 part: Box::new(Part::AskHome {
                     group,
                     from: ChannelFrom::AfterSeq(after_seq),

@@ -193,6 +193,17 @@ impl Pager {
         }
     }
 
+    /// Leaves to later rounds the spans that a newer map puts in another shard than the round's first.
+    pub(crate) fn narrow_round(&mut self, map: &ShardMap, identity: &Identity) {
+        let Some(round) = &mut self.round else { return };
+        let shard_of = |span: &Span| map.shard_of(span.source.owner(identity.user));
+        let shard = round.spans.first().map(|it| shard_of(&it.0));
+        let moved = round
+            .spans
+            .extract_if(.., |it| Some(shard_of(&it.0)) != shard);
+        self.open.extend(moved.map(|(span, _)| span));
+    }
+
     /// The spans of the round in progress.
     pub(crate) fn count_asked(&self) -> usize {
         self.round.as_ref().map_or(0, |it| it.spans.len())

@@ -31,7 +31,7 @@ impl Rooms {
         user: UserId,
         call: VoiceCall,
     ) -> Result<(), Unreadable> {
-        let (now_ms, term) = (cx.shared.now.mono_ms, cx.shard.replica.term());
+        let (now_ms, term) = (cx.shared.now.mono_ms, floor_term(cx));
         let (session, conversation) = (origin.session, call.conversation);
         let who = Participant { user, conversation };
         let mut notices = Notices::new();
@@ -205,7 +205,7 @@ impl Rooms {
         self.unlisten(session, conversation);
         let floor = frame::Floor {
             removed: true,
-            ..self.free(cx.shard.replica.term(), conversation)
+            ..self.free(floor_term(cx), conversation)
         };
         cx.shared
             .tell(session, ToSession::Signal(Body::Floor(floor)));
@@ -285,4 +285,9 @@ fn room_of<S: ShardStore>(
         app,
         only: relations::separates(store, here, other)?.then_some(user),
     }))
+}
+
+/// The term by which grants are ordered. Their numbers begin again after a doubling, which raises no Raft term.
+fn floor_term<S: ShardStore>(cx: &LeaderContext<'_, S>) -> u64 {
+    (u64::from(cx.shard.epoch().saturating_sub(1)) << 32) + cx.shard.replica.term()
 }

@@ -30,6 +30,7 @@ use crate::{
         run::Run,
     },
     store::{ShardStore, Unreadable},
+    topology::split::Stage,
 };
 
 /// The most events that an unknown device acknowledges by resuming. They are the newest that it claims
@@ -81,6 +82,9 @@ impl<S: ShardStore> Leading<'_, S> {
             .is_ok()
         {
             self.leader.sessions.attaching.insert(session, attachment);
+        } else if shared.split_stage() != Stage::Ended {
+            // All sessions attach again at once.
+            shared.tell(session, ToSession::NotLed(self.state.id));
         } else {
             let full = "the shard's queue is full: connect again";
             let refusal = Refusal::new(Code::Overloaded, full);

@@ -116,6 +116,11 @@ impl<S: ShardStore> ReplicaState<S> {
         Ok(())
     }
 
+    /// The epoch of the map that a leader has applied.
+    pub(crate) fn epoch(&self) -> u32 {
+        self.settings.as_ref().map_or(1, |it| it.epoch)
+    }
+
     /// Whether a leader owns the keys that this map gives it. It serves only while that holds for its node's map.
     pub(in crate::host) fn has_map(&self, map: &ShardMap) -> bool {
         self.id.0 == 0

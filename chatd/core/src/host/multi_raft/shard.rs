@@ -559,6 +559,9 @@ impl<S: ShardStore> Shard<S> {
             return self.not_led(shared, &Request::Attach(attach));
         }
         if self.early.len() >= MAX_WAITING {
+            if shared.split_stage() == Stage::Splitting {
+                return shared.tell(session, ToSession::NotLed(self.state.id));
+            }
             let many = "the shard is not ready, and too many sessions wait for it: connect again";
             let refusal = Refusal::new(Code::Unavailable, many);
             return shared.tell(session, ToSession::Close(refusal));

@@ -48,11 +48,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.read_when_confirmed(shared, read);
             }
         }
-        let epoch = self
-            .state
-            .settings
-            .as_ref()
-            .map_or(shared.settings.map.epoch, |it| it.epoch);
+        let epoch = self.state.epoch();
         for request in reads {
             match shared.confirmed_reads.admit(
                 ToShard {

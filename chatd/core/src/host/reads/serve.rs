@@ -22,7 +22,7 @@ use crate::{
         refusals::{too_many_reads, too_many_scans},
         shared::Shared,
     },
-    message::{Attach, Origin, PartRead, ToSession},
+    message::{Attach, Origin, PartEpoch, PartRead, ToSession},
     request::{GroupRead, Read},
     service::Query,
     store::{CachedRead as _, ShardStore, Unreadable},
@@ -258,7 +258,16 @@ impl<S: ShardStore> Leading<'_, S> {
             }
             (Purpose::Answer(Origin { session, req }), Ok(LookedUp::Part(part))) => {
                 let shard = self.state.id;
-                shared.tell(session, ToSession::Part { req, shard, part });
+                let epoch = PartEpoch(self.state.epoch());
+                shared.tell(
+                    session,
+                    ToSession::Part {
+                        req,
+                        shard,
+                        part,
+                        epoch,
+                    },
+                );
             }
             (Purpose::Answer(origin), Ok(LookedUp::Scan { user, rest, scan })) => {
                 let shard = self.state.id;
