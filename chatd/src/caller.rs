@@ -1,17 +1,21 @@
 //! Sends requests to shards for code that has no client session: the server API, the admin API and the
 //! webhook dispatcher. A request reaches its shard's leader from any node, and is repeated after a
 //! leader change, so it must be idempotent.
+//!
+//! When the shards double, a request about one key follows that key. Work that depends on which keys a shard has
+//! needs a [pinned](Caller::pinned) handle, or [starts again](Caller::under_one_map).
 
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use chat_proto::{
     error::{Code, Refusal},
     frame::Body,
-    ids::{ShardId, UserId},
+    ids::{InboxKey, ShardId, UserId},
 };
 use chatd_core::{
     level::Feature,
     message::{Origin, ToSession},
+    placement::map::{SYSTEM, ShardMap},
     request::{Request, ToShard},
     service::{Call, Reply},
 };
@@ -20,7 +24,10 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{mailboxes::Sessions, shards::Shards};
+use crate::{
+    mailboxes::{Sessions, Signal},
+    shards::Shards,
+};
 
 /// The time for a request with all its attempts. It stays below the timeout of the HTTP ports.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -43,6 +50,8 @@ tokio::task_local! {
 pub(crate) struct Caller {
     sessions: Arc<Sessions>,
     pub(crate) shards: Shards,
+    /// The map whose shards are meant, unless it is always the newest.
+    pinned: Option<Arc<ShardMap>>,
 }
 
 /// The error for an answer of the wrong kind.
@@ -52,7 +61,42 @@ pub(crate) fn unexpected() -> Refusal {
 
 impl Caller {
     pub(crate) const fn new(sessions: Arc<Sessions>, shards: Shards) -> Self {
-        Self { sessions, shards }
+        Self {
+            sessions,
+            shards,
+            pinned: None,
+        }
+    }
+
+    /// A handle whose calls at data shards get WRONG_SHARD once the present map is outdated.
+    pub(crate) fn pinned(&self) -> Self {
+        Self {
+            pinned: Some(self.shards.map()),
+            ..self.clone()
+        }
+    }
+
+    /// The map that gives the shard in a call its meaning.
+    pub(crate) fn map(&self) -> Arc<ShardMap> {
+        self.pinned.clone().unwrap_or_else(|| self.shards.map())
+    }
+
+    /// Whether the shards have doubled since this handle was pinned.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.pinned
+            .as_ref()
+            .is_some_and(|it| it.epoch < self.shards.map().epoch)
+    }
+
+    /// Runs idempotent work with a pinned handle, and again whenever the shards have doubled before its end.
+    pub(crate) async fn under_one_map<F: Future>(&self, work: impl Fn(Self) -> F) -> F::Output {
+        loop {
+            let pinned = self.pinned();
+            let output = work(pinned.clone()).await;
+            if !pinned.is_outdated() {
+                return output;
+            }
+        }
     }
 
     /// Refuses a feature that the cluster's level lacks, because older nodes do not know its requests.
@@ -111,19 +155,19 @@ impl Caller {
         }
     }
 
-    /// Makes a call at a shard.
+    /// Makes a call at a shard of [`Self::map`].
     pub(crate) async fn call(&self, shard: ShardId, call: Call) -> Result<Reply, Refusal> {
-        match self
-            .request(|origin| Ok(service(shard, origin, &call)))
-            .await?
-        {
-            ToSession::Service(reply) => Ok(*reply),
-            ToSession::Answer {
-                body: Body::Done(_),
-                ..
-            } => Ok(Reply::Done),
-            _ => Err(unexpected()),
-        }
+        let build = |origin| Ok(service(&self.map(), shard, origin, &call));
+        reply_of(self.request(build).await?)
+    }
+
+    /// Makes a call at the shard that owns a key.
+    pub(crate) async fn call_home(&self, key: InboxKey, call: Call) -> Result<Reply, Refusal> {
+        let build = |origin| {
+            let map = self.shards.map();
+            Ok(service(&map, map.shard_of(key), origin, &call))
+        };
+        reply_of(self.request(build).await?)
     }
 
     /// Submits requests once, in their order and without waiting in between. Returns the answers that come in time.
@@ -176,8 +220,11 @@ impl Caller {
     /// Makes a call once, and waits for any answer for at most `patience`.
     pub(crate) async fn wait(&self, shard: ShardId, call: Call, patience: Duration) {
         drop(
-            self.attempt(|origin| Ok(service(shard, origin, &call)), patience)
-                .await,
+            self.attempt(
+                |origin| Ok(service(&self.map(), shard, origin, &call)),
+                patience,
+            )
+            .await,
         );
     }
 
@@ -193,24 +240,47 @@ impl Caller {
             session: mailbox.session(),
             req: 1,
         };
-        if self.shards.submit(mailbox, build(origin)?).is_err() {
+        let map = self.shards.map();
+        let mut to = build(origin)?;
+        let has_keys = to.shard != SYSTEM;
+        if has_keys && to.epoch < map.epoch && !to.reroute(&map) {
+            let doubled = "the shards have doubled during the request: try again";
+            return Err(Refusal::new(Code::WrongShard, doubled));
+        }
+        if self.shards.submit(mailbox, to).is_err() {
             let refusal = Refusal::new(Code::Overloaded, "the shard's queue is full: try again");
             return Ok(Some(ToSession::Refused { req: 1, refusal }));
         }
         let answer = poll_fn(|context| {
             mailbox.register(context.waker());
-            mailbox.take().map_or(Poll::Pending, Poll::Ready)
+            match mailbox.take() {
+                // A leader forgets the watchers of its queues when it splits.
+                None if has_keys && mailbox.take_signals().has(Signal::Map) => Poll::Ready(None),
+                None => Poll::Pending,
+                answer => Poll::Ready(answer),
+            }
         });
-        Ok(timeout(patience, answer).await.ok())
+        Ok(timeout(patience, answer).await.ok().flatten())
     }
 }
 
-fn service(shard: ShardId, origin: Origin, call: &Call) -> ToShard {
+fn reply_of(answer: ToSession) -> Result<Reply, Refusal> {
+    match answer {
+        ToSession::Service(reply) => Ok(*reply),
+        ToSession::Answer {
+            body: Body::Done(_),
+            ..
+        } => Ok(Reply::Done),
+        _ => Err(unexpected()),
+    }
+}
+
+fn service(map: &ShardMap, shard: ShardId, origin: Origin, call: &Call) -> ToShard {
     let request = Request::Service {
         origin,
         // The calls of each shard take their turn in the fair queue as one user.
         user: UserId(u64::from(shard.0) + 1),
         call: Box::new(call.clone()),
     };
-    ToShard { shard, request }
+    ToShard::new(map, shard, request)
 }

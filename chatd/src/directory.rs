@@ -18,13 +18,17 @@ const STEP_PAUSE: Duration = Duration::from_millis(5);
 
 /// Runs one step at a time on this node. A shard that is complete stays so.
 pub(crate) async fn backfill(caller: Caller) {
-    let mut open: BTreeSet<_> = caller.shards.map().shards().collect();
+    let mut done = BTreeSet::new();
     loop {
         sleep(REFRESH).await;
-        for shard in open.clone() {
+        let caller = caller.pinned();
+        for shard in caller.map().shards() {
+            if done.contains(&shard) {
+                continue;
+            }
             let is_led_here = caller.shards.peers().leader_elsewhere(shard).is_none();
             if is_led_here && complete(&caller, shard).await.is_ok() {
-                open.remove(&shard);
+                done.insert(shard);
             }
         }
     }

@@ -61,11 +61,11 @@ pub(crate) struct Eraser {
 
 impl Cluster for Eraser {
     fn shards(&self) -> Vec<ShardId> {
-        self.caller.shards.walk_order().collect()
+        self.caller.map().shards().collect()
     }
 
     fn home(&self, key: InboxKey) -> ShardId {
-        self.caller.shards.map().shard_of(key)
+        self.caller.map().shard_of(key)
     }
 
     async fn call(&self, calls: Vec<(ShardId, Call)>) -> Result<Vec<Found>, Refusal> {
@@ -131,6 +131,29 @@ async fn found(caller: &Caller, shard: ShardId, call: Call) -> Result<Found, Ref
 }
 
 impl Eraser {
+    /// A procedure needs a pinned caller, so that it fails instead of reaching only half of the doubled shards.
+    fn with_caller(&self, caller: Caller) -> Self {
+        Self {
+            caller,
+            ..self.clone()
+        }
+    }
+
+    /// Makes a linearizable read at the shard that can answer it.
+    pub(crate) async fn ask(&self, query: Query) -> Result<Found, Refusal> {
+        let ask =
+            |caller| async move { erasure::procedure::ask(&self.with_caller(caller), query).await };
+        self.caller.under_one_map(ask).await
+    }
+
+    /// Records an erasure and hides its data.
+    pub(crate) async fn request(&self, new: &Erasure) -> Result<Erasure, Refusal> {
+        let request = |caller| async move {
+            erasure::procedure::request(&self.with_caller(caller), new.clone()).await
+        };
+        self.caller.under_one_map(request).await
+    }
+
     pub(crate) fn media(&self) -> Result<&Media, Refusal> {
         self.media.as_deref().ok_or_else(unexpected)
     }
@@ -149,10 +172,11 @@ impl Eraser {
             if is_led_elsewhere.is_some() || self.caller.check_feature(Feature::Erasure).is_err() {
                 continue;
             }
-            self.remove_open().await;
+            let pinned = self.with_caller(self.caller.pinned());
+            pinned.remove_open().await;
             if surveyed.elapsed() >= interval {
                 surveyed = Instant::now();
-                if let Err(refusal) = self.advance_round().await {
+                if let Err(refusal) = pinned.advance_round().await {
                     tracing::debug!(%refusal, "a purge round cannot advance");
                 }
             }
@@ -259,7 +283,7 @@ pub(crate) async fn reapply(caller: &Caller, list: Vec<Listed>) -> Result<(), Re
             deadline_ms: listed.deadline_ms,
             ..Erasure::default()
         };
-        erasure::procedure::request(&eraser, erasure).await?;
+        eraser.request(&erasure).await?;
     }
     Ok(())
 }

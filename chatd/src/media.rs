@@ -24,7 +24,7 @@ use anyhow::Result;
 use chat_proto::{
     error::{Code, Refusal},
     frame,
-    ids::{ShardId, UserId},
+    ids::UserId,
     media::PATH,
 };
 use chatd_core::{
@@ -32,7 +32,6 @@ use chatd_core::{
         command::{MediaChange, MediaFile, MediaState, MediaStep},
         message::{MediaQuery, MediaRows},
     },
-    router,
     service::{Call, Query, Reply},
 };
 use tokio::sync::Semaphore;
@@ -130,12 +129,9 @@ impl Media {
         self.store.as_ref().ok_or_else(off)
     }
 
-    fn shard_of(&self, user: u64) -> ShardId {
-        router::of_user(&self.caller.shards.map(), UserId(user))
-    }
-
-    async fn call(&self, shard: ShardId, call: Call) -> Result<MediaRows, Refusal> {
-        match self.caller.call(shard, call).await? {
+    /// Makes a call at a user's shard.
+    async fn call(&self, user: u64, call: Call) -> Result<MediaRows, Refusal> {
+        match self.caller.call_home(UserId(user).key(), call).await? {
             Reply::Media(rows) => Ok(rows),
             _ => Err(unexpected()),
         }
@@ -144,13 +140,13 @@ impl Media {
     /// Reads the row of a file, and its user's usage.
     async fn rows(&self, user: u64, id: u64) -> Result<MediaRows, Refusal> {
         let query = Query::Media(MediaQuery::File { user, id });
-        self.call(self.shard_of(user), Call::Read(query)).await
+        self.call(user, Call::Read(query)).await
     }
 
     /// Reads a page of a user's files, and the usage.
     async fn page(&self, user: u64, after: u64) -> Result<MediaRows, Refusal> {
         let query = Query::Media(MediaQuery::List { user, after });
-        self.call(self.shard_of(user), Call::Read(query)).await
+        self.call(user, Call::Read(query)).await
     }
 
     /// Commits a step, and returns the row that the file's id has afterwards.
@@ -165,9 +161,7 @@ impl Media {
             secret: file.secret.clone(),
             step: Some(step),
         };
-        let mut rows = self
-            .call(self.shard_of(file.user), Call::Media(change))
-            .await?;
+        let mut rows = self.call(file.user, Call::Media(change)).await?;
         Ok(rows.files.pop())
     }
 

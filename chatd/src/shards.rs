@@ -18,6 +18,7 @@ use std::{
     thread::JoinHandle,
 };
 
+use arc_swap::ArcSwap;
 use chat_admin::{DownShard, SegmentList};
 use chat_node::{
     message::{ToLog, ToWorker},
@@ -104,7 +105,9 @@ pub struct Config {
 #[derive(Clone)]
 pub struct Shards {
     shared: Arc<Shared>,
-    map: Arc<ShardMap>,
+    map: Arc<ArcSwap<ShardMap>>,
+    /// Whether a doubling may pause writes now.
+    pub(crate) is_doubling: Arc<AtomicBool>,
     pub(crate) memory: Arc<MemoryUse>,
     pub(crate) files: Arc<SegmentFiles>,
 }
@@ -346,10 +349,10 @@ impl Shards {
         self.shared.tell_own(from, session, message);
     }
 
-    /// The shard map.
+    /// The shard map of the topology that this node has adopted.
     #[must_use]
     pub fn map(&self) -> Arc<ShardMap> {
-        Arc::clone(&self.map)
+        self.map.load_full()
     }
 
     /// Resolves with the reason when the node must exit because a write failed.
@@ -378,7 +381,7 @@ impl Shards {
         let down = self.shared.down();
         let status = NodeStatus::new(
             self.shared.node,
-            &self.map,
+            &self.map(),
             threads,
             down,
             self.shared.failure.get().cloned(),
@@ -454,7 +457,7 @@ impl Shards {
 
     /// The shards that the background audit visits, in order.
     pub fn walk_order(&self) -> impl Iterator<Item = ShardId> + '_ {
-        self.map.shards().filter(|shard| *shard != SYSTEM)
+        self.map().shards()
     }
 
     /// Reads one page for the background audit, or returns `None` if the shard's thread is busy or
@@ -575,7 +578,8 @@ impl Parts {
         Ok(Self {
             shards: Shards {
                 shared: Arc::clone(&shared),
-                map: node.map,
+                map: Arc::new(ArcSwap::new(node.map)),
+                is_doubling: Arc::default(),
                 memory,
                 files,
             },

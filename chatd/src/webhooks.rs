@@ -166,16 +166,16 @@ impl Dispatcher {
     /// Claims some tokens that were stored before finalization. Returns true if none is left.
     async fn claim_tokens(&self, shard: ShardId) -> Result<bool, Refusal> {
         self.caller.check_feature(Feature::Privacy)?;
-        let next = Call::Read(Query::UnclaimedTokens);
-        let Reply::UnclaimedTokens(Some(page)) = self.caller.call(shard, next).await? else {
+        let (caller, next) = (self.caller.pinned(), Call::Read(Query::UnclaimedTokens));
+        let Reply::UnclaimedTokens(Some(page)) = caller.call(shard, next).await? else {
             return Ok(true);
         };
         // A full disk refuses the write for a long time, and the read is expensive.
-        while self
-            .caller
-            .call(shard, Call::ClaimTokens(page.clone()))
-            .await
-            .is_err()
+        while !caller.is_outdated()
+            && caller
+                .call(shard, Call::ClaimTokens(page.clone()))
+                .await
+                .is_err()
         {
             sleep(ERROR_PAUSE).await;
         }

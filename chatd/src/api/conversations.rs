@@ -13,7 +13,6 @@ use chatd_core::{
     level::Feature,
     message::{Part, ToSession},
     request::{ConversationRead, Read, Request, ToShard},
-    router,
     session::merge_pages,
 };
 use futures_util::future::try_join_all;
@@ -171,16 +170,23 @@ async fn read(
     cursor: Bytes,
     limit: u32,
 ) -> Result<frame::ConversationsPage, Refusal> {
+    let once = |_| read_once(context, user, &cursor, limit);
+    context.api.caller.under_one_map(once).await
+}
+
+async fn read_once(
+    context: &Context,
+    user: UserId,
+    cursor: &Bytes,
+    limit: u32,
+) -> Result<frame::ConversationsPage, Refusal> {
     let (caller, map) = (&context.api.caller, context.api.caller.shards.map());
     let answer = caller.request(|origin| {
         let read = Read::Conversations {
             cursor: cursor.clone(),
             limit,
         };
-        Ok(ToShard {
-            shard: router::of_user(&map, user),
-            request: Request::Read { origin, user, read },
-        })
+        Ok(ToShard::read_inbox(&map, origin, user, read))
     });
     let (page, channels) = match answer.await? {
         ToSession::Answer {
@@ -193,11 +199,13 @@ async fn read(
         },
         _ => return Err(unexpected()),
     };
+    let epoch = map.epoch;
     let homes = channels.by_home(&map).into_iter().map(|(shard, read)| {
         caller.request(move |origin| {
             let (app, read) = (context.app.clone(), read.clone());
             Ok(ToShard {
                 shard,
+                epoch,
                 request: Request::ReadPart {
                     origin,
                     user,

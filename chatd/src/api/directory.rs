@@ -28,7 +28,11 @@ use super::{
     sanctions::{self, Sanction},
     users::{self, User},
 };
-use crate::{app_json::Id, caller::unexpected, clock};
+use crate::{
+    app_json::Id,
+    caller::{Caller, unexpected},
+    clock,
+};
 
 /// Lists the app's users, newest first.
 #[utoipa::path(get, path = "/users", tag = "users", security(("key" = ["users:read"])),
@@ -134,8 +138,11 @@ async fn page<T, F: Future<Output = Result<Body, Refusal>>>(
             _ => Err(unexpected().into()),
         }
     };
-    let shards = caller.shards.map().shards().map(|it| (it, below)).collect();
-    let mut entries = merge::newest(shards, limit + 1, ask).await?;
+    let newest = |pinned: Caller| {
+        let shards = pinned.map().shards().map(|it| (it, below)).collect();
+        merge::newest(shards, limit + 1, ask)
+    };
+    let mut entries = caller.under_one_map(newest).await?;
     let more = entries.len() > limit as usize;
     entries.truncate(limit as usize);
     let pending: Vec<_> = entries.iter().map(|it| read(it.id)).collect();

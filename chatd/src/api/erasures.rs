@@ -6,7 +6,6 @@ use chat_proto::{
     limits::PAGE,
 };
 use chatd_core::features::erasure::{
-    self,
     command::Erasure,
     message::{Found, Query},
 };
@@ -87,7 +86,7 @@ pub(super) async fn erase_user(
         deadline_ms: requested_ms + eraser.deadline_ms(),
         ..Erasure::default()
     };
-    let id = erasure::procedure::request(eraser, new).await?.id;
+    let id = eraser.request(&new).await?.id;
     let detail = Detail("messages", messages.into());
     Ok((Extension(detail), receipt(&context, id).await))
 }
@@ -112,7 +111,7 @@ pub(super) async fn list_erasures(
     let (mut next, mut items) = (Some(after.unwrap_or(0)), Vec::new());
     while let Some(first) = next.filter(|_| items.len() <= limit as usize) {
         let query = Query::Erasures { first, limit: PAGE };
-        let found = erasure::procedure::ask(&context.api.eraser, query).await?;
+        let found = context.api.eraser.ask(query).await?;
         next = found.erasures.get(PAGE as usize - 1).map(|it| it.id + 1);
         items.extend(receipts(&context, &found).await?);
     }
@@ -127,7 +126,7 @@ async fn receipt(context: &Context, id: u64) -> Result<Json<Receipt>, Error> {
         first: id,
         limit: 1,
     };
-    let found = erasure::procedure::ask(&context.api.eraser, query).await?;
+    let found = context.api.eraser.ask(query).await?;
     let receipt = receipts(context, &found).await?.pop();
     let unknown = || Refusal::new(Code::NotFound, "no such erasure in this app").into();
     receipt

@@ -8,17 +8,14 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use chat_proto::{
     error::Code,
     frame::{self, Body},
-    ids::{DeviceId, GroupId, ShardId, UserId},
+    ids::{DeviceId, GroupId, InboxKey, ShardId, UserId},
     limits::PAGE,
 };
 use chatd_core::{
     command::subscription::Subscription,
     features::{
         accounts::message::AccountRead,
-        erasure::{
-            self,
-            message::{GroupOfUser, LogPlace, Query},
-        },
+        erasure::message::{GroupOfUser, LogPlace, Query},
     },
     level::Feature,
     request::{GroupRead, Read},
@@ -176,7 +173,7 @@ impl Export<'_> {
             Cursor::AccountData(after) => self.account_data(after).await?,
             Cursor::Blocks(after) => self.blocks(after).await?,
             Cursor::Groups(after) => {
-                let found = erasure::procedure::ask(eraser, Query::Groups { user, after }).await?;
+                let found = eraser.ask(Query::Groups { user, after }).await?;
                 let Some(group) = found.groups.first() else {
                     return Ok(Some(Cursor::Inbox(0)));
                 };
@@ -190,14 +187,13 @@ impl Export<'_> {
             }
             Cursor::Channel(id, after) => {
                 let group = GroupId(id);
-                let found =
-                    erasure::procedure::ask(eraser, Query::Written { group, user, after }).await?;
+                let found = eraser.ask(Query::Written { group, user, after }).await?;
                 let last = found.events.last().map(|it| it.msg_id.cast_unsigned());
                 self.events(found.events);
                 last.map_or(Cursor::Groups(id), |last| Cursor::Channel(id, last))
             }
             Cursor::Inbox(after) => {
-                let found = erasure::procedure::ask(eraser, Query::Inbox { user, after }).await?;
+                let found = eraser.ask(Query::Inbox { user, after }).await?;
                 let Some(last) = found.events.last().map(|it| it.inbox_seq) else {
                     return Ok(self.imported_after(ShardId(0)));
                 };
@@ -223,7 +219,7 @@ impl Export<'_> {
 
     async fn is_erased(&self) -> Result<bool, Error> {
         let query = Query::User { user: self.user };
-        let found = erasure::procedure::ask(&self.context.api.eraser, query).await?;
+        let found = self.context.api.eraser.ask(query).await?;
         Ok(found.erased.is_some())
     }
 
@@ -231,8 +227,16 @@ impl Export<'_> {
     fn imported_after(&self, shard: ShardId) -> Option<Cursor> {
         let caller = &self.context.api.caller;
         caller.check_feature(Feature::ImportedAuthors).ok()?;
-        let next = caller.shards.map().shards().filter(|it| *it > shard).min();
-        Some(Cursor::Imported(next?, LogPlace::default()))
+        // In the order of the keys, a doubling skips nothing and repeats at most a part of one shard.
+        let map = caller.map();
+        let key = match shard {
+            ShardId(0) => 0,
+            _ => map.keys_of(shard).end().checked_add(1)?,
+        };
+        Some(Cursor::Imported(
+            map.shard_of(InboxKey(key)),
+            LogPlace::default(),
+        ))
     }
 
     async fn imported(&mut self, shard: ShardId, from: LogPlace) -> Result<Option<Cursor>, Error> {
@@ -255,7 +259,7 @@ impl Export<'_> {
             user,
             from,
         };
-        let found = erasure::procedure::ask(&context.api.eraser, query).await?;
+        let found = context.api.eraser.ask(query).await?;
         self.events(found.events);
         let next = found.next.map(|place| Cursor::Imported(shard, place));
         Ok(next.or_else(|| self.imported_after(shard)))

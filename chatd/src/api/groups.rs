@@ -349,7 +349,7 @@ pub(super) async fn read_of(
     let group = ConversationId(group).group();
     let group = group.ok_or_else(|| Refusal::new(Code::NotFound, "no such group here"))?;
     let caller = &context.api.caller;
-    let shard = router::of_group(&caller.shards.map(), group);
+    let map = caller.map();
     let answer = caller.frame(|origin| {
         let request = Request::ReadGroup {
             origin,
@@ -358,7 +358,7 @@ pub(super) async fn read_of(
             group,
             read: read.clone(),
         };
-        Ok(ToShard { shard, request })
+        Ok(ToShard::new(&map, router::of_group(&map, group), request))
     });
     answer.await
 }

@@ -26,7 +26,6 @@ use chatd_core::{
     level::Feature,
     message::{Origin, ToSession},
     placement::map::SYSTEM,
-    router,
     service::{Call, Query, Reply},
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -488,10 +487,7 @@ pub(super) async fn import_reads(
             conversation: read.conversation.resolve(&context)?.0.0,
             seen: seen.0,
         };
-        pending.push(caller.call(
-            router::of_user(&caller.shards.map(), user),
-            Call::ImportMark(mark),
-        ));
+        pending.push(caller.call_home(user.key(), Call::ImportMark(mark)));
     }
     stream::iter(pending)
         .buffered(BATCH_CONCURRENCY)
@@ -561,14 +557,14 @@ async fn store(context: &Context, messages: &[&Checked]) -> Vec<Result<frame::Se
         Code::Unavailable,
         "the message was not stored in time: send it again, before any later one",
     );
-    let (map, mut results) = (caller.shards.map(), vec![Err(late); messages.len()]);
+    let mut results = vec![Err(late); messages.len()];
     while Instant::now() < deadline {
         let is_open = |at: &usize| results[*at].as_ref().is_err_and(|it| it.code.retryable());
         let open: Vec<_> = (0..messages.len()).filter(is_open).take(PIPELINE).collect();
         if open.is_empty() {
             break;
         }
-        let mut previous = BTreeMap::new();
+        let (map, mut previous) = (caller.map(), BTreeMap::new());
         let answers = caller.pipeline(open.len(), |at, origin| {
             let message = messages[open[at]];
             let previous_id = previous.insert(message.command.to, message.command.msg_id);

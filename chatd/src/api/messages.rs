@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use axum::{Json, body::Bytes, http::StatusCode};
 use chat_proto::{
     codec::Encoding,
-    error::Code,
+    error::{Code, Refusal},
     frame::{self, Body, target::To},
-    ids::{ClientId, ConversationId, GroupId, MsgId},
+    ids::{ClientId, ConversationId, GroupId, MsgId, UserId},
 };
 use chatd_core::{
     conversation::page::HistoryFrom,
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     app_json::{Content, Event, Id},
-    caller::unexpected,
+    caller::{Caller, unexpected},
     clock,
 };
 
@@ -184,11 +184,7 @@ pub(super) async fn list_messages(
             from,
             limit,
         };
-        let (shard, request) = (
-            router::of_user(&map, user),
-            Request::Read { origin, user, read },
-        );
-        Ok(ToShard { shard, request })
+        Ok(ToShard::read_inbox(&map, origin, user, read))
     });
     let mut answer = answer.await?;
     // A channel's messages are stored at its home.
@@ -208,10 +204,7 @@ pub(super) async fn list_messages(
                 group,
                 read,
             };
-            Ok(ToShard {
-                shard: router::of_group(&map, group),
-                request,
-            })
+            Ok(ToShard::new(&map, router::of_group(&map, group), request))
         });
         answer = at_home.await?;
     }
@@ -261,24 +254,39 @@ pub(super) async fn delete_message(
 }
 
 pub(super) async fn operate(context: &Context, frame: Body) -> Result<StatusCode, Error> {
-    let caller = &context.api.caller;
-    caller.check_feature(Feature::Moderation)?;
-    let map = caller.shards.map();
-    let actor = context.actor(context.name("user")?, &map);
-    let build = |origin| actor.operation(frame.clone(), origin);
-    match caller.request(build).await {
-        Err(refusal) if refusal.code == Code::NotFound => {
-            caller
-                .request(|origin| {
-                    actor
-                        .build_fallback(&build(origin)?)
-                        .ok_or_else(|| refusal.clone())
-                })
-                .await?
-        }
-        answer => answer?,
-    };
+    context.api.caller.check_feature(Feature::Moderation)?;
+    commit_operation(context, context.name("user")?, None, &frame).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Commits an operation as the user with this id, or else with this name.
+pub(super) async fn commit_operation(
+    context: &Context,
+    name: &str,
+    id: Option<UserId>,
+    frame: &Body,
+) -> Result<(), Refusal> {
+    let commit = |caller: Caller| async move {
+        let map = caller.map();
+        let mut actor = context.actor(name, &map);
+        if let Some(id) = id {
+            actor = actor.with_id(id);
+        }
+        let build = |origin| actor.operation(frame.clone(), origin);
+        match caller.request(build).await {
+            Err(refusal) if refusal.code == Code::NotFound => {
+                caller
+                    .request(|origin| {
+                        actor
+                            .build_fallback(&build(origin)?)
+                            .ok_or_else(|| refusal.clone())
+                    })
+                    .await
+            }
+            answer => answer,
+        }
+    };
+    context.api.caller.under_one_map(commit).await.map(drop)
 }
 
 /// Waits until the clock has passed the time of a request's newest id, so that the messages of the next

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::{Extension, Json, body::Bytes};
 use chat_proto::{
     frame::{self, Body},
-    ids::ShardId,
+    ids::InboxKey,
 };
 use chatd_core::{
     command::subscription::Subscription,
@@ -114,20 +114,22 @@ pub(super) async fn set_permissions(
         }
     }
     let policy = call(&context, home, Call::Policy(change)).await?;
-    let context = &context;
-    context
-        .at_every_shard(|shard| async move {
-            while call(context, shard, Call::Read(Query::Policy { app }))
-                .await?
-                .version
-                < policy.version
-            {
-                tokio::time::sleep(SPREAD_POLL).await;
-            }
-            Ok::<_, Error>(())
-        })
-        .try_collect::<()>()
-        .await?;
+    let caller = &context.api.caller;
+    let spread = |shard| async move {
+        while policy_of(
+            &caller
+                .call(shard, Call::Read(Query::Policy { app }))
+                .await?,
+        )?
+        .version
+            < policy.version
+        {
+            tokio::time::sleep(SPREAD_POLL).await;
+        }
+        Ok::<_, Error>(())
+    };
+    // The two halves of a shard have the same policy when they part, and no outbox holds a newer one.
+    context.at_every_shard(spread).try_collect::<()>().await?;
     Ok((Extension(detail), Json(policy.into())))
 }
 
@@ -150,14 +152,18 @@ pub(super) async fn set_group_permissions(
     Ok((Extension(detail), group))
 }
 
-fn app_and_home(context: &Context) -> Result<(u64, ShardId), Error> {
+fn app_and_home(context: &Context) -> Result<(u64, InboxKey), Error> {
     let (caller, app) = (&context.api.caller, Subscription::hash_of(&context.app));
     caller.check_feature(Feature::Permissions)?;
-    Ok((app, caller.shards.map().shard_of(home_of(app))))
+    Ok((app, home_of(app)))
 }
 
-async fn call(context: &Context, shard: ShardId, call: Call) -> Result<Policy, Error> {
-    match context.api.caller.call(shard, call).await? {
+async fn call(context: &Context, home: InboxKey, call: Call) -> Result<Policy, Error> {
+    policy_of(&context.api.caller.call_home(home, call).await?)
+}
+
+fn policy_of(reply: &Reply) -> Result<Policy, Error> {
+    match *reply {
         Reply::Policy(policy) => Ok(policy),
         _ => Err(unexpected().into()),
     }

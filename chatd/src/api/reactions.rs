@@ -16,6 +16,7 @@ use super::{
     access::{Access, MESSAGES_WRITE},
     error::Error,
     input::{Context, id_bytes},
+    messages::commit_operation,
 };
 use crate::caller::unexpected;
 
@@ -55,18 +56,14 @@ pub(super) async fn delete_reaction(
             _ => Ok(StatusCode::NO_CONTENT),
         };
     };
-    let (home, msg_id, mut after) = (
-        caller.shards.map().shard_of(group.key()),
-        MsgId(react.msg_id),
-        UserId(0),
-    );
+    let (home, msg_id, mut after) = (group.key(), MsgId(react.msg_id), UserId(0));
     loop {
         let query = Query::Reactions {
             group,
             msg_id,
             after,
         };
-        let Reply::Reactions(users) = caller.call(home, Call::Read(query)).await? else {
+        let Reply::Reactions(users) = caller.call_home(home, Call::Read(query)).await? else {
             return Err(unexpected().into());
         };
         let mut removals = Vec::new();
@@ -85,10 +82,6 @@ pub(super) async fn delete_reaction(
 
 /// Removes one user's reaction in that user's name, so that every client counts it correctly.
 async fn take_back(context: &Context, user: UserId, react: &frame::React) -> Result<(), Refusal> {
-    let (caller, map) = (&context.api.caller, context.api.caller.shards.map());
-    let actor = context.actor(context.param("user"), &map).with_id(user);
-    caller
-        .request(|origin| actor.operation(Body::React(react.clone()), origin))
-        .await
-        .map(drop)
+    let frame = Body::React(react.clone());
+    commit_operation(context, context.param("user"), Some(user), &frame).await
 }

@@ -30,7 +30,7 @@ use super::{
 };
 use crate::{
     app_json::{Content, Id, UserRef},
-    caller::unexpected,
+    caller::{Caller, unexpected},
     webhooks::payload::report_id,
 };
 
@@ -110,9 +110,17 @@ impl From<ShownReport> for Report {
 pub(super) async fn list_reports(
     Access(context): Access<MESSAGES_READ>,
 ) -> Result<Json<Page<Report>>, Error> {
+    context
+        .api
+        .caller
+        .under_one_map(|_| read_page(&context))
+        .await
+}
+
+async fn read_page(context: &Context) -> Result<Json<Page<Report>>, Error> {
     let (limit, from) = context.page(parse)?;
     let mut pages =
-        context.at_every_shard(|shard| read(&context, shard, from.unwrap_or_default(), limit + 1));
+        context.at_every_shard(|shard| read(context, shard, from.unwrap_or_default(), limit + 1));
     let (mut all, mut known) = (Vec::new(), None);
     while let Some(page) = pages.try_next().await? {
         // Nothing is known of a shard beyond the last report of a page that is not its last.
@@ -135,7 +143,7 @@ pub(super) async fn list_reports(
         items: try_join_all(
             all.into_iter()
                 .take(limit as usize)
-                .map(|it| show_report(&context, it)),
+                .map(|it| show_report(context, it)),
         )
         .await?,
         next_cursor: next.map(report_id),
@@ -148,8 +156,12 @@ pub(super) async fn list_reports(
 pub(super) async fn get_report(
     Access(context): Access<MESSAGES_READ>,
 ) -> Result<Json<Report>, Error> {
-    let (id, shard) = named(&context)?;
-    let found = read(&context, shard, id, 1)
+    let id = named(&context)?;
+    let at_home = |pinned: Caller| read(&context, pinned.map().shard_of(id.home()), id, 1);
+    let found = context
+        .api
+        .caller
+        .under_one_map(at_home)
         .await?
         .items
         .pop()
@@ -171,12 +183,12 @@ pub(super) async fn get_report(
 pub(super) async fn resolve_report(
     Access(context): Access<MESSAGES_WRITE>,
 ) -> Result<StatusCode, Error> {
-    let ((id, shard), app) = (named(&context)?, Subscription::hash_of(&context.app));
+    let (id, app) = (named(&context)?, Subscription::hash_of(&context.app));
     context.api.caller.check_feature(Feature::Moderation)?;
     context
         .api
         .caller
-        .call(shard, Call::Resolve(Resolve { app, id }))
+        .call_home(id.home(), Call::Resolve(Resolve { app, id }))
         .await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -217,11 +229,10 @@ fn parse(text: &str) -> Option<ReportId> {
     })
 }
 
-/// The report in the path, and its shard.
-fn named(context: &Context) -> Result<(ReportId, ShardId), Error> {
-    let id = parse(context.param("report"))
-        .ok_or_else(|| Error::invalid("`report` must be the `id` of a report"))?;
-    Ok((id, context.api.caller.shards.map().shard_of(id.home())))
+/// The report in the path.
+fn named(context: &Context) -> Result<ReportId, Error> {
+    parse(context.param("report"))
+        .ok_or_else(|| Error::invalid("`report` must be the `id` of a report"))
 }
 
 async fn read(

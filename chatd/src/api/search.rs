@@ -6,12 +6,9 @@ use axum::{Json, body::Bytes};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chat_proto::frame::{self, Body};
 use chatd_core::{
-    features::{
-        acting::Actor,
-        search::{
-            cursor::{Cursor, Sequence},
-            pager::Pager,
-        },
+    features::search::{
+        cursor::{Cursor, Sequence},
+        pager::Pager,
     },
     level::Feature,
     message::{Part, ToSession},
@@ -23,7 +20,7 @@ use utoipa::ToSchema;
 use super::{
     access::{Access, MESSAGES_READ},
     error::Error,
-    input::{self, Page},
+    input::{self, Context, Page},
     messages::Recipient,
 };
 use crate::{
@@ -87,7 +84,9 @@ pub(super) async fn search_messages(
         caller.check_feature(Feature::MergedSearch).is_ok() && Pager::accepts(&search.cursor);
     loop {
         let (next, page) = if is_merged {
-            let page = merge_page(caller, &actor, search.clone()).await?;
+            let page = caller
+                .under_one_map(|caller| merge_page(&context, caller, search.clone()))
+                .await?;
             (page.more.then(|| page.next.clone()), page)
         } else {
             let cursor = Cursor::decode(&search.cursor).ok_or_else(input::unknown_cursor)?;
@@ -112,10 +111,12 @@ pub(super) async fn search_messages(
 
 /// Reads the next page of all of the user's logs.
 async fn merge_page(
-    caller: &Caller,
-    actor: &Actor<'_>,
+    context: &Context,
+    caller: Caller,
     search: frame::Search,
 ) -> Result<frame::SearchPage, Error> {
+    let map = caller.map();
+    let actor = context.actor(context.name("user")?, &map);
     let mut pager = actor.begin_search(search)?;
     loop {
         let answer = match actor.plan_round(&mut pager) {

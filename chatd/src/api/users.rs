@@ -12,7 +12,7 @@ use chatd_core::{
         command::{Account, AccountChange, RevokeDevice},
         message::AccountRead,
     },
-    features::erasure::{message::Query, procedure},
+    features::erasure::message::Query,
     request::{Read, Request, ToShard},
     router,
 };
@@ -285,13 +285,14 @@ pub(super) async fn change(
         change: Some(change),
     };
     caller.check_feature(account.feature())?;
-    let shard = router::of_user(&caller.shards.map(), user);
+    let map = caller.map();
     let answer = caller.frame(|origin| {
         let account = Box::new(account.clone());
-        Ok(ToShard {
-            shard,
-            request: Request::Account { origin, account },
-        })
+        Ok(ToShard::new(
+            &map,
+            router::of_user(&map, user),
+            Request::Account { origin, account },
+        ))
     });
     Ok(answer.await?)
 }
@@ -308,14 +309,8 @@ pub(super) async fn read_inbox(context: &Context, read: Read) -> Result<Body, Er
 
 pub(super) async fn read_of(context: &Context, user: UserId, read: Read) -> Result<Body, Refusal> {
     let caller = &context.api.caller;
-    let shard = router::of_user(&caller.shards.map(), user);
-    let answer = caller.frame(|origin| {
-        let read = read.clone();
-        Ok(ToShard {
-            shard,
-            request: Request::Read { origin, user, read },
-        })
-    });
+    let map = caller.map();
+    let answer = caller.frame(|origin| Ok(ToShard::read_inbox(&map, origin, user, read.clone())));
     answer.await
 }
 
@@ -342,12 +337,7 @@ async fn upsert_unless_erased(
     let query = Query::User {
         user: context.user("name", &update.name)?,
     };
-    if checks
-        && procedure::ask(&context.api.eraser, query)
-            .await?
-            .erased
-            .is_some()
-    {
+    if checks && context.api.eraser.ask(query).await?.erased.is_some() {
         return Err(Refusal::new(Code::NotFound, "this user was erased").into());
     }
     upsert(context, update).await

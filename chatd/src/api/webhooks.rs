@@ -1,6 +1,10 @@
 //! The routes for webhook endpoints and their dead letters.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use axum::{Json, body::Bytes, http::StatusCode};
 use chat_proto::{
@@ -18,17 +22,17 @@ use chatd_core::{
     rows::queue::{MAX_BATCH, PUSH_QUEUE},
     service::{Call, Query, Reply},
 };
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
     access::{Access, WEBHOOKS_READ, WEBHOOKS_WRITE},
     error::Error,
-    input::{self, BATCH_CONCURRENCY, Context, Page, PageQuery},
+    input::{self, Context, Page, PageQuery},
 };
 use crate::{
-    caller::unexpected,
+    caller::{Caller, unexpected},
     webhooks::{
         payload::{self, EventType},
         signature,
@@ -291,17 +295,41 @@ pub(super) async fn list_dead_letters(
     Access(context): Access<WEBHOOKS_READ>,
 ) -> Result<Json<Page<DeadLetter>>, Error> {
     let endpoint = endpoint(&context).await?;
-    let (limit, cursor) = context.page(|id| payload::place_of(endpoint.id, id))?;
-    let (first, after) = cursor.unwrap_or_default();
+    let page = |caller| read_dead_letters(&context, caller, &endpoint);
+    context.api.caller.under_one_map(page).await
+}
+
+/// The epoch, the shard and the number in a cursor. Before the first doubling, it is the id of an event.
+fn parse_cursor(queue: u64, cursor: &str) -> Option<(u32, (ShardId, u64))> {
+    let Some((epoch, place)) = cursor.split_once('.') else {
+        return Some((1, payload::place_of(queue, cursor)?));
+    };
+    let (shard, number) = place.split_once('.')?;
+    Some((
+        epoch.parse().ok()?,
+        (ShardId(shard.parse().ok()?), number.parse().ok()?),
+    ))
+}
+
+async fn read_dead_letters(
+    context: &Context,
+    caller: Caller,
+    endpoint: &Endpoint,
+) -> Result<Json<Page<DeadLetter>>, Error> {
+    let (limit, cursor) = context.page(|it| parse_cursor(endpoint.id, it))?;
+    let epoch = caller.map().epoch;
+    // A doubling moves dead letters to other shards, so the list starts again.
+    let (_, (first, after)) = cursor.filter(|it| it.0 == epoch).unwrap_or_default();
+    let mut place = String::new();
     let mut items: Vec<DeadLetter> = Vec::new();
     let mut more = false;
-    for (shard, status) in queues(&context, endpoint.id).await? {
+    for (shard, status) in queues(context, endpoint.id).await? {
         if shard < first || status.state.dead == 0 || more {
             continue;
         }
         let after = if shard == first { after } else { 0 };
         let batch = dead_letters(
-            &context,
+            &caller,
             shard,
             endpoint.id,
             after,
@@ -309,6 +337,9 @@ pub(super) async fn list_dead_letters(
         )
         .await?;
         more = batch.more;
+        if let Some(last) = batch.items.last() {
+            place = format!("{epoch}.{shard}.{}", last.number);
+        }
         items.extend(batch.items.iter().map(|item| {
             let failure = item.failure.clone().unwrap_or_default();
             DeadLetter {
@@ -320,7 +351,10 @@ pub(super) async fn list_dead_letters(
             }
         }));
     }
-    let next_cursor = items.last().filter(|_| more).map(|last| last.id.clone());
+    let next_cursor = items
+        .last()
+        .filter(|_| more)
+        .map(|last| if epoch == 1 { last.id.clone() } else { place });
     Ok(Json(Page { items, next_cursor }))
 }
 
@@ -349,7 +383,22 @@ async fn replay(
     selection: Selection,
     discard: bool,
 ) -> Result<Json<Count>, Error> {
-    let queue = endpoint(context).await?.id;
+    let (queue, count) = (endpoint(context).await?.id, AtomicU64::new(0));
+    let once = |caller| replay_once(context, caller, queue, &selection, discard, &count);
+    context.api.caller.under_one_map(once).await?;
+    Ok(Json(Count {
+        count: count.load(Ordering::Relaxed),
+    }))
+}
+
+async fn replay_once(
+    context: &Context,
+    caller: Caller,
+    queue: u64,
+    selection: &Selection,
+    discard: bool,
+    count: &AtomicU64,
+) -> Result<(), Error> {
     let mut chosen: BTreeMap<ShardId, Vec<u64>> = BTreeMap::new();
     if let Some(ids) = &selection.ids {
         input::check_batch("ids", ids.len())?;
@@ -362,7 +411,7 @@ async fn replay(
     }
     let apply = |shard, numbers| {
         requeue(
-            context,
+            &caller,
             shard,
             Replay {
                 queue,
@@ -371,40 +420,50 @@ async fn replay(
             },
         )
     };
-    let mut count = 0;
+    let map = caller.map();
     for (shard, status) in queues(context, queue).await? {
-        if let Some(numbers) = chosen.remove(&shard) {
-            count += apply(shard, numbers).await?;
+        if map.epoch == 1
+            && let Some(numbers) = chosen.remove(&shard)
+        {
+            count.fetch_add(apply(shard, numbers).await?, Ordering::Relaxed);
         }
-        let (mut after, mut more) = (0, selection.ids.is_none() && status.state.dead > 0);
+        // An id names the shard that queued the event, and any heir of that shard may have it now.
+        let has_chosen =
+            selection.ids.is_none() || map.lineage(shard).any(|it| chosen.contains_key(&it));
+        let (mut after, mut more) = (0, has_chosen && status.state.dead > 0);
         while more {
-            let batch = dead_letters(context, shard, queue, after, MAX_BATCH).await?;
+            let mut batch = dead_letters(&caller, shard, queue, after, MAX_BATCH).await?;
+            (after, more) = (batch.items.last().map_or(after, |it| it.number), batch.more);
+            if let Some(ids) = &selection.ids {
+                batch
+                    .items
+                    .retain(|it| ids.contains(&payload::id(queue, shard, it)));
+            }
             let numbers: Vec<_> = batch.items.iter().map(|item| item.number).collect();
-            (after, more) = (numbers.last().copied().unwrap_or(after), batch.more);
-            count += apply(shard, numbers).await?;
+            if !numbers.is_empty() {
+                count.fetch_add(apply(shard, numbers).await?, Ordering::Relaxed);
+            }
         }
     }
-    Ok(Json(Count { count }))
+    Ok(())
 }
 
-async fn requeue(context: &Context, shard: ShardId, replay: Replay) -> Result<u64, Error> {
-    match context.api.caller.call(shard, Call::Replay(replay)).await? {
+async fn requeue(caller: &Caller, shard: ShardId, replay: Replay) -> Result<u64, Error> {
+    match caller.call(shard, Call::Replay(replay)).await? {
         Reply::Count(count) => Ok(count),
         _ => Err(unexpected().into()),
     }
 }
 
 async fn dead_letters(
-    context: &Context,
+    caller: &Caller,
     shard: ShardId,
     queue: u64,
     after: u64,
     limit: usize,
 ) -> Result<Batch, Error> {
     let limit = u32::try_from(limit).expect("a page is short");
-    match context
-        .api
-        .caller
+    match caller
         .call(
             shard,
             Call::Read(Query::DeadLetters {
@@ -477,15 +536,13 @@ async fn of_all_shards(
     context: &Context,
     revision: u64,
 ) -> Result<Vec<(ShardId, Vec<QueueStatus>)>, Error> {
-    let shards: Vec<_> = context.api.caller.shards.walk_order().collect();
-    let pending: Vec<_> = shards
-        .into_iter()
-        .map(|shard| of_shard(context, shard, revision))
-        .collect();
-    stream::iter(pending)
-        .buffered(BATCH_CONCURRENCY)
-        .try_collect()
-        .await
+    let all = |_| async move {
+        context
+            .at_every_shard(|shard| of_shard(context, shard, revision))
+            .try_collect::<Vec<_>>()
+            .await
+    };
+    context.api.caller.under_one_map(all).await
 }
 
 async fn of_shard(

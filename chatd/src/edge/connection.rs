@@ -213,6 +213,9 @@ impl<T: Transport> Connection<T> {
 
     fn take_signals(&mut self, now: Now, out: &mut Vec<Output>) -> bool {
         let signals = self.registration.mailbox().take_signals();
+        if signals.has(Signal::Map) {
+            self.step(now, Input::Map(self.shared.shards.map()), out);
+        }
         if signals.has(Signal::Drain) && self.phase == Phase::Open {
             let reconnect_within_ms = self.shared.reconnect_within_ms;
             let drain = Input::Drain {
@@ -643,10 +646,10 @@ impl<T: Transport> Connection<T> {
         let Some(user) = self.session.user() else {
             return;
         };
-        let shard = router::of_user(&self.shared.shards.map(), user);
+        let map = self.shared.shards.map();
         let session = self.session.id();
         let request = Request::Detach { session, user };
-        let to = ToShard { shard, request };
+        let to = ToShard::new(&map, router::of_user(&map, user), request);
         drop(self.shared.shards.submit(self.registration.mailbox(), to));
     }
 }

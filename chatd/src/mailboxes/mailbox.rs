@@ -91,6 +91,8 @@ pub enum Signal {
     Ending = 16,
     /// The client should move to another node.
     Redirect = 32,
+    /// The node has a new shard map.
+    Map = 64,
 }
 
 /// One session's queue. Any thread may add messages, and only the session's connection removes them.

@@ -15,11 +15,12 @@ use chatd_core::{
         message::{MediaQuery, PAGE_FILES},
     },
     level::Feature,
-    service::{Call, Query},
+    service::{Call, Query, Reply},
 };
 use futures_util::future::try_join_all;
 
 use super::{Media, not_found};
+use crate::caller::unexpected;
 
 /// The longest pause between two searches for files that are due.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,10 +70,11 @@ impl Media {
 
     async fn sweep_shard(&self, shard: ShardId) -> Result<(), Refusal> {
         loop {
-            let due = self
-                .call(shard, Call::Peek(Query::Media(MediaQuery::Due)))
-                .await?
-                .files;
+            let peek = Call::Peek(Query::Media(MediaQuery::Due));
+            let Reply::Media(rows) = self.caller.call(shard, peek).await? else {
+                return Err(unexpected());
+            };
+            let due = rows.files;
             // One file that cannot be removed must not hold back the rest of its page.
             let mut failure = Ok(());
             for file in &due {

@@ -1,23 +1,33 @@
 //! Passes the topology to the shard threads, and publishes the replicas that they create and retire.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, atomic::Ordering};
 
 use chat_node::{message::ToWorker, worker::ReplicaChange};
-use chatd_core::topology::Topology;
+use chatd_core::topology::{Topology, split::Stage};
 
 use super::{
     Shards,
     shared::{Shared, ToThread},
 };
+use crate::mailboxes::Signal;
 
 impl Shards {
-    /// Gives every shard thread a topology that is durable on this node. It may wait for a full queue,
-    /// so call it off the event loop.
+    /// Gives every shard thread a topology that is durable on this node, and every session its map. It may
+    /// wait for a full queue, so call it off the event loop. Calls must not overlap.
     pub fn set_topology(&self, topology: Arc<Topology>) {
+        let is_doubling = matches!(topology.split_stage(), Stage::Preparing | Stage::Splitting);
+        self.is_doubling.store(is_doubling, Ordering::Relaxed);
+        let doubled = (topology.doublings > self.map().doublings()).then(|| topology.map());
         let copies = std::iter::repeat_n(topology, self.threads());
         for (thread, topology) in copies.enumerate() {
             let work = ToThread::Work(ToWorker::Topology(topology));
             self.shared.send_to_thread(thread, work);
+        }
+        // The threads get the map before any request that it has routed. A session registers before it reads the
+        // map, so it has either the new one or the signal.
+        if let Some(map) = doubled {
+            self.map.store(Arc::new(map));
+            self.shared.sessions.signal_all(Signal::Map);
         }
     }
 }

@@ -16,7 +16,10 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::time::{sleep, timeout};
 
 use super::{Dispatcher, ERROR_PAUSE, REFRESH, attempt::Target};
-use crate::{caller::unexpected, clock};
+use crate::{
+    caller::{Caller, unexpected},
+    clock,
+};
 
 /// An idle lane reads its queue this often, in case its wake-up was lost.
 const IDLE: Duration = Duration::from_secs(5);
@@ -28,21 +31,24 @@ const PUSH_RETRY_MS: u64 = 3_600_000;
 /// The delivery of one queue of one shard.
 pub(super) struct Delivery {
     dispatcher: Arc<Dispatcher>,
+    /// It is pinned, because a doubling divides the queue. Unsettled events are then delivered again.
+    caller: Caller,
     shard: ShardId,
     queue: u64,
     lane: Mutex<Lane>,
 }
 
 impl Delivery {
-    /// Delivers a queue until the shard moves or the endpoint is deleted.
+    /// Delivers a queue until the shard moves or splits, or the endpoint is deleted.
     pub(super) async fn run(dispatcher: Arc<Dispatcher>, shard: ShardId, queue: u64) {
         let this = Arc::new(Self {
+            caller: dispatcher.caller.pinned(),
             dispatcher,
             shard,
             queue,
             lane: Mutex::new(Lane::new(queue)),
         });
-        while this.dispatcher.leads(shard) {
+        while this.dispatcher.leads(shard) && !this.caller.is_outdated() {
             let pause = Duration::from_millis(this.lane().pause_ms(clock::mono_ms()));
             if !pause.is_zero() {
                 // A slow attempt that succeeds ends the pause early.
@@ -53,7 +59,9 @@ impl Delivery {
             if target.is_none() && queue != PUSH_QUEUE {
                 return;
             }
-            if let Err(refusal) = Arc::clone(&this).round(target).await {
+            if let Err(refusal) = Arc::clone(&this).round(target).await
+                && !this.caller.is_outdated()
+            {
                 tracing::debug!(%shard, %refusal, "a webhook queue cannot be read or settled");
                 sleep(ERROR_PAUSE).await;
             }
@@ -66,7 +74,7 @@ impl Delivery {
 
     /// Starts one batch. The push queue has no `target`.
     async fn round(self: Arc<Self>, target: Option<Arc<Target>>) -> Result<(), Refusal> {
-        let (caller, shard, queue) = (&self.dispatcher.caller, self.shard, self.queue);
+        let (caller, shard, queue) = (&self.caller, self.shard, self.queue);
         // An event is read only when it can be sent at once, so that it shows nothing that was revoked
         // or deleted while it waited.
         let (mut permit, mut free) = (None, u32::MAX);
@@ -144,7 +152,7 @@ impl Delivery {
     async fn settle(&self, target: Option<&Target>, outcomes: Vec<Outcome>) -> Result<(), Refusal> {
         let retry_ms = target.map_or(PUSH_RETRY_MS, |target| target.endpoint.retry_ms);
         let settle = self.lane().settle(clock::mono_ms(), outcomes, retry_ms);
-        let reply = self.dispatcher.caller.call(self.shard, settle).await?;
+        let reply = self.caller.call(self.shard, settle).await?;
         if let (Reply::Count(count @ 1..), Some(Target { endpoint, .. })) = (reply, target) {
             let (app, webhook) = (&endpoint.app, &endpoint.name);
             tracing::warn!(app, webhook, count, "webhook events became dead letters");

@@ -6,12 +6,8 @@ use chat_proto::{
 };
 use chatd_core::{
     command::subscription::Subscription,
-    features::{
-        erasure::{self, procedure},
-        import::request::Checked,
-    },
+    features::{erasure, import::request::Checked},
     request::GroupRead,
-    router,
     rows::directory::{Entry, List},
     service::{Call, Query, Reply},
 };
@@ -26,7 +22,7 @@ pub(super) async fn check_not_erased(context: &Context, name: &str) -> Result<()
     let query = erasure::message::Query::User {
         user: UserId::of(&context.app, name),
     };
-    match procedure::ask(&context.api.eraser, query).await?.erased {
+    match context.api.eraser.ask(query).await?.erased {
         Some(_) => Err(Refusal::new(Code::NotFound, "this user was erased")),
         None => Ok(()),
     }
@@ -65,8 +61,11 @@ pub(super) async fn is_created_at(
         limit: 1,
     };
     let caller = &context.api.caller;
-    let shard = router::of_group(&caller.shards.map(), GroupId(group));
-    let Reply::Directory(part) = caller.call(shard, Call::Read(query)).await? else {
+
+    let Reply::Directory(part) = caller
+        .call_home(GroupId(group).key(), Call::Read(query))
+        .await?
+    else {
         return Err(unexpected());
     };
     let is_same = |it: &Entry| (it.created_ms, it.id) == (created_ms, group);

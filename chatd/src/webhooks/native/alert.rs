@@ -75,10 +75,7 @@ impl Alerts {
 
     pub(super) async fn of(&self, caller: &Caller, item: &Item) -> Alert {
         let (event, user) = (&item.event, UserId(item.event.recipient));
-        let badge = caller.call(
-            router::of_user(&caller.shards.map(), user),
-            Call::Peek(Query::Badge { user }),
-        );
+        let badge = caller.call_home(user.key(), Call::Peek(Query::Badge { user }));
         let (sender, group, badge) = tokio::join!(
             self.name(caller, &item.app, event.sender),
             self.name(caller, &item.app, event.group),
@@ -132,7 +129,7 @@ impl Alerts {
 }
 
 async fn read_name(caller: &Caller, app: &str, id: ConversationId) -> Option<String> {
-    let shard = router::of_conversation(&caller.shards.map(), id);
+    let map = caller.map();
     let answer = caller.frame(|origin| {
         let app = app.to_owned();
         let request = match id.group() {
@@ -149,7 +146,11 @@ async fn read_name(caller: &Caller, app: &str, id: ConversationId) -> Option<Str
                 read: Read::Account(AccountRead::Profile { app }),
             },
         };
-        Ok(ToShard { shard, request })
+        Ok(ToShard::new(
+            &map,
+            router::of_conversation(&map, id),
+            request,
+        ))
     });
     let name = match timeout(READ_TIMEOUT, answer).await.ok()?.ok()? {
         Body::ProfilesPage(mut page) => page.profiles.pop()?.display_name,
