@@ -39,7 +39,7 @@ use super::{
     error::Error,
     groups::Group,
     input::{self, BATCH_CONCURRENCY, Context, ItemResult, new_op_id},
-    messages::{MessageResults, Recipient, Sent},
+    messages::{MessageResults, Recipient, Sent, commit_operation},
 };
 use crate::{
     app_json::{Content, permissions::GroupPermissions},
@@ -642,14 +642,10 @@ async fn operate(
     name: &str,
     operation: Body,
 ) -> Option<(usize, Refusal)> {
-    let map = context.api.caller.shards.map();
-    let actor = context.actor(name, &map);
-    let request = |origin| {
-        Ok(backdated(
-            actor.operation(operation.clone(), origin)?,
-            MsgId(msg_id),
-        ))
-    };
-    let refusal = context.api.caller.request(request).await.err()?;
+    let refusal = commit_operation(context, name, None, &operation, |to| {
+        backdated(to, MsgId(msg_id))
+    })
+    .await
+    .err()?;
     (!matches!(refusal.code, Code::NotFound | Code::MessageDeleted)).then_some((at, refusal))
 }

@@ -255,16 +255,17 @@ pub(super) async fn delete_message(
 
 pub(super) async fn operate(context: &Context, frame: Body) -> Result<StatusCode, Error> {
     context.api.caller.check_feature(Feature::Moderation)?;
-    commit_operation(context, context.name("user")?, None, &frame).await?;
+    commit_operation(context, context.name("user")?, None, &frame, |to| to).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Commits an operation as the user with this id, or else with this name.
+/// Commits an operation as the user with this id, or else with this name. `adapt` completes its request.
 pub(super) async fn commit_operation(
     context: &Context,
     name: &str,
     id: Option<UserId>,
     frame: &Body,
+    adapt: impl Fn(ToShard) -> ToShard + Copy,
 ) -> Result<(), Refusal> {
     let commit = |caller: Caller| async move {
         let map = caller.map();
@@ -272,19 +273,31 @@ pub(super) async fn commit_operation(
         if let Some(id) = id {
             actor = actor.with_id(id);
         }
-        let build = |origin| actor.operation(frame.clone(), origin);
-        match caller.request(build).await {
-            Err(refusal) if refusal.code == Code::NotFound => {
-                caller
-                    .request(|origin| {
-                        actor
-                            .build_fallback(&build(origin)?)
-                            .ok_or_else(|| refusal.clone())
-                    })
-                    .await
-            }
-            answer => answer,
+        let build = |origin| actor.operation(frame.clone(), origin).map(adapt);
+        let mut answer = caller.request(build).await;
+        // An operation has at most two fallbacks.
+        for step in 1..=2 {
+            let Some(missing) = answer
+                .as_ref()
+                .err()
+                .filter(|it| it.code == Code::NotFound)
+                .cloned()
+            else {
+                break;
+            };
+            let fallback = |origin| -> Result<ToShard, Refusal> {
+                let mut chain =
+                    std::iter::successors(Some(build(origin)?), |it| actor.build_fallback(it));
+                // An import keeps no pin of a message that is gone.
+                let is_wanted = |to: &ToShard| !matches!(&to.request, Request::Operation { op, .. } if op.is_imported && op.is_local);
+                chain
+                    .nth(step)
+                    .filter(is_wanted)
+                    .ok_or_else(|| missing.clone())
+            };
+            answer = caller.request(fallback).await;
         }
+        answer
     };
     context.api.caller.under_one_map(commit).await.map(drop)
 }

@@ -83,5 +83,5 @@ pub(super) async fn delete_reaction(
 /// Removes one user's reaction in that user's name, so that every client counts it correctly.
 async fn take_back(context: &Context, user: UserId, react: &frame::React) -> Result<(), Refusal> {
     let frame = Body::React(react.clone());
-    commit_operation(context, context.param("user"), Some(user), &frame).await
+    commit_operation(context, context.param("user"), Some(user), &frame, |to| to).await
 }

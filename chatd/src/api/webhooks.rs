@@ -1,7 +1,7 @@
 //! The routes for webhook endpoints and their dead letters.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
@@ -428,10 +428,20 @@ async fn replay_once(
             count.fetch_add(apply(shard, numbers).await?, Ordering::Relaxed);
         }
         // An id names the shard that queued the event, and any heir of that shard may have it now.
-        let has_chosen =
-            selection.ids.is_none() || map.lineage(shard).any(|it| chosen.contains_key(&it));
-        let (mut after, mut more) = (0, has_chosen && status.state.dead > 0);
+        let wanted: BTreeSet<u64> = map
+            .lineage(shard)
+            .filter_map(|it| chosen.get(&it))
+            .flatten()
+            .copied()
+            .collect();
+        let (mut after, mut more) = (0, status.state.dead > 0);
         while more {
+            if selection.ids.is_some() {
+                let Some(next) = wanted.range(after + 1..).next() else {
+                    break;
+                };
+                after = next - 1;
+            }
             let mut batch = dead_letters(&caller, shard, queue, after, MAX_BATCH).await?;
             (after, more) = (batch.items.last().map_or(after, |it| it.number), batch.more);
             if let Some(ids) = &selection.ids {

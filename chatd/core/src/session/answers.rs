@@ -48,7 +48,9 @@ impl Session {
             && (!is_uncertain || self.map.epoch > 1)
             && let Some(at) = work.fallbacks.iter().position(|(of, _)| *of == req)
         {
-            let (_, fallback) = work.fallbacks.remove(at);
+            let (_, fallback) = work.fallbacks.swap_remove(at);
+            let next = fallback.build_fallback(&self.map);
+            work.fallbacks.extend(next.map(|it| (req, it)));
             work.unanswered.answered(req);
             hook::apply_mute_and_forward(self, now, req, fallback, out);
             if is_uncertain && let Some(work) = &mut self.work {
