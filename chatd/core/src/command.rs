@@ -23,7 +23,7 @@ use chat_proto::ids::ConversationId;
 use compaction::{Expire, Flush, LowWaterMark, Merge};
 use outbox::{Deliver, Handshake, Incarnation, OutboxConfirm};
 use settings::{Bootstrap, Settings};
-use split::{Split, SplitOrder};
+use split::{DivideQueues, Split, SplitOrder};
 
 use self::report::Report as MessageReport;
 use crate::{
@@ -225,14 +225,21 @@ commands! {
     81 SplitOrder, Always => shard::split::seal,
     /// The shard keeps half of its keys. It stands alone in its entry.
     82 Split, Always => split,
+    /// Deletes queued events of the other half. It stands alone in its entry.
+    83 DivideQueues, Always => queues::apply::divide::resume,
 }
 
 impl Command {
-    /// Whether the command adds, merges or hides runs. The host applies its entry separately.
+    /// Whether the command adds, merges, hides or trims runs. The host applies its entry separately.
     pub(crate) const fn changes_runs(&self) -> bool {
         matches!(
             self,
-            Self::Flush(_) | Self::Cut(_) | Self::Merge(_) | Self::Expire(_) | Self::Split(_)
+            Self::Flush(_)
+                | Self::Cut(_)
+                | Self::Merge(_)
+                | Self::Expire(_)
+                | Self::Split(_)
+                | Self::DivideQueues(_)
         )
     }
 }
@@ -252,7 +259,8 @@ fn flush(shard: &View<'_>, _: &Flush, changes: &mut Changes) -> Stepped<()> {
 
 fn split(shard: &View<'_>, split: &Split, changes: &mut Changes) -> Stepped<()> {
     shard::compaction::flush(shard, changes);
-    shard::split::split(shard, *split, changes)
+    shard::split::split(shard, *split, changes)?;
+    queues::apply::divide::begin(shard, changes)
 }
 
 fn merge(shard: &View<'_>, merge: &Merge, changes: &mut Changes) -> Stepped<()> {

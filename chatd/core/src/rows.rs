@@ -4,6 +4,7 @@
 pub mod account;
 pub(crate) mod block;
 pub mod directory;
+pub mod division;
 pub mod erasure;
 pub mod family;
 pub(crate) mod level;
@@ -33,6 +34,8 @@ pub struct Family {
     pub erasure: &'static [Erasure],
     /// What the export of a user shows of the rows.
     pub export: Export,
+    /// What a doubling of the shards does to the rows.
+    pub division: Division,
 }
 
 /// The owner of a row, whose inbox key decides its shard.
@@ -114,6 +117,29 @@ pub enum Export {
     Internal,
     /// The row is about the user, and the export omits it.
     Omitted,
+}
+
+/// Which of a parent and its child has a row after a doubling.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Division {
+    /// The shard of the row's own inbox key.
+    WithOwner,
+    /// The shard of the inbox key at this offset of the sub-key.
+    ByKey(usize),
+    /// The shard of the user or group whose id is at this offset of the sub-key.
+    ById(usize),
+    /// The shard of the reported message.
+    WithMessage,
+    /// The shard of the queued event's inbox or group. The key does not name it, so the other shard deletes the row.
+    WithEvent,
+    /// Both.
+    Copied,
+    /// Neither, because a shard is sealed only when it has no such row.
+    Emptied,
+    /// The parent. The child's Split deletes the rows, so there is at most one for each shard.
+    ParentOnly,
+    /// Only shard 0 has the row, and it never splits.
+    SystemOnly,
 }
 
 impl Family {

@@ -70,8 +70,14 @@ impl EventType {
     }
 }
 
-/// The `webhook-id` of an event, which is the same in every attempt.
+/// The `webhook-id` of an event, which is the same in every attempt. It names the shard that queued the event, which is
+/// `shard` or one of its ancestors.
 pub(crate) fn id(queue: u64, shard: ShardId, item: &Item) -> String {
+    let shard = if item.origin == 0 {
+        shard.0.into()
+    } else {
+        item.origin
+    };
     format!(
         "evt_{queue:016x}_{:x}_{shard}_{}",
         item.event.generation, item.number

@@ -245,6 +245,7 @@ impl Action for InGroup {
                 Group {
                     dedup_before_ms: old.dedup_before_ms,
                     deleted_through: old.deleted_through,
+                    doublings: old.doublings,
                     ..Group::default()
                 }
             }

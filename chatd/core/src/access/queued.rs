@@ -53,6 +53,9 @@ pub struct Item {
     /// The recipient's app. It is empty before feature level 4, and at that level unless a device has an APNs or FCM token.
     #[prost(string, tag = "70")]
     pub app: String,
+    /// The shard that queued the event and that its id names. It is 0 if the shards have never doubled.
+    #[prost(uint32, tag = "80")]
+    pub origin: u32,
 }
 
 impl Item {
@@ -73,6 +76,7 @@ impl Item {
             failure,
             targets,
             app: String::new(),
+            origin: 0,
         })
     }
 

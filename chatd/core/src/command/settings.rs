@@ -152,6 +152,11 @@ impl Settings {
         )
     }
 
+    /// The number of shards if they have ever doubled, and otherwise 0, which is not encoded.
+    pub(crate) const fn doubled_shards(&self) -> u32 {
+        if self.epoch > 1 { self.shards } else { 0 }
+    }
+
     /// Whether the shard refuses all writes until it splits.
     #[must_use]
     pub fn is_sealed(&self) -> bool {

@@ -61,3 +61,8 @@ pub struct Split {
     #[prost(uint32, tag = "1")]
     pub epoch: u32,
 }
+
+/// Deletes some of the queued events that belong to the other half of the shard's last split.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct DivideQueues {}
+

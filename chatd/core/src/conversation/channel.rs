@@ -6,9 +6,12 @@ use chat_proto::{
 };
 use prost::Message;
 
+use super::group::{Group, group_key};
 use crate::{
     level::Feature,
+    placement::map::ShardMap,
     rows::{
+        division::ancestor,
         erasure::load_erased,
         family::{CHANNEL_INDEX, MEMBERS_APPLIED, MEMBERS_SENT, MEMBERSHIP},
         level::has_feature,
@@ -106,6 +109,24 @@ pub struct MembersSeq {
     /// At a member's shard: this shard or the home has lost a change, so only the home knows who may read.
     #[prost(bool, tag = "2")]
     pub has_diverged: bool,
+}
+
+/// The last entry of a channel that added or removed a user of a shard, or of its ancestor before their split.
+pub(crate) fn load_members_sent(
+    rows: &impl Values,
+    map: &ShardMap,
+    group: GroupId,
+    shard: ShardId,
+) -> Result<u64, Unreadable> {
+    let mut sent = rows.load::<MembersSeq>(&members_sent_key(group, shard))?;
+    if sent.is_none() && shard.0 > map.initial_count() {
+        let row: Group = rows.load(&group_key(group))?.unwrap_or_default();
+        sent = rows.load(&members_sent_key(
+            group,
+            ancestor(map, shard, row.doublings),
+        ))?;
+    }
+    Ok(sent.map_or(0, |sent| sent.seq))
 }
 
 /// The channels of a user, at most [`CHANNELS_LISTED`].

@@ -9,7 +9,11 @@ use prost::Message;
 
 use super::permissions::{DEFAULTS, apply_change};
 use crate::{
-    rows::family::{GROUP, GROUP_HEAD, GROUP_LOG, MEMBER, ROSTER},
+    placement::map::ShardMap,
+    rows::{
+        division::descendants,
+        family::{GROUP, GROUP_HEAD, GROUP_LOG, MEMBER, ROSTER},
+    },
     shard::keys::{Avatar, SHARD, Values, two},
     store::{Key, ReadRows, Unreadable},
 };
@@ -76,7 +80,8 @@ pub struct Group {
     /// Members who are owners.
     #[prost(uint32, tag = "8")]
     pub owners: u32,
-    /// Where members live: pairs of (shard less the shard before, members there).
+    /// Where members live: pairs of (shard less the shard before, members there). After a doubling, the second
+    /// number is only a lower bound.
     #[prost(uint32, repeated, tag = "9")]
     pub shards: Vec<u32>,
     /// Client ids dated before this are TOO_OLD.
@@ -112,6 +117,9 @@ pub struct Group {
     /// The picture.
     #[prost(message, optional, tag = "81")]
     pub avatar: Option<Avatar>,
+    /// The doublings of the map to which `shards` and the rows of the members sent refer.
+    #[prost(uint32, tag = "82")]
+    pub doublings: u32,
 }
 
 impl Group {
@@ -208,13 +216,17 @@ pub(crate) fn load_head(store: &impl ReadRows, group: GroupId) -> Result<GroupHe
     Ok(store.load(&head_key(group))?.unwrap_or_default())
 }
 
-/// The shards where a group's members live: for signals that go to all.
+/// The shards where a group's members live: for signals that go to all. Between a doubling and the group's next
+/// event, some of them may have no member.
 pub(crate) fn member_shards(
     store: &impl ReadRows,
+    map: &ShardMap,
     group: GroupId,
 ) -> Result<Vec<ShardId>, Unreadable> {
     let row: Group = store.load(&group_key(group))?.unwrap_or_default();
-    Ok(shards(&row).collect())
+    Ok(shards(&row)
+        .flat_map(|it| descendants(map, it, row.doublings))
+        .collect())
 }
 
 /// The shards where a group's members live, rising.

@@ -31,6 +31,9 @@ pub struct Ledger {
     /// What the unfinished round waits for.
     #[prost(string, repeated, tag = "6")]
     pub waiting: Vec<String>,
+    /// The newest round that a doubling has interrupted. Only a later one can end.
+    #[prost(uint64, tag = "80")]
+    pub abandoned_round: u64,
 }
 
 /// What a shard knows of an erased user.
@@ -221,6 +224,9 @@ pub struct Reopen {
     /// The highest message id of all shards and imports. Later messages belong to a new account.
     #[prost(int64, tag = "3")]
     pub through_id: i64,
+    /// The number of shards if they have ever doubled, and otherwise 0. A shard with another number does not reopen.
+    #[prost(uint32, tag = "80")]
+    pub shards: u32,
 }
 
 /// An outbox entry which says that an erased name has a new account.

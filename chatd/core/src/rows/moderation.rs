@@ -62,6 +62,9 @@ pub struct Reported {
     /// How often the report has changed.
     #[prost(uint32, tag = "12")]
     pub(crate) revisions: u32,
+    /// How often the shards had doubled when the report was counted.
+    #[prost(uint32, tag = "13")]
+    pub(crate) doublings: u32,
 }
 
 impl Reported {
@@ -84,6 +87,9 @@ pub(crate) struct ReportCount {
     /// The id of the user's latest erasure at that time. It is 0 before feature level 5.
     #[prost(uint64, tag = "2")]
     pub(crate) erasure: u64,
+    /// How often the shards had doubled. No row says which half has a user's reports, so each doubling restarts the count.
+    #[prost(uint32, tag = "3")]
+    pub(crate) doublings: u32,
 }
 
 pub(crate) fn report_count_key(reporter: u64) -> Key {

@@ -2,14 +2,18 @@
 
 use chat_proto::{
     frame,
-    ids::{DeviceId, InboxKey, UserId},
+    ids::{DeviceId, GroupId, InboxKey, ShardId, UserId},
 };
 use prost::Message;
 
 use crate::{
-    command::subscription::EventKind,
-    rows::family,
-    shard::keys::{self, of_shard},
+    command::{settings::Settings, subscription::EventKind},
+    placement::map::ShardMap,
+    rows::{division::ancestor, family},
+    shard::{
+        keys::{self, Values, of_shard},
+        trimming,
+    },
     store::{Key, Range, Row, Unreadable},
 };
 
@@ -72,6 +76,9 @@ pub struct QueuedEvent {
     /// What the event counts towards its queue's limit.
     #[prost(uint32, tag = "15")]
     pub bytes: u32,
+    /// How often the shards had doubled when it was queued.
+    #[prost(uint32, tag = "16")]
+    pub doublings: u32,
 }
 
 /// A device with its push subscription.
@@ -149,14 +156,79 @@ pub struct QueueState {
     /// No retry is due earlier. It serves the same purpose.
     #[prost(uint64, tag = "9")]
     pub earliest_ms: u64,
+    /// The numbers above the cursor whose events a doubling has given to another shard.
+    #[prost(uint64, tag = "10")]
+    pub gaps: u64,
+    /// Unless it is 0, events from this number on may belong to another shard, and the counters include them.
+    #[prost(uint64, tag = "11")]
+    pub undivided_from: u64,
 }
 
 impl QueueState {
     /// The events that wait for their first attempt or for a retry.
     #[must_use]
     pub const fn pending(&self) -> u64 {
-        self.last - self.cursor + self.retrying
+        self.unattempted() + self.retrying
     }
+
+    /// The events that wait for their first attempt.
+    pub(crate) const fn unattempted(&self) -> u64 {
+        self.last - self.cursor - self.gaps
+    }
+
+    /// Moves the cursor to the first stored event after it. An earlier number changes nothing.
+    pub(crate) const fn advance_to(&mut self, number: u64) {
+        if number > self.cursor {
+            self.gaps = self.gaps.saturating_sub(number - self.cursor - 1);
+            self.cursor = number;
+        }
+    }
+}
+
+/// Decides which of the events that a shard has inherited are its own.
+pub(crate) struct Share {
+    pub(crate) map: ShardMap,
+    pub(crate) shard: ShardId,
+}
+
+impl Share {
+    /// Returns `None` if the shard has never split.
+    pub(crate) fn load(rows: &impl Values) -> Result<Option<Self>, Unreadable> {
+        let Some(own) = trimming::load(rows)?.keys else {
+            return Ok(None);
+        };
+        Ok(rows.load::<Settings>(&keys::settings())?.map(|it| Self {
+            map: it.map(),
+            shard: it.map().shard_of(InboxKey(own.first)),
+        }))
+    }
+
+    /// The shard that queued an event.
+    pub(crate) fn origin(&self, event: &QueuedEvent) -> ShardId {
+        ancestor(&self.map, self.shard, event.doublings)
+    }
+
+    /// Whether the shard has the inbox or group whose rows mask an event. It reads no field that a rewrite changes.
+    pub(crate) fn has(&self, event: &QueuedEvent) -> bool {
+        let [of_sender, of_recipient] =
+            [event.sender, event.recipient].map(|it| self.map.shard_of(UserId(it).key()));
+        let owner = match event.kind() {
+            EventKind::PushNeeded => of_recipient,
+            _ if event.group != 0 => self.map.shard_of(GroupId(event.group).key()),
+            EventKind::ReportCreated => of_sender,
+            // An operation on a received message is queued in the actor's shard.
+            _ if ancestor(&self.map, of_recipient, event.doublings) != self.origin(event) => {
+                of_sender
+            }
+            _ => of_recipient,
+        };
+        owner == self.shard
+    }
+}
+
+/// The states of a shard's queues, including those of deleted endpoints.
+pub(crate) fn all_states() -> Range {
+    keys::all(keys::SHARD, family::QUEUE, &[], 8 * MAX_ENDPOINTS)
 }
 
 /// The push subscription of a device.

@@ -113,3 +113,15 @@ pub(crate) fn schedule_group(shard: &View<'_>, through: i64, changes: &mut Chang
     );
     Ok(())
 }
+
+/// In shard 0, replaces an unfinished round when the map doubles. That round knows neither the new shards nor the
+/// texts that each shard has of its sibling.
+pub(super) fn restart_round(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+    let mut ledger = erasure::load_ledger(shard)?;
+    if ledger.ended_round < ledger.round {
+        ledger.abandoned_round = ledger.round;
+        ledger.round += 1;
+        changes.put(erasure::ledger_key(erasure::LEDGER, &[]), &ledger);
+    }
+    Ok(())
+}

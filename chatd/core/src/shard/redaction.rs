@@ -30,7 +30,11 @@ use crate::{
         overlay::{Overlay, Reactions},
     },
     plant::is_planted,
-    rows::{Mask, family, moderation::Reported, queue::QueuedEvent},
+    rows::{
+        Mask, family,
+        moderation::Reported,
+        queue::{QueuedEvent, Share},
+    },
     store::{Key, Row, Unreadable},
 };
 
@@ -142,6 +146,16 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
             let mut event = QueuedEvent::decode(header).ok()?;
             let mut body = rows.body().unwrap_or_default();
             queued::mask(&masks, &mut event, &mut body).ok()?;
+            if Share::load(&source).ok()?.is_some_and(|it| !it.has(&event)) {
+                // Only the event's own shard learns what is deleted.
+                (
+                    event.sender_name,
+                    event.recipient_name,
+                    event.preview,
+                    event.target,
+                ) = Default::default();
+                body.clear();
+            }
             Some(Row {
                 header: event.encode_to_vec().into(),
                 body: (!body.is_empty()).then_some(body),

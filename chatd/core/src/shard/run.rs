@@ -24,7 +24,8 @@ use super::{
 };
 use crate::{
     command::{Batch, Command, Item, settings::Settings},
-    rows::{Owner, family},
+    placement::map::SYSTEM,
+    rows::{Division, Owner, division::keeps_shard_row, family},
     store::{
         CachedRead as _, Direction, Key, Range, ReadRows as _, Row, ShardStore, UncachedRead,
         Unreadable, Value, Write,
@@ -194,6 +195,14 @@ impl<'a, S: ShardStore> Run<'a, S> {
                 "the table of families does not declare {:?}",
                 write.key
             );
+            debug_assert!(
+                self.settings
+                    .as_ref()
+                    .is_none_or(|it| may_write(it, context.shard, &write.key)),
+                "{:?} does not belong to shard {}",
+                write.key,
+                context.shard
+            );
             if write.key.family == family::SETTINGS {
                 self.settings = None;
             }
@@ -211,6 +220,18 @@ impl<'a, S: ShardStore> Run<'a, S> {
             cache.put(&write.key, write.value.as_ref().map(|it| &it.header[..]));
         }
         writes
+    }
+}
+
+/// A shard that has split hides the rows of other keys. Shard 0 is never sealed, so it must have nothing to drain.
+fn may_write(settings: &Settings, shard: ShardId, key: &Key) -> bool {
+    if shard == SYSTEM {
+        return family::of(key.family).is_some_and(|it| it.division != Division::Emptied);
+    }
+    match key.inbox {
+        _ if settings.epoch <= 1 => true,
+        0 => keeps_shard_row(key, &settings.map().keys_of(shard)),
+        inbox => settings.map().shard_of(InboxKey(inbox)) == shard,
     }
 }
 

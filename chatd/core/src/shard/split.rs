@@ -6,7 +6,7 @@ use super::{
     backup::{self, put_settings},
     changes::Changes,
     keys::{self, OutboxState, Values},
-    topology,
+    purge, topology,
     trimming::{self, OwnKeys, Trimming},
     view::{Stepped, View, refuse},
 };
@@ -18,7 +18,7 @@ use crate::{
     },
     placement::map::SYSTEM,
     plant::is_planted,
-    rows::family,
+    rows::{Division, family, removed::ALL_IDS},
     store::{Range, Unreadable},
     topology::split::SplitStep,
 };
@@ -34,9 +34,13 @@ pub(crate) fn step(shard: &View<'_>, step: &SplitStep, changes: &mut Changes) ->
     let Some(new) = old.after_step(step) else {
         return Ok(());
     };
-    if new.doublings == old.doublings || obstacle(shard)?.is_none() {
-        topology::put(&old, new, changes);
+    if new.doublings != old.doublings {
+        if obstacle(shard)?.is_some() {
+            return Ok(());
+        }
+        purge::restart_round(shard, changes)?;
     }
+    topology::put(&old, new, changes);
     Ok(())
 }
 
@@ -98,16 +102,18 @@ pub(crate) fn split(shard: &View<'_>, split: Split, changes: &mut Changes) -> St
             keys: Some(OwnKeys { first, last }),
             split_at: shard.context.position,
             planned_through: 0,
+            has_undivided_queues: false,
         },
     );
     if !old.is_sealed() || is_planted!(SealsBeforeDrain) {
         discard_undelivered(shard, changes)?;
     }
     if here > ShardId(old.map().count()) && !is_planted!(ChildKeepsOutboxCounters) {
-        delete_all(shard, family::OUTBOX_STATE, changes)?;
-        delete_all(shard, family::SOURCE, changes)?;
+        delete_all(shard, Division::ParentOnly, changes)?;
     }
-    Ok(())
+    // Queued events and confirmed outbox entries keep texts of the other half in the runs, and this shard will not
+    // learn of their deletion.
+    purge::schedule_texts(shard, [ALL_IDS], changes)
 }
 
 /// Only a data loss lets a shard split without its seal. Its outbox entries and marks were addressed by the old
@@ -124,17 +130,21 @@ fn discard_undelivered(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
             },
         );
     }
-    delete_all(shard, family::OUTBOX, changes)?;
-    delete_all(shard, family::PENDING_MARK, changes)
+    delete_all(shard, Division::Emptied, changes)
 }
 
-fn delete_all(shard: &View<'_>, family: u8, changes: &mut Changes) -> Stepped<()> {
-    let all = Range {
-        body_bytes: 0,
-        ..keys::all(keys::SHARD, family, &[], usize::MAX)
-    };
-    for (key, _) in shard.range(&all)? {
-        changes.delete(key);
+fn delete_all(shard: &View<'_>, division: Division, changes: &mut Changes) -> Stepped<()> {
+    for family in family::ALL.iter().filter(|it| it.division == division) {
+        let all = Range {
+            body_bytes: 0,
+            ..keys::all(keys::SHARD, family.number, &[], usize::MAX)
+        };
+        for (key, _) in shard.range(&all)? {
+            changes.delete(key);
+        }
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -43,6 +43,9 @@ pub struct Trimming {
     /// Merges that drop those are planned for the runs up to this position.
     #[prost(uint64, tag = "4")]
     pub planned_through: u64,
+    /// Some queues may still have events of the other keys.
+    #[prost(bool, tag = "5")]
+    pub has_undivided_queues: bool,
 }
 
 impl Trimming {
@@ -52,7 +55,7 @@ impl Trimming {
     }
 }
 
-pub(super) fn key() -> Key {
+pub(crate) fn key() -> Key {
     Key::new(keys::SHARD.0, family::SETTINGS, &[TRIMMING])
 }
 

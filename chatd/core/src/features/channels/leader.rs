@@ -213,7 +213,8 @@ impl Channels {
         to: ShardId,
         mut head: ChannelHead,
     ) -> Result<(), Unreadable> {
-        head.members_seq = channel::load_members_sent(cx.store(), &cx.shared.settings.map, head.group, to)?;
+        head.members_seq =
+            channel::load_members_sent(cx.store(), &cx.shared.settings.map, head.group, to)?;
         self.with_members.count_head(to, &head);
         cx.send_to_shard(to, ShardPayload::ChannelHead(head));
         Ok(())

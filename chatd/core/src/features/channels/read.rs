@@ -5,7 +5,7 @@
 use chat_proto::{
     error::Code,
     frame,
-    ids::{GroupId, MsgId, ShardId, UserId},
+    ids::{GroupId, MsgId, UserId},
     limits::{EVENT_BATCH, EVENT_BATCH_BYTES},
 };
 use prost::Message as _;
@@ -17,7 +17,7 @@ use crate::{
         masks, visible,
     },
     conversation::{
-        channel::{Index, MembersSeq, index_key, members_applied_key, members_sent_key},
+        channel::{Index, MembersSeq, index_key, members_applied_key},
         group::{self, Group, load_head},
         log::{Log, Target},
         page::{ChannelFrom, Page, cursor_at},
@@ -358,14 +358,4 @@ pub(crate) fn announcement(
         members_seq: 0,
         events,
     })
-}
-
-/// The last entry that added or removed a user of a shard.
-pub(crate) fn members_seq(
-    store: &impl ReadRows,
-    group: GroupId,
-    shard: ShardId,
-) -> Result<u64, Unreadable> {
-    let sent = store.load::<MembersSeq>(&members_sent_key(group, shard))?;
-    Ok(sent.map_or(0, |sent| sent.seq))
 }

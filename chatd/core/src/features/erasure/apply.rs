@@ -17,7 +17,7 @@ use super::{
     message::Found,
 };
 use crate::{
-    command::compaction::Merge,
+    command::{compaction::Merge, settings::Settings},
     features::blocks,
     rows::{
         account::{DataHead, data_head_key},
@@ -62,10 +62,16 @@ pub(crate) fn planned(shard: &View<'_>, merge: &Merge, changes: &mut Changes) ->
 
 /// Applies an Erase command.
 pub(crate) fn apply(shard: &View<'_>, erase: &Erase, changes: &mut Changes) -> Stepped<()> {
-    let mut found = Found::default();
+    let shards = shard.settings().map_or(0, Settings::doubled_shards);
+    let mut found = Found {
+        shards,
+        ..Found::default()
+    };
     match &erase.step {
         Some(EraseStep::Close(erasure)) => close(shard, erasure, changes)?,
         Some(EraseStep::Empty(step)) => empty(shard, *step, changes)?,
+        // The user's home must not reopen before a new shard that the caller has missed.
+        Some(EraseStep::Reopen(step)) if step.shards != shards => {}
         Some(EraseStep::Reopen(step)) => reopen(shard, *step, changes)?,
         Some(EraseStep::Rewrite(step)) => rewrite(shard, *step, changes)?,
         Some(EraseStep::Request(new)) => found.erasures.push(ledger::request(shard, new, changes)?),
@@ -187,7 +193,10 @@ pub(crate) fn flush(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     if std::mem::take(&mut state.rewrites_next_flush) {
         (state.rewrite_through, state.planned_through) = (position - 1, 0);
     }
-    if let Some(step) = state.emptying.take() {
+    // After a split, both halves have the step.
+    if let Some(step) = state.emptying.take()
+        && shard.owns(UserId(step.user).key()).is_ok()
+    {
         let user = UserId(step.user);
         delete_inbox(shard, user, changes)?;
         let mut erased = erasure::load_erased(shard, user)?.unwrap_or_default();

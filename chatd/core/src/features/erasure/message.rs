@@ -123,6 +123,9 @@ pub struct Found {
     /// Where a search continues, unless it has ended.
     #[prost(message, optional, tag = "18")]
     pub next: Option<LogPlace>,
+    /// In every answer, the number of shards if they have ever doubled, and otherwise 0.
+    #[prost(uint32, tag = "80")]
+    pub shards: u32,
 }
 
 /// How far an outbox has got.

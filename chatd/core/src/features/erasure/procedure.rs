@@ -5,6 +5,9 @@
 //!
 //! All progress is in the shards, so any node can repeat a
 //! procedure from its start after an error or a leader change. The [`Cluster`] does all the waiting.
+//!
+//! The shards can double at any point. A child inherits each step that its parent has applied, and each answer names the
+//! number of shards, so calls that were addressed by an older map are repeated.
 
 use std::collections::BTreeMap;
 
@@ -82,23 +85,50 @@ pub(super) async fn at(
     Ok(found.pop().unwrap_or_default())
 }
 
-async fn everywhere(cluster: &impl Cluster, call: Call) -> Result<Vec<Found>, Refusal> {
-    let calls = cluster.shards().into_iter().map(|it| (it, call.clone()));
-    let calls: Vec<_> = calls.collect();
-    cluster.call(calls).await
+/// Makes the calls that `address` chooses for the data shards, until no answer comes from another map.
+async fn with_current_map(
+    cluster: &impl Cluster,
+    address: impl Fn(&[ShardId]) -> Vec<(ShardId, Call)>,
+) -> Result<Vec<(ShardId, Found)>, Refusal> {
+    for _ in 0..PAUSES {
+        let shards = cluster.shards();
+        let calls = address(&shards);
+        let called: Vec<_> = calls.iter().map(|(shard, _)| *shard).collect();
+        let answers = cluster.call(calls).await?;
+        if answers
+            .iter()
+            .all(|it| [0, shards.len()].contains(&(it.shards as usize)))
+        {
+            return Ok(called.into_iter().zip(answers).collect());
+        }
+        cluster.pause().await;
+    }
+    Err(has_doubled())
+}
+
+fn has_doubled() -> Refusal {
+    Refusal::new(Code::Unavailable, "the shards have just doubled: try again")
+}
+
+async fn everywhere(cluster: &impl Cluster, call: Call) -> Result<Vec<(ShardId, Found)>, Refusal> {
+    with_current_map(cluster, |shards| {
+        shards.iter().map(|it| (*it, call.clone())).collect()
+    })
+    .await
 }
 
 /// Makes a linearizable read at the shard that can answer it. [`Query::Shard`] goes to shard 0.
 pub async fn ask(cluster: &impl Cluster, query: Query) -> Result<Found, Refusal> {
-    let shard = match query {
-        Query::Open | Query::Erasures { .. } | Query::Shard => SYSTEM,
-        Query::User { user } | Query::Groups { user, .. } | Query::Inbox { user, .. } => {
-            cluster.home(user.key())
+    let key = match query {
+        Query::Open | Query::Erasures { .. } | Query::Shard => {
+            return at(cluster, SYSTEM, read(query)).await;
         }
-        Query::Imported { shard, .. } => shard,
-        Query::Successor { group, .. } | Query::Written { group, .. } => cluster.home(group.key()),
+        Query::Imported { shard, .. } => return at(cluster, shard, read(query)).await,
+        Query::User { user } | Query::Groups { user, .. } | Query::Inbox { user, .. } => user.key(),
+        Query::Successor { group, .. } | Query::Written { group, .. } => group.key(),
     };
-    at(cluster, shard, read(query)).await
+    let mut found = with_current_map(cluster, |_| vec![(cluster.home(key), read(query))]).await?;
+    Ok(found.pop().unwrap_or_default().1)
 }
 
 /// Records an erasure and hides its data. An erasure with an id is one that a restore applies again.
@@ -188,7 +218,11 @@ pub async fn remove_all(
     if by_home.is_empty() {
         return Ok(delayed);
     }
-    let highest_id = drain(cluster).await?.iter().map(|it| it.highest_id).max();
+    let highest_id = drain(cluster)
+        .await?
+        .iter()
+        .map(|(_, it)| it.highest_id)
+        .max();
     let mut tasks = Vec::new();
     for of_home in by_home.into_values() {
         tasks.push(async move {
@@ -218,15 +252,28 @@ async fn finish(cluster: &impl Cluster, erasure: &Erasure, highest_id: i64) -> R
         erasure: id,
         user: user.0,
         through_id: highest_id.max(imported),
+        shards: 0,
     };
     // No shard reopens before this, because the deletion would take half of a new group membership.
     delete_inbox(cluster, erasure, reopen).await?;
     // The user can connect again once the home has reopened, so it goes last.
-    let (home, reopen) = (cluster.home(user.key()), step(EraseStep::Reopen(reopen)));
+    let shards = ask(cluster, Query::User { user }).await?.shards;
+    let (home, reopen) = (
+        cluster.home(user.key()),
+        step(EraseStep::Reopen(Reopen { shards, ..reopen })),
+    );
     let others = cluster.shards().into_iter().filter(|it| *it != home);
     let others: Vec<_> = others.map(|it| (it, reopen.clone())).collect();
-    cluster.call(others).await?;
-    at(cluster, home, reopen).await?;
+    for calls in [others, vec![(home, reopen)]] {
+        if cluster
+            .call(calls)
+            .await?
+            .iter()
+            .any(|it| it.shards != shards)
+        {
+            return Err(has_doubled());
+        }
+    }
     // This fails if a later erasure has taken over, in which case the shards did not reopen.
     has_old_inbox(cluster, erasure).await?;
     at(cluster, SYSTEM, step(EraseStep::Removed(id))).await?;
@@ -266,16 +313,16 @@ async fn delete_inbox(
 
 /// Waits until all entries that are in any outbox now are confirmed. Returns each shard's state from
 /// before the wait.
-async fn drain(cluster: &impl Cluster) -> Result<Vec<Found>, Refusal> {
+async fn drain(cluster: &impl Cluster) -> Result<Vec<(ShardId, Found)>, Refusal> {
     let states = everywhere(cluster, read(Query::Shard)).await?;
-    for (shard, before) in cluster.shards().into_iter().zip(&states) {
+    for (shard, before) in &states {
         let mut waiting = before.outboxes.first().copied();
         for _ in 0..PAUSES {
             if waiting.is_none() || is_planted!(DeliveryInFlightSurvivesErase) {
                 waiting = None;
                 break;
             }
-            let now = at(cluster, shard, read(Query::Shard)).await?.outboxes;
+            let now = at(cluster, *shard, read(Query::Shard)).await?.outboxes;
             let is_behind = |now: &OutboxMark| {
                 let mut marks = before.outboxes.iter();
                 marks.any(|it| it.destination == now.destination && now.confirmed < it.last)
@@ -366,7 +413,7 @@ pub async fn is_round_due(
         return Ok(true);
     }
     let states = everywhere(cluster, read(Query::Shard)).await?;
-    Ok(states.iter().any(|it| is_due(it.state.deleted_ms)))
+    Ok(states.iter().any(|(_, it)| is_due(it.state.deleted_ms)))
 }
 
 /// Advances the newest round, or first begins another. Returns true when all nodes have finished it.
@@ -380,7 +427,7 @@ pub async fn purge(cluster: &impl Cluster, ledger: &Ledger, is_new: bool) -> Res
     }
     let rewritten = async {
         let states = everywhere(cluster, read(Query::Shard)).await?;
-        let joined = || states.iter().map(|it| it.state.round);
+        let joined = || states.iter().map(|(_, it)| it.state.round);
         // After a recovery, a shard may have done a round with this number that shard 0 has lost.
         if let Some(lost) = joined().max().filter(|it| *it > ledger.round) {
             round = lost + 1;
@@ -411,7 +458,7 @@ pub async fn purge(cluster: &impl Cluster, ledger: &Ledger, is_new: bool) -> Res
 /// Has every shard join a round, once no outbox holds a message that was deleted before it.
 async fn rewrite(cluster: &impl Cluster, round: u64) -> Result<(), Refusal> {
     let mut calls = Vec::new();
-    for (shard, found) in cluster.shards().into_iter().zip(drain(cluster).await?) {
+    for (shard, found) in drain(cluster).await? {
         let deletions = found.state.deletions;
         calls.push((
             shard,

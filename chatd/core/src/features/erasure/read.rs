@@ -27,7 +27,7 @@ use crate::{
     },
     shard::{
         keys::{self, Conversation, OutboxState, Values as _},
-        number,
+        number, settings,
     },
     store::{Range, ReadRows, Unreadable},
 };
@@ -38,7 +38,11 @@ const GROUPS: usize = 200;
 const MEMBERS_PER_READ: usize = 4_096;
 
 pub(crate) fn query(store: &impl ReadRows, query: Query) -> Result<Found, Unreadable> {
-    let mut found = Found::default();
+    let shards = settings::current(store)?.map_or(0, |it| it.doubled_shards());
+    let mut found = Found {
+        shards,
+        ..Found::default()
+    };
     match query {
         Query::Open => {
             (found.ledger, found.erasures) = (erasure::load_ledger(store)?, open(store)?);

@@ -13,6 +13,7 @@ pub(crate) mod message;
 pub(crate) mod reconcile;
 pub(crate) mod roster;
 pub(crate) mod rules;
+pub(crate) mod shards;
 
 use std::collections::BTreeMap;
 
@@ -26,13 +27,14 @@ use chat_proto::{
 };
 use prost::Message as _;
 use rules::Plan;
+use shards::{count, shards_of, store_shards};
 
 use super::command::{self, GroupChanged, GroupMessage, GroupOp};
 use crate::{
     access::{Home, digests, hook},
     command::{outbox::Effect, subscription::EventKind},
     conversation::{
-        channel::{Index, MembersSeq, members_sent_key},
+        channel::{Index, MembersSeq, load_members_sent, members_sent_key},
         channel_index, departures,
         group::{self, Group, GroupHead, Member},
     },
@@ -44,7 +46,7 @@ use crate::{
         effects::Answer,
         keys::{Answered, Avatar, MAX_VALUE_BYTES, OpAnswer, Values as _},
         number,
-        outbox::{self, Outboxes},
+        outbox::Outboxes,
         view::{Stepped, View, client_id, refuse, user},
     },
 };
@@ -170,8 +172,9 @@ fn apply(
             None => next(shard, &mut head, None, 0, changes)?,
         };
         data::set_avatar(op, msg_id, &mut plan.row);
+        shards::follow_map(shard, &mut plan.row, changes)?;
         let before = shards_of(&plan.row)?;
-        let after = count(shard, &before, &plan)?;
+        let after = count(shard, &before, &mut plan)?;
         let destinations = before.keys().chain(after.keys()).copied().collect();
         // Operations are not in the log, but their ids are below this one too.
         let mut outboxes = deletion::open_outboxes(
@@ -344,10 +347,9 @@ fn tell(
     };
     for (destination, (joined, left)) in parts {
         if plan.row.channel {
-            let previous = shard.load(&members_sent_key(found.group, destination))?;
-            let previous: MembersSeq = previous.unwrap_or_default();
+            let previous = load_members_sent(shard, &shard.map(), found.group, destination)?;
             let change = GroupChanged {
-                previous_seq: (shard.context.rules.reconciles_members()).then_some(previous.seq),
+                previous_seq: (shard.context.rules.reconciles_members()).then_some(previous),
                 event: Some(event.clone()),
                 app: found.op.app.clone(),
                 name: name.clone(),
@@ -436,48 +438,6 @@ fn in_parts(members: Vec<frame::Member>, most_bytes: usize) -> Vec<Vec<frame::Me
         parts.last_mut().expect("pushed above").push(member);
     }
     parts
-}
-
-/// Where a group's members live, and how many.
-pub(crate) fn shards_of(row: &Group) -> Stepped<BTreeMap<ShardId, u32>> {
-    let mut shards = BTreeMap::new();
-    let mut shard = 0_u32;
-    for pair in row.shards.chunks_exact(2) {
-        shard = shard.saturating_add(pair[0]);
-        shards.insert(outbox::shard_id(shard)?, pair[1]);
-    }
-    Ok(shards)
-}
-
-fn store_shards(row: &mut Group, shards: &BTreeMap<ShardId, u32>) {
-    row.shards.clear();
-    let mut before = 0;
-    for (shard, members) in shards {
-        row.shards.extend([u32::from(shard.0) - before, *members]);
-        before = u32::from(shard.0);
-    }
-    row.members = shards.values().sum();
-}
-
-fn count(
-    shard: &View<'_>,
-    before: &BTreeMap<ShardId, u32>,
-    plan: &Plan,
-) -> Stepped<BTreeMap<ShardId, u32>> {
-    let mut shards = before.clone();
-    for member in &plan.joined {
-        *shards
-            .entry(shard.shard_of(UserId(member.user).key()))
-            .or_default() += 1;
-    }
-    for user in &plan.left {
-        match shards.get_mut(&shard.shard_of(user.key())) {
-            Some(members) if *members > 0 => *members -= 1,
-            _ => return refuse(Code::Internal, "a group's count of members is wrong"),
-        }
-    }
-    shards.retain(|_, members| *members > 0);
-    Ok(shards)
 }
 
 /// The answer to an operation, first or repeated.

@@ -82,7 +82,8 @@ fn to_group(
         is_server: true,
         ..Actor::new(sender, &message.app)
     };
-    let (permit, access) = authorize(shard, server, InGroup::Import, Home::load(shard, group)?)?;
+    let (permit, mut access) =
+        authorize(shard, server, InGroup::Import, Home::load(shard, group)?)?;
 
     let mut head: GroupHead = shard.load(&group::head_key(group))?.unwrap_or_default();
     if is_erased(shard, sender, message)? {
@@ -108,7 +109,7 @@ fn to_group(
             "the message before this one is not stored yet: send that one again first",
         );
     }
-    let mut outboxes = groups::apply::message::open(shard, &access.row, &mut head, changes)?;
+    let mut outboxes = groups::apply::message::open(shard, &mut access.row, &mut head, changes)?;
     (head.seq, head.msg_id) = (head.seq + 1, message.msg_id);
     let event = GroupMessage {
         group: group.0,

@@ -25,6 +25,7 @@ use crate::{
         channel::{Membership, membership_key},
         group::{GroupHead, head_key},
     },
+    rows::family,
     shard::{
         changes::Changes,
         compaction,
@@ -81,6 +82,19 @@ pub(crate) fn commit(shard: &View<'_>, op: &Operation, changes: &mut Changes) ->
         return Ok(());
     }
 
+    // After a doubling, the actor's shard may have the first answer, which a veto must not replace.
+    if op.veto.is_some()
+        && shard.map().doublings() > 0
+        && shard.owns(actor.key()).is_err()
+        && shard.has(&keys::posting(
+            home,
+            family::OWN,
+            actor.into(),
+            MsgId(op.action.target),
+        ))?
+    {
+        return no_such_message();
+    }
     hook::check_verdict(shard, &op.app, op.veto.as_deref(), op.missed_hook())?;
     if shard.context.body.len() > shard.body_bytes() {
         return refuse(

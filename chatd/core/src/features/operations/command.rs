@@ -45,6 +45,9 @@ pub struct Operation {
     /// The pin concerns only the actor's inbox, because the peer no longer has the message.
     #[prost(bool, tag = "81")]
     pub is_local: bool,
+    /// The target's id does not tell its direction, and the peer's shard has not committed it.
+    #[prost(bool, tag = "82")]
+    pub is_received: bool,
 }
 
 impl Operation {
@@ -104,6 +107,9 @@ pub struct OperationCopy {
     /// The users of the destination who have deleted the target for themselves.
     #[prost(fixed64, repeated, tag = "80")]
     pub hidden_by: Vec<u64>,
+    /// The server API deletes a direct message, whichever of the two users has written it.
+    #[prost(bool, tag = "81")]
+    pub is_of_either_user: bool,
 }
 
 impl OperationCopy {
@@ -117,6 +123,7 @@ impl OperationCopy {
             former: Vec::new(),
             is_unchecked: false,
             hidden_by: Vec::new(),
+            is_of_either_user: false,
         }
     }
 

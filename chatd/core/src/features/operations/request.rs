@@ -220,20 +220,35 @@ fn check_emoji(emoji: &str) -> Result<&str, Refusal> {
 /// in a direct conversation is that of its receiver, whichever of the two users that was. An imported id
 /// names the direction instead.
 pub(crate) fn route(map: &ShardMap, op: &Operation) -> ShardId {
-    let conversation = ConversationId(op.conversation);
-    let own = of_user(map, UserId(op.action.actor));
-    let target = MsgId(op.action.target);
-    let is_received = conversation
+    if op.is_own() || op.is_received || may_be_received(map, op) && !was_shared(map, op) {
+        of_user(map, UserId(op.action.actor))
+    } else {
+        of_conversation(map, ConversationId(op.conversation))
+    }
+}
+
+/// Whether the target's id fits a direct message to the actor.
+fn may_be_received(map: &ShardMap, op: &Operation) -> bool {
+    let (actor, target) = (UserId(op.action.actor), MsgId(op.action.target));
+    ConversationId(op.conversation)
         .user()
         .is_some_and(|peer| match target.is_imported() {
-            true => imported::is_from(target, peer, UserId(op.action.actor)),
-            false => target.shard() == own,
-        });
-    if is_received || op.is_own() {
-        own
-    } else {
-        of_conversation(map, conversation)
-    }
+            true => imported::is_from(target, peer, actor),
+            false => map
+                .lineage(of_user(map, actor))
+                .any(|it| it == target.shard()),
+        })
+}
+
+/// Whether a doubling has separated two users who may have shared the shard that committed the target. The peer's
+/// shard is then asked first, because the peer's inbox has deduplicated the operations of that time.
+fn was_shared(map: &ShardMap, op: &Operation) -> bool {
+    let [own, other] = [op.action.actor, op.conversation].map(|it| of_user(map, UserId(it)));
+    let target = MsgId(op.action.target);
+    let mut shared = map
+        .lineage(own)
+        .filter(|it| map.lineage(other).any(|of_other| of_other == *it));
+    own != other && shared.any(|it| target.is_imported() || it == target.shard())
 }
 
 /// Whether a reaction is more than one character, one emoji, or a short name such as `:+1:` or `like`. Only sessions
@@ -250,17 +265,22 @@ pub(crate) fn is_text(reaction: &str) -> bool {
     !is_name && symbol.chars().count() > 1 && emojis::get(reaction).is_none()
 }
 
-/// For a pin in a direct conversation, the request to the actor's own inbox. The committing inbox may have lost the
-/// message to retention or to an erasure.
+/// The request to the actor's own shard that follows NOT_FOUND in a direct conversation. After a doubling, that shard may
+/// have committed the message. A pin is at last kept in the actor's inbox, because the committing inbox may have lost
+/// the message to retention or to an erasure. A fallback can thus have one of its own.
 pub(crate) fn build_fallback(map: &ShardMap, first: &Request) -> Option<ToShard> {
     let Request::Operation { origin, op, body } = first else {
         return None;
     };
     ConversationId(op.conversation)
         .user()
-        .filter(|_| op.action.verb().is_about_pins())?;
+        .filter(|_| !op.is_own())?;
+    let is_undecided = !op.is_received && may_be_received(map, op) && was_shared(map, op);
+    if !is_undecided && !op.action.verb().is_about_pins() {
+        return None;
+    }
     let (origin, mut op, body) = (*origin, op.clone(), body.clone());
-    op.is_local = true;
+    (op.is_received, op.is_local) = (is_undecided, !is_undecided);
     Some(ToShard {
         shard: route(map, &op),
         epoch: map.epoch,

@@ -121,7 +121,7 @@ fn relay<S: ShardStore>(
 ) -> Result<(), Unreadable> {
     let store = cx.store();
     if relations::is_member(store, of, sender)? && !group::is_channel(store, of)? {
-        for shard in group::member_shards(store, of)? {
+        for shard in group::member_shards(store, &cx.shared.settings.map, of)? {
             let conversation = of.into();
             cx.send_to_shard(
                 shard,

@@ -5,6 +5,7 @@
 //! that with a dead letter. A full queue drops its oldest events, so it never refuses a message.
 
 pub(crate) mod credentials;
+pub(crate) mod divide;
 pub(crate) mod mention;
 pub(crate) mod notify;
 pub(crate) mod push;
@@ -17,7 +18,7 @@ use prost::Message as _;
 use crate::{
     rows::{
         family,
-        queue::{self, Failure, QueueState, QueuedEvent},
+        queue::{self, Failure, QueueState, QueuedEvent, Share},
     },
     shard::{
         changes::Changes,
@@ -64,6 +65,7 @@ impl<'a> Queue<'a> {
     ) -> Stepped<()> {
         event.generation = self.shard.settings().map_or(0, |it| it.generation);
         event.queued_ms = self.shard.context.ts_ms;
+        event.doublings = self.shard.map().doublings();
         let own = u32::try_from(event.encoded_len() + ROW_BYTES).expect("a value is below 4 KiB");
         event.bytes = own + body.map_or(0, |body| body.len);
         while self.state.bytes + u64::from(event.bytes) > MAX_QUEUE_BYTES
@@ -96,6 +98,26 @@ impl<'a> Queue<'a> {
         keys::of_shard(family, &[self.id, number])
     }
 
+    /// A stored event, unless it belongs to another shard.
+    fn load_event(&self, number: u64) -> Stepped<Option<QueuedEvent>> {
+        let event = self.shard.load(&self.key(family::QUEUED_EVENT, number))?;
+        let own = Share {
+            map: self.shard.map(),
+            shard: self.shard.context.shard,
+        };
+        Ok(event.filter(|it| self.state.undivided_from == 0 || own.has(it)))
+    }
+
+    /// Whether an event before this one still waits for its first attempt.
+    fn is_out_of_turn(&self, number: u64) -> Stepped<bool> {
+        let next = self.state.cursor + 1;
+        if number <= next || self.state.gaps == 0 {
+            return Ok(number > next);
+        }
+        let [from, to] = [next, number - 1].map(|it| self.key(family::QUEUED_EVENT, it));
+        Ok(!self.shard.range(&keys::headers(from, to, 1))?.is_empty())
+    }
+
     /// Deletes the oldest event, whatever its state. Returns false if there is none.
     fn drop_oldest(&mut self, changes: &mut Changes) -> Stepped<bool> {
         let oldest = queue::range_from(family::QUEUED_EVENT, self.id, self.state.oldest, 1);
@@ -109,7 +131,7 @@ impl<'a> Queue<'a> {
         );
         self.remove(number, &keys::decode(&key, &row)?, changes)?;
         self.state.oldest = number + 1;
-        self.state.cursor = self.state.cursor.max(number);
+        self.state.advance_to(number);
         Ok(true)
     }
 

@@ -13,8 +13,8 @@ use crate::{
     rows::{
         family::{self, API_KEY, ENDPOINT},
         queue::{
-            self, MAX_BATCH, MAX_ENDPOINTS, PUSH_QUEUE, QueueState, TokenScan, all_credentials,
-            backoff_ms, decode_rows,
+            self, MAX_BATCH, PUSH_QUEUE, QueueState, Share, TokenScan, all_credentials, backoff_ms,
+            decode_rows,
         },
     },
     service::Reply,
@@ -50,12 +50,7 @@ pub(crate) fn queues(store: &impl ReadRows) -> Result<Reply, Unreadable> {
         let key = keys::of_shard(family::QUEUE, &[PUSH_QUEUE]);
         Vec::from_iter(store.get(&key)?.map(|row| (key, row)))
     } else {
-        store.range(&keys::all(
-            keys::SHARD,
-            family::QUEUE,
-            &[],
-            8 * MAX_ENDPOINTS,
-        ))?
+        store.range(&queue::all_states())?
     };
     for (key, row) in rows {
         let queue = key.number(0);
@@ -80,13 +75,20 @@ pub(crate) fn due(
 ) -> Result<Batch, Unreadable> {
     let (state, limit) = (state(store, queue)?, (limit as usize).min(MAX_BATCH));
     let settings: Option<Settings> = store.load(&keys::settings())?;
+    let own = match &settings {
+        Some(it) if it.epoch > 1 => Share::load(store)?,
+        _ => None,
+    };
     let mut batch = Batch {
         version: state.version,
         accepts_leases: settings.is_some_and(|it| it.level().has(Feature::Privacy)),
         ..Batch::default()
     };
+    if state.undivided_from > 0 {
+        return Ok(batch);
+    }
     if state.retrying > 0 {
-        let share = if state.cursor < state.last {
+        let share = if state.unattempted() > 0 {
             limit.div_ceil(2)
         } else {
             limit
@@ -99,7 +101,13 @@ pub(crate) fn due(
         );
         for (key, _) in store.range(&by_time)? {
             let wait_ms = key.number(8).saturating_sub(now_ms);
-            let item = item(store, queue, key.number(16), Some(family::RETRY))?;
+            let item = item(
+                store,
+                own.as_ref(),
+                queue,
+                key.number(16),
+                Some(family::RETRY),
+            )?;
             let delays = item.failure.as_ref().map(|it| (it.attempts, it.wait_ms));
             let (attempts, asked_ms) = delays.unwrap_or_default();
             if (1..=backoff_ms(attempts).max(asked_ms.saturating_mul(2))).contains(&wait_ms) {
@@ -112,11 +120,17 @@ pub(crate) fn due(
             batch.items.push(item);
         }
     }
-    for number in state.cursor + 1..=state.last {
+    let mut number = state.cursor;
+    for _ in 0..state.unattempted() {
         if is_full(&batch, limit) {
             break;
         }
-        let item = item(store, queue, number, None)?;
+        number += 1;
+        if state.gaps > 0 {
+            let next = store.range(&queue::range_from(family::QUEUED_EVENT, queue, number, 1))?;
+            number = next.first().map_or(number, |(key, _)| key.number(8));
+        }
+        let item = item(store, own.as_ref(), queue, number, None)?;
         let wait_ms = (item.event.queued_ms + PUSH_DELAY_MS).saturating_sub(now_ms);
         if queue == PUSH_QUEUE && (1..=2 * PUSH_DELAY_MS).contains(&wait_ms) {
             batch.wait_ms = Some(batch.wait_ms.map_or(wait_ms, |it| it.min(wait_ms)));
@@ -131,27 +145,34 @@ pub(crate) fn due(
 pub(crate) fn dead_letters(
     store: &impl ReadRows,
     queue: u64,
-    after: u64,
+    mut after: u64,
     limit: u32,
 ) -> Result<Batch, Unreadable> {
     let limit = (limit as usize).min(MAX_BATCH);
-    let mut batch = Batch::default();
-    for (key, _) in store.range(&queue::range_from(
-        family::DEAD_LETTER,
-        queue,
-        after.saturating_add(1),
-        limit + 1,
-    ))? {
-        if is_full(&batch, limit) {
-            batch.more = true;
-            break;
+    let (mut batch, own) = (Batch::default(), Share::load(store)?);
+    // Only a queue that is still being divided can need a second page.
+    loop {
+        let page = store.range(&queue::range_from(
+            family::DEAD_LETTER,
+            queue,
+            after.saturating_add(1),
+            limit + 1,
+        ))?;
+        for (key, _) in &page {
+            if is_full(&batch, limit) {
+                batch.more = true;
+                return Ok(batch);
+            }
+            after = key.number(8);
+            let item = item(store, own.as_ref(), queue, after, Some(family::DEAD_LETTER))?;
+            if own.as_ref().is_none_or(|it| it.has(&item.event)) {
+                batch.items.push(item);
+            }
         }
-        let number = key.number(8);
-        batch
-            .items
-            .push(item(store, queue, number, Some(family::DEAD_LETTER))?);
+        if page.len() <= limit {
+            return Ok(batch);
+        }
     }
-    Ok(batch)
 }
 
 fn is_full(batch: &Batch, limit: usize) -> bool {
@@ -162,6 +183,7 @@ fn is_full(batch: &Batch, limit: usize) -> bool {
 /// An event that must exist, with its row of the family `failure`.
 fn item(
     store: &impl ReadRows,
+    own: Option<&Share>,
     queue: u64,
     number: u64,
     failure: Option<u8>,
@@ -171,6 +193,7 @@ fn item(
     let row = store.get(&key)?.ok_or_else(missing)?;
     let failure = failure.map(|family| store.load(&keys::of_shard(family, &[queue, number])));
     let mut item = Item::new(store, &key, row, failure.transpose()?.flatten())?;
+    item.origin = own.map_or(0, |it| it.origin(&item.event).0.into());
     notification::resolve(store, queue, &mut item)?;
     Ok(item)
 }

@@ -14,7 +14,10 @@ use crate::{
         log::{Log, Target},
     },
     rows::{family, queue::QueuedEvent},
-    shard::keys::{self, OutboxRow, Values as _},
+    shard::{
+        keys::{self, OutboxRow, Values as _},
+        trimming,
+    },
     store::{Key, Unreadable},
 };
 
@@ -78,8 +81,12 @@ fn is_current_message(rows: &Source<'_>, effect: &Effect) -> Result<bool, Unread
         _ => return Ok(false),
     };
     let (masks, id) = (masks::of_rewrite(rows), target.msg_id.0);
-    Ok(rows.has(&stored)?
-        && !rows.has(&target.key())?
-        && !masks.erased(sender)?.covers(id)
-        && !masks.is_deleted(target.conversation, id)?)
+    let own = trimming::load(rows)?.keys;
+    Ok(
+        own.is_none_or(|it| (it.first..=it.last).contains(&stored.inbox))
+            && rows.has(&stored)?
+            && !rows.has(&target.key())?
+            && !masks.erased(sender)?.covers(id)
+            && !masks.is_deleted(target.conversation, id)?,
+    )
 }

@@ -107,6 +107,12 @@ pub(crate) fn report(shard: &View<'_>, report: &RoundReport, changes: &mut Chang
     if !(ledger.ended_round + 1..=ledger.round).contains(&report.round) {
         return Ok(());
     }
+    if report.round <= ledger.abandoned_round {
+        return refuse(
+            Code::Conflict,
+            "the shards have doubled during this round: continue with the next one",
+        );
+    }
     ledger.waiting = stored_form(&report.waiting);
     if report.waiting.is_empty() {
         ledger.ended_round = report.round;

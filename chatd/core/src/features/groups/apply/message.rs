@@ -72,10 +72,10 @@ pub(crate) fn send(
     if !send.by_server {
         permissions::apply::pace(shard, &access, changes)?;
     }
-    let row = access.row;
+    let mut row = access.row;
     attempt.in_turn(shard)?;
     let mut head: GroupHead = shard.load(&group::head_key(group))?.unwrap_or_default();
-    let mut outboxes = open(shard, &row, &mut head, changes)?;
+    let mut outboxes = open(shard, &mut row, &mut head, changes)?;
     let msg_id = apply::next(shard, &mut head, Some(sender), send.after, changes)?;
     let message = GroupMessage {
         group: group.0,
@@ -109,10 +109,11 @@ fn destinations(row: &Group) -> impl Iterator<Item = ShardId> {
 /// Opens the outboxes for a message, and sends the members first if this generation has not.
 pub(crate) fn open(
     shard: &View<'_>,
-    row: &Group,
+    row: &mut Group,
     head: &mut GroupHead,
     changes: &mut Changes,
 ) -> Stepped<Outboxes> {
+    apply::shards::follow_map(shard, row, changes)?;
     let mut outboxes = Outboxes::read(shard, destinations(row))?;
     apply::reconcile::once_per_generation(shard, row, head, &mut outboxes, changes)?;
     Ok(outboxes)

@@ -11,7 +11,7 @@ use chat_proto::{
     ids::{GroupId, InboxKey, ShardId, UserId},
 };
 
-use super::{roster::group_change, shards_of};
+use super::{roster::group_change, shards::shards_of};
 use crate::{
     access::masks,
     command::outbox::Effect,

@@ -92,6 +92,7 @@ pub(crate) fn create(shard: &View<'_>, report: &Report, changes: &mut Changes) -
         reporter_erasure: account.erasure,
         author_erasure: if records_author { author.erasure } else { 0 },
         revisions: revision,
+        doublings: shard.map().doublings(),
     };
     store(shard, report, &row, changes);
     // The event has only ids, so that no text outlives the report in a queue.
@@ -118,14 +119,22 @@ fn count_report(
     }
     let key = report_count_key(reporter.0);
     let count = shard.load::<ReportCount>(&key)?;
-    let own = count.filter(|it| it.erasure == erasure);
+    let doublings = shard.map().doublings();
+    let own = count.filter(|it| it.erasure == erasure && it.doublings == doublings);
     let open = own.map_or(0, |it| it.open) + 1;
     if open > OPEN_REPORTS {
         let many =
             format!("{OPEN_REPORTS} of your reports are unresolved: wait for the app's moderators");
         return refuse(Code::LimitExceeded, many);
     }
-    changes.put(key, &ReportCount { open, erasure });
+    changes.put(
+        key,
+        &ReportCount {
+            open,
+            erasure,
+            doublings,
+        },
+    );
     Ok(())
 }
 
@@ -258,8 +267,8 @@ pub(crate) fn resolve(
     changes.delete(report_key(app, id));
     let key = report_count_key(id.reporter);
     match shard.load::<ReportCount>(&key)?.unwrap_or_default() {
-        // The row counts the reports of a newer account.
-        count if count.erasure > report.reporter_erasure => {}
+        // The row counts the reports of a newer account, or those since a later doubling.
+        count if count.erasure > report.reporter_erasure || count.doublings > report.doublings => {}
         ReportCount { open: 0 | 1, .. } => changes.delete(key),
         mut count => {
             count.open -= 1;

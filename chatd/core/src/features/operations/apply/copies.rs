@@ -66,8 +66,10 @@ pub(crate) fn to_inbox(
     let target = Target::new(log, conversation, msg_id);
     let mut author = UserId(copy.author);
     if copy.is_unchecked {
-        let is_target =
-            |it: &Header| it.kind != Kind::GroupChange && [0, it.sender.0].contains(&copy.author);
+        let is_target = |it: &Header| {
+            it.kind != Kind::GroupChange
+                && (copy.is_of_either_user || [0, it.sender.0].contains(&copy.author))
+        };
         let mut message = received::find_in_inbox(shard, owner, conversation, msg_id)?;
         // Of the earlier history an inbox has only the edits, which name the author too.
         if message.is_none()

@@ -68,6 +68,8 @@ pub(crate) fn commit(
     let committed = assign_id(shard, op, changes)?;
     let copy = OperationCopy {
         is_unchecked,
+        // After a doubling, the author's shard can be asked first, and its copy may have expired.
+        is_of_either_user: is_unchecked && op.by_server && shard.map().doublings() > 0,
         ..OperationCopy::new(op, receiver.0, author, committed.msg_id)
     };
     copies::to_inbox(shard, receiver, author.into(), &copy, changes)?;

@@ -25,7 +25,10 @@ use crate::{
         received::{self, has_had, search_log},
     },
     features::{
-        groups::{self, apply::reconcile},
+        groups::{
+            self,
+            apply::{reconcile, shards},
+        },
         operations::command::{Operation, OperationCopy},
         permissions,
     },
@@ -55,7 +58,8 @@ pub(crate) fn commit(
         rules: shard.context.rules,
         now_ms: shard.context.ts_ms,
     };
-    let (_, access) = authorize(shard, actor, operate, Home::load(shard, group)?)?;
+    let (_, mut access) = authorize(shard, actor, operate, Home::load(shard, group)?)?;
+    shards::follow_map(shard, &mut access.row, changes)?;
     if op.is_text {
         permissions::apply::pace(shard, &access, changes)?;
     }
@@ -292,9 +296,7 @@ fn fan_out(
             .or_default()
             .push(user.0);
     }
-    let to_members = groups::apply::shards_of(row)?
-        .into_keys()
-        .map(|to| (to, &[][..]));
+    let to_members = shards::shards_of(row)?.into_keys().map(|to| (to, &[][..]));
     let to_former = by_shard
         .iter()
         .flat_map(|(to, users)| users.chunks(FORMER_PER_ENTRY).map(|users| (*to, users)));

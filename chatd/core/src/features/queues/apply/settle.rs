@@ -79,15 +79,17 @@ fn record(
     changes: &mut Changes,
 ) -> Stepped<Option<QueuedEvent>> {
     let (shard, number) = (queue.shard, outcome.number);
-    let event = shard.load::<QueuedEvent>(&queue.key(family::QUEUED_EVENT, number))?;
-    let Some(event) = event.filter(|_| number <= queue.state.cursor + 1) else {
+    let Some(event) = queue.load_event(number)? else {
         return Ok(None);
     };
+    if queue.is_out_of_turn(number)? {
+        return Ok(None);
+    }
     let is_first = number > queue.state.cursor;
     let forgets = is_planted!(FailedWebhookIsDropped);
     let Some(error) = outcome.error.as_ref().filter(|_| !forgets) else {
         queue.remove(number, &event, changes)?;
-        queue.state.cursor = queue.state.cursor.max(number);
+        queue.state.advance_to(number);
         return Ok(Some(event));
     };
     let mut failure = Failure {
@@ -104,7 +106,7 @@ fn record(
         queue.state.version += u64::from(retry.wait_ms > 0);
         failure = retry;
     }
-    queue.state.cursor = queue.state.cursor.max(number);
+    queue.state.advance_to(number);
     let now_ms = shard.context.ts_ms;
     if outcome.is_lease {
         (failure.wait_ms, failure.due_ms) = (outcome.wait_ms, now_ms + outcome.wait_ms);
@@ -139,10 +141,13 @@ pub(crate) fn replay(shard: &View<'_>, replay: &Replay, changes: &mut Changes) -
         let Some(dead) = shard.load::<Failure>(&queue.key(family::DEAD_LETTER, number))? else {
             continue;
         };
+
+        let Some(event) = queue.load_event(number)? else {
+            continue;
+        };
         found += 1;
         if replay.discard {
-            let event = shard.load(&queue.key(family::QUEUED_EVENT, number))?;
-            queue.remove(number, &event.unwrap_or_default(), changes)?;
+            queue.remove(number, &event, changes)?;
             continue;
         }
         changes.delete(queue.key(family::DEAD_LETTER, number));
