@@ -273,6 +273,8 @@ fn a_pending_purge_holds_up_the_next_purge_but_not_the_merges_of_younger_runs() 
         rewrite_through: 0,
         is_format_2: true,
         has_large_parts: true,
+        keeps: None,
+        epoch: 0,
     });
     let step = layout.next_step(Limits::default(), Retention::default(), 0, 0);
     assert!(matches!(step, Some(Step::Merge(merge)) if merge.inputs.len() == 8));
@@ -302,6 +304,8 @@ fn a_purge_of_an_older_run_waits_for_the_rewrite_that_reads_it_and_lends_it_the_
         rewrite_through,
         is_format_2: true,
         has_large_parts: true,
+        keeps: None,
+        epoch: 0,
     });
     layout.pending = pending.collect();
     layout.order_rewrites();
@@ -312,4 +316,38 @@ fn a_purge_of_an_older_run_waits_for_the_rewrite_that_reads_it_and_lends_it_the_
             .map(|it| (it.is_ready, it.frees_space)),
     );
     assert_eq!(states, [(true, true), (false, true), (true, false)]);
+}
+
+/// Four runs from before a split, and one from after it.
+fn untrimmed() -> Layout {
+    let mut layout = layout(&[1; 5]);
+    (layout.trimming.epoch, layout.trimming.split_at) = (2, 5);
+    layout
+}
+
+#[test]
+fn trimming_takes_one_run_at_a_time_and_waits_for_a_backup_even_on_a_full_disk() {
+    let trimmed =
+        |layout: Layout| match layout.next_step(Limits::default(), Retention::default(), 0, 0) {
+            Some(Step::Merge(merge)) if merge.trims => {
+                Vec::from_iter(merge.inputs.iter().map(|run| run.position))
+            }
+            _ => Vec::new(),
+        };
+    assert!(trimmed(untrimmed().holding(Hold::new(5, true))).is_empty());
+    let mut layout = untrimmed();
+    for position in 1..=4 {
+        assert_eq!(layout.trimmed_epoch(), None);
+        assert_eq!(trimmed(layout.clone()), [position]);
+        layout.trimming.planned_through = position;
+    }
+    assert_eq!(layout.trimmed_epoch(), Some(2));
+}
+
+#[test]
+fn the_size_limit_counts_twice_until_the_runs_are_trimmed() {
+    let (mut layout, retention) = (untrimmed(), Retention::new(0, 6 * MIB, 2));
+    assert_eq!(layout.expiring_bytes(retention, HOUR_MS), 0);
+    layout.trimming.planned_through = 4;
+    assert_eq!(layout.expiring_bytes(retention, HOUR_MS), 2 * MIB);
 }

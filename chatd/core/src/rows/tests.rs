@@ -33,10 +33,20 @@ fn exactly_the_rows_of_users_are_deleted_with_the_inbox() {
     }
 }
 
+/// The engine divides all rows outside inbox 0 by their inbox keys.
+#[test]
+fn exactly_the_rows_of_users_and_groups_follow_their_owner() {
+    for family in family::ALL {
+        let follows = family.division == Division::WithOwner;
+        assert_eq!(follows, family.owner != Owner::Shard, "{}", family.name);
+    }
+}
+
 fn table() -> String {
     let mut table =
-        "| Family | Owner | Level | Sub-key and value | Expiry | Erasure | Export |\n".to_owned();
-    table += "| --- | --- | --- | --- | --- | --- | --- |\n";
+        "| Family | Owner | Level | Sub-key and value | Expiry | Erasure | Export | Doubling |\n"
+            .to_owned();
+    table += "| --- | --- | --- | --- | --- | --- | --- | --- |\n";
     for family in family::ALL {
         let name = family.name.to_lowercase().replace('_', " ");
         let owner = match family.owner {
@@ -65,9 +75,20 @@ fn table() -> String {
             Export::Internal => "internal".into(),
             Export::Omitted => "omitted".into(),
         };
+        let division = match family.division {
+            Division::WithOwner => "with its owner".into(),
+            Division::ByKey(offset) => format!("by the key at byte {offset}"),
+            Division::ById(offset) => format!("by the id at byte {offset}"),
+            Division::WithMessage => "with its message".into(),
+            Division::WithEvent => "with its event".into(),
+            Division::Copied => "copied".into(),
+            Division::Emptied => "drained".into(),
+            Division::ParentOnly => "parent only".into(),
+            Division::SystemOnly => "shard 0 only".to_owned(),
+        };
         let (number, layout) = (family.number, family.layout.trim());
         table += &format!(
-            "| {number} {name} | {owner} | {level} | {layout} | {expiry} | {erasure} | {export} |\n"
+            "| {number} {name} | {owner} | {level} | {layout} | {expiry} | {erasure} | {export} | {division} |\n"
         );
     }
     table

@@ -2,6 +2,7 @@
 //! procedure pauses, so a step that does not wait for them is caught.
 
 mod across_features;
+mod doubling;
 mod rare_paths;
 
 use std::{

@@ -156,7 +156,12 @@ fn one_entry_goes_to_each_shard_where_members_live() {
     let group = world.create(&alice, &people.iter().collect::<Vec<_>>());
     world.settle();
     let effects = world.send_group(&alice, group, "hi");
-    let shards = member_shards(&world.stores[&world.home(group.key())], group).unwrap();
+    let shards = member_shards(
+        &world.stores[&world.home(group.key())],
+        &world.settings.map(),
+        group,
+    )
+    .unwrap();
     assert!(shards.len() > 2);
     let told: Vec<_> = effects
         .outbox

@@ -117,6 +117,7 @@ fn erase_and_renew(node: &mut Node, name: &str) {
         ..Default::default()
     };
     let reopen = Reopen {
+        shards: 0,
         erasure: 1,
         user,
         through_id: MsgId::new(node.now.unix_ms - MSG_ID_EPOCH_MS, home, 0).0,

@@ -1,5 +1,6 @@
 //! Tests of retries, dead letters, overflow, purging and push decisions, on one shard in memory.
 
+mod doubling;
 mod leases;
 mod owners;
 

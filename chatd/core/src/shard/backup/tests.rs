@@ -42,6 +42,7 @@ fn a_merge_of_the_last_run_of_a_cut_overwrites_it() {
             number,
             inputs: vec![RunName { position, level: 0 }],
             rewrite_through: position,
+            trims: false,
         };
         apply(&mut world, merge);
         let cut = last_cut(&world.stores[&SHARD]).unwrap();

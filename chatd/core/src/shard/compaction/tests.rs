@@ -40,6 +40,7 @@ fn plan(number: u64, inputs: &[RunId]) -> Merge {
         number,
         inputs,
         rewrite_through: 0,
+        trims: false,
     }
 }
 

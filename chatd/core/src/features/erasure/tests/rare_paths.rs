@@ -41,6 +41,7 @@ fn apply(
     erasure: &Erasure,
 ) -> Result<Found, Refusal> {
     let call = step(kind(Reopen {
+        shards: 0,
         erasure: erasure.id,
         user: erasure.user,
         through_id: 1,

@@ -331,6 +331,7 @@ fn a_merge_that_drops_expired_messages_asks_for_a_round() {
             number: 2,
             inputs: vec![RunName { position, level: 0 }],
             rewrite_through: 0,
+            trims: false,
         };
         let mut world = shards.world();
         assert_eq!(code(&world.apply(shard, merge, &Bytes::new())), Ok(()));
