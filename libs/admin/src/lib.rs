@@ -22,6 +22,7 @@ mod registry;
 mod retention;
 mod segments;
 mod settings;
+mod split;
 mod status;
 
 pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys};
@@ -50,4 +51,8 @@ pub use retention::{
 };
 pub use segments::{ReplicaSegments, SegmentDigest, SegmentList, ShardSegments};
 pub use settings::ClusterSettings;
+pub use split::{
+    MAX_SPLIT_SHARDS, SPLIT_PATH, SplitChange, SplitRequest, SplitSpace, SplitStage, SplitStatus,
+    advised_shards,
+};
 pub use status::{Phase, Status};
