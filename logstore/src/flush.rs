@@ -69,6 +69,16 @@ pub enum FlushError {
     Older(ReadError),
 }
 
+impl FlushError {
+    pub(crate) fn of(path: &str, source: io::Error) -> Self {
+        let path = path.to_owned();
+        match source.kind() {
+            io::ErrorKind::StorageFull => Self::DiskFull { path },
+            _ => Self::Disk { path, source },
+        }
+    }
+}
+
 impl Flushed {
     /// The new segments as the log's `segments` record has them.
     #[must_use]
@@ -177,7 +187,7 @@ impl FlushJob {
     /// attempt replaces any that cannot be removed.
     fn give_back(&self, path: &str, written: &[SegmentMeta]) {
         let unfinished = format!("{path}{UNFINISHED}");
-        let whole = written.iter().map(|meta| meta.path(self.key.replica));
+        let whole = written.iter().map(|meta| meta.path_in(self.key));
         for path in whole.chain([unfinished]) {
             drop(self.files.storage.remove(&path));
         }
@@ -191,15 +201,9 @@ impl FlushJob {
         heads: &mut builder::Heads<'_>,
     ) -> Result<(SegmentMeta, Option<(u64, Head)>), FlushError> {
         let storage = &*self.files.storage;
-        let path = name.path(self.key.replica, None);
+        let path = name.path(self.key, None);
         let unfinished = format!("{path}{UNFINISHED}");
-        let disk = |source: io::Error| match source.kind() {
-            io::ErrorKind::StorageFull => FlushError::DiskFull { path: path.clone() },
-            _ => FlushError::Disk {
-                path: path.clone(),
-                source,
-            },
-        };
+        let disk = |source| FlushError::of(&path, source);
         let file = storage::create_replacing(storage, &unfinished).map_err(disk)?;
         let (options, format) = (&self.options, self.frozen.format);
         let built = builder::build(rows, name, options, format, heads, file.clone());
@@ -245,7 +249,7 @@ pub fn sweep<'a>(
             .iter()
             .map(|segment| SegmentMeta::decode(&segment.meta));
         match metas.collect::<Option<Vec<_>>>() {
-            Some(metas) => named.extend(metas.iter().map(|meta| meta.path(key.replica))),
+            Some(metas) => named.extend(metas.iter().map(|meta| meta.path_in(key))),
             // A newer version described them; it must find them again.
             None => kept.push(prefix(key)),
         }

@@ -120,4 +120,4 @@ mod startup;
 pub mod storage;
 pub mod wal;
 
-pub use logstore_types::{erase, key, run};
+pub use logstore_types::{erase, filter, key, run};

@@ -212,7 +212,7 @@ fn judge(storage: &dyn Storage, opened: &Opened, shard: u16) -> Result<Judged, L
         let id = segment.id;
         let unknown = LossError::UnknownSegment { shard, id };
         let meta = SegmentMeta::decode(&segment.meta).ok_or(unknown)?;
-        let path = meta.path(key.replica);
+        let path = meta.path_in(*key);
         let damage = match repair::prove(storage, &path, &meta) {
             Ok(found) => {
                 proven.push((path.clone(), found));

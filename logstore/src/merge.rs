@@ -22,6 +22,7 @@ mod rewrite;
 use crate::{
     engine::Append,
     erase::InboxFloors,
+    filter::KeyFilter,
     key::{Key, Shape},
     plant::is_planted,
     replicas::ReplicaKey,
@@ -68,6 +69,9 @@ pub struct MergeJob {
 pub(crate) struct MergeTarget {
     pub(crate) key: ReplicaKey,
     pub(crate) output: RunId,
+    /// The shard in the name of the newest input. The output takes it, so that a parent and its child write
+    /// the same bytes for a plan from before their split.
+    pub(crate) named_shard: u16,
     /// The shard's flushed position when the job was made. Every later snapshot is above it.
     pub(crate) began_at: u64,
     pub(crate) path_suffix: Option<u64>,
@@ -75,6 +79,7 @@ pub(crate) struct MergeTarget {
     pub(crate) options: SegmentOptions,
     pub(crate) format: Format,
     pub(crate) has_large_parts: bool,
+    pub(crate) keeps: Option<KeyFilter>,
     /// Whether an input is the output of a merge. The output's level follows only the newest input.
     pub(crate) has_merged_input: bool,
     /// The floors that every replica knows when it executes the plan.
@@ -170,6 +175,18 @@ impl MergeJob {
         self
     }
 
+    /// Drops the rows that the filter does not keep, with their bodies and chain heads. A rewrite does not see
+    /// them in other runs either. All replicas must choose the same.
+    ///
+    /// # Panics
+    /// If the merge has begun.
+    #[must_use]
+    pub fn keeping(mut self, filter: Option<KeyFilter>) -> Self {
+        assert!(self.progress.is_none(), "the merge has begun");
+        self.target.keeps = filter;
+        self
+    }
+
     /// The replica whose runs are merged.
     #[must_use]
     pub fn key(&self) -> ReplicaKey {
@@ -202,6 +219,7 @@ impl MergeJob {
                     &target.files,
                     target.format.has_chains(),
                     self.plan.expire_ids_before_ms.is_none(),
+                    target.keeps.clone(),
                 )
                 .map_err(MergeError::Input)?,
                 filter: self.filter(),
@@ -230,7 +248,15 @@ impl MergeJob {
     fn filter(&self) -> RowFilter {
         let target = &self.target;
         let files = older::private_files(&target.files);
-        let begin = |it| Rewriter::new(it, target.output.position, &target.floors, &files);
+        let begin = |it| {
+            Rewriter::new(
+                it,
+                target.output.position,
+                &target.floors,
+                target.keeps.clone(),
+                &files,
+            )
+        };
         RowFilter {
             rewriter: self.rewrite.as_ref().map(begin),
             older: OlderRuns::new(&self.older, &files),
@@ -245,7 +271,7 @@ impl MergeJob {
         assert!(is_disjoint, "the parts of a run hold rising key ranges");
         if is_planted!(files.plant, MergeUnlinksInputsEarly) {
             for input in &self.inputs {
-                drop(files.storage.remove(&input.meta().path(self.key().replica)));
+                drop(files.storage.remove(input.path()));
             }
         }
         let synced = files.storage.sync_dir(SEGMENT_DIR);
@@ -311,7 +337,7 @@ impl std::fmt::Debug for Merged {
 impl MergeTarget {
     fn name(&self, part: usize) -> Name {
         Name {
-            shard: self.key.shard,
+            shard: self.named_shard,
             position: self.output.position,
             part: u16::try_from(part).expect("the last possible part is never cut"),
             level: self.output.level,
@@ -319,7 +345,7 @@ impl MergeTarget {
     }
 
     fn path(&self, part: usize) -> String {
-        self.name(part).path(self.key.replica, self.path_suffix)
+        self.name(part).path(self.key, self.path_suffix)
     }
 }
 
@@ -389,7 +415,7 @@ impl Progress {
                     inbox.head = Some((input, head));
                 }
             }
-            Item::Shadowed => {}
+            Item::Shadowed | Item::Foreign => {}
             Item::Row(InputRow { segment, .. }) | Item::Posting { segment, .. }
                 if target.floors.hides(key.inbox, segment.meta().name.position) => {}
             Item::Row(row) => {

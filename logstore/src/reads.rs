@@ -6,10 +6,12 @@
 //! reads only the newest segments, however many segments hold that inbox.
 
 mod batch;
+mod clamped;
 
 use crate::{
     cache::BlockCache,
     erase::InboxFloors,
+    filter::KeyFilter,
     hot::HotRows,
     key::{Key, Row, Shape},
     memtable::{Memtable, Seen},
@@ -74,6 +76,7 @@ pub struct SegmentReader {
     /// Layers at or below this position show no append, posting or overlay rows.
     pub(crate) hidden_through: u64,
     pub(crate) floors: Arc<InboxFloors>,
+    pub(crate) filter: Option<KeyFilter>,
 }
 
 impl SegmentReader {
@@ -104,6 +107,7 @@ impl SegmentReader {
             hot: None,
             hidden_through: self.hidden_through,
             floors: &self.floors,
+            filter: self.filter.as_ref(),
         }
     }
 }
@@ -122,6 +126,7 @@ pub struct Rows<'a> {
     /// Layers at or below this position show no append or posting rows.
     pub(crate) hidden_through: u64,
     pub(crate) floors: &'a InboxFloors,
+    pub(crate) filter: Option<&'a KeyFilter>,
 }
 
 impl<'a> Rows<'a> {
@@ -134,6 +139,11 @@ impl<'a> Rows<'a> {
     /// The segments whose keys overlap a range, newest first.
     fn segments(self, from: &Key, to: &Key) -> impl Iterator<Item = &'a Arc<Segment>> + use<'a> {
         runs::overlapping(self.segments, from, to)
+    }
+
+    /// Whether the key passes the filter, if there is one.
+    fn owns(self, key: &Key) -> bool {
+        self.filter.is_none_or(|filter| filter.keeps(key))
     }
 
     /// The layers in which the rows of a key's family are visible.
@@ -179,6 +189,9 @@ impl<'a> Rows<'a> {
     /// # Errors
     /// If a block that may hold it is corrupt: that is not "absent".
     pub fn get(self, key: &Key) -> Result<Option<Row>, ReadError> {
+        if !self.owns(key) {
+            return Ok(None);
+        }
         self.showing(key).get_visible(key)
     }
 
@@ -226,12 +239,8 @@ impl<'a> Rows<'a> {
         self.range_within(from, to, direction, limit, usize::MAX)
     }
 
-    /// Reads like [`Rows::range`], but stops after the row at which the bodies reach `body_bytes`. With 0,
-    /// the rows are returned without reading their bodies.
-    ///
-    /// # Errors
-    /// If a block of what is read is corrupt.
-    pub fn range_within(
+    /// [`Rows::range_within`], which walks over every key of the range.
+    fn scan(
         self,
         from: &Key,
         to: &Key,
@@ -290,6 +299,7 @@ impl<'a> Rows<'a> {
             // The newest layer that has a key comes first, and decides.
             if last.replace(key) != Some(key)
                 && (age <= visible_ages || !key.expires_with_run())
+                && self.owns(&key)
                 && let Some(row) = layer.row(with_bodies)?
             {
                 bytes += row.body.as_ref().map_or(0, Bytes::len);
@@ -329,6 +339,9 @@ impl<'a> Rows<'a> {
             from.shape() == Shape::Posting && to.family == from.family && to.inbox == from.inbox,
             "only postings of one family of one inbox are counted"
         );
+        if !self.owns(from) {
+            return Ok(0);
+        }
         let layers = self.showing(from);
         let memory = layers
             .memtables()
@@ -357,7 +370,8 @@ impl<'a> Rows<'a> {
     ) -> Result<Vec<GroupHead>, ReadError> {
         let layers = self.unexpired().of_inbox(inbox);
         let mut lists = Vec::new();
-        for family in families.iter().copied() {
+        let is_own = |family: &u8| self.owns(&Key::first(inbox, *family));
+        for family in families.iter().copied().filter(is_own) {
             lists.extend(
                 layers
                     .memtables()
@@ -396,25 +410,8 @@ impl<'a> Rows<'a> {
         Ok(heads)
     }
 
-    /// Inboxes from `from` to `to` that have rows of an append family, with the
-    /// lowest and the highest sequence stored of each; at most `limit`.
-    ///
-    /// # Errors
-    /// If a block of an inbox index is corrupt.
-    ///
-    /// # Panics
-    /// If `family` is not an append family.
-    pub fn inboxes(
-        self,
-        from: u64,
-        to: u64,
-        family: u8,
-        limit: usize,
-    ) -> Result<Vec<Span>, ReadError> {
-        assert!(
-            crate::key::shape(family) == Shape::Append,
-            "spans are of append families"
-        );
+    /// [`Rows::inboxes`] without the filter.
+    fn spans(self, from: u64, to: u64, family: u8, limit: usize) -> Result<Vec<Span>, ReadError> {
         let mut spans = BTreeMap::<u64, Span>::new();
         let layers = self.unexpired();
         let memory = layers

@@ -9,10 +9,14 @@
 
 mod merging;
 mod repair;
+mod retired;
+
+pub use retired::Retired;
 
 use crate::{
     engine::Append,
     erase::InboxFloors,
+    filter::KeyFilter,
     flush::{FlushJob, Flushed},
     hot::HotRows,
     key::{Direction, Key, Row, Write},
@@ -22,7 +26,7 @@ use crate::{
     reads::{Frozen, ReadError, Rows, SegmentReader},
     replicas::{ReplicaKey, SegmentRef},
     segment::{Format, SegmentFiles, SegmentMeta, SegmentOptions, reader::Segment},
-    snapshot::{Arrival, ArrivalError, Arrived, SegmentList, Snapshot},
+    snapshot::{Arrival, ArrivalError, Arrived, LinkJob, SegmentList, Snapshot},
 };
 use std::{
     cell::RefCell,
@@ -53,10 +57,6 @@ pub struct Shard {
     files: Arc<SegmentFiles>,
     options: SegmentOptions,
 }
-
-/// Memtables and segments that are no longer needed. Dropping them frees memory and removes files, which
-/// takes milliseconds, so a latency-sensitive thread passes them to another thread.
-pub struct Retired(SegmentReader);
 
 /// Why a shard cannot be opened from its recovered state.
 #[derive(Debug, thiserror::Error)]
@@ -129,7 +129,7 @@ impl Shard {
     }
 
     fn segment(&self, meta: SegmentMeta) -> Arc<Segment> {
-        Segment::new(meta, self.key.replica, self.files.clone())
+        Segment::new(meta, self.key, self.files.clone())
     }
 
     /// The list is oldest first; the parts of one run hold different keys. The caller removes the
@@ -252,6 +252,7 @@ impl Shard {
             hot: Some(&self.hot),
             hidden_through: self.sealed.hidden_through,
             floors: &self.sealed.floors,
+            filter: self.sealed.filter.as_ref(),
         }
     }
 
@@ -279,6 +280,15 @@ impl Shard {
             self.sealed.generation += 1;
             self.hot.get_mut().clear();
         }
+    }
+
+    /// Hides the rows that the filter does not keep from every read. Flushes and merges ignore it.
+    ///
+    /// The filter is not stored: set it again after [`open`](Self::open), [`replace`](Self::replace) and
+    /// [`rewind`](Self::rewind).
+    pub fn show_only(&mut self, filter: KeyFilter) {
+        self.sealed.filter = Some(filter);
+        self.sealed.generation += 1;
     }
 
     /// Bytes in the active memtable, with the log entries it points into.
@@ -404,6 +414,7 @@ impl Shard {
             position,
             term: self.log.term(position)?,
             segments: self.sealed.segments.clone(),
+            filter: self.sealed.filter.clone(),
         })
     }
 
@@ -417,6 +428,7 @@ impl Shard {
             position,
             term: 0,
             segments: Arc::new(older.cloned().collect()),
+            filter: self.sealed.filter.clone(),
         })
     }
 
@@ -425,11 +437,10 @@ impl Shard {
     ///
     /// # Errors
     /// [`ArrivalError::Known`] if it holds nothing that is not here, [`ArrivalError::Refused`] if it is of
-    /// another shard, or while another one arrives.
+    /// a shard that cannot be an ancestor of this one, or while another one arrives.
     pub fn receive(&mut self, list: SegmentList) -> Result<Arrival, ArrivalError> {
         self.check_is_newer(list.position())?;
-        let mut segments = list.segments().iter();
-        if segments.any(|meta| meta.name.shard != self.key.shard) {
+        if !list.may_belong_to(self.key.shard) {
             return Err(ArrivalError::Refused("it belongs to another shard"));
         }
         if self.arriving.strong_count() > 0 {
@@ -439,6 +450,16 @@ impl Shard {
         self.arriving = Arc::downgrade(&only);
         let held = &self.sealed.segments;
         Ok(Arrival::new(self.key, list, held, self.files.clone(), only))
+    }
+
+    /// The work of giving this replica the files of its parent, which is in the same data directory.
+    ///
+    /// # Panics
+    /// If this replica has segments.
+    #[must_use]
+    pub fn link_job(&self, parent: &Snapshot) -> LinkJob {
+        assert!(self.sealed.segments.is_empty(), "a child begins empty");
+        LinkJob::new(self.key, parent.clone(), self.files.clone())
     }
 
     /// The WAL record that installs a received snapshot. Once it is committed, call
@@ -501,6 +522,7 @@ impl Shard {
         }
         let outputs = mem::take(&mut self.merges).into_discarded();
         Arc::make_mut(&mut retired.segments).extend(outputs);
+        self.merges.path_suffix = arrived.link_suffix;
         if self.log.compacted() != (position, term) {
             self.log.reset_to(position, term);
         }

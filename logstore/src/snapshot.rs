@@ -16,10 +16,13 @@
 //! [`Shard::replace`]: crate::shard::Shard::replace
 
 mod arrival;
+mod link;
 
 pub use arrival::{Arrival, ArrivalError, Arrived, Received};
+pub use link::LinkJob;
 
 use crate::{
+    filter::KeyFilter,
     inspect::{self, Finding},
     reads::{ReadError, Rows},
     segment::{
@@ -42,6 +45,7 @@ pub struct Snapshot {
     pub(crate) term: u64,
     /// Oldest first.
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
+    pub(crate) filter: Option<KeyFilter>,
 }
 
 /// The list of a snapshot's segments, which [`Snapshot::list`] returns.
@@ -83,7 +87,8 @@ impl Snapshot {
         }
     }
 
-    /// The rows as of the snapshot's position, whatever the shard has applied since.
+    /// The rows as of the snapshot's position, whatever the shard has applied since. They pass the
+    /// [filter](crate::shard::Shard::show_only) that the shard had when the snapshot was taken.
     #[must_use]
     pub fn rows(&self) -> Rows<'_> {
         Rows {
@@ -93,6 +98,7 @@ impl Snapshot {
             hot: None,
             hidden_through: 0,
             floors: crate::erase::InboxFloors::NONE,
+            filter: self.filter.as_ref(),
         }
     }
 
@@ -166,6 +172,13 @@ impl SegmentList {
         &self.segments
     }
 
+    /// Whether each segment is named after the shard or a possible ancestor, which has a lower number. Shard 0
+    /// never splits.
+    pub(crate) fn may_belong_to(&self, shard: u16) -> bool {
+        let mut named = self.segments.iter().map(|meta| meta.name.shard);
+        named.all(|it| it == shard || (1..shard).contains(&it))
+    }
+
     /// As bytes: `docs/internals/format.md` has them.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
@@ -198,9 +211,12 @@ impl SegmentList {
     fn fields(mut input: Input<'_>) -> Option<Self> {
         let (position, term, count) = (input.u64()?, input.u64()?, input.count()?);
         let mut segments: Vec<SegmentMeta> = Vec::new();
+        let order = |it: &SegmentMeta| (it.name.position, it.name.part, it.name.level);
         for _ in 0..Some(count).filter(|count| *count <= MAX_SEGMENTS)? {
             let meta = SegmentMeta::decode(input.prefixed()?)?;
-            let is_next = segments.last().is_none_or(|last| last.name < meta.name);
+            let is_next = segments
+                .last()
+                .is_none_or(|last| order(last) < order(&meta));
             let is_its_own = meta.name.position <= position && meta.shipped_with.is_none();
             segments.push(Some(meta).filter(|_| is_next && is_its_own)?);
         }

@@ -51,6 +51,14 @@ pub trait Storage: Send + Sync {
     /// Returns the disk's I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
+    /// Gives a file a second name, which is a hard link; `AlreadyExists` if that name is taken.
+    ///
+    /// # Errors
+    /// `Unsupported` where that cannot be done: copy the file. Otherwise the disk's I/O error.
+    fn link(&self, _from: &str, _to: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Removes a file's name.
     ///
     /// # Errors
@@ -69,7 +77,7 @@ pub trait Storage: Send + Sync {
     /// Returns the disk's I/O error.
     fn create_dir(&self, dir: &str) -> io::Result<()>;
 
-    /// Makes creations, renames and removals in `dir` durable.
+    /// Makes creations, links, renames and removals in `dir` durable.
     ///
     /// # Errors
     /// Returns the disk's I/O error; the engine stops then.

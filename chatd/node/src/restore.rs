@@ -103,7 +103,7 @@ impl Empty {
     /// Begins to receive these segments.
     ///
     /// # Errors
-    /// [`RestoreError`] if the list belongs to another shard.
+    /// [`RestoreError`] if the list belongs neither to this shard nor to a possible ancestor.
     pub fn receive(mut self, list: SegmentList) -> Result<Receiving, RestoreError> {
         let arrival = self.0.receive(list)?;
         let shard = self.0;

@@ -49,8 +49,8 @@ impl DryRun {
                         return Ok((0, Some(true)));
                     }
                 }
-                let inputs = Inputs::open(&self.run, &self.files, false, true)?;
-                let rewriter = Rewriter::new(&self.rewrite, position, &self.floors, &files);
+                let inputs = Inputs::open(&self.run, &self.files, false, true, None)?;
+                let rewriter = Rewriter::new(&self.rewrite, position, &self.floors, None, &files);
                 self.reading.insert(Reading(inputs, rewriter))
             }
         };
@@ -62,7 +62,9 @@ impl DryRun {
             let is_affected = match item {
                 _ if self.floors.hides(key.inbox, position) => true,
                 Item::Row(row) => rewriter.affects(&key, &row, self.may_stay)?,
-                Item::Posting { .. } | Item::ChainHead { .. } | Item::Shadowed => false,
+                Item::Posting { .. } | Item::ChainHead { .. } | Item::Shadowed | Item::Foreign => {
+                    false
+                }
             };
             if is_affected {
                 return Ok((bytes, Some(true)));

@@ -1,6 +1,7 @@
 //! Reads the inputs of a merge as one stream in key order.
 
 use crate::{
+    filter::KeyFilter,
     key::Key,
     segment::{
         Kind, ReadError, SegmentFiles,
@@ -33,6 +34,7 @@ pub(super) struct Inputs {
     heap: BinaryHeap<Reverse<(Key, usize)>>,
     /// The last row or posting that was passed.
     passed: Option<Key>,
+    keeps: Option<KeyFilter>,
 }
 
 /// An entry of an input.
@@ -48,6 +50,8 @@ pub(super) enum Item<'a> {
     },
     /// An older version of the row or posting before.
     Shadowed,
+    /// An entry that the merge's filter does not keep.
+    Foreign,
 }
 
 /// A row as its segment stores it.
@@ -64,6 +68,7 @@ impl Inputs {
         files: &SegmentFiles,
         with_chains: bool,
         with_postings: bool,
+        keeps: Option<KeyFilter>,
     ) -> Result<Self, ReadError> {
         let files = files.unshared(0, MAX_OPEN_FILES);
         // Inbox records are read only for their chain heads.
@@ -71,8 +76,13 @@ impl Inputs {
         kinds.push(Kind::Rows);
         kinds.extend(with_postings.then_some(Kind::Postings));
         let (mut scans, mut heap) = (Vec::new(), BinaryHeap::new());
+        let is_needed = |part: &&Arc<Segment>| {
+            let (from, to) = (part.meta().min.inbox, part.meta().max.inbox);
+            keeps.as_ref().is_none_or(|it| it.overlaps(from, to))
+        };
         for (age, run) in runs::newest_first(segments).enumerate() {
-            let parts: Vec<_> = run.iter().rev().map(|it| it.through(&files)).collect();
+            let parts = run.iter().rev().filter(is_needed);
+            let parts: Vec<_> = parts.map(|it| it.through(&files)).collect();
             for kind in &kinds {
                 let mut scan = Scan::new(segments.len() - age, *kind, parts.clone());
                 heap.extend(scan.next()?.map(|key| Reverse((key, scans.len()))));
@@ -83,6 +93,7 @@ impl Inputs {
             scans,
             heap,
             passed: None,
+            keeps,
         })
     }
 
@@ -90,6 +101,18 @@ impl Inputs {
     pub(super) fn peek(&self) -> Option<(Key, Item<'_>)> {
         let Reverse((key, index)) = self.heap.peek()?;
         let scan = &self.scans[*index];
+        if let Some(filter) = &self.keeps {
+            let is_kept = match scan.kind {
+                Kind::Inboxes => filter.overlaps(key.inbox, key.inbox),
+                _ => filter.keeps(key),
+            };
+            if !is_kept {
+                // The stream ends after the last inbox that is kept.
+                return filter
+                    .overlaps(key.inbox, u64::MAX)
+                    .then_some((*key, Item::Foreign));
+            }
+        }
         let item = match scan.kind {
             Kind::Inboxes => Item::ChainHead {
                 input: scan.input,

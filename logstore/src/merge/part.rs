@@ -258,10 +258,9 @@ impl PartWriter {
             ..self.sink.finish(self.name, &summary)?
         };
         self.file.sync()?;
-        let replica = target.key.replica;
         self.storage
-            .rename(&self.temporary_path, &meta.path(replica))?;
-        let segment = Segment::new(meta, replica, target.files.clone());
+            .rename(&self.temporary_path, &meta.path_in(target.key))?;
+        let segment = Segment::new(meta, target.key, target.files.clone());
         segment.set_named(false);
         segment.set_highest_order(self.bounds.highest_order);
         Ok(segment)

@@ -4,6 +4,7 @@
 use super::{MayStay, inputs::InputRow};
 use crate::{
     erase::{InboxFloors, Redact, RowSource},
+    filter::KeyFilter,
     hot::HotRows,
     key::{Direction, Key, Row, Shape},
     reads::{Rows, SegmentReader},
@@ -45,6 +46,7 @@ impl Rewriter {
         rewrite: &Rewrite,
         output_position: u64,
         floors: &Arc<InboxFloors>,
+        filter: Option<KeyFilter>,
         files: &Arc<SegmentFiles>,
     ) -> Self {
         let segments = &rewrite.segments;
@@ -53,6 +55,7 @@ impl Rewriter {
             view: SegmentReader {
                 segments: Arc::new(segments.iter().map(|it| it.through(files)).collect()),
                 floors: Arc::clone(floors),
+                filter,
                 ..SegmentReader::default()
             },
             hot: RefCell::new(HotRows::new(Arc::new(ROW_CACHE_BYTES.into()))),

@@ -45,6 +45,7 @@ impl Rows<'_> {
             body_bytes,
         };
         let mut order: Vec<_> = (0..keys.len()).collect();
+        order.retain(|index| self.owns(&keys[*index]));
         order.sort_unstable_by_key(|index| keys[*index]);
         let family = |index: &usize| (keys[*index].inbox, keys[*index].family);
         for indexes in order.chunk_by(|a, b| family(a) == family(b)) {
@@ -90,7 +91,7 @@ impl Rows<'_> {
         let mut sought = Vec::with_capacity(ranges.len());
         for (index, (from, to)) in ranges.iter().enumerate() {
             totals.push(in_memory.count(from, to)?);
-            if from <= to {
+            if from <= to && self.owns(from) {
                 sought.push((LookupKey::new(*from), LookupKey::new(*to), index));
             }
         }

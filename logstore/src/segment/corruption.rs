@@ -18,7 +18,7 @@ use std::{
 /// corruption: every replica has the same block.
 pub(crate) const MALFORMED: &str = "its content is malformed";
 
-/// Set in the path suffix of a repaired file. The suffix of a snapshot's file is a log index.
+/// Set in the path suffix of a repaired or linked file. The suffix of a snapshot's file is a log index.
 const REPAIR_BIT: u64 = 1 << 63;
 
 /// The corrupt files of one data directory.
@@ -64,10 +64,15 @@ impl Corruption {
         let Some((path, finding)) = finding(error) else {
             return false;
         };
+        self.record(path, finding);
+        true
+    }
+
+    /// Records a corrupt file, unless it is known.
+    pub(crate) fn record(&self, path: &str, finding: String) {
         let mut findings = self.lock();
         findings.entry(path.to_owned()).or_insert(finding);
         self.any.store(true, Ordering::Release);
-        true
     }
 
     /// The file was removed, or has passed a verification.
@@ -104,7 +109,7 @@ impl Corruption {
         }
     }
 
-    /// A path suffix for the files of one repair.
+    /// A path suffix for the files of one repair or link job.
     pub(crate) fn next_suffix(&self) -> u64 {
         REPAIR_BIT | (self.last_suffix.fetch_add(1, Ordering::Relaxed) + 1)
     }

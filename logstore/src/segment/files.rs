@@ -237,12 +237,15 @@ impl SegmentFiles {
         if open.map.has_descriptor() {
             limits.maps = limits.maps.min(MapLimits::DESCRIPTORS);
         }
-        Ok(lock(&self.maps).enter(handle, open, limits))
+        let (open, closed) = lock(&self.maps).enter(handle, Arc::new(open), limits);
+        drop(closed);
+        Ok(open)
     }
 
     /// Closes a segment's file, if it is open.
     pub(crate) fn close(&self, handle: &Handle) {
-        lock(&self.maps).close(handle);
+        let closed = lock(&self.maps).close(handle);
+        drop(closed);
     }
 }
 

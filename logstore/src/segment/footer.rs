@@ -24,7 +24,10 @@ use super::{
     encoding::{Input, put_varint},
     format::Bounds,
 };
-use crate::{key::Key, replicas::SegmentRef};
+use crate::{
+    key::Key,
+    replicas::{ReplicaKey, SegmentRef},
+};
 
 pub(crate) const HEADER_BYTES: usize = 32;
 pub(crate) const FOOTER_BYTES: usize = 96;
@@ -36,7 +39,8 @@ const FOOTER_MAGIC: &[u8; 8] = b"LGSTFOOT";
 /// The name of a segment in its shard's log, which is the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
-    /// The shard whose rows it holds.
+    /// The shard that flushed its newest rows. After a split, that may be an ancestor of the shard that holds
+    /// it, and a sibling may hold a different segment of the same name.
     pub shard: u16,
     /// The highest position whose writes are in it or in an older one.
     pub position: u64,
@@ -49,12 +53,13 @@ pub struct Name {
 impl Name {
     /// Replica numbers are not used again on a node, so neither are paths. A file that a
     /// snapshot brought is called after that, too: a flush may be writing the same segment.
-    pub(crate) fn path(&self, replica: u32, shipped_with: Option<u64>) -> String {
+    pub(crate) fn path(&self, holder: ReplicaKey, shipped_with: Option<u64>) -> String {
+        let ReplicaKey { shard, replica } = holder;
         let Self {
-            shard,
             position,
             part,
             level,
+            ..
         } = self;
         let from = shipped_with.map_or_else(String::new, |snapshot| format!("-{snapshot:016x}"));
         format!("{SEGMENT_DIR}/{shard:04}-{replica:08}-{position:016x}-{part:03}-{level}{from}.seg")
@@ -182,10 +187,18 @@ impl SegmentMeta {
         }
     }
 
-    /// Where the file of a replica is in the data directory.
+    /// [`path_in`](Self::path_in) for a replica of the shard in its name. That is wrong for a segment that a
+    /// shard has inherited in a split.
     #[must_use]
     pub fn path(&self, replica: u32) -> String {
-        self.name.path(replica, self.shipped_with)
+        let shard = self.name.shard;
+        self.path_in(ReplicaKey { shard, replica })
+    }
+
+    /// Where the file of a replica is in the data directory.
+    #[must_use]
+    pub fn path_in(&self, holder: ReplicaKey) -> String {
+        self.name.path(holder, self.shipped_with)
     }
 
     /// The number of the segment within its replica: 44 bits of position, the low 4 of level, 16 of

@@ -104,29 +104,37 @@ impl<F: Measured> Maps<F> {
         (self.handles.len(), self.bytes)
     }
 
-    /// Gives a handle its file, unless another thread has done so meanwhile.
-    pub(super) fn enter(&mut self, handle: &Arc<Handle<F>>, open: F, limits: MapLimits) -> Arc<F> {
-        if let Some(open) = handle.opened() {
-            return open;
+    /// Gives a handle its file, unless another thread has done so meanwhile. Also returns the files that this
+    /// has [closed](Self::close).
+    pub(super) fn enter(
+        &mut self,
+        handle: &Arc<Handle<F>>,
+        open: Arc<F>,
+        limits: MapLimits,
+    ) -> (Arc<F>, Vec<Arc<F>>) {
+        if let Some(known) = handle.opened() {
+            return (known, vec![open]);
         }
-        let bytes = open.bytes();
+        let (bytes, mut closed) = (open.bytes(), Vec::new());
         while (self.handles.len() >= limits.maps || self.bytes + bytes > limits.bytes)
             && let Some(unused) = self.next_unused()
         {
-            self.close(&unused);
+            closed.extend(self.close(&unused));
         }
         self.bytes += bytes;
         handle.blocks.store(open.blocks(), Relaxed);
         self.handles.insert(handle.id, Arc::clone(handle));
-        Arc::clone(lock(&handle.open).insert(Arc::new(open)))
+        (Arc::clone(lock(&handle.open).insert(open)), closed)
     }
 
-    /// Closes a handle's file, if it is open.
-    pub(super) fn close(&mut self, handle: &Handle<F>) {
-        if let Some(open) = lock(&handle.open).take() {
-            self.handles.remove(&handle.id);
-            self.bytes -= open.bytes();
-        }
+    /// Takes a handle's file, if it is open. The caller drops it after unlocking, because unmapping a large file
+    /// takes milliseconds.
+    #[must_use]
+    pub(super) fn close(&mut self, handle: &Handle<F>) -> Option<Arc<F>> {
+        let open = lock(&handle.open).take()?;
+        self.handles.remove(&handle.id);
+        self.bytes -= open.bytes();
+        Some(open)
     }
 
     /// The next file that nobody has read since the hand passed it. After one full turn it is any file.

@@ -22,6 +22,7 @@ use crate::{
     key::{Key, Row, Shape},
     memtable::Span,
     plant::is_planted,
+    replicas::ReplicaKey,
 };
 use bytes::Bytes;
 use std::{
@@ -72,8 +73,12 @@ impl Drop for Sealed {
 
 impl Segment {
     /// A handle on a file; it is not opened yet.
-    pub(crate) fn new(meta: SegmentMeta, replica: u32, files: Arc<SegmentFiles>) -> Arc<Self> {
-        Self::at(meta.path(replica), meta, files)
+    pub(crate) fn new(
+        meta: SegmentMeta,
+        holder: ReplicaKey,
+        files: Arc<SegmentFiles>,
+    ) -> Arc<Self> {
+        Self::at(meta.path_in(holder), meta, files)
     }
 
     /// The same at a path of its own.

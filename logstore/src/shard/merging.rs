@@ -31,7 +31,8 @@ pub(super) struct Merges {
     /// Outputs that the WAL may name until that record is durable.
     overtaken: Vec<Arc<Segment>>,
     /// The path suffix of outputs after a repair, which can bring back inputs as a snapshot can.
-    pub(super) repair_suffix: Option<u64>,
+    /// Links set it too, because a snapshot of their position may still be arriving.
+    pub(super) path_suffix: Option<u64>,
 }
 
 impl Merges {
@@ -148,12 +149,14 @@ impl Shard {
         let target = MergeTarget {
             key: self.key,
             output,
+            named_shard: self.sealed.segments[inputs.end - 1].meta().name.shard,
             began_at: self.flushed,
-            path_suffix: self.merges.repair_suffix.or(snapshot),
+            path_suffix: self.merges.path_suffix.or(snapshot),
             files: self.files.clone(),
             options: self.options,
             format: Format::V1,
             has_large_parts: false,
+            keeps: None,
             has_merged_input: plan.inputs.iter().any(|run| run.level > 0),
             floors: Arc::new(self.sealed.floors.below(through)),
             _claim: self.merges.claim(output)?,

@@ -122,6 +122,7 @@ impl Shard {
             position: self.flushed,
             term: self.log.term(self.flushed).unwrap_or_default(),
             segments: Arc::new(vec![Arc::clone(segment)]),
+            filter: self.sealed.filter.clone(),
         })
     }
 
@@ -139,8 +140,7 @@ impl Shard {
         is_stopped: bool,
     ) -> Result<Repair, PlanError> {
         let corrupt = self.segments_in(&(id..=id)).first();
-        let is_own = |meta: &SegmentMeta| meta.name.shard == self.key.shard;
-        let corrupt = corrupt.filter(|_| list.segments().iter().all(is_own));
+        let corrupt = corrupt.filter(|_| list.may_belong_to(self.key.shard));
         let corrupt = corrupt.ok_or(PlanError::NoReplacement)?.meta();
         let ends = self.segments().map(|meta| meta.name.position).collect();
         let ids = repair::replaceable(corrupt, &ends, self.flushed, list);
@@ -244,7 +244,7 @@ impl Shard {
         self.set_segments(kept);
         self.hot.get_mut().clear();
         // The new runs may be the inputs of a merge whose retired output still has a handle.
-        self.merges.repair_suffix = Some(self.files.corruption.next_suffix());
+        self.merges.path_suffix = Some(self.files.corruption.next_suffix());
         let mut retired = SegmentReader::default();
         if let Some((position, term)) = swap.advances_to {
             if self.replaces_log(&swap) {
@@ -269,6 +269,7 @@ impl Shard {
         self.hot.get_mut().clear();
         self.sealed.hidden_through = 0;
         self.sealed.floors = Arc::default();
+        self.sealed.filter = None;
         self.sealed.generation += 1;
         Retired(SegmentReader {
             frozen,

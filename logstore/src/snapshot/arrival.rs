@@ -50,8 +50,10 @@ pub struct Arrived {
     pub(crate) position: u64,
     pub(crate) term: u64,
     pub(crate) segments: Vec<Arc<Segment>>,
+    /// The suffix of the paths, if the files are links to those of a parent.
+    pub(crate) link_suffix: Option<u64>,
     /// A shard has one arrival at a time.
-    _only: Arc<()>,
+    pub(super) _only: Arc<()>,
 }
 
 /// Why a snapshot or one of its chunks was rejected. The shard is unchanged.
@@ -252,7 +254,7 @@ impl Arrival {
         // What fails is dropped, and with it what had come of the file.
         let mut partial = match self.partial.take() {
             Some(partial) => partial,
-            None => Partial::create(&self.files, meta.path(self.key.replica))?,
+            None => Partial::create(&self.files, meta.path_in(self.key))?,
         };
         partial.write(chunk)?;
         if partial.bytes < next.file_bytes {
@@ -265,7 +267,7 @@ impl Arrival {
             partial.verify(next)?;
         }
         partial.finish()?;
-        let segment = Segment::new(meta, self.key.replica, Arc::clone(&self.files));
+        let segment = Segment::new(meta, self.key, Arc::clone(&self.files));
         segment.set_named(false);
         self.received.push(Arc::clone(&segment));
         self.segments.push(segment);
@@ -288,6 +290,7 @@ impl Arrival {
             position: self.position,
             term: self.term,
             segments: self.segments,
+            link_suffix: None,
             _only: self.only,
         })
     }

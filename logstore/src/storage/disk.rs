@@ -38,6 +38,15 @@ const FILE_MODE: u32 = 0o600;
 
 /// The space that is preallocated for recording faults. Each run records at most one.
 const NOTE_BYTES: u64 = 4096;
+/// The errors with which file systems and security modules refuse hard links.
+const NO_HARD_LINKS: [i32; 6] = [
+    libc::EPERM,
+    libc::EACCES,
+    libc::EOPNOTSUPP,
+    libc::ENOSYS,
+    libc::EMLINK,
+    libc::EXDEV,
+];
 
 /// A data directory on a file system.
 #[derive(Debug)]
@@ -192,6 +201,22 @@ impl Root {
         })
     }
 
+    /// Does something with two names in their folders.
+    fn between(
+        &self,
+        from: &str,
+        to: &str,
+        act: impl Fn(BorrowedFd<'_>, &str, BorrowedFd<'_>, &str) -> rustix::io::Result<()>,
+    ) -> io::Result<()> {
+        self.at(from, |from_folder, from_name| {
+            let (folder, name) = self.place(to).map_err(|error| {
+                Errno::from_raw_os_error(error.raw_os_error().unwrap_or(libc::EIO))
+            })?;
+            let within = folder.as_ref().map_or(self.folder.as_fd(), AsFd::as_fd);
+            act(from_folder, from_name, within, name)
+        })
+    }
+
     /// Opens the list of faults and preallocates space for the next entry, because the signal handler
     /// cannot recover from a full disk.
     fn faults(&self) -> io::Result<&Arc<fs::File>> {
@@ -239,13 +264,21 @@ impl Storage for Disk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.root.at(from, |from_folder, from_name| {
-            let (folder, name) = self.root.place(to).map_err(|error| {
-                Errno::from_raw_os_error(error.raw_os_error().unwrap_or(libc::EIO))
-            })?;
-            let within = folder.as_ref();
-            let within = within.map_or(self.root.folder.as_fd(), AsFd::as_fd);
-            rustix::fs::renameat(from_folder, from_name, within, name)
+        self.root
+            .between(from, to, |from_folder, from, to_folder, to| {
+                rustix::fs::renameat(from_folder, from, to_folder, to)
+            })
+    }
+
+    fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        let linked = self
+            .root
+            .between(from, to, |from_folder, from, to_folder, to| {
+                rustix::fs::linkat(from_folder, from, to_folder, to, AtFlags::empty())
+            });
+        linked.map_err(|error| match error.raw_os_error() {
+            Some(code) if NO_HARD_LINKS.contains(&code) => io::ErrorKind::Unsupported.into(),
+            _ => error,
         })
     }
 

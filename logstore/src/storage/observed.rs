@@ -86,6 +86,11 @@ impl Storage for Observed {
         self.inner.rename(from, to)
     }
 
+    fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        let _call = Call::begin(&self.observer);
+        self.inner.link(from, to)
+    }
+
     fn remove(&self, path: &str) -> io::Result<()> {
         let _call = Call::begin(&self.observer);
         self.inner.remove(path)

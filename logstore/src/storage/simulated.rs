@@ -62,7 +62,12 @@ impl SimulatedDisk {
         self.lock().capacity = bytes;
     }
 
-    /// Bytes of all files.
+    /// Makes it a file system without hard links.
+    pub fn refuse_links(&self) {
+        self.lock().refuses_links = true;
+    }
+
+    /// Bytes of all files. One with several names counts once.
     #[must_use]
     pub fn used(&self) -> u64 {
         self.lock().used()
@@ -167,6 +172,7 @@ impl SimulatedDisk {
             pending_names: state.pending_names.clone(),
             directories: state.directories.clone(),
             capacity: state.capacity,
+            refuses_links: state.refuses_links,
             ..State::default()
         };
         copy.close_all();
@@ -230,19 +236,9 @@ impl Storage for SimulatedDisk {
     fn create(&self, path: &str) -> io::Result<Arc<dyn File>> {
         let mut state = self.lock();
         state.name_effect()?;
-        if state.names.contains_key(path) {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        if !state.directories.contains(parent(path)) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
         let inode = state.inodes.len();
+        state.add_name(path, inode)?;
         state.inodes.push(Inode::default());
-        state.names.insert(path.to_owned(), inode);
-        state.pending_names.push(NameChange::Create {
-            path: path.to_owned(),
-            inode,
-        });
         self.file(&mut state, inode)
     }
 
@@ -256,6 +252,16 @@ impl Storage for SimulatedDisk {
             to: to.to_owned(),
         });
         Ok(())
+    }
+
+    fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        let mut state = self.lock();
+        if state.refuses_links {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        state.name_effect()?;
+        let inode = *state.names.get(from).ok_or(io::ErrorKind::NotFound)?;
+        state.add_name(to, inode)
     }
 
     fn remove(&self, path: &str) -> io::Result<()> {

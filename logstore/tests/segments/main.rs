@@ -20,3 +20,4 @@ mod repair;
 mod replacement;
 mod samples;
 mod snapshots;
+mod split;

@@ -5,5 +5,6 @@
 
 pub mod entry;
 pub mod erase;
+pub mod filter;
 pub mod key;
 pub mod run;

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use chat_proto::ids::{InboxKey, ReplicaId};
 
 use super::{
-    Direction, GroupHead, HardState, InboxFloors, Key, LogEntry, MAX_FROZEN, RaftLog, Range,
-    ReadRows, Row, Run, ShardStore, Unreadable, Write,
+    Direction, GroupHead, HardState, InboxFloors, Key, KeyFilter, LogEntry, MAX_FROZEN, RaftLog,
+    Range, ReadRows, Row, Run, ShardStore, Unreadable, Write,
 };
 use crate::topology::placement::PlacedReplica;
 
@@ -34,6 +34,7 @@ pub struct MemoryStore {
     synced: Vec<LogEntry>,
     synced_hard_state: HardState,
     rows: BTreeMap<Key, Row>,
+    filter: Option<KeyFilter>,
     applied: u64,
     last_written: Vec<Key>,
     frozen: VecDeque<(u64, BTreeMap<Key, Row>)>,
@@ -105,6 +106,7 @@ impl MemoryStore {
         // Segments hold only what was committed, which the hard state may not say yet.
         self.hard_state.commit = self.hard_state.commit.max(self.flushed);
         self.rows = self.segments.clone();
+        self.filter = None;
         self.applied = self.flushed;
         self.frozen.clear();
         self.unflushed_bytes = 0;
@@ -284,7 +286,8 @@ impl ShardStore for MemoryStore {
         self.last_written.clear();
         self.last_written.extend(writes.iter().map(|it| it.key));
         for Write { key, value } in writes {
-            let Some(value) = value else {
+            let is_shown = self.filter.as_ref().is_none_or(|it| it.keeps(&key));
+            let Some(value) = value.filter(|_| is_shown) else {
                 self.rows.remove(&key);
                 continue;
             };
@@ -347,6 +350,11 @@ impl ShardStore for MemoryStore {
             let is_kept = |key: &Key| key.inbox != inbox || self.last_written.contains(key);
             self.rows.retain(|key, _| is_kept(key));
         }
+    }
+
+    fn show_only(&mut self, filter: KeyFilter) {
+        self.rows.retain(|key, _| filter.keeps(key));
+        self.filter = Some(filter);
     }
 
     fn unflushed_bytes(&self) -> u64 {

@@ -222,6 +222,11 @@ impl Storage for Durable {
         self.disk.rename(from, to)
     }
 
+    fn link(&self, from: &str, to: &str) -> io::Result<()> {
+        trace::bytes(xxh3_64(from.as_bytes()), to.as_bytes());
+        self.disk.link(from, to)
+    }
+
     fn remove(&self, path: &str) -> io::Result<()> {
         trace::bytes(self.node as u64, path.as_bytes());
         self.disk.remove(path)

@@ -220,3 +220,22 @@ fn a_map_keeps_no_descriptor() {
     let by_calls = disk.read("mapped").unwrap();
     assert!(is_open() && by_calls.has_descriptor());
 }
+
+#[test]
+fn a_link_shares_the_seal_of_its_original_and_outlives_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = Disk::new(directory.path()).unwrap();
+    disk.create_dir("in").unwrap();
+    disk.create("in/a").unwrap().write_at(b"1", 0).unwrap();
+    let original = disk.map("in/a").unwrap();
+    disk.link("in/a", "in/b").unwrap();
+    let refusal = || disk.link("in/a", "in/b").unwrap_err().kind();
+    assert_eq!(refusal(), io::ErrorKind::AlreadyExists);
+    let link = disk.map("in/b").unwrap();
+    drop(original);
+    assert!(disk.open("in/a").is_err(), "it is mapped by its other name");
+    disk.remove("in/a").unwrap();
+    assert_eq!(refusal(), io::ErrorKind::NotFound);
+    drop(link);
+    assert_eq!(disk.open("in/b").unwrap().len().unwrap(), 1);
+}

@@ -50,6 +50,7 @@ pub(super) struct State {
     /// Rises at each restart: handles of an earlier life are dead.
     pub(super) life: u64,
     pub(super) capacity: Option<u64>,
+    pub(super) refuses_links: bool,
     pub(super) cold_reads: Vec<ColdRead>,
 }
 
@@ -95,6 +96,19 @@ impl State {
     pub(super) fn inode(&mut self, path: &str) -> io::Result<&mut Inode> {
         let inode = *self.names.get(path).ok_or(io::ErrorKind::NotFound)?;
         Ok(&mut self.inodes[inode])
+    }
+
+    pub(super) fn add_name(&mut self, path: &str, inode: usize) -> io::Result<()> {
+        if self.names.contains_key(path) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        if !self.directories.contains(parent(path)) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        let path = path.to_owned();
+        self.names.insert(path.clone(), inode);
+        self.pending_names.push(NameChange::Create { path, inode });
+        Ok(())
     }
 
     pub(super) fn restart(&mut self) {

@@ -36,7 +36,7 @@ impl Process {
         let mut is_merged = false;
         for meta in done.accepted() {
             is_merged |= store.segments().all(|own| own.name != meta.name);
-            let path = meta.path(store.key().replica);
+            let path = meta.path_in(store.key());
             let findings = inspect::verify(&self.disk, &path);
             assert!(
                 findings.is_ok_and(|findings| findings.is_empty()),

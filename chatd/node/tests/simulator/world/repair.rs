@@ -57,7 +57,7 @@ impl World {
         let process = &mut self.nodes[at];
         let file = process.store(shard).and_then(|store| {
             let meta = store.segments().find(|meta| meta.id() == id)?;
-            Some((meta.path(store.key().replica), meta.file_bytes as usize))
+            Some((meta.path_in(store.key()), meta.file_bytes as usize))
         });
         let is_new = |(path, _): &(String, usize)| !process.harmed.contains(path);
         let Some((path, len)) = file.filter(is_new) else {
@@ -102,7 +102,7 @@ impl World {
         for (at, node) in self.nodes.iter().enumerate() {
             let stores = (0..=self.scenario.shards).filter_map(|it| node.store(ShardId(it)));
             for store in stores {
-                for path in store.segments().map(|meta| meta.path(store.key().replica)) {
+                for path in store.segments().map(|meta| meta.path_in(store.key())) {
                     let findings = inspect::verify(&node.disk, &path);
                     assert!(
                         findings.is_ok_and(|findings| findings.is_empty()),
@@ -148,7 +148,7 @@ impl Process {
         let (Some(store), Some(status)) = (self.store(shard), self.status(shard)) else {
             return Some("does not run".into());
         };
-        let mut paths = store.segments().map(|meta| meta.path(store.key().replica));
+        let mut paths = store.segments().map(|meta| meta.path_in(store.key()));
         let harmed = paths.find(|path| self.harmed.contains(path));
         let stopped = status.stopped.map(|why| format!("stays stopped: {why}"));
         harmed.map(|path| format!("still has {path}")).or(stopped)
