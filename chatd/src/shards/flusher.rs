@@ -2,6 +2,7 @@
 //! thread and the shard threads. A second one runs the jobs of snapshot transfers.
 
 use std::{
+    collections::VecDeque,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -14,9 +15,15 @@ use chat_node::{
 use chat_proto::ids::ShardId;
 use chatd_core::peer::{Segments, ToNode};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use logstore::shard::Retired;
 
 use super::shared::Shared;
 use crate::{clock, watchdog};
+
+/// Large runs are unlinked at this many bytes per interval, so that flushes run in between and the disk's
+/// discards do not delay the WAL's syncs.
+const FREE_BYTES: u64 = 64 << 20;
+const FREE_INTERVAL_MS: u64 = 50;
 
 /// The state of the flush thread.
 pub(super) struct FlushThread {
@@ -27,6 +34,9 @@ pub(super) struct FlushThread {
     /// `None` on the thread for snapshot transfers.
     losses: Option<Losses>,
     outputs: Vec<FromFlusher>,
+    /// The large runs that are being unlinked, oldest first.
+    retired: VecDeque<Retired>,
+    next_free_ms: u64,
 }
 
 impl FlushThread {
@@ -43,13 +53,16 @@ impl FlushThread {
             flusher: Flusher::default(),
             losses,
             outputs: Vec::new(),
+            retired: VecDeque::new(),
+            next_free_ms: 0,
         }
     }
 
     /// Runs until all senders are dropped or a write fails.
     pub(super) fn run(mut self) {
         loop {
-            let asked = match self.flusher.deadline_ms() {
+            let free_ms = self.retired.front().map(|_| self.next_free_ms);
+            let asked = match self.flusher.deadline_ms().into_iter().chain(free_ms).min() {
                 None => watchdog::receive(&self.queue).map_err(|_| RecvTimeoutError::Disconnected),
                 Some(due_ms) => {
                     let wait_ms = due_ms.saturating_sub(clock::mono_ms());
@@ -79,7 +92,7 @@ impl FlushThread {
                 self.flusher.flush(now_ms, *job, &mut self.outputs);
                 watchdog::about(None);
             }
-            Some(ToFlusher::Free(retired)) => drop(retired),
+            Some(ToFlusher::Free(retired)) => self.retire(retired),
             Some(ToFlusher::Delete(remains)) => self.flusher.delete(remains, &mut self.outputs),
             Some(ToFlusher::Renewed(shard)) => self.renewed(shard),
             Some(ToFlusher::Copy(copying)) => Flusher::copy(copying, &mut self.outputs),
@@ -88,7 +101,34 @@ impl FlushThread {
             Some(ToFlusher::Repair(job)) => self.flusher.repair(*job, &mut self.outputs),
             Some(ToFlusher::Flush(_)) | None => {}
         }
-        carry(&mut self.outputs, &self.shared, &self.log)
+        let goes_on = carry(&mut self.outputs, &self.shared, &self.log);
+        self.free_due(now_ms);
+        goes_on
+    }
+
+    /// Frees memtables and small runs at once, and large runs too if a whole queue of them waits already.
+    fn retire(&mut self, mut retired: Retired) {
+        if retired.file_bytes() > FREE_BYTES && self.retired.len() < self.shared.bounds.flusher {
+            retired.free_some(0);
+            self.retired.push_back(retired);
+        }
+    }
+
+    /// Unlinks the next files, or all of them if the disk is full or the node stops.
+    fn free_due(&mut self, now_ms: u64) {
+        let flush_lacks_space = self.flusher.deadline_ms().is_some();
+        if flush_lacks_space
+            || self.shared.disk_full.load(Ordering::Acquire)
+            || self.shared.stopping.load(Ordering::Acquire)
+        {
+            self.retired.clear();
+        } else if now_ms >= self.next_free_ms
+            && let Some(oldest) = self.retired.front_mut()
+        {
+            self.next_free_ms =
+                now_ms + oldest.free_some(FREE_BYTES) * FREE_INTERVAL_MS / FREE_BYTES;
+            self.retired.pop_front_if(|it| it.file_bytes() == 0);
+        }
     }
 
     fn renewed(&mut self, shard: ShardId) {
