@@ -147,6 +147,7 @@ impl Layout {
     #[must_use]
     pub fn trimmed_epoch(&self) -> Option<u32> {
         let is_trimmed = self.flushed >= self.trimming.split_at
+            && !self.trimming.has_undivided_queues
             && !self
                 .planned
                 .iter()

@@ -23,6 +23,7 @@ pub(crate) enum Step {
     Purge(Merge),
     Expire(Expire),
     Flush,
+    DivideQueues,
 }
 
 impl Layout {
@@ -41,6 +42,9 @@ impl Layout {
         }
         if self.erasure.wants_flush() {
             return Some(Step::Flush);
+        }
+        if self.trimming.has_undivided_queues {
+            return Some(Step::DivideQueues);
         }
         if let Some(rewrite) = self.next_rewrite().filter(|it| !self.hold.delays(it)) {
             return Some(Step::Merge(rewrite));

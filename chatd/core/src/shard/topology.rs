@@ -90,7 +90,7 @@ pub(crate) fn change(
 }
 
 /// The stage of the split in the stored topology. It reads one row.
-pub(crate) fn split_stage(rows: &impl Values) -> Result<Stage, Unreadable> {
+pub(crate) fn split_stage(rows: &impl keys::Values) -> Result<Stage, Unreadable> {
     Ok(rows
         .load::<Topology>(&key(HEAD, 0))?
         .unwrap_or_default()

@@ -69,12 +69,14 @@ pub struct SplitStep {
 /// The cause and the remedy, if no split reaches the target.
 pub fn doublings_to(count: u16, target: u32) -> Result<u32, String> {
     let counts = (1..u16::BITS).map(|doublings| u32::from(count) << doublings);
-    let counts: Vec<_> = counts.filter(|it| *it <= MAX_SPLIT_SHARDS.into()).collect();
-    let cause = if target == count.into() || counts.contains(&target) {
+    let counts: Vec<_> = counts
+        .filter(|it| *it <= u32::from(MAX_SPLIT_SHARDS))
+        .collect();
+    let cause = if target == u32::from(count) || counts.contains(&target) {
         return Ok((target / u32::from(count)).ilog2());
-    } else if target < count.into() {
+    } else if target < u32::from(count) {
         format!("the cluster has {count} shards, and their number cannot be lowered to {target}")
-    } else if target > MAX_SPLIT_SHARDS.into() {
+    } else if target > u32::from(MAX_SPLIT_SHARDS) {
         format!("a split ends with at most {MAX_SPLIT_SHARDS} shards, not {target}")
     } else {
         format!("doubling {count} shards never gives {target}")

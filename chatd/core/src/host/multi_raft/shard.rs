@@ -15,7 +15,7 @@ use crate::{
     command::{self, settings::Settings},
     features::leader::Features,
     host::{
-        interface::{Effect, HostSettings, ShardStatus},
+        interface::{Effect, HostSettings},
         leader::{Leader, Leading},
         panic_context::ShardPosition,
         reads::cold_reads::{MAX_WAITING, Purpose, Warming},

@@ -2,7 +2,7 @@
 //! the limits have changed, and on a timer while an age limit is set.
 
 use crate::{
-    command::Command,
+    command::{Command, split::DivideQueues},
     compaction::{CACHED_MS, Layout, Retention, Step},
     host::{
         interface::Effect, leader::Leading, multi_raft::replica_state::ReplicaState, shared::Shared,
@@ -84,6 +84,8 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.leader.flush.want(&self.state.flushes);
                 return Ok(());
             }
+            // Repeating this step does no harm, so it has no number.
+            Some(Step::DivideQueues) => (0, Command::DivideQueues(DivideQueues {}), false),
             Some(Step::Expire(expire)) => (expire.number, Command::Expire(expire), true),
             Some(Step::Purge(merge)) => (merge.number, Command::Merge(merge), true),
             Some(Step::Merge(merge)) if hold.delays(&merge) => return Ok(()),
