@@ -279,7 +279,11 @@ mod tests {
             part: u16::MAX,
             level: u8::MAX,
         };
-        name.path(u32::MAX, Some(u64::MAX))
+        let holder = crate::replicas::ReplicaKey {
+            shard: name.shard,
+            replica: u32::MAX,
+        };
+        name.path(holder, Some(u64::MAX))
     }
 
     fn mapped(file: &fs::File, faults: &fs::File) -> Arc<dyn Map> {
