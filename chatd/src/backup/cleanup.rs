@@ -239,7 +239,7 @@ impl<'a> Cleanup<'a> {
         };
         let mut ids = self.repository.ids(&[cluster]).await?;
         ids.retain(|(_, id)| only.is_none_or(|it| it.id != *id));
-        for shards in self.shard_ranges(ids.len())? {
+        for shards in self.shard_ranges(cluster, only, ids.len()).await? {
             for (shard, lists) in shards.clone().zip(self.needed_lists(&ids, shards).await?) {
                 let mut unneeded = self.candidates(cluster, shard, only).await?;
                 for (list, _) in lists.values() {
@@ -256,7 +256,7 @@ impl<'a> Cleanup<'a> {
     /// Whether a cluster's folder has pieces that no manifest needs.
     async fn has_unneeded(&self, cluster: u64) -> Result<bool> {
         let ids = self.repository.ids(&[cluster]).await?;
-        for shards in self.shard_ranges(ids.len())? {
+        for shards in self.shard_ranges(cluster, None, ids.len()).await? {
             for (shard, lists) in shards.clone().zip(self.needed_lists(&ids, shards).await?) {
                 let mut unneeded = self.candidates(cluster, shard, None).await?;
                 for (list, _) in lists.values() {
@@ -272,8 +272,19 @@ impl<'a> Cleanup<'a> {
     }
 
     /// All shards, in ranges whose lists fit into memory for so many backups.
-    fn shard_ranges(&self, backups: usize) -> Result<Vec<Range<u16>>> {
-        let count = u16::try_from(self.caller.shards.map().len_with_system())?;
+    async fn shard_ranges(
+        &self,
+        cluster: u64,
+        only: Option<&Manifest>,
+        backups: usize,
+    ) -> Result<Vec<Range<u16>>> {
+        let own = jobs::map(self.caller).count();
+        let count = 1 + match only {
+            Some(manifest) => manifest.shard_count(),
+            None if cluster == self.jobs.cluster => own,
+            // An ancestor may have doubled its shards after the backup that this cluster comes from.
+            None => own.max(self.repository.highest_shard(cluster).await?),
+        };
         let step = u16::try_from((MAX_NAMES / backups.max(1)).max(1))?;
         let firsts = (0..count).step_by(step.into());
         Ok(firsts

@@ -116,7 +116,7 @@ impl Repository {
         if list.kind == Kind::Segments {
             return Ok(list
                 .layout
-                .segment_pieces(self.segments(list).await?.segments()));
+                .segment_pieces(list.shard, self.segments(list).await?.segments()));
         }
         let files = self.files(list).await?.into_iter();
         Ok(files

@@ -148,7 +148,10 @@ impl Download {
             .repository
             .segments(&list.context("the backup lacks it")?)
             .await?;
-        let pieces = self.manifest.layout.segment_pieces(list.segments());
+        let pieces = self
+            .manifest
+            .layout
+            .segment_pieces(replica.shard().0, list.segments());
         let mut receiving = replica.receive(list)?;
         for piece in &pieces {
             let content = self.repository.segment_piece(piece).await?;

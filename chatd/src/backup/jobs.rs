@@ -3,7 +3,7 @@
 use chat_proto::error::Refusal;
 use chatd_core::{
     command::backup::{BackupJob, BackupProgress, Backups, EndBackupJob, ShardProgress},
-    placement::map::SYSTEM,
+    placement::map::{SYSTEM, ShardMap},
     service::{Call, Query, Reply},
 };
 
@@ -25,6 +25,20 @@ async fn call(caller: &Caller, call: Call) -> Result<Backups, Refusal> {
 pub(crate) async fn read(caller: &Caller) -> Result<Backups, Refusal> {
     let with_progress = true;
     call(caller, Call::Read(Query::Backups { with_progress })).await
+}
+
+/// The map of the running job, for the leader of shard 0. No doubling happens during a job, but the node may not have
+/// stored and adopted the last one yet.
+pub(super) fn map(caller: &Caller) -> ShardMap {
+    let (committed, adopted) = (
+        caller.shards.committed_topology().borrow().map(),
+        caller.shards.map(),
+    );
+    if committed.epoch > adopted.epoch {
+        committed
+    } else {
+        ShardMap::clone(&adopted)
+    }
 }
 
 /// A cheap read of the jobs, which may be stale and has no progress.

@@ -133,15 +133,15 @@ impl Layout {
         shard_folder(self.cluster, "media", shard)
     }
 
-    /// The pieces of segments, in order.
-    pub(super) fn segment_pieces(&self, segments: &[SegmentMeta]) -> Vec<Piece> {
+    /// The pieces of a shard's segments, in order. They are in its own folder, even if an ancestor wrote them.
+    pub(super) fn segment_pieces(&self, shard: u16, segments: &[SegmentMeta]) -> Vec<Piece> {
         let pieces = segments.iter().flat_map(|meta| {
             let (name, digest) = (meta.name, u128::from_be_bytes(meta.digest));
             let text = format!(
                 "{:011x}-{}-{}-{digest:032x}",
                 name.position, name.part, name.level
             );
-            let prefix = self.prefix(&self.segment_folder(name.shard), &text, meta.file_bytes);
+            let prefix = self.prefix(&self.segment_folder(shard), &text, meta.file_bytes);
             self.split(&prefix, meta.id(), meta.file_bytes)
         });
         pieces.collect()

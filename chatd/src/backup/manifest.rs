@@ -47,6 +47,9 @@ pub(crate) struct Manifest {
     pub(crate) ancestors: Vec<u64>,
     /// By shard, the system shard first.
     pub(crate) shards: Vec<ShardEntry>,
+    /// How often the shards have doubled. That needs feature level 5, so a version without this field refuses the backup.
+    #[serde(default)]
+    pub(crate) doublings: u32,
     /// The media files, if a backup of format 1 has them. That needs feature level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) media: Option<ShardEntry>,
@@ -189,7 +192,8 @@ impl Manifest {
             );
         }
         let has_shards = (2..=usize::from(MAX_SHARD) + 1).contains(&manifest.shards.len());
-        ensure!(has_shards, "{CORRUPT}: it has no valid number of shards");
+        let has_map = has_shards && manifest.doublings <= manifest.shard_count().trailing_zeros();
+        ensure!(has_map, "{CORRUPT}: it has no valid number of shards");
         Ok(manifest)
     }
 }
@@ -217,7 +221,8 @@ mod tests {
             shard_media: [(1, shard.clone())].into(),
             checked_ms: 1,
             layout: Layout::format_1(7),
-            shards: vec![shard; 2],
+            shards: vec![shard; 3],
+            doublings: 1,
         }
     }
 

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use chat_objects::{ErrorKind, Location, Objects, StoreError};
+use chat_proto::ids::MAX_SHARD;
 use futures_util::{
     StreamExt as _, TryStreamExt as _, future,
     stream::{self, BoxStream},
@@ -229,6 +230,26 @@ impl Repository {
         let names = names.await?.into_iter();
         let ids = names.filter_map(|name| u64::from_str_radix(&name, 16).ok());
         Ok(ids.collect())
+    }
+
+    /// The highest shard that has objects in a cluster's folder, or 0 without any.
+    pub(super) async fn highest_shard(&self, cluster: u64) -> Result<u16> {
+        let mut highest = 0;
+        for name in ["segments", "media", "lists"] {
+            let listed = self
+                .objects
+                .store()
+                .list_with_delimiter(Some(&folder(cluster, name)))
+                .await;
+            let folders = listed
+                .map_err(|error| self.objects.explain(&error))?
+                .common_prefixes;
+            let shards = folders
+                .iter()
+                .filter_map(|it| it.filename()?.parse::<u16>().ok());
+            highest = shards.filter(|it| *it <= MAX_SHARD).fold(highest, u16::max);
+        }
+        Ok(highest)
     }
 
     /// The cluster and the ID of each backup of these clusters.

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, future::pending, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use chatd_core::{
     command::backup::{BackupJob, Backups, EndBackupJob, JobKind, ShardProgress},
     level::Feature,
@@ -386,6 +386,11 @@ impl Runner {
         };
         // No shard has a higher level than this node, which has received its progress.
         let level = self.caller.shards.peers().level().0;
+        let map = jobs::map(&self.caller);
+        ensure!(
+            shards.len() == map.len_with_system(),
+            "the shards have doubled during the backup: create it again"
+        );
         let manifest = Manifest {
             id: job.backup.clone(),
             label: job.label.clone(),
@@ -394,6 +399,7 @@ impl Runner {
             level,
             ancestors: jobs.ancestors.clone(),
             shards,
+            doublings: map.doublings(),
             media,
             shard_media,
             checked_ms: base.as_ref().map_or(job.started_ms, |it| it.checked_ms),
@@ -412,7 +418,6 @@ impl Runner {
 
     /// Waits until every shard is complete.
     async fn until_uploaded(&self, job: &BackupJob) -> Result<Vec<ShardProgress>> {
-        let count = self.caller.shards.map().len_with_system();
         let (mut last, mut advanced) = (Vec::new(), Instant::now());
         loop {
             let jobs = jobs::read(&self.caller).await?;
@@ -421,6 +426,7 @@ impl Runner {
             }
             let complete = jobs.shards.iter().filter(|it| !it.list.is_empty());
             let entries: Vec<_> = complete.cloned().collect();
+            let count = jobs::map(&self.caller).len_with_system();
             if entries.len() == count {
                 return Ok(entries);
             }

@@ -145,7 +145,7 @@ impl Upload<'_> {
         let list = snapshot.list();
         let (mut verified, mut reported) = (None, Instant::now());
         progress.done_bytes = 0;
-        for piece in self.plan.layout.segment_pieces(list.segments()) {
+        for piece in self.plan.layout.segment_pieces(shard.0, list.segments()) {
             if !present.has(self.repository, &piece).await? {
                 self.pace.lock().await.admit(piece.bytes).await;
                 let verifies = verified.replace(piece.at.segment) != Some(piece.at.segment);

@@ -5,7 +5,8 @@ use std::{collections::BTreeSet, io::Write};
 use anyhow::Result;
 use chat_node::startup::Config;
 use chat_objects::Objects;
-use chat_proto::media::Address;
+use chat_proto::{ids::UserId, media::Address};
+use chatd_core::placement::map::ShardMap;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::{Attributes, Error::NotFound, ObjectStoreExt as _, WriteMultipart};
 use rand::seq::SliceRandom as _;
@@ -40,6 +41,7 @@ impl Repository {
         // Every node does this before it serves. In different orders they share the work.
         lists.shuffle(&mut rand::rng());
         let mut rows = RestoredRows::new(node);
+        let map = ShardMap::new(of.shard_count(), of.doublings);
         for list in &lists {
             let mut files = match self.files(list).await {
                 Err(error) if error.is::<Unusable>() => {
@@ -52,10 +54,13 @@ impl Repository {
                 }
                 files => files?,
             };
+            // Until a shard is trimmed, its segments also have the rows of its sibling's files.
+            let is_own =
+                |user| list.layout.is_format_1 || map.shard_of(UserId(user).key()).0 == list.shard;
             files.retain(|it| {
                 it.address
                     .parse()
-                    .is_ok_and(|it: Address| !erased.contains(&it.user))
+                    .is_ok_and(|it: Address| is_own(it.user) && !erased.contains(&it.user))
             });
             files.shuffle(&mut rand::rng());
             let copies = stream::iter(files).map(|file| async move {

@@ -6,13 +6,12 @@
 use anyhow::{Context as _, Result, ensure};
 use chat_objects::Objects;
 use chat_proto::{
-    ids::{MAX_SHARD, UserId},
+    ids::{MAX_SHARD, ShardId, UserId},
     media::Address,
 };
 use chatd_core::{
     command::backup::ShardProgress,
     features::media::{command::MediaState, message::MediaQuery},
-    router,
     service::{Call, Query, Reply},
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -178,9 +177,8 @@ impl<'a> MediaUpload<'a> {
     async fn has_row(&self, file: &File) -> Result<bool> {
         let (caller, address) = (self.upload.caller, file.address.parse()?);
         let Address { user, id, .. } = address;
-        let shard = router::of_user(&caller.shards.map(), UserId(user));
         let read = Call::Read(Query::Media(MediaQuery::File { user, id }));
-        let Reply::Media(rows) = caller.call(shard, read).await? else {
+        let Reply::Media(rows) = caller.call_home(UserId(user).key(), read).await? else {
             return Err(unexpected().into());
         };
         Ok(rows
@@ -215,9 +213,12 @@ impl<'a> MediaUpload<'a> {
             if content.is_none() {
                 content = self.read(file, &piece).await?;
             }
-            if content.is_none() {
-                let copy = repository.any_copy(&plan.copies, self.shard, file, number);
-                content = copy.await?.map(Vec::from);
+            // A backup from before a doubling has the file in the folder of an ancestor.
+            for shard in self.upload.caller.map().lineage(ShardId(self.shard)) {
+                if content.is_none() {
+                    let copy = repository.any_copy(&plan.copies, shard.0, file, number);
+                    content = copy.await?.map(Vec::from);
+                }
             }
             let Some(content) = content else {
                 return Ok(None);
