@@ -28,6 +28,10 @@ const MEMTABLE_BYTES_PER_SHARD: u64 = 256 << 10;
 const MAX_MEMTABLE_BYTES_PER_SHARD: u64 = 4 * MIB;
 /// The memory of a slot in a shard's cache of the rows that most commands read.
 const SLOT_BYTES: u64 = 96;
+/// The most slots of one shard.
+const MAX_SLOTS: u64 = 4_096;
+/// Fewer shards than this hold the same users, so they share the memtables and the slots of this many.
+const MIN_SIZED_SHARDS: u64 = 64;
 /// The entries that a start loads may take this percentage of the limit.
 const RECOVERY_PERCENT: u64 = 60;
 
@@ -100,10 +104,11 @@ fn derive(
     let size = |value: u64| usize::try_from(value).unwrap_or(usize::MAX);
     let (log, edge) = (&settings.log, &settings.edge);
     let cache_bytes = size((target / 16).clamp(8 * MIB, 4_096 * MIB));
+    let (shards, sized) = (shards.max(1), shards.max(MIN_SIZED_SHARDS));
     // Larger memtables need fewer merges, but a start has to replay them.
     let wanted = (target / 64)
         .max((shards * MEMTABLE_BYTES_PER_SHARD).max(48 * MIB))
-        .min((shards * MAX_MEMTABLE_BYTES_PER_SHARD).clamp(16 * MIB, 1_024 * MIB));
+        .min((sized * MAX_MEMTABLE_BYTES_PER_SHARD).min(1_024 * MIB));
     let memtable_bytes = settings
         .shards
         .memory_bytes
@@ -114,8 +119,8 @@ fn derive(
         block_cache_bytes: log.cache_bytes.unwrap_or(cache_bytes),
         row_cache_bytes: log.row_cache_bytes.unwrap_or(cache_bytes),
         cache_slots: 1
-            << (target / 32 / shards.max(1) / SLOT_BYTES)
-                .clamp(64, 4_096)
+            << (target / 32 / shards / SLOT_BYTES)
+                .clamp(64, MAX_SLOTS * sized / shards)
                 .ilog2(),
         memtable_bytes,
         max_unflushed_bytes: (budget / 2).max(3 * memtable_bytes).min(limit / 2),
@@ -212,7 +217,16 @@ mod tests {
         assert_eq!(of(12_288 * MIB, 64), (768, 192, 131_072));
         assert_eq!(of(u64::MAX, 64), (4_096, 256, 10_000_000));
         let memtables = [1, 8, 171, 1_024].map(|shards| of(u64::MAX, shards).1);
-        assert_eq!(memtables, [16, 32, 684, 1_024]);
+        assert_eq!(memtables, [256, 256, 684, 1_024]);
+    }
+
+    #[test]
+    fn four_shards_get_the_memtables_and_the_slots_of_64() {
+        for budget in [192 * MIB, 768 * MIB, 12_288 * MIB] {
+            let [few, many] = [4, 64].map(|shards| of(budget, budget, shards));
+            assert_eq!(few.memtable_bytes, many.memtable_bytes);
+            assert_eq!(4 * few.cache_slots, 64 * many.cache_slots);
+        }
     }
 
     #[test]

@@ -451,7 +451,7 @@ settings! {{
         /// Budget for the unflushed data of all shards. Beyond it the largest are flushed. A larger
         /// budget gives fewer segments and a longer recovery. Unset: 1/64 of `edge.memory_bytes` or 256 KiB
         /// for each shard, whichever is more, from 48 MiB to 1 GiB. It is at most 1/8 of `edge.memory_bytes`,
-        /// and at most 4 MiB for each shard, or 16 MiB with fewer than four.
+        /// and at most 4 MiB for each shard, or 256 MiB with fewer than 64.
         memory_bytes: Option<u64> = "", "bytes", range(1_048_576, 1_099_511_627_776);
     }
 
@@ -619,8 +619,9 @@ settings! {{
         name: String = "chatd", "", words("a name");
         /// Replication factor. Each shard needs a quorum of its replicas.
         replicas: u16 = "3", "", range(1, 7);
-        /// Number of shards.
-        shards: u16 = "64", "", range(1, 4_095);
+        /// Number of shards of a new cluster or standalone node. Existing data keeps its number, which
+        /// `chatctl cluster split` doubles.
+        shards: u16 = "4", "", range(1, 4_095);
         /// Members of a group.
         group_members: u32 = "1024", "", range(2, 100_000);
         /// Maximum devices of a user. One more evicts the least recently seen.

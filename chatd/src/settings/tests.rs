@@ -42,7 +42,7 @@ fn every_default_is_a_value_of_its_setting() {
     assert_eq!(settings.admin.listen, "127.0.0.1:7444".parse().unwrap());
     assert_eq!(
         (settings.cluster.shards, settings.edge.max_connections),
-        (64, None)
+        (4, None)
     );
     assert_eq!(settings.tls.certificate, None);
 }

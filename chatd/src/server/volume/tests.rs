@@ -87,3 +87,20 @@ fn the_budget_grows_with_the_shards_on_a_large_volume() {
     );
     assert_eq!([10, 128].map(|it| budget_mib(1_024, it)), [1_024, 2_048]);
 }
+
+#[test]
+fn the_log_of_a_default_node_has_room_for_doublings_and_keeps_its_files_after_them() {
+    let settings = settings(&[]);
+    for (mib, shards) in [
+        (224, 64),
+        (974, 128),
+        (1_950, 256),
+        (3_900, 512),
+        (7_900, 1_024),
+    ] {
+        let [first, later] = [settings.cluster.shards, shards]
+            .map(|it| derive(&settings, Some(mib * MIB), it).unwrap());
+        assert_eq!(fits(&settings, &first, shards), Ok(()));
+        assert_eq!(first.file_bytes, later.file_bytes);
+    }
+}
