@@ -19,5 +19,6 @@ mod placement;
 pub(crate) mod port;
 mod readiness;
 pub(crate) mod routes;
+mod split;
 pub(crate) mod state;
 pub(crate) mod tokens;

@@ -15,6 +15,7 @@ mod push_failures;
 mod ranking;
 pub(crate) mod replication;
 pub(crate) mod scrub;
+mod split;
 mod storage;
 pub(crate) mod voice;
 
@@ -98,6 +99,7 @@ metrics! {
         pub(crate) backups: backups::BackupMetrics;
         /// Of replicas that move between nodes.
         pub(crate) moves: moves::MoveMetrics;
+        pub(crate) split: split::SplitMetrics;
         pub connections: Family<Transport, Gauge> => "connections", "Open client connections";
         pub connections_opened: Family<Transport, Counter> => "connections_opened",
             "Accepted client connections";

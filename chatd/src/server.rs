@@ -70,7 +70,7 @@ use crate::{
     media::Media,
     metrics::Metrics,
     overload,
-    peer::{Membership, NodeParts},
+    peer::{ClusterConfig, Membership, NodeParts},
     private_dir::PrivateDir,
     settings::Settings,
     shards::{Join, Shards},
@@ -176,7 +176,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         Watchdog::new(move |ended| crash_reporter.end(ended))
     };
     let workers = tokio::runtime::Handle::current().metrics().num_workers();
-    let (connections, tcp) = connections(settings, workers)?;
+    let (connections, tcp) = connections(settings, &data, workers)?;
     let certificate = certificate(settings, data.folder())?;
     let bind = || bind(settings, workers, certificate.is_some());
     let bound = bind()?;
@@ -432,16 +432,17 @@ fn count_task_panics(metrics: &Arc<Metrics>) {
 
 /// The number of connections, and of those over TCP. The latter get the file descriptors that the node does
 /// not need itself.
-fn connections(settings: &Settings, workers: usize) -> Result<(usize, usize)> {
+fn connections(settings: &Settings, data: &Data, workers: usize) -> Result<(usize, usize)> {
+    let shards = cluster::shard_count(settings, ClusterConfig::read(data.folder())?.as_ref())?;
     let limit = file_descriptors::raise_limit();
-    let wanted = memory::sizes(settings, settings.cluster.shards).connections;
+    let wanted = memory::sizes(settings, shards).connections;
     if let Some(reserved) = settings.edge.reserved.filter(|it| *it >= wanted) {
         tracing::warn!(
             "edge.reserved is {reserved}, but memory allows only {wanted} connections, so clients can \
              authenticate only one at a time: lower edge.reserved or set edge.max_connections"
         );
     }
-    let log = volume::log_options(settings, settings.cluster.shards)?;
+    let log = volume::log_options(settings, shards)?;
     let needs = Needs {
         // The WAL's budget and pool, plus the files for control records, one being created, and the
         // manifest.
@@ -528,6 +529,7 @@ fn shared(
         mailbox_bytes: settings.edge.outbound_session_bytes,
         apps: Arc::new(AppRateLimiter::new(settings.limits.app_sends_per_second)),
         retries: shards.peers().has_others(),
+        is_doubling: Arc::clone(&shards.is_doubling),
         hooks: Arc::clone(&hooks.apps),
         ..SessionSettings::new(settings.protocol_limits(), rand::random())
     };

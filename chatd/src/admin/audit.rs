@@ -29,8 +29,8 @@ pub(crate) async fn walk(shards: Shards, metrics: Arc<Metrics>, events_per_secon
         counted: BTreeSet::new(),
         full: false,
     };
-    let order: Vec<ShardId> = shards.walk_order().collect();
     loop {
+        let order: Vec<ShardId> = shards.walk_order().collect();
         let began = Instant::now();
         for shard in &order {
             let mut next = Some(WalkRequest {

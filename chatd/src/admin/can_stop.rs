@@ -16,6 +16,16 @@ pub(super) fn reasons(
     peer_statuses: &PeerStatuses,
     name: impl Fn(&str) -> String,
 ) -> Vec<String> {
+    let newest = peer_statuses
+        .values()
+        .flatten()
+        .filter_map(|it| it.replicas.keys().next_back())
+        .max();
+    if newest > groups.last().map(|it| &it.shard) {
+        return vec![
+            "the shards have doubled, and this node has not started the new ones yet".to_owned(),
+        ];
+    }
     let mut shards_by_cause = BTreeMap::<String, Vec<u16>>::new();
     for group in groups {
         if group.replicas.iter().any(|replica| replica.node == own) {

@@ -66,6 +66,7 @@ pub(super) async fn diagnose(
         }
     }
     findings.extend(quorum::concentrated(&topology, statuses));
+    findings.extend(super::split::finding(&topology));
     findings
 }
 

@@ -17,6 +17,7 @@ mod probes;
 mod ranking;
 mod retention;
 mod settings;
+mod split;
 
 use std::sync::Arc;
 
@@ -79,6 +80,7 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
             placement::cancel_decommission
         ))
         .routes(routes!(placement::remove))
+        .routes(routes!(split::split_status, split::split))
         .routes(routes!(placement::moves, placement::cancel_moves))
         .routes(routes!(backups::list_backups, backups::create_backup))
         .routes(routes!(backups::backup_status))

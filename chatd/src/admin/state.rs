@@ -169,7 +169,8 @@ impl Admin {
         let fresh = tokio::task::spawn_blocking(move || shards.status())
             .await
             .expect("asking for the status does not panic");
-        let fresh = Arc::new(fresh);
+        let first_child = self.membership().and_then(|it| it.first_new_child());
+        let fresh = Arc::new(fresh.with_new_children(first_child));
         *status = Some((Instant::now(), Arc::clone(&fresh)));
         Some(fresh)
     }

@@ -12,6 +12,7 @@ use chatd_core::{
     host::HostSettings,
     level::{Feature, Level},
     placement::map::{SYSTEM, ShardMap},
+    topology::split::MAX_SPLIT_SHARDS,
 };
 use logstore::{
     loss,
@@ -31,7 +32,7 @@ use crate::{
     },
     private_dir::PrivateDir,
     settings::Settings,
-    shards::{self, Join, Shards},
+    shards::{self, Join, Shards, SplitLimits},
     watchdog::{Role, Watchdog},
 };
 
@@ -239,6 +240,8 @@ pub(super) async fn start(
     let (Some(entered), Some(record)) = (entered, record) else {
         return Ok((shards, join, None));
     };
+    let limits = split_limits(settings, shards.map().count())?;
+    entered.membership.split_limits.get_or_init(|| limits);
     // The marker must be durable before any peer can receive a vote.
     cluster_config::note_votes(data.folder())?;
     let watchdog = parts.watchdog;
@@ -302,6 +305,34 @@ async fn start_shards(
     Ok((shards, join))
 }
 
+/// The number of shards in the data directory. The setting counts only at the first start.
+pub(super) fn shard_count(settings: &Settings, record: Option<&ClusterConfig>) -> Result<u16> {
+    if let Some(record) = record {
+        return Ok(record.topology().map().count());
+    }
+    let stored = logstore::engine::highest_shard(&Disk::new(settings.data.as_path())?);
+    Ok(stored.unwrap_or(settings.cluster.shards))
+}
+
+/// The limits of a node that starts with so many shards. Its WAL keeps its sizes until the next start.
+fn split_limits(settings: &Settings, shards: u16) -> Result<SplitLimits> {
+    let log = volume::log_options(settings, shards)?;
+    let counts = std::iter::successors(Some(2 * shards), |it| Some(2 * it));
+    let refusals = counts
+        .take_while(|it| *it <= MAX_SPLIT_SHARDS)
+        .filter_map(|count| {
+            let memory = super::memory::check(settings, count, None);
+            let error = memory
+                .and_then(|()| Ok(volume::fits(settings, &log, count)?))
+                .err()?;
+            Some((u32::from(count), error.to_string()))
+        });
+    Ok(SplitLimits {
+        reserve_bytes: log.resume_free_bytes,
+        refusals: refusals.collect(),
+    })
+}
+
 /// The configuration of the storage engine and the shards. Without a record, the node is standalone.
 pub(super) fn node_config(
     settings: &Settings,
@@ -316,10 +347,7 @@ pub(super) fn node_config(
         Compression::None
     };
     let storage = Disk::new(data.path())?.reporting_shortages(file_descriptors::report);
-    // The setting counts only at the first start.
-    let stored = record.map(|record| record.shards);
-    let stored = stored.or_else(|| logstore::engine::highest_shard(&storage));
-    let shards = stored.unwrap_or(settings.cluster.shards);
+    let shards = shard_count(settings, record)?;
     super::memory::check(settings, shards, None)?;
     let (engine, sizes) = (
         volume::log_options(settings, shards)?,
@@ -352,6 +380,7 @@ pub(super) fn node_config(
             threads => threads,
         },
         shards,
+        doublings: record.map_or(0, |record| record.topology().doublings),
         host: HostSettings {
             bootstrap: record.map(|record| Arc::new(record.bootstrap())),
             level: data.level.load()?,

@@ -147,7 +147,11 @@ const fn power_of_two_below(bytes: u64) -> u64 {
     1 << bytes.ilog2()
 }
 
-fn fits(settings: &Settings, options: &Options, shards: u16) -> Result<(), wal_space::LogTooSmall> {
+pub(super) fn fits(
+    settings: &Settings,
+    options: &Options,
+    shards: u16,
+) -> Result<(), wal_space::LogTooSmall> {
     // The system shard comes on top of `cluster.shards`.
     let shards = usize::from(shards) + 1;
     wal_space::check(

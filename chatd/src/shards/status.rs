@@ -80,23 +80,11 @@ impl NodeStatus {
             shards.extend(statuses.map(|status| report(thread, status)));
         }
         shards.sort_by_key(|report| report.shard);
-        let own = hexadecimal(node);
-        let ready = silent_threads == 0
-            && failed.is_none()
-            && down.is_empty()
-            && !disk_hangs
-            && !owes_generation
-            && shards.iter().filter(|it| !it.learner).all(|report| {
-                is_available(report, &own)
-                    && report.caught_up
-                    && report.stopped.is_none()
-                    && has_wal_space(report)
-            });
         Self {
-            node: own,
+            node: hexadecimal(node),
             epoch: map.epoch,
             generation,
-            ready,
+            ready: false,
             disk_full,
             failed,
             shards,
@@ -106,16 +94,39 @@ impl NodeStatus {
             disk_hangs,
             owes_generation,
         }
+        .with_readiness()
+    }
+
+    fn with_readiness(mut self) -> Self {
+        self.ready = self.silent_threads == 0
+            && self.failed.is_none()
+            && self.down.is_empty()
+            && self.corrupt.is_empty()
+            && !self.disk_hangs
+            && !self.owes_generation
+            && self.voters().all(|report| {
+                is_available(report, &self.node)
+                    && report.caught_up
+                    && report.stopped.is_none()
+                    && has_wal_space(report)
+            });
+        self
+    }
+
+    /// Counts the shards from `first_child` on as learners until they first have a leader. All nodes start the
+    /// children of a doubling at once, and would otherwise all leave their load balancer.
+    pub(crate) fn with_new_children(mut self, first_child: Option<u16>) -> Self {
+        for report in &mut self.shards {
+            let is_child = first_child.is_some_and(|first| report.shard >= first);
+            report.learner |=
+                is_child && report.leaderless_ms.is_none() && report.stopped.is_none();
+        }
+        self.with_readiness()
     }
 
     /// A node with a corrupt segment is not ready, so that a rolling restart waits for the repair.
     pub(super) fn with_corrupt(self, corrupt: Vec<String>) -> Self {
-        let ready = self.ready && corrupt.is_empty();
-        Self {
-            ready,
-            corrupt,
-            ..self
-        }
+        Self { corrupt, ..self }.with_readiness()
     }
 
     /// Whether the node is useful to clients, which needs a leader for most of its shards.
@@ -349,6 +360,18 @@ mod tests {
             None,
             Conditions::default(),
         )
+    }
+
+    #[test]
+    fn a_new_child_keeps_a_node_ready_only_before_its_first_leader() {
+        for (shard, leaderless_ms, ready) in
+            [(2, None, true), (1, None, false), (2, Some(1_000), false)]
+        {
+            let mut status = without_leader(leaderless_ms);
+            status.shards[0].shard = shard;
+            let status = status.with_new_children(Some(2));
+            assert_eq!([status.ready, status.problems().is_empty()], [ready; 2]);
+        }
     }
 
     #[test]

@@ -54,6 +54,19 @@ pub(crate) struct Summary {
     /// Both addresses, if it advertises another one than the topology has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_change: Option<String>,
+    /// A member reports it from feature level 5 on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub split_limits: Option<SplitLimits>,
+}
+
+/// What a node's settings, volume and memory allow a split.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct SplitLimits {
+    /// The disk space that merges leave free.
+    pub reserve_bytes: u64,
+    /// The cause and the remedy, for each number of shards that doubling reaches and the node cannot run.
+    pub refusals: BTreeMap<u32, String>,
 }
 
 /// The replication fields of [`chat_admin::ShardReport`].
@@ -107,6 +120,7 @@ impl Summary {
             down: status.down.first().cloned().or(stopped),
             host: None,
             address_change: None,
+            split_limits: None,
             version: env!("CARGO_PKG_VERSION").into(),
             level: 0,
             supported_level: Level::SUPPORTED.0,

@@ -93,6 +93,7 @@ fn config(storage: Arc<dyn Storage>, flush_bytes: u64) -> Config {
             maps: logstore::segment::MapLimits::default(),
             workers: 2,
             shards: 4,
+            doublings: 0,
             host: HostSettings {
                 flush_bytes,
                 ..HostSettings::new(node, 3, map)

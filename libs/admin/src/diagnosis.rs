@@ -73,8 +73,14 @@ pub enum Cause {
     QuorumOnOneHost,
     /// A push service or the `push.needed` webhook refuses notifications, or cannot be reached.
     PushFails,
+    /// A split waits for something.
+    SplitWaits = 15,
+    /// A split has ended before its target.
+    SplitGaveUp = 16,
+    /// The cluster has more nodes than shards.
+    TooFewShards = 17,
     /// The node reported a value that this version does not know.
     #[default]
     #[serde(other)]
-    Unknown,
+    Unknown = 14,
 }

@@ -29,6 +29,7 @@ const DISPATCH_TABLES: &[&str] = &[
     "peer/service_schema",
     "request",
     "request/reads",
+    "request/reroute",
     "service",
     "session/parts",
 ];

@@ -27,6 +27,7 @@ fn config(disk: &SimulatedDisk) -> Config {
         maps: MapLimits::default(),
         workers: 1,
         shards: SHARDS,
+        doublings: 0,
         host: HostSettings {
             limits: chat_proto::limits::Limits {
                 frame_bytes: 66_000,

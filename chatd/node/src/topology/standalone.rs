@@ -40,5 +40,8 @@ pub fn topology(node: &Node, own: RegisteredNode) -> Result<Topology, String> {
     }
     placements.sort_by_key(|(shard, _)| *shard);
     let placements = placements.into_iter().map(|(_, placement)| placement);
-    Ok(Topology::initial(vec![own], placements.collect()))
+    Ok(Topology {
+        doublings: node.map.doublings(),
+        ..Topology::initial(vec![own], placements.collect())
+    })
 }

@@ -80,6 +80,7 @@ fn config(disk: &SimulatedDisk, level: Level) -> Config {
         maps: MapLimits::default(),
         workers: 1,
         shards: SHARDS,
+        doublings: 0,
         host: HostSettings {
             flush_bytes: 1 << 30,
             memory_bytes: 1 << 30,

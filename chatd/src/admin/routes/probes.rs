@@ -108,6 +108,12 @@ pub(super) async fn metrics(State(admin): State<Arc<Admin>>) -> impl IntoRespons
     parts.gauges.measure(metrics, peer);
     if let Ok(shards) = admin.shards() {
         crate::admin::gauges::measure_memory(shards, &parts.sessions, metrics);
+        metrics.split.shards.set(shards.map().count().into());
+    }
+    if let Ok(topology) = admin.topology() {
+        metrics
+            .split
+            .show(&crate::admin::split::view(&topology.current()));
     }
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, kind)], metrics.encode())

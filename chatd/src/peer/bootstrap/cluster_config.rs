@@ -7,6 +7,7 @@
 
 use std::{
     collections::BTreeSet,
+    num::NonZeroU32,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -55,8 +56,11 @@ pub struct ClusterConfig {
     /// The display name of the cluster.
     #[serde(default)]
     pub name: String,
-    /// How many shards there are, the system shard not counted.
+    /// The number of shards at bootstrap, without the system shard. [`Self::topology`] has the current one.
     pub shards: u16,
+    /// How often those had doubled, in the cluster whose backup they come from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub doublings: Option<NonZeroU32>,
     /// The members at bootstrap. [`Self::members`] has the current ones.
     pub nodes: Vec<Member>,
     /// For each shard, starting with the system shard, the indexes in `nodes` of its replicas. The
@@ -141,6 +145,15 @@ pub(in crate::peer) fn level(folder: &PrivateDir) -> Result<Level, ClusterConfig
     Ok(ClusterConfig::read_file(folder)?.map_or(Level::INITIAL, |it| it.level()))
 }
 
+/// The feature level that a cluster with this stored topology has at least.
+pub(in crate::peer) fn level_of(topology: &Topology) -> Level {
+    if topology.split.is_some() || topology.doublings > 0 {
+        Feature::Doubling.since()
+    } else {
+        Feature::Membership.since()
+    }
+}
+
 /// Durably raises a data directory to a feature level.
 pub(in crate::peer) fn finalize(
     folder: &PrivateDir,
@@ -203,13 +216,14 @@ impl ClusterConfig {
             nodes,
             placement,
             restores: None,
+            doublings: None,
             topology: None,
         }
     }
 
     /// The same cluster with another topology. Only a finalized cluster has one.
     pub(crate) fn with_topology(&self, topology: Arc<Topology>) -> Self {
-        let level = self.level().max(Feature::Membership.since());
+        let level = self.level().max(level_of(&topology));
         Self {
             topology: Some(Encoded(topology)),
             ..self.clone().at_level(level)
@@ -223,7 +237,14 @@ impl ClusterConfig {
             return Arc::clone(topology);
         }
         let Bootstrap { registry, plan, .. } = self.bootstrap();
-        Arc::new(Topology::initial(registry.unwrap_or_default().nodes, plan))
+        Arc::new(Topology {
+            doublings: self.initial_doublings(),
+            ..Topology::initial(registry.unwrap_or_default().nodes, plan)
+        })
+    }
+
+    fn initial_doublings(&self) -> u32 {
+        self.doublings.map_or(0, NonZeroU32::get)
     }
 
     /// Whether the node was removed or replaced.
@@ -313,7 +334,12 @@ impl ClusterConfig {
         if !placed.is_empty() && (placed.len() != shards || !placed.iter().all(is_placed)) {
             return Err("a shard has no valid placement".into());
         }
-        if (record.topology.as_ref()).is_some_and(|topology| topology.0.shards.len() != shards) {
+        let fits = |Encoded(topology): &Encoded<Topology>| {
+            let since = topology.doublings.checked_sub(record.initial_doublings());
+            let count = since.and_then(|it| usize::from(record.shards).checked_shl(it));
+            count.is_some_and(|it| it + 1 == topology.shards.len())
+        };
+        if !record.topology.as_ref().is_none_or(fits) {
             return Err("its topology has another number of shards".into());
         }
         Ok(record)
@@ -512,6 +538,24 @@ mod tests {
         assert_eq!(read.member(NodeId(1)), initial.member(NodeId(1)));
         assert_eq!(read.member(NodeId(2)), None);
         assert_eq!(read.member(NodeId(3)).unwrap().certificate, None);
+    }
+
+    #[test]
+    fn a_cached_topology_has_more_shards_only_by_doublings() {
+        let initial = ClusterConfig::parse(VERSION_1.as_bytes()).unwrap();
+        let read = |doublings| {
+            let mut topology = Topology {
+                doublings,
+                ..Topology::clone(&initial.topology())
+            };
+            topology.shards.extend_from_within(1..);
+            ClusterConfig::parse(
+                &serde_json::to_vec(&initial.with_topology(Arc::new(topology))).unwrap(),
+            )
+        };
+        assert!(read(0).is_err() && read(2).is_err());
+        let doubled = read(1).unwrap();
+        assert!(doubled.is_same_cluster(&initial) && doubled.level().has(Feature::Doubling));
     }
 
     #[test]

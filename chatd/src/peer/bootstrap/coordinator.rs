@@ -266,6 +266,7 @@ impl Membership {
         let placement = plan(&zones, usize::from(shards) + 1, copies.into());
         let nodes = chosen.iter().map(NodeInfo::member).collect();
         let mut record = ClusterConfig::new(name, shards, nodes, placement);
+        record.doublings = backup.as_ref().and_then(|it| it.doublings.try_into().ok());
         record.restores = backup.map(|manifest| manifest.id);
         // A cluster that includes a node of an older release is finalized after its upgrade.
         let levels = chosen.iter().map(|it| Level(it.supported_level));

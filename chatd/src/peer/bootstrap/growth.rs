@@ -53,6 +53,7 @@ impl Membership {
         let topology = read.await??;
         let (name, shards) = (self.own.wishes.name.clone(), topology.shards.len() - 1);
         let mut record = ClusterConfig::new(name, shards.try_into()?, vec![member], Vec::new());
+        record.doublings = topology.doublings.try_into().ok();
         record.cluster = u64::from_str_radix(cluster, 16)?;
         // The data directory keeps its own level.
         let record = record.at_level(Level::INITIAL);

@@ -9,9 +9,10 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, OnceLock, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
+    time::{Duration, Instant},
 };
 
 use axum::response::{IntoResponse, Response};
@@ -32,7 +33,11 @@ use crate::{
         http_client::{QUERY_TIMEOUT, call_peer},
     },
     private_dir::PrivateDir,
+    shards::SplitLimits,
 };
+
+/// How long the children of a doubling may lack their first leader before the node is not ready.
+const CHILD_START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a request about the cluster is refused, as an HTTP status and a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +65,10 @@ pub struct Membership {
     /// The backup from which a bootstrap starts the cluster.
     pub(super) source: Option<Source>,
     is_fenced: AtomicBool,
+    /// It is set before the node has links.
+    pub(crate) split_limits: OnceLock<SplitLimits>,
+    /// When this process last adopted a doubled map, and the first shard that this added.
+    doubled: Mutex<Option<(Instant, u16)>>,
 }
 
 impl IntoResponse for Refused {
@@ -101,6 +110,8 @@ impl Membership {
             reservations: Reservations::default(),
             source: None,
             is_fenced: AtomicBool::new(false),
+            split_limits: OnceLock::new(),
+            doubled: Mutex::default(),
         }
     }
 
@@ -217,7 +228,18 @@ impl Membership {
     /// Makes a persisted topology the current one.
     pub(in crate::peer) fn adopt(&self, topology: Arc<Topology>) {
         let record = self.record().expect("only a member has a topology");
+        let old = self.topology();
+        if topology.doublings > old.doublings {
+            *self.doubled.lock().unwrap_or_else(PoisonError::into_inner) =
+                Some((Instant::now(), old.map().count() + 1));
+        }
         self.publish(record.with_topology(topology));
+    }
+
+    /// The first of the shards that a doubling has added moments ago.
+    pub(crate) fn first_new_child(&self) -> Option<u16> {
+        let (at, first) = (*self.doubled.lock().unwrap_or_else(PoisonError::into_inner))?;
+        (at.elapsed() < CHILD_START_TIMEOUT).then_some(first)
     }
 
     /// Whoever sees a topology also finds its members in the record.
@@ -309,7 +331,7 @@ impl Membership {
         method: Method,
         path: &str,
         body: Vec<u8>,
-        within: std::time::Duration,
+        within: Duration,
     ) -> Result<bytes::Bytes, Refused> {
         let silent = |error: io::Error| {
             let text = format!("the node at {place} does not answer: {error}");

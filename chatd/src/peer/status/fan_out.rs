@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use chat_proto::ids::NodeId;
+use chatd_core::level::Feature;
 use futures_util::future::join_all;
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
@@ -51,12 +52,13 @@ pub(in crate::peer) async fn summary(
     shards: &Shards,
 ) -> Result<Summary, String> {
     let own = shards.clone();
-    let asked = tokio::task::spawn_blocking(move || own.summary(&own.status()));
-    let summary = asked.await.map_err(|error| error.to_string())?;
+    let asked = tokio::task::spawn_blocking(move || own.status());
+    let status = asked.await.map_err(|error| error.to_string())?;
+    let summary = shards.summary(&status.with_new_children(membership.first_new_child()));
     Ok(with_links(summary, membership, shards))
 }
 
-/// Adds this node's host and address change, and the current and former members to which it has no link, to
+/// Adds this node's host, address change and limits, and the current and former members to which it has no link, to
 /// its summary.
 pub(crate) fn with_links(
     mut summary: Summary,
@@ -65,6 +67,9 @@ pub(crate) fn with_links(
 ) -> Summary {
     summary.host = membership.node_info().host;
     summary.address_change = membership.address_change();
+    if shards.peers().level().has(Feature::Doubling) {
+        summary.split_limits = membership.split_limits.get().cloned();
+    }
     let linked = shards.peers().linked();
     let members = membership.members().into_iter();
     for (_, member) in members.filter(|(node, _)| !linked.contains(node)) {

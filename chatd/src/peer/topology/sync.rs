@@ -21,7 +21,8 @@ use super::fetch;
 use crate::{
     clock,
     peer::{
-        bootstrap::membership::Membership, finalization::DirectoryLevel,
+        bootstrap::{cluster_config::level_of, membership::Membership},
+        finalization::DirectoryLevel,
         status::failure_detector::HEARTBEAT_INTERVAL,
     },
     shards::Shards,
@@ -219,7 +220,7 @@ impl TopologySync {
 
     async fn persist(&self, topology: Arc<Topology>) -> Result<()> {
         // A node that was down during the finalization learns of it from the topology.
-        self.level.raise(Feature::Membership.since()).await?;
+        self.level.raise(level_of(&topology)).await?;
         let membership = Arc::clone(&self.membership);
         Ok(spawn_blocking(move || membership.persist(topology)).await??)
     }
@@ -232,6 +233,11 @@ impl TopologySync {
                 members,
                 "the members or the desired placement changed"
             );
+        }
+        if topology.split_stage() != self.membership.topology().split_stage() {
+            let (split, shards) = (topology.split_progress(), topology.map().count());
+            let (stage, reason) = (split.stage(), split.reason);
+            tracing::info!(shards, ?stage, reason, "the split has reached a stage");
         }
         self.shards.peers().follow(&topology);
         self.membership.adopt(Arc::clone(&topology));

@@ -78,6 +78,7 @@ fn config_of(disk: &SimulatedDisk, engine: engine::Options, flush_bytes: u64) ->
         maps: logstore::segment::MapLimits::default(),
         workers: 2,
         shards: SHARDS,
+        doublings: 0,
         host: HostSettings {
             flush_bytes,
             limits: Limits {

@@ -1,0 +1,105 @@
+//! `/v1/cluster/split`: starts, cancels and reports a split. The leader of shard 0 carries it out.
+
+use std::sync::Arc;
+
+use axum::{Json, body::Bytes, extract::State, http::StatusCode};
+use chat_admin::{ErrorCode, SplitChange, SplitRequest, SplitStatus};
+use chatd_core::{
+    level::Feature,
+    topology::{change::TopologyChange, split::doublings_to},
+};
+
+use super::body::{invalid, parse};
+use crate::{
+    admin::{
+        error::ApiError,
+        split::{check, view},
+        state::Admin,
+    },
+    peer::TopologyHandle,
+};
+
+/// Release builds refuse both routes until the simulator's seeds pass.
+const IS_SPLIT_AVAILABLE: bool = cfg!(debug_assertions);
+
+/// Returns the number of shards and the progress of a split, as this node has cached them.
+#[utoipa::path(get, path = "/v1/cluster/split", responses(
+    (status = OK, description = "The running or the last split.", body = SplitStatus),
+    (status = CONFLICT, description = "The node is standalone.", body = String),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting or is not a member.", body = String),
+))]
+pub(super) async fn split_status(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<SplitStatus>, ApiError> {
+    Ok(Json(view(&topology(&admin)?.current())))
+}
+
+/// Starts to double the shards until they reach a number, or cancels the remaining doublings.
+///
+/// The request is idempotent. The number of shards can never be lowered again.
+#[utoipa::path(post, path = "/v1/cluster/split", request_body = SplitRequest, responses(
+    (status = OK, description = "The doublings, and the disk space that they need.", body = SplitChange),
+    (status = BAD_REQUEST, description = "No split reaches this number.", body = String),
+    (status = CONFLICT, description = "The node is standalone, the cluster is not finalized or not healthy, or a member's memory or WAL is too small.", body = String),
+    (status = BAD_GATEWAY, description = "A member does not answer.", body = String),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
+    (status = INSUFFICIENT_STORAGE, description = "A member lacks disk space.", body = String),
+))]
+pub(super) async fn split(
+    State(admin): State<Arc<Admin>>,
+    body: Bytes,
+) -> Result<Json<SplitChange>, ApiError> {
+    let handle = topology(&admin)?;
+    let SplitRequest {
+        shards, dry_run, ..
+    } = parse(&body, r#"{"shards": 16, "dry_run": true}"#)?;
+    if !admin.parts.level.get().has(Feature::Doubling) {
+        let text = "a split needs a finalized cluster: upgrade all nodes, then run `chatctl cluster finalize`";
+        return Err(ApiError::new(
+            StatusCode::CONFLICT,
+            ErrorCode::Conflict,
+            text,
+        ));
+    }
+    // An empty change returns the committed topology, which the cache may not have yet.
+    let before = handle.change(TopologyChange::default()).await?;
+    let mut answer = SplitChange::default();
+    answer.doublings = doublings_to(before.map().count(), shards).map_err(invalid)?;
+    let status = view(&before);
+    let accepted = if status.is_running() {
+        status.target
+    } else {
+        status.shards
+    };
+    if shards > accepted {
+        answer.nodes = check(&before, &admin.all_statuses().await?, shards)?;
+    }
+    let change = TopologyChange {
+        split_to: Some(shards),
+        ..TopologyChange::default()
+    };
+    let after = if dry_run {
+        Arc::new(before.apply(&change)?)
+    } else {
+        handle.change(change).await?
+    };
+    (answer.applied, answer.status) = (!dry_run, view(&after));
+    Ok(Json(answer))
+}
+
+fn topology(admin: &Admin) -> Result<TopologyHandle, ApiError> {
+    if !IS_SPLIT_AVAILABLE {
+        let text = "this build of chatd cannot split shards: use a later version";
+        return Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            ErrorCode::NotFound,
+            text,
+        ));
+    }
+    admin.shards()?;
+    admin.topology().map_err(|_| {
+        let text = "a standalone node cannot split its shards: restart it with peer certificates and its own \
+                    peer address in cluster.join, which makes it a cluster of one member";
+        ApiError::new(StatusCode::CONFLICT, ErrorCode::Standalone, text)
+    })
+}
