@@ -8,6 +8,7 @@ mod moves;
 mod overview;
 mod retention;
 mod settings;
+mod split;
 
 use chat_admin::BootstrapRequest;
 use clap::Subcommand;
@@ -43,6 +44,9 @@ pub(crate) enum Options {
     Decommission(members::DecommissionOptions),
     /// Balance replicas, leaders and bytes over the nodes with few moves.
     Rebalance(members::RebalanceOptions),
+    /// Double the number of shards, or follow or cancel a running split. Exits with 1 if the split gives
+    /// up, and with 6 if it is held up for --timeout.
+    Split(split::Options),
     /// List, follow or cancel the moves of replicas.
     Moves(moves::Options),
     /// Show the settings of the whole cluster, or change them.
@@ -77,6 +81,7 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         Options::Replace(options) => members::replace(global, options).await,
         Options::Decommission(options) => members::decommission(global, options).await,
         Options::Rebalance(options) => members::rebalance(global, options).await,
+        Options::Split(options) => split::run(global, options).await,
         Options::Moves(options) => moves::run(global, options).await,
         Options::Settings { changes } => settings::run(global, &changes).await,
         Options::Retention(options) => retention::run(global, options).await,

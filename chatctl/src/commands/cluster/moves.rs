@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chat_admin::{Health, Move, MoveStep, Moves, PlacementChange};
+use chat_admin::{Health, Move, MoveStep, Moves, Overview, PlacementChange};
 use chat_client::admin::{Admin, AdminError};
 use clap::Args;
 use tokio::time::{Instant, sleep};
@@ -134,19 +134,22 @@ async fn wait(global: &Global, admin: &Admin) -> Result<(), Failure> {
 }
 
 /// The last step of a move can change a leader, and the next command should not see that as a fault.
-async fn await_leaders(admin: &Admin) {
+pub(super) async fn await_leaders(admin: &Admin) {
     let deadline = Instant::now() + LEADERS_TIMEOUT;
     while let Ok(cluster) = admin.overview().await {
-        let mut problems = cluster
-            .nodes
-            .iter()
-            .flat_map(|it| it.problems.iter().flatten());
-        let is_healthy = cluster.health == Some(Health::Healthy) && problems.next().is_none();
-        if is_healthy || Instant::now() >= deadline {
+        if is_healthy(&cluster) || Instant::now() >= deadline {
             return;
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+pub(super) fn is_healthy(cluster: &Overview) -> bool {
+    let mut problems = cluster
+        .nodes
+        .iter()
+        .flat_map(|it| it.problems.iter().flatten());
+    cluster.health == Some(Health::Healthy) && problems.next().is_none()
 }
 
 fn remainder(moves: &Moves) -> String {

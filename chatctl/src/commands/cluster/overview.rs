@@ -1,6 +1,8 @@
 //! `chatctl cluster status`, `nodes` and `shards`: the whole cluster as one node sees it.
 
-use chat_admin::{ClusterNode, DiscoveredNode, Health, Overview, RaftGroup, Replica, ReplicaState};
+use chat_admin::{
+    ClusterNode, DiscoveredNode, Health, Overview, RaftGroup, Replica, ReplicaState, SplitStage,
+};
 use chat_client::admin::Admin;
 use serde::Serialize;
 use serde_json::json;
@@ -143,6 +145,12 @@ pub(super) async fn status(global: &Global, admin: &Admin) -> Result<(), Failure
     }
     let draining = nodes.iter().filter(|node| node.draining == Some(true));
     let draining: Vec<_> = draining.map(|node| cell(&node.address)).collect();
+    // A standalone node and an older version report no split.
+    let split = admin
+        .split_status()
+        .await
+        .ok()
+        .filter(|it| it.stage != SplitStage::Idle);
     if global.output == Format::Json {
         output::json(&json!({
             "cluster": cluster.cluster,
@@ -155,6 +163,7 @@ pub(super) async fn status(global: &Global, admin: &Admin) -> Result<(), Failure
             "problems": problems,
             "draining": draining,
             "causes": causes,
+            "split": split,
         }));
     } else {
         let line = |name: &str, text: String| output::say(&format!("{name:<13}{text}"));
@@ -181,6 +190,9 @@ pub(super) async fn status(global: &Global, admin: &Admin) -> Result<(), Failure
                 "largest lag",
                 format!("{entries} entries, {}", output::bytes(bytes)),
             );
+        }
+        if let Some(split) = &split {
+            line("split", output::clean(&split.to_string()));
         }
         for address in draining {
             line("draining", address);

@@ -14,6 +14,7 @@ use crate::{
     output,
 };
 
+const WARNING: &str = "Deleted messages cannot be recovered.";
 const PAUSED: &str = "retention is paused since a restore, and deletes nothing until you run `chatctl \
                       cluster retention --resume`";
 
@@ -56,7 +57,7 @@ pub(super) async fn run(global: &Global, options: RetentionOptions) -> Result<()
     if !options.dry_run {
         if change.retention.is_stricter_than(change.previous) {
             output::remark(&describe(&change));
-            confirm(options.yes, "setting or lowering a limit")?;
+            confirm(options.yes, "setting or lowering a limit", WARNING)?;
             request.confirm = true;
         }
         request.dry_run = false;
@@ -81,7 +82,7 @@ async fn resume(global: &Global, admin: &Admin, options: &RetentionOptions) -> R
     } else if !options.dry_run {
         if limits != Retention::default() {
             output::remark(&text);
-            confirm(options.yes, "resuming retention")?;
+            confirm(options.yes, "resuming retention", WARNING)?;
         }
         pause = admin.resume_retention().await.map_err(failure)?;
         text = format!("retention ({}) is resumed", pause.retention);
@@ -125,7 +126,7 @@ fn describe(change: &RetentionChange) -> String {
     }
 }
 
-fn confirm(yes: bool, action: &str) -> Result<(), Failure> {
+pub(super) fn confirm(yes: bool, action: &str, warning: &str) -> Result<(), Failure> {
     if yes {
         return Ok(());
     }
@@ -133,7 +134,7 @@ fn confirm(yes: bool, action: &str) -> Result<(), Failure> {
         let text = format!("nothing was changed, because {action} needs confirmation");
         return Err(Failure::usage(text).hint("repeat the command with --yes"));
     }
-    output::remark("Deleted messages cannot be recovered. Continue? [y/N]");
+    output::remark(&format!("{warning} Continue? [y/N]"));
     let mut answer = String::new();
     match stdin().read_line(&mut answer) {
         Ok(_) if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),

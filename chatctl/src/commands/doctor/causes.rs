@@ -70,6 +70,8 @@ const fn name(cause: Cause) -> &'static str {
         Cause::CorruptSegment => "corrupt segment",
         Cause::ReplicaDown => "replica down",
         Cause::QuorumInOneZone | Cause::QuorumOnOneHost => "failure domains",
+        Cause::SplitWaits | Cause::SplitGaveUp => "split",
+        Cause::TooFewShards => "shard count",
         _ => "cluster",
     }
 }
