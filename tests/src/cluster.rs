@@ -7,6 +7,8 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 
 use crate::{
+    http,
+    members::TOKEN,
     node::{Node, Options, all_ready},
     port::own_port,
 };
@@ -122,8 +124,7 @@ pub fn start_each(configured: Vec<Options>) -> anyhow::Result<Vec<Node>> {
 /// If nobody runs, or nobody leads it.
 pub fn leads(nodes: &[Node], shard: u16) -> anyhow::Result<usize> {
     let asked = nodes.iter().find(|node| node.runs());
-    let (_, status) = asked.context("no node runs")?.get("/v1/cluster")?;
-    let status: Value = serde_json::from_str(&status)?;
+    let status = overview(asked.context("no node runs")?)?;
     let mut shards = status["shards"].as_array().into_iter().flatten();
     let found = shards.find(|found| found["shard"] == shard);
     let leader = found.and_then(|found| found["led_by"].as_str());
@@ -141,7 +142,7 @@ pub fn leads(nodes: &[Node], shard: u16) -> anyhow::Result<usize> {
 /// # Errors
 /// If it does not answer.
 pub fn led(node: &Node) -> anyhow::Result<usize> {
-    let status: Value = serde_json::from_str(&node.get("/v1/cluster")?.1)?;
+    let status = overview(node)?;
     let shards = status["shards"].as_array().context("there are no shards")?;
     let number = node.number()?;
     Ok(shards
@@ -158,4 +159,12 @@ pub fn leads_most(nodes: &[Node]) -> anyhow::Result<usize> {
     let leads = nodes.iter().map(led).collect::<anyhow::Result<Vec<_>>>()?;
     let most = (0..nodes.len()).max_by_key(|at| leads[*at]);
     most.context("there are no nodes")
+}
+
+/// A node without an admin token ignores the one that is sent.
+fn overview(node: &Node) -> anyhow::Result<Value> {
+    let token = format!("Authorization: Bearer {TOKEN}\r\n");
+    Ok(serde_json::from_str(
+        &http::get(node.admin(), "/v1/cluster", &token)?.1,
+    )?)
 }

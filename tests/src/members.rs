@@ -9,7 +9,9 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use chat_admin::{AddNodeRequest, BootstrapRequest, Health, Phase, Placement, PlacementChange};
+use chat_admin::{
+    AddNodeRequest, BootstrapRequest, Health, Phase, Placement, PlacementChange, SplitRequest,
+};
 use chat_client::admin::{Admin, AdminError};
 
 use crate::{
@@ -273,6 +275,19 @@ pub async fn eventually<T>(
 pub async fn reaches(node: &Node, phase: Phase) -> Result<()> {
     eventually(node, &format!("the phase {phase:?}"), async |admin| {
         Ok((admin.status().await?.phase == phase).then_some(()))
+    })
+    .await
+}
+
+/// Splits to this number of shards once the cluster is healthy, and waits for the end.
+///
+/// # Errors
+/// As of [`eventually`].
+pub async fn split(node: &Node, shards: u32) -> Result<()> {
+    eventually(node, "the end of the split", async |admin| {
+        let status = admin.split(&SplitRequest::new(shards, false)).await?.status;
+        ensure!(!status.is_running(), "{status}");
+        Ok(Some(()))
     })
     .await
 }

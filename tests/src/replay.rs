@@ -16,4 +16,5 @@ pub mod plan;
 pub mod player;
 pub mod run;
 pub mod script;
+mod split;
 pub mod stage;

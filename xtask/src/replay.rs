@@ -27,6 +27,9 @@ pub(crate) struct Arguments {
     /// Kills a node at this interval, once all nodes are ready again, instead of a fixed number of times.
     #[arg(long, value_name = "SECONDS")]
     kill_leader_every: Option<u64>,
+    /// Doubles the 8 shards three times, and kills the leader of shard 0 in each doubling. Use it with `--nodes 3`.
+    #[arg(long)]
+    split: bool,
     /// The number of times that the server is killed.
     #[arg(long, default_value_t = 3)]
     kills: u32,
@@ -72,6 +75,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if let Some(speed) = arguments.speed {
         replay.args(["--speed", &speed.to_string()]);
     }
+    replay.args(arguments.split.then_some("--split"));
     if arguments.keep {
         replay.arg("--keep");
     }

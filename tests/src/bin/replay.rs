@@ -27,6 +27,9 @@ struct Arguments {
     /// Kills a node at this interval, once all nodes are ready again, instead of a fixed number of times.
     #[arg(long, value_name = "SECONDS")]
     kill_leader_every: Option<u64>,
+    /// Doubles the 8 shards three times, and kills the leader of shard 0 in each doubling. Use it with `--nodes 3`.
+    #[arg(long)]
+    split: bool,
     /// The number of times that the server is killed.
     #[arg(long, default_value_t = 3)]
     kills: u32,
@@ -85,6 +88,7 @@ async fn replay(arguments: &Arguments) -> anyhow::Result<bool> {
         cache,
         speed: arguments.speed,
         nodes: arguments.nodes,
+        split: arguments.split,
         kills: if faults { arguments.kills } else { 0 },
         kill_every: arguments.kill_leader_every.map(Duration::from_secs),
         away: Duration::from_secs(arguments.away),

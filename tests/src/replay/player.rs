@@ -35,6 +35,8 @@ use state::Position;
 
 /// Events taken at once.
 const BATCH: usize = 256;
+/// How long a line waits after the stage has held it back.
+const PACED_RETRY: Duration = Duration::from_millis(500);
 /// Marks are read back in groups up to this size, so there people mark what they saw.
 pub const MARKED_MEMBERS: usize = 100;
 /// A person marks what it saw at every so many lines of a thread, and at its end.
@@ -239,7 +241,9 @@ impl Player {
             };
             let line = &plan.lines[number as usize];
             if line.sender == self.person {
-                if let Some(due) = self.due(line.at_s) {
+                let paced =
+                    || (!self.script.stage.admits_line()).then(|| Instant::now() + PACED_RETRY);
+                if let Some(due) = self.due(line.at_s).or_else(paced) {
                     self.later.push(Reverse((due, thread)));
                     return Ok(());
                 }

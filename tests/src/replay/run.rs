@@ -20,12 +20,14 @@ use super::{
     plan::{Options, Plan, RunIds},
     player::{Done, Player},
     script::Script,
+    split::Doublings,
     stage::Stage,
 };
 use crate::{
     checker::{Checker, Verdict},
     cluster,
     dataset::{self, Origin},
+    members::TOKEN,
     node::{self, Node, READY_WITHIN},
 };
 
@@ -47,6 +49,8 @@ pub struct Settings {
     pub speed: Option<f64>,
     /// Nodes, each a process. Devices are spread over them, and it is the one with most leaders that is killed.
     pub nodes: usize,
+    /// Whether the 8 shards double three times, with one more kill in each doubling.
+    pub split: bool,
     /// Kills of a server.
     pub kills: u32,
     /// Instead of that: one whenever so much time is over and all nodes are ready again.
@@ -131,7 +135,7 @@ pub async fn run(settings: &Settings) -> anyhow::Result<Outcome> {
 /// # Errors
 /// The same, and if the settings ask for a remote server to be killed.
 pub async fn run_on(settings: &Settings, remote: Option<Server>) -> anyhow::Result<Outcome> {
-    if remote.is_some() && (settings.kills > 0 || settings.kill_every.is_some()) {
+    if remote.is_some() && (settings.kills > 0 || settings.kill_every.is_some() || settings.split) {
         bail!("the replay can kill only the nodes that it has started");
     }
     let (dataset, origin) = dataset::obtain(&settings.cache)?;
@@ -169,14 +173,24 @@ pub async fn run_on(settings: &Settings, remote: Option<Server>) -> anyhow::Resu
         Arc::clone(&stage),
         settings.speed,
     );
+    let mut doublings = if settings.split {
+        Doublings::begin(&stage)
+    } else {
+        Doublings::default()
+    };
     let mut show = Show::begin(settings, script, server, &home).await?;
-    let kills = show.play(&mut nodes, settings).await?;
+    let kills = show.play(&mut nodes, settings, &mut doublings).await?;
     let played = stage.start().elapsed();
     let (ledgers, statistics, killed) = show.end().await?;
     let refused = stage.refused.load(Relaxed) + show.children_refused;
     println!("comparing what {} devices have", ledgers.len() * 2);
     let comparing = Instant::now();
-    let compared = comparison::compare(&show.script, &show.server, ledgers).await?;
+    let mut compared = comparison::compare(&show.script, &show.server, ledgers).await?;
+    if !doublings.are_done() {
+        compared
+            .complaints
+            .push("the lines ended before the third doubling".into());
+    }
     let deliveries = stage.deliveries();
     if let Some(path) = &settings.plot {
         plot(path, &deliveries, &kills)?;
@@ -230,12 +244,16 @@ fn certificates(nodes: &[Node], home: &Path) -> anyhow::Result<PathBuf> {
 
 /// All nodes, ready.
 fn start(settings: &Settings, home: &Path) -> anyhow::Result<Vec<Node>> {
-    if settings.nodes <= 1 {
-        let mut options = settings.node.clone();
+    let mut options = settings.node.clone();
+    if settings.split {
+        let token = home.join("admin-token");
+        std::fs::write(&token, TOKEN)?;
+        options = options.set(&[&format!("admin.token_file={}", token.display())]);
+    } else if settings.nodes <= 1 {
         options.data = Some(home.join("node"));
         return Ok(vec![Node::start_with(options)?]);
     }
-    let options = cluster::configure(home, settings.nodes, &settings.node)?.into_iter();
+    let options = cluster::configure(home, settings.nodes.max(1), &options)?.into_iter();
     let mut nodes = options.map(Node::prepare).collect::<Result<Vec<_>, _>>()?;
     nodes.iter_mut().try_for_each(Node::launch)?;
     for node in &mut nodes {
@@ -377,6 +395,7 @@ impl Show {
         &mut self,
         nodes: &mut [Node],
         settings: &Settings,
+        doublings: &mut Doublings,
     ) -> anyhow::Result<Vec<Killed>> {
         let mut due = faults::draw(settings.options.seed, settings.kills, settings.away);
         due.reverse();
@@ -390,6 +409,7 @@ impl Show {
             if settled >= total && operated >= operations {
                 break;
             }
+            doublings.advance(nodes, &self.script.stage).await?;
             let reached = |kill: &Kill| settled * 1_000 >= total * kill.at_permille;
             let kill = match settings.kill_every {
                 Some(every) if back.elapsed() >= every => Some(Kill {
@@ -423,7 +443,7 @@ impl Show {
             self.pause().await;
         }
         self.await_all_deliveries(nodes, &mut watch).await?;
-        if !killed.is_empty() {
+        if !killed.is_empty() || settings.split {
             self.nothing_more_comes().await;
         }
         Ok(killed)

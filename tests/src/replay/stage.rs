@@ -19,6 +19,9 @@ use super::{
 
 /// Reasons for lost connections that are told apart.
 const REASONS: usize = 200;
+/// Paced lines are at least this far apart, and a whole plan of them would last at least so long.
+const MIN_PACE_MS: u64 = 10;
+const PACED_PLAN_MS: u64 = 600_000;
 /// Shards of the delivery times.
 const SHARDS: usize = 16;
 
@@ -41,6 +44,10 @@ pub struct Stage {
     outcomes: Mutex<Ledger>,
     /// Connections lost, by what the library says.
     lost: Mutex<BTreeMap<String, u64>>,
+    /// The lines that may still be sent at full speed. Further ones are paced.
+    pub unpaced: AtomicU64,
+    /// When the next paced line may be sent, in ms after the start.
+    next_paced_ms: AtomicU64,
     /// Lines with a final answer.
     pub settled: AtomicU64,
     /// Lines refused.
@@ -65,6 +72,8 @@ impl Stage {
             outcomes: Mutex::default(),
             lost: Mutex::default(),
             deliveries: (0..SHARDS).map(|_| Mutex::default()).collect(),
+            unpaced: AtomicU64::new(u64::MAX),
+            next_paced_ms: AtomicU64::new(0),
             settled: AtomicU64::new(0),
             refused: AtomicU64::new(0),
             operations: AtomicU64::new(0),
@@ -84,6 +93,21 @@ impl Stage {
     #[must_use]
     pub fn lines(&self) -> u64 {
         self.queued_us.len() as u64
+    }
+
+    /// Takes the permission to send one line, if there is one now.
+    pub(super) fn admits_line(&self) -> bool {
+        let next = |due_ms| {
+            let now_ms = u64::try_from(self.start.elapsed().as_millis()).ok()?;
+            (now_ms >= due_ms).then(|| now_ms + (PACED_PLAN_MS / self.lines()).max(MIN_PACE_MS))
+        };
+        self.unpaced
+            .fetch_update(Relaxed, Relaxed, |it| it.checked_sub(1))
+            .is_ok()
+            || self
+                .next_paced_ms
+                .fetch_update(Relaxed, Relaxed, next)
+                .is_ok()
     }
 
     /// A line is handed to the client.

@@ -1,6 +1,9 @@
 //! Every fixture that includes a cluster is read whole, finalized, extended and read whole again.
 
-use std::fs;
+use std::{
+    fs,
+    sync::{Mutex, PoisonError},
+};
 
 use anyhow::{Result, ensure};
 use chat_tests::{cluster, http, node::binary};
@@ -11,6 +14,8 @@ const TOKEN: &str = "the token of an administrator";
 /// The last release without feature levels.
 const UNFINALIZED: &str = "156a033";
 const LEVEL: u64 = 5;
+/// A fixture with a topology keeps its peer ports, so only one test at a time can run it.
+static PEER_PORTS: Mutex<()> = Mutex::new(());
 
 fn builds() -> Result<Vec<String>> {
     let mut builds = Vec::new();
@@ -57,17 +62,19 @@ fn level(node: &Node) -> Result<u64> {
         .context(status)
 }
 
-/// Runs `chatctl cluster finalize`, and returns its error output if it fails.
 fn finalize(node: &Node, dead: &[&str]) -> Result<()> {
+    let flags: Vec<_> = dead.iter().flat_map(|node| ["--dead", node]).collect();
+    run_cluster(node, "finalize", &flags)
+}
+
+/// Runs a command of `chatctl cluster`, and returns its error output if it fails.
+fn run_cluster(node: &Node, command: &str, flags: &[&str]) -> Result<()> {
     let mut chatctl = Command::new(binary("chatctl")?);
     chatctl.args(["--timeout", "60", "--admin", &node.admin().to_string()]);
     chatctl
         .arg("--admin-token-file")
         .arg(node.folder().join("token"));
-    chatctl.args(["cluster", "finalize"]);
-    let output = chatctl
-        .args(dead.iter().flat_map(|node| ["--dead", node]))
-        .output()?;
+    let output = chatctl.args(["cluster", command]).args(flags).output()?;
     ensure!(
         output.status.success(),
         "{}",
@@ -122,6 +129,7 @@ fn a_standalone_node_reads_as_it_did_before_and_after_finalization() -> Result<(
 
 #[test]
 fn a_cluster_reads_as_it_did_before_and_after_finalization_without_a_dead_node() -> Result<()> {
+    let _ports = PEER_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     for build in builds()? {
         let (answers, folder) = (answers(&build, "cluster"), tempfile::tempdir()?);
         let mut nodes = unpacked_cluster(&build, folder.path())?;
@@ -153,6 +161,28 @@ fn a_cluster_reads_as_it_did_before_and_after_finalization_without_a_dead_node()
         assert_reads_as_written(&build, &nodes[2], &answers);
         assert_kept(&nodes[2], &added);
     }
+    Ok(())
+}
+
+#[test]
+fn a_cluster_from_before_splits_reads_as_it_did_after_a_doubling() -> Result<()> {
+    let _ports = PEER_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let (build, folder) = ("89dee699", tempfile::tempdir()?);
+    let mut nodes = unpacked_cluster(build, folder.path())?;
+    start_all(&mut nodes)?;
+    let split = |node: &Node| run_cluster(node, "split", &["--shards=16", "--yes"]);
+    assert_refused(split(&nodes[0]), "chatctl cluster finalize");
+    finalize(&nodes[0], &[])?;
+    // The links are opened again at the new level, and the cluster is not healthy meanwhile.
+    nodes[0].wait_until(TIMEOUT, |node| {
+        Ok(run_cluster(node, "split", &["--shards=16", "--yes", "--no-wait"]).is_ok())
+    })?;
+    split(&nodes[0])?;
+    let added = write_more(&nodes[0]);
+    nodes.iter_mut().for_each(Node::kill);
+    start_all(&mut nodes)?;
+    assert_reads_as_written(build, &nodes[1], &answers(build, "cluster"));
+    assert_kept(&nodes[1], &added);
     Ok(())
 }
 

@@ -26,6 +26,7 @@ mod search;
 mod search_api;
 mod server_api;
 mod signed_in;
+mod split;
 mod threads;
 mod voice;
 mod webhooks;

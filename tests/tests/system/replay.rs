@@ -19,6 +19,7 @@ fn settings(options: plan::Options) -> Settings {
         cache: node::workspace().join(".cache"),
         speed: None,
         nodes: 1,
+        split: false,
         kills: 1,
         kill_every: None,
         away: Duration::ZERO,

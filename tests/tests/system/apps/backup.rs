@@ -11,6 +11,7 @@ mod load;
 mod manual;
 mod media;
 mod retention;
+mod split;
 
 use std::{fs, net::Ipv4Addr};
 

@@ -1,0 +1,192 @@
+//! Tests `chatctl cluster split` on real nodes, and that what clients and backends began before it goes on.
+
+use std::net::Ipv4Addr;
+
+use anyhow::{Result, ensure};
+use chat_admin::SplitRequest;
+use chat_client::{
+    Content, HistoryFrom, Message, Target,
+    ids::{ConversationId, UserId},
+};
+use chat_tests::{
+    chatter::Chatter,
+    members::{Members, admin, advises, eventually, settled},
+    node::{Node, all_ready},
+    port::own_port,
+    programs::{exits, output},
+};
+use serde_json::json;
+
+use super::backend::{Api, Endpoint, TIMEOUT, message, text};
+
+/// Runs `chatctl cluster split`, and checks its exit code and a part of its output.
+fn chatctl(members: &Members, node: &Node, flags: &str, code: i32, part: &str) -> Result<()> {
+    let script = format!("timeout 120 \"$CHATCTL\" cluster split {flags} </dev/null");
+    let mut shell = node.shell("", &script)?;
+    shell.env("CHATCTL_ADMIN_TOKEN_FILE", members.token_file());
+    exits(output(&mut shell)?, code, &[part])
+}
+
+async fn may_split(node: &Node, shards: u32) -> Result<()> {
+    eventually(node, "a healthy cluster", async |admin| {
+        admin.split(&SplitRequest::new(shards, true)).await?;
+        Ok(Some(()))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn three_nodes_double_twice_under_load_and_earlier_work_goes_on() -> Result<()> {
+    let members = Members::new(3, 3)?;
+    let mut nodes = members.bootstrap(3).await?;
+    let backend = Api {
+        address: (Ipv4Addr::LOCALHOST, own_port()?).into(),
+        key: "chatd_dev".into(),
+        app: "backend".into(),
+        folder: members.folder().into(),
+    };
+    nodes[2].terminate()?;
+    chatctl(&members, &nodes[0], "--yes", 1, "needs every member")?;
+    nodes[2].launch_with(&[&format!("api.listen={}", backend.address)])?;
+    all_ready(&mut nodes)?;
+
+    let endpoint = Endpoint::start(0);
+    backend.put(
+        "/webhooks/hook",
+        json!({"url": endpoint.url, "events": ["message.created"]}),
+    );
+    let (alice, _events) = nodes[1].connect("alice").await?;
+    let mut earlier = Vec::new();
+    for name in (0..12).map(|it| format!("user-{it}")) {
+        let key = format!("Idempotency-Key: {}\r\n", uuid::Uuid::now_v7());
+        let (_, sent) =
+            backend.call_with("POST", "/messages", &key, &message("ann", &name, "first"));
+        backend.post("/messages", message("ann", &name, "second"));
+        let root = alice
+            .send(Target::name(&name), Content::text("root"))
+            .await?
+            .await?;
+        let path = format!(
+            "/users/{name}/conversations/{}/messages?limit=1",
+            UserId::of("backend", "ann").0
+        );
+        let next_page = format!("{path}&cursor={}", text(&backend.get(&path)["next_cursor"]));
+        earlier.push((name, key, sent["id"].clone(), next_page, root.msg_id));
+    }
+
+    let mut chatter = Chatter::begin(&nodes).await?;
+    chatter.await_progress().await?;
+    may_split(&nodes[0], 12).await?;
+    chatctl(&members, &nodes[0], "--shards 12 --yes", 0, "has 12 shards")?;
+    endpoint.answer_with(200);
+    chatter.await_progress().await?;
+    let disruptions = chatter.take_disruptions();
+    ensure!(
+        disruptions.iter().all(|it| it.disconnects == 0),
+        "{disruptions:?}"
+    );
+
+    for (name, key, id, next_page, root) in earlier {
+        let (_, again) =
+            backend.call_with("POST", "/messages", &key, &message("ann", &name, "first"));
+        assert_eq!(again["id"], id);
+        assert_eq!(backend.get(&next_page)["items"][0]["id"], id);
+        endpoint.wait_for("a queued event", |it| {
+            it.status == 200 && it.json()["data"]["id"] == id
+        });
+        let (peer, _peer_events) = nodes[0].connect(&name).await?;
+        let edited = Content::text("edited");
+        alice
+            .edit(ConversationId(peer.user().0), root, edited, &[])
+            .await?;
+        let reply = Message::new(Target::name(&name), Content::text("reply"));
+        alice.send_in_thread(root, reply).await?.await?;
+        let conversation = ConversationId(alice.user().0);
+        let thread = peer
+            .thread(conversation, root, HistoryFrom::After(0), 0)
+            .await?;
+        assert_eq!(thread.replies.items.len(), 1);
+        let history = peer.history(conversation, HistoryFrom::After(0), 0).await?;
+        ensure_contains!(format!("{history:?}"), "Text(\"edited\")");
+    }
+    chatter.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_split_continues_and_survives_a_forced_recovery() -> Result<()> {
+    let members = Members::new(1, 3)?;
+    let mut nodes = members.bootstrap(3).await?;
+    advises(&nodes[0], &["1 shards for 3 nodes", "split --shards 4"])?;
+    may_split(&nodes[0], 8).await?;
+    chatctl(
+        &members,
+        &nodes[0],
+        "--shards 8 --yes --no-wait",
+        0,
+        "to 8 shards",
+    )?;
+    nodes[2].kill();
+    advises(&nodes[0], &["the split to 8 shards", "continues by itself"])?;
+    ensure_contains!(
+        admin(&nodes[0]).metrics().await?.text,
+        "chatd_split_target_shards 8"
+    );
+    chatctl(&members, &nodes[0], "--yes --no-wait", 0, "to 8 shards")?;
+    chatctl(&members, &nodes[0], "--cancel", 0, "shards")?;
+    let status = admin(&nodes[0]).split_status().await?;
+    ensure!(status.target == status.shards, "{status}");
+    nodes[2].restart()?;
+
+    may_split(&nodes[0], 8).await?;
+    chatctl(
+        &members,
+        &nodes[0],
+        "--shards 8 --yes --no-wait",
+        0,
+        "to 8 shards",
+    )?;
+    nodes.iter_mut().for_each(Node::kill);
+    nodes.iter_mut().try_for_each(Node::launch)?;
+    all_ready(&mut nodes)?;
+    chatctl(&members, &nodes[0], "--shards 8", 0, "has 8 shards")?;
+
+    let mut survivor = nodes.swap_remove(0);
+    drop(nodes);
+    survivor.kill();
+    survivor.options_mut().arguments = vec!["--force-new-cluster".into(), "--yes".into()];
+    survivor.launch()?;
+    ensure!(survivor.wait_exit(TIMEOUT)?.success(), "{}", survivor.log());
+    survivor.options_mut().arguments.clear();
+    survivor.restart()?;
+    // The new node has the setting of the bootstrap, which is one shard.
+    let new = members.add(&survivor, 1).await?;
+    ensure!(settled(&new).await?.shards.len() == 9);
+    let mut chatter = Chatter::begin(std::slice::from_ref(&new)).await?;
+    chatter.await_progress().await?;
+    chatter.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_names_its_cause_and_changes_nothing() -> Result<()> {
+    let members = Members::new(2, 1)?;
+    let mut node = Node::start_with(members.standalone())?;
+    chatctl(&members, &node, "--yes", 1, "a cluster of one member")?;
+    node.kill();
+    *node.options_mut() = members.member(0);
+    node.restart()?;
+    may_split(&node, 4).await?;
+    let before = admin(&node).placement().await?.revision;
+    for (flags, code, part) in [
+        ("--yes --shards 1", 2, "cannot be lowered"),
+        ("--yes --shards 6", 2, "choose from 4, 8"),
+        ("--yes --shards 2048", 2, "at most 1024"),
+        ("--yes --shards 128", 1, "set `log.file_bytes`"),
+        ("", 2, "needs confirmation"),
+        ("--dry-run", 0, "would double once, to 4"),
+        ("--dry-run -o json", 0, "needed_bytes"),
+    ] {
+        chatctl(&members, &node, flags, code, part)?;
+    }
+    ensure!(admin(&node).placement().await?.revision == before);
+    Ok(())
+}
