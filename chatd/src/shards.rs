@@ -83,7 +83,7 @@ mod wake;
 
 pub(crate) use shared::StartError;
 pub(crate) use status::NodeStatus;
-pub(crate) use summary::{ReplicaSummary, Summary};
+pub(crate) use summary::{ReplicaSummary, SplitLimits, Summary};
 
 /// The configuration from which a node's shards are started.
 pub struct Config {

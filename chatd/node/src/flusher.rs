@@ -102,7 +102,10 @@ impl Flusher {
     pub fn link(child: ShardId, job: LinkJob, out: &mut Vec<FromFlusher>) {
         let arrived = match job.run() {
             Ok(arrived) => Some(Box::new(arrived)),
-            Err(FlushError::DiskFull { .. }) => {
+            Err(error @ FlushError::DiskFull { .. }) => {
+                out.push(FromFlusher::Remark(format!(
+                    "the new shard {child} waits for its parent's segments: {error}"
+                )));
                 out.push(FromFlusher::Log(ToLog::ReleaseBallast));
                 None
             }

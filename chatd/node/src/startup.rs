@@ -239,6 +239,11 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
         let host = Host::new(HostSettings {
             map: Arc::clone(&map),
             entry_bytes: most_bytes,
+            // A standalone node's WAL can have more shards than the slots were sized for.
+            cache_slots: config
+                .host
+                .cache_slots
+                .div_ceil(map.len().div_ceil(config.shards.into())),
             hosts: config.workers.max(1) as u64,
             held_bytes: Arc::clone(&held_bytes),
             memory: Arc::clone(&memory),
@@ -396,7 +401,7 @@ pub(crate) fn open_directory(config: &Config) -> Result<Opened, OpenError> {
     };
     let doublings = match config.initial_voters {
         Some(_) => config.doublings,
-        None => shards.iter().find_map(stored).unwrap_or(0),
+        None => shards.iter().filter_map(stored).max().unwrap_or(0),
     };
     Ok(Opened {
         log,

@@ -2,7 +2,8 @@
 
 use chat_admin::{
     AddNodeRequest, ClusterSettings, DecommissionRequest, Moves, Placement, PlacementChange,
-    PlacementRequest, PreviewRequest, RebalanceRequest,
+    PlacementRequest, PreviewRequest, RebalanceRequest, SPLIT_PATH, SplitChange, SplitRequest,
+    SplitStatus,
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -28,6 +29,22 @@ impl Admin {
     pub async fn placement_after(&self, topology_revision: u64) -> Result<Placement, AdminError> {
         self.call("GET", &format!("{PLACEMENT}?after={topology_revision}"), "")
             .await
+    }
+
+    /// Returns the number of shards and the progress of a split, as this node has cached them.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 409 on a standalone node.
+    pub async fn split_status(&self) -> Result<SplitStatus, AdminError> {
+        self.call("GET", SPLIT_PATH, "").await
+    }
+
+    /// Starts to double the shards until they reach a number, or cancels the remaining doublings.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 400 if no split reaches the number, and 409, 502 or 507 if the cluster cannot split now.
+    pub async fn split(&self, request: &SplitRequest) -> Result<SplitChange, AdminError> {
+        self.call("POST", SPLIT_PATH, &json(request)).await
     }
 
     /// Sets the desired placement of shards.

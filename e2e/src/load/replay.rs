@@ -43,6 +43,7 @@ pub(super) async fn play(
         nodes: 0,
         kills: 0,
         kill_every: None,
+        split: false,
         away: std::time::Duration::ZERO,
         processes: 0,
         simple: false,

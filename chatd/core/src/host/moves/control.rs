@@ -30,6 +30,15 @@ impl<S: ShardStore> Host<S> {
             }
         }
         if topology.doublings > self.map().doublings() {
+            // A parent and its child share the slots that the parent had. Its Split empties the cache.
+            self.shared.settings.cache_slots >>= topology.doublings - self.map().doublings();
+            self.shared.settings.cache_slots = self.shared.settings.cache_slots.max(64);
+            for shard in self.shards.values_mut() {
+                shard
+                    .state
+                    .cache
+                    .limit_slots(self.shared.settings.cache_slots);
+            }
             self.shared.settings.map = Arc::new(topology.map());
         }
         let own = self.shared.settings.node.0;

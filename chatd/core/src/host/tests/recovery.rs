@@ -8,7 +8,12 @@ use chat_proto::{
 };
 
 use crate::{
-    command::{FORMAT, outbox::Incarnation, settings::Settings},
+    command::{
+        FORMAT,
+        outbox::Incarnation,
+        settings::Settings,
+        split::{Phase, SplitOrder},
+    },
     conversation::marks::{self, MemberMark},
     fixtures::simulated::{Faults, Node, requests::history_get},
     host::{HostSettings, ToHost},
@@ -481,9 +486,9 @@ fn a_shard_with_a_new_incarnation_asks_first_and_nothing_is_lost_or_doubled() {
     }
 }
 
-/// An entry that is refused because the map changed must be proposed again when its source resends it.
+/// An entry that a sealed shard has turned away must be proposed when its source resends it.
 #[test]
-fn an_outbox_stream_continues_after_wrong_shard() {
+fn an_outbox_stream_continues_after_an_aborted_doubling() {
     let mut node = Node::new(8, 1);
     let ann = node.attach("ann", 1, None);
     let shard = node.shard_of("ann");
@@ -492,20 +497,20 @@ fn an_outbox_stream_continues_after_wrong_shard() {
         node.shard_of("bob"),
         "the copy goes to another shard"
     );
-    let settings = crate::shard::settings::current(node.host.store(shard).unwrap());
-    let settings = settings.unwrap().unwrap();
-    let with = |version, epoch| Settings {
-        version,
-        epoch,
-        ..settings.clone()
+    node.run(1_000);
+    let with = |attempt, phase: Phase| SplitOrder {
+        epoch: 1,
+        attempt,
+        round: 0,
+        phase: phase.into(),
     };
-    node.propose(shard, with(2, settings.epoch + 1));
+    node.propose(shard, with(2, Phase::Seal));
     node.run(100);
     node.text(ann, 1, "bob", "hi");
     node.wait_sent(ann, 1);
     node.run(3_000);
     assert_eq!(node.texts(ann), Vec::<String>::new(), "it was refused");
-    node.propose(shard, with(3, settings.epoch));
+    node.propose(shard, with(3, Phase::Serve));
     node.run_until(10_000, |node| node.texts(ann) == ["hi"]);
 }
 
