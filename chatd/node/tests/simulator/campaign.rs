@@ -17,7 +17,7 @@ use crate::{
     FIRST_SEED, SEEDS,
     planted::{self, Bug, Planted},
     run::{Run, Summary, in_parallel},
-    scenario::Scenario,
+    scenario::{FIRST_DOUBLING_SEED, Scenario},
     trace,
     world::model,
 };
@@ -97,7 +97,7 @@ fn seeds() {
         "seeds {seeds:?}, noted in {} until all have run",
         journal.display()
     );
-    let runs = quietly(|| step(&journal, seeds, |_| began.elapsed() < STEP));
+    let runs = quietly(|| step(&journal, seeds.clone(), |_| began.elapsed() < STEP));
     let summary = Summary(&runs);
     println!("{summary}");
     let left = count - runs.len() as u64;
@@ -111,7 +111,11 @@ fn seeds() {
         "look at one with `cargo xtask sim{} --seed N --trace`",
         if is_model { " --model" } else { "" }
     );
-    let never = summary.happened().never();
+    let never = if seeds.start < FIRST_DOUBLING_SEED {
+        summary.happened().never()
+    } else {
+        summary.happened().never_in_doublings()
+    };
     assert!(
         is_model || count < SEEDS || never.is_empty(),
         "never happened: {never:?}"
@@ -155,9 +159,9 @@ fn plant() {
         "all" => planted::ALL.iter().collect(),
         name => vec![Planted::named(name)],
     };
-    let seeds = range(0, planted::FOUND_WITHIN);
     println!("{:<22} | seeds | rule that fired", "bug");
     let look = |planted: &Planted| {
+        let seeds = range(planted.first_seed, planted::FOUND_WITHIN);
         let (name, found) = (planted.name(), planted.find(seeds.clone()));
         match &found {
             Some(run) => println!(

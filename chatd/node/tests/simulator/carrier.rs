@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, mem};
 
 use chatd_core::{
-    command::outbox::Effect,
+    command::{outbox::Effect, split::Phase},
     message::{OutboxApplied, OutboxItem, ShardMessage, ShardPayload},
     request::{Request, ToShard},
 };
@@ -29,6 +29,8 @@ pub(crate) enum Carrier {
     DropsFlushRequests,
     /// What was applied of an outbox is never confirmed to its source.
     DropsConfirmations,
+    /// The coordinator of a doubling never hears that a shard is sealed.
+    DropsSealReports,
     /// What sessions ask is handed over twice when there is time.
     AsksTwice,
     /// Workers hear that something is durable before it is.
@@ -90,6 +92,11 @@ impl Carrier {
         match (self, &mut message.payload) {
             (Self::DropsConfirmations, ShardPayload::OutboxApplied(_))
             | (Self::DropsFlushRequests, ShardPayload::FlushWanted) => Vec::new(),
+            (Self::DropsSealReports, ShardPayload::SplitReport(it))
+                if it.order.phase() == Phase::Seal && it.is_done =>
+            {
+                Vec::new()
+            }
             (Self::SwapsChanges, ShardPayload::Outbox(items)) => {
                 swap_changes(items);
                 vec![message]

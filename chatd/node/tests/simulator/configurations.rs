@@ -42,6 +42,14 @@ impl Configurations {
         }
     }
 
+    /// A child begins with its parent's latest configuration, and with the same replica ids.
+    pub(crate) fn of_child(&self) -> Self {
+        Self {
+            all: [(0, self.latest().clone())].into(),
+            used_ids: self.used_ids.clone(),
+        }
+    }
+
     fn latest(&self) -> &Placement {
         self.all.values().next_back().unwrap()
     }
@@ -53,6 +61,14 @@ impl Configurations {
             2 * it.voters.iter().filter(|voter| agrees(voter)).count() > it.voters.len()
         };
         self.all.values().rev().take(2).any(is_majority)
+    }
+
+    /// Whether a replica is one of the first voters.
+    pub(crate) fn began_with(&self, replica: u64) -> bool {
+        self.all[&0]
+            .voters
+            .iter()
+            .any(|it| [ANY_ID, replica].contains(&it.replica))
     }
 
     pub(crate) fn names(&self, replica: u64) -> bool {

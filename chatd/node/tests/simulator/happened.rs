@@ -1,6 +1,6 @@
 //! Coverage counters. A set of runs proves little unless these events occurred in it.
 
-use std::fmt;
+use std::{fmt, ops::Range};
 
 macro_rules! events {
     ($($event:ident: $text:literal,)*) => {
@@ -81,6 +81,18 @@ events! {
     InChannel: "an entry of the channel, compared",
     Revoked: "a revoked device or token that is refused",
     Page: "a page of history, compared",
+    // Only runs with doublings have the events from here on.
+    Doubling: "a doubling",
+    DoublingUnderFaults: "a doubling while faults strike",
+    AimedFault: "a fault that is aimed at a step of a doubling",
+    CancelledSplit: "a split that is cancelled",
+    AbortedPause: "a pause that ends without a doubling",
+    LostCoordinator: "a coordinator that is replaced during a pause",
+    CheckedSeal: "a sealed replica, checked at the decision",
+    UnusedChild: "an empty child that is retired before its doubling",
+    ChildBySnapshot: "a child's voter that begins with a snapshot",
+    InheritedWebhook: "a webhook that a child delivers for an ancestor",
+    DoubledRestore: "a backup of doubled shards that is restored",
 }
 
 /// How often each [`Event`] has occurred.
@@ -117,9 +129,20 @@ impl Happened {
         Self(std::array::from_fn(|at| self.0[at] + other.0[at]))
     }
 
-    /// What has never happened.
+    /// What has never happened, apart from the events of doublings.
     pub(crate) fn never(&self) -> Vec<&'static str> {
-        let never = self.0.iter().zip(TEXTS).filter(|(count, _)| **count == 0);
-        never.map(|(_, text)| *text).collect()
+        self.missing(0..Event::Doubling as usize)
+    }
+
+    /// The events of doublings that have never happened.
+    pub(crate) fn never_in_doublings(&self) -> Vec<&'static str> {
+        self.missing(Event::Doubling as usize..TEXTS.len())
+    }
+
+    fn missing(&self, events: Range<usize>) -> Vec<&'static str> {
+        events
+            .filter(|at| self.0[*at] == 0)
+            .map(|at| TEXTS[at])
+            .collect()
     }
 }

@@ -13,6 +13,7 @@ use chat_proto::{
     ids::{MsgId, NodeId, ShardId},
 };
 use chatd_core::{
+    command::{self, Command, split::SplitOrder},
     host::{DurableReply, ShardStatus},
     topology::{Topology, placement::PlacedReplica},
 };
@@ -42,6 +43,12 @@ struct Book {
     segments: BTreeMap<(u64, u8, u16), [u8; 16]>,
     /// By node.
     compared: BTreeMap<usize, Compared>,
+    /// For a child, its parent until a replica has that shard's segments.
+    awaited_parent: Option<usize>,
+    /// For a child, the last position that it shares with its parent.
+    forked_at: Option<u64>,
+    /// The shard was an empty child at a forced recovery, whose entry may therefore be its first.
+    awaits_recovery: bool,
 }
 
 /// How far a replica has been compared with the recorded history.
@@ -54,6 +61,24 @@ struct Compared {
 }
 
 impl Book {
+    fn applied(&self) -> u64 {
+        self.committed.keys().next_back().copied().unwrap_or(0)
+    }
+
+    /// The history of a child that begins with what this shard has applied.
+    fn of_child(&self) -> Self {
+        let appended = self.appended.range(..(self.applied() + 1, 0));
+        Self {
+            disks: self.disks.clone(),
+            configurations: self.configurations.of_child(),
+            committed: self.committed.clone(),
+            appended: appended.map(|(at, it)| (*at, it.clone())).collect(),
+            segments: self.segments.clone(),
+            forked_at: Some(self.applied()),
+            ..Self::default()
+        }
+    }
+
     fn is_on_a_majority(&self, shard: ShardId, has: impl Fn(&Kept) -> bool) -> bool {
         self.configurations.has_majority(|voter| {
             let disk = &self.disks[index(NodeId(voter.node))];
@@ -101,6 +126,9 @@ impl Book {
     /// Returns the entry if it is a membership change that no replica has applied before.
     fn applies(&mut self, at: usize, shard: ShardId, entry: LogEntry) -> Option<LogEntry> {
         let (position, term) = (entry.position, entry.term);
+        if std::mem::take(&mut self.awaits_recovery) && entry.kind != 0 {
+            self.committed.insert(position, entry.clone());
+        }
         if let Some(known) = self.committed.get(&position) {
             assert!(
                 *known == entry,
@@ -167,8 +195,61 @@ impl Ledger {
 
     /// The highest position that any replica of a shard has applied.
     pub(crate) fn applied(&self, shard: ShardId) -> u64 {
-        let committed = &self.books[usize::from(shard.0)].committed;
-        committed.keys().next_back().copied().unwrap_or(0)
+        self.books[usize::from(shard.0)].applied()
+    }
+
+    /// The last committed order that seals or unseals a shard, with its position.
+    pub(crate) fn last_order(&self, shard: ShardId) -> Option<(u64, SplitOrder)> {
+        let entries = self.books[usize::from(shard.0)].committed.values().rev();
+        let mut batches = entries.filter(|it| it.kind == 0 && !it.payload.is_empty());
+        batches.find_map(|entry| {
+            let batch = command::decode(&entry.payload).unwrap();
+            match &batch.items.first()?.as_ref()?.command {
+                Command::SplitOrder(order) => Some((entry.position, *order)),
+                _ => None,
+            }
+        })
+    }
+
+    /// Shard 0 has doubled the map.
+    pub(crate) fn doubles(&mut self) {
+        for parent in 1..self.books.len() {
+            self.books.push(Book {
+                awaited_parent: Some(parent),
+                ..self.books[parent].of_child()
+            });
+        }
+    }
+
+    /// Follows a child's replica until it has segments. The first one that has any fixes where the child begins.
+    fn follow_child(&mut self, at: usize, process: &Process, status: &ShardStatus) {
+        let (shard, number) = (status.shard, usize::from(status.shard.0));
+        let book = &self.books[number];
+        let Some(forked_at) = book.forked_at else {
+            return;
+        };
+        if status.flushed == 0 {
+            // A start may have found the record of an idle child that was written and not synced.
+            if process.start > 1 && book.configurations.began_with(status.replica.0) {
+                process
+                    .durable
+                    .with(shard, |kept| kept.id = status.replica.0);
+            }
+        } else if let Some(parent) = book.awaited_parent {
+            assert!(
+                status.flushed == self.books[parent].applied(),
+                "doubling: shard {shard} does not begin right before its parent's Split, on n{at}"
+            );
+            self.books[number] = Book {
+                compared: book.compared.clone(),
+                ..self.books[parent].of_child()
+            };
+        } else if status.flushed > forked_at
+            && book.configurations.began_with(status.replica.0)
+            && book.compared.get(&at).is_some_and(|it| it.flushed == 0)
+        {
+            self.happened.once(Event::ChildBySnapshot);
+        }
     }
 
     /// A node has started: it has its votes, and all that is committed of what was durable. What it has found beyond
@@ -224,6 +305,7 @@ impl Ledger {
                 disks: std::mem::take(&mut book.disks),
                 configurations,
                 committed: entries.collect(),
+                awaits_recovery: log.last_position() == 0,
                 ..Book::default()
             };
         }
@@ -231,7 +313,9 @@ impl Ledger {
 
     /// A node has retired its replica of a shard.
     pub(crate) fn retires(&mut self, at: usize, shard: ShardId) {
-        let book = &mut self.books[usize::from(shard.0)];
+        let Some(book) = self.books.get_mut(usize::from(shard.0)) else {
+            return self.happened.once(Event::UnusedChild);
+        };
         let id = book.disks[at].with(shard, |kept| kept.id);
         assert!(
             !book.configurations.names(id),
@@ -243,6 +327,7 @@ impl Ledger {
 
     /// What a copy has done since it was looked at.
     pub(crate) fn compare(&mut self, at: usize, process: &Process, status: &ShardStatus) {
+        self.follow_child(at, process, status);
         let shard = status.shard;
         let (book, store) = (
             &mut self.books[usize::from(shard.0)],
@@ -324,6 +409,7 @@ impl Ledger {
         if MsgId(sent.msg_id).is_imported() {
             return;
         }
+        // After a doubling, the answer to a retry names the ancestor that has the entry.
         let shard = MsgId(sent.msg_id).shard();
         let book = &self.books[usize::from(shard.0)];
         let id: &[u8; 16] = sent.client_msg_id.first_chunk().unwrap();

@@ -70,6 +70,19 @@ fn whatever_is_cut_off_nothing_acknowledged_is_lost_doubled_reordered_or_shown_t
     assert!(summary.sends_per_second() >= 20);
 }
 
+/// The seeds include one node, upgrades, membership changes, backups, webhooks, corrupt segments and retention.
+#[test]
+fn every_rule_holds_while_the_shards_double() {
+    let seeds = [0, 2, 3, 5, 7, 8, 10, 11, 14, 16].map(|it| scenario::FIRST_DOUBLING_SEED + it);
+    let runs = in_parallel(seeds.into_iter(), Run::shared);
+    let summary = Summary(&runs);
+    println!("{summary}");
+    assert!(runs.iter().all(Run::is_ok));
+    let count = |event| summary.happened().count(event);
+    assert!(2 * count(Event::DoublingUnderFaults) > count(Event::Doubling));
+    assert!(count(Event::AimedFault) > 0 && count(Event::CheckedSeal) > 0);
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let hashes = in_parallel(FIRST_SEED..FIRST_SEED + 10, |seed| {

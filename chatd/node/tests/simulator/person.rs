@@ -107,6 +107,10 @@ pub(crate) struct Person {
     /// Of those: too late, and by the answer to a retry.
     pub(crate) late: u64,
     pub(crate) repeated: u64,
+    /// The longest wait for a SENT.
+    pub(crate) longest_wait_ms: u64,
+    /// How often it was told to try again.
+    pub(crate) retryable_errors: u64,
     /// A leader may find that a block which it is to read is damaged.
     disks_rot: bool,
     /// How often it was told GAP.

@@ -9,7 +9,7 @@ use logstore::plant::Plant as Disk;
 use crate::{
     carrier::Carrier,
     run::{Run, Verdict, in_parallel},
-    scenario::{Fault, Scenario},
+    scenario::{FIRST_DOUBLING_SEED, Fault, Scenario},
     world::model,
 };
 
@@ -31,6 +31,8 @@ pub(crate) enum Bug {
 /// An injected bug, and the faults that are needed to expose it.
 pub(crate) struct Planted {
     pub(crate) bug: Bug,
+    /// The search begins here.
+    pub(crate) first_seed: u64,
     /// Seeds without these faults count as tried, and are not run.
     needs: &'static [Fault],
     /// The same holds for seeds without membership changes.
@@ -43,6 +45,7 @@ const fn planted(bug: Bug, needs: &'static [Fault]) -> Planted {
     Planted {
         bug,
         needs,
+        first_seed: 0,
         needs_changes: false,
         is_for_model: false,
     }
@@ -51,6 +54,13 @@ const fn planted(bug: Bug, needs: &'static [Fault]) -> Planted {
 const fn in_moves(bug: Core) -> Planted {
     Planted {
         needs_changes: true,
+        ..planted(Bug::Core(bug), &[])
+    }
+}
+
+const fn in_doublings(bug: Core) -> Planted {
+    Planted {
+        first_seed: FIRST_DOUBLING_SEED,
         ..planted(Bug::Core(bug), &[])
     }
 }
@@ -64,7 +74,7 @@ const fn in_model(bug: Core) -> Planted {
 
 /// Not a manifest in one slot: two writes of thousands would have to be hit,
 /// which the crash sweeps of logstore do.
-pub(crate) static ALL: [Planted; 50] = [
+pub(crate) static ALL: [Planted; 56] = [
     planted(Bug::Disk(Disk::AckBeforeSync), &[]),
     planted(Bug::Disk(Disk::SkipDirSync), &[Fault::PowerCut]),
     planted(Bug::Disk(Disk::RetrySync), &[Fault::FailedSync]),
@@ -124,6 +134,12 @@ pub(crate) static ALL: [Planted; 50] = [
     in_model(Core::InheritsMessages),
     in_model(Core::ServesHiddenFiles),
     in_model(Core::AddsBlocker),
+    in_doublings(Core::SealsBeforeDrain),
+    in_doublings(Core::ChildKeepsOutboxCounters),
+    in_doublings(Core::ShowsOtherHalf),
+    in_doublings(Core::IgnoresRequestEpoch),
+    in_doublings(Core::DoublesBeforeAllSeals),
+    in_doublings(Core::SplitsWithoutChild),
 ];
 
 impl Planted {
@@ -182,8 +198,9 @@ pub(crate) fn record(found: impl Iterator<Item = (String, u64)>) {
 fn each_planted_bug_is_found() {
     let recorded = recorded();
     let missed = in_parallel(ALL.iter(), |planted| {
-        let first = recorded.get(&planted.name()).copied().unwrap_or(0);
-        let found = planted.find((first..FOUND_WITHIN).chain(0..first));
+        let lowest = planted.first_seed;
+        let first = recorded.get(&planted.name()).copied().unwrap_or(lowest);
+        let found = planted.find((first..lowest + FOUND_WITHIN).chain(lowest..first));
         found.is_none().then(|| planted.name())
     });
     let missed: Vec<_> = missed.into_iter().flatten().collect();

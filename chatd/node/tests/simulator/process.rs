@@ -155,6 +155,7 @@ pub(crate) struct Process {
     /// The former peers and the retired replicas that the world has yet to notice.
     pub(crate) dropped_peers: Vec<NodeId>,
     pub(crate) retired: Vec<ShardId>,
+    pub(crate) split: topology::SplitState,
     /// What has not arrived there yet.
     pub(crate) to_sessions: VecDeque<ToOwn>,
     carrier: Carrier,
@@ -194,6 +195,7 @@ impl Process {
             topology: None,
             dropped_peers: Vec::new(),
             retired: Vec::new(),
+            split: topology::SplitState::default(),
             to_sessions: VecDeque::new(),
             carrier,
             ends: Ends::default(),
@@ -214,6 +216,7 @@ impl Process {
     /// It may come to nothing.
     pub(crate) fn start(&mut self, now: Now, chance: &mut Chance) {
         self.config.host.seed = chance.next();
+        self.follow_map();
         if self.carrier == Carrier::NewDisk && chance.permille(100) {
             self.disk = SimulatedDisk::new();
             self.config.storage = Arc::new(self.durable.on(self.disk.clone()));
@@ -338,7 +341,7 @@ impl Process {
             }
             let may_install =
                 matches!(&event, ToWorker::Persisted(all) if all.iter().any(|it| it.1 == 0));
-            let before = merges::Before::of(worker, &event);
+            let before = merges::Before::of(worker, &self.config.storage, &event);
             worker.take(now, event, &mut out);
             let merges = worker.take_segment_writes().merges;
             assert!(
@@ -347,7 +350,7 @@ impl Process {
             );
             self.happened.times(Event::Merge, merges);
             for before in before {
-                before.compare(worker, &mut self.happened);
+                before.compare(worker, &self.config.storage, &mut self.happened);
             }
         }
         worker.host_mut().set_busy(self.peers.busy());
@@ -384,7 +387,10 @@ impl Process {
                 FromWorker::Stopped(shard, reason) => self.damaged(shard, &reason),
                 FromWorker::Replica(change) => self.replica_changed(change),
                 FromWorker::Repair(notice) => self.note_repair(&notice),
-                FromWorker::Topology(topology) => self.offer_topology(now, topology),
+                FromWorker::Topology(topology) => {
+                    self.split.applied = Some(Arc::clone(&topology));
+                    self.offer_topology(now, topology);
+                }
             }
         }
         outward
@@ -481,6 +487,7 @@ impl Process {
     }
 
     fn give_flusher(&mut self, to: ToFlusher) {
+        self.split.is_forking |= matches!(to, ToFlusher::Link(..));
         self.with(|running| {
             if to.is_transfer() {
                 let has_room = running.to_transfer.len() < running.node.queues.flusher;

@@ -14,6 +14,11 @@ const RELEASED_LEVEL: Level = Level(4);
 /// The first feature level above the initial one.
 pub(crate) const LEVEL_3: Level = Level(3);
 
+/// The shards double in the runs from this seed on.
+pub(crate) const FIRST_DOUBLING_SEED: u64 = 1_000_000;
+/// No doubling leads to more shards.
+const MAX_DOUBLED_SHARDS: u16 = 16;
+
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
@@ -119,8 +124,10 @@ pub(crate) struct Scenario {
     pub(crate) seed: u64,
     /// With those that are added later.
     pub(crate) nodes: usize,
-    /// Without the system shard.
+    /// At bootstrap, and without the system shard.
     pub(crate) shards: u16,
+    /// How often the shards double.
+    pub(crate) doublings: u32,
     /// Of each shard.
     pub(crate) copies: usize,
     /// The log's budget: so small that who is away for seconds is given segments.
@@ -151,6 +158,17 @@ impl Scenario {
             9 => (3, 64),
             _ => (3, 8),
         };
+        let (shards, doublings) = if seed < FIRST_DOUBLING_SEED {
+            (shards, 0)
+        } else {
+            let few = chance.pick(&[1, 1, 2, 2, 3, 4, 4, 8]);
+            (
+                few,
+                (MAX_DOUBLED_SHARDS / few)
+                    .ilog2()
+                    .min(chance.pick(&[1, 2, 3])),
+            )
+        };
         let first_level = match seed % 11 {
             8 => Level::INITIAL,
             9 => RELEASED_LEVEL,
@@ -174,6 +192,8 @@ impl Scenario {
                 Fault::FlippedBit if nodes < 3 => 0,
                 // Together with a lost node or a sole voter, it would cost a quorum.
                 Fault::FlippedBit if changes.is_some() => 0,
+                // A split needs every voter, and only `Changes::Rebuild` has a spare for a node that cannot start.
+                Fault::FlippedBit if doublings > 0 => 0,
                 // The rules of the initial level do not keep a conversation in order after such a jump.
                 Fault::FarClockJump if first_level == Level::INITIAL => 0,
                 // Each of these excuses something from a rule.
@@ -205,12 +225,13 @@ impl Scenario {
                 Some(_) => 5,
             },
             shards,
+            doublings,
             copies: if nodes >= 5 {
                 chance.pick(&[3, 5])
             } else {
                 nodes.min(3)
             },
-            log_files: if shards > 8 {
+            log_files: if shards << doublings > 8 {
                 6
             } else {
                 chance.pick(&[6, 6, 10])
@@ -232,6 +253,7 @@ impl Scenario {
             seed,
             nodes,
             shards: 4,
+            doublings: 0,
             copies: nodes.min(3),
             log_files: 6,
             silent_ms: 500,
@@ -252,6 +274,16 @@ impl Scenario {
             Some(Changes::Grow) => 1,
             Some(_) => self.copies,
         }
+    }
+
+    /// Whether the nodes cache a topology.
+    pub(crate) const fn has_topology(&self) -> bool {
+        self.changes.is_some() || self.doublings > 0
+    }
+
+    /// Whether the run begins with one node that is not a cluster.
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.changes == Some(Changes::Grow) || (self.nodes == 1 && self.doublings == 0)
     }
 
     pub(crate) fn has(&self, fault: Fault) -> bool {
@@ -275,6 +307,9 @@ impl fmt::Display for Scenario {
         )?;
         if self.first_level < Level::SUPPORTED {
             write!(f, ", from level {}", self.first_level)?;
+        }
+        if self.doublings > 0 {
+            write!(f, ", doubling to {} shards", shards << self.doublings)?;
         }
         self.changes.map_or(Ok(()), |it| write!(f, ", {it:?}"))
     }

@@ -60,6 +60,7 @@ mod by_hand;
 mod catch_up;
 mod clients;
 mod devices;
+mod doubling;
 mod driven;
 mod erasure;
 mod faults;
@@ -108,6 +109,8 @@ pub(crate) struct World {
     ailments: Vec<Ailments>,
     /// By node.
     fencing: Vec<fencing::Fencing>,
+    /// The newest map that shard 0 has committed. A node may still have an older one.
+    map: ShardMap,
     /// The nodes of each shard.
     placed: Vec<Vec<usize>>,
     /// The true time: the clock of a node may say another.
@@ -121,6 +124,7 @@ pub(crate) struct World {
     probes: Probes,
     upgrade: Option<Upgrade>,
     administrator: Option<Administrator>,
+    splitter: doubling::Splitter,
     backups: backups::Backups,
     webhooks: webhooks::Webhooks,
     calls: driven::Calls,
@@ -130,7 +134,8 @@ pub(crate) struct World {
     carrier: Carrier,
     happened: Happened,
     sessions: u32,
-    settings: Arc<SessionSettings>,
+    /// By node. They share everything but `is_doubling`.
+    settings: Vec<Arc<SessionSettings>>,
 }
 
 fn limits() -> Limits {
@@ -156,7 +161,9 @@ fn config(
         nodes.iter().map(placed).collect()
     };
     // About the smallest whose reserve is enough for all shards.
-    let file_bytes = (placed.len() as u64).max(8) * (64 << 10);
+    let file_bytes = (u64::from(scenario.shards << scenario.doublings) + 1).max(8) * (64 << 10);
+    // A doubling waits for the trimming after the previous one, which at the lowest rate would outlast the faults.
+    let merge_speedup = if scenario.doublings > 1 { 16 } else { 1 };
     let map = Arc::new(ShardMap::even(scenario.shards));
     Config {
         storage: Arc::new(disk.clone()),
@@ -181,6 +188,7 @@ fn config(
         maps: logstore::segment::MapLimits::default(),
         workers: WORKERS,
         shards: scenario.shards,
+        doublings: 0,
         host: HostSettings {
             flush_bytes: 64 << 10,
             // In every third run it is tight, and differs from node to node: so followers ask for flushes.
@@ -198,7 +206,7 @@ fn config(
             // Replicas finish a merge at very different times.
             compaction: compaction::Limits {
                 fan_in: 3,
-                bytes_per_second: [64 << 20, 1 << 20, 128 << 10][at % 3],
+                bytes_per_second: [64 << 20, 1 << 20, 128 << 10][at % 3] * merge_speedup,
                 ..compaction::Limits::default()
             },
             outbox_bytes: 128 << 10,
@@ -209,7 +217,7 @@ fn config(
             ..HostSettings::new(node(at), scenario.seed, map)
         },
         panicked: Vec::new(),
-        initial_voters: (scenario.initial_nodes() > 1)
+        initial_voters: (!scenario.is_standalone())
             .then(|| (0..).zip(placed).map(voters).collect()),
         has_voted: false,
     }
@@ -240,18 +248,25 @@ impl World {
             let durable = Durable::new(at, disk.clone());
             let config = config(&scenario, &placed, at, &durable, plant);
             let others = (0..count)
-                .filter(|other| *other != at && scenario.changes.is_none())
+                .filter(|other| *other != at && !scenario.has_topology())
                 .map(node);
             Process::new(disk, durable, config, others.collect(), carrier)
         };
         let mut nodes: Vec<_> = (0..count).map(process).collect();
-        if scenario.changes.is_some() {
+        if scenario.has_topology() {
             membership::bootstrap(&mut nodes, &scenario);
         }
         if scenario.has(Fault::CorruptSegment) {
             (nodes.iter_mut()).for_each(|node| node.set_scrub_rate(SCRUB_BYTES_PER_SECOND));
         }
         let person = |number| Person::new(number, &scenario);
+        let settings = SessionSettings::new(limits(), [7; 32]);
+        let settings = |node: &Process| {
+            Arc::new(SessionSettings {
+                is_doubling: Arc::clone(&node.split.is_doubling),
+                ..settings.clone()
+            })
+        };
         Self {
             chance: Chance::new(scenario.seed),
             ailments: vec![Ailments::default(); count],
@@ -277,7 +292,9 @@ impl World {
             carrier,
             happened: Happened::default(),
             sessions: 0,
-            settings: Arc::new(SessionSettings::new(limits(), [7; 32])),
+            settings: nodes.iter().map(settings).collect(),
+            map: ShardMap::even(scenario.shards),
+            splitter: doubling::Splitter::of(&scenario),
             scenario,
             nodes,
             placed,
@@ -287,13 +304,12 @@ impl World {
     /// Panics with the rule that is broken, if one is.
     pub(crate) fn run(&mut self, faults_ms: u64) {
         self.subscribers.start(&self.scenario);
+        self.schedule_split();
         for _ in 0..faults_ms {
             self.turn(true, true);
         }
-        if self.scenario.has(Fault::CorruptSegment) {
-            self.await_repairs();
-        }
-        self.finish_moves();
+        self.prolong_faults();
+        self.finish_moves_and_repairs();
         self.live_with_a_majority();
         self.deliver_all_webhooks();
         self.come_to_rest();
@@ -304,6 +320,14 @@ impl World {
         self.read_on_new_devices();
         self.agree_on_every_row();
         self.chat_under_retention();
+    }
+
+    /// The repairs come last, because a corrupt file may have a second path until a split has ended.
+    fn finish_moves_and_repairs(&mut self) {
+        self.finish_moves();
+        if self.scenario.has(Fault::CorruptSegment) {
+            self.await_repairs();
+        }
     }
 
     /// All that nodes and people did.
@@ -339,12 +363,14 @@ impl World {
 
     /// A millisecond. `faults`: new ones may begin; `chat`: people begin new messages.
     fn turn(&mut self, faults: bool, chat: bool) {
-        if faults {
+        let disturbs = faults && !self.is_lull();
+        if disturbs {
             self.begin_faults();
         }
         self.tend_upgrade(faults);
         self.tend_membership(faults);
-        self.tend_backups(faults);
+        self.tend_split(faults);
+        self.tend_backups(disturbs);
         self.tend_links(faults);
         self.tend_fencing();
         for at in 0..self.nodes.len() {
@@ -417,6 +443,7 @@ impl World {
         let now = self.now_at(at);
         let outward = self.nodes[at].step_worker(now, worker, events);
         self.check(at, worker, &outward);
+        self.observe_split(at, &outward, faults);
         for out in outward {
             match out {
                 Outward::Session(session, message) => self.send_to_session(at, session, message),
@@ -495,7 +522,7 @@ impl World {
 
     /// How each replica is, for whoever looks into a run that has failed.
     fn replicas(&self) -> String {
-        let mut lines = Vec::new();
+        let mut lines = Vec::from_iter(self.unfinished_split());
         for (at, node) in self.nodes.iter().enumerate() {
             lines.extend(node.shards().iter().map(|it| {
                 format!(

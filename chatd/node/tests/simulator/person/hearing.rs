@@ -57,6 +57,7 @@ impl Person {
                     self.acknowledged += 1;
                     changes::with(|record| record.acknowledged((self.number, to, number)));
                     self.late += u64::from(now.mono_ms > begun_ms + TIMEOUT_MS);
+                    self.longest_wait_ms = self.longest_wait_ms.max(now.mono_ms - begun_ms);
                     self.repeated += u64::from(sent.duplicate);
                     let mut others = self.sent.range((to, 0)..(to + 1, 0));
                     let is_in_order = |((_, other), msg_id): (&(u64, u64), &i64)| {
@@ -91,6 +92,7 @@ impl Person {
     }
 
     fn hears_error(&mut self, now: Now, req: u32, error: &frame::Error) {
+        self.retryable_errors += u64::from(error.retryable);
         if let Some(sending) = self.sending.asked_as(req) {
             let is_final = Code::from_number(error.code) == Some(Code::NotMember);
             if sending.to == GROUP && is_final {

@@ -8,9 +8,11 @@ use chatd_core::{
         compaction::{self, Progress},
         keys,
         redaction::redact,
+        trimming,
     },
+    store::KeyFilter,
 };
-use logstore::erase::RowSource;
+use logstore::{erase::RowSource, inspect, key::Shape, storage::Storage};
 
 use super::*;
 
@@ -57,6 +59,27 @@ fn has_purge_round(rows: &[(Key, Row)]) -> bool {
     row.is_some_and(|(key, row)| keys::decode::<State>(key, row).unwrap().round > 0)
 }
 
+/// The position of each segment of a shard that has split, and the number of postings that it must keep. Data of
+/// level 4 may hold a posting twice, and then only the newer one counts.
+fn own_postings(
+    store: &Shard,
+    storage: &Arc<dyn Storage>,
+    own: &KeyFilter,
+) -> Option<Vec<(u64, u64)>> {
+    let (mut seen, mut counts) = (BTreeSet::new(), Vec::new());
+    let segments: Vec<_> = store.segments().filter(|it| it.postings > 0).collect();
+    for meta in segments.iter().rev() {
+        let mut count = 0;
+        let see = |key: Key, _| {
+            count +=
+                u64::from(key.shape() == Shape::Posting && own.keeps(&key) && seen.insert(key));
+        };
+        inspect::rows(storage, &meta.path_in(store.key()), see).ok()?;
+        counts.push((meta.name.position, count));
+    }
+    Some(counts)
+}
+
 impl Process {
     /// One step of the merger.
     pub(crate) fn merge(&mut self, now_ms: u64) {
@@ -68,17 +91,17 @@ impl Process {
 
 impl Before {
     /// The replicas for which `event` may install a merge.
-    pub(super) fn of(worker: &Worker, event: &ToWorker) -> Vec<Self> {
+    pub(super) fn of(worker: &Worker, storage: &Arc<dyn Storage>, event: &ToWorker) -> Vec<Self> {
         let ToWorker::Persisted(readies) = event else {
             return Vec::new();
         };
         let marked = readies.iter().filter(|(_, ready)| *ready == 0);
         marked
-            .filter_map(|(shard, _)| Self::read(worker, *shard))
+            .filter_map(|(shard, _)| Self::read(worker, storage, *shard))
             .collect()
     }
 
-    fn read(worker: &Worker, shard: ShardId) -> Option<Self> {
+    fn read(worker: &Worker, storage: &Arc<dyn Storage>, shard: ShardId) -> Option<Self> {
         let store = worker.host().store(shard)?;
         let progress = compaction::progress(store).ok()?;
         let dedup_limit_ms = progress.ids_before_ms;
@@ -110,7 +133,12 @@ impl Before {
             }
         }
         let segments = store.shard().segments();
-        let postings = segments.map(|it| (it.name.position, it.postings)).collect();
+        let postings = match trimming::load(store).ok()?.keys {
+            None => segments.map(|it| (it.name.position, it.postings)).collect(),
+            // Retention hides nothing, so the rows include all of the shard's own postings.
+            Some(_) if progress.expired_through == 0 => Vec::new(),
+            Some(own) => own_postings(store.shard(), storage, &own.filter())?,
+        };
         Some(Self {
             shard,
             flushed: store.shard().flushed(),
@@ -119,10 +147,17 @@ impl Before {
         })
     }
 
-    pub(super) fn compare(self, worker: &Worker, happened: &mut Happened) {
+    pub(super) fn compare(
+        self,
+        worker: &Worker,
+        storage: &Arc<dyn Storage>,
+        happened: &mut Happened,
+    ) {
         let shard = self.shard;
         // A repair may install a peer's newer segments, which changes rows. A merge keeps the position.
-        let Some(after) = Self::read(worker, shard).filter(|it| it.flushed == self.flushed) else {
+        let Some(after) =
+            Self::read(worker, storage, shard).filter(|it| it.flushed == self.flushed)
+        else {
             return;
         };
         assert!(

@@ -1,8 +1,15 @@
 //! Drives a node's cached topology as the daemon does: writes it, exchanges it with peers, and gives it
-//! to the links and the workers. Only runs with membership changes have one.
+//! to the links and the workers. Only runs with membership changes or doublings have one.
+
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use chat_node::topology::{Cache, FromCache};
-use chatd_core::{peer::ToNode, placement::map::SYSTEM, topology::Topology};
+use chatd_core::{
+    level::Feature,
+    peer::ToNode,
+    placement::map::SYSTEM,
+    topology::{Topology, split::Stage},
+};
 
 use super::*;
 
@@ -11,7 +18,32 @@ const TICK_MS: u64 = 250;
 /// The mean time for writing the topology.
 const WRITE_MS: u64 = 10;
 
+/// What a node and the world tell each other about a split.
+#[derive(Default)]
+pub(crate) struct SplitState {
+    /// The flag in the settings of the node's sessions.
+    pub(crate) is_doubling: Arc<AtomicBool>,
+    /// The sessions have yet to get the node's map.
+    pub(crate) has_new_map: bool,
+    /// The topology that the local replica of shard 0 has reported in this step.
+    pub(crate) applied: Option<Arc<Topology>>,
+    /// A child has asked for its parent's segments in this step.
+    pub(crate) is_forking: bool,
+    /// No topology is stored before this time.
+    pub(crate) stores_from_ms: u64,
+}
+
 impl Process {
+    /// Takes the map from the stored topology.
+    pub(super) fn follow_map(&mut self) {
+        let stored = self.topology.as_ref().map(|it| it.map());
+        if let Some(map) = stored.filter(|it| *it != *self.config.host.map) {
+            (self.config.shards, self.config.doublings) = (map.count(), map.doublings());
+            self.config.host.map = Arc::new(map);
+            self.split.has_new_map = true;
+        }
+    }
+
     /// Starts the cache of a new process with the stored topology.
     pub(super) fn load_topology(&mut self) {
         if let Some(stored) = self.topology.clone() {
@@ -23,6 +55,9 @@ impl Process {
     }
 
     fn adopt(&mut self, topology: &Arc<Topology>) {
+        let is_doubling = matches!(topology.split_stage(), Stage::Preparing | Stage::Splitting);
+        self.split.is_doubling.store(is_doubling, Ordering::Relaxed);
+        self.follow_map();
         self.dropped_peers.extend(self.peers.follow(topology));
         for worker in 0..WORKERS {
             drop(self.give(worker, ToWorker::Topology(Arc::clone(topology))));
@@ -34,7 +69,9 @@ impl Process {
         let Some(running) = self.running.as_mut().filter(|it| it.cache.is_some()) else {
             return;
         };
-        if let Some(written) = running.to_store.take_if(|_| chance.below(WRITE_MS) == 0) {
+        if now.mono_ms >= self.split.stores_from_ms
+            && let Some(written) = running.to_store.take_if(|_| chance.below(WRITE_MS) == 0)
+        {
             let (revision, before) = (written.revision, self.topology.replace(written).unwrap());
             assert!(
                 revision >= before.revision,
@@ -43,7 +80,9 @@ impl Process {
             self.note(|| format!("stores topology {revision}"));
             self.use_cache(now, Cache::persisted);
         }
-        if now.mono_ms.is_multiple_of(TICK_MS) {
+        if now.mono_ms.is_multiple_of(TICK_MS)
+            && self.config.host.level.get().has(Feature::Membership)
+        {
             self.use_cache(now, Cache::tick);
         }
     }

@@ -107,6 +107,8 @@ fn holders(rows: impl Iterator<Item = (Key, Row)>) -> Holders {
             holders.entry(header.msg_id.0).or_default().push(key.inbox);
         }
     }
+    // After a doubling, the shards are not in the order of their keys.
+    holders.values_mut().for_each(|it| it.sort_unstable());
     holders
 }
 
@@ -246,7 +248,7 @@ impl World {
                     .extend(copy(&snapshot).map(|files| (cut.shard, files)));
             }
         }
-        if attempt.shards.len() > usize::from(self.scenario.shards) {
+        if attempt.shards.len() > usize::from(self.map.count()) {
             attempt.is_ending = true;
             let holders = self.restore(&attempt.shards);
             self.backups.restored.push((attempt.owed, holders));
@@ -266,9 +268,10 @@ impl World {
             Planted::default(),
         );
         (config.initial_voters, config.storage) = (None, Arc::new(disk.clone()));
+        config.shards = self.map.count();
         let cluster = Bootstrap {
             generation: GENERATION,
-            shards: self.scenario.shards.into(),
+            shards: self.map.count().into(),
             ..Bootstrap::default()
         };
         // A power cut after the first shard makes the second pass resume.
@@ -314,7 +317,13 @@ impl World {
                 "backup: a shard keeps its generation"
             );
         }
+        assert!(
+            *node.running.as_ref().unwrap().node.map == self.map,
+            "backup: a restored node has another map"
+        );
         self.happened.once(Event::Restore);
+        self.happened
+            .times(Event::DoubledRestore, (self.map.doublings() > 0).into());
         holders(shards.keys().flat_map(|shard| node.rows(*shard)))
     }
 
@@ -351,7 +360,7 @@ impl World {
         });
         self.backups.is_on = false;
         self.agree_on_every_row();
-        let shards = (0..=self.scenario.shards).map(ShardId);
+        let shards = (0..=self.map.count()).map(ShardId);
         let all = holders(shards.flat_map(|it| self.whole_copies(it).next().unwrap().rows(it)));
         for (owed, restored) in &self.backups.restored {
             for (msg_id, inboxes) in restored {

@@ -24,6 +24,23 @@ impl World {
         }
     }
 
+    /// Stops in the very millisecond in which something has happened, which must be within a minute.
+    pub(super) fn chat_until(
+        &mut self,
+        what: &str,
+        mut has_happened: impl FnMut(&mut Self) -> bool,
+    ) {
+        let until_ms = self.now.mono_ms + 60_000;
+        while !has_happened(self) {
+            assert!(
+                self.now.mono_ms < until_ms,
+                "the wait for {what} never ends\n{}",
+                self.replicas()
+            );
+            self.chat(1);
+        }
+    }
+
     /// Only the node's machines, and nobody connected.
     pub(super) fn quiet(&mut self, turns: u64) {
         for _ in 0..turns {

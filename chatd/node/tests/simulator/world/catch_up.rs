@@ -80,11 +80,7 @@ impl World {
             send: Box::new(send),
             body: body::seal(body::SCHEME_MESSAGE, [1; 16], &[7; MESSAGE_BYTES]),
         };
-        let to = ToShard {
-            shard: SHARD,
-            epoch: 1,
-            request,
-        };
+        let to = ToShard::new(&self.map, SHARD, request);
         let process = &mut self.nodes[at];
         if let Forwarded::Here(to) = process.peers.forward(&InFlightRequests::default(), to) {
             process.tell_worker(SHARD, ToWorker::Host(ToHost::Session(to)));

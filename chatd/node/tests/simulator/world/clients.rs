@@ -135,7 +135,8 @@ impl World {
             return None;
         }
         let (now, node) = (self.now_at(at), &self.nodes[at]);
-        let map = Arc::clone(&node.running.as_ref()?.node.map);
+        node.running.as_ref()?;
+        let map = Arc::clone(&node.config.host.map);
         self.sessions += 1;
         let id = SessionId {
             node: node.config.host.node,
@@ -143,7 +144,7 @@ impl World {
             number: self.sessions,
         };
         let salt = *blake3::hash(&self.sessions.to_be_bytes()).as_bytes();
-        let settings = Arc::clone(&self.settings);
+        let settings = Arc::clone(&self.settings[at]);
         let session = Session::new(settings, id, Encoding::Proto, map, salt, now);
         Some((id, session))
     }
@@ -173,6 +174,23 @@ impl World {
                 let more = self.people[at].came_back(self.now, to);
                 self.submit(at, more);
             }
+        }
+    }
+
+    /// Gives a node's map to all of its sessions.
+    pub(super) fn announce_map(&mut self, at: usize) {
+        let map = Arc::clone(&self.nodes[at].config.host.map);
+        let input = || Input::Map(Arc::clone(&map));
+        for who in 0..self.people.len() {
+            if self.people[who].is_at(node(at)) {
+                self.input(who, input());
+            }
+        }
+        for who in self.subscribers.connected_to(node(at)) {
+            self.subscriber_input(who, input());
+        }
+        for key in self.devices.connected_to(node(at)) {
+            self.device_input(key, input());
         }
     }
 

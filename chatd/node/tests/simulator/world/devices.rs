@@ -142,6 +142,16 @@ impl Devices {
         here.map(|it| (it.id, &it.asked))
     }
 
+    pub(super) fn connected_to(&self, node: NodeId) -> Vec<DeviceKey> {
+        let is_here = |key: &DeviceKey| {
+            self.0[key]
+                .connection
+                .as_ref()
+                .is_some_and(|it| it.id.node == node)
+        };
+        self.0.keys().copied().filter(is_here).collect()
+    }
+
     /// A node has ended, and with it its sessions.
     pub(super) fn forgotten(&mut self, node: NodeId) {
         for device in self.0.values_mut() {

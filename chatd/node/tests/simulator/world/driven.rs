@@ -29,6 +29,7 @@ use chatd_core::{
         },
     },
     message::Origin,
+    placement::map::SYSTEM,
     service::{self, Call, Reply},
 };
 
@@ -126,7 +127,10 @@ pub(super) async fn all<T>(tasks: impl IntoIterator<Item = impl Future<Output = 
 /// The world as a script sees it.
 pub(super) struct Driven<'w> {
     world: RefCell<&'w mut World>,
-    pub(super) map: ShardMap,
+    /// A copy of the world's map, because requests are built while the world is borrowed.
+    map: RefCell<ShardMap>,
+    /// The epoch at which the running attempt of a procedure began.
+    pinned_epoch: Cell<Option<u32>>,
     /// Whether the simulated users of the app `default` begin new messages while there are faults.
     pub(super) chat: Cell<bool>,
 }
@@ -134,7 +138,8 @@ pub(super) struct Driven<'w> {
 impl<'w> Driven<'w> {
     pub(super) fn new(world: &'w mut World) -> Self {
         Self {
-            map: ShardMap::even(world.scenario.shards),
+            map: RefCell::new(world.map.clone()),
+            pinned_epoch: Cell::new(None),
             world: RefCell::new(world),
             chat: Cell::new(false),
         }
@@ -145,10 +150,27 @@ impl<'w> Driven<'w> {
         RefMut::map(self.world.borrow_mut(), |world| &mut **world)
     }
 
+    /// The newest map. It may double whenever the script waits.
+    pub(super) fn map(&self) -> ShardMap {
+        self.map.borrow().clone()
+    }
+
+    /// Asks all data shards, and again if they have doubled meanwhile.
+    pub(super) async fn everywhere<T>(&self, ask: impl AsyncFn(ShardId) -> T) -> Vec<T> {
+        loop {
+            let map = self.map();
+            let answers = all(map.shards().map(|it| ask(it))).await;
+            if map == self.map() {
+                return answers;
+            }
+        }
+    }
+
     /// Runs a script to its end. Everything heals after `faults_ms`, so that it can finish.
     pub(super) fn run<T>(&self, faults_ms: u64, script: impl Future<Output = T>) -> T {
         let mut script = pin!(script);
         for ms in 0..faults_ms + ENDS_WITHIN_MS {
+            self.map.replace(self.world().map.clone());
             let context = &mut Context::from_waker(Waker::noop());
             if let Poll::Ready(result) = script.as_mut().poll(context) {
                 return result;
@@ -183,8 +205,17 @@ impl<'w> Driven<'w> {
     /// Repeats a procedure until it succeeds, as the daemon does.
     pub(super) async fn finish<T>(&self, procedure: impl AsyncFn() -> Result<T, Refusal>) -> T {
         let attempt = async || {
-            procedure().await.map_err(|refusal| {
-                assert_eq!(refusal.code, Code::Unavailable, "erasure: {refusal}");
+            let epoch = self.map().epoch;
+            self.pinned_epoch.set(Some(epoch));
+            let result = procedure().await;
+            self.pinned_epoch.set(None);
+            result.map_err(|refusal| {
+                let is_outdated = epoch < self.map().epoch
+                    && matches!(refusal.code, Code::WrongShard | Code::Conflict);
+                assert!(
+                    refusal.code == Code::Unavailable || is_outdated,
+                    "erasure: {refusal}"
+                );
                 format!("erasure: {refusal}")
             })
         };
@@ -210,7 +241,7 @@ impl<'w> Driven<'w> {
         build: impl Fn(Origin) -> ToShard,
     ) -> Result<ToSession, Refusal> {
         loop {
-            let (req, is_sent) = self.attempt(&build);
+            let (req, is_sent) = self.attempt(&build)?;
             let mut answer = None;
             for _ in 0..if is_sent { ATTEMPT_MS } else { 1 } {
                 sleep(1).await;
@@ -233,8 +264,9 @@ impl<'w> Driven<'w> {
         }
     }
 
-    /// Returns the number of the attempt, and whether its node has taken it.
-    fn attempt(&self, build: impl Fn(Origin) -> ToShard) -> (u32, bool) {
+    /// Returns the number of the attempt, and whether its node has taken it. A request of an older map
+    /// follows its key, and fails if it has none.
+    fn attempt(&self, build: impl Fn(Origin) -> ToShard) -> Result<(u32, bool), Refusal> {
         let world = &mut *self.world();
         let (req, at) = (world.calls.begin(), world.chance.index(world.nodes.len()));
         let session = SessionId {
@@ -242,18 +274,39 @@ impl<'w> Driven<'w> {
             start: CALLS,
             number: req,
         };
-        let to = build(Origin { session, req });
+        let mut to = build(Origin { session, req });
+        if to.shard != SYSTEM && to.epoch < world.map.epoch && !to.reroute(&world.map) {
+            world.calls.end(req);
+            return Err(Refusal::new(Code::WrongShard, "the shards have doubled"));
+        }
         let is_up = world.nodes[at].running.is_some() && !world.is_paused(at);
         let asked = InFlightRequests::default();
-        (req, is_up && world.nodes[at].forward(&asked, to).is_none())
+        Ok((req, is_up && world.nodes[at].forward(&asked, to).is_none()))
     }
 
     /// Makes a call at a shard.
     pub(super) async fn service(&self, shard: ShardId, call: Call) -> Result<Reply, Refusal> {
+        self.route(|| shard, call).await
+    }
+
+    /// Makes a call at the shard that owns a key.
+    pub(super) async fn service_at_home(
+        &self,
+        key: InboxKey,
+        call: Call,
+    ) -> Result<Reply, Refusal> {
+        self.route(|| self.home(key), call).await
+    }
+
+    async fn route(&self, shard: impl Fn() -> ShardId, call: Call) -> Result<Reply, Refusal> {
         let answer = self.request(|origin| {
             let (user, call) = (UserId(origin.req.into()), Box::new(call.clone()));
             let request = Request::Service { origin, user, call };
-            ToShard::new(&self.map, shard, request)
+            ToShard {
+                shard: shard(),
+                epoch: self.pinned_epoch.get().unwrap_or(self.map().epoch),
+                request,
+            }
         });
         match answer.await? {
             ToSession::Service(reply) => Ok(*reply),
@@ -271,7 +324,8 @@ impl<'w> Driven<'w> {
             .iter()
             .map(|it| it.config.host.level.get())
             .max();
-        let actor = Actor::new(app, name, &limits, &self.map, level.unwrap());
+        let map = self.map();
+        let actor = Actor::new(app, name, &limits, &map, level.unwrap());
         let answer = self.request(|origin| match frame.clone() {
             Body::Send(send) => actor.send(send, origin, salt).unwrap(),
             op @ (Body::Edit(_) | Body::Delete(_)) => actor.operation(op, origin).unwrap(),
@@ -286,7 +340,7 @@ impl<'w> Driven<'w> {
 
     /// Makes a call about the files of a user.
     pub(super) async fn media(&self, user: u64, call: Call) -> Result<Vec<MediaFile>, Refusal> {
-        match self.service(self.home(UserId(user).key()), call).await? {
+        match self.service_at_home(UserId(user).key(), call).await? {
             Reply::Media(rows) => Ok(rows.files),
             other => panic!("{other:?}"),
         }
@@ -338,11 +392,11 @@ impl World {
 
 impl Cluster for Driven<'_> {
     fn shards(&self) -> Vec<ShardId> {
-        (1..=self.world().scenario.shards).map(ShardId).collect()
+        self.map().shards().collect()
     }
 
     fn home(&self, key: InboxKey) -> ShardId {
-        self.map.shard_of(key)
+        self.map().shard_of(key)
     }
 
     async fn call(&self, calls: Vec<(ShardId, Call)>) -> Result<Vec<Found>, Refusal> {

@@ -100,7 +100,7 @@ fn erase_under_faults(seed: u64) {
     world.agree_on_every_row();
     for at in 0..3 {
         assert!(!world.holds(at, SECRET), "erasure: node {at} keeps a text");
-        for shard in (1..=world.scenario.shards).map(ShardId) {
+        for shard in (1..=world.map.count()).map(ShardId) {
             let digests = |at: usize| {
                 let segments = world.nodes[at].store(shard).unwrap().segments();
                 segments.map(|it| it.digest).collect::<Vec<_>>()

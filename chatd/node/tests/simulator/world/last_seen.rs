@@ -25,7 +25,7 @@ async fn leave_and_fail_over(cluster: &Driven<'_>) {
     cluster.disconnect(BOB);
     sleep(1_000).await;
 
-    let home = cluster.map.shard_of(bob.key());
+    let home = cluster.map().shard_of(bob.key());
     let leader = || (0..3).find(|at| cluster.world().nodes[*at].leads(home));
     let old = leader().unwrap();
     cluster.world().stop(old, SimulatedDisk::kill);

@@ -74,7 +74,7 @@ impl World {
             self.break_for_ever(*at, *how);
         }
         self.chat(BITES_MS);
-        let map = &self.nodes[0].config.host.map;
+        let map = &self.map;
         let mut names = (0..).map(|number| format!("probe{number}"));
         while self.probes.open.len() < map.len() {
             let name = names.next().unwrap();
@@ -180,11 +180,7 @@ impl World {
             };
             if let Forwarded::Here(to) = process.peers.forward(
                 &InFlightRequests::default(),
-                ToShard {
-                    shard,
-                    epoch: 1,
-                    request,
-                },
+                ToShard::new(&self.map, shard, request),
             ) {
                 process.tell_worker(shard, ToWorker::Host(ToHost::Session(to)));
             }

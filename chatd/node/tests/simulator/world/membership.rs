@@ -77,25 +77,27 @@ impl Administrator {
         let mut chance = Chance::new(scenario.seed.rotate_left(16));
         let old = chance.index(REPLICATION);
         let other = (old + 1 + chance.index(REPLICATION - 1)) % REPLICATION;
-        let script = match scenario.changes? {
-            Changes::Scale => {
+        let script = match scenario.changes {
+            None if scenario.has_topology() => Vec::new(),
+            None => return None,
+            Some(Changes::Scale) => {
                 let second = chance.pick(&[other, 3, 4]);
                 let out = [Add(3), Add(4), Rebalance, AwaitMoves];
                 let back = [Decommission(vec![old, second]), Remove(old), Remove(second)];
                 [&out[..], &back].concat()
             }
-            Changes::Replace => {
+            Some(Changes::Replace) => {
                 let replace = [Lose(old), Replace { old, new: 3 }, Return(old), AwaitMoves];
                 let dead = [Lose(other), Add(4), Decommission(vec![other])];
                 [&replace[..], &dead, &[Remove(other), Return(other)]].concat()
             }
-            Changes::Cancel => {
+            Some(Changes::Cancel) => {
                 let out = [Add(3), Rebalance, Cancel, Rebalance, AwaitMoves];
                 let back = [Decommission(vec![3]), Cancel, Rebalance];
                 [&out[..], &back].concat()
             }
-            Changes::Rebuild => vec![Add(3), Rebalance],
-            Changes::Grow => {
+            Some(Changes::Rebuild) => vec![Add(3), Rebalance],
+            Some(Changes::Grow) => {
                 let grow = [FormCluster, Add(1), Add(2), Rebalance, AwaitMoves];
                 [&grow[..], &[Add(3), Decommission(vec![0]), Remove(0)]].concat()
             }
@@ -176,7 +178,9 @@ impl World {
                 let is_removed = topology.is_removed(node(peer).0);
                 (self.happened).times(Event::RemovedNodeRefused, is_removed.into());
                 are_known = false;
-            } else if revision < Some(topology.revision) {
+            } else if revision < Some(topology.revision)
+                && self.level(peer).get() >= self.level(at).get()
+            {
                 let now = self.now_at(peer);
                 self.nodes[peer].offer_topology(now, topology);
             }
@@ -251,10 +255,14 @@ impl World {
         let any = chance.index(count);
         let (at, ms) = (chance.pick(&[leader, any]), chance.below(1_500));
         let fault = chance.pick(&[Fault::Kill, Fault::PowerCut, Fault::Isolation]);
-        let until_ms = self.now.mono_ms + ms;
+        self.strike_node(fault, at, self.now.mono_ms + ms);
+    }
+
+    /// Begins a fault at this very node, also if it is an isolation.
+    pub(super) fn strike_node(&mut self, fault: Fault, at: usize, until_ms: u64) {
         if fault == Fault::Isolation {
             trace::note(at, || format!("FAULT Isolation until {until_ms}"));
-            for other in 0..count {
+            for other in 0..self.nodes.len() {
                 self.between.cut(at, other, until_ms);
                 self.between.cut(other, at, until_ms);
             }
@@ -330,7 +338,10 @@ impl World {
     }
 
     /// Asks a node that leads shard 0 for a change, which is planned from that node's topology.
-    fn commit(&mut self, plan: impl Fn(&Topology) -> TopologyChange) -> Option<Arc<Topology>> {
+    pub(super) fn commit(
+        &mut self,
+        plan: impl Fn(&Topology) -> TopologyChange,
+    ) -> Option<Arc<Topology>> {
         let leads = |at: &usize| self.nodes[*at].leads(SYSTEM) && !self.is_paused(*at);
         let leaders: Vec<_> = (0..self.nodes.len()).filter(leads).collect();
         leaders.into_iter().find_map(|at| {
@@ -348,7 +359,7 @@ impl World {
         })
     }
 
-    /// Heals all faults and completes the script. Every member must then run exactly the desired
+    /// Heals all faults and completes the script and the split. Every member must then run exactly the desired
     /// replicas, and keep no file of another.
     pub(super) fn finish_moves(&mut self) {
         if self.administrator.is_none() {
@@ -360,20 +371,25 @@ impl World {
             self.take_away(at);
         }
         let mut ran_ms = self.now.mono_ms;
-        self.until(FINISHED_WITHIN_MS, false, |world| {
-            let is_dead = |at: &usize| world.nodes[*at].rots && world.nodes[*at].running.is_none();
-            let dead = (0..world.nodes.len()).find(|at| is_dead(at) && !world.is_absent(*at));
-            match dead {
-                None => ran_ms = world.now.mono_ms,
-                Some(old) if world.now.mono_ms >= ran_ms + GIVEN_UP_MS => {
-                    let new = world.nodes.len() - 1;
-                    world.take_away(old);
-                    (world.administrator().script).push_back(Operation::Replace { old, new });
+        self.until(
+            FINISHED_WITHIN_MS + self.time_for_split_ms(),
+            false,
+            |world| {
+                let is_dead =
+                    |at: &usize| world.nodes[*at].rots && world.nodes[*at].running.is_none();
+                let dead = (0..world.nodes.len()).find(|at| is_dead(at) && !world.is_absent(*at));
+                match dead {
+                    None => ran_ms = world.now.mono_ms,
+                    Some(old) if world.now.mono_ms >= ran_ms + GIVEN_UP_MS => {
+                        let new = world.nodes.len() - 1;
+                        world.take_away(old);
+                        (world.administrator().script).push_back(Operation::Replace { old, new });
+                    }
+                    Some(_) => {}
                 }
-                Some(_) => {}
-            }
-            world.unfinished_move()
-        });
+                world.unfinished_split().or_else(|| world.unfinished_move())
+            },
+        );
         let topology = self.newest_topology().unwrap();
         let nodes = |desired: &[u64]| desired.iter().map(|it| index(NodeId(*it))).collect();
         self.placed = topology
@@ -415,7 +431,7 @@ impl World {
                     true,
                 ))
             };
-            let named: BTreeSet<_> = (0..=self.scenario.shards).filter_map(named).collect();
+            let named: BTreeSet<_> = (0..=self.map.count()).filter_map(named).collect();
             if process.running.is_none() || runs.collect::<BTreeSet<_>>() != named {
                 return Some(format!(
                     "moves: n{at} does not run the replicas that it should"

@@ -39,14 +39,19 @@ mod steps;
 mod threads;
 
 /// The seeds of a test run. Together they take every step, and the last ones add the rarest steps and orders.
-const SEEDS: [u64; 33] = [
+const SEEDS: [u64; 36] = [
     0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 18, 69, 77, 500, 501, 502, 1086, 1114, 1221, 1231, 1243,
-    2004, 2046, 2109, 2117, 2226, 2318, 2379, 2399, 3053, 3275, 8309,
+    2004, 2046, 2109, 2117, 2226, 2318, 2379, 2399, 3053, 3275, 8309, 1_000_001, 1_000_009,
+    1_000_502,
 ];
 /// The number of steps of a run.
 const STEPS: usize = 90;
 /// The most steps that a run takes before its upgrade is finalized.
 const STEPS_BEFORE_UPGRADE: usize = 25;
+/// The doublings of a run share so many of the following steps.
+const STEPS_WITH_DOUBLINGS: usize = 57;
+/// Everything heals when a doubling has not happened within so many steps.
+const STEPS_PER_DOUBLING: usize = 14;
 /// Everything heals when a step or its reads have taken this long.
 const FAULTS_PER_STEP_MS: u64 = 6_000;
 /// The apps, each with the number of its users.
@@ -178,6 +183,29 @@ impl Play<'_> {
         }
     }
 
+    fn take_until(&mut self, step: usize) {
+        while self.model.step < step {
+            self.take_random();
+        }
+    }
+
+    /// Asks for each doubling at a random step, and goes on with the steps while it runs.
+    fn take_with_doublings(&mut self, doublings: usize) {
+        for nth in 0..doublings {
+            let share = STEPS_WITH_DOUBLINGS / doublings;
+            let first =
+                STEPS_BEFORE_UPGRADE + nth * share + self.chance.index(share - STEPS_PER_DOUBLING);
+            self.take_until(first);
+            self.note("the shards are to double".into());
+            self.cluster.world().double(1);
+            self.take_until(first + STEPS_PER_DOUBLING);
+            let mut world = self.cluster.world();
+            if world.is_doubling() {
+                world.finish_moves();
+            }
+        }
+    }
+
     fn play(&mut self) {
         let cluster = self.cluster;
         cluster.run(FAULTS_PER_STEP_MS, self.begin());
@@ -192,14 +220,19 @@ impl Play<'_> {
             // The desks read their inboxes again. After an expiry they would get GAP instead.
             cluster.run(FAULTS_PER_STEP_MS, self.read_everything());
         }
-        while self.model.step < STEPS {
-            self.take_random();
-        }
+        let doublings = cluster.world().scenario.doublings as usize;
+        self.take_with_doublings(doublings);
+        self.take_until(STEPS);
         for name in ["finish an erasure", "purge"] {
             self.take(steps::ALL.iter().find(|it| it.name == name).unwrap());
         }
         cluster.run(0, self.await_pushes());
         cluster.run(0, self.preview());
+        if doublings > 0 {
+            let mut world = cluster.world();
+            world.finish_moves_and_repairs();
+            world.agree_on_every_row();
+        }
     }
 }
 

@@ -27,7 +27,9 @@ impl World {
     pub(super) fn corrupt_a_segment(&mut self) {
         let shard = ShardId(self.chance.index(self.placed.len()) as u16);
         let mut victims = self.placed[usize::from(shard.0)].clone();
-        let spared = victims.remove(usize::from(shard.0) % victims.len());
+        // Relatives share files, so they spare the same node.
+        let root = self.map.lineage(shard).last().unwrap();
+        let spared = victims.remove(usize::from(root.0) % victims.len());
         let ids = self.segment_ids(spared, shard);
         if ids.is_empty() || victims.is_empty() {
             return;
@@ -64,6 +66,10 @@ impl World {
             return false;
         };
         let disk = &process.disk;
+        // The file may have been harmed under a relative's path, and a second flip would restore it.
+        if self.map.doublings() > 0 && !inspect::verify(disk, &path).is_ok_and(|it| it.is_empty()) {
+            return false;
+        }
         let result = match harm {
             Harm::FlippedByte => disk.flip(&path, self.chance.index(len), 0xff),
             Harm::FlippedFooter => disk.flip(&path, len - 50, 1),
@@ -100,7 +106,7 @@ impl World {
             })
         });
         for (at, node) in self.nodes.iter().enumerate() {
-            let stores = (0..=self.scenario.shards).filter_map(|it| node.store(ShardId(it)));
+            let stores = (0..=self.map.count()).filter_map(|it| node.store(ShardId(it)));
             for store in stores {
                 for path in store.segments().map(|meta| meta.path_in(store.key())) {
                     let findings = inspect::verify(&node.disk, &path);

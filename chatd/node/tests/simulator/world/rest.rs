@@ -138,11 +138,14 @@ impl World {
 
     /// Rule 2: the same log has written the same rows everywhere.
     pub(super) fn agree_on_every_row(&mut self) {
-        let shards = (0..=self.scenario.shards).map(ShardId);
+        let shards = (0..=self.map.count()).map(ShardId);
         self.until(SETTLES_MS, false, |world| {
             shards.clone().find_map(|shard| world.unfinished(shard))
         });
         for shard in shards {
+            if self.scenario.doublings > 0 {
+                self.check_division(shard);
+            }
             let mut copies = self.whole_copies(shard).map(|node| node.rows(shard));
             let first = copies.next().unwrap();
             for other in copies {

@@ -19,13 +19,20 @@ const PAUSE_MS: u64 = 11 * 60 * 1_000;
 
 impl World {
     /// One seed in three has this phase, with an age limit, a size limit or both.
+    pub(super) fn retention_limits(&self) -> Option<(u64, u64)> {
+        let all_bytes =
+            BYTES_PER_SHARD * u64::from(self.scenario.shards << self.scenario.doublings);
+        match self.scenario.seed % 9 {
+            1 => Some((AGE_MS, 0)),
+            4 => Some((0, all_bytes)),
+            7 => Some((AGE_MS, all_bytes)),
+            _ => None,
+        }
+    }
+
     pub(super) fn chat_under_retention(&mut self) {
-        let all_bytes = BYTES_PER_SHARD * u64::from(self.scenario.shards);
-        let (age_ms, bytes) = match self.scenario.seed % 9 {
-            1 => (AGE_MS, 0),
-            4 => (0, all_bytes),
-            7 => (AGE_MS, all_bytes),
-            _ => return,
+        let Some((age_ms, bytes)) = self.retention_limits() else {
+            return;
         };
         trace::heading("retention is on from here on");
         self.now.unix_ms += PAUSE_MS;
@@ -33,6 +40,8 @@ impl World {
         self.people.iter_mut().for_each(Person::expects_gaps);
         self.subscribers.record.may_expire = true;
         self.set_retention(age_ms, bytes);
+        let doublings = self.scenario.doublings - self.map.doublings();
+        self.double(doublings);
         // One person is offline and another stops reading, for long enough to fall below the floor.
         self.away = Some(1);
         self.disconnect(1);
@@ -42,6 +51,10 @@ impl World {
             }
             self.away.take_if(|_| ms == AWAY_MS);
             self.turn(true, true);
+        }
+        if doublings > 0 {
+            self.prolong_faults();
+            self.finish_moves_and_repairs();
         }
         self.heal();
         self.until(SETTLES_MS, false, |world| {
@@ -65,7 +78,7 @@ impl World {
                 let mut copies = world.whole_copies(*shard);
                 !copies.all(|node| current(node, *shard).is_some_and(is_set))
             };
-            let shard = (0..=world.scenario.shards).map(ShardId).find(lacks)?;
+            let shard = (0..=world.map.count()).map(ShardId).find(lacks)?;
             world.propose_retention(retention_age_ms, retention_bytes);
             Some(format!(
                 "retention: shard {shard} never hears of the limits"
@@ -101,7 +114,7 @@ impl World {
             let stored: u64 = with_messages.map(|meta| meta.file_bytes).sum();
             (expires_all && stored > 0) || (bytes > 0 && stored > 2 * BYTES_PER_SHARD)
         };
-        let mut shards = (1..=self.scenario.shards).map(ShardId);
+        let mut shards = (1..=self.map.count()).map(ShardId);
         let shard = shards.find(|it| self.whole_copies(*it).any(|node| is_over(node, *it)))?;
         Some(format!("retention: shard {shard} stays over its limit"))
     }
@@ -114,7 +127,7 @@ fn an_age_limit_keeps_younger_messages_and_deletes_older_ones() {
     world.set_retention(AGE_MS, 0);
     world.people.iter_mut().for_each(Person::expects_gaps);
     world.chat(12_000);
-    let shards = (1..=world.scenario.shards).map(ShardId);
+    let shards = (1..=world.map.count()).map(ShardId);
     // A follower may not have applied an event that its device already has.
     let leader = |shard| world.nodes.iter().find(|it| it.leads(shard)).unwrap();
     let rows: Vec<_> = shards.flat_map(|it| leader(it).rows(it)).collect();

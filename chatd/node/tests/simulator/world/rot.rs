@@ -312,7 +312,7 @@ fn sends(shard: ShardId, map: &ShardMap, count: u32, bytes: usize) -> Vec<ToShar
         };
         ToShard {
             shard,
-            epoch: 1,
+            epoch: map.epoch,
             request: Request::Send {
                 origin: Origin { session, req },
                 send: Box::new(send),

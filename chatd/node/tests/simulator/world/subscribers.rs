@@ -53,6 +53,16 @@ impl Subscribers {
         self.devices.iter().filter_map(|it| it.connection.as_ref())
     }
 
+    pub(super) fn connected_to(&self, node: NodeId) -> Vec<usize> {
+        let is_here = |at: &usize| {
+            self.devices[*at]
+                .connection
+                .as_ref()
+                .is_some_and(|it| it.id.node == node)
+        };
+        (0..self.devices.len()).filter(is_here).collect()
+    }
+
     /// A node has ended, and with it its sessions.
     pub(super) fn forgotten(&mut self, node: NodeId) {
         for device in &mut self.devices {
@@ -157,18 +167,12 @@ impl World {
                 change: Some(AccountChange::TokensNotBefore(record.cutoff_asked)),
             }),
         };
-        let shard = router::of_user(&ShardMap::even(self.scenario.shards), user);
-        self.subscriber_submits(
-            0,
-            ToShard {
-                shard,
-                epoch: 1,
-                request,
-            },
-        );
+        let map = &self.nodes[index(session.node)].config.host.map;
+        let to = ToShard::new(map, router::of_user(map, user), request);
+        self.subscriber_submits(0, to);
     }
 
-    fn subscriber_input(&mut self, at: usize, input: Input) {
+    pub(super) fn subscriber_input(&mut self, at: usize, input: Input) {
         let Some(connection) = &self.subscribers.devices[at].connection else {
             return;
         };

@@ -76,7 +76,7 @@ impl World {
         self.level(at).get() == Level::SUPPORTED
     }
 
-    fn level(&self, at: usize) -> &NodeLevel {
+    pub(super) fn level(&self, at: usize) -> &NodeLevel {
         &self.nodes[at].config.host.level
     }
 
@@ -168,7 +168,7 @@ impl World {
     /// Until now an old binary could open the directory, so it must know the family of every row.
     fn check_rows(&self, at: usize) {
         let process = &self.nodes[at];
-        let shards = (0..=self.scenario.shards).map(ShardId);
+        let shards = (0..=self.map.count()).map(ShardId);
         let stores = shards.filter_map(|it| process.worker(it)?.host().store(it));
         // A corrupt segment cannot be read.
         for (key, _) in stores.filter_map(|it| it.range(&all_rows()).ok()).flatten() {

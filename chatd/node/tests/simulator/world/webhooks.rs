@@ -45,6 +45,18 @@ struct Driver {
     is_empty: bool,
 }
 
+impl Driver {
+    const fn new(attempt: u32) -> Self {
+        Self {
+            lane: Lane::new(QUEUE),
+            call: None,
+            due_ms: 0,
+            attempt,
+            is_empty: false,
+        }
+    }
+}
+
 /// The endpoint with its dispatchers.
 pub(super) struct Webhooks {
     chance: Chance,
@@ -64,18 +76,11 @@ pub(super) struct Webhooks {
 
 impl Webhooks {
     pub(super) fn of(scenario: &Scenario) -> Self {
-        let driver = |_| Driver {
-            lane: Lane::new(QUEUE),
-            call: None,
-            due_ms: 0,
-            attempt: 0,
-            is_empty: false,
-        };
         Self {
             chance: Chance::new(scenario.seed ^ QUEUE),
             drivers: (0..=scenario.shards)
                 .filter(|_| scenario.webhooks)
-                .map(driver)
+                .map(|_| Driver::new(0))
                 .collect(),
             subscribed: BTreeSet::new(),
             sends: BTreeSet::new(),
@@ -90,6 +95,14 @@ impl Webhooks {
     pub(super) fn recover(&mut self, scenario: &Scenario, is_kept: impl Fn(&i64) -> bool) {
         self.drivers = Self::of(scenario).drivers;
         self.owed.retain(is_kept);
+    }
+
+    /// Starts the dispatchers of all data shards anew, because their calls were meant for the old map.
+    pub(super) fn double(&mut self) {
+        for parent in 1..self.drivers.len() {
+            self.drivers[parent] = Driver::new(self.drivers[parent].attempt + 1);
+            self.drivers.push(Driver::new(0));
+        }
     }
 
     /// Records a request of a session.
@@ -147,7 +160,13 @@ impl Webhooks {
             let is_down = now_ms % PERIOD_MS < PERIOD_MS / 3 || self.chance.permille(FAILS);
             let fails = is_down && !self.is_healed;
             if !fails {
-                let place = (shard, item.number);
+                let origin = if item.origin == 0 {
+                    shard
+                } else {
+                    ShardId(item.origin as u16)
+                };
+                happened.times(Event::InheritedWebhook, (origin != shard).into());
+                let place = (origin, item.number);
                 let first = *self.received.entry(item.event.msg_id).or_insert(place);
                 assert_eq!(first, place, "webhooks: a message has two event ids");
                 let body = chat_proto::body::open(item.body());
@@ -213,7 +232,7 @@ impl World {
             let (origin, user) = (Origin { session, req: 1 }, UserId(QUEUE));
             let to = ToShard {
                 shard: ShardId(shard as u16),
-                epoch: 1,
+                epoch: self.map.epoch,
                 request: Request::Service { origin, user, call },
             };
             let process = &mut self.nodes[at];
@@ -313,6 +332,12 @@ impl World {
             full.map(|shard| format!("webhooks: the queue of shard {shard} does not drain"))
         });
         let Webhooks { owed, received, .. } = &self.webhooks;
+        // A forced recovery repeats numbers, but under another generation.
+        assert!(
+            !self.ledger.former.is_empty()
+                || BTreeSet::from_iter(received.values()).len() == received.len(),
+            "webhooks: two messages have one event id"
+        );
         let lost = owed.iter().find(|id| !received.contains_key(id));
         assert_eq!(lost, None, "webhooks: an acknowledged message has no event");
     }

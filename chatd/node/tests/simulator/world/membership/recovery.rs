@@ -42,6 +42,8 @@ use super::{
 };
 use crate::{run::in_parallel, scenario::LEVEL_3};
 
+mod doubling;
+
 /// The retention limit. The cluster stays down for longer.
 const AGE_MS: u64 = 60_000;
 /// How long the survivor does not hear one member. It is shorter than an election timeout.
@@ -97,7 +99,7 @@ impl World {
 
     fn await_leaders(&mut self, chat: bool) {
         self.until(SETTLES_MS, chat, |world| {
-            let mut shards = (0..=world.scenario.shards).map(ShardId);
+            let mut shards = (0..=world.map.count()).map(ShardId);
             let shard = shards.find(|it| world.leader_of(*it).is_none())?;
             Some(format!("recovery: shard {shard} has no leader"))
         });
@@ -124,7 +126,7 @@ impl World {
         let step = |step| Erase { step: Some(step) };
         self.propose_at_leader(0, BackupJob::default());
         self.propose_at_leader(0, step(EraseStep::BeginRound(1)));
-        for shard in 1..=self.scenario.shards {
+        for shard in 1..=self.map.count() {
             let (round, deletions) = (1, 0);
             self.propose_at_leader(
                 shard,
@@ -178,10 +180,8 @@ impl World {
         let survivor = Survivor::open(&process.config).unwrap();
         for (shard, end) in (0..).map(ShardId).zip(&survivor.ends) {
             let synced = process.durable.with(shard, |kept| kept.last());
-            assert_eq!(
-                end.position, synced,
-                "recovery: shard {shard} loses entries"
-            );
+            let kept = if end.awaits_parent { 0 } else { end.position };
+            assert_eq!(kept, synced, "recovery: shard {shard} loses entries");
         }
         let old = process.topology.take().unwrap();
         let own = old.member(node(at).0).unwrap();
@@ -209,7 +209,7 @@ impl World {
 
     /// A user of each shard.
     fn names(&self) -> Vec<String> {
-        let map = ShardMap::even(self.scenario.shards);
+        let map = &self.map;
         let in_shard = |shard| {
             let mut names = (0..).map(|number| format!("new{number}"));
             names.find(|it| map.shard_of(UserId::of("default", it).key()) == shard)
@@ -351,6 +351,28 @@ fn check_order(events: &Events) {
     }
 }
 
+/// Grows a recovered cluster. A new member must get the events that were `kept`, and every new message.
+fn grow_and_compare(world: &mut World, kept: &Events) {
+    let sent = world.grow();
+    world.deliver_all_webhooks();
+    world.agree_on_every_row();
+    let events = world.nodes[NEW[0]].events();
+    for (key, event) in kept {
+        let id = events.get(key).map(|it| it.msg_id);
+        assert_eq!(
+            id,
+            Some(event.msg_id),
+            "recovery: a committed event is lost"
+        );
+    }
+    check_order(&events);
+    for (id, inboxes) in sent {
+        let holders = events.iter().filter(|(_, it)| it.msg_id.0 == id);
+        let holders: BTreeSet<_> = holders.map(|(key, _)| key.inbox).collect();
+        assert_eq!(holders, inboxes, "recovery: an outbox drops a new entry");
+    }
+}
+
 /// Returns the number of committed entries that only the lost nodes had.
 fn recover(seed: u64) -> usize {
     use Fault::{Duplication, Kill, Loss, PowerCut, Reordering, SlowFlush};
@@ -365,7 +387,7 @@ fn recover(seed: u64) -> usize {
     world.administrator().script.clear();
     let at = world.lose_quorum(matches!(seed % 4, 1 | 2), seed % 4 >= 2);
     let (kept, old) = (world.nodes[at].events(), world.nodes[at].settings());
-    let lost = (0..=world.scenario.shards).map(ShardId).map(|shard| {
+    let lost = (0..=world.map.count()).map(ShardId).map(|shard| {
         let last = world.nodes[at].status(shard).unwrap().last;
         world.ledger.applied(shard).saturating_sub(last) as usize
     });
@@ -401,25 +423,7 @@ fn recover(seed: u64) -> usize {
         assert!(settings.webhooks_revision + AGE_MS > world.now.unix_ms);
     }
 
-    let sent = world.grow();
-    world.deliver_all_webhooks();
-    world.agree_on_every_row();
-    let events = world.nodes[NEW[0]].events();
-    for (key, event) in &kept {
-        let id = events.get(key).map(|it| it.msg_id);
-        assert_eq!(
-            id,
-            Some(event.msg_id),
-            "recovery: a committed event is lost"
-        );
-    }
-    check_order(&events);
-    for (id, inboxes) in sent {
-        let holders = events.iter().filter(|(_, it)| it.msg_id.0 == id);
-        let holders: BTreeSet<_> = holders.map(|(key, _)| key.inbox).collect();
-        assert_eq!(holders, inboxes, "recovery: an outbox drops a new entry");
-    }
-
+    grow_and_compare(&mut world, &kept);
     world.erase_new_users();
     world.change_address(at);
     world.resume_retention(at, &kept);

@@ -7,7 +7,10 @@ use chatd_core::{
     command::subscription::EventKind,
     features::{
         erasure::procedure::Cluster as _,
-        queues::command::{Endpoint, Outcome, Settle, WebhookChange},
+        queues::{
+            command::{Endpoint, Outcome, Settle, WebhookChange},
+            message::Batch,
+        },
     },
     placement::map::SYSTEM,
     rows::queue::{MAX_BATCH, PUSH_QUEUE, PushTarget},
@@ -75,10 +78,31 @@ impl Play<'_> {
         all(self.cluster.shards().into_iter().map(of_shard)).await;
     }
 
-    async fn items(&self, shard: ShardId, query: Query) -> Vec<Item> {
+    async fn batch(&self, shard: ShardId, query: Query) -> Batch {
         match self.cluster.service(shard, Call::Read(query)).await {
-            Ok(Reply::Batch(batch)) if !batch.more => batch.items,
+            Ok(Reply::Batch(batch)) => batch,
             other => panic!("{other:?}"),
+        }
+    }
+
+    async fn dead_letters(&self, shard: ShardId, queue: u64) -> Vec<Item> {
+        let mut items = Vec::<Item>::new();
+        loop {
+            let (after, limit) = (items.last().map_or(0, |it| it.number), LIMIT);
+            let batch = self
+                .batch(
+                    shard,
+                    Query::DeadLetters {
+                        queue,
+                        after,
+                        limit,
+                    },
+                )
+                .await;
+            items.extend(batch.items);
+            if !batch.more {
+                return items;
+            }
         }
     }
 
@@ -89,31 +113,33 @@ impl Play<'_> {
         queue: u64,
         outcome: impl Fn(&Item) -> Outcome,
     ) -> Vec<Item> {
-        let items = self
-            .items(
-                shard,
-                Query::Due {
+        let (mut attempted, limit) = (Vec::new(), LIMIT);
+        loop {
+            let Batch { items, more, .. } = self.batch(shard, Query::Due { queue, limit }).await;
+            if !items.is_empty() {
+                let outcomes = items.iter().map(&outcome).collect();
+                let settle = Settle {
                     queue,
-                    limit: LIMIT,
-                },
-            )
-            .await;
-        if !items.is_empty() {
-            let outcomes = items.iter().map(outcome).collect();
-            let settle = Settle {
-                queue,
-                outcomes,
-                retry_ms: 0,
-            };
-            self.cluster
-                .service(shard, Call::Settle(settle))
-                .await
-                .unwrap();
+                    outcomes,
+                    retry_ms: 0,
+                };
+                self.cluster
+                    .service(shard, Call::Settle(settle))
+                    .await
+                    .unwrap();
+            }
+            attempted.extend(items);
+            if !more {
+                return attempted;
+            }
         }
-        items
     }
 
     pub(super) async fn queues(&self) {
+        // A doubling between an attempt and its outcome would repeat the event. It divides waiting events instead.
+        if self.cluster.world().is_doubling() {
+            return;
+        }
         all(self
             .cluster
             .shards()
@@ -161,12 +187,7 @@ impl Play<'_> {
             let mut items = self
                 .attempt(shard, queue, |it| it.outcome(Some("down".into())))
                 .await;
-            let dead = Query::DeadLetters {
-                queue,
-                after: 0,
-                limit: LIMIT,
-            };
-            items.extend(self.items(shard, dead).await);
+            items.extend(self.dead_letters(shard, queue).await);
             items
         };
         let (model, mut seen, mut notified) = (&self.model, Facts::new(), BTreeSet::new());

@@ -423,10 +423,9 @@ impl Play<'_> {
                 .sum::<u64>()
         };
         let user = UserId(self.model.accounts[who].id);
-        let shard = router::of_user(&self.cluster.map, user);
         let answer = self
             .cluster
-            .service(shard, Call::Peek(service::Query::Badge { user }))
+            .service_at_home(user.key(), Call::Peek(service::Query::Badge { user }))
             .await;
         let Ok(service::Reply::Count(badge)) = answer else {
             panic!("model: the badge of u{who} is {answer:?}");
@@ -449,8 +448,8 @@ impl Play<'_> {
     async fn api_read(&self, user: u64, read: Read) -> Option<ToSession> {
         let user = UserId(user);
         let answer = self.cluster.request(|origin| ToShard {
-            shard: router::of_user(&self.cluster.map, user),
-            epoch: self.cluster.map.epoch,
+            shard: router::of_user(&self.cluster.map(), user),
+            epoch: self.cluster.map().epoch,
             request: Request::Read {
                 origin,
                 user,
@@ -469,8 +468,8 @@ impl Play<'_> {
         read: GroupRead,
     ) -> Option<ToSession> {
         let answer = self.cluster.request(|origin| ToShard {
-            shard: router::of_group(&self.cluster.map, group),
-            epoch: self.cluster.map.epoch,
+            shard: router::of_group(&self.cluster.map(), group),
+            epoch: self.cluster.map().epoch,
             request: Request::ReadGroup {
                 origin,
                 user: UserId(user),

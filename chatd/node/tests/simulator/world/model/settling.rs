@@ -17,7 +17,7 @@ use super::*;
 
 impl World {
     fn all_shards(&self) -> impl Iterator<Item = ShardId> + use<> {
-        (0..=self.scenario.shards).map(ShardId)
+        (0..=self.map.count()).map(ShardId)
     }
 
     /// A leader of the shard, if every node that believes it leads has applied all committed entries.

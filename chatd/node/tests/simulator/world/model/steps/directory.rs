@@ -49,7 +49,8 @@ impl Play<'_> {
         imported: MsgId,
     ) -> Result<frame::GroupState, Refusal> {
         let (limits, cluster) = (Limits::default(), self.cluster);
-        let actor = Actor::new(app, name, &limits, &cluster.map, Level::SUPPORTED);
+        let map = cluster.map();
+        let actor = Actor::new(app, name, &limits, &map, Level::SUPPORTED);
         let request = |origin| actor.group_op_with(frame.clone(), data.clone(), origin, [0; 16]);
         match cluster
             .request(|origin| backdated(request(origin).unwrap(), imported))
@@ -234,7 +235,7 @@ impl Play<'_> {
             Ok(Reply::Directory(part)) if !part.is_incomplete => part.entries,
             other => panic!("model: shard {shard} lists {other:?}"),
         };
-        let parts = all(cluster.shards().into_iter().map(of_shard)).await;
+        let parts = cluster.everywhere(of_shard).await;
         let mut seen: Vec<_> = parts.iter().flatten().map(|it| it.id).collect();
         let mut owed: Vec<_> = if list == List::Groups {
             let is_listed = |it: &&Group| it.app == app && !it.is_deleted;

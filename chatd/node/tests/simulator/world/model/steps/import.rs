@@ -54,7 +54,7 @@ impl Play<'_> {
         };
         let to = ConversationId(model.conversation(from, from, place));
         let checked = importer.message(stamp, to, &to_name, "", message).unwrap();
-        let request = |origin| checked.request(0, &self.cluster.map, origin);
+        let request = |origin| checked.request(0, &self.cluster.map(), origin);
         let answer = self.cluster.request(request).await;
         let is_being_erased = |(who, _): &(Who, _)| model.accounts[*who].id == to.0;
         let expected = if self.erasure.as_ref().is_some_and(is_being_erased) {

@@ -168,7 +168,7 @@ impl Play<'_> {
         });
         let answer = self.cluster.request(|origin| ToShard {
             shard: self.cluster.home(UserId(of.id).key()),
-            epoch: self.cluster.map.epoch,
+            epoch: self.cluster.map().epoch,
             request: Request::Account {
                 origin,
                 account: account.clone(),
@@ -365,11 +365,8 @@ impl Play<'_> {
             self.report_id(at, reporter),
         );
         let app = Subscription::hash_of(app);
-        let (home, call) = (
-            self.cluster.home(id.home()),
-            Call::Resolve(Resolve { app, id }),
-        );
-        self.cluster.service(home, call).await.unwrap();
+        let call = Call::Resolve(Resolve { app, id });
+        self.cluster.service_at_home(id.home(), call).await.unwrap();
         Some(())
     }
 
@@ -452,13 +449,8 @@ impl Play<'_> {
         }
         self.note(format!("the backend deletes g{at}"));
         let limits = Limits::default();
-        let actor = Actor::new(
-            group.app,
-            "@server",
-            &limits,
-            &cluster.map,
-            Level::SUPPORTED,
-        );
+        let map = cluster.map();
+        let actor = Actor::new(group.app, "@server", &limits, &map, Level::SUPPORTED);
         for some in members.chunks(2) {
             let remove = frame::GroupRemove {
                 op_id: cluster.id(),
@@ -494,7 +486,7 @@ impl Play<'_> {
             .await
             .unwrap();
         let apps = hooked.iter().map(|it| (it.to_string(), false)).collect();
-        cluster.world().settings.hooks.set(apps);
+        cluster.world().settings[0].hooks.set(apps);
         Some(())
     }
 
@@ -581,7 +573,7 @@ impl Play<'_> {
                 other => panic!("{other:?}"),
             }
         };
-        let pages = all(cluster.shards().into_iter().map(of_shard)).await;
+        let pages = cluster.everywhere(of_shard).await;
         let mut seen: BTreeMap<_, _> = pages
             .iter()
             .flatten()

@@ -4,10 +4,7 @@
 use chat_proto::frame::{Allowed, GroupPermissions};
 use chatd_core::{
     command::subscription::Subscription,
-    features::{
-        erasure::procedure::Cluster as _,
-        permissions::command::{PolicyChange, home_of},
-    },
+    features::permissions::command::{PolicyChange, home_of},
     rows::policy::Right,
     service::{Call, Query, Reply},
 };
@@ -170,21 +167,24 @@ impl Play<'_> {
         let deny = deny & !allow | deny & Right::StartDirect.bit();
         let allow = allow & !deny;
         self.note(format!("{name} allows {allow:07b} and denies {deny:07b}"));
-        let version = async |shard, call| match cluster.service(shard, call).await {
+        let version = |reply| match reply {
             Ok(Reply::Policy(policy)) => policy.version,
             other => panic!("{other:?}"),
         };
         let change = Call::Policy(PolicyChange { app, allow, deny });
-        let newest = version(cluster.home(home_of(app)), change).await;
-        all(cluster.shards().into_iter().map(|shard| {
-            cluster.until(20, async move || {
-                let has_it = version(shard, Call::Read(Query::Policy { app })).await >= newest;
-                has_it
+        let newest = version(cluster.service_at_home(home_of(app), change).await);
+        let await_policy = async |shard| {
+            let check = async || {
+                let reply = cluster
+                    .service(shard, Call::Read(Query::Policy { app }))
+                    .await;
+                (version(reply) >= newest)
                     .then_some(())
                     .ok_or_else(|| format!("model: shard {shard} never gets the policy"))
-            })
-        }))
-        .await;
+            };
+            cluster.until(20, check).await;
+        };
+        cluster.everywhere(await_policy).await;
         let denied = self.model.denied.entry(name).or_default();
         *denied = *denied & !allow | deny;
         let model = &self.model;

@@ -264,12 +264,23 @@ impl Play<'_> {
         Some(())
     }
 
+    /// The log index of a shard, or of the ancestor that had its keys then. A child continues its parent's indexes.
+    fn position_of(&self, positions: &BTreeMap<ShardId, u64>, shard: ShardId) -> u64 {
+        *self
+            .cluster
+            .map()
+            .lineage(shard)
+            .find_map(|it| positions.get(&it))
+            .unwrap()
+    }
+
     /// Works out where a message has expired. That stays open in a shard whose floor lies within the message's step.
     fn apply_floors(&mut self, at: usize, floors: &BTreeMap<ShardId, u64>) {
         let mut message = self.model.messages[at].clone();
         let [first, last] = [0, 1].map(|it| &self.positions[&(message.step + it)]);
-        let is_kept = |shard| floors[&shard] <= first[&shard];
-        let is_gone = |shard| !is_kept(shard) && floors[&shard] >= last[&shard];
+        let of = |positions, shard| self.position_of(positions, shard);
+        let is_kept = |shard| of(floors, shard) <= of(first, shard);
+        let is_gone = |shard| !is_kept(shard) && of(floors, shard) >= of(last, shard);
         let (home, is_channel) = (
             self.home_of(message.place),
             self.model.kind(message.place) == Some(Kind::Channel),
@@ -292,9 +303,9 @@ impl Play<'_> {
         self.model.has_expired = true;
         let positions = self.cluster.world().positions();
         let has_expired = || {
-            positions
-                .iter()
-                .all(|(shard, position)| self.cluster.world().floor_of(*shard) > Some(*position))
+            self.cluster.map().shards().all(|shard| {
+                self.cluster.world().floor_of(shard) > Some(self.position_of(&positions, shard))
+            })
         };
         self.set_retention(AGE_MS, 0).await;
         for _ in (0..EXPIRY_MS / 100).take_while(|_| !has_expired()) {

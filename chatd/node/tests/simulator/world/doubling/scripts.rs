@@ -1,0 +1,104 @@
+//! Doublings with timings that random faults rarely hit.
+
+use super::*;
+
+/// Two shards on which people have chatted, and which are about to double.
+fn busy(nodes: usize, doublings: u32) -> World {
+    let scenario = Scenario {
+        shards: 2,
+        doublings,
+        ..Scenario::by_hand(1, nodes, &[])
+    };
+    let mut world = World::new(scenario, None);
+    for node in &mut world.nodes {
+        node.config.host.compaction.bytes_per_second = 64 << 20;
+    }
+    world.chat_until("the first messages", |world| {
+        world.people.iter().all(|it| it.acknowledged > 10)
+    });
+    world.double(doublings);
+    world
+}
+
+fn finish(world: &mut World) {
+    world.finish_moves();
+    world.serve_beside(&[]);
+    world.come_to_rest();
+    world.read_on_new_devices();
+    world.agree_on_every_row();
+}
+
+#[test]
+fn without_faults_clients_see_no_error_and_wait_less_than_two_seconds() {
+    for nodes in [1, 3] {
+        let mut world = busy(nodes, 2);
+        let sessions = world.sessions;
+        for person in &mut world.people {
+            (person.retryable_errors, person.longest_wait_ms) = (0, 0);
+        }
+        world.chat_until("the split", |it| it.unfinished_split().is_none());
+        world.come_to_rest();
+        assert_eq!(world.sessions, sessions, "a client had to connect again");
+        for person in &world.people {
+            let wait_ms = person.longest_wait_ms;
+            assert!((1..2_000).contains(&wait_ms), "a SENT took {wait_ms} ms");
+            assert_eq!(person.retryable_errors, 0);
+        }
+        finish(&mut world);
+    }
+}
+
+#[test]
+fn a_doubling_that_cannot_drain_gives_up_and_writes_go_on() {
+    let mut world = busy(3, 1);
+    for _ in 0..3 {
+        world.chat_until("the flush", |it| it.splitter.order.phase() == Phase::Flush);
+        // The outboxes fill during a slow flush, after the coordinator has found them short.
+        world.carrier = Carrier::DropsConfirmations;
+        (0..3).for_each(|at| world.begin(Fault::SlowFlush, at, world.now.mono_ms + 800));
+        world.double(0);
+        world.chat_until("the pause", |it| it.splitter.is_paused());
+        world.chat_until("the abort", |it| !it.splitter.is_paused());
+        world.carrier = Carrier::Right;
+    }
+    world.chat(100);
+    let split = world.splitter.topology.split_progress();
+    assert_eq!((split.stage(), world.map.count()), (Stage::Ended, 2));
+    assert!(split.reason.contains("has not drained"), "{split:?}");
+    assert_eq!(world.happened.count(Event::AbortedPause), 3);
+    finish(&mut world);
+}
+
+#[test]
+fn a_new_coordinator_unseals_the_shards_while_its_predecessor_stays_down() {
+    let mut world = busy(3, 1);
+    world.carrier = Carrier::DropsSealReports;
+    world.chat_until("a seal", |it| it.ledger.last_order(ShardId(1)).is_some());
+    world.carrier = Carrier::Right;
+    world.serve_beside(&[(world.splitter.coordinator, liveness::Broken::Down)]);
+    assert_eq!(world.happened.count(Event::LostCoordinator), 1);
+    assert_eq!(world.map.count(), 2);
+    finish(&mut world);
+}
+
+#[test]
+fn a_node_that_is_down_across_a_doubling_gets_parents_and_children_by_snapshot() {
+    let mut world = busy(3, 1);
+    world.chat_until("the decision", |it| it.map.count() == 4);
+    let down = (world.splitter.coordinator + 1) % 3;
+    world.begin(Fault::Kill, down, u64::MAX);
+    world.chat_until("the children", |it| !it.is_doubling());
+    // The others truncate their logs beyond Split, as a full WAL would make them.
+    for _ in 0..3 {
+        for node in &mut world.nodes {
+            for shard in world.map.shards() {
+                node.tell_worker(shard, ToWorker::Host(ToHost::FlushWanted { shard }));
+            }
+        }
+        world.chat(700);
+    }
+    assert_eq!(world.splitter.stage(), Stage::Trimming);
+    finish(&mut world);
+    assert_eq!(world.happened().count(Event::ChildBySnapshot), 2);
+    assert!(world.nodes[down].happened.count(Event::Installed) >= 4);
+}
