@@ -14,9 +14,10 @@ image: {}
 #  pullSecrets:
 #    - name: registry
 
-# The count cannot change after the first install, and the replication factor cannot decrease.
+# Without a count, a new cluster gets 4 shards and an existing one keeps its number. Raising it by a power of
+# two, up to 1024, splits the shards. Neither it nor the replication factor can decrease.
 shards: {}
-#  count: 64
+#  count: 4
 #  replicationFactor: 3
 
 storage: {}

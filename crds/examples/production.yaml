@@ -10,6 +10,8 @@ spec:
     pullSecrets:
       - name: registry-credentials
   replicas: 5
+  shards:
+    count: 64
   storage:
     size: 200Gi
     storageClassName: fast

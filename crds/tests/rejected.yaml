@@ -13,8 +13,9 @@
   before: {replicas: 5}
   spec: {replicas: 5, shards: {replicationFactor: 1}}
   message: shards.replicationFactor cannot decrease
-- {name: fewer shards than nodes, spec: {shards: {count: 2}}, message: must be at least replicas}
-- {name: a changed shard count, before: {}, spec: {shards: {count: 32}}, message: shards.count cannot change}
+- {name: a lower shard count, before: {shards: {count: 64}}, spec: {shards: {count: 32}}, message: shards double and never merge}
+- {name: a shard count that no doubling gives, before: {shards: {count: 8}}, spec: {shards: {count: 24}}, message: times a power of two}
+- {name: a split into too many shards, before: {shards: {count: 8}}, spec: {shards: {count: 2048}}, message: up to 1024}
 - {name: a volume that is too small, spec: {storage: {size: 100Mi}}, message: at least 512Mi}
 - {name: a size with a wrong unit, spec: {storage: {size: 10GB}}, message: at least 512Mi}
 - {name: a memory limit in millibytes, spec: {resources: {limits: {memory: 512m}}}, message: Write mebibytes as Mi}

@@ -62,6 +62,7 @@ pub(crate) const ALL: &[Scenario] = &[
     scenario("certificate-rotation", lifecycle::certificate_rotation, "Certificates are renewed without dropping a connection."),
     scenario("server-api", apps::run, "The nodes start with the server API, Web Push and the web chat."),
     scenario("grow", membership::grow, "One pod becomes three, and cannot become one again."),
+    scenario("split", membership::split, "Three pods with 8 shards become five with 32, and no pod restarts."),
     scenario("scale-in-reversed", membership::scale_in_reversed, "A scale-in is reversed half-way, then completed, and an autoscaler adds a pod."),
     scenario("deleted-claim", membership::deleted_claim, "The member whose claim was deleted by hand is replaced."),
     scenario("lost-node", membership::lost_node, "A node is lost with its disk, and its member is replaced."),

@@ -144,6 +144,8 @@ async fn answer(fake: &Fake, ip: &str, tls: &TlsAcceptor, stream: TcpStream) -> 
         if head.starts_with("post /v1/cluster") {
             world.bootstrap(&serde_json::from_slice(&body)?);
             json!({})
+        } else if head.starts_with("get /v1/cluster/split") {
+            json!(world.split_status(&process))
         } else if head.starts_with("get /v1/cluster") {
             json!(world.node_overview(&process))
         } else if head.starts_with("get /v1/placement") {

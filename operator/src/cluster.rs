@@ -34,6 +34,8 @@ pub(crate) struct Cluster {
     pub(crate) status: ChatClusterStatus,
     /// The image for whatever the spec leaves open, as `repository:tag`.
     pub(crate) default_image: String,
+    /// The number of shards of the data as last recorded, or the number for a new cluster.
+    pub(crate) shards: i32,
     pub(crate) operator_namespace: String,
 }
 

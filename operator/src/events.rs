@@ -149,6 +149,10 @@ fn for_membership(cluster: &Cluster, observed: &Observed, change: &MembershipCha
                 ),
             )
         }
+        MembershipChange::Split(request) => (
+            "SplitStarted",
+            format!("The operator began a split to {} shards.", request.shards),
+        ),
         MembershipChange::CancelDecommission(id) => (
             "DecommissionCancelled",
             format!("Pod {} stays in the cluster.", pod(id)),
@@ -164,13 +168,19 @@ fn for_membership(cluster: &Cluster, observed: &Observed, change: &MembershipCha
     event(EventType::Normal, reason, note)
 }
 
-/// One event for each condition that has newly come to need attention, or to show success.
+/// One event for a doubling, and one for each condition that has newly come to need attention, or to show success.
 pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) -> Vec<Event> {
     let was_ready = before
         .conditions
         .iter()
         .any(|it| it.type_ == "Ready" && it.status == "True");
     let mut events: Vec<Event> = Vec::new();
+    if let (Some(from), Some(to)) = (before.shard_count, after.shard_count)
+        && from < to
+    {
+        let note = format!("The cluster has gone from {from} to {to} shards.");
+        events.push(event(EventType::Normal, "ShardsDoubled", note));
+    }
     for condition in &after.conditions {
         let mut earlier = before.conditions.iter();
         if earlier.any(|it| it.type_ == condition.type_ && it.reason == condition.reason) {
@@ -186,7 +196,7 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
                 "False",
                 _,
             )
-            | ("ReplacementBlocked" | "RetentionPaused", "True", _)
+            | ("ReplacementBlocked" | "RetentionPaused" | "TooFewShards", "True", _)
             | (_, _, "CertificateExpired" | "VolumeLost") => EventType::Warning,
             _ => continue,
         };

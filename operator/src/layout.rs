@@ -36,3 +36,9 @@ impl fmt::Display for Layout {
         write!(f, "{SHARDS}={shards} {REPLICATION_FACTOR}={factor}")
     }
 }
+
+/// Whether `to` is `from` times a power of two, which may be 1.
+pub(crate) fn doubles_to(from: i32, to: i32) -> bool {
+    from > 0 && to % from == 0 && (to / from).unsigned_abs().is_power_of_two()
+}
+

@@ -28,6 +28,7 @@ mod quantity;
 mod quota;
 pub mod reconcile;
 mod retention;
+mod shards;
 mod status;
 mod validate;
 mod yaml;

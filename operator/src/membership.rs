@@ -148,7 +148,7 @@ impl Observed {
     }
 
     /// The decommission or rebalance that the spec calls for. A decommission comes first, so that
-    /// a rebalance moves nothing onto a pod that is about to go.
+    /// a rebalance moves nothing onto a pod that is about to go. A rebalance waits for the end of a split.
     pub(crate) fn due_change(&self, cluster: &Cluster, dry_run: bool) -> Option<MembershipChange> {
         let placement = self.changeable_placement()?;
         let nodes = self.nodes(cluster).into_iter().rev();
@@ -174,6 +174,7 @@ impl Observed {
             replication,
             dry_run,
         };
-        (is_complete && is_due).then_some(MembershipChange::Rebalance(request))
+        (is_complete && is_due && self.running_split().is_none())
+            .then_some(MembershipChange::Rebalance(request))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chat_admin::{
     AddNodeRequest, BackupRequest, BackupStatus, BootstrapRequest, CanStop, DecommissionRequest,
     DrainRequest, FinalizeRequest, Health, Overview, Placement, RebalanceRequest, Refusals,
-    RetentionChange, RetentionRequest, RetentionStatus, Status,
+    RetentionChange, RetentionRequest, RetentionStatus, SplitRequest, SplitStatus, Status,
 };
 use chat_client::admin::{Admin, AdminError};
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -53,6 +53,8 @@ pub enum MembershipChange {
     CancelDecommission(String),
     /// Removes the empty member with this ID for good.
     Remove(String),
+    /// Doubles the shards until they reach a number.
+    Split(SplitRequest),
 }
 
 /// The answer of a node that will not make a change until the state of the cluster is different.
@@ -96,6 +98,8 @@ pub trait Nodes: Send + Sync {
     fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()>;
     /// Asks for the members and the placement of the shards.
     fn placement<'a>(&'a self, node: &'a Target) -> Reply<'a, Placement>;
+    /// Asks for the running or the last split.
+    fn split_status<'a>(&'a self, node: &'a Target) -> Reply<'a, SplitStatus>;
     /// Changes the members or the placement, or tries the change in a dry run.
     fn change_membership<'a>(
         &'a self,
@@ -141,6 +145,10 @@ impl Nodes for HttpNodes {
         async { within(REQUEST_TIMEOUT, admin(node).placement()).await }.boxed()
     }
 
+    fn split_status<'a>(&'a self, node: &'a Target) -> Reply<'a, SplitStatus> {
+        async { within(REQUEST_TIMEOUT, admin(node).split_status()).await }.boxed()
+    }
+
     fn change_membership<'a>(
         &'a self,
         node: &'a Target,
@@ -149,15 +157,23 @@ impl Nodes for HttpNodes {
         let call = async move {
             let admin = admin(node);
             let answer = match change {
-                MembershipChange::Add(request) => admin.add_node(request).await,
-                MembershipChange::Rebalance(request) => admin.rebalance(request).await,
+                MembershipChange::Add(request) => admin.add_node(request).await.map(drop),
+                MembershipChange::Rebalance(request) => admin.rebalance(request).await.map(drop),
                 MembershipChange::Decommission(id, request) => {
-                    admin.decommission(id, request).await
+                    admin.decommission(id, request).await.map(drop)
                 }
-                MembershipChange::CancelDecommission(id) => admin.cancel_decommission(id).await,
-                MembershipChange::Remove(id) => admin.remove_node(id).await,
+                MembershipChange::CancelDecommission(id) => {
+                    admin.cancel_decommission(id).await.map(drop)
+                }
+                MembershipChange::Remove(id) => admin.remove_node(id).await.map(drop),
+                MembershipChange::Split(request) => admin.split(request).await.map(drop),
             };
+            let is_split = matches!(change, MembershipChange::Split(_));
             match answer {
+                Err(AdminError::Refused { status: 404, .. }) if is_split => Ok(Err(Refusal {
+                    lacks_space: false,
+                    text: "this version cannot split, so raise spec.version".to_owned(),
+                })),
                 Err(AdminError::Refused {
                     status: status @ (400 | 409 | 507),
                     text,
@@ -166,7 +182,7 @@ impl Nodes for HttpNodes {
                     lacks_space: status == 507,
                     text: text.trim().trim_end_matches('.').to_owned(),
                 })),
-                answer => answer.map(|_| Ok(())),
+                answer => answer.map(Ok),
             }
         };
         within(MEMBERSHIP_TIMEOUT, call).boxed()

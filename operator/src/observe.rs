@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_admin::Phase;
-use futures_util::future::{join_all, join3, try_join_all};
+use futures_util::future::{join_all, join4, try_join_all};
 use k8s_openapi::{
     api::core::v1::{Event, Node, Pod},
     jiff::{SignedDuration, Timestamp},
@@ -19,10 +19,10 @@ use crate::{
     cluster::{CONFIG_CHECK, Cluster, claim_name, split_image},
     member::{Member, is_being_created},
     membership::is_emptied,
-    nodes::{Nodes, Target},
+    nodes::{MembershipChange, Nodes, Refusal, Target},
     object::{self, Kind},
     observed::{Observed, belongs_to, is_bound, is_too_small},
-    retention,
+    retention, shards,
 };
 
 /// A failure of the media bucket counts for this long, as it does for `chatctl doctor`.
@@ -30,7 +30,8 @@ const RECENT_MEDIA_ERROR_MS: u64 = 15 * 60 * 1000;
 /// A warning about a younger pod is often transient, as when its volume is still attached elsewhere.
 const WARNING_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
-/// A resource without a status also gets its default image here, from the objects that it adopts.
+/// The cluster also gets its number of shards here. A resource without a status gets its default image
+/// from the objects that it adopts.
 pub(crate) async fn observe(
     client: &Client,
     nodes: &dyn Nodes,
@@ -47,6 +48,7 @@ pub(crate) async fn observe(
     {
         cluster.default_image = image;
     }
+    cluster.shards = shards::setting(cluster, &observed);
     let cluster = &*cluster;
     admission::observe(client, cluster, &mut observed).await?;
     read_zones(client, cluster, &mut observed.members).await?;
@@ -71,11 +73,13 @@ pub(crate) async fn observe(
         observed.storage_classes = classes.items;
     }
     ask_nodes(nodes, cluster, &mut observed).await;
-    if let Some(change) = observed.due_change(cluster, true)
-        && let Some(target) = target(cluster, &observed, &observed.members[observed.contact])
+    if let Some(change) = observed.due_change(cluster, true) {
+        observed.refusal = dry_run(nodes, cluster, &observed, &change).await;
+    }
+    if let Some(split) = shards::due_split(cluster, &observed, true)
+        && observed.members.iter().all(Member::is_healthy)
     {
-        let answer = nodes.change_membership(&target, &change).await;
-        observed.refusal = answer.ok().and_then(Result::err);
+        observed.split_refusal = dry_run(nodes, cluster, &observed, &split).await;
     }
     for member in observed.members.iter_mut().filter(|it| !it.is_healthy()) {
         let recorded = cluster
@@ -88,6 +92,16 @@ pub(crate) async fn observe(
         member.unhealthy_since = recorded.or(Timestamp::from_second(now.as_second()).ok());
     }
     Ok(observed)
+}
+
+async fn dry_run(
+    nodes: &dyn Nodes,
+    cluster: &Cluster,
+    observed: &Observed,
+    change: &MembershipChange,
+) -> Option<Refusal> {
+    let target = target(cluster, observed, &observed.members[observed.contact])?;
+    nodes.change_membership(&target, change).await.ok()?.err()
 }
 
 /// A restore from manifests drops the status. The operator's current default must not replace the
@@ -240,8 +254,14 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
         let ordinal = cluster.ordinal(&member.name);
         let ordinal = ordinal.expect("members are named after the pods");
         let retention = retention::observe(nodes, cluster, ordinal, target);
-        let (overview, placement, retention) =
-            join3(nodes.overview(target), nodes.placement(target), retention).await;
+        let (overview, placement, split, retention) = join4(
+            nodes.overview(target),
+            nodes.placement(target),
+            nodes.split_status(target),
+            retention,
+        )
+        .await;
+        observed.split = split.ok();
         (observed.overview, observed.retention) = (overview.ok(), retention);
         (observed.contact, observed.placement) = (ordinal, placement.ok());
         if cluster.spec.backup.is_some() {

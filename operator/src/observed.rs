@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use chat_admin::{BackupStatus, Overview, Phase, Placement, RetentionChange, RetentionStatus};
+use chat_admin::{
+    BackupStatus, Overview, Phase, Placement, RetentionChange, RetentionStatus, SplitStatus,
+};
 use k8s_openapi::{
     api::{
         core::v1::{PersistentVolumeClaim, Pod},
@@ -76,6 +78,10 @@ pub(crate) struct Observed {
     pub(crate) backups: Option<BackupStatus>,
     /// Why a dry run of the decommission or rebalance that is due was refused.
     pub(crate) refusal: Option<Refusal>,
+    /// The running or the last split. A node that is too old to split reports none.
+    pub(crate) split: Option<SplitStatus>,
+    /// Why a dry run of the split that is due was refused.
+    pub(crate) split_refusal: Option<Refusal>,
 }
 
 impl Observed {
@@ -110,6 +116,10 @@ impl Observed {
     pub(crate) fn is_claim_deleted(&self, pod: &str) -> bool {
         self.claim_of(pod)
             .is_some_and(|it| it.metadata.deletion_timestamp.is_some())
+    }
+
+    pub(crate) fn running_split(&self) -> Option<&SplitStatus> {
+        self.split.as_ref().filter(|it| it.is_running())
     }
 
     /// The number of replicas of the live StatefulSet.

@@ -9,6 +9,7 @@ mod replace;
 mod roll;
 mod scale;
 mod size;
+mod split;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -152,7 +153,12 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
             });
             if !is_current || !is_seen {
                 let step = Step::working("Applying", "The operator is updating the StatefulSet.");
-                let scaling = [Operation::ScalingOut, Operation::ScalingIn].into_iter();
+                let scaling = [
+                    Operation::ScalingOut,
+                    Operation::ScalingIn,
+                    Operation::Splitting,
+                ]
+                .into_iter();
                 let mut scaling = scaling.filter(|it| it.recorded(cluster).is_some());
                 return Step {
                     operation: scaling.next(),
@@ -168,6 +174,8 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
 
 /// One operation runs at a time, and scaling precedes a rolling restart. Scaling that is blocked
 /// is postponed, because a new version, a setting or the finalization may be what it needs.
+/// A split comes last, because it may need those too, or the disks of new pods. It survives moves and
+/// restarts, so a running one holds up only the rebalance.
 fn operation(cluster: &Cluster, observed: &Observed) -> Step {
     let scaling = match scale::plan(cluster, observed) {
         Some(step) if !step.is_blocked() => return step,
@@ -177,7 +185,8 @@ fn operation(cluster: &Cluster, observed: &Observed) -> Step {
         return step.during(Operation::Rolling);
     }
     let rest = finalize::after(bootstrap::plan(cluster, observed), cluster, observed);
-    scaling.filter(|_| rest.actions.is_empty()).unwrap_or(rest)
+    let growth = scaling.or_else(|| split::plan(cluster, observed));
+    growth.filter(|_| rest.actions.is_empty()).unwrap_or(rest)
 }
 
 /// Whether the cluster can lose a node now, and no restart is due.
@@ -291,6 +300,7 @@ pub(crate) fn spec_problem(
         _ => validate::blocker(cluster, observed)
             .or_else(|| validate::too_few_replicas(cluster, observed))
             .or_else(|| validate::refused_expansion(cluster, observed))
+            .or_else(|| crate::shards::problem(cluster, observed))
             .or_else(|| crate::retention::problem(cluster, observed))
             .or_else(|| crate::backup::problem(cluster)),
     }

@@ -228,6 +228,7 @@ impl Reconciler {
                 .clone()
                 .unwrap_or_else(|| self.options.default_image.clone()),
             status,
+            shards: crate::shards::DEFAULT_COUNT,
             operator_namespace: self.options.namespace.clone(),
         })
     }

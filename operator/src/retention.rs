@@ -22,7 +22,7 @@ pub(crate) fn request(cluster: &Cluster, dry_run: bool) -> RetentionRequest {
 }
 
 fn desired(cluster: &Cluster) -> Result<Retention, String> {
-    let shards = cluster.spec.shards.count.unsigned_abs().into();
+    let shards = cluster.shards.unsigned_abs().into();
     Retention::default().changed_by(&request(cluster, true), shards)
 }
 

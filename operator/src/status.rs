@@ -66,6 +66,7 @@ pub(crate) fn status(
                 .filter(|it| it.pod.is_some()),
         )),
         selector: Some(cluster.pod_selector()),
+        shard_count: crate::shards::current(cluster, observed),
         replication_factor: observed
             .placement
             .as_ref()
@@ -186,6 +187,7 @@ fn lasting_conditions(cluster: &Cluster, observed: &Observed) -> impl Iterator<I
     let verdicts = [
         ("QuorumSpread", spread::verdict(cluster, observed)),
         ("RetentionPaused", retention::pause(cluster, observed)),
+        ("TooFewShards", crate::shards::too_few(cluster, observed)),
     ];
     verdicts.into_iter().filter_map(move |(name, verdict)| {
         if let Some(verdict) = verdict {

@@ -10,7 +10,7 @@ use crate::{
     build::{apps, config, pods},
     cluster::{Cluster, claim_name},
     crd::{PodPart, TlsMode},
-    layout::Layout,
+    layout::{Layout, doubles_to},
     object::{Kind, Object, RESTORES, annotation},
     observed::{Observed, belongs_to, is_bound, is_too_small},
 };
@@ -159,17 +159,22 @@ fn missing_secret(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     })
 }
 
-/// Retained volumes can be adopted only with the same shards, and enough pods for their replicas.
+/// Retained volumes can be adopted only with a count that differs from theirs by doublings,
+/// and enough pods for their replicas.
 pub(crate) fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    let wanted = Layout {
-        shards: cluster.spec.shards.count,
-        replication_factor: cluster.spec.replication_factor(),
-    };
     let is_adopted = cluster.status.cluster_id.is_some();
     observed.claims.iter().find_map(|claim| {
-        let layout = Layout::of(claim).filter(|it| {
-            it.shards != wanted.shards || (it.replication_factor > wanted.replication_factor && !is_adopted)
-        })?;
+        let layout = Layout::of(claim)?;
+        let wanted = Layout {
+            shards: cluster.spec.shards.count.unwrap_or(layout.shards),
+            replication_factor: cluster.spec.replication_factor(),
+        };
+        let (held, count) = (layout.shards, wanted.shards);
+        let fits = doubles_to(held.min(count), held.max(count))
+            && layout.replication_factor <= wanted.replication_factor;
+        if fits || is_adopted {
+            return None;
+        }
         let message = format!(
             "The claim {} holds data of a cluster with {layout}, but this resource has {wanted}. Create the resource again with the original values and at least {} replicas, or use another name.",
             claim.name_any(),

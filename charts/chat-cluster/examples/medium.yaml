@@ -1,7 +1,5 @@
 # A product that may grow to about ten pods. See docs/kubernetes/sizing.md.
 replicas: 3
-shards:
-  count: 256
 resources:
   requests:
     cpu: "2"

@@ -1,7 +1,5 @@
 # A team, or a test system. See docs/kubernetes/sizing.md.
 replicas: 3
-shards:
-  count: 64
 resources:
   requests:
     cpu: 250m

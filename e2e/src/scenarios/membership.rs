@@ -1,4 +1,4 @@
-//! Scaling and the replacement of members, with clients that chat throughout.
+//! Scaling, splits and the replacement of members, with clients that chat throughout.
 
 use std::{collections::BTreeSet, time::Instant};
 
@@ -12,8 +12,8 @@ use crate::{
     kube::{condition, eventually, text},
 };
 
-/// The default number of shards and the system shard, with three replicas each.
-const SHARD_REPLICAS: u64 = 65 * 3;
+/// With this many shards, the moves of a scale-in last long enough to be interrupted.
+const MANY_SHARDS: u32 = 64;
 /// The replay is stretched to outlast a scale-out and a scale-in.
 const REPLAY_SECONDS: u32 = 240;
 
@@ -31,6 +31,33 @@ pub(super) fn scale_under_replay(harness: &mut Harness) -> Result<()> {
         run.scale(3)?;
         chat.expect_untouched(&pods)
     })
+}
+
+pub(super) fn split(harness: &mut Harness) -> Result<()> {
+    let chat = &harness.cluster(&spec(3, 8))?;
+    let (clients, pods) = (harness.clients(chat)?, chat.pods()?);
+    let run = Run {
+        harness,
+        chat,
+        kills_operator: false,
+    };
+    chat.patch(&spec(5, 32))?;
+    run.follow(|nodes| nodes.len() == 5)?;
+    let count = chat.observed()?["status"]["shardCount"].take();
+    ensure!(count == 32, "the cluster has {count} shards");
+    chat.expect("TooFewShards", false)?;
+
+    // Without a count in the spec, the API server compares with the status.
+    chat.patch(&json!({"shards": null}))?;
+    let refusal = chat
+        .patch(&spec(5, 16))
+        .err()
+        .context("a lower count was accepted")?;
+    let refusal = format!("{refusal:#}");
+    ensure!(refusal.contains("never merge"), "{refusal}");
+    chat.wait_healthy()?;
+    clients.finish()?;
+    chat.expect_untouched(&pods)
 }
 
 pub(super) fn grow(harness: &mut Harness) -> Result<()> {
@@ -67,6 +94,10 @@ pub(super) fn operator_killed(harness: &mut Harness) -> Result<()> {
     })
 }
 
+fn spec(replicas: usize, shards: u32) -> Value {
+    json!({"replicas": replicas, "shards": {"count": shards}, "storage": {"size": "1Gi"}})
+}
+
 /// Runs `scenario` on a cluster of its own, and then runs the checker.
 fn with_clients(
     harness: &mut Harness,
@@ -74,7 +105,7 @@ fn with_clients(
     kills_operator: bool,
     scenario: impl FnOnce(&Run<'_>) -> Result<()>,
 ) -> Result<()> {
-    let chat = &harness.cluster(&json!({"replicas": replicas, "storage": {"size": "1Gi"}}))?;
+    let chat = &harness.cluster(&spec(replicas, MANY_SHARDS))?;
     let clients = harness.clients(chat)?;
     scenario(&Run {
         harness,
@@ -144,9 +175,11 @@ impl Run<'_> {
             .iter()
             .map(|it| it["replicas"].as_u64().unwrap_or(0));
         let counts: Vec<_> = counts.collect();
-        let least = SHARD_REPLICAS / counts.len() as u64 / 2;
+        let shards = self.chat.observed()?["status"]["shards"]["total"].as_u64();
+        let replicas = 3 * shards.context("no node reports the shards")?;
+        let least = replicas / counts.len() as u64 / 2;
         ensure!(
-            counts.iter().sum::<u64>() == SHARD_REPLICAS && counts.iter().all(|it| *it >= least),
+            counts.iter().sum::<u64>() == replicas && counts.iter().all(|it| *it >= least),
             "the pods run {counts:?} shard replicas"
         );
         Ok(())

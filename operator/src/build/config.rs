@@ -169,7 +169,7 @@ fn settings(cluster: &Cluster) -> BTreeMap<String, Value> {
         "peer.ca": ["/etc/chatd/node-tls/ca.crt"],
         "cluster.join": [format!("{nodes}:{PEER_PORT}")],
         "cluster.name": cluster.name,
-        "cluster.shards": spec.shards.count,
+        "cluster.shards": cluster.shards,
         "cluster.replicas": spec.replication_factor(),
         "log.volume_bytes": cluster.volume_bytes(),
         "logging.format": "json",

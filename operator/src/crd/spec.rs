@@ -31,7 +31,7 @@ use super::{
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.conditions[?(@.type==\"Ready\")].status"),
     printcolumn(name = "Replicas", type_ = "integer", json_path = ".spec.replicas"),
     printcolumn(name = "Version", type_ = "string", json_path = ".status.currentVersion"),
-    printcolumn(name = "Shards", type_ = "integer", json_path = ".spec.shards.count"),
+    printcolumn(name = "Shards", type_ = "integer", json_path = ".status.shardCount"),
     printcolumn(name = "Under-replicated", type_ = "integer", json_path = ".status.shards.underReplicated"),
     printcolumn(name = "Operation", type_ = "string", json_path = ".status.conditions[?(@.type==\"Progressing\")].reason"),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
@@ -40,6 +40,8 @@ use super::{
         .message("Use a name of at most 40 lower-case letters, digits and hyphens that starts with a letter: it becomes part of DNS names."),
     validation = Rule::new(SIZE_NEVER_SHRINKS)
         .message("spec.storage.size cannot decrease, because volumes cannot shrink. Keep or raise the size."),
+    validation = Rule::new(SHARDS_ONLY_DOUBLE)
+        .message("spec.shards.count can only change to the current number of shards times a power of two, up to 1024, because shards double and never merge. status.shardCount has the current number."),
     validation = Rule::new(KEEPS_REPLICATION_FACTOR)
         .message("spec.replicas cannot fall below the replication factor, because each replica of a shard needs its own pod. Keep at least as many pods as status.replicationFactor, which is 3 by default.")
 )]
@@ -56,10 +58,6 @@ use super::{
     {
         "rule": "(has(self.shards.replicationFactor) ? self.shards.replicationFactor : 3) >= (has(oldSelf.shards.replicationFactor) ? oldSelf.shards.replicationFactor : (oldSelf.replicas < 3 ? 1 : 3))",
         "message": "shards.replicationFactor cannot decrease. Restore the previous value."
-    },
-    {
-        "rule": "self.shards.count >= self.replicas",
-        "message": "shards.count must be at least replicas, so that every node holds a shard. Use fewer replicas, or create the cluster with more shards."
     },
     {
         "rule": "!has(self.bootstrap) || has(oldSelf.bootstrap)",
@@ -145,6 +143,15 @@ const KEEPS_REPLICATION_FACTOR: &str = "self.spec.replicas >= oldSelf.spec.repli
     self.spec.replicas >= (has(oldSelf.status) && has(oldSelf.status.replicationFactor) ? \
     oldSelf.status.replicationFactor : (has(self.spec.shards.replicationFactor) ? 1 : 3))";
 
+/// The status has the real number, which a restore or `chatctl` may have set. A count that no split has
+/// reached yet can therefore be taken back.
+const SHARDS_ONLY_DOUBLE: &str = "!has(self.spec.shards.count) || \
+    (has(oldSelf.spec.shards.count) && self.spec.shards.count == oldSelf.spec.shards.count) || \
+    [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024].exists(factor, \
+    (factor == 1 || self.spec.shards.count <= 1024) && self.spec.shards.count == factor * \
+    (has(oldSelf.status) && has(oldSelf.status.shardCount) ? oldSelf.status.shardCount : \
+    (has(oldSelf.spec.shards.count) ? oldSelf.spec.shards.count : self.spec.shards.count)))";
+
 fn any_object(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
 }
@@ -201,15 +208,14 @@ pub enum ReconcileMode {
 }
 
 /// The partitioning and replication of inboxes.
-#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Shards {
-    /// The number of shards. Each shard is one Raft group. It cannot change after creation.
-    #[schemars(range(min = 1, max = 4095), extend("x-kubernetes-validations" = [{
-        "rule": "self == oldSelf",
-        "message": "shards.count cannot change after creation. Restore the previous value."
-    }]))]
-    pub count: i32,
+    /// The number of shards. Each shard is one Raft group. When it is unset, a new cluster gets 4 and an existing one keeps its number. Raising it by a power of two, up to 1024, splits the shards without a restart. A split cannot be undone.
+    // A default in the CRD would also reach an existing resource whose manifest is applied again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 4095))]
+    pub count: Option<i32>,
     /// The number of replicas of each shard: 1, 3, 5 or 7. The default is 3, or 1 for a single node. It can increase but not decrease.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = [{
@@ -217,15 +223,6 @@ pub struct Shards {
         "message": "shards.replicationFactor must be 1, 3, 5 or 7, because an even number tolerates no additional failure."
     }]))]
     pub replication_factor: Option<i32>,
-}
-
-impl Default for Shards {
-    fn default() -> Self {
-        Self {
-            count: 64,
-            replication_factor: None,
-        }
-    }
 }
 
 /// The persistent volume of each node.

@@ -23,6 +23,9 @@ pub struct ChatClusterStatus {
     /// The label selector of the pods, for a HorizontalPodAutoscaler.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
+    /// The number of shards that the cluster has, without the system shard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard_count: Option<i32>,
     /// The number of replicas that each shard is placed with. `spec.replicas` cannot fall below it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<i32>,
@@ -60,7 +63,7 @@ pub struct ChatClusterStatus {
     /// The state of the backups. It is absent without `spec.backup`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+    /// The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -84,7 +87,7 @@ pub struct ShardCounts {
 /// An operation that takes several steps.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct OperationStatus {
-    /// `Rolling`, `ScalingOut`, `ScalingIn`, `Replacing` or `Rebalancing`.
+    /// `Rolling`, `ScalingOut`, `ScalingIn`, `Replacing`, `Splitting` or `Rebalancing`.
     pub kind: String,
     /// The pod that the current step concerns.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -119,6 +119,7 @@ pub(crate) enum Operation {
     ScalingOut,
     ScalingIn,
     Replacing,
+    Splitting,
     Rebalancing,
 }
 

@@ -64,7 +64,7 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
 }
 
 /// The download of a backup takes as long as it needs, so a slow start is no failure here.
-fn restoring(cluster: &Cluster, observed: &Observed) -> Option<Step> {
+pub(super) fn restoring(cluster: &Cluster, observed: &Observed) -> Option<Step> {
     let backup = &cluster.spec.bootstrap.as_ref()?.backup;
     let members = &observed.members;
     let starting = members.iter().find(|it| it.is_in(Phase::Starting))?;

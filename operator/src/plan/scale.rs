@@ -26,7 +26,7 @@ use crate::{
     validate,
 };
 
-const WAITING_FOR_POD: &str = "WaitingForPod";
+pub(super) const WAITING_FOR_POD: &str = "WaitingForPod";
 const STOPPING_PODS: &str = "StoppingPods";
 const CONFIRMING: &str = "ConfirmingRemoval";
 /// The feature level that brought changes of the membership.
@@ -252,10 +252,13 @@ fn start_moves(cluster: &Cluster, observed: &Observed) -> Option<Step> {
         )
         .with([Action::ChangeMembership(change)])
     };
-    Some(step.during(if is_rebalance {
-        Operation::ScalingOut
-    } else {
+    let begun = [Operation::Splitting, Operation::Rebalancing];
+    Some(step.during(if !is_rebalance {
         Operation::ScalingIn
+    } else if begun.iter().any(|it| it.recorded(cluster).is_some()) {
+        Operation::Rebalancing
+    } else {
+        Operation::ScalingOut
     }))
 }
 

@@ -36,6 +36,7 @@ impl Case {
                 .unwrap(),
             status: from_value(json!({"clusterId": "c"})).unwrap(),
             default_image: "chatd:1".into(),
+            shards: 1,
             operator_namespace: "chat-system".into(),
         };
         let voters: Vec<_> = (0..3).map(|it| format!("n{it}")).collect();

@@ -8,7 +8,7 @@ use super::action::Action;
 use crate::{
     cluster::{Cluster, claim_name},
     layout::Layout,
-    object::{CLUSTER_ID, Kind, LAYOUT, NEVER_PRUNE, NODE_ID, REMOVED, annotation},
+    object::{AWAITS_SHARDS, CLUSTER_ID, Kind, LAYOUT, NEVER_PRUNE, NODE_ID, REMOVED, annotation},
     observed::{Observed, is_too_small},
     validate::can_expand,
 };
@@ -45,12 +45,19 @@ fn annotations(
     if let Some(status) = status.filter(|it| it.cluster.is_some()) {
         annotations.push((CLUSTER_ID, status.cluster.clone()));
         annotations.push((NODE_ID, Some(status.node.clone())));
-        let layout = Layout {
-            shards: cluster.spec.shards.count,
-            replication_factor: observed.replication_factor(cluster),
-        };
-        if Layout::of(claim) != Some(layout) {
-            annotations.push((LAYOUT, Some(layout.to_string())));
+        if let Some(shards) = crate::shards::reached(cluster, observed) {
+            let layout = Layout {
+                shards,
+                replication_factor: observed.replication_factor(cluster),
+            };
+            let recorded = Layout::of(claim);
+            if recorded != Some(layout) {
+                annotations.push((LAYOUT, Some(layout.to_string())));
+            }
+            // One write records a doubling and that a rebalance is due, so no stop can lose the latter.
+            if recorded.is_some_and(|it| it.shards < shards) {
+                annotations.push((AWAITS_SHARDS, Some("true".into())));
+            }
         }
     } else if let Some(node) = observed
         .node_at(&pod)

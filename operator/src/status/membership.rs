@@ -92,7 +92,12 @@ pub(super) fn balanced(cluster: &Cluster, observed: &Observed) -> Verdict {
             (_, Some(MembershipChange::Rebalance(_))) => (
                 Some(false),
                 "RebalancePending",
-                "New pods have yet to get their shards.",
+                "The shards have yet to be spread over all pods.",
+            ),
+            _ if observed.running_split().is_some() => (
+                Some(false),
+                "ShardsSplitting",
+                "A split is running, and a rebalance follows it.",
             ),
             _ => (
                 Some(true),
@@ -106,12 +111,20 @@ pub(super) fn balanced(cluster: &Cluster, observed: &Observed) -> Verdict {
 pub(super) fn scaling_blocked(step: &Step, progress: &Progress) -> Verdict {
     match (step.operation, progress) {
         (
-            Some(Operation::ScalingOut | Operation::ScalingIn | Operation::Rebalancing),
+            Some(
+                Operation::ScalingOut
+                | Operation::ScalingIn
+                | Operation::Splitting
+                | Operation::Rebalancing,
+            ),
             Progress::Blocked(why),
         ) => why.clone().holds(),
         _ => (
             Some(false),
-            Finding::new("NotBlocked", "Nothing blocks a change of spec.replicas."),
+            Finding::new(
+                "NotBlocked",
+                "Nothing blocks a change of spec.replicas or spec.shards.count.",
+            ),
         ),
     }
 }

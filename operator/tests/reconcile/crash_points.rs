@@ -210,6 +210,13 @@ async fn growth_of_a_single_node() {
 }
 
 #[tokio::test]
+async fn split() {
+    let rig = Rig::with(json!({"replicas": 5, "shards": {"count": 4}})).await;
+    rig.set(&json!({"shards": {"count": 8}}));
+    stop_at_every_call(rig, "False Complete").await;
+}
+
+#[tokio::test]
 async fn scale_in() {
     let rig =
         Rig::with(json!({"replicas": 5, "storage": {"reclaim": {"onScaleIn": "Delete"}}})).await;

@@ -11,6 +11,8 @@ pub(crate) mod chatd;
 mod controllers;
 #[path = "fake/membership.rs"]
 mod membership;
+#[path = "fake/split.rs"]
+mod split;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,9 +39,13 @@ pub(crate) struct World {
     pub(crate) volumes: BTreeMap<String, chatd::Volume>,
     /// The members and shards, by the ID of the cluster.
     pub(crate) clusters: BTreeMap<String, chat_admin::Placement>,
+    /// The running or the last split.
+    pub(crate) split: Option<chat_admin::SplitStatus>,
+    /// The shards of the backup that a bootstrap restores.
+    pub(crate) restored_shards: Option<u32>,
     /// The outdated placements that pods report, by their names.
     pub(crate) outdated: BTreeMap<String, chat_admin::Placement>,
-    /// The share of the disks that would be in use after a decommission.
+    /// The share of the disks that would be in use after a decommission. Above half, a split is refused.
     pub(crate) used_percent: u8,
     /// The UIDs of the claims whose Kubernetes node is dead.
     pub(crate) dead: BTreeSet<String>,
@@ -50,7 +56,7 @@ pub(crate) struct World {
     /// Pods that the scheduler finds no node for.
     pub(crate) unschedulable: BTreeSet<String>,
     /// The plurals of the kinds that the controllers of Kubernetes are too busy to look at.
-    /// With `moves`, no shard moves.
+    /// With `moves`, no shard moves, and with `split`, a split stays in its stage.
     pub(crate) stalled: BTreeSet<String>,
     /// It happens once.
     pub(crate) race: Option<Race>,
@@ -155,11 +161,14 @@ impl World {
         world
     }
 
-    /// Creates a `ChatCluster`, or merges `spec` into it.
+    /// Creates a `ChatCluster`, or merges `spec` into it. A new one has the 64 shards that earlier
+    /// CRDs stored by default, unless `spec` has another count or null.
     pub(crate) fn apply_cluster(&mut self, namespace: &str, name: &str, spec: &Value) {
-        let resource =
-            json!({"apiVersion": "chat.dev/v1alpha1", "kind": "ChatCluster", "spec": spec});
-        self.patch(&key("chatclusters", namespace, name), &resource);
+        let key = key("chatclusters", namespace, name);
+        let new = json!({"apiVersion": "chat.dev/v1alpha1", "kind": "ChatCluster", "spec": {"shards": {"count": 64}}});
+        let mut resource = self.objects.get(&key).cloned().unwrap_or(new);
+        merge(&mut resource["spec"], spec);
+        self.put(&key, resource);
     }
 
     pub(crate) fn patch(&mut self, key: &Key, patch: &Value) -> Value {

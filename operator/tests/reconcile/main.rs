@@ -20,4 +20,5 @@ mod retention;
 mod rig;
 mod rolls;
 mod scaling;
+mod splits;
 mod upgrades;

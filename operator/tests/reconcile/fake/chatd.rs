@@ -3,7 +3,7 @@
 use chat_admin::{
     BackupJob, BackupJobState, BackupRequest, BackupStatus, BootstrapRequest, CanStop, ClusterNode,
     Health, Overview, Phase, Placement, RaftGroup, Refusals, Replica, ReplicaState,
-    RetentionChange, RetentionRequest, RetentionStatus, ShardPlacement, Status,
+    RetentionChange, RetentionRequest, RetentionStatus, ShardPlacement, SplitStatus, Status,
 };
 use chat_operator::nodes::{MembershipChange, Nodes, Refusal, Reply, Target};
 use serde_json::Value;
@@ -12,7 +12,6 @@ use super::{Fake, Key, World, key, text};
 
 /// A process accepts clients after one tick, and has caught up after this many.
 const CATCH_UP_TICKS: u32 = 3;
-pub(super) const SHARDS: usize = 65;
 /// The feature level of every image but the one with the tag `old`.
 pub(super) const LEVEL: u32 = 3;
 const STORED_BYTES: u64 = 4 << 30;
@@ -313,10 +312,15 @@ impl Nodes for Fake {
             }
             MembershipChange::CancelDecommission(_) => Some("cancel"),
             MembershipChange::Remove(_) => Some("remove"),
+            MembershipChange::Split(request) => (!request.dry_run).then_some("split"),
         };
         self.ask(node, write, |world, process| {
             world.change_membership(process, change, write.is_some())
         })
+    }
+
+    fn split_status<'a>(&'a self, node: &'a Target) -> Reply<'a, SplitStatus> {
+        self.ask(node, None, |world, process| world.split_status(process))
     }
 
     fn status<'a>(&'a self, node: &'a Target) -> Reply<'a, Status> {
@@ -356,10 +360,11 @@ impl Nodes for Fake {
         self.ask(
             node,
             (!request.dry_run).then_some("retention"),
-            |world, _| {
+            |world, process| {
                 assert!(request.confirm && !world.lacks_retention);
                 let previous = world.retention;
-                let retention = previous.changed_by(request, SHARDS as u64 - 1);
+                let retention =
+                    previous.changed_by(request, world.split_status(process).shards.into());
                 let retention = retention.expect("the operator sends valid limits");
                 if !request.dry_run {
                     world.retention = retention;

@@ -28,6 +28,7 @@ impl World {
         self.collect_garbage();
         self.collect_garbage();
         self.move_shards();
+        self.advance_split();
         for (key, pod) in self.all("pods") {
             // An evicted pod never runs again.
             if pod["status"]["reason"] != "Evicted"

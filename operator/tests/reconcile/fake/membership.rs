@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{
     World,
-    chatd::{LEVEL, Process, SHARDS},
+    chatd::{LEVEL, Process},
     key, text,
 };
 
@@ -26,7 +26,7 @@ fn plan(placement: &mut Placement) {
 }
 
 /// Derives the counts and the list of moves from the shards.
-fn derive(placement: &mut Placement) {
+pub(super) fn derive(placement: &mut Placement) {
     for node in &mut placement.nodes {
         let shards = placement.shards.iter();
         let held = shards
@@ -54,22 +54,22 @@ fn derive(placement: &mut Placement) {
 }
 
 impl World {
-    /// The setting `cluster.replicas` of a node.
-    fn configured_replication(&self, id: &str) -> u32 {
+    /// A node's setting in the section `cluster`.
+    pub(crate) fn configured(&self, id: &str, setting: &str) -> u32 {
         let pod = &self.process_of(id).expect("the node runs").pod;
         let name = text(&self.objects[pod]["metadata"]["annotations"]["chat.dev/config"]);
         let file = text(&self.objects[&key("configmaps", &pod.1, name)]["data"]["chatd.yaml"]);
         let file: Value = serde_yaml::from_str(file).expect("the configuration is YAML");
-        serde_json::from_value(file["cluster"]["replicas"].clone()).expect("a number")
+        serde_json::from_value(file["cluster"][setting].clone()).expect("a number")
     }
 
     pub(super) fn create_cluster(&mut self, request: &BootstrapRequest) {
         let first = &request.nodes[0];
-        let replication = self.configured_replication(first);
+        let replication = self.configured(first, "replicas");
         if request
             .nodes
             .iter()
-            .any(|id| self.configured_replication(id) != replication)
+            .any(|id| self.configured(id, "replicas") != replication)
         {
             self.violations
                 .push("the nodes of a bootstrap differed in cluster.replicas".into());
@@ -83,7 +83,10 @@ impl World {
             zone: request.zones.get(id).cloned().unwrap_or_default(),
             ..PlacementNode::default()
         };
-        let shards = (0..).take(SHARDS).map(|shard| ShardPlacement {
+        let count = self
+            .restored_shards
+            .unwrap_or_else(|| self.configured(first, "shards"));
+        let shards = (0..).take(count as usize + 1).map(|shard| ShardPlacement {
             shard,
             ..ShardPlacement::default()
         });
@@ -112,10 +115,11 @@ impl World {
         let cluster = volume.cluster.clone().expect("a member is asked");
         let mut next = self.clusters[&cluster].clone();
         assert!(
-            next.revision > 0,
+            next.revision > 0 || matches!(change, MembershipChange::Split(_)),
             "a change before finalization: {change:?}"
         );
         match change {
+            MembershipChange::Split(request) => return self.request_split(&next, request),
             MembershipChange::Add(request) => {
                 let mut processes = self.processes.values();
                 let process =
