@@ -8,4 +8,5 @@ pub(crate) mod group;
 pub(crate) mod mixed;
 pub(crate) mod paced;
 pub(crate) mod pairs;
+pub(crate) mod steady;
 pub(crate) mod text;

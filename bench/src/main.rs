@@ -35,6 +35,9 @@ use stored::Filled;
 /// Benchmarks of chatd.
 #[derive(Parser)]
 struct Flags {
+    /// The number of shards. The default is 4, as for a new cluster.
+    #[arg(long, global = true, value_parser = clap::value_parser!(u16).range(1..4_096))]
+    shards: Option<u16>,
     #[command(subcommand)]
     suite: Suite,
 }
@@ -114,6 +117,8 @@ enum Suite {
     Compacting(rows::compacting::Plan),
     /// Scales a loaded cluster from 3 to 5 to 3 nodes, replaces a node, and times the planner.
     Membership(rows::membership::Plan),
+    /// Doubles the shards of three loaded nodes: the longest wait for SENT in each stage.
+    Split(rows::split::Plan),
     /// Backs up three loaded nodes, backs them up again, and restores them.
     Backup(rows::backup::Plan),
     /// Times the placement planner for 100 nodes and 1,024 shards.
@@ -190,7 +195,11 @@ fn main() -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
-    match Flags::parse().suite {
+    let flags = Flags::parse();
+    if let Some(shards) = flags.shards {
+        node::CHOSEN_SHARDS.get_or_init(|| shards);
+    }
+    match flags.suite {
         Suite::OneNode {
             common,
             quick,
@@ -233,6 +242,7 @@ fn main() -> Result<()> {
         Suite::Compacting(plan) => runtime.block_on(rows::compacting::run(&plan)),
         Suite::Membership(plan) => runtime.block_on(rows::membership::run(&plan)),
         Suite::Backup(plan) => runtime.block_on(rows::backup::run(&plan)),
+        Suite::Split(plan) => runtime.block_on(rows::split::run(&plan)),
         Suite::Planner => rows::planner::run(),
         Suite::Capacity(plan) => runtime.block_on(capacity::run(&plan)),
         Suite::GroupResends(plan) => runtime.block_on(rows::resends::run(&plan)),
@@ -327,5 +337,18 @@ async fn beside_nats(row: &str, plan: Plan) -> Result<()> {
         "delivery" => rows::nats::delivery(plan).await,
         "groups" => rows::nats::groups(plan).await,
         _ => bail!("a row without a benchmark"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_command_takes_a_number_of_shards() {
+        for command in ["split", "cluster", "capacity"] {
+            let flags = Flags::try_parse_from(["bench", command, "--shards", "8"]).unwrap();
+            assert_eq!(flags.shards, Some(8), "{command}");
+        }
     }
 }

@@ -5,6 +5,7 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::Path,
+    sync::OnceLock,
     time::{Duration, Instant},
 };
 
@@ -22,7 +23,9 @@ use tokio::task::block_in_place;
 use crate::usage;
 
 /// As many as a new cluster has by default.
-pub(crate) const SHARDS: usize = 64;
+const DEFAULT_SHARDS: u16 = 4;
+/// The value of `--shards`.
+pub(crate) static CHOSEN_SHARDS: OnceLock<u16> = OnceLock::new();
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Older binaries ignore an unknown variable, but not an unknown flag.
 const API_VARIABLE: &str = "CHATD_API_LISTEN";
@@ -38,6 +41,11 @@ const RAISED_LIMITS: &[&str] = &[
     "edge.websocket_heartbeat_ms=270000",
 ];
 
+/// The shards of every node that this run starts, even if it is of a build with another default.
+pub(crate) fn shards() -> u16 {
+    CHOSEN_SHARDS.get().copied().unwrap_or(DEFAULT_SHARDS)
+}
+
 /// The options of a node with default limits. `chatd` replaces the binary next to this one.
 pub(crate) fn options(chatd: Option<&Path>, settings: &[&str]) -> Result<Options> {
     // A node runs in its own folder, where a relative path would not be found.
@@ -46,7 +54,8 @@ pub(crate) fn options(chatd: Option<&Path>, settings: &[&str]) -> Result<Options
         binary: chatd.transpose()?,
         ..Options::default()
     };
-    Ok(options.set(&["logging.filter=warn"]).set(settings))
+    let shards = format!("cluster.shards={}", shards());
+    Ok(options.set(&["logging.filter=warn", &shards]).set(settings))
 }
 
 /// Starts a standalone node whose limits do not stand in the way of a load.
@@ -58,7 +67,7 @@ pub(crate) async fn start(chatd: Option<&Path>, settings: &[&str]) -> Result<Nod
 
 /// Starts a cluster of three with the limits of [`start`].
 pub(crate) async fn start_three(chatd: Option<&Path>, settings: &[&str]) -> Result<Vec<Node>> {
-    settled(prepare_three(chatd, settings, SHARDS, 3)?).await
+    settled(prepare_three(chatd, settings, shards(), 3)?).await
 }
 
 /// Starts prepared nodes, and waits until their leaders have settled.
@@ -73,10 +82,11 @@ pub(crate) async fn settled(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
 pub(crate) fn prepare_three(
     chatd: Option<&Path>,
     settings: &[&str],
-    shards: usize,
+    shards: u16,
     leaders: usize,
 ) -> Result<Vec<Node>> {
     let options = options(chatd, &[RAISED_LIMITS, settings].concat())?;
+    let options = options.set(&[&format!("cluster.shards={shards}")]);
     let mut nodes = Vec::new();
     for mut own in vec![options; 3] {
         own.environment = vec![(API_VARIABLE.into(), at(own_port()?).to_string().into())];
@@ -86,13 +96,13 @@ pub(crate) fn prepare_three(
     let version = cluster::newest_version(&program);
     let place = |shard| (0..3).map(|next| (shard % leaders + next) % 3).collect();
     let directories: Vec<_> = (nodes.iter().map(|it| (it.data(), Ipv4Addr::LOCALHOST))).collect();
-    cluster::write_config(&directories, version, shards, place)?;
+    cluster::write_config(&directories, version, shards.into(), place)?;
     Ok(nodes)
 }
 
 /// Prepares up to five nodes that join as on a real cluster, with the limits of [`start`].
-pub(crate) fn members(shards: u16, settings: &[&str]) -> Result<Members> {
-    let mut members = Members::new(shards, 5)?;
+pub(crate) fn members(settings: &[&str]) -> Result<Members> {
+    let mut members = Members::new(shards(), 5)?;
     members.options = options(None, &[RAISED_LIMITS, settings].concat())?;
     Ok(members)
 }

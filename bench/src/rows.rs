@@ -30,6 +30,7 @@ pub(crate) mod restart;
 pub(crate) mod revocation;
 pub(crate) mod search;
 pub(crate) mod sends;
+pub(crate) mod split;
 pub(crate) mod voice;
 pub(crate) mod webhooks;
 

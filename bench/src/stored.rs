@@ -79,7 +79,12 @@ impl Filled {
 /// # Errors
 /// If the load fails.
 pub(crate) async fn fill(nodes: &[Node], messages: u64) -> Result<()> {
-    let (chat, fill) = (Chat::at(nodes)?, Fill::new(Text::Words, INBOXES, &[])?);
+    fill_with(nodes, messages, Text::Words).await
+}
+
+/// Like [`fill`], with any kind of text.
+pub(crate) async fn fill_with(nodes: &[Node], messages: u64, text: Text) -> Result<()> {
+    let (chat, fill) = (Chat::at(nodes)?, Fill::new(text, INBOXES, &[])?);
     let report = async {
         loop {
             sleep(PROGRESS_EVERY).await;

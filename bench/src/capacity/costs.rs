@@ -75,7 +75,8 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
     let quic_session_bytes = 1024.0 * idle::round(Transport::Quic, sessions).await?;
 
     eprintln!("disk space of messages");
-    let mut nodes = node::start_three(None, &[]).await?;
+    // A node of the modelled cluster holds about this many replicas.
+    let mut nodes = node::settled(node::prepare_three(None, &[], 64, 3)?).await?;
     let chat = Arc::new(Chat::at(&nodes)?);
     let users = Population::create(&chat, sizes.workload).await?;
     // The model has a term of its own for the rows of users.

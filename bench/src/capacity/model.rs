@@ -64,7 +64,7 @@ pub(super) struct Assumptions {
     /// How long messages are kept.
     #[arg(long, default_value_t = 30, value_parser = at_least_one())]
     pub(super) retention_days: u32,
-    /// The number of shards.
+    /// The number of shards of the modelled cluster. The unit costs are measured with 64.
     #[arg(long, default_value_t = 1_024, value_parser = clap::value_parser!(u16).range(1..4_096))]
     pub(super) shards: u16,
     /// The cores of a node.

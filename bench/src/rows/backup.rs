@@ -38,9 +38,6 @@ pub(crate) struct Plan {
     /// Seconds of load before the backup, with which the latency is compared.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     idle_seconds: u64,
-    /// The number of shards.
-    #[arg(long, default_value_t = 64)]
-    shards: u16,
 }
 
 /// Prints each target.
@@ -50,7 +47,7 @@ pub(crate) struct Plan {
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let folder = tempfile::tempdir().context("a folder for the backups")?;
     let backups = folder.path().join("backups");
-    let members = node::members(plan.shards, &[&format!("backup.url={}", backups.display())])?;
+    let members = node::members(&[&format!("backup.url={}", backups.display())])?;
     let mut nodes = members.bootstrap(3).await?;
     node::settle(&mut nodes).await?;
     stored::fill(&nodes, plan.stored).await?;
@@ -62,7 +59,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     fs::remove_dir_all(&backups)?;
     incremental(plan, &mut nodes).await?;
     drop((nodes, members));
-    restore(plan, &backups).await
+    restore(&backups).await
 }
 
 pub(super) async fn back_up(node: &Node) -> Result<BackupJob> {
@@ -143,7 +140,7 @@ async fn incremental(plan: &Plan, nodes: &mut [Node]) -> Result<()> {
 }
 
 /// Each of three nodes holds every shard, so the plain copy is made three times at once, and synced.
-async fn restore(plan: &Plan, backups: &Path) -> Result<()> {
+async fn restore(backups: &Path) -> Result<()> {
     let sync = || anyhow::Ok(rustix::fs::syncfs(File::open(backups)?)?);
     let copies = tempfile::tempdir().context("a folder for the copies")?;
     sync()?;
@@ -159,10 +156,7 @@ async fn restore(plan: &Plan, backups: &Path) -> Result<()> {
     let copying = began.elapsed().as_secs_f64();
     drop(copies);
 
-    let members = node::members(
-        plan.shards,
-        &[&format!("restore.url={}", backups.display())],
-    )?;
+    let members = node::members(&[&format!("restore.url={}", backups.display())])?;
     let mut nodes = Vec::new();
     for index in 0..3 {
         nodes.push(members.waiting(index).await?);

@@ -9,7 +9,7 @@ use crate::{
     link::{Link, Transport},
     loads::{group, paced},
     meter::{self, ENTRIES, Metered, SENDS, SYNCS, print_elections},
-    node::{self, Node, SHARDS},
+    node::{self, Node},
     report::{Threshold, print_median},
     service::Chat,
 };
@@ -187,7 +187,7 @@ pub(crate) async fn pages(plan: Plan, nodes: &[Node]) -> Result<()> {
 /// # Errors
 /// If the load fails.
 pub(crate) async fn followers(plan: Plan) -> Result<()> {
-    let nodes = node::settled(node::prepare_three(None, &[], SHARDS, 1)?).await?;
+    let nodes = node::settled(node::prepare_three(None, &[], node::shards(), 1)?).await?;
     let (leader, followers) = nodes.split_at(1);
     for (name, rate) in [("64 × 1", None), ("3000/s", Some(3_000.0))] {
         let (mut costs, mut metered) = (Vec::new(), Vec::new());

@@ -19,7 +19,7 @@ use crate::{
 };
 
 const IN_FLIGHT: u8 = 128;
-/// The corpus fills less than one memtable of each of 64 shards. With these settings most of it is
+/// The corpus fills too few memtables of the default size for a merge. With these settings most of it is
 /// merged, as most data of a large node is.
 const MERGED: &[&str] = &["cluster.shards=4", "shards.flush_bytes=1048576"];
 

@@ -25,9 +25,6 @@ pub(crate) struct Plan {
     /// Groups of the app.
     #[arg(long, default_value_t = 10_000)]
     groups: usize,
-    /// The number of shards.
-    #[arg(long, default_value_t = node::SHARDS)]
-    shards: usize,
 }
 
 /// Creates the users and groups, and prints the times of all pages of both lists.
@@ -35,7 +32,12 @@ pub(crate) struct Plan {
 /// # Errors
 /// If a list does not have each item once.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
-    let nodes = node::prepare_three(None, &["api.requests_per_second=1000000"], plan.shards, 3)?;
+    let nodes = node::prepare_three(
+        None,
+        &["api.requests_per_second=1000000"],
+        node::shards(),
+        3,
+    )?;
     let nodes = node::settled(nodes).await?;
     let api = &api_of(&nodes[0])?;
     let users: Vec<_> = (0..plan.users)

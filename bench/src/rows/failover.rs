@@ -19,7 +19,7 @@ use super::target;
 use crate::{
     link::{Link, Transport},
     message, meter,
-    node::{self, Node, SHARDS},
+    node::{self, Node},
     report::{self, Threshold},
 };
 
@@ -64,15 +64,16 @@ pub(crate) async fn run(fault: Fault, times: usize) -> Result<()> {
 async fn one_in_each_shard(node: &Node) -> Result<Vec<To>> {
     let mut scout = Prober::open(node, "scout").await?;
     let mut found = BTreeMap::new();
-    for name in 0..100 * SHARDS {
+    let shards = usize::from(node::shards());
+    for name in 0..100 * shards {
         let to = To::Name(format!("probed-{name}"));
         found.insert(scout.send(&to).await?, to);
-        if found.len() == SHARDS {
+        if found.len() == shards {
             return Ok(found.into_values().collect());
         }
     }
     bail!(
-        "only {} of {SHARDS} shards have taken a message",
+        "only {} of {shards} shards have taken a message",
         found.len()
     )
 }

@@ -47,9 +47,6 @@ pub(crate) struct Plan {
     #[arg(long, default_value = "64", value_delimiter = ',')]
     #[arg(value_parser = clap::value_parser!(u64).range(1..65_536))]
     move_mib: Vec<u64>,
-    /// The number of shards.
-    #[arg(long, default_value_t = 64)]
-    shards: u16,
 }
 
 /// The moves of one change.
@@ -69,7 +66,7 @@ struct Moved {
 /// # Errors
 /// If a change is refused or does not end, or a send is never answered.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
-    let members = node::members(plan.shards, &[])?;
+    let members = node::members(&[])?;
     let mut nodes = members.bootstrap(3).await?;
     node::settle(&mut nodes).await?;
     stored::fill(&nodes, plan.stored).await?;

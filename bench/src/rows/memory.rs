@@ -44,9 +44,6 @@ pub(crate) struct Plan {
     /// The memory limit of each node.
     #[arg(long, default_value_t = 256)]
     limit_mib: u64,
-    /// The number of shards.
-    #[arg(long, default_value_t = 64)]
-    shards: u16,
     /// The segments of each node grow to this multiple of the limit.
     #[arg(long, default_value_t = 4.0)]
     times: f64,
@@ -131,7 +128,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         &format!("admin.token_file={}", token.display()),
         "api.requests_per_second=0",
     ];
-    let mut nodes = node::prepare_three(None, &settings, plan.shards.into(), 3)?;
+    let mut nodes = node::prepare_three(None, &settings, node::shards(), 3)?;
     for (node, cgroup) in nodes.iter_mut().zip(&cgroups) {
         node.options_mut().wrapper = cgroup.wrapper();
     }

@@ -48,9 +48,6 @@ pub(crate) struct Plan {
     /// Restarts each node with this memory limit, and then repeats the warm rounds. It needs root.
     #[arg(long, conflicts_with = "before")]
     limit_mib: Option<u64>,
-    /// The number of shards.
-    #[arg(long, default_value_t = node::SHARDS)]
-    shards: usize,
     /// A setting of the nodes, `name=value`; may be repeated.
     #[arg(long, value_name = "SETTING")]
     set: Vec<String>,
@@ -104,18 +101,11 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
 
 /// Starts the nodes, and stores the first half of the messages.
 async fn start(plan: &Plan, count: usize, chatd: Option<&Path>, suffix: &str) -> Result<Side> {
-    let shards = format!("cluster.shards={}", plan.shards);
-    let settings: Vec<_> = plan
-        .set
-        .iter()
-        .chain([&shards])
-        .map(String::as_str)
-        .collect();
+    let settings: Vec<_> = plan.set.iter().map(String::as_str).collect();
     let (label, nodes) = if count == 1 {
         ("one node", vec![node::start(chatd, &settings).await?])
     } else {
-        let nodes = node::prepare_three(chatd, &settings, plan.shards, 3)?;
-        ("three nodes", node::settled(nodes).await?)
+        ("three nodes", node::start_three(chatd, &settings).await?)
     };
     let chat = Arc::new(Chat::at(&nodes)?);
     let users = Population::create(&chat, plan.size).await?;

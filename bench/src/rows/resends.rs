@@ -50,7 +50,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let (mut slowest, mut resends) = (Vec::new(), Vec::new());
     for run in 1..=plan.runs {
         let late = Duration::from_millis(plan.late_ms);
-        let mut nodes = node::prepare_three(plan.chatd.as_deref(), &settings, node::SHARDS, 3)?;
+        let mut nodes = node::prepare_three(plan.chatd.as_deref(), &settings, node::shards(), 3)?;
         nodes[..2].iter_mut().try_for_each(Node::launch)?;
         tokio::time::sleep(late).await;
         nodes[2].launch()?;
