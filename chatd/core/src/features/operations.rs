@@ -2,6 +2,7 @@
 
 pub(crate) mod apply;
 pub mod command;
+mod direction;
 pub(crate) mod read;
 pub(crate) mod request;
 #[cfg(test)]

@@ -23,6 +23,7 @@ use super::{
 use crate::{
     cost,
     message::{Attached, Now, ToSession},
+    request::Request,
     router,
 };
 
@@ -44,13 +45,13 @@ impl Session {
         }
         let is_uncertain = !refusal.code.retryable() && work.unanswered.may_yet_be_done(req);
         // After a doubling, NOT_FOUND is the usual answer of the first shard that is asked for an older message.
+        // Any other fallback needs a certain answer, because this one may be a duplicate from that shard.
         if refusal.code == Code::NotFound
-            && (!is_uncertain || self.map.epoch > 1)
             && let Some(at) = work.fallbacks.iter().position(|(of, _)| *of == req)
+            && (!is_uncertain
+                || matches!(&work.fallbacks[at].1.request, Request::Operation { op, .. } if op.is_received))
         {
             let (_, fallback) = work.fallbacks.swap_remove(at);
-            let next = fallback.build_fallback(&self.map);
-            work.fallbacks.extend(next.map(|it| (req, it)));
             work.unanswered.answered(req);
             hook::apply_mute_and_forward(self, now, req, fallback, out);
             if is_uncertain && let Some(work) = &mut self.work {

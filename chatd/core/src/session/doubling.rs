@@ -54,12 +54,11 @@ impl Session {
             return;
         };
         let map = &*self.map;
-        let fallback =
-            |req: u32, to: &ToShard| Some((req, to.build_fallback(map).filter(|_| has_fallbacks)?));
         work.fallbacks.clear();
         for (req, to) in work.unanswered.take_kept(old) {
             for to in reroute(to, old, map, identity, &mut work.parts) {
-                work.fallbacks.extend(fallback(req, &to));
+                let fallback = to.build_fallback(map).filter(|_| has_fallbacks);
+                work.fallbacks.extend(fallback.map(|it| (req, it)));
                 work.unanswered
                     .keep(now, req, &to, &self.settings.kept_bytes, true);
                 work.unanswered.mark_last_repeated();
@@ -67,7 +66,6 @@ impl Session {
         }
         for held in &mut work.held {
             held.to.reroute(map);
-            work.fallbacks.extend(fallback(held.req, &held.to));
         }
         for (req, to) in mem::take(&mut work.waiting_reads) {
             for to in reroute(to, old, map, identity, &mut work.parts) {

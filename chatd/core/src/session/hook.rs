@@ -99,13 +99,6 @@ pub(crate) fn take_verdict(
     while let Some(held) =
         (session.work.as_mut()).and_then(|work| work.held.pop_front_if(|it| it.is_decided))
     {
-        // The fallback needs the hook's verdict too.
-        if let Some(work) = &mut session.work
-            && let Some((_, old)) = work.fallbacks.iter_mut().find(|(of, _)| *of == held.req)
-            && let Some(new) = held.to.build_fallback(&session.map)
-        {
-            *old = new;
-        }
         apply_mute_and_forward(session, now, held.req, held.to, out);
     }
     served

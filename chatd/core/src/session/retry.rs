@@ -27,6 +27,7 @@ use super::{
     state::{Session, State},
 };
 use crate::{
+    level::Feature,
     message::{Attach, Attached, Now, Origin, Reattach as Before, Resume, Resumed},
     request::{GroupRead, Request, ToShard},
     router,
@@ -44,6 +45,13 @@ const UNSERVED_MS: u64 = 5_000;
 impl Session {
     /// Submits a request to a shard, and keeps it for retries until it is answered.
     pub(crate) fn forward(&mut self, now: Now, req: u32, to: ToShard, out: &mut Vec<Output>) {
+        // Only now does the request have its verdict, which the fallback needs too.
+        if let Some(fallback) = to.build_fallback(&self.map)
+            && self.has(Feature::OwnCopies)
+        {
+            let work = self.work.get_or_insert_default();
+            work.fallbacks.push((req, fallback));
+        }
         if self.settings.retries {
             let unanswered = &mut self.work.get_or_insert_default().unanswered;
             let is_doubling = self.settings.is_doubling.load(Ordering::Relaxed);

@@ -34,7 +34,7 @@ pub(crate) struct Work {
     /// The messages that wait for the app's hook, and those behind them, in the client's order.
     pub(crate) held: VecDeque<Held>,
     /// What is submitted next if a request gets NOT_FOUND.
-    pub(crate) fallbacks: Vec<(u32, ToShard)>,
+    pub(super) fallbacks: Vec<(u32, ToShard)>,
     /// The groups with a receipt subscription, each with the last MARKS request that asked for it.
     pub(crate) followed: BTreeMap<GroupId, u32>,
     pub(crate) voice: Option<Box<VoiceState>>,

@@ -48,6 +48,9 @@ pub struct Operation {
     /// The target's id does not tell its direction, and the peer's shard has not committed it.
     #[prost(bool, tag = "82")]
     pub is_received: bool,
+    /// Neither user's shard has found the target of this deletion, so the peer's may assume that it has expired.
+    #[prost(bool, tag = "83")]
+    pub is_expired: bool,
 }
 
 impl Operation {

@@ -5,19 +5,19 @@ use chat_proto::{
     body,
     error::{Code, Refusal},
     frame::{self, Body, operation::Kind},
-    ids::{ClientId, ConversationId, MsgId, ShardId, UserId},
+    ids::{ClientId, ConversationId, ShardId, UserId},
     limits::{EMOJI_BYTES, Limits},
 };
 use prost::Message as _;
 
 use crate::{
-    conversation::{
-        action::{Action, Verb},
-        imported,
-    },
+    conversation::action::{Action, Verb},
     features::{
         messages::{self, request::seal},
-        operations::command::Operation,
+        operations::{
+            command::Operation,
+            direction::{is_undecided, may_be_received, was_shared},
+        },
     },
     level::Feature,
     message::{Identity, parts::ReactionQuery},
@@ -63,12 +63,6 @@ fn submit(ex: &mut Exchange<'_>, conversation: u64, operation: &frame::Operation
     let shard = route(&ex.session.map, &op);
     let (origin, op) = (ex.origin(), Box::new(op));
     let request = Request::Operation { origin, op, body };
-    if let Some(fallback) = build_fallback(&ex.session.map, &request)
-        && ex.session.has(Feature::OwnCopies)
-    {
-        let work = ex.session.work.get_or_insert_default();
-        work.fallbacks.push((ex.req, fallback));
-    }
     hook::submit_request(ex, pending, ToShard::new(&ex.session.map, shard, request));
     Ok(())
 }
@@ -227,30 +221,6 @@ pub(crate) fn route(map: &ShardMap, op: &Operation) -> ShardId {
     }
 }
 
-/// Whether the target's id fits a direct message to the actor.
-fn may_be_received(map: &ShardMap, op: &Operation) -> bool {
-    let (actor, target) = (UserId(op.action.actor), MsgId(op.action.target));
-    ConversationId(op.conversation)
-        .user()
-        .is_some_and(|peer| match target.is_imported() {
-            true => imported::is_from(target, peer, actor),
-            false => map
-                .lineage(of_user(map, actor))
-                .any(|it| it == target.shard()),
-        })
-}
-
-/// Whether a doubling has separated two users who may have shared the shard that committed the target. The peer's
-/// shard is then asked first, because the peer's inbox has deduplicated the operations of that time.
-fn was_shared(map: &ShardMap, op: &Operation) -> bool {
-    let [own, other] = [op.action.actor, op.conversation].map(|it| of_user(map, UserId(it)));
-    let target = MsgId(op.action.target);
-    let mut shared = map
-        .lineage(own)
-        .filter(|it| map.lineage(other).any(|of_other| of_other == *it));
-    own != other && shared.any(|it| target.is_imported() || it == target.shard())
-}
-
 /// Whether a reaction is more than one character, one emoji, or a short name such as `:+1:` or `like`. Only sessions
 /// decide this, because replicas may know different emoji.
 pub(crate) fn is_text(reaction: &str) -> bool {
@@ -265,9 +235,9 @@ pub(crate) fn is_text(reaction: &str) -> bool {
     !is_name && symbol.chars().count() > 1 && emojis::get(reaction).is_none()
 }
 
-/// The request to the actor's own shard that follows NOT_FOUND in a direct conversation. After a doubling, that shard may
-/// have committed the message. A pin is at last kept in the actor's inbox, because the committing inbox may have lost
-/// the message to retention or to an erasure. A fallback can thus have one of its own.
+/// The request that follows NOT_FOUND in a direct conversation. After a doubling, the actor's shard may have committed
+/// the message. If not, a deletion returns to the peer's shard, where the message may have expired. A pin is at last
+/// kept in the actor's inbox, because the committing inbox may have lost the message to retention or to an erasure.
 pub(crate) fn build_fallback(map: &ShardMap, first: &Request) -> Option<ToShard> {
     let Request::Operation { origin, op, body } = first else {
         return None;
@@ -275,12 +245,14 @@ pub(crate) fn build_fallback(map: &ShardMap, first: &Request) -> Option<ToShard>
     ConversationId(op.conversation)
         .user()
         .filter(|_| !op.is_own())?;
-    let is_undecided = !op.is_received && may_be_received(map, op) && was_shared(map, op);
-    if !is_undecided && !op.action.verb().is_about_pins() {
+    let is_received = is_undecided(map, op);
+    let is_expired = op.is_received && op.action.verb() == Verb::Delete;
+    let is_local = !is_received && op.action.verb().is_about_pins();
+    if !(is_received || is_expired || is_local) {
         return None;
     }
     let (origin, mut op, body) = (*origin, op.clone(), body.clone());
-    (op.is_received, op.is_local) = (is_undecided, !is_undecided);
+    (op.is_received, op.is_expired, op.is_local) = (is_received, is_expired, is_local);
     Some(ToShard {
         shard: route(map, &op),
         epoch: map.epoch,

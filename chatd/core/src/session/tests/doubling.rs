@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use chat_proto::ids::ShardId;
+use chat_proto::ids::{MsgId, ShardId};
 
 use super::*;
 use crate::{
@@ -65,6 +65,19 @@ impl Moving {
         let to = To::Name(names_in(shard).next().unwrap());
         let send = Node::send_of(self.node.id(), to, "x");
         self.step(Input::Frame(Frame::new(req, Body::Send(send))));
+    }
+
+    /// A session of the doubled map, a peer in shard 1, and an id that fits a message in either direction.
+    fn separated() -> (Self, u64, i64) {
+        let mut moving = Self::new();
+        moving.session.map = doubled();
+        let peer = UserId::of("default", &names_in(1).next().unwrap());
+        (moving, peer.0, MsgId::new(1 << 35, ShardId(1), 0).0)
+    }
+
+    fn answer_not_found(&mut self) -> Vec<ToShard> {
+        let refusal = Refusal::new(Code::NotFound, "no such message");
+        self.step(Input::Host(ToSession::Refused { req: 1, refusal }))
     }
 
     fn answer_profiles(&mut self, to: &ToShard) {
@@ -161,4 +174,49 @@ fn a_scattered_read_keeps_its_parts_and_ignores_a_late_one_of_the_old_map() {
         panic!("no profiles")
     };
     assert_eq!(page.profiles.len(), 8);
+}
+
+#[test]
+fn a_pin_becomes_local_only_if_both_shards_have_certainly_missed_its_message() {
+    for is_repeated in [false, true] {
+        let (mut moving, conversation, msg_id) = Moving::separated();
+        let pin = frame::Pin {
+            op_id: moving.node.op_id(),
+            conversation,
+            msg_id,
+            remove: false,
+        };
+        let first = moving.step(Input::Frame(Frame::new(1, Body::Pin(pin))));
+        assert_eq!(routes(&first), [(1, Some(1))]);
+        if is_repeated {
+            moving.step(Input::Host(ToSession::Led(ShardId(1))));
+        }
+        assert_eq!(routes(&moving.answer_not_found()), [(3, Some(1))]);
+        let last = moving.answer_not_found();
+        if is_repeated {
+            assert!(last.is_empty());
+            assert!(format!("{:?}", moving.frames).contains("try again"));
+        } else {
+            assert!(matches!(&last[0].request, Request::Operation { op, .. } if op.is_local));
+        }
+    }
+}
+
+#[test]
+fn a_fallback_carries_the_veto_of_a_text_reaction() {
+    let (mut moving, conversation, msg_id) = Moving::separated();
+    let hooks = [("default".into(), false)];
+    moving.session.settings.hooks.set(hooks.into());
+    let react = frame::React {
+        op_id: moving.node.op_id(),
+        conversation,
+        msg_id,
+        emoji: "call me".into(),
+        remove: false,
+    };
+    moving.step(Input::Frame(Frame::new(1, Body::React(react))));
+    let fallback = moving.answer_not_found().remove(0).request;
+    assert!(
+        matches!(fallback, Request::Operation { op, .. } if op.is_received && op.veto.is_some())
+    );
 }

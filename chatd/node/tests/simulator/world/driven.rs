@@ -324,14 +324,27 @@ impl<'w> Driven<'w> {
             .iter()
             .map(|it| it.config.host.level.get())
             .max();
-        let map = self.map();
-        let actor = Actor::new(app, name, &limits, &map, level.unwrap());
-        let answer = self.request(|origin| match frame.clone() {
-            Body::Send(send) => actor.send(send, origin, salt).unwrap(),
-            op @ (Body::Edit(_) | Body::Delete(_)) => actor.operation(op, origin).unwrap(),
-            change => actor.group_op(change, origin, salt).unwrap(),
-        });
-        match answer.await? {
+        let (mut step, has_fallback) = (0, Cell::new(false));
+        let answer = loop {
+            let build = |origin| {
+                let map = self.map();
+                let actor = Actor::new(app, name, &limits, &map, level.unwrap());
+                let first = match frame.clone() {
+                    Body::Send(send) => actor.send(send, origin, salt),
+                    op @ (Body::Edit(_) | Body::Delete(_)) => actor.operation(op, origin),
+                    change => actor.group_op(change, origin, salt),
+                };
+                let to = (0..step).fold(first.unwrap(), |to, _| actor.build_fallback(&to).unwrap());
+                has_fallback.set(actor.build_fallback(&to).is_some());
+                to
+            };
+            let answer = self.request(build).await;
+            match answer {
+                Err(refusal) if refusal.code == Code::NotFound && has_fallback.get() => step += 1,
+                answer => break answer?,
+            }
+        };
+        match answer {
             ToSession::Sent { sent, .. } => Ok(Body::Sent(sent)),
             ToSession::Answer { body, .. } => Ok(body),
             other => panic!("{other:?}"),

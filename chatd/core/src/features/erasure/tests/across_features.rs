@@ -112,7 +112,7 @@ impl Shards {
     }
 
     /// Expires everything in one shard. The store has no runs, so the rows are deleted.
-    fn expire(&self, home: InboxKey) {
+    pub(super) fn expire(&self, home: InboxKey) {
         let (shard, mut world) = (self.home(home), self.world());
         let expire = Expire {
             number: 1,

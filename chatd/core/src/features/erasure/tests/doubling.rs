@@ -1,14 +1,18 @@
 //! Tests of erasures, purge rounds and operations across a doubling of the shards.
 
+use chat_proto::ids::{NodeId, SessionId};
+
 use super::*;
 use crate::{
     command::subscription::EventKind,
     features::{
         erasure::command::EraseStep,
-        operations::request::route,
+        operations::request::{build_fallback, route},
         queues::command::{Endpoint, WebhookChange},
     },
     fixtures::world::one_per_shard,
+    message::Origin,
+    request::{Request, ToShard},
     rows::family,
     shard::redaction::may_stay,
 };
@@ -95,4 +99,77 @@ fn an_operation_between_separated_users_finds_its_first_answer_or_its_message() 
     assert_eq!(refused(&commit(&new)), Code::NotFound);
     new.0.is_received = true;
     assert!(!sent(commit(&new)).duplicate);
+}
+
+/// Deletes a direct message through all fallbacks. Returns the shard that has committed the deletion.
+fn delete(
+    shards: &Shards,
+    [actor, peer]: [&Person; 2],
+    target: i64,
+    by_server: bool,
+) -> Result<u16, Code> {
+    let (op, body) = shards.build_operation(actor, peer.user().0, target, Verb::Delete, "");
+    let op = Box::new(Operation { by_server, ..op });
+    let session = SessionId {
+        node: NodeId(1),
+        start: 1,
+        number: 1,
+    };
+    let (map, origin) = (shards.world().settings.map(), Origin { session, req: 1 });
+    let first = ToShard::new(
+        &map,
+        route(&map, &op),
+        Request::Operation { origin, op, body },
+    );
+    for to in std::iter::successors(Some(first), |it| build_fallback(&map, &it.request)) {
+        let (command, body) = to.request.into_command().unwrap();
+        let effects = shards.world().apply(to.shard, command, &body);
+        match effects.answer {
+            Some(Answer::Refused(refusal)) if refusal.code == Code::NotFound => {}
+            Some(Answer::Refused(refusal)) => return Err(refusal.code),
+            _ => return Ok(to.shard.0),
+        }
+    }
+    Err(Code::NotFound)
+}
+
+fn shows_secret(shards: &Shards, who: &Person) -> bool {
+    let mut world = shards.world();
+    world.settle();
+    world
+        .inbox(who)
+        .iter()
+        .any(|it| format!("{:?}", it.to_frame().unwrap()).contains("secret"))
+}
+
+#[test]
+fn a_deletion_between_separated_users_does_not_overtake_the_sent_copy() {
+    let (shards, [ann, bob]) = one_shard();
+    shards.world().attach(&bob, 1, None);
+    shards.world().double();
+    shards.expire(bob.user().key());
+    let target = shards.world().send(&bob, &ann, "secret").msg_id;
+    assert_eq!(
+        delete(&shards, [&ann, &bob], target, false),
+        Err(Code::NotAllowed)
+    );
+    assert_eq!(delete(&shards, [&ann, &bob], target, true), Ok(1));
+    assert!(!shows_secret(&shards, &ann) && !shows_secret(&shards, &bob));
+}
+
+#[test]
+fn the_receivers_shard_commits_a_deletion_whichever_copy_has_expired() {
+    let [ann, bob] = &one_per_shard::<2>();
+    for [expired, kept] in [[ann, bob], [bob, ann]] {
+        for (users, by_server) in [([ann, bob], true), ([bob, ann], true), ([bob, ann], false)] {
+            let (shards, _) = one_shard();
+            shards.world().attach(bob, 1, None);
+            let target = shards.world().send(bob, ann, "secret").msg_id;
+            shards.world().double();
+            shards.expire(expired.user().key());
+            assert!(shows_secret(&shards, kept));
+            assert_eq!(delete(&shards, users, target, by_server), Ok(1));
+            assert!(!shows_secret(&shards, kept));
+        }
+    }
 }

@@ -12,7 +12,10 @@ use crate::{
         log::{Log, Target},
         overlay::Overlay,
     },
-    features::operations::command::{Operation, OperationCopy},
+    features::operations::{
+        command::{Operation, OperationCopy},
+        direction::is_undecided,
+    },
     rows::family,
     shard::{
         changes::Changes,
@@ -37,6 +40,8 @@ pub(crate) fn commit(
         Some(overlay) => (actor, peer, overlay),
         None => match received(shard, peer, actor, msg_id)? {
             Some(overlay) => (peer, actor, overlay),
+            // The actor's shard may have the message, and a deletion from here could overtake its copy.
+            None if is_undecided(&shard.map(), op) => return no_such_message(),
             // Only the author's copy can be left, and that inbox knows whether the author wrote it.
             None => {
                 is_unchecked = true;
@@ -68,7 +73,7 @@ pub(crate) fn commit(
     let committed = assign_id(shard, op, changes)?;
     let copy = OperationCopy {
         is_unchecked,
-        // After a doubling, the author's shard can be asked first, and its copy may have expired.
+        // After a doubling, the direction of a message that has expired here is only a guess.
         is_of_either_user: is_unchecked && op.by_server && shard.map().doublings() > 0,
         ..OperationCopy::new(op, receiver.0, author, committed.msg_id)
     };
