@@ -3,7 +3,7 @@
 use chat_proto::{
     error::Code,
     frame::{self, Body, GroupPermissions},
-    ids::{GroupId, UserId},
+    ids::{GroupId, ShardId, UserId},
 };
 
 use super::read;
@@ -201,4 +201,33 @@ fn users_and_groups_from_before_the_upgrade_are_listed_beside_new_ones() {
     assert_eq!(listed(&world, app, List::Users), Some(users.collect()));
     assert_eq!(listed(&world, app, List::Groups), Some(groups));
     assert_eq!(listed(&world, "another app", List::Users), Some(Vec::new()));
+}
+
+#[test]
+fn both_halves_continue_a_scan_after_a_doubling_and_list_each_user_once() {
+    let mut world = World::with(Settings {
+        level: 3,
+        ..World::new(1).settings
+    });
+    world.rules = Rules::Three;
+    let people: Vec<_> = (0..600).map(|at| person(&format!("user {at}"))).collect();
+    for who in &people {
+        world.ts_ms += 1;
+        world.attach(who, 1, None);
+    }
+    world.settings.level = Level::SUPPORTED.0;
+    world.apply(ShardId(1), world.settings.clone(), &bytes::Bytes::new());
+    world.rules = Rules::NEWEST;
+    let step = |world: &mut World, shard: ShardId| {
+        let page = read::unlisted(&world.stores[&shard]).unwrap();
+        page.map(|it| world.apply(shard, it, &bytes::Bytes::new()))
+    };
+    step(&mut world, ShardId(1)).unwrap();
+    world.double();
+    for shard in [1, 2].map(ShardId) {
+        assert_eq!(listed(&world, "default", List::Users), None);
+        while step(&mut world, shard).is_some() {}
+    }
+    let users = people.iter().map(|it| it.user().0).collect();
+    assert_eq!(listed(&world, "default", List::Users), Some(users));
 }

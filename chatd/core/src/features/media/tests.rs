@@ -9,7 +9,8 @@ use super::{
     read::query,
 };
 use crate::{
-    fixtures::world::{World, person},
+    fixtures::world::{World, one_per_shard, person},
+    rows::family::MEDIA_REMOVAL,
     service::Reply,
     shard::effects::Answer,
 };
@@ -124,5 +125,26 @@ fn an_address_is_found_in_each_spelling_that_a_browser_follows() {
     ] {
         let found = find_address(&url).map(|it| it.to_string());
         assert_eq!(found.as_ref(), Some(&address), "{url}");
+    }
+}
+
+#[test]
+fn after_a_doubling_a_removal_is_due_only_in_the_shard_of_its_file() {
+    let (mut world, users) = (World::new(1), one_per_shard::<2>().map(|it| it.user()));
+    for user in users {
+        let change = MediaChange {
+            user: user.0,
+            id: 1,
+            secret: vec![7; 16].into(),
+            step: Some(create(1)),
+        };
+        world.apply(ShardId(1), change, &Bytes::new());
+    }
+    world.double();
+    for user in users {
+        let store = world.store_of(user);
+        let due = query(store, MediaQuery::Due, u64::MAX).unwrap().files;
+        let removals = store.rows().filter(|(key, _)| key.family == MEDIA_REMOVAL);
+        assert_eq!((due[0].user, removals.count()), (user.0, 1));
     }
 }

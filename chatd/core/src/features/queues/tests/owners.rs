@@ -354,3 +354,18 @@ fn a_slow_attempt_and_its_retry_notify_no_device_twice() {
     );
     assert_eq!(retry.outcome(None).native, [0; 0]);
 }
+
+#[test]
+fn a_token_from_before_a_doubling_has_one_owner_and_changes_hands() {
+    let (mut world, people) = (World::new(1), people(16));
+    let (old, new) = people.split_at(8);
+    for owners in [old, new] {
+        for (at, who) in owners.iter().enumerate() {
+            subscribe(&mut world, who, 1, phone(&format!("token {at}")));
+        }
+        world.double();
+        assert_eq!(owned_tokens(&world), 8);
+    }
+    assert!(old.iter().all(|who| devices(&world, who).is_empty()));
+    assert!(new.iter().all(|who| devices(&world, who) == [1]));
+}

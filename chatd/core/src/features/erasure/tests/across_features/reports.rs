@@ -6,7 +6,9 @@ use super::{rejoining::share_history, *};
 use crate::{
     command::{report::Report, subscription::Subscription},
     features::moderation::{command::Resolve, message::ShownReport, read},
-    rows::moderation::ReportId,
+    fixtures::world::one_per_shard,
+    rows::moderation::{ReportCount, ReportId, report_count_key},
+    shard::keys::Values as _,
 };
 
 /// A report as the leader proposes it, with its body.
@@ -218,4 +220,35 @@ fn an_own_copy_is_not_reported_after_the_deletion_of_its_group() {
     });
     moderation::delete_and_create(&shards, group, &bob);
     assert_eq!(commit(&shards, proposal), Err(Code::NotFound));
+}
+
+#[test]
+fn a_doubling_moves_each_report_with_its_message_and_restarts_the_count() {
+    let shards = Shards(RefCell::new(World::new(1)));
+    let [ann, bob] = one_per_shard();
+    shards.sign_in(&ann);
+    shards.sign_in(&bob);
+    let report_new = |group| report(&shards, &bob, group, shards.post(&ann, group, "spam"));
+    let map = shards.world().settings.map().doubled();
+    let groups = [1, 2].map(|shard| {
+        let mut groups = (0..64).map(|_| shards.world().create(&ann, &[&bob]));
+        groups.find(|it| map.shard_of(it.key()).0 == shard).unwrap()
+    });
+    assert_eq!(groups.map(report_new), [Ok(()); 2]);
+    shards.world().double();
+    for group in groups {
+        let old = list(&shards, group);
+        let (id, home) = (old[0].report.id, shards.home(group.key()));
+        assert_eq!((old.len(), id.conversation), (1, group.0));
+        assert!(old[0].content.is_some());
+        report_new(group).unwrap();
+        let app = Subscription::hash_of("default");
+        shards
+            .world()
+            .apply(home, Resolve { app, id }, &Bytes::new());
+        assert_eq!(list(&shards, group).len(), 1);
+        let count =
+            shards.world().stores[&home].load::<ReportCount>(&report_count_key(id.reporter));
+        assert_eq!(count.unwrap().unwrap().open, 1);
+    }
 }
