@@ -41,4 +41,3 @@ impl fmt::Display for Layout {
 pub(crate) fn doubles_to(from: i32, to: i32) -> bool {
     from > 0 && to % from == 0 && (to / from).unsigned_abs().is_power_of_two()
 }
-

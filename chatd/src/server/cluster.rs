@@ -17,7 +17,7 @@ use chatd_core::{
 use logstore::{
     loss,
     segment::{Compression, SegmentOptions},
-    storage::disk::Disk,
+    storage::{Storage, disk::Disk},
 };
 use tokio::net::TcpListener;
 
@@ -317,11 +317,16 @@ pub(super) fn shard_count(settings: &Settings, record: Option<&ClusterConfig>) -
 /// The limits of a node that starts with so many shards. Its WAL keeps its sizes until the next start.
 fn split_limits(settings: &Settings, shards: u16) -> Result<SplitLimits> {
     let log = volume::log_options(settings, shards)?;
+    let has_links = has_hard_links(&Disk::new(settings.data.as_path())?);
     let counts = std::iter::successors(Some(2 * shards), |it| Some(2 * it));
     let refusals = counts
         .take_while(|it| *it <= MAX_SPLIT_SHARDS)
         .filter_map(|count| {
-            let memory = super::memory::check(settings, count, None);
+            if !has_links {
+let text = "its volume has no hard links, so writes would pause while all segments are copied: move the data directory to a file system such as ext4 or XFS";
+return Some((u32::from(count), text.to_owned()));
+}
+let memory = super::memory::check(settings, count, None);
             let error = memory
                 .and_then(|()| Ok(volume::fits(settings, &log, count)?))
                 .err()?;
@@ -331,6 +336,18 @@ fn split_limits(settings: &Settings, shards: u16) -> Result<SplitLimits> {
         reserve_bytes: log.resume_free_bytes,
         refusals: refusals.collect(),
     })
+}
+
+/// Tries a link among the segments, where the next start removes one that a crash has left.
+fn has_hard_links(disk: &Disk) -> bool {
+    let probe = "segments/link-probe";
+    match disk.link("CLUSTER", probe) {
+        Ok(()) => {
+            drop(disk.remove(probe));
+            true
+        }
+        Err(error) => error.kind() != std::io::ErrorKind::Unsupported,
+    }
 }
 
 /// The configuration of the storage engine and the shards. Without a record, the node is standalone.

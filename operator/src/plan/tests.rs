@@ -198,6 +198,7 @@ fn summary(step: Option<Step>) -> String {
                     .into()
             }
             MembershipChange::CancelDecommission(id) => format!("keep {id}"),
+            MembershipChange::Split(request) => format!("split {request:?}"),
             MembershipChange::Remove(id) => format!("remove {id}"),
         },
         other => format!("{other:?}"),

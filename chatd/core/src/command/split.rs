@@ -65,4 +65,3 @@ pub struct Split {
 /// Deletes some of the queued events that belong to the other half of the shard's last split.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct DivideQueues {}
-

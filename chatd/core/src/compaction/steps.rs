@@ -91,7 +91,8 @@ impl Layout {
     /// Trims one run at a time, so that retention keeps its granularity. It waits for a backup even on a full
     /// disk, because it frees nothing while the sibling shares the files.
     fn trimming_step(&self) -> Option<Step> {
-        if self.hold.delays_trimming {
+        // Trimming an expired run counts as its purge, so those of the older runs must be planned first.
+        if self.hold.delays_trimming || self.purge().is_some() {
             return None;
         }
         if self.flushed < self.trimming.split_at {

@@ -29,6 +29,7 @@ use crate::{
         ShardPlacement, Topology,
         change::Report,
         placement::{PlacedReplica, Placement},
+        split::Stage,
     },
 };
 
@@ -75,8 +76,17 @@ impl<S: ShardStore> Leading<'_, S> {
         let topology = shared.topology.clone().filter(is_usable);
         let shards = topology.as_ref().map(|it| &it.shards);
         let placed = shards.and_then(|it| it.get(usize::from(self.state.id.0)));
-        let (Some(topology), Some(placed)) = (&topology, placed.filter(|it| !self.matches(it)))
-        else {
+        // A doubling needs the newest revision, even if that has the same members.
+        let needed = match shared.split_stage() {
+            Stage::Preparing => {
+                settings::placed(self.state.replica.store())?.map_or(0, |it| it.revision)
+            }
+            _ => 0,
+        };
+        let (Some(topology), Some(placed)) = (
+            &topology,
+            placed.filter(|it| !self.matches(it) || it.reported.revision < needed),
+        ) else {
             self.leader.moves.is_idle = true;
             return Ok(());
         };

@@ -215,6 +215,7 @@ impl Worker {
         let peers = self.host.topology().map(|it| peers(it, shard, set.node));
         self.repairs
             .add(shard, peers.unwrap_or_default(), now.unix_ms);
+        self.merges.changed(shard);
         out.push(FromWorker::Replica(ReplicaChange::Created(shard, id)));
     }
 

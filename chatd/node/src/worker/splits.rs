@@ -9,6 +9,7 @@ use chatd_core::{
     message::{Now, ShardMessage, ShardPayload},
     placement::map::SYSTEM,
     recovery::Recovery,
+    shard::{settings, trimming},
     store::ShardStore,
     topology::{Topology, split::Stage},
 };
@@ -24,7 +25,7 @@ use crate::message::{Fork, ForkStep, ToFlusher, ToLog};
 const REPORT_INTERVAL_MS: u64 = 500;
 /// How often a new child campaigns, and for how long.
 const CAMPAIGN_INTERVAL_MS: u64 = 25;
-const CAMPAIGN_MS: u64 = 1_000;
+const CAMPAIGN_MS: u64 = 3_000;
 
 impl Worker {
     pub(super) fn take_fork_step(&mut self, now_ms: u64, shard: ShardId, step: ForkStep) {
@@ -179,12 +180,25 @@ impl Worker {
         false
     }
 
+    /// Whether a replica stores only the keys that it owns in the map of this epoch.
+    fn is_trimmed(&self, shard: ShardId, epoch: u32) -> bool {
+        // A shard that has started empty after a data loss has the map without any Split.
+        let began_with_map = |store| {
+            trimming::load(store).is_ok_and(|it| it.keys.is_none())
+                && settings::current(store).is_ok_and(|it| it.is_some_and(|it| it.epoch == epoch))
+        };
+        self.merges.trimmed_epochs.get(&shard) == Some(&Some(epoch))
+            || self.host.store(shard).is_some_and(began_with_map)
+    }
+
     /// Tells the coordinator which replicas are ready for a doubling, or have finished trimming.
     fn report_replicas(&self, topology: &Topology, out: &mut Vec<FromWorker>) {
         let (map, split) = (topology.map(), topology.split_progress());
         for from in self.replicas.shards_in(1..=2 * map.count()) {
-            let is_trimmed = self.merges.trimmed_epochs.get(&from) == Some(&Some(map.epoch));
-            let trimmed = self.host.replica(from).filter(|_| is_trimmed);
+            let trimmed = self
+                .host
+                .replica(from)
+                .filter(|_| self.is_trimmed(from, map.epoch));
             let ready = match split.stage() {
                 Stage::Preparing if from.0 > map.count() => self.idle_child(from).map(|(_, id)| id),
                 Stage::Preparing => trimmed.filter(|_| {

@@ -109,8 +109,8 @@ pub(crate) struct Person {
     pub(crate) repeated: u64,
     /// The longest wait for a SENT.
     pub(crate) longest_wait_ms: u64,
-    /// How often it was told to try again.
-    pub(crate) retryable_errors: u64,
+    /// The reasons for which it was told to try again.
+    pub(crate) retryable_errors: BTreeSet<String>,
     /// A leader may find that a block which it is to read is damaged.
     disks_rot: bool,
     /// How often it was told GAP.

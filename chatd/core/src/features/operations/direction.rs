@@ -33,4 +33,3 @@ pub(super) fn was_shared(map: &ShardMap, op: &Operation) -> bool {
         .filter(|it| map.lineage(other).any(|of_other| of_other == *it));
     own != other && shared.any(|it| target.is_imported() || it == target.shard())
 }
-

@@ -57,8 +57,9 @@ impl<S: ShardStore> Leading<'_, S> {
         for notice in effects.notices {
             self.notice(shared, item, notice);
         }
-        if let (Command::Deliver(deliver), Some(Answer::Refused(_))) =
-            (&item.command, &effects.answer)
+        let is_refused = matches!(effects.answer, Some(Answer::Refused(_)));
+        if is_refused
+            && let Command::Deliver(deliver) = &item.command
             && let Ok(source) = u16::try_from(deliver.source)
         {
             self.leader.outbox.delivery_refused(ShardId(source));
@@ -111,6 +112,8 @@ impl<S: ShardStore> Leading<'_, S> {
         match &item.command {
             Command::Handshake(_) | Command::Incarnation(_) => self.load_outboxes(shared)?,
             Command::Cut(_) => self.load_cut()?,
+            // The stored outboxes have entries that this leader has forgotten.
+            Command::SplitOrder(_) if is_refused => self.load_outboxes(shared)?,
             Command::TopologyChange(_) => self.leader.topology_proposed = false,
             Command::GroupOp(op) => self.group_changed(shared, GroupId(op.group))?,
             _ => {}

@@ -11,7 +11,6 @@ use crate::{
     command::{
         FORMAT,
         outbox::Incarnation,
-        settings::Settings,
         split::{Phase, SplitOrder},
     },
     conversation::marks::{self, MemberMark},

@@ -92,7 +92,8 @@ impl Person {
     }
 
     fn hears_error(&mut self, now: Now, req: u32, error: &frame::Error) {
-        self.retryable_errors += u64::from(error.retryable);
+        self.retryable_errors
+            .extend(error.retryable.then(|| error.message.clone()));
         if let Some(sending) = self.sending.asked_as(req) {
             let is_final = Code::from_number(error.code) == Some(Code::NotMember);
             if sending.to == GROUP && is_final {
