@@ -172,6 +172,11 @@ impl Rules {
         self >= Self::Five
     }
 
+    /// A new session vouches for the ids that other shards have put into its user's inbox.
+    pub(crate) fn vouches_for_inbox(self) -> bool {
+        self >= Self::Five
+    }
+
     /// A mute covers the texts of a group's changes.
     pub(crate) fn moderates_group_changes(self) -> bool {
         self >= Self::Five

@@ -83,7 +83,7 @@ pub(crate) enum Answer {
         dropped: Option<DeviceId>,
         /// The device was known before this command.
         known: bool,
-        /// The highest message id that this shard has assigned.
+        /// The highest message id that this shard has assigned, or that a wrong clock has put into the inbox.
         highest_id: MsgId,
     },
     /// To SEND.

@@ -16,7 +16,8 @@ mod unused;
 use chat_proto::{
     error::{Code, Refusal},
     ids::{
-        ConversationId, MSG_ID_EPOCH_MS, MSG_ID_MAX_COUNTER, MSG_ID_MAX_MS, MsgId, ShardId, UserId,
+        ConversationId, MAX_SHARD, MSG_ID_EPOCH_MS, MSG_ID_MAX_COUNTER, MSG_ID_MAX_MS, MsgId,
+        ShardId, UserId,
     },
     limits::{AFTER_AHEAD_MS, AFTER_KNOWN_AHEAD_MS},
 };
@@ -96,6 +97,17 @@ pub(crate) fn next(
 pub(crate) fn highest(store: &impl Values) -> Result<MsgId, Unreadable> {
     let last: Option<Last> = store.load(&keys::last())?;
     Ok(MsgId(last.map_or(0, |last| last.msg_id)))
+}
+
+/// An upper bound on an inbox's ids if some are ahead of the clock, and otherwise 0. Another shard may have
+/// assigned them, and may no longer have their messages.
+pub(crate) fn highest_ahead(shard: &View<'_>, head: &Head) -> MsgId {
+    let is_ahead = head.newest_ms + MSG_ID_EPOCH_MS > shard.context.ts_ms + AFTER_AHEAD_MS;
+    if is_ahead && shard.context.rules.vouches_for_inbox() {
+        MsgId::new(head.newest_ms, ShardId(MAX_SHARD), MSG_ID_MAX_COUNTER)
+    } else {
+        MsgId(0)
+    }
 }
 
 /// The cutoff of the erasures of a conversation's users, which would cover a new account's message with a lower id.

@@ -187,3 +187,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_new_session_vouches_for_a_message_that_its_user_has_sent_to_another_shard() {
+    for (rules, vouches) in [(Rules::Four, false), (Rules::Five, true)] {
+        let mut world = world(2);
+        world.rules = rules;
+        let ([ann, _], [bob, _]) = (pair_in(&world, 1), pair_in(&world, 2));
+        world.attach(&ann, 1, None);
+        let sent = send_ahead(&mut world, &ann, &bob, HOUR_MS).msg_id;
+        world.settle();
+        let Some(Answer::Attached { highest_id, .. }) = world.attach(&ann, 1, None).answer else {
+            panic!("the device is refused")
+        };
+        assert_eq!(highest_id.0 >= sent, vouches);
+    }
+}

@@ -18,6 +18,7 @@ use crate::{
         effects::Answer,
         erased_names,
         keys::{self, Device, Head, Values as _},
+        number,
         profile::open_inbox,
         view::{Stepped, View, refuse, user},
     },
@@ -97,7 +98,7 @@ pub(crate) fn attach(shard: &View<'_>, attach: &Attach, changes: &mut Changes) -
     changes.answer(
         permit,
         Answer::Attached {
-            highest_id: MsgId(last.msg_id),
+            highest_id: MsgId(last.msg_id).max(number::highest_ahead(shard, &head)),
             head: head.seq,
             cursor,
             oldest: find_oldest_seq(

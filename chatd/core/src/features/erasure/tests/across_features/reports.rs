@@ -153,7 +153,7 @@ fn a_report_and_its_count_get_no_new_field_below_level_5() {
     renew(&shards, &alice, group, &bob);
     renew(&shards, &alice, group, &carol);
     report(&shards, &bob, group, msg_id).unwrap();
-    let key = rows::moderation::report_count_key(bob.user().0);
+    let key = report_count_key(bob.user().0);
     let count = shards.world().row(&key, group.key()).unwrap().header;
     assert_eq!(count[..], [8, 1]);
     assert_eq!(list(&shards, group)[0].report.author_erasure, 0);
