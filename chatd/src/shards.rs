@@ -513,9 +513,8 @@ impl Parts {
         let memory = Arc::clone(&node.workers[0].host().settings().memory);
         let files = Arc::clone(node.workers[0].segment_files());
         let trace = open_trace(trace_log_writes.as_deref())?;
-        let (queues, receivers): (Vec<_>, Vec<_>) = (0..node.workers.len())
-            .map(|_| bounded(node.queues.worker))
-            .unzip();
+        let channels = node.workers.iter().map(|_| bounded(node.queues.worker));
+        let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
         let (bounds, log_began_at) = (node.queues, node.log.stats().next_lsn.saturating_sub(2));
         let shared = Arc::new(Shared {
             memory: Arc::clone(&memory),

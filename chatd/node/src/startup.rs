@@ -223,7 +223,7 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
         .as_ref()
         .map_or(0, |_| MAX_SPLIT_SHARDS)
         .max(map.count());
-    let all_shards = || [SYSTEM].into_iter().chain(map.shards());
+
     let worker = |index| {
         let own = (0..=most_shards)
             .map(ShardId)
@@ -269,24 +269,7 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
         worker.own(now, shard, identity, &mut losses, hooks.applies)?;
     }
     (hooks.opens)(None);
-    // What the hosts know before anybody asks them for something.
-    for shard in all_shards() {
-        let host = workers[worker_of(shard, count)].host_mut();
-        if config.initial_voters.is_some() && host.store(shard).is_none() {
-            host.set_down(shard, "its replicas are on other nodes".to_owned(), true);
-        }
-    }
-    for key in &stuck {
-        workers[worker_of(ShardId(key.shard), count)].own_unopened(unopened(config, &log, *key));
-    }
-    for Down { shard, reason } in &down {
-        let shard = ShardId(*shard);
-        let host = workers[worker_of(shard, count)].host_mut();
-        let voters = config.initial_voters.as_ref();
-        let voters = voters.and_then(|initial_voters| initial_voters.get(usize::from(shard.0)));
-        let has_peers = config.initial_voters.is_some() && voters.is_none_or(|it| it.len() > 1);
-        host.set_down(shard, reason.clone(), has_peers);
-    }
+    record_absent(&mut workers, config, &log, &stuck, &down);
     for worker in &mut workers {
         worker.host_mut().step(now, ToHost::DiskFull(disk_full));
     }
@@ -306,6 +289,34 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
         disk_full,
         removed,
     })
+}
+
+/// Tells the workers which shards do not run here, before anybody asks for those.
+fn record_absent(
+    workers: &mut [Worker],
+    config: &Config,
+    log: &Log,
+    stuck: &[ReplicaKey],
+    down: &[Down],
+) {
+    let (count, map) = (workers.len(), workers[0].host().map().clone());
+    for shard in [SYSTEM].into_iter().chain(map.shards()) {
+        let host = workers[worker_of(shard, count)].host_mut();
+        if config.initial_voters.is_some() && host.store(shard).is_none() {
+            host.set_down(shard, "its replicas are on other nodes".to_owned(), true);
+        }
+    }
+    for key in stuck {
+        workers[worker_of(ShardId(key.shard), count)].own_unopened(unopened(config, log, *key));
+    }
+    for Down { shard, reason } in down {
+        let shard = ShardId(*shard);
+        let host = workers[worker_of(shard, count)].host_mut();
+        let voters = config.initial_voters.as_ref();
+        let voters = voters.and_then(|initial_voters| initial_voters.get(usize::from(shard.0)));
+        let has_peers = config.initial_voters.is_some() && voters.is_none_or(|it| it.len() > 1);
+        host.set_down(shard, reason.clone(), has_peers);
+    }
 }
 
 fn unopened(config: &Config, log: &Log, key: ReplicaKey) -> Unopened {

@@ -317,16 +317,17 @@ pub(super) fn shard_count(settings: &Settings, record: Option<&ClusterConfig>) -
 /// The limits of a node that starts with so many shards. Its WAL keeps its sizes until the next start.
 fn split_limits(settings: &Settings, shards: u16) -> Result<SplitLimits> {
     let log = volume::log_options(settings, shards)?;
+    let no_links = "its volume has no hard links, so writes would pause while all segments are \
+                    copied: move the data directory to a file system such as ext4 or XFS";
     let has_links = has_hard_links(&Disk::new(settings.data.as_path())?);
     let counts = std::iter::successors(Some(2 * shards), |it| Some(2 * it));
     let refusals = counts
         .take_while(|it| *it <= MAX_SPLIT_SHARDS)
         .filter_map(|count| {
             if !has_links {
-let text = "its volume has no hard links, so writes would pause while all segments are copied: move the data directory to a file system such as ext4 or XFS";
-return Some((u32::from(count), text.to_owned()));
-}
-let memory = super::memory::check(settings, count, None);
+                return Some((u32::from(count), no_links.to_owned()));
+            }
+            let memory = super::memory::check(settings, count, None);
             let error = memory
                 .and_then(|()| Ok(volume::fits(settings, &log, count)?))
                 .err()?;

@@ -111,11 +111,10 @@ fn seeds() {
         "look at one with `cargo xtask sim{} --seed N --trace`",
         if is_model { " --model" } else { "" }
     );
-    let never = if seeds.start < FIRST_DOUBLING_SEED {
-        summary.happened().never()
-    } else {
-        summary.happened().never_in_doublings()
-    };
+    let mut never = summary.happened().never();
+    if seeds.start >= FIRST_DOUBLING_SEED {
+        never.extend(summary.happened().never_in_doublings());
+    }
     assert!(
         is_model || count < SEEDS || never.is_empty(),
         "never happened: {never:?}"

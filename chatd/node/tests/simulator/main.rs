@@ -81,6 +81,7 @@ fn every_rule_holds_while_the_shards_double() {
     let count = |event| summary.happened().count(event);
     assert!(2 * count(Event::DoublingUnderFaults) > count(Event::Doubling));
     assert!(count(Event::AimedFault) > 0 && count(Event::CheckedSeal) > 0);
+    assert!(count(Event::InheritedWebhook) > 0 && count(Event::DoubledRestore) > 0);
 }
 
 #[test]

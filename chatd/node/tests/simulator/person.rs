@@ -109,6 +109,8 @@ pub(crate) struct Person {
     pub(crate) repeated: u64,
     /// The longest wait for a SENT.
     pub(crate) longest_wait_ms: u64,
+    /// The most refusals before a message was acknowledged.
+    pub(crate) most_refusals: u32,
     /// The reasons for which it was told to try again.
     pub(crate) retryable_errors: BTreeSet<String>,
     /// A leader may find that a block which it is to read is damaged.

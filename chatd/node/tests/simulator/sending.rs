@@ -67,6 +67,7 @@ pub(crate) struct Message {
     pub(crate) after: i64,
     pub(crate) begun_ms: u64,
     pub(crate) tries: u32,
+    pub(crate) refusals: u32,
     pub(crate) asked: Asked,
 }
 
@@ -104,6 +105,7 @@ impl Sending {
             after,
             begun_ms: now.mono_ms,
             tries: 0,
+            refusals: 0,
             asked: Asked::default(),
         });
     }

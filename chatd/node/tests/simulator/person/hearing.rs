@@ -46,6 +46,7 @@ impl Person {
                     number,
                     after,
                     begun_ms,
+                    refusals,
                     ..
                 }) = sending
                 {
@@ -55,6 +56,7 @@ impl Person {
                         self.number
                     );
                     self.acknowledged += 1;
+                    self.most_refusals = self.most_refusals.max(refusals);
                     changes::with(|record| record.acknowledged((self.number, to, number)));
                     self.late += u64::from(now.mono_ms > begun_ms + TIMEOUT_MS);
                     self.longest_wait_ms = self.longest_wait_ms.max(now.mono_ms - begun_ms);
@@ -103,6 +105,7 @@ impl Person {
                 let id = sending.id.clone();
                 self.sending.acknowledged(&id);
             } else {
+                sending.refusals += 1;
                 sending.asked.refused(now, error);
             }
         } else if let Some(asked) = self.member.asked().filter(|it| it.req == req) {

@@ -211,6 +211,7 @@ impl World {
         self.between.heal();
         for (process, ailments) in self.nodes.iter_mut().zip(&mut self.ailments) {
             process.flushes_from_ms = 0;
+            process.split.stores_from_ms = 0;
             process.disk.set_capacity(None);
             *ailments = Ailments {
                 ends_ms: ailments.ends_ms,

@@ -22,6 +22,7 @@ use rules::Reader;
 
 use super::{driven::Driven, *};
 use crate::{
+    happened::Event,
     run::{BySeed, Run, Summary, Verdict, in_parallel},
     scenario::LEVEL_3,
 };
@@ -301,6 +302,7 @@ fn every_read_path_shows_what_the_model_allows_and_the_disks_forget_the_rest() {
         runs.iter().all(Run::is_ok),
         "look at one with `cargo xtask sim --model --seed N`"
     );
+    assert!(Summary(&runs).happened().count(Event::DoublingUnderFaults) > 0);
     let is_taken = |step: &&str| logs.iter().flatten().any(|(name, _)| name == step);
     let names = steps::ALL
         .iter()

@@ -35,6 +35,7 @@ fn without_faults_clients_see_no_error_and_wait_less_than_two_seconds() {
         let sessions = world.sessions;
         for person in &mut world.people {
             (person.retryable_errors, person.longest_wait_ms) = Default::default();
+            person.most_refusals = 0;
         }
         world.chat_until("the split", |it| it.unfinished_split().is_none());
         world.come_to_rest();
@@ -47,7 +48,7 @@ fn without_faults_clients_see_no_error_and_wait_less_than_two_seconds() {
                 .retryable_errors
                 .iter()
                 .find(|it| !it.contains("leader has changed meanwhile"));
-            assert_eq!(unexpected, None);
+            assert_eq!((unexpected, person.most_refusals), (None, 0));
         }
         finish(&mut world);
     }
