@@ -31,8 +31,8 @@ pub(super) struct Plan {
     pub(super) layout: Layout,
     /// It is `None` for a full check.
     pub(super) base: Option<Manifest>,
-    /// The layout of the previous backup, if that has another key or format.
-    pub(super) earlier: Option<Layout>,
+    /// The layout and the number of shards of the previous backup.
+    pub(super) earlier: Option<(Layout, u16)>,
     /// The layouts in which this cluster or an ancestor may have a copy of a lost media file.
     pub(super) copies: Vec<Layout>,
     /// This node cannot read the previous backup, which may have the last copy of such a file.
@@ -97,9 +97,8 @@ impl Plan {
         if let Some((last, previous)) = jobs.last_success.as_ref().zip(previous) {
             let is_cheap = repository.objects.is_folder() && last.total_bytes < SMALL_BACKUP_BYTES;
             let marker = layout::recheck_marker(cluster, &last.backup);
-            if previous.layout != layout {
-                earlier = Some(previous.layout);
-            } else if !is_cheap && repository.size(&marker).await?.is_none() {
+            earlier = Some((previous.layout.clone(), previous.shard_count()));
+            if previous.layout == layout && !is_cheap && repository.size(&marker).await?.is_none() {
                 let backups = repository.ids(&[cluster]).await?.len() as u64;
                 base = Some(previous)
                     .filter(|it| !is_check_due(it.checked_ms, job.started_ms, backups));

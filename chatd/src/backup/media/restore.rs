@@ -6,7 +6,7 @@ use anyhow::Result;
 use chat_node::startup::Config;
 use chat_objects::Objects;
 use chat_proto::{ids::UserId, media::Address};
-use chatd_core::placement::map::ShardMap;
+use chatd_core::{placement::map::ShardMap, topology::split::MAX_SPLIT_SHARDS};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::{Attributes, Error::NotFound, ObjectStoreExt as _, WriteMultipart};
 use rand::seq::SliceRandom as _;
@@ -41,7 +41,7 @@ impl Repository {
         // Every node does this before it serves. In different orders they share the work.
         lists.shuffle(&mut rand::rng());
         let mut rows = RestoredRows::new(node);
-        let map = ShardMap::new(of.shard_count(), of.doublings);
+        let map = &ShardMap::new(of.shard_count(), of.doublings);
         for list in &lists {
             let mut files = match self.files(list).await {
                 Err(error) if error.is::<Unusable>() => {
@@ -67,7 +67,7 @@ impl Repository {
                 // A later backup may have a file that this one lists as missing.
                 let file = File::new(file.address, file.bytes);
                 let _memory = budget.reserve(file.stored_bytes()).await;
-                anyhow::Ok((self.restore_file(list, &file, storage).await?, file))
+                anyhow::Ok((self.restore_file(list, map, &file, storage).await?, file))
             });
             let mut copies = copies.buffer_unordered(REQUESTS);
             while let Some((is_restored, file)) = copies.try_next().await? {
@@ -82,7 +82,13 @@ impl Repository {
     }
 
     /// Returns whether the storage has the file afterwards. It never gets a part of one.
-    async fn restore_file(&self, list: &List, file: &File, storage: &Objects) -> Result<bool> {
+    async fn restore_file(
+        &self,
+        list: &List,
+        map: &ShardMap,
+        file: &File,
+        storage: &Objects,
+    ) -> Result<bool> {
         let (store, path) = (storage.store(), storage_path(file));
         let explain = |error| storage.explain(&error);
         match store.head(&path).await {
@@ -93,7 +99,15 @@ impl Repository {
         // An encrypted backup accepts only authenticated copies.
         let mut layouts = self.layouts(&list.layout);
         layouts.retain(|it| it.key.is_some() || list.layout.key.is_none());
-        let piece = |number| self.any_copy(&layouts, list.shard, file, number);
+        let (layouts, shards) = (&layouts, &possible_shards(list, map.clone(), file)?);
+        let piece = |number| async move {
+            for shard in shards {
+                if let Some(content) = self.any_copy(layouts, *shard, file, number).await? {
+                    return Ok(Some(content));
+                }
+            }
+            anyhow::Ok(None)
+        };
         let Some(mut content) = piece(0).await? else {
             return Ok(false);
         };
@@ -134,4 +148,16 @@ impl Repository {
         }
         Ok(true)
     }
+}
+
+/// The shards whose folders may have a file: that of its list, then its owners before and after any doubling.
+fn possible_shards(list: &List, mut map: ShardMap, file: &File) -> Result<Vec<u16>> {
+    while 2 * map.count() <= MAX_SPLIT_SHARDS {
+        map = map.doubled();
+    }
+    let Address { user, .. } = file.address.parse()?;
+    let owners = map.lineage(map.shard_of(UserId(user).key())).map(|it| it.0);
+    let mut shards = vec![list.shard];
+    shards.extend(owners.filter(|it| *it != list.shard));
+    Ok(shards)
 }

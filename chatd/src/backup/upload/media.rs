@@ -195,6 +195,13 @@ impl<'a> MediaUpload<'a> {
             pace,
             ..
         } = self.upload;
+        // A backup from before a doubling has the file in the folder of an ancestor.
+        let lineage: Vec<_> = self
+            .upload
+            .caller
+            .map()
+            .lineage(ShardId(self.shard))
+            .collect();
         let mut uploaded = 0;
         for (number, piece) in plan
             .layout
@@ -208,13 +215,18 @@ impl<'a> MediaUpload<'a> {
             // The content is copied once, to make room for the headers and the checksum.
             let _memory = self.budget.reserve(2 * piece.bytes).await;
             // The previous backup's copy has a checksum, and the file in the storage has none.
-            let copy = repository.any_copy(plan.earlier.as_slice(), self.shard, file, number);
-            let mut content = copy.await?.map(Vec::from);
+            let mut content = None;
+            if let Some((layout, count)) = &plan.earlier
+                && let Some(ShardId(shard)) = lineage.iter().copied().find(|it| it.0 <= *count)
+                && (*layout != plan.layout || shard != self.shard)
+            {
+                let copy = repository.any_copy(std::slice::from_ref(layout), shard, file, number);
+                content = copy.await?.map(Vec::from);
+            }
             if content.is_none() {
                 content = self.read(file, &piece).await?;
             }
-            // A backup from before a doubling has the file in the folder of an ancestor.
-            for shard in self.upload.caller.map().lineage(ShardId(self.shard)) {
+            for shard in &lineage {
                 if content.is_none() {
                     let copy = repository.any_copy(&plan.copies, shard.0, file, number);
                     content = copy.await?.map(Vec::from);

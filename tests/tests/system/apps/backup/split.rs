@@ -40,10 +40,10 @@ async fn backups_from_before_and_after_a_doubling_are_restored_and_deleted() -> 
     let first = last_success(&nodes[0]).await?.backup;
     split(&nodes[0], 4).await?;
     let after = load.advances().await?;
-    // The children find the last copies of their files in the folders of their parents.
-    files_below(&media.join("files"))?
-        .iter()
-        .try_for_each(fs::remove_file)?;
+    // The children prefer the copies in their parents' folders to the damaged files.
+    for path in files_below(&media.join("files"))? {
+        fs::write(path, "bad")?;
+    }
     manual.run(&nodes[0], "chatctl backup create; chatctl backup verify")?;
     let second = last_success(&nodes[0]).await?.backup;
     load.end().await?;
@@ -58,7 +58,9 @@ async fn backups_from_before_and_after_a_doubling_are_restored_and_deleted() -> 
 
     members.options = plain.set(&[&source]);
     let mut node = Node::start_with(members.standalone())?;
-    ensure!(files(&node)?.len() == users.len());
+    let mut restored = files(&node)?;
+    restored.sort();
+    ensure!(restored == users.map(str::as_bytes), "{restored:?}");
     load::is_restored(&node, &after).await?;
     node.kill();
     *node.options_mut() = members.member(0).set(&["backup.media=false"]);
