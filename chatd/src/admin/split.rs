@@ -2,7 +2,8 @@
 
 use axum::http::StatusCode;
 use chat_admin::{
-    Cause, ErrorCode, Finding, Health, SplitSpace, SplitStage, SplitStatus, advised_shards,
+    Cause, ErrorCode, Finding, Health, Retention, SplitSpace, SplitStage, SplitStatus,
+    advised_shards,
 };
 use chatd_core::topology::{Member, Topology, split::Stage};
 
@@ -34,7 +35,7 @@ pub(super) fn check(
 ) -> Result<Vec<SplitSpace>, ApiError> {
     let members = topology.members.iter();
     let spaces = members
-        .map(|it| check_member(it, statuses, target))
+        .map(|it| check_member(it, statuses, target, topology.split_progress().stage()))
         .collect::<Result<Vec<_>, _>>()?;
     let problem = spaces.iter().find_map(|space| {
         let summary = statuses.get(&space.node)?.as_ref().ok()?;
@@ -62,10 +63,28 @@ pub(super) fn check(
     Ok(spaces)
 }
 
+/// Refuses a number of shards for which the retention size would be below its minimum.
+pub(super) fn check_retention(size_bytes: u64, target: u32) -> Result<(), ApiError> {
+    let minimum = u64::from(target) * Retention::MIN_SHARD_BYTES;
+    if size_bytes == 0 || size_bytes >= minimum {
+        return Ok(());
+    }
+    let text = format!(
+        "{target} shards need a retention size of at least {} KiB: raise it, or choose fewer shards",
+        minimum >> 10
+    );
+    Err(ApiError::new(
+        StatusCode::CONFLICT,
+        ErrorCode::Conflict,
+        text,
+    ))
+}
+
 fn check_member(
     member: &Member,
     statuses: &PeerStatuses,
     target: u32,
+    stage: Stage,
 ) -> Result<SplitSpace, ApiError> {
     let mut space = SplitSpace::default();
     space.node = format!("{:016x}", member.id());
@@ -102,6 +121,17 @@ fn check_member(
         summary.replicas.values().map(|it| it.bytes).sum::<u64>() + limits.reserve_bytes;
     space.free_bytes = summary.disk_free_bytes;
     if space.free_bytes < space.needed_bytes {
+        // Until then, the sum counts a linked segment twice.
+        if matches!(stage, Stage::Splitting | Stage::Trimming) {
+            let text = format!(
+                "{name} may lack the disk space for {target} shards: wait until trimming ends, and try again"
+            );
+            return Err(ApiError::new(
+                StatusCode::CONFLICT,
+                ErrorCode::Conflict,
+                text,
+            ));
+        }
         let text = format!(
             "{name} has {} MiB free, and needs {} MiB for a second copy of its segments and its reserve: \
              enlarge its volume or lower the retention limits",
@@ -209,6 +239,12 @@ mod tests {
                 .contains("7 MiB free, and needs 8 MiB")
         );
         assert!(checked(8, None).unwrap_err().contains("not healthy"));
+    }
+
+    #[test]
+    fn a_split_keeps_the_minimum_retention_size_of_each_shard() {
+        assert!(check_retention(0, 8).is_ok() && check_retention(1 << 20, 4).is_ok());
+        assert!(check_retention(1 << 20, 8).is_err());
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{ErrorCode, SplitChange, SplitRequest, SplitStatus};
 use chatd_core::{
+    command::settings::{RETENTION_PAUSED, SettingsChange},
     level::Feature,
     topology::{change::TopologyChange, split::doublings_to},
 };
@@ -13,7 +14,7 @@ use super::body::{invalid, parse};
 use crate::{
     admin::{
         error::ApiError,
-        split::{check, view},
+        split::{check, check_retention, view},
         state::Admin,
     },
     peer::TopologyHandle,
@@ -40,7 +41,7 @@ pub(super) async fn split_status(
 #[utoipa::path(post, path = "/v1/cluster/split", request_body = SplitRequest, responses(
     (status = OK, description = "The doublings, and the disk space that they need.", body = SplitChange),
     (status = BAD_REQUEST, description = "No split reaches this number.", body = String),
-    (status = CONFLICT, description = "The node is standalone, the cluster is not finalized or not healthy, or a member's memory or WAL is too small.", body = String),
+    (status = CONFLICT, description = "The node is standalone, the cluster is not finalized or not healthy, or the retention size is too small. Or a member has too little memory or WAL, has no hard links, or lacks disk space before trimming has ended.", body = String),
     (status = BAD_GATEWAY, description = "A member does not answer.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
     (status = INSUFFICIENT_STORAGE, description = "A member lacks disk space.", body = String),
@@ -72,6 +73,8 @@ pub(super) async fn split(
         status.shards
     };
     if shards > accepted {
+        let settings = admin.change_settings(SettingsChange::default()).await?;
+        check_retention(settings.retention_bytes & !RETENTION_PAUSED, shards)?;
         answer.nodes = check(&before, &admin.all_statuses().await?, shards)?;
     }
     let change = TopologyChange {
