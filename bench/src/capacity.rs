@@ -12,6 +12,9 @@ use anyhow::{Context as _, Result};
 
 use crate::rows::planner;
 
+/// The shards of the nodes on which the unit costs are measured.
+pub(crate) const MEASURED_SHARDS: u16 = 64;
+
 const BEGIN: &str = "<!-- measured: capacity -->\n";
 const END: &str = "<!-- end: capacity -->";
 

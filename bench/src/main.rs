@@ -196,7 +196,10 @@ fn main() -> Result<()> {
         .enable_all()
         .build()?;
     let flags = Flags::parse();
-    if let Some(shards) = flags.shards {
+    // For `capacity`, `--shards` describes the modelled cluster.
+    if matches!(flags.suite, Suite::Capacity(_)) {
+        node::CHOSEN_SHARDS.get_or_init(|| capacity::MEASURED_SHARDS);
+    } else if let Some(shards) = flags.shards {
         node::CHOSEN_SHARDS.get_or_init(|| shards);
     }
     match flags.suite {

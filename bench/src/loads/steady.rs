@@ -17,6 +17,8 @@ use chat_client::{
     frame::{Event, content::Kind, event::What},
     ids::{GroupId, mix64},
 };
+use chat_wire::frame::{Body, Frame, target::To};
+use prost::Message as _;
 use tokio::{
     task::JoinSet,
     time::{Instant, interval, sleep, timeout},
@@ -24,6 +26,8 @@ use tokio::{
 
 use super::text::Text;
 use crate::{
+    link::{self, Link, Seen, Transport},
+    message,
     node::Node,
     service::{TEXT_BYTES, names},
 };
@@ -32,6 +36,9 @@ const USERS: usize = 128;
 const GROUP_MEMBERS: usize = 8;
 /// One message in this many goes to the sender's group, and the others to the sender's partner.
 const GROUP_EVERY: usize = 5;
+/// Raw sessions, which see the ERROR frames that a real client answers with a silent retry.
+const PROBES: usize = 12;
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 /// An answer or a message that takes longer never comes.
 const WITHIN: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,6 +51,7 @@ pub(crate) struct Faults {
     pub(crate) reordered: usize,
     pub(crate) misdelivered: usize,
     pub(crate) refused: usize,
+    pub(crate) error_frames: usize,
     pub(crate) disconnects: usize,
 }
 
@@ -84,6 +92,11 @@ impl Steady {
         {
             let created = owner.group_create("steady", members[1..].to_vec()).await?;
             groups.push(GroupId(created.group));
+        }
+        for (name, node) in names("probe", PROBES).iter().zip(nodes.iter().cycle()) {
+            let target = link::Target::trusting(node.address(), None)?;
+            let (link, _) = Link::open(&target, Transport::WebSocket, name, 1, None).await?;
+            devices.spawn(Arc::clone(&load).probe(link, To::Name(format!("{name}-partner"))));
         }
         let work = async {
             work(&load).await?;
@@ -178,6 +191,27 @@ impl Steady {
             .await
             .context("a send gets no answer")?;
         self.total.get_or_init(|| number);
+        Ok(())
+    }
+
+    async fn probe(self: Arc<Self>, mut link: Link, to: To) -> Result<()> {
+        let mut req: u32 = 0;
+        while !self.is_ending.load(Relaxed) {
+            req += 1;
+            link.queue(&message::send(req, &to, TEXT_BYTES, req.into()));
+            link.flush().await?;
+            let answer = loop {
+                let seen = timeout(WITHIN, link.seen()).await;
+                if let Seen::Answer(bytes) = seen.context("a probe gets no answer")?? {
+                    break Frame::decode(bytes)?;
+                }
+            };
+            if !matches!(answer.body, Some(Body::Sent(_))) {
+                eprintln!("a probe was refused: {answer:?}");
+                self.record().faults.error_frames += 1;
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
         Ok(())
     }
 

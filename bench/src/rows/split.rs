@@ -87,6 +87,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         ("messages reordered", faults.reordered),
         ("messages in a wrong inbox", faults.misdelivered),
         ("messages refused", faults.refused),
+        ("ERROR frames of raw sessions", faults.error_frames),
         ("connections lost", faults.disconnects),
     ] {
         at_most(name, "", 0.0, count as f64);
