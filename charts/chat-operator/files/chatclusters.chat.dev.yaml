@@ -25,7 +25,7 @@ spec:
     - jsonPath: .status.currentVersion
       name: Version
       type: string
-    - jsonPath: .spec.shards.count
+    - jsonPath: .status.shardCount
       name: Shards
       type: integer
     - jsonPath: .status.shards.underReplicated
@@ -1910,20 +1910,16 @@ spec:
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               shards:
-                default:
-                  count: 64
+                default: {}
                 description: How inboxes are partitioned and replicated.
                 properties:
                   count:
-                    default: 64
-                    description: The number of shards. Each shard is one Raft group. It cannot change after creation.
+                    description: The number of shards. Each shard is one Raft group. When it is unset, a new cluster gets 4 and an existing one keeps its number. Raising it by a power of two, up to 1024, splits the shards without a restart. A split cannot be undone.
                     format: int32
                     maximum: 4095.0
                     minimum: 1.0
+                    nullable: true
                     type: integer
-                    x-kubernetes-validations:
-                    - message: shards.count cannot change after creation. Restore the previous value.
-                      rule: self == oldSelf
                   replicationFactor:
                     description: 'The number of replicas of each shard: 1, 3, 5 or 7. The default is 3, or 1 for a single node. It can increase but not decrease.'
                     format: int32
@@ -2133,8 +2129,6 @@ spec:
               rule: self.replicas != 2 || has(self.shards.replicationFactor)
             - message: shards.replicationFactor cannot decrease. Restore the previous value.
               rule: '(has(self.shards.replicationFactor) ? self.shards.replicationFactor : 3) >= (has(oldSelf.shards.replicationFactor) ? oldSelf.shards.replicationFactor : (oldSelf.replicas < 3 ? 1 : 3))'
-            - message: shards.count must be at least replicas, so that every node holds a shard. Use fewer replicas, or create the cluster with more shards.
-              rule: self.shards.count >= self.replicas
             - message: bootstrap cannot be added to an existing cluster, because a restore needs empty volumes. Create a new ChatCluster.
               rule: '!has(self.bootstrap) || has(oldSelf.bootstrap)'
           status:
@@ -2199,7 +2193,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+                description: The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -2305,7 +2299,7 @@ spec:
                 nullable: true
                 properties:
                   kind:
-                    description: '`Rolling`, `ScalingOut`, `ScalingIn`, `Replacing` or `Rebalancing`.'
+                    description: '`Rolling`, `ScalingOut`, `ScalingIn`, `Replacing`, `Splitting` or `Rebalancing`.'
                     type: string
                   member:
                     description: The pod that the current step concerns.
@@ -2342,6 +2336,11 @@ spec:
                 description: The label selector of the pods, for a HorizontalPodAutoscaler.
                 nullable: true
                 type: string
+              shardCount:
+                description: The number of shards that the cluster has, without the system shard.
+                format: int32
+                nullable: true
+                type: integer
               shards:
                 description: The health of the shards. It is absent while no node reports it.
                 nullable: true
@@ -2392,6 +2391,8 @@ spec:
           rule: size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - message: spec.storage.size cannot decrease, because volumes cannot shrink. Keep or raise the size.
           rule: '!quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) || (has(oldSelf.status) && has(oldSelf.status.storageSize) && !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.status.storageSize)))'
+        - message: spec.shards.count can only change to the current number of shards times a power of two, up to 1024, because shards double and never merge. status.shardCount has the current number.
+          rule: '!has(self.spec.shards.count) || (has(oldSelf.spec.shards.count) && self.spec.shards.count == oldSelf.spec.shards.count) || [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024].exists(factor, (factor == 1 || self.spec.shards.count <= 1024) && self.spec.shards.count == factor * (has(oldSelf.status) && has(oldSelf.status.shardCount) ? oldSelf.status.shardCount : (has(oldSelf.spec.shards.count) ? oldSelf.spec.shards.count : self.spec.shards.count)))'
         - message: spec.replicas cannot fall below the replication factor, because each replica of a shard needs its own pod. Keep at least as many pods as status.replicationFactor, which is 3 by default.
           rule: 'self.spec.replicas >= oldSelf.spec.replicas || self.spec.replicas >= (has(oldSelf.status) && has(oldSelf.status.replicationFactor) ? oldSelf.status.replicationFactor : (has(self.spec.shards.replicationFactor) ? 1 : 3))'
     served: true
