@@ -17,8 +17,8 @@ use std::{
 use anyhow::bail;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Below it are ports of services.
-const LOWEST: u16 = 10_000;
+/// Below it are ports of services, and the peer ports that the fixtures of clusters have stored.
+const LOWEST: u16 = 10_100;
 /// Where Linux begins to number outgoing connections if it was told nothing else.
 const OUTGOING: u16 = 32_768;
 
