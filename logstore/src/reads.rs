@@ -225,20 +225,6 @@ impl<'a> Rows<'a> {
         Ok(None)
     }
 
-    /// At most `limit` rows from `from` to `to`, both included.
-    ///
-    /// # Errors
-    /// If a block of the range is corrupt.
-    pub fn range(
-        self,
-        from: &Key,
-        to: &Key,
-        direction: Direction,
-        limit: usize,
-    ) -> Result<Vec<(Key, Row)>, ReadError> {
-        self.range_within(from, to, direction, limit, usize::MAX)
-    }
-
     /// [`Rows::range_within`], which walks over every key of the range.
     fn scan(
         self,

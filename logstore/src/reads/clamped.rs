@@ -1,11 +1,26 @@
 //! Reads that span inboxes. They visit only the stretches of keys that the shard's filter may keep, so the
 //! inboxes that it has given up in a split cost nothing.
 
-use super::{ReadError, Rows, Span};
-use crate::key::{self, Direction, Key, Row, Shape};
 use bytes::Bytes;
 
+use super::{ReadError, Rows, Span};
+use crate::key::{self, Direction, Key, Row, Shape};
+
 impl Rows<'_> {
+    /// At most `limit` rows from `from` to `to`, both included.
+    ///
+    /// # Errors
+    /// If a block of the range is corrupt.
+    pub fn range(
+        self,
+        from: &Key,
+        to: &Key,
+        direction: Direction,
+        limit: usize,
+    ) -> Result<Vec<(Key, Row)>, ReadError> {
+        self.range_within(from, to, direction, limit, usize::MAX)
+    }
+
     /// Reads like [`Rows::range`], but stops after the row at which the bodies reach `body_bytes`. With 0,
     /// the rows are returned without reading their bodies.
     ///
