@@ -74,7 +74,7 @@ const fn in_model(bug: Core) -> Planted {
 
 /// Not a manifest in one slot: two writes of thousands would have to be hit,
 /// which the crash sweeps of logstore do.
-pub(crate) static ALL: [Planted; 56] = [
+pub(crate) static ALL: [Planted; 55] = [
     planted(Bug::Disk(Disk::AckBeforeSync), &[]),
     planted(Bug::Disk(Disk::SkipDirSync), &[Fault::PowerCut]),
     planted(Bug::Disk(Disk::RetrySync), &[Fault::FailedSync]),
@@ -137,7 +137,6 @@ pub(crate) static ALL: [Planted; 56] = [
     in_doublings(Core::SealsBeforeDrain),
     in_doublings(Core::ChildKeepsOutboxCounters),
     in_doublings(Core::ShowsOtherHalf),
-    in_doublings(Core::IgnoresRequestEpoch),
     in_doublings(Core::DoublesBeforeAllSeals),
     in_doublings(Core::SplitsWithoutChild),
 ];

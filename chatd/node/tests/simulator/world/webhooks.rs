@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chat_node::peers::{Forwarded, InFlightRequests};
-use chat_proto::ids::{MsgId, UserId};
+use chat_proto::ids::{ConversationId, GroupId, InboxKey, MsgId, UserId};
 use chatd_core::{
     command::subscription::EventKind,
     features::queues::{
@@ -16,8 +16,11 @@ use chatd_core::{
         message::Batch,
     },
     message::Origin,
+    placement::map::ShardMap,
+    rows::{family, queue::QueuedEvent},
     service::{Call, Query, Reply},
-    shard::settings,
+    shard::{keys, settings},
+    store::Key,
 };
 
 use super::*;
@@ -153,6 +156,7 @@ impl Webhooks {
         shard: ShardId,
         batch: &Batch,
         now_ms: u64,
+        has_expired: impl Fn(&QueuedEvent) -> bool,
         happened: &mut Happened,
     ) -> Call {
         let mut outcomes = Vec::new();
@@ -171,7 +175,9 @@ impl Webhooks {
                 assert_eq!(first, place, "webhooks: a message has two event ids");
                 let body = chat_proto::body::open(item.body());
                 assert!(
-                    body.is_ok() || self.targets.contains(&item.event.msg_id),
+                    body.is_ok()
+                        || self.targets.contains(&item.event.msg_id)
+                        || has_expired(&item.event),
                     "webhooks: an event has lost its body"
                 );
                 happened.once(Event::Webhook);
@@ -266,7 +272,10 @@ impl World {
                 None
             }
             (Some(Call::Peek(_)), Reply::Batch(batch)) if !batch.items.is_empty() => {
-                Some(hooks.attempt(shard, batch, now_ms, &mut self.happened))
+                let has_expired = |event: &_| {
+                    self.subscribers.record.may_expire && !is_stored(&self.nodes, &self.map, event)
+                };
+                Some(hooks.attempt(shard, batch, now_ms, has_expired, &mut self.happened))
             }
             (Some(Call::Peek(_)), _) if hooks.is_healed => Some(Call::Read(Query::DeadLetters {
                 queue,
@@ -341,4 +350,21 @@ impl World {
         let lost = owed.iter().find(|id| !received.contains_key(id));
         assert_eq!(lost, None, "webhooks: an acknowledged message has no event");
     }
+}
+
+/// Whether a leader still shows the message of an event, and no replica has expired it.
+fn is_stored(nodes: &[Process], map: &ShardMap, event: &QueuedEvent) -> bool {
+    let key = match event.group {
+        0 => keys::posting(
+            UserId(event.recipient).key(),
+            family::INCOMING,
+            ConversationId(event.sender),
+            MsgId(event.msg_id),
+        ),
+        group => Key::append(GroupId(group).key().0, family::GROUP_LOG, event.group_seq),
+    };
+    let home = map.shard_of(InboxKey(key.inbox));
+    let mut stores = nodes.iter().filter_map(|it| it.store(home));
+    nodes.iter().any(|it| it.leads(home))
+        && stores.all(|it| it.get(&key).is_ok_and(|row| row.is_some()))
 }

@@ -1,5 +1,7 @@
 //! Doublings with timings that random faults rarely hit.
 
+use chatd_core::plant::{Plant, plant};
+
 use super::*;
 
 /// Two shards on which people have chatted, and which are about to double.
@@ -107,4 +109,39 @@ fn a_node_that_is_down_across_a_doubling_gets_parents_and_children_by_snapshot()
     finish(&mut world);
     assert_eq!(world.happened().count(Event::ChildBySnapshot), 2);
     assert!(world.nodes[down].happened.count(Event::Installed) >= 4);
+}
+
+/// A node routes by the old map for two seconds, while the others serve by the new one.
+fn chat_beside_a_stale_map(bug: Option<Plant>) {
+    let mut world = busy(3, 1);
+    plant(bug);
+    world.chat_until("the pause", |it| it.splitter.is_paused());
+    let sessions = world.sessions;
+    for person in &mut world.people {
+        person.most_refusals = 0;
+    }
+    let stale = world
+        .people
+        .iter()
+        .filter_map(crate::person::Person::node)
+        .find(|at| *at != world.splitter.coordinator)
+        .unwrap();
+    world.nodes[stale].split.stores_from_ms = world.now.mono_ms + 2_000;
+    world.chat_until("the split", |it| it.unfinished_split().is_none());
+    world.come_to_rest();
+    assert!(
+        world.sessions == sessions && world.people.iter().all(|it| it.most_refusals == 0),
+        "a client has noticed the stale map"
+    );
+}
+
+#[test]
+fn the_clients_of_a_node_with_a_stale_map_only_wait() {
+    chat_beside_a_stale_map(None);
+}
+
+#[test]
+#[should_panic(expected = "a client has noticed the stale map")]
+fn a_shard_that_serves_by_a_stale_map_is_found() {
+    chat_beside_a_stale_map(Some(Plant::IgnoresRequestEpoch));
 }
