@@ -79,6 +79,13 @@ impl Shard {
         all
     }
 
+    /// Whether a frozen memtable is to be written in format 1. That continues the hash chains of the older runs,
+    /// which a merge into format 2 drops, so replicas write the same segments only if such a merge waits.
+    #[must_use]
+    pub fn needs_chains(&self) -> bool {
+        self.sealed.frozen.iter().any(|it| it.format.has_chains())
+    }
+
     /// The runs that may have a row whose [subject](crate::segment::SubjectOf) is in one of the ranges, oldest
     /// first. A segment of format 1 may have any, and so may one that cannot be read.
     #[must_use]

@@ -156,7 +156,10 @@ impl Worker {
             .inputs
             .iter()
             .any(|run| store.is_run_corrupt(*run));
-        if is_corrupt || !frees_space && self.holds_runs(now_ms, shard) {
+        if is_corrupt
+            || pending.is_format_2 && store.needs_chains()
+            || !frees_space && self.holds_runs(now_ms, shard)
+        {
             self.merges.retry_ms.insert(shard, now_ms + RETRY_MS);
             return None;
         }

@@ -33,6 +33,10 @@ const RECORDED: &[(u64, &str)] = &[
         1178,
         "a replica that waited for its flushes was made leader, and served nothing",
     ),
+    (
+        1_001_085,
+        "a merge dropped the hash chains that a waiting flush of format 1 continued",
+    ),
 ];
 
 #[test]

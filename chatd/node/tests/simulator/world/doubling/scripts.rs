@@ -123,7 +123,7 @@ fn chat_beside_a_stale_map(bug: Option<Plant>) {
     let stale = world
         .people
         .iter()
-        .filter_map(crate::person::Person::node)
+        .filter_map(Person::node)
         .find(|at| *at != world.splitter.coordinator)
         .unwrap();
     world.nodes[stale].split.stores_from_ms = world.now.mono_ms + 2_000;
