@@ -319,19 +319,23 @@ fn split_limits(settings: &Settings, shards: u16) -> Result<SplitLimits> {
     let log = volume::log_options(settings, shards)?;
     let no_links = "its volume has no hard links, so writes would pause while all segments are \
                     copied: move the data directory to a file system such as ext4 or XFS";
+    let no_merges = "`compaction.bytes_per_second` is 0, which pauses trimming: raise it";
     let has_links = has_hard_links(&Disk::new(settings.data.as_path())?);
     let counts = std::iter::successors(Some(2 * shards), |it| Some(2 * it));
     let refusals = counts
         .take_while(|it| *it <= MAX_SPLIT_SHARDS)
         .filter_map(|count| {
-            if !has_links {
-                return Some((u32::from(count), no_links.to_owned()));
-            }
-            let memory = super::memory::check(settings, count, None);
-            let error = memory
-                .and_then(|()| Ok(volume::fits(settings, &log, count)?))
-                .err()?;
-            Some((u32::from(count), error.to_string()))
+            let cause = if !has_links {
+                no_links.to_owned()
+            } else if settings.compaction.bytes_per_second == 0 {
+                no_merges.to_owned()
+            } else if let Err(error) = super::memory::check(settings, count, None) {
+                error.to_string()
+            } else {
+                let error = volume::fits(settings, &log, count).err()?;
+                format!("{error}; if its volume cannot hold that, enlarge it")
+            };
+            Some((u32::from(count), cause))
         });
     Ok(SplitLimits {
         reserve_bytes: log.resume_free_bytes,

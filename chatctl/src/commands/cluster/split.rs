@@ -34,7 +34,8 @@ pub(crate) struct Options {
     /// Cancel the doublings that have not happened yet, or clear the report of a split that gave up.
     #[arg(long, conflicts_with_all = ["shards", "dry_run"])]
     cancel: bool,
-    /// Start the split and return. Otherwise the command waits until it ends.
+    /// Start the split and return. Otherwise the command waits until it ends, and --timeout does not
+    /// limit the trimming of a healthy cluster.
     #[arg(long)]
     no_wait: bool,
     /// Start the split without asking.
@@ -44,19 +45,30 @@ pub(crate) struct Options {
 
 pub(super) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
     let admin = admin(global).await?;
+    let before = admin.split_status().await.map_err(failure)?;
     if options.cancel {
         // The shards can double between the two requests of an attempt.
         let change = match cancel(&admin).await {
             Err(AdminError::Refused { status: 400, .. }) => cancel(&admin).await,
             change => change,
         };
-        return show(global, &change.map_err(failure)?);
+        let change = change.map_err(failure)?;
+        if before.is_running() && change.status.shards < before.target {
+            output::remark(&format!("cancelled the split to {} shards", before.target));
+        } else {
+            output::remark("no doubling was left to cancel");
+        }
+        return show(global, &change);
     }
-    let before = admin.split_status().await.map_err(failure)?;
     let target = options.shards.unwrap_or(match before.stage {
         SplitStage::Idle => before.shards.saturating_mul(2),
         _ => before.target,
     });
+    if before.is_running() && (before.shards..before.target).contains(&target) {
+        let text = format!("a split to {} shards is running", before.target);
+        let hint = format!("follow it with --shards {}, or use --cancel", before.target);
+        return Err(Failure::new(FAILED, text).hint(hint));
+    }
     let plan = admin
         .split(&SplitRequest::new(target, true))
         .await
@@ -139,7 +151,7 @@ async fn wait(
     admin: &Admin,
     mut status: SplitStatus,
 ) -> Result<SplitStatus, Failure> {
-    let bar = output::bar(global.output, 1, "");
+    let bar = output::bar(global.output, 1, "starting the split");
     let mut advanced = Instant::now();
     while status.is_running() {
         bar.set_length(status.total.max(1).into());
