@@ -232,7 +232,7 @@ impl FlushJob {
 }
 
 /// Removes the segment files that no replica needs, which crashes and retired replicas leave behind, and
-/// returns their paths. `found` are the usable replicas. All files of the replicas in `kept` stay, because
+/// returns their paths. `found` are the usable replicas. The finished files of the replicas in `kept` stay, because
 /// a corrupt replica needs them for its repair. Call it at start-up, before any flush.
 ///
 /// # Errors
@@ -259,7 +259,8 @@ pub fn sweep<'a>(
         .into_iter()
         .map(|name| format!("{SEGMENT_DIR}/{name}"));
     let unneeded = |path: &String| {
-        !named.contains(path) && !kept.iter().any(|prefix| path.starts_with(prefix))
+        path.ends_with(UNFINISHED)
+            || !named.contains(path) && !kept.iter().any(|prefix| path.starts_with(prefix))
     };
     let removed: Vec<_> = paths.filter(unneeded).collect();
     removed.iter().try_for_each(|path| storage.remove(path))?;

@@ -37,6 +37,10 @@ const RECORDED: &[(u64, &str)] = &[
         1_001_085,
         "a merge dropped the hash chains that a waiting flush of format 1 continued",
     ),
+    (
+        1_002_014,
+        "a rebuilt replica left an unfinished segment behind",
+    ),
 ];
 
 #[test]
