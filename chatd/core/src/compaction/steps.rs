@@ -43,9 +43,7 @@ impl Layout {
         if self.erasure.wants_flush() {
             return Some(Step::Flush);
         }
-        if self.trimming.has_undivided_queues {
-            return Some(Step::DivideQueues);
-        }
+
         if let Some(rewrite) = self.next_rewrite().filter(|it| !self.hold.delays(it)) {
             return Some(Step::Merge(rewrite));
         }
@@ -77,6 +75,9 @@ impl Layout {
         };
         if let Some(expire) = self.expire(enforced, steady_ms) {
             return Some(Step::Expire(expire));
+        }
+        if self.trimming.has_undivided_queues {
+            return Some(Step::DivideQueues);
         }
         if let Some(step) = self.trimming_step() {
             return Some(step);

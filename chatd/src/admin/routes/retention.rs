@@ -11,6 +11,7 @@ use chatd_core::{
     compaction,
     level::Feature,
     placement::map::SYSTEM,
+    topology::split::Stage,
 };
 
 use crate::{
@@ -51,7 +52,14 @@ pub(super) async fn set_retention(
     let invalid = |text| ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, text);
     let conflict = |text| ApiError::new(StatusCode::CONFLICT, ErrorCode::Conflict, text);
     let request = parse(&body).map_err(invalid)?;
-    let shards = admin.shards()?.map().len() as u64;
+    let split = admin
+        .topology()
+        .map(|it| it.current().split_progress())
+        .unwrap_or_default();
+    let shards = match split.stage() {
+        Stage::Ended => admin.shards()?.map().len() as u64,
+        _ => split.target.into(),
+    };
     let (previous, is_paused) = commit(&admin, SettingsChange::default()).await?;
     let retention = previous.changed_by(&request, shards).map_err(invalid)?;
     if retention != previous && !has_retention(&admin) {

@@ -132,6 +132,7 @@ async fn an_interrupted_split_continues_and_survives_a_forced_recovery() -> Resu
         "chatd_split_target_shards 8"
     );
     chatctl(&members, &nodes[0], "--yes --no-wait", 0, "to 8 shards")?;
+    chatctl(&members, &nodes[0], "--shards 4", 1, "is running")?;
     chatctl(&members, &nodes[0], "--cancel", 0, "shards")?;
     let status = admin(&nodes[0]).split_status().await?;
     ensure!(status.target == status.shards, "{status}");

@@ -19,7 +19,7 @@ use chatd_core::{
     placement::map::ShardMap,
     rows::{family, queue::QueuedEvent},
     service::{Call, Query, Reply},
-    shard::{keys, settings},
+    shard::{compaction, keys, settings},
     store::Key,
 };
 
@@ -273,7 +273,7 @@ impl World {
             }
             (Some(Call::Peek(_)), Reply::Batch(batch)) if !batch.items.is_empty() => {
                 let has_expired = |event: &_| {
-                    self.subscribers.record.may_expire && !is_stored(&self.nodes, &self.map, event)
+                    self.subscribers.record.may_expire && is_expired(&self.nodes, &self.map, event)
                 };
                 Some(hooks.attempt(shard, batch, now_ms, has_expired, &mut self.happened))
             }
@@ -352,8 +352,8 @@ impl World {
     }
 }
 
-/// Whether a leader still shows the message of an event, and no replica has expired it.
-fn is_stored(nodes: &[Process], map: &ShardMap, event: &QueuedEvent) -> bool {
+/// Whether retention has removed the message of an event.
+fn is_expired(nodes: &[Process], map: &ShardMap, event: &QueuedEvent) -> bool {
     let key = match event.group {
         0 => keys::posting(
             UserId(event.recipient).key(),
@@ -364,7 +364,19 @@ fn is_stored(nodes: &[Process], map: &ShardMap, event: &QueuedEvent) -> bool {
         group => Key::append(GroupId(group).key().0, family::GROUP_LOG, event.group_seq),
     };
     let home = map.shard_of(InboxKey(key.inbox));
-    let mut stores = nodes.iter().filter_map(|it| it.store(home));
-    nodes.iter().any(|it| it.leads(home))
-        && stores.all(|it| it.get(&key).is_ok_and(|row| row.is_some()))
+    let mut stores = nodes.iter().flat_map(|node| {
+        map.lineage(home).take(2).filter_map(|shard| {
+            let store = node.worker(shard)?.host().store(shard)?;
+            (settings::current(store)
+                .ok()??
+                .map()
+                .shard_of(InboxKey(key.inbox))
+                == shard)
+                .then_some(store)
+        })
+    });
+    stores.any(|it| {
+        compaction::progress(it).is_ok_and(|it| it.expired_through > 0)
+            && matches!(it.shard().get(&key), Ok(None))
+    })
 }
