@@ -67,7 +67,10 @@ async def threads_are_listed_with_their_replies(world: World) -> None:
 
     assert [(one.root, one.replies) for one in await listed()] == [(new, 1), (old, 2)]
     assert [one.root for one in await listed(after=old)] == [new]
-    assert [one.lastReply.msgId for one in await listed(before=new)] == [kept]
+    # Alice's shard tells the group's home of the hidden reply after its SENT.
+    await eventually(
+        lambda: listed(before=new), lambda found: [one.lastReply.msgId for one in found] == [kept]
+    )
     thread = {"conversation": group, "root": old}
     page = await bob.request(thread={**thread, "after": 0, "limit": 2})
     assert (page.root.msgId, [one.msgId for one in page.events]) == (old, [kept, hidden])
