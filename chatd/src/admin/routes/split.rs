@@ -1,14 +1,15 @@
 //! `/v1/cluster/split`: starts, cancels and reports a split. The leader of shard 0 carries it out.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
-use chat_admin::{ErrorCode, SplitChange, SplitRequest, SplitStatus};
+use chat_admin::{ErrorCode, SplitChange, SplitRequest, SplitSpace, SplitStatus};
 use chatd_core::{
     command::settings::{RETENTION_PAUSED, SettingsChange},
     level::Feature,
-    topology::{change::TopologyChange, split::doublings_to},
+    topology::{Topology, change::TopologyChange, split::doublings_to},
 };
+use tokio::time::{Instant, sleep};
 
 use super::body::{invalid, parse};
 use crate::{
@@ -20,6 +21,8 @@ use crate::{
     peer::TopologyHandle,
 };
 
+/// How long a cluster may seem unfit before a split is refused.
+const CHECK_PATIENCE: Duration = Duration::from_secs(2);
 /// Release builds refuse both routes until the simulator's seeds pass.
 const IS_SPLIT_AVAILABLE: bool = cfg!(debug_assertions);
 
@@ -41,7 +44,7 @@ pub(super) async fn split_status(
 #[utoipa::path(post, path = "/v1/cluster/split", request_body = SplitRequest, responses(
     (status = OK, description = "The doublings, and the disk space that they need.", body = SplitChange),
     (status = BAD_REQUEST, description = "No split reaches this number.", body = String),
-    (status = CONFLICT, description = "The node is standalone, the cluster is not finalized or not healthy, or the retention size is too small. Or a member has too little memory or WAL, has no hard links, or lacks disk space before trimming has ended.", body = String),
+    (status = CONFLICT, description = "The node is standalone, the cluster is not finalized or not healthy, or the retention size is too small. Or a member has too little memory or WAL, has no hard links, has paused compaction, or lacks disk space before trimming has ended.", body = String),
     (status = BAD_GATEWAY, description = "A member does not answer.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
     (status = INSUFFICIENT_STORAGE, description = "A member lacks disk space.", body = String),
@@ -75,7 +78,7 @@ pub(super) async fn split(
     if shards > accepted {
         let settings = admin.change_settings(SettingsChange::default()).await?;
         check_retention(settings.retention_bytes & !RETENTION_PAUSED, shards)?;
-        answer.nodes = check(&before, &admin.all_statuses().await?, shards)?;
+        answer.nodes = check_patiently(&admin, &before, shards).await?;
     }
     let change = TopologyChange {
         split_to: Some(shards),
@@ -88,6 +91,22 @@ pub(super) async fn split(
     };
     (answer.applied, answer.status) = (!dry_run, view(&after));
     Ok(Json(answer))
+}
+
+/// Repeats a failed check briefly, because a shard seems to have no leader while it transfers its leadership.
+async fn check_patiently(
+    admin: &Admin,
+    topology: &Topology,
+    shards: u32,
+) -> Result<Vec<SplitSpace>, ApiError> {
+    let began = Instant::now();
+    loop {
+        let result = check(topology, &admin.all_statuses().await?, shards);
+        if result.is_ok() || began.elapsed() >= CHECK_PATIENCE {
+            return result;
+        }
+        sleep(CHECK_PATIENCE / 8).await;
+    }
 }
 
 fn topology(admin: &Admin) -> Result<TopologyHandle, ApiError> {
