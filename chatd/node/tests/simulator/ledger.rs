@@ -313,12 +313,15 @@ impl Ledger {
 
     /// A node has retired its replica of a shard.
     pub(crate) fn retires(&mut self, at: usize, shard: ShardId) {
+        let is_child = usize::from(shard.0) > self.books.len() / 2;
         let Some(book) = self.books.get_mut(usize::from(shard.0)) else {
             return self.happened.once(Event::UnusedChild);
         };
-        let id = book.disks[at].with(shard, |kept| kept.id);
+        let (id, is_unused) =
+            book.disks[at].with(shard, |kept| (kept.id, kept.term == 0 && kept.last() == 0));
+        // A node that has not heard of a doubling replaces an empty child whose WAL is corrupt.
         assert!(
-            !book.configurations.names(id),
+            !book.configurations.names(id) || is_child && is_unused && self.lost.contains(&at),
             "membership: n{at} retires its replica of shard {shard} before its removal commits"
         );
         book.compared.remove(&at);
