@@ -23,8 +23,6 @@ use crate::{
 
 /// How long a cluster may seem unfit before a split is refused.
 const CHECK_PATIENCE: Duration = Duration::from_secs(2);
-/// Release builds refuse both routes until the simulator's seeds pass.
-const IS_SPLIT_AVAILABLE: bool = cfg!(debug_assertions);
 
 /// Returns the number of shards and the progress of a split, as this node has cached them.
 #[utoipa::path(get, path = "/v1/cluster/split", responses(
@@ -110,14 +108,6 @@ async fn check_patiently(
 }
 
 fn topology(admin: &Admin) -> Result<TopologyHandle, ApiError> {
-    if !IS_SPLIT_AVAILABLE {
-        let text = "this build of chatd cannot split shards: use a later version";
-        return Err(ApiError::new(
-            StatusCode::NOT_FOUND,
-            ErrorCode::NotFound,
-            text,
-        ));
-    }
     admin.shards()?;
     admin.topology().map_err(|_| {
         let text = "a standalone node cannot split its shards: restart it with peer certificates and its own \
