@@ -301,6 +301,8 @@ async def an_answer_sorts_after_its_question(world):
 
 @rule("R38")
 async def after_moves_a_message_by_seconds_at_most(world):
+    # The case moves the time of a whole shard ahead, which other cases must not see.
+    await world.use_own(cluster__shards=1)
     alice = await world.session("alice")
     bob = await world.session("bob")
     first = await alice.send(bob.name, "first")
