@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::{
+        OnceLock,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -249,23 +252,38 @@ fn no_event_is_lost_while_each_node_is_killed_and_the_endpoint_is_down() {
 fn the_requests_in_flight_grow_while_events_wait() {
     static IN_FLIGHT: AtomicUsize = AtomicUsize::new(0);
     static MOST: AtomicUsize = AtomicUsize::new(0);
+    static ARRIVED: AtomicUsize = AtomicUsize::new(0);
+    static QUEUED: OnceLock<()> = OnceLock::new();
+    static GROWN: OnceLock<()> = OnceLock::new();
     let folder = tempfile::tempdir().unwrap();
     let (_node, api) = one_node(folder.path(), &["api.requests_per_second=0"]);
     let endpoint = Endpoint::deciding(|_, _| {
         MOST.fetch_max(IN_FLIGHT.fetch_add(1, Relaxed) + 1, Relaxed);
+        // A slow disk commits events more slowly than they leave, so none would wait.
+        QUEUED.wait();
+        // The last requests stay open, so that the limit decides their number, and not the node's speed.
+        if ARRIVED.fetch_add(1, Relaxed) >= 700 {
+            GROWN.wait();
+        }
         std::thread::sleep(Duration::from_millis(500));
         IN_FLIGHT.fetch_sub(1, Relaxed);
         (200, String::new())
     });
-    let settings = json!({"url": endpoint.url, "events": ["message.created"]});
+    let settings = json!({"url": endpoint.url, "events": ["message.created"], "retry_seconds": 0});
     api.put("/webhooks/backend", settings);
     let messages =
         (0..1_000).map(|at| message(&format!("shop{at}"), &format!("user{at}"), "hello"));
-    api.post(
-        "/messages/batch",
-        json!({"messages": Vec::from_iter(messages)}),
-    );
+    let (api, messages) = (&api, Vec::from_iter(messages));
+    std::thread::scope(|scope| {
+        for batch in messages.chunks(250) {
+            scope.spawn(move || api.post("/messages/batch", json!({"messages": batch})));
+        }
+    });
+    QUEUED.set(()).unwrap();
     until("190 requests are in flight", || MOST.load(Relaxed) >= 190);
+    GROWN.set(()).unwrap();
+    // The endpoint would still count a request that has timed out.
+    assert_eq!(api.get("/webhooks/backend")["queue"]["dead_letters"], 0);
 }
 
 #[test]
