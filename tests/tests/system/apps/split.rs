@@ -188,6 +188,10 @@ async fn a_refusal_names_its_cause_and_changes_nothing() -> Result<()> {
     ] {
         chatctl(&members, &node, flags, code, part)?;
     }
+    node.terminate()?;
+    node.launch_with(&["compaction.bytes_per_second=0"])?;
+    all_ready(std::slice::from_mut(&mut node))?;
+    chatctl(&members, &node, "--yes", 1, "pauses trimming")?;
     ensure!(admin(&node).placement().await?.revision == before);
     Ok(())
 }
