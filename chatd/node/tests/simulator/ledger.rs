@@ -311,9 +311,9 @@ impl Ledger {
         }
     }
 
-    /// A node has retired its replica of a shard.
-    pub(crate) fn retires(&mut self, at: usize, shard: ShardId) {
-        let is_child = usize::from(shard.0) > self.books.len() / 2;
+    /// A node whose stored map has `known_shards` has retired its replica of a shard.
+    pub(crate) fn retires(&mut self, at: usize, shard: ShardId, known_shards: u16) {
+        let is_child = shard.0 > known_shards;
         let Some(book) = self.books.get_mut(usize::from(shard.0)) else {
             return self.happened.once(Event::UnusedChild);
         };

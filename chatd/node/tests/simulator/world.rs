@@ -473,7 +473,7 @@ impl World {
         }
         let process = &mut self.nodes[at];
         for shard in std::mem::take(&mut process.retired) {
-            self.ledger.retires(at, shard);
+            self.ledger.retires(at, shard, process.config.shards);
             self.copies.retires(at, shard);
         }
         for out in outward {
