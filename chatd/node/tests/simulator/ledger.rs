@@ -311,9 +311,9 @@ impl Ledger {
         }
     }
 
-    /// A node whose stored map has `known_shards` has retired its replica of a shard.
-    pub(crate) fn retires(&mut self, at: usize, shard: ShardId, known_shards: u16) {
-        let is_child = shard.0 > known_shards;
+    /// A node has retired its replica of a shard, which it decided by a map of `known_shards`.
+    pub(crate) fn retires(&mut self, at: usize, shard: ShardId, known_shards: Option<u16>) {
+        let is_child = known_shards.is_some_and(|count| shard.0 > count);
         let Some(book) = self.books.get_mut(usize::from(shard.0)) else {
             return self.happened.once(Event::UnusedChild);
         };

@@ -331,7 +331,7 @@ impl Process {
             return Vec::new();
         };
         let (worker, queue) = (&mut running.node.workers[at], &mut running.to_workers[at]);
-        let mut out = Vec::new();
+        let (mut out, known_shards) = (Vec::new(), worker.host().map().count());
         for _ in 0..events {
             let Some(event) = queue.pop_front() else {
                 break;
@@ -380,7 +380,14 @@ impl Process {
                 FromWorker::Led(shard, term) => self.peers.led_here(shard, term),
                 FromWorker::Log(ToLog::Stuck(_) | ToLog::NoLeader(_))
                     if self.carrier == Carrier::NeverCopiesForward => {}
-                FromWorker::Log(to) => self.give_log(to),
+                FromWorker::Log(to) => {
+                    if let ToLog::Retire(key) = to {
+                        self.split
+                            .retired_by
+                            .insert(ShardId(key.shard), known_shards);
+                    }
+                    self.give_log(to);
+                }
                 FromWorker::Flusher(to) => self.give_flusher(to),
                 FromWorker::Merger(merge) => self.with(|running| running.node.merger.take(merge)),
                 FromWorker::Read(read) => self.with(|running| running.to_read.push_back(read)),

@@ -473,7 +473,8 @@ impl World {
         }
         let process = &mut self.nodes[at];
         for shard in std::mem::take(&mut process.retired) {
-            self.ledger.retires(at, shard, process.config.shards);
+            self.ledger
+                .retires(at, shard, process.split.retired_by.remove(&shard));
             self.copies.retires(at, shard);
         }
         for out in outward {

@@ -1,7 +1,10 @@
 //! Drives a node's cached topology as the daemon does: writes it, exchanges it with peers, and gives it
 //! to the links and the workers. Only runs with membership changes or doublings have one.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use chat_node::topology::{Cache, FromCache};
 use chatd_core::{
@@ -29,6 +32,8 @@ pub(crate) struct SplitState {
     pub(crate) applied: Option<Arc<Topology>>,
     /// A child has asked for its parent's segments in this step.
     pub(crate) is_forking: bool,
+    /// For each shard, the size of the map by which its worker last decided to retire it.
+    pub(crate) retired_by: BTreeMap<ShardId, u16>,
     /// No topology is stored before this time.
     pub(crate) stores_from_ms: u64,
 }
