@@ -331,7 +331,7 @@ impl Process {
             return Vec::new();
         };
         let (worker, queue) = (&mut running.node.workers[at], &mut running.to_workers[at]);
-        let (mut out, known_shards) = (Vec::new(), worker.host().map().count());
+        let mut out = Vec::new();
         for _ in 0..events {
             let Some(event) = queue.pop_front() else {
                 break;
@@ -357,6 +357,7 @@ impl Process {
         if self.carrier == Carrier::CutsAtFlush {
             cut_at_flush(worker);
         }
+        let known_shards = worker.host().map().count();
         worker.step(now, &mut out);
         self.happened
             .times(Event::Installed, worker.take_installed());
