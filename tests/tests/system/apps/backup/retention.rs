@@ -9,6 +9,7 @@ use chat_tests::{
 use super::manual::Manual;
 
 const PAUSED: &str = "\nchatd_retention_paused 1\n";
+const RESUMED: &str = "\nchatd_retention_paused 0\n";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_stays_paused_through_changes_and_restarts_until_it_is_resumed() -> Result<()> {
@@ -34,7 +35,11 @@ async fn retention_stays_paused_through_changes_and_restarts_until_it_is_resumed
     let output = manual.run(&node, &manual.commands("Resume retention"))?;
     ensure_contains!(output, "would delete", "(age 1d, size 1.0 GiB) is resumed");
     ensure!(!manual.run(&node, status)?.contains("paused"));
-    ensure!(!admin(&node).metrics().await?.text.contains(PAUSED));
+    // The command returns when shard 0 has committed, and the gauge falls when every shard has.
+    eventually(&node, "the end of the pause", async |admin| {
+        Ok(admin.metrics().await?.text.contains(RESUMED).then_some(()))
+    })
+    .await?;
 
     node.kill();
     node.mark_restored()?;
