@@ -92,9 +92,19 @@ impl Tally {
     }
 }
 
-/// The end of a job's output, without successful tests and the standard library's stack frames.
+/// The end of a job's output, without successful tests and the stack frames of the standard library, libtest
+/// and Tokio.
 fn excerpt(job: &str, lines: &[&str]) -> String {
-    let noise = [" ... ok", "at /rustc/", ": core::", ": std::"];
+    let noise = [
+        " ... ok",
+        "at /rustc/",
+        ": core::",
+        ": std::",
+        ": <core::",
+        ": <std::",
+        ": test::",
+        ": tokio::runtime::",
+    ];
     let is_useful = |line: &&str| !line.is_empty() && !noise.iter().any(|it| line.contains(it));
     let useful: Vec<_> = lines.iter().copied().filter(is_useful).collect();
     let end = &useful[useful.len().saturating_sub(EXCERPT_LINES)..];
@@ -195,7 +205,10 @@ mod unit {
     #[test]
     fn the_summary_keeps_the_cause_of_a_failure_that_many_tests_followed() {
         let later = "test b ... ok\n".repeat(2 * EXCERPT_LINES);
-        let output = format!("test a ... FAILED\nENOENT\n{later}120 passed, 1 failed, 0 skipped\n");
+        let frames =
+            "3: tokio::runtime::park\n14: test::run_test\n17: <std::thread::Thread>::new\n";
+        let output =
+            format!("test a ... FAILED\nENOENT\n{frames}{later}120 passed, 1 failed, 0 skipped\n");
         let mut tally = Tally::default();
         tally.count("fine", true, &later);
         tally.count("web", false, &output);
