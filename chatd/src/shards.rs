@@ -376,8 +376,11 @@ impl Shards {
             .flatten()
             .flatten()
             .any(|it| it.retention_paused);
-        let storage = &self.shared.metrics.storage;
-        storage.retention_paused.set(is_paused.into());
+        // A thread that has not answered may still be paused, and a false 0 would reset the alert.
+        if is_paused || threads.iter().all(Option::is_some) {
+            let storage = &self.shared.metrics.storage;
+            storage.retention_paused.set(is_paused.into());
+        }
         let down = self.shared.down();
         let status = NodeStatus::new(
             self.shared.node,
