@@ -1,6 +1,9 @@
 //! Tests `chatctl cluster split` on real nodes, and that what clients and backends began before it goes on.
 
-use std::net::Ipv4Addr;
+use std::{
+    net::Ipv4Addr,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, ensure};
 use chat_admin::SplitRequest;
@@ -17,7 +20,7 @@ use chat_tests::{
 };
 use serde_json::json;
 
-use super::backend::{Api, Endpoint, TIMEOUT, message, text};
+use super::backend::{Api, Endpoint, Received, TIMEOUT, message, text};
 
 /// Runs `chatctl cluster split`, and checks its exit code and a part of its output.
 fn chatctl(members: &Members, node: &Node, flags: &str, code: i32, part: &str) -> Result<()> {
@@ -50,7 +53,7 @@ async fn three_nodes_double_twice_under_load_and_earlier_work_goes_on() -> Resul
     nodes[2].launch_with(&[&format!("api.listen={}", backend.address)])?;
     all_ready(&mut nodes)?;
 
-    let endpoint = Endpoint::start(0);
+    let (endpoint, outage) = (Endpoint::start(0), Instant::now());
     backend.put(
         "/webhooks/hook",
         json!({"url": endpoint.url, "events": ["message.created"]}),
@@ -79,6 +82,8 @@ async fn three_nodes_double_twice_under_load_and_earlier_work_goes_on() -> Resul
     may_split(&nodes[0], 12).await?;
     chatctl(&members, &nodes[0], "--shards 12 --yes", 0, "has 12 shards")?;
     endpoint.answer_with(200);
+    // The retry intervals double, so the last one can be as long as the outage.
+    let retries_due = Instant::now() + outage.elapsed();
     chatter.await_progress().await?;
     let disruptions = chatter.take_disruptions();
     ensure!(
@@ -91,9 +96,11 @@ async fn three_nodes_double_twice_under_load_and_earlier_work_goes_on() -> Resul
             backend.call_with("POST", "/messages", &key, &message("ann", &name, "first"));
         assert_eq!(again["id"], id);
         assert_eq!(backend.get(&next_page)["items"][0]["id"], id);
-        endpoint.wait_for("a queued event", |it| {
-            it.status == 200 && it.json()["data"]["id"] == id
-        });
+        let is_event = |it: &Received| it.status == 200 && it.json()["data"]["id"] == id;
+        while Instant::now() < retries_due && !endpoint.received().iter().any(is_event) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        endpoint.wait_for("a queued event", is_event);
         let (peer, _peer_events) = nodes[0].connect(&name).await?;
         let edited = Content::text("edited");
         alice
@@ -134,8 +141,12 @@ async fn an_interrupted_split_continues_and_survives_a_forced_recovery() -> Resu
     chatctl(&members, &nodes[0], "--yes --no-wait", 0, "to 8 shards")?;
     chatctl(&members, &nodes[0], "--shards 4", 1, "is running")?;
     chatctl(&members, &nodes[0], "--cancel", 0, "shards")?;
-    let status = admin(&nodes[0]).split_status().await?;
-    ensure!(status.target == status.shards, "{status}");
+    eventually(&nodes[0], "the cancellation", async |admin| {
+        let status = admin.split_status().await?;
+        ensure!(status.target == status.shards, "{status}");
+        Ok(Some(()))
+    })
+    .await?;
     nodes[2].restart()?;
 
     may_split(&nodes[0], 8).await?;
