@@ -601,3 +601,14 @@ fn shard_threads_flush_when_they_hold_too_much_together() {
         node.status().iter().any(|it| it.flushed > 0)
     });
 }
+
+#[test]
+fn silent_threads_do_not_clear_the_gauge_of_paused_retention() {
+    let node = Stepped::new(6);
+    let shards = &node.parts.shards;
+    let gauge = &shards.shared.metrics.storage.retention_paused;
+    gauge.set(1);
+    // The threads answer only during a pass.
+    assert!(shards.status().silent_threads > 0);
+    assert_eq!(gauge.get(), 1);
+}
