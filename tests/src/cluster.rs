@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     http,
-    members::TOKEN,
+    members::{TOKEN, eventually},
     node::{Node, Options, all_ready},
     port::own_port,
 };
@@ -116,6 +116,22 @@ pub fn start_each(configured: Vec<Options>) -> anyhow::Result<Vec<Node>> {
     let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
     all_ready(&mut nodes)?;
     Ok(nodes)
+}
+
+/// Waits until each shard has its preferred leader. A new cluster moves the other shards after about 10 s,
+/// and each move drops the leader's soft state.
+///
+/// # Errors
+/// As for [`eventually`].
+pub async fn await_preferred_leaders(node: &Node) -> anyhow::Result<()> {
+    eventually(node, "the preferred leaders", async |_| {
+        let status = overview(node)?;
+        let groups = status["groups"].as_array().context("there are no groups")?;
+        let is_settled =
+            |it: &Value| it["health"] == "healthy" && it["leader"] == it["replicas"][0]["node"];
+        Ok(groups.iter().all(is_settled).then_some(()))
+    })
+    .await
 }
 
 /// The place of the node that leads a shard, as whoever runs sees it.

@@ -10,6 +10,7 @@ use chat_client::{
     ids::{GroupId, UserId},
 };
 use chat_tests::{
+    cluster::await_preferred_leaders,
     members::{TOKEN, admin, eventually},
     node::{Node, Options, all_ready},
     programs::{blocks, stdout},
@@ -144,6 +145,7 @@ async fn a_cluster_learns_a_planted_preference_and_keeps_it_across_a_restart() -
     .await?;
     ensure!(!by_recency.ranked, "shadow mode has ranked a page");
 
+    await_preferred_leaders(node).await?;
     follow(node, "Turn ranking on")?;
     ensure!(ids(&page_when(node, alice, true).await?)[0] == friend);
     let listed = shell(node, "chatctl --as alice conversations --ranked -n 1")?;

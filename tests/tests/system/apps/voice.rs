@@ -324,6 +324,7 @@ async fn a_stale_speaker_is_not_heard(
 #[tokio::test(flavor = "multi_thread")]
 async fn one_speaker_is_heard_by_members_on_all_nodes_and_transports() -> Result<()> {
     let cluster = Cluster::start()?;
+    cluster::await_preferred_leaders(&cluster.nodes[0]).await?;
     let all = try_join_all((0..6).map(|number| connect(&cluster, number))).await?;
     let names = all[1..].iter().map(Client::name).collect();
     let created = all[0].group_create("crew", names).await?;
