@@ -1,6 +1,6 @@
 # Builds the same two images as `cargo xtask image`, with a container engine:
-#   docker build --target chatd --tag localhost/chatd:0.1.5 .
-#   docker build --target chat-operator --tag localhost/chat-operator:0.1.5 .
+#   docker build --target chatd --tag localhost/chatd:0.1.6 .
+#   docker build --target chat-operator --tag localhost/chat-operator:0.1.6 .
 
 FROM rust:1.95-bookworm AS build
 WORKDIR /src

@@ -7,7 +7,7 @@
   <version>1</version>
 
   <properties>
-    <chatd.version>0.1.5</chatd.version>
+    <chatd.version>0.1.6</chatd.version>
     <kotlin.compiler.daemon>false</kotlin.compiler.daemon>
   </properties>
 
