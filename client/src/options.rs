@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use chat_net::trust::VerifyChain;
 use chat_wire::ids::UserId;
 use futures_util::future::BoxFuture;
 
@@ -10,7 +11,6 @@ const TOKEN_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) type TokenSource =
     Arc<dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
-pub(crate) type VerifyChain = Arc<dyn Fn(&[&[u8]], &str) -> Result<(), String> + Send + Sync>;
 
 /// Further options of a client, for [`crate::Client::connect_with`].
 #[derive(Clone, Default)]

@@ -17,7 +17,6 @@ mod network;
 mod quic;
 mod stall;
 pub(crate) mod tls;
-mod verifier;
 mod websocket;
 
 pub(crate) use connector::{Connector, Preference};

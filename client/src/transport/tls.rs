@@ -30,7 +30,7 @@ impl Tls {
     /// Uses the application's verifier if the options have one.
     pub(crate) fn with_options(trust: &Trust, options: &Options) -> Result<Self, ConnectError> {
         match options.verify_chain.clone() {
-            Some(verify) => Ok(Self::with_roots(Ok(super::verifier::config(verify)))),
+            Some(verify) => Ok(Self::with_roots(Ok(trust::delegated(verify)))),
             None => Self::new(trust),
         }
     }

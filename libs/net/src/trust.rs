@@ -4,7 +4,12 @@
 //! server's own certificate. Such a certificate is accepted here if the CA file holds exactly it.
 //! That grants nothing new, because its key could sign any other certificate.
 
-use std::{fmt::Display, io, sync::Arc};
+use std::{
+    fmt::{self, Display},
+    io,
+    iter::once,
+    sync::Arc,
+};
 
 use hyper_rustls::ConfigBuilderExt as _;
 use rustls::{
@@ -23,6 +28,33 @@ use rustls::{
     },
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+
+/// The methods that rustls demands of every verifier, for a type with the field `algorithms`.
+macro_rules! verify_handshake_signatures {
+    () => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.algorithms.supported_schemes()
+        }
+    };
+}
 
 /// Verifies servers and clients against the certificates of a CA file.
 #[derive(Debug)]
@@ -104,27 +136,7 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    verify_handshake_signatures!();
 }
 
 impl ClientCertVerifier for Verifier {
@@ -147,27 +159,45 @@ impl ClientCertVerifier for Verifier {
         Ok(ClientCertVerified::assertion())
     }
 
-    fn verify_tls12_signature(
+    verify_handshake_signatures!();
+}
+
+/// An application's check of a DER certificate chain for a server name. An error gives the reason.
+pub type VerifyChain = Arc<dyn Fn(&[&[u8]], &str) -> Result<(), String> + Send + Sync>;
+
+/// Lets the application verify certificate chains, because a phone has no CA files.
+struct Delegated {
+    verify: VerifyChain,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl fmt::Debug for Delegated {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Delegated").finish_non_exhaustive()
+    }
+}
+
+impl ServerCertVerifier for Delegated {
+    fn verify_server_cert(
         &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        // Android's trust manager does not check the name.
+        verify_server_name(&ParsedCertificate::try_from(end_entity)?, name)?;
+        let chain = Vec::from_iter(once(end_entity).chain(intermediates).map(|it| &it[..]));
+        (self.verify)(&chain, &name.to_str()).map_err(|reason| {
+            Error::General(format!(
+                "the application rejected the certificate: {reason}"
+            ))
+        })?;
+        Ok(ServerCertVerified::assertion())
     }
 
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+    verify_handshake_signatures!();
 }
 
 /// The cause and the fix for a rejected certificate, by lowercase words in rustls's message.
@@ -224,6 +254,16 @@ pub fn only(verifier: Arc<Verifier>) -> ClientConfig {
     builder
         .with_custom_certificate_verifier(verifier)
         .with_no_client_auth()
+}
+
+/// A client's TLS configuration that trusts the chains that `verify` accepts.
+#[must_use]
+pub fn delegated(verify: VerifyChain) -> ClientConfig {
+    let mut config = nobody();
+    let algorithms = config.crypto_provider().signature_verification_algorithms;
+    let verifier = Arc::new(Delegated { verify, algorithms });
+    config.dangerous().set_certificate_verifier(verifier);
+    config
 }
 
 /// A client's TLS configuration that trusts the system's CAs.
