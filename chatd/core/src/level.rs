@@ -31,7 +31,7 @@ impl Level {
     /// The level of the releases that had no feature levels. The levels 1 and 2 do not exist.
     pub const INITIAL: Self = Self(0);
     /// The highest level that this binary supports.
-    pub const SUPPORTED: Self = Self(5);
+    pub const SUPPORTED: Self = Self(6);
 
     /// Whether a feature may be used at this level.
     #[must_use]
@@ -47,7 +47,8 @@ impl Level {
             ..3 => 6,
             3 => 7,
             4 => 8,
-            5.. => 9,
+            5 => 9,
+            6.. => 10,
         }
     }
 }

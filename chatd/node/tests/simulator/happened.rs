@@ -57,6 +57,7 @@ events! {
     RolledBack: "a node that is rolled back",
     FinalizedFromInitial: "a finalization from the initial level",
     FinalizedFromLevel3: "a finalization from level 3",
+    FinalizedFromLevel4: "a finalization from level 4",
     FinalizedFromReleased: "a finalization from the level of the previous release",
     OldNodeRefused: "an old node that a finalized one refuses",
     LearnerAdded: "a learner that is added",

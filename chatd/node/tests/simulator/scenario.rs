@@ -10,9 +10,11 @@ use chatd_core::level::Level;
 use crate::chance::Chance;
 
 /// The feature level of the previous release.
-const RELEASED_LEVEL: Level = Level(4);
+const RELEASED_LEVEL: Level = Level(5);
 /// The first feature level above the initial one.
 pub(crate) const LEVEL_3: Level = Level(3);
+/// The feature level of version 0.1.4.
+pub(crate) const LEVEL_4: Level = Level(4);
 
 /// The shards double in the runs from this seed on.
 pub(crate) const FIRST_DOUBLING_SEED: u64 = 1_000_000;
@@ -135,7 +137,7 @@ pub(crate) struct Scenario {
     /// So long a connection may be silent before its ends give it up.
     pub(crate) silent_ms: u64,
     /// The feature level at which the run begins. Of eleven seeds, one is upgraded from the initial level,
-    /// one from level 3, and one from that of the previous release.
+    /// one from level 3, and one from level 4 or that of the previous release.
     pub(crate) first_level: Level,
     /// The app of the simulated users has a webhook endpoint. About one seed in four has one.
     pub(crate) webhooks: bool,
@@ -169,10 +171,11 @@ impl Scenario {
                     .min(chance.pick(&[1, 2, 3])),
             )
         };
-        let first_level = match seed % 11 {
-            8 => Level::INITIAL,
-            9 => RELEASED_LEVEL,
-            10 => LEVEL_3,
+        let first_level = match seed % 22 {
+            8 | 19 => Level::INITIAL,
+            9 => LEVEL_4,
+            10 | 21 => LEVEL_3,
+            20 => RELEASED_LEVEL,
             _ => Level::SUPPORTED,
         };
         let upgrades = first_level < Level::SUPPORTED;

@@ -18,7 +18,10 @@ use chatd_core::{
 };
 
 use super::*;
-use crate::{process::all_rows, scenario::LEVEL_3};
+use crate::{
+    process::all_rows,
+    scenario::{LEVEL_3, LEVEL_4},
+};
 
 /// The highest kind of command that the initial level has.
 const LAST_INITIAL_KIND: u8 = 15;
@@ -28,6 +31,8 @@ const LEVEL_3_KINDS: [u8; 20] = [
 ];
 /// The further kinds that level 4 has.
 const LEVEL_4_KINDS: [u8; 8] = [70, 72, 73, 74, 75, 76, 77, 78];
+/// The further kinds that level 5 has.
+const LEVEL_5_KINDS: [u8; 4] = [80, 81, 82, 83];
 /// The mean time between two restarts that may change a node's version.
 const RESTART_INTERVAL_MS: u64 = 2_000;
 /// The same for old nodes once finalization is due, and for all nodes while a request is under way.
@@ -128,6 +133,7 @@ impl World {
             self.happened.once(match self.scenario.first_level {
                 Level::INITIAL => Event::FinalizedFromInitial,
                 LEVEL_3 => Event::FinalizedFromLevel3,
+                LEVEL_4 => Event::FinalizedFromLevel4,
                 _ => Event::FinalizedFromReleased,
             });
         }
@@ -267,6 +273,7 @@ fn is_readable_at(level: Level, batch: &command::Batch) -> bool {
             other.kind() <= LAST_INITIAL_KIND
                 || LEVEL_3_KINDS.contains(&other.kind())
                 || (level > LEVEL_3 && LEVEL_4_KINDS.contains(&other.kind()))
+                || (level > LEVEL_4 && LEVEL_5_KINDS.contains(&other.kind()))
         }
     };
     let mut items = batch.items.iter();
