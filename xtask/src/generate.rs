@@ -29,7 +29,12 @@ const GENERATED: &[(&str, &str, &str)] = &[
 ];
 
 /// A file, and the program and the test that check it or, on request, write it.
-const WRITTEN_BY_TESTS: [(&str, &str, &str); 2] = [
+const WRITTEN_BY_TESTS: [(&str, &str, &str); 3] = [
+    (
+        "chatd/node/tests/standalone/costs.txt",
+        "--test=standalone",
+        "of_a_request_match_the_snapshot",
+    ),
     (
         "charts/chat-cluster/values.schema.json",
         "--test=charts",

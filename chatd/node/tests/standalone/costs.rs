@@ -1,10 +1,10 @@
-//! Counts the row reads, block decodes and allocations of the common requests, and fails when one rises.
+//! Counts the row reads, block decodes and allocations of the common requests, and compares them with a snapshot.
 //!
 //! The node has far more users than its caches hold, and has just restarted. Reads and decodes are the same
 //! in every run. The seeds of hash tables move the allocations of a request by a few hundredths.
 //! `--nocapture` prints the counts, with the reads of each family.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, env, fs};
 
 use chat_proto::{
     frame::{self, Body, push_subscribe, target::To},
@@ -29,15 +29,14 @@ const RUNS: usize = 6;
 const GROUP_MEMBERS: usize = 10;
 const PAGE: usize = 50;
 
-/// The most row reads, block decodes and allocations of one request, with the work that follows it.
-/// One more read or allocation in each request exceeds them. Lower a bound when its count falls.
-const BOUNDS: [(&str, [f64; 3]); 6] = [
-    ("connect", [19.5, 14.3, 144.3]),
-    ("conversation list", [45.5, 32.6, 260.5]),
-    ("history page", [226.5, 20.6, 726.0]),
-    ("send to an offline user", [11.0, 3.5, 88.4]),
-    ("send to a group", [30.3, 7.4, 139.7]),
-    ("send to an online user", [16.6, 2.5, 107.9]),
+/// The row reads, block decodes and allocations of one request, with the work that follows it.
+/// `cargo xtask generate` writes the file.
+const SNAPSHOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/standalone/costs.txt");
+/// What is counted, and how far a count may be from the snapshot. One more in each request exceeds that.
+const MARGINS: [(&str, f64); 3] = [
+    ("row reads", 0.05),
+    ("block decodes", 0.05),
+    ("allocations", 0.5),
 ];
 
 /// The names of one user in each neighbourhood. The user at offset 0 is the active one.
@@ -132,10 +131,16 @@ fn populated() -> (Node, Vec<u64>) {
     (node.restart(), groups)
 }
 
-/// Measures requests, and keeps the counts that exceed their bounds.
+fn recorded(name: &str) -> Option<f64> {
+    let text = fs::read_to_string(SNAPSHOT).unwrap();
+    let mut lines = text.lines().filter_map(|line| line.split_once(": "));
+    lines.find(|it| it.0 == name)?.1.parse().ok()
+}
+
+/// Measures requests, and collects the lines that the snapshot should have.
 struct Meter {
     node: Node,
-    too_high: Vec<String>,
+    snapshot: String,
 }
 
 impl Meter {
@@ -167,13 +172,17 @@ impl Meter {
         self.node.run(1_500);
         let float = |count: u64| f64::from(u32::try_from(count).unwrap());
         let each = |count| float(count) / float(ACTIVE as u64);
-        let (_, bounds) = BOUNDS.iter().find(|(name, _)| *name == request).unwrap();
-        let (after, units) = (self.totals(), ["row reads", "block decodes", "allocations"]);
-        for (at, unit) in units.into_iter().enumerate() {
-            let (count, bound) = (each(after[at] - before[at]), bounds[at]);
-            let line = format!("{request}: {count} {unit}, and the bound is {bound}");
-            println!("{line}");
-            self.too_high.extend((count > bound).then_some(line));
+        let after = self.totals();
+        for (at, (unit, margin)) in MARGINS.into_iter().enumerate() {
+            let name = format!("{request}, {unit}");
+            let count = each(after[at] - before[at]);
+            let recorded = recorded(&name);
+            println!("{name}: {count}");
+            // A count within its margin keeps the recorded value, so that the file is reproducible.
+            let count = recorded
+                .filter(|it| (count - it).abs() <= margin)
+                .unwrap_or(count);
+            self.snapshot += &format!("{name}: {count}\n");
         }
         let mut reads = self.row_reads();
         reads.retain(|name, count| *count > reads_before[name]);
@@ -201,10 +210,10 @@ impl Meter {
 }
 
 #[test]
-fn reads_decodes_and_allocations_of_a_request_stay_within_their_bounds() {
+fn reads_decodes_and_allocations_of_a_request_match_the_snapshot() {
     let (node, groups) = populated();
-    let too_high = Vec::new();
-    let mut meter = Meter { node, too_high };
+    let snapshot = String::new();
+    let mut meter = Meter { node, snapshot };
     // Every scrape of the metrics asks for this, on the shard thread.
     let before = meter.totals();
     let stored = meter.node.worker().storage_use();
@@ -266,5 +275,17 @@ fn reads_decodes_and_allocations_of_a_request_stay_within_their_bounds() {
         let received = meter.node.take_received(peer);
         assert!(received.iter().any(|it| matches!(it, Body::Event(_))));
     }
-    assert_eq!(meter.too_high, [""; 0]);
+    if env::var_os("CHAT_TESTS_WRITE_DOCS").is_some() {
+        fs::write(SNAPSHOT, &meter.snapshot).unwrap();
+    }
+    let recorded = fs::read_to_string(SNAPSHOT).unwrap();
+    let changed = meter
+        .snapshot
+        .lines()
+        .filter(|line| recorded.lines().all(|it| it != *line));
+    let changed = Vec::from_iter(changed);
+    assert!(
+        changed.is_empty(),
+        "these costs have changed: {changed:#?}. If that is intended, run `cargo xtask generate`."
+    );
 }
