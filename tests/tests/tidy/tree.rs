@@ -3,6 +3,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
     sync::LazyLock,
 };
 
@@ -57,16 +58,27 @@ pub(crate) struct File {
     pub(crate) text: String,
 }
 
-/// Every text file, in the order of paths.
+/// Every text file that git tracks, or outside a git checkout every text file, in the order of paths.
 pub(crate) static FILES: LazyLock<Vec<File>> = LazyLock::new(|| {
-    let mut files = Vec::new();
-    walk(&root(), "", &mut files);
+    let paths = tracked().unwrap_or_else(|| walk(&root(), ""));
+    let mut files = Vec::from_iter(paths.into_iter().filter_map(|path| {
+        let text = fs::read_to_string(root().join(&path)).ok()?;
+        Some(File { path, text })
+    }));
     files.sort_by(|a, b| a.path.cmp(&b.path));
     assert!(files.len() > 50, "this is no checkout of the repository");
     files
 });
 
-fn walk(folder: &Path, prefix: &str, files: &mut Vec<File>) {
+fn tracked() -> Option<Vec<String>> {
+    let mut git = Command::new("git");
+    git.args(["ls-files", "-z"]).current_dir(root());
+    let list = String::from_utf8(git.output().ok()?.stdout).ok()?;
+    (!list.is_empty()).then(|| list.split_terminator('\0').map(String::from).collect())
+}
+
+fn walk(folder: &Path, prefix: &str) -> Vec<String> {
+    let mut paths = Vec::new();
     for entry in fs::read_dir(folder).expect("a folder of the repository") {
         let entry = entry.expect("an entry of it");
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -75,11 +87,12 @@ fn walk(folder: &Path, prefix: &str, files: &mut Vec<File>) {
         }
         let path = format!("{prefix}{name}");
         if entry.file_type().expect("its type").is_dir() {
-            walk(&entry.path(), &format!("{path}/"), files);
-        } else if let Ok(text) = fs::read_to_string(entry.path()) {
-            files.push(File { path, text });
+            paths.extend(walk(&entry.path(), &format!("{path}/")));
+        } else {
+            paths.push(path);
         }
     }
+    paths
 }
 
 /// A Rust source.
