@@ -1,17 +1,29 @@
 //! Starts clusters from data directories that already hold the cluster configuration. This is faster than
 //! a bootstrap through [`crate::members`], and lets a test choose the placement.
 
-use std::{fs, net::Ipv4Addr, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
-use anyhow::Context as _;
-use serde_json::{Value, json};
+use anyhow::{Context as _, ensure};
+use chat_admin::{NodeDetails, Overview, ReplicaState};
+use serde_json::json;
 
 use crate::{
-    http,
-    members::{TOKEN, eventually},
     node::{Node, Options, all_ready},
     port::own_port,
+    wait::{TIMEOUT, poll},
 };
+
+mod transfers;
+
+/// The admin port reuses a status for 100 ms.
+const STATUS_LIFETIME: Duration = Duration::from_millis(110);
 
 /// Writes the data directories of equal nodes below a folder, and returns the options that start them.
 ///
@@ -87,6 +99,7 @@ pub fn write_config(
 /// build without feature levels reads only version 2.
 #[must_use]
 pub fn newest_version(chatd: &Path) -> u32 {
+    static KNOWN: Mutex<BTreeMap<PathBuf, u32>> = Mutex::new(BTreeMap::new());
     let supports = |level: &u32| {
         let mut probe = std::process::Command::new(chatd);
         probe.args([
@@ -96,10 +109,25 @@ pub fn newest_version(chatd: &Path) -> u32 {
         ]);
         probe.output().is_ok_and(|it| it.status.success())
     };
-    (3..100).take_while(supports).last().unwrap_or(2)
+    let probe = || (3..100).take_while(supports).last().unwrap_or(2);
+    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    *known.entry(chatd.into()).or_insert_with(probe)
 }
 
-/// Starts equal nodes below a folder, and waits until each is ready.
+/// Starts three equal nodes in temporary folders, and waits until they have [settled](settle).
+///
+/// # Errors
+/// As for [`start`].
+pub fn three(like: &Options) -> anyhow::Result<Vec<Node>> {
+    let folder = Arc::new(like.temporary_folder()?);
+    let mut nodes = start(folder.path(), 3, like)?;
+    for node in &mut nodes {
+        node.temporary.push(folder.clone());
+    }
+    Ok(nodes)
+}
+
+/// Starts equal nodes below a folder, and waits until they have [settled](settle).
 ///
 /// # Errors
 /// If one does not become ready; the error ends with its log.
@@ -112,26 +140,71 @@ pub fn start(folder: &Path, nodes: usize, like: &Options) -> anyhow::Result<Vec<
 /// # Errors
 /// As for [`start`].
 pub fn start_each(configured: Vec<Options>) -> anyhow::Result<Vec<Node>> {
-    let nodes = configured.into_iter().map(Node::spawn);
+    let nodes = configured.into_iter().map(|mut options| {
+        options.admin_token |= transfers::are_wanted(&options);
+        Node::spawn(options)
+    });
     let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
-    all_ready(&mut nodes)?;
+    settle(&mut nodes)?;
     Ok(nodes)
 }
 
-/// Waits until each shard has its preferred leader. A new cluster moves the other shards after about 10 s,
-/// and each move drops the leader's soft state.
+/// Waits until the nodes of a new cluster are ready and each shard has its preferred leader, because a later
+/// move would drop the leader's soft state in the middle of a test.
 ///
 /// # Errors
-/// As for [`eventually`].
-pub async fn await_preferred_leaders(node: &Node) -> anyhow::Result<()> {
-    eventually(node, "the preferred leaders", async |_| {
-        let status = overview(node)?;
-        let groups = status["groups"].as_array().context("there are no groups")?;
-        let is_settled =
-            |it: &Value| it["health"] == "healthy" && it["leader"] == it["replicas"][0]["node"];
-        Ok(groups.iter().all(is_settled).then_some(()))
+/// If that takes longer than [`TIMEOUT`].
+pub fn settle(nodes: &mut [Node]) -> anyhow::Result<()> {
+    all_ready(nodes)?;
+    // An older release moves its leaders only after 10 s.
+    if nodes.iter().any(|it| it.options().binary.is_some()) {
+        return Ok(());
+    }
+    poll(TIMEOUT, || {
+        for group in overview(&nodes[0])?.groups {
+            let mut states = group.replicas.iter().map(|it| it.state);
+            let is_settled = states.next() == Some(ReplicaState::Leader)
+                && states.all(|it| it == ReplicaState::Follower);
+            ensure!(is_settled, "a shard lacks its preferred leader: {group:?}");
+        }
+        Ok(())
+    })?;
+    all_ready(nodes)?;
+    if nodes.len() > 1 && nodes.iter().all(|it| transfers::are_wanted(it.options())) {
+        transfers::start(nodes);
+    }
+    Ok(())
+}
+
+/// Waits until every running replica has applied its shard's whole log and all outboxes are empty. Each shard
+/// then shows the effects of every request that another shard has answered.
+///
+/// # Errors
+/// If that takes longer than [`TIMEOUT`], as it does under load.
+pub fn quiesce<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> anyhow::Result<()> {
+    let running: Vec<_> = nodes.into_iter().filter(|it| it.runs()).collect();
+    let idle_positions = || {
+        std::thread::sleep(STATUS_LIFETIME);
+        let mut positions = BTreeMap::new();
+        for node in &running {
+            let details = details(node)?;
+            ensure!(details.silent_threads == 0, "a shard thread is busy");
+            for it in &details.shards {
+                let last = *positions.entry(it.shard).or_insert(it.last);
+                let is_applied = it.last == last && it.applied == last;
+                let is_idle =
+                    it.is_served(&details.node) && it.queued == 0 && it.outbox_entries == 0;
+                ensure!(is_applied && is_idle, "a replica is busy: {it:?}");
+            }
+        }
+        Ok(positions)
+    };
+    // The shards report at different times, so one round could miss an entry on its way between two of them.
+    poll(TIMEOUT, || {
+        let before = idle_positions()?;
+        ensure!(idle_positions()? == before, "a log still grows");
+        Ok(())
     })
-    .await
 }
 
 /// The place of the node that leads a shard, as whoever runs sees it.
@@ -140,10 +213,9 @@ pub async fn await_preferred_leaders(node: &Node) -> anyhow::Result<()> {
 /// If nobody runs, or nobody leads it.
 pub fn leads(nodes: &[Node], shard: u16) -> anyhow::Result<usize> {
     let asked = nodes.iter().find(|node| node.runs());
-    let status = overview(asked.context("no node runs")?)?;
-    let mut shards = status["shards"].as_array().into_iter().flatten();
-    let found = shards.find(|found| found["shard"] == shard);
-    let leader = found.and_then(|found| found["led_by"].as_str());
+    let shards = details(asked.context("no node runs")?)?.shards;
+    let found = shards.into_iter().find(|found| found.shard == shard);
+    let leader = found.and_then(|found| found.led_by);
     let leader = leader.with_context(|| format!("nobody leads shard {shard}"))?;
     for (at, node) in nodes.iter().enumerate() {
         if node.number()? == leader {
@@ -158,13 +230,9 @@ pub fn leads(nodes: &[Node], shard: u16) -> anyhow::Result<usize> {
 /// # Errors
 /// If it does not answer.
 pub fn led(node: &Node) -> anyhow::Result<usize> {
-    let status = overview(node)?;
-    let shards = status["shards"].as_array().context("there are no shards")?;
-    let number = node.number()?;
-    Ok(shards
-        .iter()
-        .filter(|shard| shard["led_by"] == number)
-        .count())
+    let NodeDetails { node, shards, .. } = details(node)?;
+    let leaders = shards.into_iter().filter_map(|shard| shard.led_by);
+    Ok(leaders.filter(|leader| *leader == node).count())
 }
 
 /// The place of the node that leads most shards.
@@ -177,10 +245,10 @@ pub fn leads_most(nodes: &[Node]) -> anyhow::Result<usize> {
     most.context("there are no nodes")
 }
 
-/// A node without an admin token ignores the one that is sent.
-fn overview(node: &Node) -> anyhow::Result<Value> {
-    let token = format!("Authorization: Bearer {TOKEN}\r\n");
-    Ok(serde_json::from_str(
-        &http::get(node.admin(), "/v1/cluster", &token)?.1,
-    )?)
+fn overview(node: &Node) -> anyhow::Result<Overview> {
+    Ok(serde_json::from_str(&node.get("/v1/cluster")?.1)?)
+}
+
+fn details(node: &Node) -> anyhow::Result<NodeDetails> {
+    Ok(serde_json::from_str(&node.get("/v1/node")?.1)?)
 }

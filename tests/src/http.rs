@@ -7,10 +7,9 @@ use std::{
     time::Duration,
 };
 
+use crate::wait::{SHORT_TIMEOUT, TIMEOUT};
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A probe of the admin port that takes longer has failed.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A whole response.
 #[derive(Debug, Default)]
@@ -39,12 +38,12 @@ impl Response {
     }
 }
 
-/// Returns the status and the text of a GET, which must be as quick as a probe.
+/// Returns the status and the text of a GET.
 ///
 /// # Errors
 /// As for [`request`].
 pub fn get(address: SocketAddr, path: &str, headers: &str) -> io::Result<(u16, String)> {
-    let response = request_within(PROBE_TIMEOUT, address, "GET", path, headers, b"")?;
+    let response = request_within(SHORT_TIMEOUT, address, "GET", path, headers, b"")?;
     Ok((response.status, response.text()))
 }
 

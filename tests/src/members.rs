@@ -5,26 +5,25 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
-    time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chat_admin::{
     AddNodeRequest, BootstrapRequest, Health, Phase, Placement, PlacementChange, SplitRequest,
 };
 use chat_client::admin::{Admin, AdminError};
 
 use crate::{
-    node::{Node, Options, READY_WITHIN, all_ready, binary},
+    cluster,
+    node::{Node, Options, binary},
     port::own_port,
     programs::output,
+    scratch,
+    wait::{TIMEOUT, poll, poll_async},
 };
 
 /// The admin token of every node.
 pub const TOKEN: &str = "the admin token of a test";
-/// How long the moves of one change may take.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(180);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// It is as long as the names on Kubernetes.
 const DOMAIN: &str = "chat-production-nodes.messaging-platform-production.svc.cluster.local";
 
@@ -38,6 +37,8 @@ pub struct Members {
     pub shards: u16,
     /// The options from which each node starts. Its settings are appended to those of the cluster.
     pub options: Options,
+    /// The name of each node. It is empty if they share a wildcard certificate.
+    names: Vec<String>,
 }
 
 impl Members {
@@ -49,12 +50,22 @@ impl Members {
         Self::with_certificates(shards, capacity, &[&format!("*.{DOMAIN}")])
     }
 
-    /// The same with a certificate for each of these names, for [`Self::member_with`].
+    /// Prepares a cluster of eight shards in which each name has a certificate and a zone.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn named(names: &[&str]) -> Result<Self> {
+        let mut members = Self::with_certificates(8, names.len(), names)?;
+        members.names = names.iter().map(ToString::to_string).collect();
+        Ok(members)
+    }
+
+    /// Like [`Self::new`], with a certificate for each of these names, for [`Self::member_with`].
     ///
     /// # Errors
     /// As for [`Self::new`].
     pub fn with_certificates(shards: u16, capacity: usize, names: &[&str]) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
+        let folder = scratch::folder()?;
         write_credentials(folder.path(), names)?;
         let ports = (0..capacity).map(|_| own_port()).collect::<Result<_>>()?;
         let settings = "log: {file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0}\n";
@@ -62,6 +73,7 @@ impl Members {
             folder,
             ports,
             shards,
+            names: Vec::new(),
             options: Options {
                 settings: Some(settings.into()),
                 ..Options::default()
@@ -99,7 +111,11 @@ impl Members {
     /// The options of a node that has peer settings.
     #[must_use]
     pub fn member(&self, index: usize) -> Options {
-        self.member_with(index, &format!("peer-certs/_.{DOMAIN}"), "")
+        let Some(name) = self.names.get(index) else {
+            return self.member_with(index, &format!("peer-certs/_.{DOMAIN}"), "");
+        };
+        let peer = format!("advertise: '{}', zone: 'zone-{name}'", self.address(index));
+        self.member_with(index, &format!("peer-certs/{name}"), &peer)
     }
 
     /// The same with the certificate and the further peer entries that [`settings`] takes.
@@ -128,7 +144,31 @@ impl Members {
         Ok(node)
     }
 
-    /// Bootstraps a cluster of the first `count` nodes, and waits until each is ready.
+    /// Runs `chatctl` in the folder, and returns its exit code and output. With a node, it has the admin token.
+    ///
+    /// # Errors
+    /// If it cannot be started.
+    pub fn chatctl(&self, asked: Option<&Node>, arguments: &[&str]) -> Result<(i32, String)> {
+        let mut command = Command::new(binary("chatctl")?);
+        if let Some(node) = asked {
+            command.arg("--admin").arg(node.admin().to_string());
+            command.arg("--admin-token-file").arg(self.token_file());
+        }
+        output(command.args(arguments).current_dir(self.folder()))
+    }
+
+    /// Starts all nodes with empty data directories, and waits until they have discovered each other.
+    ///
+    /// # Errors
+    /// As for [`discovers`].
+    pub fn all_waiting(&self) -> Result<Vec<Node>> {
+        let nodes = (0..self.ports.len()).map(|index| Node::spawn(self.member(index)));
+        let nodes = nodes.collect::<Result<Vec<_>>>()?;
+        nodes.iter().try_for_each(|it| discovers(it, nodes.len()))?;
+        Ok(nodes)
+    }
+
+    /// Bootstraps a cluster of the first `count` nodes, and waits until it has settled.
     ///
     /// # Errors
     /// If the bootstrap is refused, or a node does not become ready.
@@ -144,7 +184,7 @@ impl Members {
             Ok(admin.bootstrap(&request).await.map(Some)?)
         })
         .await?;
-        all_ready(&mut nodes)?;
+        cluster::settle(&mut nodes)?;
         Ok(nodes)
     }
 
@@ -173,7 +213,7 @@ impl Members {
     pub async fn add(&self, asked: &Node, index: usize) -> Result<Node> {
         let mut node = self.waiting(index).await?;
         self.admit(asked, index, None).await?;
-        node.wait_ready(READY_WITHIN)?;
+        node.wait_ready(TIMEOUT)?;
         Ok(node)
     }
 }
@@ -221,24 +261,34 @@ pub fn admin(node: &Node) -> Admin {
     Admin::new(&node.admin().to_string(), Some(TOKEN.into()))
 }
 
+/// Waits until a node that awaits bootstrap has discovered this many nodes, including itself.
+///
+/// # Errors
+/// If it does not in time.
+pub fn discovers(node: &Node, count: usize) -> Result<()> {
+    node.wait_until(TIMEOUT, |node| {
+        let cluster = node.json("/v1/cluster").unwrap_or_default();
+        Ok(cluster["seen"].as_array().map(Vec::len) == Some(count))
+    })
+}
+
 /// Waits until both `chatctl doctor` and `chatctl cluster status` print all of these parts.
 ///
 /// # Errors
 /// If one of them does not in time.
 pub fn advises(node: &Node, parts: &[&str]) -> Result<()> {
-    let token = node.folder().join("admin-token");
+    let token = node.token_file();
     fs::write(&token, TOKEN)?;
     let has_token = (node.options().settings.as_ref()).is_some_and(|it| it.contains("token_file"));
     for words in [&["doctor"][..], &["cluster", "status"]] {
-        let printed = std::cell::RefCell::default();
-        let waited = node.wait_until(READY_WITHIN, |node| {
+        poll(TIMEOUT, || {
             let mut chatctl = node.chatctl()?;
             chatctl.envs(has_token.then_some(("CHATCTL_ADMIN_TOKEN_FILE", &token)));
-            printed.replace(output(chatctl.args(words))?.1);
-            Ok(parts.iter().all(|part| printed.borrow().contains(part)))
-        });
-        waited
-            .with_context(|| format!("{words:?} lacks one of {parts:?}: {}", printed.borrow()))?;
+            let (_, printed) = output(chatctl.args(words))?;
+            let has_all = parts.iter().all(|part| printed.contains(part));
+            ensure!(has_all, "{words:?} lacks one of {parts:?}: {printed}");
+            Ok(())
+        })?;
     }
     Ok(())
 }
@@ -252,20 +302,11 @@ pub async fn eventually<T>(
     what: &str,
     query: impl AsyncFn(&Admin) -> Result<Option<T>>,
 ) -> Result<T> {
-    let (admin, deadline) = (admin(node), Instant::now() + SETTLE_TIMEOUT);
-    loop {
-        match query(&admin).await {
-            Ok(Some(value)) => return Ok(value),
-            last if Instant::now() > deadline => {
-                bail!(
-                    "waited in vain for {what}: {:?}\n{}",
-                    last.err(),
-                    node.log()
-                )
-            }
-            _ => tokio::time::sleep(POLL_INTERVAL).await,
-        }
-    }
+    let admin = admin(node);
+    let check = async || query(&admin).await?.context("not yet");
+    // The moves of one change can take minutes.
+    let waited = poll_async(3 * TIMEOUT, check).await;
+    waited.with_context(|| format!("waited in vain for {what}:\n{}", node.log_tail()))
 }
 
 /// Waits until a node reports a phase.

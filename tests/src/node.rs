@@ -1,95 +1,41 @@
 //! Runs a real `chatd` for a test, with its own directory and ports. The test can kill and restart it.
-//!
-//! The binary is the one next to the running executable. A test program has Cargo build it first, so that
-//! it never runs against a stale binary, unless `CHAT_TESTS_BUILT` says that it is already built.
 
 use std::{
     ffi::OsString,
     fs::File,
-    net::{Ipv4Addr, SocketAddr},
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::{Child, Command, ExitStatus, Stdio},
-    sync::OnceLock,
-    time::{Duration, Instant},
+    sync::{Arc, mpsc},
+    time::Duration,
 };
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use chat_client::{Client, Config, Events, Token};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-use crate::{http, port::own_port};
+use crate::{
+    http,
+    members::TOKEN,
+    port::own_port,
+    wait::{SHORT_TIMEOUT, TIMEOUT, poll},
+};
 
-/// How long a node may take until it is ready.
-pub const READY_WITHIN: Duration = Duration::from_secs(60);
+mod build;
+mod options;
+
+pub use build::{binary, workspace};
+pub use options::Options;
+
 /// How long a drained node may take to end.
 pub const DRAINED_WITHIN: Duration = Duration::from_secs(40);
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// The options of a test node.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// `--dev`.
-    pub dev: bool,
-    /// Arguments after the harness' own.
-    pub arguments: Vec<OsString>,
-    /// Its environment, besides the test's.
-    pub environment: Vec<(OsString, OsString)>,
-    /// Put before the command: strace, for instance.
-    pub wrapper: Vec<OsString>,
-    /// Where it is reached, if that is not where it listens: see [`crate::network`].
-    pub host: Ipv4Addr,
-    /// Its data; a temporary folder if none is named.
-    pub data: Option<PathBuf>,
-    /// The settings file's text, if it has one.
-    pub settings: Option<String>,
-    /// Another build of `chatd`; this workspace's if none is named.
-    pub binary: Option<PathBuf>,
-    /// A folder for its log and data that outlives it, instead of a temporary one.
-    pub folder: Option<PathBuf>,
-    /// Its client and admin port, instead of reserved ones.
-    pub ports: Option<[u16; 2]>,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            dev: true,
-            arguments: Vec::new(),
-            environment: Vec::new(),
-            wrapper: Vec::new(),
-            host: Ipv4Addr::LOCALHOST,
-            data: None,
-            settings: None,
-            binary: None,
-            folder: None,
-            ports: None,
-        }
-    }
-}
-
-impl Options {
-    /// The default options with this text as the settings file.
-    #[must_use]
-    pub fn with_file(settings: impl Into<String>) -> Self {
-        Self {
-            settings: Some(settings.into()),
-            ..Self::default()
-        }
-    }
-
-    /// Adds settings of the form `name=value`, which override earlier ones.
-    #[must_use]
-    pub fn set(mut self, settings: &[&str]) -> Self {
-        let arguments = settings.iter().map(|it| format!("--set={it}").into());
-        self.arguments.extend(arguments);
-        self
-    }
-}
+const LOG_TAIL_BYTES: usize = 64 * 1024;
 
 /// A node, running or stopped. It is killed when it is dropped.
 pub struct Node {
     options: Options,
-    _temporary: Option<tempfile::TempDir>,
+    /// The folders that are deleted with their last node.
+    pub(crate) temporary: Vec<Arc<tempfile::TempDir>>,
     folder: PathBuf,
     data: PathBuf,
     port: u16,
@@ -98,6 +44,8 @@ pub struct Node {
     starts: u32,
     /// The settings of [`Self::launch_with`].
     overrides: Vec<OsString>,
+    /// The background transfers of a cluster end when its last node drops this.
+    pub(crate) transfers: Option<mpsc::SyncSender<()>>,
 }
 
 impl Node {
@@ -115,7 +63,7 @@ impl Node {
     /// If it does not become ready; the error ends with its log.
     pub fn start_with(options: Options) -> anyhow::Result<Self> {
         let mut node = Self::spawn(options)?;
-        node.wait_ready(READY_WITHIN)?;
+        node.wait_ready(TIMEOUT)?;
         Ok(node)
     }
 
@@ -135,11 +83,13 @@ impl Node {
     /// If there is no folder or no port for it.
     pub fn prepare(options: Options) -> anyhow::Result<Self> {
         let (temporary, folder) = match &options.folder {
-            Some(folder) => (None, folder.clone()),
+            Some(folder) => (Vec::new(), folder.clone()),
             None => {
-                let temporary = tempfile::tempdir().context("a folder for the node")?;
+                let temporary = options
+                    .temporary_folder()
+                    .context("a folder for the node")?;
                 let folder = temporary.path().to_owned();
-                (Some(temporary), folder)
+                (vec![Arc::new(temporary)], folder)
             }
         };
         let [port, admin_port] = match options.ports {
@@ -148,11 +98,12 @@ impl Node {
         };
         Ok(Self {
             data: options.data.clone().unwrap_or_else(|| folder.join("data")),
-            _temporary: temporary,
+            temporary,
             folder,
             port,
             admin_port,
             overrides: Vec::new(),
+            transfers: None,
             child: None,
             starts: 0,
             options,
@@ -165,7 +116,7 @@ impl Node {
     /// If it does not become ready; the error ends with its log.
     pub fn restart(&mut self) -> anyhow::Result<()> {
         self.launch()?;
-        self.wait_ready(READY_WITHIN)
+        self.wait_ready(TIMEOUT)
     }
 
     /// Like [`Self::launch`], with settings that override those of the options until the next call.
@@ -208,6 +159,10 @@ impl Node {
             std::fs::write(&path, text).context("the settings file")?;
             words.extend(["--config".into(), path.into()]);
         }
+        if self.options.admin_token {
+            std::fs::write(self.token_file(), TOKEN).context("the admin token")?;
+            words.push(format!("--set=admin.token_file={}", self.token_file().display()).into());
+        }
         words.extend(self.options.arguments.iter().cloned());
         words.extend(self.overrides.iter().cloned());
         let child = Command::new(&words[0])
@@ -217,7 +172,7 @@ impl Node {
                 std::env::vars_os()
                     .filter(|(name, _)| !name.to_string_lossy().starts_with("CHATD_")),
             )
-            .envs(self.options.environment.iter().cloned())
+            .envs(self.options.variables())
             .current_dir(&self.folder)
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("the node's log")?)
@@ -228,56 +183,71 @@ impl Node {
         Ok(())
     }
 
-    /// Waits until `/readyz` says yes. Nothing tells from outside when that changes,
-    /// so this looks again and again, for a bounded time.
+    /// Waits until `/readyz` passes.
     ///
     /// # Errors
-    /// If it ends or is not ready in time; the error ends with its log.
+    /// If the node ends or is not ready in time; the error has its log.
     pub fn wait_ready(&mut self, within: Duration) -> anyhow::Result<()> {
-        let deadline = Instant::now() + within;
-        loop {
-            if let Some(child) = &mut self.child
-                && let Some(status) = child.try_wait()?
-            {
-                self.child = None;
-                bail!(
-                    "chatd ended with {status} before it was ready:\n{}",
-                    self.log()
-                );
+        let waited = poll(within, || {
+            let running = self.check();
+            if running.is_ok() {
+                let (status, body) = self.get("/readyz")?;
+                ensure!(status == 200, "/readyz says {status} {body}");
             }
-            match self.get("/readyz") {
-                Ok((200, _)) => return Ok(()),
-                Ok((status, body)) if Instant::now() > deadline => {
-                    bail!("/readyz still says {status} {body}:\n{}", self.log())
-                }
-                Err(error) if Instant::now() > deadline => {
-                    bail!("/readyz does not answer ({error}):\n{}", self.log())
-                }
-                _ => std::thread::sleep(POLL_INTERVAL),
-            }
-        }
+            Ok(running)
+        });
+        waited.with_context(|| format!("chatd is not ready:\n{}", self.log_tail()))?
     }
 
-    /// Waits until something is so that nobody tells from outside.
+    /// Waits until the node prints its client address, whether or not its shards will ever serve.
+    ///
+    /// # Panics
+    /// As for [`Self::until`].
+    pub fn wait_listening(&self) {
+        let forms = ["://", "\"listen\":\""].map(|it| format!("{it}{}", self.address()));
+        self.until(|| forms.iter().any(|it| self.log().contains(it)));
+    }
+
+    /// Waits until a condition holds.
     ///
     /// # Errors
-    /// What `is_so` has, or the node's log if it is not so in time.
+    /// The condition's first error, or the node's log after the deadline.
     pub fn wait_until(
         &self,
         within: Duration,
-        is_so: impl Fn(&Self) -> anyhow::Result<bool>,
+        holds: impl Fn(&Self) -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
-        let deadline = Instant::now() + within;
-        while !is_so(self)? {
-            if Instant::now() > deadline {
-                bail!(
-                    "the condition did not hold within {within:?}:\n{}",
-                    self.log()
-                );
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        Ok(())
+        let waited = poll(within, || match holds(self) {
+            Ok(false) => bail!("the condition does not hold"),
+            ended => Ok(ended.map(drop)),
+        });
+        waited.with_context(|| self.log_tail())?
+    }
+
+    /// Waits until a condition holds.
+    ///
+    /// # Panics
+    /// After [`SHORT_TIMEOUT`].
+    #[track_caller]
+    pub fn until(&self, holds: impl Fn() -> bool) {
+        let waited = self.wait_until(SHORT_TIMEOUT, |_| Ok(holds()));
+        assert!(waited.is_ok(), "timed out after {SHORT_TIMEOUT:?}");
+    }
+
+    /// Waits until the log has these words.
+    ///
+    /// # Errors
+    /// The log, after [`TIMEOUT`].
+    pub fn wait_for_log(&self, words: &str) -> anyhow::Result<()> {
+        self.wait_until(TIMEOUT, |node| Ok(node.log().contains(words)))
+    }
+
+    /// Sends a [`signal`] to the running node.
+    ///
+    /// # Panics
+    /// If it does not run.
+    pub fn signal(&self, sent: Signal) {
+        signal(self.process().expect("the node runs"), sent);
     }
 
     /// SIGKILL, and waits until the process is gone.
@@ -309,18 +279,11 @@ impl Node {
     /// # Errors
     /// If it does not, within the time.
     pub fn wait_exit(&mut self, within: Duration) -> anyhow::Result<ExitStatus> {
-        let deadline = Instant::now() + within;
         let child = self.child.as_mut().context("the node does not run")?;
-        loop {
-            if let Some(status) = child.try_wait()? {
-                self.child = None;
-                return Ok(status);
-            }
-            if Instant::now() > deadline {
-                bail!("chatd has not ended within {within:?}:\n{}", self.log());
-            }
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        let ended = poll(within, || child.try_wait()?.context("chatd has not ended"));
+        let status = ended.with_context(|| self.log_tail())?;
+        self.child = None;
+        Ok(status)
     }
 
     /// Fails if the process has ended by itself.
@@ -332,7 +295,7 @@ impl Node {
             && let Some(status) = child.try_wait()?
         {
             self.child = None;
-            bail!("chatd ended with {status}:\n{}", self.log());
+            bail!("chatd ended with {status}:\n{}", self.log_tail());
         }
         Ok(())
     }
@@ -418,12 +381,22 @@ impl Node {
         &mut self.options
     }
 
-    /// What the last process wrote, at most its last 64 KiB.
+    /// The file that [`Options::admin_token`] puts the token in.
+    pub(crate) fn token_file(&self) -> PathBuf {
+        self.folder.join("admin-token")
+    }
+
+    /// What the last process wrote.
     #[must_use]
     pub fn log(&self) -> String {
         let bytes = std::fs::read(self.log_path()).unwrap_or_default();
-        let from = bytes.len().saturating_sub(64 * 1024);
-        String::from_utf8_lossy(&bytes[from..]).into_owned()
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    /// The end of the log, for an error message.
+    pub(crate) fn log_tail(&self) -> String {
+        let log = self.log().into_bytes();
+        String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned()
     }
 
     /// The log of the last process, which holds its standard output and standard error.
@@ -432,12 +405,12 @@ impl Node {
         self.folder.join(format!("chatd-{}.log", self.starts))
     }
 
-    /// GET from the admin port: status and body.
+    /// The status and the body of a GET on the admin port, with [`TOKEN`].
     ///
     /// # Errors
     /// If nobody answers.
     pub fn get(&self, path: &str) -> std::io::Result<(u16, String)> {
-        http::get(self.admin(), path, "")
+        http::get(self.admin(), path, &authorization())
     }
 
     /// GET of a JSON document from the admin port.
@@ -481,10 +454,16 @@ impl Drop for Node {
             eprintln!(
                 "--- the log of the node on port {} ---\n{}",
                 self.port,
-                self.log()
+                self.log_tail()
             );
         }
     }
+}
+
+/// The header line with the admin token. A node without a token ignores it.
+#[must_use]
+pub fn authorization() -> String {
+    format!("Authorization: Bearer {TOKEN}\r\n")
 }
 
 /// Waits until each of these nodes is ready.
@@ -494,7 +473,7 @@ impl Drop for Node {
 pub fn all_ready(nodes: &mut [Node]) -> anyhow::Result<()> {
     nodes
         .iter_mut()
-        .try_for_each(|node| node.wait_ready(READY_WITHIN))
+        .try_for_each(|node| node.wait_ready(TIMEOUT))
 }
 
 /// Sends a signal to a process that this test started.
@@ -518,71 +497,4 @@ fn children(process: u32) -> Vec<u32> {
     text.split_whitespace()
         .filter_map(|word| word.parse().ok())
         .collect()
-}
-
-/// A binary of this workspace, or `examples/…`, beside the running executable.
-///
-/// # Errors
-/// If cargo cannot build it.
-pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
-    static BUILT: OnceLock<Result<(), String>> = OnceLock::new();
-    let executable = std::env::current_exe().context("the path of this program")?;
-    let mut folder = executable.parent().context("a folder of this program")?;
-    let is_test = folder.ends_with("deps");
-    if is_test {
-        folder = folder.parent().context("the target folder")?;
-    }
-    let path = folder.join(name);
-    let profile = ["release", "dist"]
-        .into_iter()
-        .find(|profile| folder.ends_with(profile));
-    let built = BUILT.get_or_init(|| {
-        if !is_test || std::env::var_os("CHAT_TESTS_BUILT").is_some() {
-            return Ok(());
-        }
-        build(profile)
-    });
-    if let Err(error) = built {
-        bail!("{name} cannot be built: {error}");
-    }
-    if !path.is_file() {
-        bail!(
-            "there is no {}: run `cargo build` with the same profile first",
-            path.display()
-        );
-    }
-    Ok(path)
-}
-
-fn build(profile: Option<&str>) -> Result<(), String> {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    command
-        .args([
-            "build",
-            "--quiet",
-            "--locked",
-            // Another selection of packages would compile everything once more.
-            "--workspace",
-            "--bins",
-            "--examples",
-        ])
-        .current_dir(workspace());
-    if let Some(profile) = profile {
-        command.args(["--profile", profile]);
-    }
-    let output = command.output().map_err(|error| error.to_string())?;
-    if output.status.success() {
-        Ok(())
-    } else {
-        Err(String::from_utf8_lossy(&output.stderr).into_owned())
-    }
-}
-
-/// The root of this workspace.
-#[must_use]
-pub fn workspace() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
-        .expect("the tests stand one below the root")
 }

@@ -3,6 +3,7 @@
 //! An ephemeral port can be taken by an outgoing connection while its node is down, which would break the
 //! restart. These ports therefore lie below the ephemeral range. A process reserves one by holding a socket
 //! that is named after it, which the system releases when the process exits.
+//! `tests/python/rules/machine.py` and `web/tests/support/machine.ts` use the same names.
 
 use std::{
     fs,
@@ -17,8 +18,9 @@ use std::{
 use anyhow::bail;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
-/// Below it are ports of services, and the peer ports that the fixtures of clusters have stored.
-const LOWEST: u16 = 10_100;
+/// Below it are ports of services, the peer ports that the fixtures of clusters have stored, and the ports that
+/// the tests of release 0.1.5 reserve under other names.
+const LOWEST: u16 = 15_000;
 /// Where Linux begins to number outgoing connections if it was told nothing else.
 const OUTGOING: u16 = 32_768;
 
@@ -54,7 +56,8 @@ pub fn own_ports(count: u16) -> anyhow::Result<u16> {
 }
 
 fn take(port: u16) -> Option<UnixListener> {
-    let name = SocketAddr::from_abstract_name(format!("chat-tests-port-{port}")).ok()?;
+    // The name fills the address, because some versions of Node.js pad a shorter one with zero bytes.
+    let name = SocketAddr::from_abstract_name(format!("chat-tests-port-{port:091}")).ok()?;
     let own = UnixListener::bind_addr(&name).ok()?;
     TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
     UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;

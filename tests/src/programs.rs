@@ -76,6 +76,9 @@ impl Node {
         command.env("CHATCTL_SERVER", self.websocket());
         command.env("CHATCTL_ADMIN", self.admin().to_string());
         command.env("CHATCTL_STATE", self.folder().join("chatctl"));
+        if self.options().admin_token {
+            command.env("CHATCTL_ADMIN_TOKEN_FILE", self.token_file());
+        }
         command
     }
 
@@ -121,7 +124,11 @@ pub fn copy_directory(from: &Path, to: &Path) -> Result<()> {
 /// If `faketime` is missing.
 pub fn clock_from(file: &Path, cache: (&str, &str)) -> Result<Options> {
     let arguments = ["-m", "-f", "+0", "printenv", "LD_PRELOAD"];
-    let library = stdout(Command::new("faketime").args(arguments))?;
+    let library = stdout(
+        Command::new("faketime")
+            .args(arguments)
+            .env_remove("LD_PRELOAD"),
+    )?;
     let environment = [
         ("LD_PRELOAD", library.trim()),
         ("FAKETIME_TIMESTAMP_FILE", file.to_str().context("a path")?),

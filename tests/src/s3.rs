@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -255,15 +255,10 @@ impl S3Server {
     }
 
     fn wait_for(&self, attempt: impl Fn(&Self) -> Result<()>) -> Result<()> {
-        let start = Instant::now();
-        while let Err(error) = attempt(self) {
-            if start.elapsed() > TIMEOUT {
-                let log = fs::read_to_string(self.file("log")).unwrap_or_default();
-                return Err(error.context(format!("SeaweedFS is not ready:\n{log}")));
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
-        Ok(())
+        crate::wait::poll(TIMEOUT, || attempt(self)).with_context(|| {
+            let log = fs::read_to_string(self.file("log")).unwrap_or_default();
+            format!("SeaweedFS is not ready:\n{log}")
+        })
     }
 
     /// A bucket is a directory of the filer.

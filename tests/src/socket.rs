@@ -4,7 +4,6 @@
 use std::{
     io::{Read as _, Write as _},
     net::TcpStream,
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -13,9 +12,11 @@ use chat_wire::{
     frame::{self, Body, Frame, Hello, Welcome},
 };
 
-use crate::node::Node;
-
-const WITHIN: Duration = Duration::from_secs(60);
+use crate::{
+    frames::subprotocol,
+    node::Node,
+    wait::{SHORT_TIMEOUT, TIMEOUT},
+};
 
 /// A blocking, raw WebSocket connection that carries one session.
 pub struct Socket {
@@ -38,35 +39,20 @@ impl Socket {
     /// If the node does not take it, as all that follows.
     #[must_use]
     pub fn connect(node: &Node, encoding: Encoding) -> Self {
-        let stream = TcpStream::connect(node.address()).expect("the node listens");
-        stream.set_read_timeout(Some(WITHIN)).expect("a time");
+        let offer = format!("Sec-WebSocket-Protocol: {}\r\n", subprotocol(encoding));
+        let (head, stream) = upgrade(node, "/v1/ws", &offer);
+        assert!(head.starts_with("HTTP/1.1 101"), "{head}");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
         stream.set_nodelay(true).expect("an option");
-        let name = match encoding {
-            Encoding::Proto => "chat.v1.proto",
-            Encoding::Json => "chat.v1.json",
-        };
-        let mut socket = Self {
+        Self {
             stream,
             encoding,
             input: Vec::new(),
             used: 0,
             output: Vec::new(),
-            received: 0,
+            received: head.len(),
             round_trips: 0,
-        };
-        let upgrade = upgrade_request("/v1/ws", &format!("Sec-WebSocket-Protocol: {name}\r\n"));
-        socket
-            .stream
-            .write_all(upgrade.as_bytes())
-            .expect("the node reads");
-        loop {
-            let head = socket.input.windows(4).position(|four| four == b"\r\n\r\n");
-            if let Some(end) = head {
-                assert!(socket.input.starts_with(b"HTTP/1.1 101"));
-                socket.used = end + 4;
-                return socket;
-            }
-            socket.fill();
         }
     }
 
@@ -201,28 +187,24 @@ impl Socket {
     }
 }
 
-/// A SEND of a text, with an id of now.
+/// Requests an upgrade on a plain socket, and returns the head of the response and the socket.
 #[must_use]
-pub fn send(req: u32, to: &str, text: &str) -> Frame {
-    let now = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .expect("a clock");
-    let ms = u64::try_from(now.as_millis()).expect("a clock");
-    let mut id = [0; 16];
-    id[..6].copy_from_slice(&ms.to_be_bytes()[2..]);
-    (id[6], id[8]) = (0x70, 0x80);
-    id[12..].copy_from_slice(&req.to_be_bytes());
-    let send = frame::Send {
-        client_msg_id: Bytes::copy_from_slice(&id),
-        to: Some(frame::Target {
-            to: Some(frame::target::To::Name(to.into())),
-        }),
-        content: Some(frame::Content {
-            kind: Some(frame::content::Kind::Text(text.into())),
-        }),
-        ..frame::Send::default()
+pub fn upgrade(node: &Node, path: &str, headers: &str) -> (String, TcpStream) {
+    let exchange = || {
+        let mut stream = TcpStream::connect(node.address())?;
+        stream.set_read_timeout(Some(SHORT_TIMEOUT))?;
+        stream.set_write_timeout(Some(SHORT_TIMEOUT))?;
+        stream.write_all(upgrade_request(path, headers).as_bytes())?;
+        let mut head = String::new();
+        // What follows the head belongs to the WebSocket, so this reads one byte at a time.
+        while !head.ends_with("\r\n\r\n") {
+            let mut byte = [0];
+            stream.read_exact(&mut byte)?;
+            head.push(byte[0].into());
+        }
+        std::io::Result::Ok((head, stream))
     };
-    Frame::new(req, Body::Send(send))
+    exchange().expect("the node answers the upgrade")
 }
 
 /// The request that opens a WebSocket at a path, with further header lines.

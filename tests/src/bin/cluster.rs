@@ -8,15 +8,15 @@ use std::{
     net::Ipv4Addr,
     path::PathBuf,
     process::{Command, ExitCode},
-    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_tests::{
     members,
     network::Network,
-    node::{Node, Options, READY_WITHIN, all_ready, binary, signal},
-    programs::output,
+    node::{Node, Options, all_ready, binary, signal},
+    programs::{exits, output},
+    wait::{TIMEOUT, poll, until},
 };
 use rustix::process::Signal;
 
@@ -25,7 +25,6 @@ const PORTS: [u16; 3] = [7510, 7511, 7512];
 const MOST: usize = 9;
 /// A file that says that the nodes have a network of their own.
 const NETWORK: &str = "network";
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const USAGE: &str =
     "give a number of nodes (3), or `kill N`, `start N`, `pause N`, `cut FROM TO`, `heal`, `stop`";
 
@@ -146,13 +145,7 @@ impl Cluster {
         bootstrap.args(["--admin-token-file", "token", "--admin"]);
         bootstrap.arg(format!("127.0.0.1:{}", port(0, 1)));
         bootstrap.args(["cluster", "bootstrap"]).args(&names);
-        let began = Instant::now();
-        while let (code, text) = output(&mut bootstrap)?
-            && code != 0
-        {
-            ensure!(began.elapsed() < READY_WITHIN, "{}", text.trim());
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        poll(TIMEOUT, || exits(output(&mut bootstrap)?, 0, &[]))?;
         all_ready(&mut started)?;
         self.introduce();
         Ok(())
@@ -171,7 +164,7 @@ impl Cluster {
             settings: Some(settings + log),
             folder: Some(self.path(node)),
             ports: Some([port(node, 0), port(node, 1)]),
-            ..Options::default()
+            ..Options::production()
         }
     }
 
@@ -187,11 +180,11 @@ impl Cluster {
 
     fn restart(&self, node: usize) -> Result<()> {
         if self.process(node).is_none() {
-            return self.start(node)?.wait_ready(READY_WITHIN);
+            return self.start(node)?.wait_ready(TIMEOUT);
         }
         // It may be paused.
         self.send_signal(node, Signal::CONT)?;
-        Node::prepare(self.options(node))?.wait_ready(READY_WITHIN)
+        Node::prepare(self.options(node))?.wait_ready(TIMEOUT)
     }
 
     /// Its number may be another program's since it has ended.
@@ -218,9 +211,7 @@ impl Cluster {
     /// SIGKILL, and waits until it is gone.
     fn end(&self, node: usize) -> Result<()> {
         self.send_signal(node, Signal::KILL)?;
-        while self.process(node).is_some() {
-            std::thread::sleep(POLL_INTERVAL);
-        }
+        until("the node has ended", || self.process(node).is_none());
         Ok(())
     }
 

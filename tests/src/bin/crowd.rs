@@ -8,10 +8,10 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    time::Duration,
 };
 
 use anyhow::Context as _;
+use chat_tests::wait::TIMEOUT;
 use chat_wire::{
     codec::{self, Encoding},
     frame::{Body, Frame, Hello, Ping},
@@ -27,8 +27,6 @@ type Socket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
 /// Handshakes at once.
 const AT_ONCE: usize = 64;
-/// A client without any answer for so long counts as lost.
-const TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest frame that is read.
 const FRAME_BYTES: usize = 64 * 1024;
 

@@ -175,7 +175,7 @@ pub async fn kill_those_with_messages_queued(
 }
 
 async fn wait_ready(node: &mut Node) -> anyhow::Result<()> {
-    tokio::task::block_in_place(|| node.wait_ready(crate::node::READY_WITHIN))
+    tokio::task::block_in_place(|| node.wait_ready(crate::wait::TIMEOUT))
 }
 
 /// Lines with a final answer, in this process and in the client processes.

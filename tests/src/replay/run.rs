@@ -27,8 +27,7 @@ use crate::{
     checker::{Checker, Verdict},
     cluster,
     dataset::{self, Origin},
-    members::TOKEN,
-    node::{self, Node, READY_WITHIN},
+    node::{self, Node},
 };
 
 /// Nothing new for so long: the run is given up, and the checker says what is missing.
@@ -144,7 +143,7 @@ pub async fn run_on(settings: &Settings, remote: Option<Server>) -> anyhow::Resu
     }
     let plan = Arc::new(Plan::new(&dataset, &settings.options));
     drop(dataset);
-    let folder = tempfile::tempdir().context("a folder for the replay")?;
+    let folder = settings.node.temporary_folder()?;
     let home = settings
         .keep
         .clone()
@@ -246,20 +245,12 @@ fn certificates(nodes: &[Node], home: &Path) -> anyhow::Result<PathBuf> {
 fn start(settings: &Settings, home: &Path) -> anyhow::Result<Vec<Node>> {
     let mut options = settings.node.clone();
     if settings.split {
-        let token = home.join("admin-token");
-        std::fs::write(&token, TOKEN)?;
-        options = options.set(&[&format!("admin.token_file={}", token.display())]);
+        options.admin_token = true;
     } else if settings.nodes <= 1 {
         options.data = Some(home.join("node"));
         return Ok(vec![Node::start_with(options)?]);
     }
-    let options = cluster::configure(home, settings.nodes.max(1), &options)?.into_iter();
-    let mut nodes = options.map(Node::prepare).collect::<Result<Vec<_>, _>>()?;
-    nodes.iter_mut().try_for_each(Node::launch)?;
-    for node in &mut nodes {
-        node.wait_ready(READY_WITHIN)?;
-    }
-    Ok(nodes)
+    cluster::start(home, settings.nodes.max(1), &options)
 }
 
 fn table(plan: &Plan, compared: &Compared, statistics: &Statistics, played: Duration) -> Table {
@@ -665,5 +656,5 @@ pub fn node_options() -> node::Options {
         "limits.sends_burst=1000000",
         "limits.new_inboxes_per_hour=1000000000",
     ];
-    node::Options::default().set(&set)
+    node::Options::production().set(&set)
 }

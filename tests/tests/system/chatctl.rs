@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use chat_tests::{
+    cluster::quiesce,
     node::Node,
     programs::{copy_directory, stdout},
 };
@@ -29,8 +30,10 @@ fn an_audit_finds_the_members_of_groups_as_their_events_say() -> anyhow::Result<
     ] {
         chatctl(&node, "alice", &arguments.split(' ').collect::<Vec<_>>())?;
     }
+    quiesce([&node])?;
     chatctl(&node, "dave", &["group", "leave", "hikers"])?;
     chatctl(&node, "bob", &["group", "add", "hikers", "dave"])?;
+    quiesce([&node])?;
     // Who saw all, who is an admin, who was removed, who was away, who came later.
     for person in ["alice", "bob", "carol", "dave", "erin"] {
         let report = audit(&node, person)?;
@@ -66,7 +69,9 @@ fn changes_of_a_group_are_read_by_names() -> anyhow::Result<()> {
     ] {
         chatctl(&node, "alice", &arguments.split(' ').collect::<Vec<_>>())?;
     }
+    quiesce([&node])?;
     chatctl(&node, "bob", &["group", "leave", "hikers"])?;
+    quiesce([&node])?;
     let reported = [
         "alice: * created the group hikers",
         "alice: * made bob admin",

@@ -4,14 +4,15 @@ use std::{
     io::{BufRead as _, BufReader},
     process::{Command, Stdio},
     sync::mpsc,
-    time::Duration,
 };
 
 use anyhow::Context as _;
 use chat_client::{Content, Target};
-use chat_tests::node::{Node, Options, binary};
-
-const WITHIN: Duration = Duration::from_secs(30);
+use chat_tests::{
+    node::{Node, Options, binary},
+    scratch,
+    wait::TIMEOUT,
+};
 
 #[test]
 fn the_example_of_the_client_library_runs() -> anyhow::Result<()> {
@@ -35,7 +36,7 @@ fn the_example_of_the_client_library_runs() -> anyhow::Result<()> {
         .iter()
         .any(|line: &String| line.starts_with("alice: "))
     {
-        let Ok(line) = lines.recv_timeout(WITHIN) else {
+        let Ok(line) = lines.recv_timeout(TIMEOUT) else {
             break;
         };
         output.push(line);
@@ -58,7 +59,7 @@ async fn a_client_that_was_sent_away_stays_where_it_comes_next() -> anyhow::Resu
     node.terminate()?;
     node.restart()?;
     let here = client.send(Target::name("bob"), Content::text("here again"));
-    tokio::time::timeout(WITHIN, here.await?)
+    tokio::time::timeout(TIMEOUT, here.await?)
         .await
         .context("it does not come back")??;
     Ok(())
@@ -74,7 +75,7 @@ async fn the_bot_of_the_rust_guide_replies_and_resumes_after_a_kill() -> anyhow:
     let guide = read("docs/apps/rust-client.md")?;
     assert!(guide.contains(&source), "copy the example into the guide");
 
-    let (node, folder) = (Node::start()?, tempfile::tempdir()?);
+    let (node, folder) = (Node::start()?, scratch::folder()?);
     let (alice, mut events) = node.connect("alice").await?;
     for text in ["one", "two"] {
         alice
@@ -87,10 +88,10 @@ async fn the_bot_of_the_rust_guide_replies_and_resumes_after_a_kill() -> anyhow:
             .kill_on_drop(true)
             .spawn()?;
         let mut lines = tokio::io::BufReader::new(bot.stdout.take().context("stdout")?).lines();
-        let first = timeout(WITHIN, lines.next_line()).await??;
+        let first = timeout(TIMEOUT, lines.next_line()).await??;
         assert_eq!(first, Some(format!("alice wrote {text:?}")));
         loop {
-            let incoming = timeout(WITHIN, events.recv()).await?.context("closed")?;
+            let incoming = timeout(TIMEOUT, events.recv()).await?.context("closed")?;
             if matches!(incoming, Incoming::Event(event) if event.sender_name == "echo") {
                 break;
             }

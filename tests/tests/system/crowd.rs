@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     io::{BufRead as _, BufReader, Write as _},
     process::{Child, ChildStdin, Command, Stdio},
-    time::{Duration, Instant},
 };
 
 use chat_tests::node::{Node, Options};
@@ -118,14 +117,7 @@ fn twenty_thousand_connections_where_ten_thousand_are_allowed_leave_the_allowed_
     // When one crowd has left, others come in.
     let [first, _second] = crowds;
     drop(first);
-    let deadline = Instant::now() + Duration::from_secs(30);
-    while node.metric("chatd_connections").expect("metrics") > entered[1].welcomed as f64 {
-        assert!(
-            Instant::now() < deadline,
-            "the places of those who left are not freed"
-        );
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    node.until(|| node.metric("chatd_connections").expect("metrics") <= entered[1].welcomed as f64);
     let mut others = Crowd::start(&node, "127.0.0.4", 100);
     assert_eq!(others.entered().welcomed, 100);
 }

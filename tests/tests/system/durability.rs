@@ -12,6 +12,7 @@ use chat_client::{Client, Content, Target};
 use chat_tests::{
     node::{Node, Options},
     skip,
+    wait::SHORT_TIMEOUT,
 };
 use logstore::log_index::LogEntry;
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,7 +25,6 @@ use crate::{
 const DELAY: Duration = Duration::from_millis(200);
 const SENDS: u32 = 5;
 const NEVER: Duration = Duration::from_secs(3);
-const ENDS_WITHIN: Duration = Duration::from_secs(20);
 
 /// `strace` attached to a process; detached when dropped.
 struct Injection(Child);
@@ -80,7 +80,7 @@ const NO_TRACE: &str = "strace is missing, or processes may not be traced here";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sync_that_takes_200_ms_delays_every_sent_by_as_much() -> anyhow::Result<()> {
-    let node = Node::start()?;
+    let node = Node::start_with(Options::production())?;
     let client = alice(&node).await?;
     let process = node.process().context("the node runs")?;
     let Some(_injection) = Injection::into(process, "delay_exit=200000")? else {
@@ -104,7 +104,7 @@ async fn a_sync_that_takes_200_ms_delays_every_sent_by_as_much() -> anyhow::Resu
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sync_that_fails_lets_no_sent_out_and_ends_the_node() -> anyhow::Result<()> {
-    let mut node = Node::start()?;
+    let mut node = Node::start_with(Options::production())?;
     let client = alice(&node).await?;
     let process = node.process().context("the node runs")?;
     let Some(injection) = Injection::into(process, "error=EIO")? else {
@@ -122,7 +122,7 @@ async fn a_sync_that_fails_lets_no_sent_out_and_ends_the_node() -> anyhow::Resul
         !matches!(answer, Ok(Ok(_))),
         "SENT for a message whose sync failed"
     );
-    let status = node.wait_exit(ENDS_WITHIN)?;
+    let status = node.wait_exit(SHORT_TIMEOUT)?;
     ensure!(!status.success(), "the node ended as if all were well");
     ensure!(
         node.log().contains("never retried"),

@@ -16,13 +16,15 @@ use chat_tests::{
     chatter::Chatter,
     cluster,
     disk::Disk,
+    frames,
     members::advises,
     network::Network,
     node::{Node, Options, all_ready, signal},
     programs::clock_from,
-    size,
+    scratch, size,
     skip::or_skip,
-    socket::{self, Socket},
+    socket::Socket,
+    wait::TIMEOUT,
 };
 use chat_wire::frame::{Body, ConversationsGet};
 use rustix::process::Signal;
@@ -30,7 +32,6 @@ use tokio::time::timeout;
 
 use crate::messages::{receive_text, send_text};
 
-const WITHIN: Duration = Duration::from_secs(60);
 /// So long a node may lead what another one is to lead, and more.
 const LEADERSHIP_RETURN_DELAY: Duration = Duration::from_secs(14);
 /// So small that much is flushed, and that nodes are ready soon.
@@ -85,25 +86,20 @@ fn start(
         }
         options
     });
-    let nodes = start_configured(cluster::configure_each(folder, options.collect())?)?;
-    // What happens to a leader happens to the first one, as a rule.
-    nodes[0].wait_until(WITHIN, |node| Ok(cluster::led(node)? > 0))?;
-    Ok(nodes)
+    start_configured(cluster::configure_each(folder, options.collect())?)
 }
 
 /// Three nodes, of which the first leads nothing.
 fn start_with_follower(folder: &Path, follower: Options) -> anyhow::Result<Vec<Node>> {
     let options = vec![follower, Options::default(), Options::default()];
     let place = |shard| vec![1 + shard % 2, 2 - shard % 2, 0];
-    let nodes = start_configured(cluster::configure_placed(folder, options, 8, place)?)?;
-    nodes[0].wait_until(WITHIN, |node| Ok(cluster::led(node)? == 0))?;
-    Ok(nodes)
+    start_configured(cluster::configure_placed(folder, options, 8, place)?)
 }
 
 fn start_configured(options: Vec<Options>) -> anyhow::Result<Vec<Node>> {
     let small = options.into_iter().map(|own| Options {
         settings: Some(SMALL.into()),
-        ..own
+        ..own.with_production_thresholds().with_fixed_leaders()
     });
     cluster::start_each(small.collect())
 }
@@ -114,7 +110,7 @@ fn run(nodes: &mut [Node]) -> anyhow::Result<()> {
 }
 
 async fn leaders_that_are_killed_stop_nobody(count: usize) -> anyhow::Result<()> {
-    let (folder, network) = (tempfile::tempdir()?, Network::new(count).ok());
+    let (folder, network) = (scratch::folder()?, Network::new(count).ok());
     let mut nodes = start(folder.path(), network.as_ref(), count, |_| {
         Options::default()
     })?;
@@ -135,7 +131,7 @@ async fn leaders_that_are_killed_stop_nobody(count: usize) -> anyhow::Result<()>
 
 /// It wakes up in the belief that it leads, with requests in its sockets that others have carried out since.
 async fn a_leader_that_is_stopped_and_wakes_up_stops_nobody(count: usize) -> anyhow::Result<()> {
-    let (folder, network) = (tempfile::tempdir()?, Network::new(count).ok());
+    let (folder, network) = (scratch::folder()?, Network::new(count).ok());
     let mut nodes = start(folder.path(), network.as_ref(), count, |_| {
         Options::default()
     })?;
@@ -165,7 +161,7 @@ async fn send_megabytes(node: &Node) -> anyhow::Result<()> {
             let to = Target::name(format!("friend {person}"));
             pending.push(alice.send(to, Content::text("x".repeat(60_000))).await?);
         }
-        timeout(WITHIN, futures_util::future::try_join_all(pending)).await??;
+        timeout(TIMEOUT, futures_util::future::try_join_all(pending)).await??;
     }
     Ok(())
 }
@@ -173,15 +169,13 @@ async fn send_megabytes(node: &Node) -> anyhow::Result<()> {
 /// Its connections stay open, and more is for it than they hold.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_stops_reading_stops_nobody_and_catches_up() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let mut nodes = start_with_follower(folder.path(), Options::default())?;
     let mut chatter = Chatter::begin(&nodes[1..]).await?;
     let follower = nodes[0].process().context("it runs")?;
     signal(follower, Signal::STOP);
     send_megabytes(&nodes[1]).await?;
-    nodes[1].wait_until(WITHIN, |node| {
-        Ok(node.log().contains("a peer disconnected"))
-    })?;
+    nodes[1].wait_for_log("a peer disconnected")?;
     let frames = nodes[1].metric("chatd_peer_frames_sent_total")?;
     let bytes = nodes[1].metric("chatd_peer_bytes_sent_total")?;
     ensure!(frames > 0.0 && bytes > 160.0 * 60_000.0, "{frames} {bytes}");
@@ -193,10 +187,10 @@ async fn a_follower_that_stops_reading_stops_nobody_and_catches_up() -> anyhow::
 #[test]
 fn without_a_quorum_requests_are_refused_as_retryable_and_the_session_stays() -> anyhow::Result<()>
 {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let mut nodes = start(folder.path(), None, 3, |_| Options::default())?;
     let (mut alice, _) = Socket::device(&nodes[0], "alice", 1);
-    let send = socket::send(1, "bob", "hello").body.context("a SEND")?;
+    let send = frames::text(1, "bob", "hello").body.context("a SEND")?;
     let requests = [send, Body::Conversations(ConversationsGet::default())];
     nodes[1..].iter_mut().for_each(Node::kill);
     for request in &requests {
@@ -206,12 +200,12 @@ fn without_a_quorum_requests_are_refused_as_retryable_and_the_session_stays() ->
             "{answer:?}"
         );
     }
-    nodes[0].wait_until(WITHIN, |node| Ok(node.get("/readyz?clients")?.0 == 503))?;
+    nodes[0].wait_until(TIMEOUT, |node| Ok(node.get("/readyz?clients")?.0 == 503))?;
     run(&mut nodes[1..])?;
     let began = Instant::now();
     for request in &requests {
         while let Body::Error(error) = alice.ask(2, request.clone()) {
-            ensure!(error.retryable && began.elapsed() < WITHIN, "{error:?}");
+            ensure!(error.retryable && began.elapsed() < TIMEOUT, "{error:?}");
             std::thread::sleep(Duration::from_millis(error.retry_after_ms.into()));
         }
     }
@@ -224,7 +218,7 @@ async fn a_leader_that_is_cut_off_one_way_stops_nobody(count: usize) -> anyhow::
     let Some(network) = or_skip(name, Network::new(count)) else {
         return Ok(());
     };
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let nodes = start(folder.path(), Some(&network), count, |_| Options::default())?;
     let mut chatter = Chatter::begin(&nodes).await?;
     chatter.await_progress().await?;
@@ -251,7 +245,7 @@ async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyh
     let Some(network) = or_skip(name, Network::new(3)) else {
         return Ok(());
     };
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let nodes = start(folder.path(), Some(&network), 3, |_| Options::default())?;
     let mut chatter = Chatter::begin(&nodes).await?;
     // Their sessions were ended before the leaders moved.
@@ -262,7 +256,7 @@ async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyh
     let mut guests: Vec<_> = (0..16).map(attach).collect();
     network.cut(1, 2)?;
     network.cut(2, 1)?;
-    nodes[0].wait_until(WITHIN, |node| {
+    nodes[0].wait_until(TIMEOUT, |node| {
         let (_, status) = node.get("/v1/cluster")?;
         let own = fs::read_to_string(node.data().join("NODE"))?;
         let own = format!("\"led_by\":\"{}\"", own.trim());
@@ -274,7 +268,7 @@ async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyh
         guest.ask(2, Body::Conversations(ConversationsGet::default()));
     }
     // The third one called the cluster healthy.
-    nodes[0].wait_until(WITHIN, |node| {
+    nodes[0].wait_until(TIMEOUT, |node| {
         let (_, printed) = node.get("/v1/cluster")?;
         let cluster: serde_json::Value = serde_json::from_str(&printed)?;
         Ok(cluster["health"] == "degraded" && printed.matches("it has no link to").count() == 2)
@@ -283,9 +277,7 @@ async fn two_nodes_that_do_not_reach_each_other_let_the_third_one_lead() -> anyh
         advises(node, &["repair the network"])?;
     }
     network.heal()?;
-    nodes[1].wait_until(WITHIN, |node| {
-        Ok(node.log().contains("partial partition healed"))
-    })?;
+    nodes[1].wait_for_log("partial partition healed")?;
     chatter.await_progress().await?;
     chatter.finish().await
 }
@@ -318,7 +310,7 @@ async fn a_leader_whose_disk_is_full_stops_nobody(count: usize) -> anyhow::Resul
     let Some(disk) = or_skip(name, Disk::mount(256 << 20)) else {
         return Ok(());
     };
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let network = Network::new(count).ok();
     let nodes = start(folder.path(), network.as_ref(), count, |node| Options {
         data: (node == 0).then(|| disk.at().join("data")),
@@ -344,7 +336,7 @@ async fn a_follower_whose_disk_is_full_stops_nobody_and_catches_up() -> anyhow::
     let Some(disk) = or_skip(name, Disk::mount(256 << 20)) else {
         return Ok(());
     };
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let follower = Options {
         data: Some(disk.at().join("data")),
         ..Options::default()
@@ -356,7 +348,7 @@ async fn a_follower_whose_disk_is_full_stops_nobody_and_catches_up() -> anyhow::
     advises(&nodes[1], &["its disk is full", "grow the volume"])?;
     // More than the log files take that it had made before.
     send_megabytes(&nodes[1]).await?;
-    nodes[1].wait_until(WITHIN, |node| {
+    nodes[1].wait_until(TIMEOUT, |node| {
         Ok(node.metric("chatd_follower_lag_entries")? > 200.0)
     })?;
     chatter.await_progress().await?;
@@ -367,7 +359,7 @@ async fn a_follower_whose_disk_is_full_stops_nobody_and_catches_up() -> anyhow::
 
 /// Waits until a node says that its disk is full, or that it is not.
 fn wait_disk_full(node: &Node, full: bool) -> anyhow::Result<()> {
-    node.wait_until(WITHIN, |node| {
+    node.wait_until(TIMEOUT, |node| {
         let status = node.json("/v1/cluster")?;
         Ok(status["disk_full"] == full)
     })
@@ -382,7 +374,7 @@ async fn a_clock_that_is_set_to_another_hour_and_back_stops_nobody(
     count: usize,
 ) -> anyhow::Result<()> {
     let name = "a_clock_that_is_set_to_another_hour_and_back_stops_nobody";
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let clock = folder.path().join("clock");
     fs::write(&clock, "+0")?;
     let Some(wrong) = or_skip(name, clock_from(&clock, EACH_SECOND)) else {
@@ -390,7 +382,8 @@ async fn a_clock_that_is_set_to_another_hour_and_back_stops_nobody(
     };
     // For the node alone, and not for what enters its namespace.
     let set = wrong
-        .environment
+        .with_production_thresholds()
+        .variables()
         .into_iter()
         .map(|(name, value)| [name, value].join("=".as_ref()));
     let wrong = Options {
@@ -406,10 +399,10 @@ async fn a_clock_that_is_set_to_another_hour_and_back_stops_nobody(
     chatter.clocks_differ();
     chatter.await_progress().await?;
     fs::write(&clock, "+1h")?;
-    nodes[0].wait_until(WITHIN, |node| Ok(clock_ahead_ms(node)? > HALF_HOUR_MS))?;
+    nodes[0].wait_until(TIMEOUT, |node| Ok(clock_ahead_ms(node)? > HALF_HOUR_MS))?;
     ensure!(nodes[0].log().contains("check NTP"));
     advises(&nodes[1], &["skew from the other nodes", "with NTP"])?;
-    nodes[0].wait_until(WITHIN, |node| Ok(cluster::led(node)? == 0))?;
+    nodes[0].wait_until(TIMEOUT, |node| Ok(cluster::led(node)? == 0))?;
     // From now on the time there is that of the others, whatever the clock is set to.
     for hour in ["+1h", "-1h", "+0"] {
         fs::write(&clock, hour)?;

@@ -4,11 +4,13 @@
 //! The client is a raw socket, so every byte is counted. Known limit: the inbox is filled by real sends in
 //! each run, so it has a tenth of the events that the benchmark row `pages` uses.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use chat_tests::{
+    frames,
     node::{Node, Options},
-    socket::{Socket, send},
+    socket::Socket,
+    wait::TIMEOUT,
 };
 use chat_wire::{
     codec::Encoding,
@@ -35,7 +37,6 @@ const ROUND_TRIPS: u32 = 3;
 const RECEIVED: usize = 1 << 20;
 /// The longest text whose content is within the limit.
 const LONGEST: usize = 65_536 - 4;
-const WITHIN: Duration = Duration::from_secs(60);
 
 /// A session that takes no events.
 fn attach(node: &Node, encoding: Encoding, name: &str, device: u64) -> (Socket, Welcome) {
@@ -56,7 +57,7 @@ fn send_all<'a>(socket: &mut Socket, texts: impl ExactSizeIterator<Item = (Strin
         while sent < answered + WINDOW
             && let Some((req, (to, text))) = texts.next()
         {
-            socket.queue(&send(req, &to, text));
+            socket.queue(&frames::text(req, &to, text));
             sent += 1;
         }
         socket.flush();
@@ -160,7 +161,7 @@ fn fill(node: &Node) {
     // The copies of one's own messages come through the outbox.
     let began = Instant::now();
     while attach(node, Encoding::Proto, "reader", 1).1.inbox_head < TOTAL {
-        assert!(began.elapsed() < WITHIN, "not all arrive");
+        assert!(began.elapsed() < TIMEOUT, "not all arrive");
     }
 }
 

@@ -5,6 +5,7 @@ use chat_tests::{
     cluster,
     history::{Judge, recorder::record},
     node::Options,
+    scratch,
     skip::skipped,
 };
 
@@ -12,8 +13,10 @@ const SETTINGS: &str = "limits: {sends_per_second: 10000, sends_burst: 10000}\n"
 
 /// Records a history and has it judged. A rejected one is kept.
 async fn judge(judge: &Judge) -> anyhow::Result<()> {
-    let options = Options::with_file(SETTINGS);
-    let folder = tempfile::tempdir()?;
+    let options = Options::with_file(SETTINGS)
+        .with_production_thresholds()
+        .with_fixed_leaders();
+    let folder = scratch::folder()?;
     let mut nodes = cluster::start(folder.path(), 3, &options)?;
     let history = record(&mut nodes).await?;
     drop(nodes);

@@ -8,17 +8,17 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use chat_tests::{
-    cluster,
-    node::{Node, Options, READY_WITHIN},
-    socket::{self, Socket},
+    cluster, frames,
+    node::{Node, Options},
+    scratch,
+    socket::Socket,
+    wait::TIMEOUT,
 };
 use chat_wire::frame::{Body, Error};
 
-const WITHIN: Duration = Duration::from_secs(60);
-
 /// Three nodes, of which the last is to lead all shards.
 fn start(folder: &tempfile::TempDir, limits: &str) -> anyhow::Result<Vec<Node>> {
-    let options = Options::with_file(format!("limits: {limits}\n"));
+    let options = Options::with_file(format!("limits: {limits}\n")).with_fixed_leaders();
     let configured =
         cluster::configure_placed(folder.path(), vec![options; 3], 8, |_| vec![2, 0, 1])?;
     cluster::start_each(configured)
@@ -28,12 +28,12 @@ fn start(folder: &tempfile::TempDir, limits: &str) -> anyhow::Result<Vec<Node>> 
 fn retry_until_accepted(socket: &mut Socket) -> anyhow::Result<Vec<Error>> {
     static IDS: AtomicU32 = AtomicU32::new(0);
     let id = IDS.fetch_add(1, Ordering::Relaxed);
-    let send = socket::send(id, "bob", "hello").body.context("a SEND")?;
+    let send = frames::text(id, "bob", "hello").body.context("a SEND")?;
     let (began, mut refusals) = (Instant::now(), Vec::new());
     loop {
         match socket.ask(2, send.clone()) {
             Body::Sent(_) => return Ok(refusals),
-            Body::Error(error) if error.retryable && began.elapsed() < WITHIN => {
+            Body::Error(error) if error.retryable && began.elapsed() < TIMEOUT => {
                 thread::sleep(Duration::from_millis(error.retry_after_ms.into()));
                 refusals.push(error);
             }
@@ -47,10 +47,9 @@ fn retry_until_accepted(socket: &mut Socket) -> anyhow::Result<Vec<Error>> {
 fn a_user_with_a_device_on_each_node_passes_the_limit_and_a_fifth_at_most_across_a_failover()
 -> anyhow::Result<()> {
     const EACH: u32 = 60;
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let limits = "{sends_per_second: 50, sends_burst: 50, user_devices: 1}";
     let mut nodes = start(&folder, limits)?;
-    nodes[2].wait_until(READY_WITHIN, |node| Ok(cluster::led(node)? == 9))?;
     let mut devices: Vec<_> = (1..)
         .zip(&nodes)
         .map(|(at, node)| Socket::device(node, "alice", at).0)
@@ -80,13 +79,13 @@ fn a_user_with_a_device_on_each_node_passes_the_limit_and_a_fifth_at_most_across
 /// With all of the limit it would be told to wait a third of a second at most.
 #[test]
 fn the_limit_of_an_app_is_divided_by_the_nodes_that_live() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let nodes = start(&folder, "{app_sends_per_second: 3}")?;
     let _bob = Socket::device(&nodes[1], "bob", 1);
     let (mut alice, began) = (Socket::device(&nodes[0], "alice", 1).0, Instant::now());
     let is_a_third = |it: &Error| it.message.contains("app") && it.retry_after_ms > 600;
     while !retry_until_accepted(&mut alice)?.iter().any(is_a_third) {
-        ensure!(began.elapsed() < WITHIN, "it has more than its part");
+        ensure!(began.elapsed() < TIMEOUT, "it has more than its part");
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
 //! Tests of real `chatd` and `chatctl` processes. They are one program, so that they are linked once and
-//! wait side by side. `xtask/src/tests/schedule.rs` names those that need a quieter machine.
+//! wait side by side.
 
 /// Panics unless a text contains each of the parts.
 macro_rules! assert_contains {

@@ -15,7 +15,7 @@ mod sizes;
 
 use anyhow::{Result, bail, ensure};
 use chat_client::admin::AdminError;
-use chat_tests::node::Node;
+use chat_tests::{node::Node, wait::TIMEOUT};
 
 /// Fails unless the admin API has refused a request with this status and these words.
 fn is_refused<T: std::fmt::Debug>(
@@ -39,7 +39,7 @@ async fn refuses_clients(node: &Node) -> Result<()> {
     let (status, why) = node.get("/readyz?clients")?;
     ensure!(status == 503 && why.contains("was removed"), "{why}");
     ensure!(node.get("/healthz")?.0 == 200);
-    node.wait_until(chat_tests::node::READY_WITHIN, |node| {
+    node.wait_until(TIMEOUT, |node| {
         Ok(std::net::TcpStream::connect(node.address()).is_err())
     })
 }

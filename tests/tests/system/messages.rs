@@ -1,18 +1,14 @@
 //! Sends and awaits messages with the client library.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, Result};
 use chat_client::{Client, Content, Events, Incoming, Target, frame::Sent};
+use chat_tests::wait::TIMEOUT;
 use tokio::time::timeout;
-
-/// Longer than anything takes on a loaded machine.
-const WITHIN: Duration = Duration::from_secs(60);
 
 /// Sends a text to a user, and waits for SENT.
 pub(crate) async fn send_text(from: &Client, to: &str, text: &str) -> Result<Sent> {
     let pending = from.send(Target::name(to), Content::text(text)).await?;
-    Ok(timeout(WITHIN, pending).await??)
+    Ok(timeout(TIMEOUT, pending).await??)
 }
 
 /// Waits for an event that contains this text.
@@ -27,7 +23,7 @@ pub(crate) async fn next<T>(
     events: &mut Events,
     mut find: impl FnMut(Incoming) -> Option<T>,
 ) -> Result<T> {
-    let found = timeout(WITHIN, async {
+    let found = timeout(TIMEOUT, async {
         loop {
             if let Some(found) = find(events.recv().await?) {
                 return Some(found);

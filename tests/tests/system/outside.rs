@@ -1,25 +1,27 @@
 //! A cluster as an operator sees it: `chatctl cluster`, metrics, the admin port from another machine, and
 //! `--dev --nodes 3`.
 
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_tests::{
     cluster,
     network::Network,
-    node::{Node, Options, READY_WITHIN, binary, signal},
+    node::{Node, Options, binary, signal},
     port::own_ports,
     programs::{Running, exits},
+    scratch,
     skip::or_skip,
+    wait::{TIMEOUT, poll},
 };
 use rustix::process::Signal;
 use serde_json::Value;
 
-const WITHIN: Duration = Duration::from_secs(60);
-const SMALL: &str = "log: {file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0}\n";
-
-fn small() -> Options {
-    Options::with_file(SMALL)
+/// These tests watch leaders and their failover.
+fn options() -> Options {
+    Options::default()
+        .with_production_thresholds()
+        .with_fixed_leaders()
 }
 
 /// The exit code, and all that it said.
@@ -34,9 +36,7 @@ fn prints(folder: &Path, words: &str, code: i32, text: &str) -> Result<()> {
 }
 
 fn eventually_prints(node: &Node, words: &str, code: i32, text: &str) -> Result<()> {
-    let look = || prints(node.folder(), words, code, text);
-    let waited = node.wait_until(WITHIN, |_| Ok(look().is_ok()));
-    waited.or_else(|_| look())
+    poll(TIMEOUT, || prints(node.folder(), words, code, text))
 }
 
 fn as_alice(node: &Node, words: &str) -> Result<()> {
@@ -50,9 +50,9 @@ fn sum(nodes: &[Node], metric: &str) -> Result<f64> {
 
 #[test]
 fn a_node_reports_shards_that_it_has_no_replica_of() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let place = |shard: usize| [[0, 1, 2], [1, 2, 3], [3, 2, 1]][shard].to_vec();
-    let nodes = cluster::configure_placed(folder.path(), vec![small(); 4], 2, place)?;
+    let nodes = cluster::configure_placed(folder.path(), vec![options(); 4], 2, place)?;
     let mut nodes = (nodes.into_iter().map(Node::spawn)).collect::<Result<Vec<_>>>()?;
     // Who is asked first will be gone.
     let admins = format!("--admin {},{}", nodes[3].admin(), nodes[0].admin());
@@ -67,7 +67,7 @@ fn a_node_reports_shards_that_it_has_no_replica_of() -> Result<()> {
         5,
         "1 healthy, 2 degraded, 0 unavailable",
     )?;
-    nodes[0].wait_until(WITHIN, |node| {
+    nodes[0].wait_until(TIMEOUT, |node| {
         let (_, printed) = chatctl(node.folder(), &format!("{admins} -o json cluster shards"))?;
         let groups: Vec<Value> = serde_json::from_str(&printed).context(printed)?;
         let replicas = groups.iter().filter_map(|it| it["replicas"].as_array());
@@ -90,10 +90,9 @@ fn a_node_reports_shards_that_it_has_no_replica_of() -> Result<()> {
 
 #[test]
 fn metrics_follow_a_failover_and_the_way_back() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut nodes = cluster::start(folder.path(), 3, &small())?;
+    let mut nodes = cluster::three(&options())?;
     let comes_to = |nodes: &[Node], metric: &str, is_so: &dyn Fn(f64) -> bool| {
-        let waited = nodes[0].wait_until(WITHIN, |_| Ok(is_so(sum(nodes, metric)?)));
+        let waited = nodes[0].wait_until(TIMEOUT, |_| Ok(is_so(sum(nodes, metric)?)));
         waited.context(metric.to_owned())
     };
     comes_to(&nodes[2..], "chatd_shard_leader", &|led| led == 3.0)?;
@@ -130,18 +129,20 @@ fn metrics_follow_a_failover_and_the_way_back() -> Result<()> {
 #[test]
 fn the_scrub_runs_only_on_leaders() -> Result<()> {
     const EVENTS: &str = "chatd_audit_blocks_total";
-    let folder = tempfile::tempdir()?;
-    let nodes = cluster::start(folder.path(), 3, &small())?;
+    let nodes = cluster::three(&options())?;
     as_alice(&nodes[0], "send bob hello")?;
-    nodes[0].wait_until(WITHIN, |_| Ok(sum(&nodes, EVENTS)? > 0.0))?;
+    nodes[0].wait_until(TIMEOUT, |_| Ok(sum(&nodes, EVENTS)? > 0.0))?;
     // One that has something to walk through is left without a majority.
     let has_walked = |node: &Node| node.metric(EVENTS).is_ok_and(|events| events > 0.0);
     let node = nodes.into_iter().find(has_walked).context("one has")?;
-    node.wait_until(WITHIN, |node| Ok(node.metric("chatd_shard_leader")? == 0.0))?;
+    node.wait_until(
+        TIMEOUT,
+        |node| Ok(node.metric("chatd_shard_leader")? == 0.0),
+    )?;
     let after_a_round = || {
         let rounds = || node.metric("chatd_audit_rounds_total");
         let before = rounds()?;
-        node.wait_until(WITHIN, |_| Ok(rounds()? > before))?;
+        node.wait_until(TIMEOUT, |_| Ok(rounds()? > before))?;
         anyhow::Ok(node.metric(EVENTS)?)
     };
     ensure!(
@@ -160,7 +161,7 @@ fn from_another_machine_the_admin_token_travels_in_tls() -> Result<()> {
     let mut node = Node::prepare(Options {
         wrapper: network.wrapper(0),
         host: network.address(0),
-        settings: Some(format!("{SMALL}admin: {{token_file: token}}")),
+        settings: Some("admin: {token_file: token}".into()),
         ..Options::default()
     })?;
     let (folder, admin) = (node.folder().to_owned(), node.admin());
@@ -184,7 +185,7 @@ fn from_another_machine_the_admin_token_travels_in_tls() -> Result<()> {
 
     node.kill();
     let tls = "admin: {token_file: token, certificate: cert.pem, key: key.pem}";
-    node.options_mut().settings = Some(format!("{SMALL}{tls}"));
+    node.options_mut().settings = Some(tls.into());
     // Probes still get through without TLS.
     node.restart()?;
     ask("", "status", 0, "shards")?;
@@ -203,12 +204,13 @@ fn from_another_machine_the_admin_token_travels_in_tls() -> Result<()> {
 
 #[test]
 fn three_nodes_in_one_process_say_once_what_to_type_and_end_together() -> Result<()> {
-    let mut alone = Node::start_with(small())?;
+    let mut alone = Node::start_with(options())?;
     alone.kill();
     let (folder, first) = (alone.folder(), own_ports(23)?);
     let chatd = |words: &str| {
         let mut command = Command::new(binary("chatd")?);
-        command.args(["--dev", "--config=chatd.yaml", "--set=cluster.shards=4"]);
+        command.args(["--dev", "--set=cluster.shards=4"]);
+        command.envs(Options::default().variables());
         command.arg(format!("--listen=127.0.0.1:{first}"));
         command.arg(format!("--admin-listen=127.0.0.1:{}", first + 1));
         command.args(words.split(' ')).current_dir(folder);
@@ -222,7 +224,7 @@ fn three_nodes_in_one_process_say_once_what_to_type_and_end_together() -> Result
     };
     let printed = || fs::read_to_string(folder.join("said")).unwrap_or_default();
     let mut three = chatd("--nodes=3 --data=three")?;
-    let announced = alone.wait_until(READY_WITHIN, |_| Ok(printed().contains("cluster status")));
+    let announced = alone.wait_until(TIMEOUT, |_| Ok(printed().contains("cluster status")));
     announced.with_context(printed)?;
     ensure!(printed().matches("WARNING").count() == 1, "{}", printed());
     let status = format!("--admin 127.0.0.1:{} cluster status", first + 21);
@@ -249,7 +251,7 @@ fn three_nodes_in_one_process_say_once_what_to_type_and_end_together() -> Result
     ] {
         let mut refused = chatd(words)?;
         alone
-            .wait_until(WITHIN, |_| Ok(printed().contains(refusal)))
+            .wait_until(TIMEOUT, |_| Ok(printed().contains(refusal)))
             .with_context(printed)?;
         ensure!(refused.0.wait()?.code() == Some(1));
     }

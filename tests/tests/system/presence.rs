@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use chat_tests::{
-    cluster,
-    node::{Node, Options, READY_WITHIN},
-    socket::{self, Socket},
+    cluster, frames,
+    node::{Node, Options},
+    socket::Socket,
 };
 use chat_wire::{
     frame::{Body, PresenceState, PresenceSubscribe},
@@ -15,7 +15,7 @@ use chat_wire::{
 
 /// Who leads the shard of the one who is written to.
 fn writes(nodes: &[Node], from: &mut Socket, req: u32, to: &str) -> anyhow::Result<usize> {
-    match from.ask(req, socket::send(req, to, "hi").body.context("a SEND")?) {
+    match from.ask(req, frames::text(req, to, "hi").body.context("a SEND")?) {
         Body::Sent(sent) => cluster::leads(nodes, MsgId(sent.msg_id).shard().0),
         other => bail!("{other:?}"),
     }
@@ -28,9 +28,7 @@ fn sees(socket: &mut Socket, state: PresenceState) {
 /// The periodic refresh alone would reach one session per second, and take twenty seconds.
 #[test]
 fn subscribers_soon_see_a_user_go_offline_with_a_dead_leader() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut nodes = cluster::start(folder.path(), 3, &Options::default())?;
-    nodes[0].wait_until(READY_WITHIN, |node| Ok(cluster::led(node)? == 3))?;
+    let mut nodes = cluster::three(&Options::default().with_fixed_leaders())?;
     let mut scout = Socket::device(&nodes[0], "scout", 1).0;
     let stays = writes(&nodes, &mut scout, 2, "ann")?;
     let (mut req, mut name, mut ends) = (2, String::new(), stays);
@@ -74,7 +72,7 @@ fn leaves_on_goaway(mut socket: Socket) {
 fn a_user_who_is_online_at_a_graceful_restart_was_last_seen_then() -> anyhow::Result<()> {
     let mut node = Node::start()?;
     let mut bob = Socket::device(&node, "bob", 1).0;
-    let hello = socket::send(2, "ann", "hi").body.context("a SEND")?;
+    let hello = frames::text(2, "ann", "hi").body.context("a SEND")?;
     let Body::Sent(sent) = bob.ask(2, hello) else {
         bail!("the message was refused");
     };

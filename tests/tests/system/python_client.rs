@@ -5,15 +5,15 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Output},
-    time::Duration,
 };
 
 use anyhow::{Context as _, bail, ensure};
 use chat_tests::{
     cluster,
     node::{Node, Options},
-    python,
+    python, scratch,
     skip::skipped,
+    wait::TIMEOUT,
 };
 use serde_json::Value;
 
@@ -96,7 +96,7 @@ fn a_client_in_python_sends_receives_resumes_and_reads_history() -> anyhow::Resu
         }
     };
     let mut node = Node::start()?;
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let device = |name, state: &str| Device {
         python: &python,
         url: format!("{}/v1/ws", node.websocket()),
@@ -175,7 +175,7 @@ fn the_python_client_outlives_its_node() -> anyhow::Result<()> {
             return Ok(());
         }
     };
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let path = |name| folder.path().join(name);
     // Not for the address that GOAWAY names.
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])?;
@@ -199,7 +199,7 @@ fn the_python_client_outlives_its_node() -> anyhow::Result<()> {
     let events = std::thread::scope(|scope| {
         let listens = scope.spawn(|| bob.run(&["--ca-file", &trusted, "listen", "--count", "2"]));
         send("before")?;
-        nodes[0].wait_until(Duration::from_secs(60), |_| {
+        nodes[0].wait_until(TIMEOUT, |_| {
             let state = fs::read_to_string(&bob.state).unwrap_or_default();
             Ok(state.contains(r#""inboxSeq": "1""#))
         })?;

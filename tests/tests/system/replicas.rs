@@ -1,12 +1,13 @@
 //! Tests that `chatctl audit --replicas` accepts three identical replicas and finds one that diverges.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use anyhow::{Context as _, ensure};
 use chat_client::{Client, Content, Target};
 use chat_tests::{
     cluster,
     node::{Node, Options},
+    wait::TIMEOUT,
 };
 use logstore::{
     engine::{self, Append},
@@ -18,8 +19,6 @@ use crate::cluster::SMALL_WAL;
 
 mod repair;
 
-const WITHIN: Duration = Duration::from_secs(60);
-
 /// Messages of 60 kB, to each of them as many.
 async fn load(client: &Client, people: &[&str], each: usize) -> anyhow::Result<()> {
     let text = "x".repeat(60_000);
@@ -30,7 +29,7 @@ async fn load(client: &Client, people: &[&str], each: usize) -> anyhow::Result<(
             sent.push(client.send(to, Content::text(text.clone())).await?);
         }
         for sent in sent {
-            tokio::time::timeout(WITHIN, sent).await??;
+            tokio::time::timeout(TIMEOUT, sent).await??;
         }
     }
     Ok(())
@@ -56,7 +55,7 @@ fn wait_for_all(nodes: &[Node], which: &str) -> anyhow::Result<BTreeMap<u64, u64
         }
     }
     for node in nodes {
-        node.wait_until(WITHIN, |node| {
+        node.wait_until(TIMEOUT, |node| {
             let mut there = positions(node, which)?.into_iter();
             Ok(there.all(|(shard, position)| position >= farthest[&shard]))
         })?;
@@ -111,8 +110,7 @@ fn change(data: &Path, from: &[u8], to: &[u8]) -> anyhow::Result<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_are_equal_after_a_kill_and_a_diverged_one_is_found() -> anyhow::Result<()> {
     let options = Options::with_file(SMALL_WAL);
-    let folder = tempfile::tempdir()?;
-    let mut nodes = cluster::start(folder.path(), 3, &options)?;
+    let mut nodes = cluster::three(&options)?;
     let (alice, _own) = nodes[0].connect("alice").await?;
     let people = ["bob", "carol", "dave", "erin", "frank", "grace"];
     load(&alice, &people, 8).await?;
@@ -136,14 +134,15 @@ async fn replicas_are_equal_after_a_kill_and_a_diverged_one_is_found() -> anyhow
     ensure!(compared.count() >= 5, "{shards:?}");
 
     let pending = alice.send(Target::name("bob"), Content::text("a red fox"));
-    tokio::time::timeout(WITHIN, pending.await?).await??;
-    let before = wait_for_all(&nodes, "applied")?;
+    tokio::time::timeout(TIMEOUT, pending.await?).await??;
+    cluster::quiesce(&nodes)?;
+    let before = positions(&nodes[2], "applied")?;
     nodes[2].kill();
     let changed = change(nodes[2].data(), b"a red fox", b"a bad fox")?;
     nodes[2].restart()?;
     load(&alice, &people, 8).await?;
     for node in &nodes {
-        node.wait_until(WITHIN, |node| {
+        node.wait_until(TIMEOUT, |node| {
             Ok(positions(node, "flushed")?[&changed] > before[&changed])
         })?;
     }

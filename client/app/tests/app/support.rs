@@ -3,7 +3,6 @@
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::PathBuf,
-    time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
@@ -12,16 +11,15 @@ use chat_app::{
     TimelineUpdates,
 };
 use chat_client::{Client, Target, ids::ConversationId};
+pub(crate) use chat_tests::wait::{TIMEOUT, eventually};
 use chat_tests::{
     http,
     node::{Node, Options},
     port::own_port,
 };
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(50);
-const ADMIN_TOKEN: &str = "the admin token of these tests";
 pub(crate) const KINDS: [GroupKind; 3] =
     [GroupKind::Plain, GroupKind::Encrypted, GroupKind::Channel];
 
@@ -38,20 +36,22 @@ impl World {
 
     pub(crate) fn with(settings: &[&str]) -> Result<Self> {
         let (folder, api) = (
-            tempfile::tempdir()?,
+            chat_tests::scratch::folder()?,
             (Ipv4Addr::LOCALHOST, own_port()?).into(),
         );
-        let token = folder.path().join("admin-token");
-        std::fs::write(&token, ADMIN_TOKEN)?;
         let own = [
             &format!("api.listen={api}"),
-            &format!("admin.token_file={}", token.display()),
             "cluster.shards=2",
             "limits.sends_per_second=100000",
             "limits.sends_burst=100000",
         ];
         Ok(Self {
-            node: Node::start_with(Options::default().set(&own).set(settings))?,
+            node: Node::start_with(
+                Options::default()
+                    .with_admin_token()
+                    .set(&own)
+                    .set(settings),
+            )?,
             api,
             folder,
         })
@@ -103,12 +103,7 @@ impl World {
     }
 
     pub(crate) fn chatctl(&self, arguments: &str) -> Result<String> {
-        chat_tests::programs::stdout(
-            self.node
-                .chatctl()?
-                .env("CHATCTL_ADMIN_TOKEN_FILE", self.path("admin-token"))
-                .args(arguments.split(' ')),
-        )
+        chat_tests::programs::stdout(self.node.chatctl()?.args(arguments.split(' ')))
     }
 
     /// Whether any file of a device has this text.
@@ -117,17 +112,6 @@ impl World {
         files.iter().any(|it| {
             String::from_utf8_lossy(&std::fs::read(it).unwrap_or_default()).contains(text)
         })
-    }
-}
-
-/// Repeats a check until it passes.
-pub(crate) async fn eventually<T>(mut check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let began = std::time::Instant::now();
-    loop {
-        match check().await {
-            Err(_) if began.elapsed() < TIMEOUT => sleep(Duration::from_millis(50)).await,
-            result => return result,
-        }
     }
 }
 

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use chat_admin::API_SCOPES;
+use chat_tests::{scratch, wait::until};
 use serde_json::{Value, json};
 
-use crate::apps::backend::{
-    Api, Endpoint, admin, message, one_node, request, text, three_nodes, until,
-};
+use crate::apps::backend::{Api, Endpoint, admin, message, one_node, request, text, three_nodes};
 
 const IN_2019: u64 = 1_560_000_000_000;
 
@@ -286,7 +285,7 @@ fn state(api: &Api, group: &str) -> Value {
 
 #[test]
 fn an_operation_needs_its_scope_and_its_app_and_otherwise_changes_nothing() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (node, dev) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::start(200);
     let operations = operations(&endpoint.url);
@@ -463,7 +462,7 @@ fn an_operation_needs_its_scope_and_its_app_and_otherwise_changes_nothing() {
 
 #[test]
 fn a_key_works_at_every_node_until_it_is_revoked_and_is_not_stored() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (nodes, apis) = three_nodes(folder.path(), &[]);
     let run = |at: usize, arguments: &[&str]| apis[at].chatctl(&nodes[at], arguments);
     let key = run(
@@ -526,7 +525,7 @@ fn a_key_works_at_every_node_until_it_is_revoked_and_is_not_stored() {
 
 #[test]
 fn a_key_in_use_outlasts_the_quorum_of_shard_0_unless_it_was_revoked_before() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (mut nodes, apis) = three_nodes(folder.path(), &[]);
     let [kept, revoked] = [(); 2].map(|()| {
         let new = json!({"app": "default", "name": "backend", "scopes": ["users:read"]});
@@ -553,7 +552,7 @@ fn a_key_in_use_outlasts_the_quorum_of_shard_0_unless_it_was_revoked_before() {
 /// The pool has room for 64 reads.
 #[test]
 fn reads_that_wait_for_a_leader_leave_their_memory_to_others() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (mut nodes, apis) = three_nodes(folder.path(), &["edge.memory_bytes=256Mi"]);
     nodes[1..].iter_mut().for_each(chat_tests::node::Node::kill);
     let read = || {
@@ -570,7 +569,7 @@ fn reads_that_wait_for_a_leader_leave_their_memory_to_others() {
 
 #[test]
 fn an_app_over_its_rate_limit_gets_429_and_other_apps_do_not() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &["api.requests_per_second=1"]);
     api.post("/messages", message("alice", "bob", &"x".repeat(60_000)));
     let (path, key) = (
@@ -591,7 +590,7 @@ fn an_app_over_its_rate_limit_gets_429_and_other_apps_do_not() {
 
 #[test]
 fn apps_share_neither_idempotency_keys_nor_pages_of_erasures() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
     let apis = ["one", "two"].map(|app| Api {
         app: app.into(),

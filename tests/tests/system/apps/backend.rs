@@ -9,19 +9,16 @@ use std::{
         Arc, Mutex,
         atomic::{AtomicU16, Ordering},
     },
-    time::{Duration, Instant},
 };
 
 use chat_tests::{
     cluster, http,
-    node::{Node, Options},
+    node::{Node, Options, authorization},
     port::own_port,
     programs::stdout,
+    wait::until,
 };
 use serde_json::{Value, json};
-
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-const ADMIN_TOKEN: &str = "the-admin-token-of-these-tests";
 
 /// A client of one node's server API.
 #[derive(Clone, Debug)]
@@ -29,19 +26,16 @@ pub(crate) struct Api {
     pub(crate) address: SocketAddr,
     pub(crate) key: String,
     pub(crate) app: String,
-    /// The folder of the admin token and of the state of `chatctl`.
+    /// The folder of the state of `chatctl`.
     pub(crate) folder: PathBuf,
 }
 
 /// The options of a node with a server API and an admin token, and a client with the development key.
 pub(crate) fn options(folder: &Path, settings: &[&str]) -> (Options, Api) {
-    let token = folder.join("admin-token");
-    std::fs::write(&token, ADMIN_TOKEN).unwrap();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, own_port().unwrap()));
-    let options = Options::default().set(&[
-        &format!("api.listen={address}"),
-        &format!("admin.token_file={}", token.display()),
-    ]);
+    let options = Options::default()
+        .with_admin_token()
+        .set(&[&format!("api.listen={address}")]);
     let (key, app) = ("chatd_dev".into(), "default".into());
     let folder = folder.to_owned();
     (
@@ -60,14 +54,6 @@ pub(crate) fn one_node(folder: &Path, settings: &[&str]) -> (Node, Api) {
     (Node::start_with(options).unwrap(), api)
 }
 
-/// Like [`one_node`], without the admin token that [`Node::metric`] does not send.
-pub(crate) fn one_node_with_metrics(folder: &Path, settings: &[&str]) -> (Node, Api) {
-    let (_, api) = options(folder, &[]);
-    let listen = format!("api.listen={}", api.address);
-    let options = Options::default().set(&[&listen, "cluster.shards=4"]);
-    (Node::start_with(options.set(settings)).unwrap(), api)
-}
-
 /// A finalized cluster.
 pub(crate) fn three_nodes(folder: &Path, settings: &[&str]) -> (Vec<Node>, Vec<Api>) {
     let (all, apis): (Vec<_>, Vec<_>) = (0..3).map(|_| options(folder, settings)).unzip();
@@ -84,22 +70,7 @@ pub(crate) fn three_nodes(folder: &Path, settings: &[&str]) -> (Vec<Node>, Vec<A
 }
 
 pub(crate) fn admin(node: &Node, method: &str, path: &str, body: &Value) -> (u16, Value) {
-    request(
-        node.admin(),
-        method,
-        path,
-        &format!("Authorization: Bearer {ADMIN_TOKEN}\r\n"),
-        body,
-    )
-}
-
-#[track_caller]
-pub(crate) fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    request(node.admin(), method, path, &authorization(), body)
 }
 
 /// One request. A body that is not JSON is returned as a string.
@@ -125,7 +96,6 @@ impl Api {
     pub(crate) fn chatctl(&self, node: &Node, arguments: &[&str]) -> String {
         let mut chatctl = node.chatctl().unwrap();
         chatctl.env("CHATCTL_STATE", self.folder.join("chatctl"));
-        chatctl.env("CHATCTL_ADMIN_TOKEN_FILE", self.folder.join("admin-token"));
         chatctl.env("CHATCTL_API", self.address.to_string());
         stdout(chatctl.args(arguments)).unwrap().trim().to_owned()
     }

@@ -20,9 +20,10 @@ use chat_admin::{BackupJobState, BackupRequest};
 use chat_tests::{
     disk::files_below,
     members::{Members, admin, eventually, settled},
-    node::{Node, Options, READY_WITHIN, all_ready},
+    node::{Node, Options, all_ready},
     port::own_port,
     s3::S3Server,
+    wait::TIMEOUT,
 };
 
 use self::{
@@ -59,7 +60,7 @@ async fn last_success(node: &Node) -> Result<chat_admin::BackupJob> {
 /// Starts a node that must refuse to run, and checks its reason.
 fn refuses_to_start(options: Options, words: &str) -> Result<()> {
     let mut node = Node::spawn(options)?;
-    let (status, log) = (node.wait_exit(READY_WITHIN)?, node.log());
+    let (status, log) = (node.wait_exit(TIMEOUT)?, node.log());
     ensure!(!status.success() && log.contains(words), "{words}: {log}");
     Ok(())
 }

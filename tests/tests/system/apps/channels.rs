@@ -91,6 +91,7 @@ async fn members_get_every_message_once_and_in_order_and_a_former_member_gets_no
         "{read:?}"
     );
 
+    cluster::quiesce(&cluster.nodes)?;
     // A member who never connected finds the channel, its unread count and its history.
     let (eve, _) = cluster.connect(home + 2, "eve", Start::Fresh).await?;
     let listed = eve
@@ -111,6 +112,7 @@ async fn members_get_every_message_once_and_in_order_and_a_former_member_gets_no
 
     cluster.chatctl("eve", &["group", "create", "--channel", "weather", "bob"])?;
     cluster.chatctl("eve", &["send", "group:weather", "rain"])?;
+    cluster::quiesce(&cluster.nodes)?;
     let printed = cluster.chatctl("eve", &["conversations"])?;
     ensure!(
         printed

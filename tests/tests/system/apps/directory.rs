@@ -3,11 +3,17 @@
 use std::{collections::BTreeSet, path::Path, process::Command, sync::Barrier, thread};
 
 use anyhow::{Result, ensure};
-use chat_tests::{node::Node, programs::stdout};
+use chat_tests::{
+    cluster::quiesce,
+    node::Node,
+    programs::stdout,
+    scratch,
+    wait::{TIMEOUT, until},
+};
 use serde_json::{Value, json};
 
 use super::{
-    backend::{Api, TIMEOUT, admin, message, one_node, options, text, three_nodes, until},
+    backend::{Api, admin, message, one_node, options, text, three_nodes},
     manual::run_page,
 };
 
@@ -56,8 +62,8 @@ fn the_page_runs_as_written() -> Result<()> {
 
 #[test]
 fn pages_list_what_the_app_has_newest_first_without_the_erased_and_the_deleted() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (_node, api) = one_node(folder.path(), &[]);
+    let folder = scratch::folder()?;
+    let (node, api) = one_node(folder.path(), &[]);
     for name in ["a", "b", "c", "d", "e", "f", "g"] {
         api.put(&format!("/users/{name}"), json!({}));
         api.put(&format!("/users/{name}/sanctions/mute"), json!({}));
@@ -66,6 +72,7 @@ fn pages_list_what_the_app_has_newest_first_without_the_erased_and_the_deleted()
             json!({"name": name, "owner": "a", "external_id": name, "channel": name == "e"}),
         );
     }
+    quiesce([&node])?;
     for path in ["/users", "/groups"] {
         let times: Vec<_> = api
             .all(path)
@@ -125,7 +132,7 @@ fn pages_list_what_the_app_has_newest_first_without_the_erased_and_the_deleted()
 
 #[test]
 fn concurrent_creations_with_one_external_id_give_one_group() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (_nodes, apis) = three_nodes(folder.path(), &["cluster.shards=4"]);
     let order = |member| json!({"name": "order", "owner": "ann", "members": [member], "external_id": "order-1"});
     let start = Barrier::new(16);
@@ -171,7 +178,7 @@ fn concurrent_creations_with_one_external_id_give_one_group() -> Result<()> {
 
 #[test]
 fn conversations_and_unread_counts_include_channels_and_follow_the_read_marks() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     api.post("/messages", message("ann", "bob", "hello"));
     for (name, channel, count) in [("team", false, 2), ("news", true, 3)] {
@@ -227,7 +234,7 @@ fn conversations_and_unread_counts_include_channels_and_follow_the_read_marks() 
 
 #[test]
 fn the_users_and_groups_of_a_release_are_listed_after_finalization() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     // The port of the stored webhooks may belong to another program, so the node must not connect to it.
     let (options, api) = options(
         folder.path(),

@@ -4,7 +4,7 @@ mod conversations;
 mod page;
 mod race;
 
-use std::{path::Path, time::Duration};
+use std::path::Path;
 
 use anyhow::Result;
 use chat_client::{
@@ -13,18 +13,16 @@ use chat_client::{
     ids::GroupId,
 };
 use chat_e2ee::{Device, Entry};
-
-/// Longer than anything takes on a loaded machine.
-const WITHIN: Duration = Duration::from_secs(120);
+use chat_tests::wait::TIMEOUT;
 
 /// A device whose inbox events are dropped, so that it learns of them only when the test lets it.
 async fn open(mut config: Config, keys: &Path) -> Result<Device> {
-    config.request_timeout = WITHIN;
+    config.request_timeout = TIMEOUT;
     let (client, mut events) = Client::connect(config).await?;
     tokio::spawn(async move { while events.recv().await.is_some() {} });
     let folder = keys.join(format!("{}-{}", client.name(), client.device().0));
     let mut device = Device::open(client, folder).await?;
-    device.set_patience(WITHIN);
+    device.set_patience(TIMEOUT);
     Ok(device)
 }
 

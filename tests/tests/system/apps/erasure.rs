@@ -5,11 +5,15 @@ mod names;
 use std::process::Command;
 
 use chat_client::{Client, Config, Incoming, Token};
-use chat_tests::node::{Node, binary, workspace};
+use chat_tests::{
+    node::{Node, binary, workspace},
+    scratch,
+    wait::{TIMEOUT, until},
+};
 use serde_json::{Value, json};
 
 use crate::apps::{
-    backend::{Api, Endpoint, TIMEOUT, message, one_node, text, three_nodes, until},
+    backend::{Api, Endpoint, message, one_node, text, three_nodes},
     disk_search::search,
 };
 
@@ -48,7 +52,7 @@ fn fill(api: &Api) {
 
 #[test]
 fn an_erased_user_and_a_deleted_message_leave_every_file_of_three_nodes() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (mut nodes, apis) = three_nodes(folder.path(), &SMALL);
     let api = &apis[0];
     let ctl = |node: &Node, arguments: &[&str]| api.chatctl(node, arguments);
@@ -215,7 +219,7 @@ fn an_erased_user_and_a_deleted_message_leave_every_file_of_three_nodes() {
 
 #[test]
 fn the_page_on_data_deletion_runs_as_written() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (mut node, api) = one_node(
         folder.path(),
         &[&SMALL[..2], &["erase.deadline_s=4"]].concat(),
@@ -313,7 +317,7 @@ fn the_page_on_data_deletion_runs_as_written() {
 
 #[test]
 fn more_than_a_page_of_files_is_exported_and_erased() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (node, api) = one_node(folder.path(), &[]);
     for number in 0..33 {
         let path = folder.path().join(format!("{number}.txt"));

@@ -8,11 +8,13 @@ use anyhow::Result;
 use chat_tests::{
     node::Node,
     programs::{exits, output},
+    scratch,
+    wait::until,
 };
 use serde_json::{Value, json};
 
 use super::{
-    backend::{Api, Endpoint, message, one_node, text, until},
+    backend::{Api, Endpoint, message, one_node, text},
     manual::run_page,
 };
 
@@ -119,7 +121,7 @@ fn the_page_runs_as_written_and_an_audit_is_clean_after_live_messages() -> Resul
 
 #[test]
 fn an_untidy_file_gives_the_history_of_a_clean_one_and_a_second_run_stores_nothing() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let untidy = format!("\u{feff}{}", UNTIDY.replace('\n', "\r\n"));
     let utf16 = untidy.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -160,7 +162,7 @@ fn an_untidy_file_gives_the_history_of_a_clean_one_and_a_second_run_stores_nothi
 
 #[test]
 fn a_second_run_brings_back_neither_an_erased_user_nor_a_deleted_group() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let file = &folder.path().join("history");
     fs::write(file, CLEAN)?;
@@ -189,7 +191,7 @@ fn a_second_run_brings_back_neither_an_erased_user_nor_a_deleted_group() -> Resu
 
 #[test]
 fn malformed_lines_and_a_dry_run_change_nothing_and_an_import_notifies_nobody() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let file = &folder.path().join("in.jsonl");
     let wrong = r#"{"type": "message", "from": "7"
@@ -258,7 +260,7 @@ fn malformed_lines_and_a_dry_run_change_nothing_and_an_import_notifies_nobody() 
 
 #[test]
 fn messages_with_one_time_keep_the_order_of_the_file() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let file = &folder.path().join("in.jsonl");
     let mut records =
@@ -287,7 +289,7 @@ fn messages_with_one_time_keep_the_order_of_the_file() -> Result<()> {
 
 #[test]
 fn members_add_up_across_imports_and_pages_until_a_record_replaces_them() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let file = &folder.path().join("in.jsonl");
     let first = r#"{"type": "group", "id": "g", "name": "g", "owner": "a", "channel": true}
@@ -310,7 +312,7 @@ fn members_add_up_across_imports_and_pages_until_a_record_replaces_them() -> Res
 
 #[test]
 fn a_dry_run_and_an_import_refuse_the_same_records_before_any_change() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let file = &folder.path().join("in.jsonl");
     let wrong = r#"{"type": "user", "name": "9", "avatar_url": "/9.png"}

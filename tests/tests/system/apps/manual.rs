@@ -1,7 +1,10 @@
 //! Runs the shell blocks of a page of the manual against a node of its own.
 
 use anyhow::{Result, ensure};
-use chat_tests::programs::{blocks, stdout};
+use chat_tests::{
+    programs::{blocks, stdout},
+    scratch,
+};
 
 use super::backend::one_node;
 
@@ -15,7 +18,7 @@ const FAILS: &str = r#"fails() {
 /// Runs the `sh` blocks of a page below `docs/` and then `afterwards` in one shell, and returns the output.
 /// A line that ends in `# fails with TEXT` must fail and print that text, and every other must succeed.
 pub(crate) fn run_page(page: &str, afterwards: &str) -> Result<String> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let (address, written) = (api.address.to_string(), blocks(page, None, "sh")?.concat());
     ensure!(!written.is_empty(), "{page} has no commands");
@@ -30,8 +33,5 @@ pub(crate) fn run_page(page: &str, afterwards: &str) -> Result<String> {
     }
     let mut shell = node.shell("--timeout 60", &script.join("\n"))?;
     shell.env("CHATCTL_API", address).current_dir(&folder);
-    stdout(shell.env(
-        "CHATCTL_ADMIN_TOKEN_FILE",
-        folder.path().join("admin-token"),
-    ))
+    stdout(&mut shell)
 }

@@ -9,7 +9,7 @@ mod page;
 
 use anyhow::{Result, ensure};
 use chat_client::{Code, Content, Start, Target, media::Upload};
-use chat_tests::s3::S3Server;
+use chat_tests::{s3::S3Server, scratch};
 
 use self::fixture::{Store, connect, refusal};
 use crate::apps::signed_in::Cluster;
@@ -25,7 +25,7 @@ async fn all_cases(store: &Store) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_uploaded_resumed_limited_and_cached_in_a_folder() -> Result<()> {
-    all_cases(&Store::Folder(tempfile::tempdir()?)).await
+    all_cases(&Store::Folder(scratch::folder()?)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,7 +87,7 @@ async fn a_cluster_without_a_store_chats_and_refuses_files() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_names_and_types_that_other_systems_write_are_accepted() -> Result<()> {
-    let store = Store::Folder(tempfile::tempdir()?);
+    let store = Store::Folder(scratch::folder()?);
     let node = store.node("names", &[])?;
     let ann = connect(&[&node], "ann").await?;
     let unchanged = [

@@ -12,11 +12,15 @@ use chat_client::{
     frame::{self, content::Kind, event::What},
     ids::{ConversationId, GroupId, MsgId, UserId},
 };
-use chat_tests::node::Node;
+use chat_tests::{
+    node::Node,
+    scratch,
+    wait::{TIMEOUT, until},
+};
 use serde_json::{Value, json};
 
 use super::{
-    backend::{Endpoint, Received, TIMEOUT, message, one_node, text, until},
+    backend::{Endpoint, Received, message, one_node, text},
     manual::run_page,
     webhooks::verify,
 };
@@ -116,7 +120,7 @@ fn the_page_runs_as_written() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hook_allows_rejects_and_replaces_messages_in_their_order() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::deciding(filter);
     let webhook = api.put("/webhooks/filter", hook(&endpoint, 5_000, true));
@@ -157,7 +161,7 @@ async fn a_hook_allows_rejects_and_replaces_messages_in_their_order() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_hook_lets_messages_pass_by_default() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let open = Endpoint::deciding(filter);
     let (alice, _events) = connect(&node, "alice").await?;
@@ -177,7 +181,7 @@ async fn a_failing_hook_lets_messages_pass_by_default() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_hook_that_fails_closed_holds_messages_back() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let closed = Endpoint::deciding(filter);
     let (alice, _events) = connect(&node, "alice").await?;
@@ -214,7 +218,7 @@ async fn a_failing_hook_that_fails_closed_holds_messages_back() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_of_all_shards_are_paged_and_announced() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::start(200);
     api.put(
@@ -253,7 +257,7 @@ async fn reports_of_all_shards_are_paged_and_announced() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_channel_of_2500_members_is_deleted_for_all_of_them() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let id = api.post(
         "/groups",
@@ -292,7 +296,7 @@ async fn a_channel_of_2500_members_is_deleted_for_all_of_them() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ban_in_the_app_ends_the_client_with_its_reason() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let (_mallory, mut events) = connect(&node, "mallory").await?;
     let ban = "/users/mallory/sanctions/ban";
@@ -316,7 +320,7 @@ async fn a_ban_in_the_app_ends_the_client_with_its_reason() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_or_malformed_objection_never_lets_the_original_through() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::deciding(|_, call| {
         let (action, written) = match text(&call.json()["data"]["content"]["text"]) {

@@ -8,7 +8,9 @@ use anyhow::Result;
 use chat_tests::{
     node::{Node, Options},
     programs::{blocks, stdout},
+    scratch,
     socket::Socket,
+    wait::until,
 };
 use chat_wire::{
     frame::{self, Body, NativePush, push_subscribe::To},
@@ -19,7 +21,7 @@ use serde_json::{Value, json};
 use self::providers::{
     APNS_KEY, BUSY, DEAD, FCM_KEY, MAX_PAYLOAD_BYTES, Providers, Push, SMALL, UNLUCKY,
 };
-use super::backend::{self, Api, Endpoint, message, text, until};
+use super::backend::{self, Api, Endpoint, message, text};
 
 const PAGE: &str = "apps/native-push.md";
 
@@ -81,7 +83,7 @@ fn edit(file: &Path, change: impl FnOnce(String) -> String) {
 /// The cases share one node, because each notification waits five seconds for an acknowledgement.
 #[test]
 fn devices_are_notified_and_each_error_of_a_provider_has_its_effect() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
     let (options, api) = options(folder.path(), &providers, &["push.native_apps=default"]);
     let (node, backend) = (Node::start_with(options)?, Endpoint::start(200));
@@ -195,7 +197,7 @@ fn devices_are_notified_and_each_error_of_a_provider_has_its_effect() -> Result<
 
 #[test]
 fn the_manuals_commands_notify_without_a_preview_after_the_provider_tokens_expire() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
     // The key files are as a Windows editor saves them, and one has passed through a second JSON encoder.
     edit(&folder.path().join(FCM_KEY), |it| {
@@ -235,7 +237,7 @@ fn the_manuals_commands_notify_without_a_preview_after_the_provider_tokens_expir
 
 #[test]
 fn a_malformed_key_stops_the_start_and_doctor_shows_refused_credentials() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
     let account = fs::read_to_string(folder.path().join(FCM_KEY))?;
     let mut with_ec_key: Value = serde_json::from_str(&account)?;
@@ -249,7 +251,7 @@ fn a_malformed_key_stops_the_start_and_doctor_shows_refused_credentials() -> Res
         ("push.fcm_key_file", &client_file, "google-services.json"),
         ("push.fcm_key_file", &with_ec_key.to_string(), "not an RSA"),
     ] {
-        let own = tempfile::tempdir()?;
+        let own = scratch::folder()?;
         for name in [APNS_KEY, FCM_KEY] {
             fs::copy(folder.path().join(name), own.path().join(name))?;
         }
@@ -283,7 +285,7 @@ fn a_malformed_key_stops_the_start_and_doctor_shows_refused_credentials() -> Res
 /// The request for a token and the one that sends must together end before the queue attempts the notification again.
 #[test]
 fn a_silent_token_server_gets_only_its_share_of_an_attempt() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
     let silent = TcpListener::bind("127.0.0.1:0")?;
     let file = folder.path().join(FCM_KEY);
@@ -303,7 +305,7 @@ fn a_silent_token_server_gets_only_its_share_of_an_attempt() -> Result<()> {
 
 #[test]
 fn doctor_shows_refused_tokens_and_devices_that_nothing_notifies() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
     let (options, api) = options(folder.path(), &providers, &["push.native_apps=default"]);
     let node = Node::start_with(options)?;
@@ -329,7 +331,7 @@ fn doctor_shows_refused_tokens_and_devices_that_nothing_notifies() -> Result<()>
 
 #[test]
 fn a_data_only_subscription_gets_no_notification_and_takes_over_its_token() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let providers = Providers::start(folder.path());
     let (options, api) = options(folder.path(), &providers, &[]);
     let node = Node::start_with(options)?;

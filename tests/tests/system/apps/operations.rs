@@ -1,8 +1,6 @@
 //! Edits, deletions, reactions and blocks on a cluster of three nodes, with the Rust client, a client
 //! that announces no capability, and `chatctl`.
 
-use std::time::Duration;
-
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use chat_client::{
@@ -17,9 +15,9 @@ use chat_tests::{
     node::{Node, Options},
     programs::output,
     socket::Socket,
+    wait::TIMEOUT,
 };
 
-const WITHIN: Duration = Duration::from_secs(60);
 const DELETED: &str = "[This message was deleted.]";
 
 /// A device, and the messages that it has built from its events.
@@ -67,7 +65,7 @@ impl Device {
     async fn sees(&mut self, with: ConversationId, expected: &[&str]) -> anyhow::Result<()> {
         let name = self.client.name();
         while described(&self.live(with)) != expected {
-            let incoming = tokio::time::timeout(WITHIN, self.events.recv()).await;
+            let incoming = tokio::time::timeout(TIMEOUT, self.events.recv()).await;
             let incoming = incoming
                 .with_context(|| format!("{name} has {:?}", described(&self.live(with))))?;
             if let Incoming::Event(event) = incoming.context("the client has ended")? {
@@ -120,8 +118,7 @@ fn code<T>(result: Result<T, RequestError>) -> Option<Code> {
 #[tokio::test(flavor = "multi_thread")]
 async fn operations_look_the_same_on_every_device_and_survive_the_loss_of_a_node()
 -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut nodes = cluster::start(folder.path(), 3, &Options::default())?;
+    let mut nodes = cluster::three(&Options::default())?;
     let mut ann = Device::connect(&nodes[0], "ann", 1).await?;
     let mut bob = Device::connect(&nodes[1], "bob", 1).await?;
     let group = ann
@@ -182,8 +179,7 @@ async fn operations_look_the_same_on_every_device_and_survive_the_loss_of_a_node
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_without_capabilities_keeps_a_gapless_inbox_and_reads_the_results()
 -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let nodes = cluster::start(folder.path(), 3, &Options::default())?;
+    let nodes = cluster::three(&Options::default())?;
     let ann = Device::connect(&nodes[0], "ann", 1).await?;
     let old = |device: u64, encoding| {
         let hello = frame::Hello {
@@ -249,8 +245,7 @@ fn chatctl(node: &Node, user: &str, arguments: &str) -> anyhow::Result<(i32, Str
 
 #[test]
 fn chatctl_edits_deletes_reacts_and_blocks() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let nodes = cluster::start(folder.path(), 3, &Options::default())?;
+    let nodes = cluster::three(&Options::default())?;
     let run = |user: &str, arguments: &str| {
         let (code, printed) = chatctl(&nodes[usize::from(user == "bob")], user, arguments)?;
         ensure!(code == 0, "{arguments} as {user}: {printed}");
@@ -265,6 +260,7 @@ fn chatctl_edits_deletes_reacts_and_blocks() -> anyhow::Result<()> {
         Ok(id.context("no id")?.to_owned())
     };
     let [first, second, third] = [send("helo")?, send("secret")?, send("boring")?];
+    cluster::quiesce(&nodes)?;
     run("ann", &format!("edit bob {first} hello there"))?;
     run("bob", &format!("react ann {first} 👍"))?;
     run("ann", &format!("delete bob {second} --everyone"))?;
@@ -280,6 +276,7 @@ fn chatctl_edits_deletes_reacts_and_blocks() -> anyhow::Result<()> {
     run("bob", "unblock ann")?;
     ensure!(!run("bob", "blocked")?.contains("ann"));
     send("sorry")?;
+    cluster::quiesce(&nodes)?;
     let history = run("bob", "history ann")?;
     let lines: Vec<_> = history
         .lines()

@@ -7,7 +7,7 @@ use chat_client::{
     Allowed, Client, Code, Config, Content, Events, NewGroup, SendError, Target, Token, frame,
     ids::{GroupId, MsgId},
 };
-use chat_tests::node::Node;
+use chat_tests::{node::Node, scratch};
 use serde_json::json;
 
 use super::{
@@ -52,7 +52,7 @@ fn the_page_runs_as_written() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_policy_binds_the_users_of_its_app_on_every_shard_but_not_the_backend() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (nodes, apis) = three_nodes(folder.path(), &["cluster.shards=4"]);
     let (alice, _events) = connect(&nodes[1], Token::dev("alice")).await?;
     let mut shards = BTreeSet::new();
@@ -114,7 +114,7 @@ async fn a_policy_binds_the_users_of_its_app_on_every_shard_but_not_the_backend(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_mode_refuses_one_message_for_good_and_says_when_to_send_again() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, _) = one_node(folder.path(), &[]);
     let (alice, _events) = connect(&node, Token::dev("alice")).await?;
     let (bob, _events) = connect(&node, Token::dev("bob")).await?;

@@ -12,12 +12,12 @@ use chat_client::{
     Client, Config, Token,
     frame::{WebPush, push_subscribe::To, target},
 };
-use chat_tests::{node::Node, socket::Socket};
+use chat_tests::{node::Node, scratch, socket::Socket, wait::until};
 use chat_wire::frame::{self, Body};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use serde_json::{Value, json};
 
-use crate::apps::backend::{Api, Endpoint, Received, message, one_node, text, three_nodes, until};
+use crate::apps::backend::{Api, Endpoint, Received, message, one_node, text, three_nodes};
 
 const AUTH: [u8; 16] = [7; 16];
 
@@ -136,7 +136,7 @@ fn mention_in_muted_groups(api: &Api, bob: &mut Socket, carol: &mut Socket) -> V
 
 #[test]
 fn push_services_that_hang_throttle_or_refuse_affect_only_their_own_devices() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let [key, contact, private] = settings(folder.path());
     let (node, api) = one_node(
         folder.path(),
@@ -186,7 +186,7 @@ fn push_services_that_hang_throttle_or_refuse_affect_only_their_own_devices() {
 
 #[test]
 fn devices_that_do_not_acknowledge_are_notified() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let [key, contact, private] = settings(folder.path());
     let (nodes, apis) = three_nodes(folder.path(), &[&key, &contact, &private]);
     let (service, ended, backend) = (
@@ -335,7 +335,7 @@ fn devices_that_do_not_acknowledge_are_notified() {
 
 #[test]
 fn a_retry_is_dropped_once_the_device_has_a_newer_notification() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let [key, contact, private] = settings(folder.path());
     let (node, api) = one_node(folder.path(), &[&key, &contact, &private]);
     // The messages are encrypted, so only its length tells the older one apart.

@@ -10,8 +10,7 @@ use chat_client::{
     ids::{GroupId, UserId},
 };
 use chat_tests::{
-    cluster::await_preferred_leaders,
-    members::{TOKEN, admin, eventually},
+    members::{admin, eventually},
     node::{Node, Options, all_ready},
     programs::{blocks, stdout},
 };
@@ -21,24 +20,9 @@ use crate::apps::signed_in::Cluster;
 
 const USERS: usize = 30;
 
-/// The options of a node that has the admin token.
-fn with_token(folder: &tempfile::TempDir) -> Result<Options> {
-    let token = folder.path().join("token");
-    std::fs::write(&token, TOKEN)?;
-    Ok(Options::with_file(format!(
-        "admin: {{token_file: '{}'}}",
-        token.display()
-    )))
-}
-
 /// Runs a script in which `chatctl` addresses this node, and returns what it printed.
 fn shell(node: &Node, script: &str) -> Result<String> {
-    let token = node.folder().join("token");
-    std::fs::write(&token, TOKEN)?;
-    stdout(
-        node.shell("", script)?
-            .env("CHATCTL_ADMIN_TOKEN_FILE", token),
-    )
+    stdout(&mut node.shell("", script)?)
 }
 
 /// Runs the shell block below a heading of the page.
@@ -91,8 +75,8 @@ async fn model(node: &Node) -> Result<AppRanking> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_learns_a_planted_preference_and_keeps_it_across_a_restart() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::start_with(&with_token(&folder)?)?;
+    let mut cluster =
+        Cluster::start_with(&Options::default().with_admin_token().with_fixed_leaders())?;
     let mut names: Vec<_> = (1..USERS).map(|number| format!("user-{number}")).collect();
     names.insert(0, "alice".into());
     let connect = |(at, name)| cluster.connect(at, name, Start::Fresh);
@@ -145,7 +129,6 @@ async fn a_cluster_learns_a_planted_preference_and_keeps_it_across_a_restart() -
     .await?;
     ensure!(!by_recency.ranked, "shadow mode has ranked a page");
 
-    await_preferred_leaders(node).await?;
     follow(node, "Turn ranking on")?;
     ensure!(ids(&page_when(node, alice, true).await?)[0] == friend);
     let listed = shell(node, "chatctl --as alice conversations --ranked -n 1")?;
@@ -234,8 +217,7 @@ async fn bad_requests_are_refused(node: &Node) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_number_of_models_is_limited() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let node = Node::start_with(with_token(&folder)?)?;
+    let node = Node::start_with(Options::default().with_admin_token().with_fixed_leaders())?;
     let admin = admin(&node);
     let set = async |number: usize| {
         let request = RankingRequest {

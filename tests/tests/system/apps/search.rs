@@ -2,11 +2,11 @@
 
 use anyhow::{Result, ensure};
 use chat_client::{Client, Code, Config, Content, SearchQuery, Target, Token, Trust, ids::GroupId};
-use chat_tests::node::Node;
+use chat_tests::{node::Node, scratch, wait::until};
 use serde_json::json;
 
 use super::{
-    backend::{Api, one_node, one_node_with_metrics, text, until},
+    backend::{Api, one_node, text},
     manual::run_page,
 };
 
@@ -78,9 +78,9 @@ fn the_page_runs_as_written() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn messages_are_found_in_memory_in_segments_and_after_a_restart_and_no_query_is_logged()
 -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let settings = ["shards.flush_bytes=65536", "logging.filter=trace"];
-    let (mut node, api) = one_node_with_metrics(folder.path(), &settings);
+    let (mut node, api) = one_node(folder.path(), &settings);
     // A QUIC connection writes to the trace log, which shows that the filter is in effect.
     let mut config = Config::new(node.quic().parse()?, Token::dev("alice"), 1);
     config.trust = Trust::CaFile(node.certificate());
@@ -136,7 +136,7 @@ async fn messages_are_found_in_memory_in_segments_and_after_a_restart_and_no_que
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_newest_results_among_a_thousand_groups_and_channels_take_one_request() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(
         folder.path(),
         &[

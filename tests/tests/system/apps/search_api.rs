@@ -1,8 +1,9 @@
 //! Tests search, threads, pins and mentions in the server API and in webhooks.
 
+use chat_tests::{scratch, wait::until};
 use serde_json::{Value, json};
 
-use super::backend::{Api, Endpoint, message, one_node, text, until};
+use super::backend::{Api, Endpoint, message, one_node, text};
 
 const IN_2019: u64 = 1_560_000_000_000;
 
@@ -41,7 +42,7 @@ fn found(api: &Api, mut search: Value) -> String {
 
 #[test]
 fn one_cursor_leads_a_search_through_the_inbox_channels_and_earlier_history() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
     let permissions = json!({"earlier_history": true});
     api.post("/groups", json!({"name": "team", "owner": "alice", "external_id": "team", "permissions": permissions}));
@@ -112,7 +113,7 @@ fn one_cursor_leads_a_search_through_the_inbox_channels_and_earlier_history() {
 #[test]
 fn a_search_continues_through_many_channels_across_requests() {
     const CHANNELS: usize = 9;
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
     for _ in 0..CHANNELS {
         let channel = api.post(
@@ -132,7 +133,7 @@ fn a_search_continues_through_many_channels_across_requests() {
 
 #[test]
 fn threads_pins_and_mentions_are_written_listed_and_announced() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::start(204);
     api.put(
@@ -204,7 +205,7 @@ fn threads_pins_and_mentions_are_written_listed_and_announced() {
 
 #[test]
 fn an_imported_reply_joins_the_thread_of_an_imported_message() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
     let group = json!({"external_id": "team", "name": "team", "owner": "alice", "members": ["bob"], "created_ms": IN_2019 - 1});
     api.post("/import/groups", group);

@@ -4,7 +4,9 @@ use std::process::Command;
 
 use chat_tests::{
     node::{Node, Options, workspace},
+    scratch,
     socket::Socket,
+    wait::until,
 };
 use chat_wire::{
     codec::Encoding,
@@ -13,9 +15,7 @@ use chat_wire::{
 };
 use serde_json::{Value, json};
 
-use crate::apps::backend::{
-    Api, Endpoint, admin, message, one_node, options, request, text, until,
-};
+use crate::apps::backend::{Api, Endpoint, admin, message, one_node, options, request, text};
 
 fn idempotency_key() -> String {
     format!("Idempotency-Key: {}\r\n", uuid::Uuid::now_v7())
@@ -35,7 +35,7 @@ fn texts(api: &Api, user: &str, conversation: &Value) -> Vec<String> {
 
 #[test]
 fn groups_and_channels_are_managed_without_membership() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
     for channel in [false, true] {
         let (key, new) = (
@@ -89,7 +89,7 @@ fn groups_and_channels_are_managed_without_membership() {
 
 #[test]
 fn repeated_sends_take_effect_once_and_oversized_requests_change_nothing() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
     let alice = api.put("/users/alice", json!({"display_name": "Alice"}));
     assert_eq!(
@@ -194,7 +194,7 @@ fn is_bad_token(body: &Body) -> bool {
 
 #[test]
 fn a_node_without_an_identity_provider_issues_and_revokes_its_own_tokens() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let signing_key = folder.path().join("signing.pem");
     std::fs::write(
         &signing_key,
@@ -258,7 +258,7 @@ fn a_node_without_an_identity_provider_issues_and_revokes_its_own_tokens() {
 /// `tests/openapi/check.sh` generates and runs real clients.
 #[test]
 fn the_schemas_of_the_openapi_document_suit_client_generators() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &[]);
     let path = "/server/v1/openapi.json";
     let (_, document) = request(api.address, "GET", path, "", &Value::Null);
@@ -284,7 +284,7 @@ fn schemathesis() {
     let variable = |name| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
     let endpoint = Endpoint::start(200);
     let passed = ["--exclude-operation-id", "--include-operation-id"].map(|filter| {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = scratch::folder().unwrap();
         let (mut node, api) = one_node(folder.path(), &[]);
         let group = api.post(
             "/groups",
@@ -319,7 +319,7 @@ fn a_batch_keeps_a_dialogue_in_order_while_one_shard_is_ahead_of_the_clock() {
         frame,
         ids::{MsgId, ShardId},
     };
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (node, api) = one_node(folder.path(), &[]);
     let id_of = |sent: &Value| MsgId(text(&sent["id"]).parse().unwrap());
     let to = |name: &str| id_of(&api.post("/messages", message("carol", name, "hello")));

@@ -10,7 +10,6 @@ use chat_tests::{
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
-    folder: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -19,9 +18,8 @@ impl Cluster {
     }
 
     pub(crate) fn start_with(options: &Options) -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let nodes = cluster::start(folder.path(), 3, options)?;
-        Ok(Self { nodes, folder })
+        let nodes = cluster::three(options)?;
+        Ok(Self { nodes })
     }
 
     /// A device that connects to one node first, and to the others if that one fails.
@@ -52,7 +50,7 @@ impl Cluster {
             .find(|node| node.runs())
             .context("no node runs")?;
         let mut chatctl = node.chatctl()?;
-        chatctl.env("CHATCTL_STATE", self.folder.path().join("chatctl"));
+        chatctl.env("CHATCTL_STATE", self.nodes[0].folder().join("chatctl"));
         stdout(chatctl.args(["--as", name]).args(arguments))
     }
 }

@@ -17,10 +17,11 @@ use chat_tests::{
     node::{Node, all_ready},
     port::own_port,
     programs::{exits, output},
+    wait::TIMEOUT,
 };
 use serde_json::json;
 
-use super::backend::{Api, Endpoint, Received, TIMEOUT, message, text};
+use super::backend::{Api, Endpoint, Received, message, text};
 
 /// Runs `chatctl cluster split`, and checks its exit code and a part of its output.
 fn chatctl(members: &Members, node: &Node, flags: &str, code: i32, part: &str) -> Result<()> {

@@ -10,12 +10,9 @@ use chat_client::{
     Content, HistoryFrom, Incoming, Message, Target,
     ids::{ConversationId, GroupId},
 };
-use chat_tests::{node::Node, programs::Running};
+use chat_tests::{node::Node, programs::Running, scratch, wait::TIMEOUT};
 
-use super::{
-    backend::{TIMEOUT, one_node},
-    manual::run_page,
-};
+use super::{backend::one_node, manual::run_page};
 
 #[test]
 fn the_page_runs_as_written_and_an_import_makes_threads() -> Result<()> {
@@ -75,7 +72,7 @@ fn the_page_runs_as_written_and_an_import_makes_threads() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_live_events_of_a_channel_tell_their_thread_and_their_pin() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, _) = one_node(folder.path(), &[]);
     let (alice, _) = node.connect("alice").await?;
     let (bob, mut events) = node.connect("bob").await?;

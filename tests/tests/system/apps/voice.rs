@@ -13,15 +13,17 @@ use chat_client::{
     ids::{ConversationId, GroupId, MsgId},
     voice::{Floor, FloorError, Heard, Listener},
 };
-use chat_tests::{cluster, node::signal};
+use chat_tests::{
+    cluster,
+    node::{Options, signal},
+    wait::TIMEOUT,
+};
 use chat_voice::{Capture, PACKET_SAMPLES, Recording, SAMPLE_RATE, codec};
 use futures_util::future::{join_all, try_join_all};
 use rustix::process::Signal;
 
 use crate::apps::signed_in::Cluster;
 
-/// Longer than anything takes on a loaded machine.
-const WITHIN: Duration = Duration::from_secs(60);
 const PACKET: Duration = Duration::from_millis(20);
 
 /// One second of a tone that rises from 200 to 600 Hz.
@@ -61,7 +63,7 @@ async fn connect(cluster: &Cluster, number: usize) -> Result<Client> {
 }
 
 async fn next(listener: &mut Listener) -> Result<Heard> {
-    Ok(tokio::time::timeout(WITHIN, listener.next()).await??)
+    Ok(tokio::time::timeout(TIMEOUT, listener.next()).await??)
 }
 
 /// The next burst: its grant, its packets and its end.
@@ -294,7 +296,7 @@ async fn a_stale_speaker_is_not_heard(
             tokio::time::sleep(PACKET).await;
         }
     };
-    tokio::time::timeout(WITHIN, ended).await?;
+    tokio::time::timeout(TIMEOUT, ended).await?;
     ensure!(forge(&old, stale.grant()).await == Some(Code::NoFloor));
     floor.release().await?;
     // Whatever the listener hears until a last burst reaches it, none of it is the old speaker's.
@@ -316,15 +318,18 @@ async fn a_stale_speaker_is_not_heard(
         }
     };
     tokio::select! {
-        arrived = tokio::time::timeout(WITHIN, arrived) => arrived?,
+        arrived = tokio::time::timeout(TIMEOUT, arrived) => arrived?,
         () = spoken => unreachable!("the speaker never stops"),
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_speaker_is_heard_by_members_on_all_nodes_and_transports() -> Result<()> {
-    let cluster = Cluster::start()?;
-    cluster::await_preferred_leaders(&cluster.nodes[0]).await?;
+    let cluster = Cluster::start_with(
+        &Options::default()
+            .with_production_thresholds()
+            .with_fixed_leaders(),
+    )?;
     let all = try_join_all((0..6).map(|number| connect(&cluster, number))).await?;
     let names = all[1..].iter().map(Client::name).collect();
     let created = all[0].group_create("crew", names).await?;

@@ -11,11 +11,11 @@ use std::{
 
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use chat_tests::socket::Socket;
+use chat_tests::{scratch, socket::Socket, wait::until};
 use chat_wire::frame::{self, Body, content::Kind};
 use serde_json::{Value, json};
 
-use crate::apps::backend::{Endpoint, Received, message, one_node, text, three_nodes, until};
+use crate::apps::backend::{Endpoint, Received, message, one_node, text, three_nodes};
 
 pub(super) fn verify(secret: &Value, received: &Received) {
     let secret = STANDARD
@@ -32,7 +32,7 @@ pub(super) fn verify(secret: &Value, received: &Received) {
 
 #[test]
 fn each_type_of_event_arrives_signed_and_only_for_its_app() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::start(200);
     let events = [
@@ -130,7 +130,7 @@ fn each_type_of_event_arrives_signed_and_only_for_its_app() {
 
 #[test]
 fn dead_letters_survive_a_restart_and_are_listed_replayed_and_discarded() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (mut node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::start(307);
     api.chatctl(
@@ -197,7 +197,7 @@ fn dead_letters_survive_a_restart_and_are_listed_replayed_and_discarded() {
 
 #[test]
 fn no_event_is_lost_while_each_node_is_killed_and_the_endpoint_is_down() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (mut nodes, apis) = three_nodes(folder.path(), &[]);
     let endpoint = Endpoint::start(0);
     let webhook = apis[0].put(
@@ -255,7 +255,7 @@ fn the_requests_in_flight_grow_while_events_wait() {
     static ARRIVED: AtomicUsize = AtomicUsize::new(0);
     static QUEUED: OnceLock<()> = OnceLock::new();
     static GROWN: OnceLock<()> = OnceLock::new();
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &["api.requests_per_second=0"]);
     let endpoint = Endpoint::deciding(|_, _| {
         MOST.fetch_max(IN_FLIGHT.fetch_add(1, Relaxed) + 1, Relaxed);
@@ -288,7 +288,7 @@ fn the_requests_in_flight_grow_while_events_wait() {
 
 #[test]
 fn slow_answers_hold_up_other_events_only_when_they_reach_the_concurrency() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (_node, api) = one_node(folder.path(), &["webhooks.concurrency=2"]);
     let (slow, other) = (Endpoint::start(200), Endpoint::start(200));
     for (name, endpoint, events) in [

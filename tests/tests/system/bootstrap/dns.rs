@@ -23,28 +23,28 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
 #[test]
 fn a_restarted_node_rejoins_while_dns_is_slow_or_down() -> anyhow::Result<()> {
     let names = ["a", "b", "c"];
-    let mut all = Nodes::new(&names)?;
-    all.members.shards = 2;
-    fs::write(all.path("resolver.c"), RESOLVER)?;
+    let mut all = Members::named(&names)?;
+    all.shards = 2;
+    fs::write(all.folder().join("resolver.c"), RESOLVER)?;
     let arguments = "-shared -fPIC -o resolver.so resolver.c -ldl".split(' ');
     stdout(Command::new("cc").args(arguments).current_dir(all.folder()))?;
     let mut nodes = Vec::new();
-    for (at, name) in names.iter().enumerate() {
-        all.advertise = Some(format!("localhost:{}", all.ports[at]));
-        nodes.push(all.launch(at, name, "peer-certs")?);
+    for (at, port) in all.ports.iter().enumerate() {
+        let advertise = format!("peer.advertise=localhost:{port}");
+        nodes.push(Node::spawn(all.member(at).set(&[&advertise]))?);
     }
     for node in &nodes {
-        sees(node, all.folder.path(), names.len())?;
+        discovers(node, names.len())?;
     }
-    exits(all.bootstrap(&nodes[0], &names)?, 0, &[])?;
+    exits(bootstrap(&all, &nodes[0], &names)?, 0, &[])?;
     let node = &mut nodes[2];
-    node.wait_ready(READY_WITHIN)?;
+    node.wait_ready(TIMEOUT)?;
     let saved = node.data().join("ADDRESSES");
-    node.wait_until(WITHIN, |_| Ok(saved.exists()))?;
+    node.wait_until(TIMEOUT, |_| Ok(saved.exists()))?;
 
     node.kill();
     fs::remove_file(&saved)?;
-    let preload = ("LD_PRELOAD".into(), all.path("resolver.so").into());
+    let preload = ("LD_PRELOAD".into(), all.folder().join("resolver.so").into());
     node.options_mut().environment.push(preload);
     node.restart()?;
     let has_both = || {
@@ -56,12 +56,12 @@ fn a_restarted_node_rejoins_while_dns_is_slow_or_down() -> anyhow::Result<()> {
                 == 2,
         )
     };
-    node.wait_until(WITHIN, |_| Ok(has_both() == Some(true)))?;
+    node.wait_until(TIMEOUT, |_| Ok(has_both() == Some(true)))?;
 
     node.kill();
     let down = ("DNS_IS_DOWN".into(), "1".into());
     node.options_mut().environment.push(down);
     node.restart()?;
-    logs(node, "the last known addresses are used")?;
+    node.wait_for_log("the last known addresses are used")?;
     chat_tests::members::advises(node, &["cannot look up the names of", "repair the DNS"])
 }

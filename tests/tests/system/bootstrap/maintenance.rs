@@ -1,10 +1,6 @@
 //! The admin API as an operator uses it: status, can-stop, drain, tokens, zones and readiness.
 
-use std::{
-    fs,
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::{fs, net::SocketAddr, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use chat_admin::{BootstrapRequest, DrainRequest, ErrorCode, Phase};
@@ -15,13 +11,14 @@ use chat_client::{
 use chat_tests::{
     chatter::Chatter,
     http,
-    members::admin,
-    node::{Node, READY_WITHIN},
+    members::{Members, TOKEN, admin, discovers},
+    node::Node,
     programs::exits,
+    wait::{TIMEOUT, eventually},
 };
 use tokio::time::sleep;
 
-use super::{Nodes, TOKEN, WITHIN, chatctl, get, logs, sees};
+use super::get;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const READ_TOKEN: &str = "a token for monitoring";
@@ -34,24 +31,11 @@ fn set(node: &mut Node, setting: &str) {
     *node.options_mut() = node.options().clone().set(&[setting]);
 }
 
-async fn until(what: &str, is_so: impl AsyncFn() -> Result<bool>) -> Result<()> {
-    let deadline = Instant::now() + WITHIN;
-    loop {
-        let last = is_so().await;
-        if matches!(last, Ok(true)) {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "timed out until {what}: {last:?}"
-        );
-        sleep(Duration::from_millis(20)).await;
-    }
-}
-
 async fn until_safe(node: &Node) -> Result<()> {
-    until("it can stop", async || {
-        Ok(admin(node).can_stop().await?.safe)
+    eventually(async || {
+        let verdict = admin(node).can_stop().await?;
+        ensure!(verdict.safe, "{verdict:?}");
+        Ok(())
     })
     .await
 }
@@ -74,15 +58,10 @@ fn probes(node: &Node) -> Result<[u16; 3]> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_under_traffic_loses_nothing_blocks_other_stops_and_is_reversible() -> Result<()> {
-    let all = Nodes::new(&NAMES)?;
-    let nodes = all.bootstrapped(&NAMES, 3)?;
-    let run = |node, words: &str| {
-        chatctl(
-            Some(node),
-            all.folder.path(),
-            &words.split(' ').collect::<Vec<_>>(),
-        )
-    };
+    let mut all = Members::named(&NAMES)?;
+    all.options.stress_transfers = false;
+    let nodes = all.bootstrap(3).await?;
+    let run = |node, words: &str| all.chatctl(Some(node), &words.split(' ').collect::<Vec<_>>());
     let mut chatter = Chatter::begin(&nodes).await?;
     until_safe(&nodes[1]).await?;
 
@@ -129,12 +108,11 @@ async fn a_drain_under_traffic_loses_nothing_blocks_other_stops_and_is_reversibl
         &["acts on one node"],
     )?;
     exits(run(&nodes[0], "cluster undrain")?, 0, &[])?;
-    nodes[0].wait_until(WITHIN, |node| Ok(probes(node)? == [200; 3]))?;
+    nodes[0].wait_until(TIMEOUT, |node| Ok(probes(node)? == [200; 3]))?;
     connect().await?;
     until_safe(&nodes[1]).await?;
     chatter.finish().await?;
-    let is_back = async || Ok(admin(&nodes[0]).status().await?.leaders == 3);
-    until("the leaderships have returned", is_back).await
+    nodes[0].wait_until(TIMEOUT, |node| Ok(node.json("/v1/status")?["leaders"] == 3))
 }
 
 /// Polls strict readiness on `ports` while `during` runs, and returns every failure.
@@ -159,8 +137,9 @@ fn readiness_failures(
 #[tokio::test(flavor = "multi_thread")]
 async fn during_a_roll_the_others_stay_ready_and_cannot_stop_until_the_node_has_caught_up()
 -> Result<()> {
-    let all = Nodes::new(&NAMES)?;
-    let mut nodes = all.bootstrapped(&NAMES, 3)?;
+    let mut all = Members::named(&NAMES)?;
+    all.options.stress_transfers = false;
+    let mut nodes = all.bootstrap(3).await?;
     for _ in NAMES {
         nodes.rotate_left(1);
         let [rolled, other, third] = &mut nodes[..] else {
@@ -184,14 +163,14 @@ async fn during_a_roll_the_others_stay_ready_and_cannot_stop_until_the_node_has_
         let local = admin(rolled).overview().await?.local;
         let caught_up = local.shards.iter().filter(|shard| shard.caught_up);
         ensure!(caught_up.count() == 9, "{local:?}");
-        rolled.wait_ready(READY_WITHIN)?;
+        rolled.wait_ready(TIMEOUT)?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_share_a_certificate_bootstrap_with_zones_through_any_node() -> Result<()> {
-    let all = Nodes::new(&NAMES)?;
+    let all = Members::named(&["a"; 3])?;
     let hosts = ["127.0.0.1", "127.0.0.2", "127.0.0.3"];
     let addresses = hosts.iter().zip(&all.ports);
     let addresses: Vec<_> = addresses
@@ -199,7 +178,7 @@ async fn nodes_that_share_a_certificate_bootstrap_with_zones_through_any_node() 
         .collect();
     let mut nodes = Vec::new();
     for (at, address) in addresses.iter().enumerate() {
-        let mut node = all.prepare(at, "a", "peer-certs")?;
+        let mut node = Node::prepare(all.member(at))?;
         set(&mut node, &format!("peer.listen={address}"));
         set(&mut node, &format!("peer.advertise={address}"));
         set(&mut node, &format!("cluster.join={}", addresses.join(",")));
@@ -207,7 +186,7 @@ async fn nodes_that_share_a_certificate_bootstrap_with_zones_through_any_node() 
         nodes.push(node);
     }
     for node in &nodes {
-        sees(node, all.folder.path(), 3)?;
+        discovers(node, 3)?;
     }
     // The node with the lowest ID coordinates, so the last one has to forward the request.
     nodes.sort_by_key(|node| node.number().ok());
@@ -230,7 +209,7 @@ async fn nodes_that_share_a_certificate_bootstrap_with_zones_through_any_node() 
     ensure!(zones == ["east", "west", "zone-a"], "{zones:?}");
 
     until_safe(&nodes[0]).await?;
-    let (_, table) = chatctl(Some(&nodes[0]), all.folder.path(), &["cluster", "nodes"])?;
+    let (_, table) = all.chatctl(Some(&nodes[0]), &["cluster", "nodes"])?;
     for host in hosts {
         ensure!(table.split_whitespace().any(|cell| cell == host), "{table}");
     }
@@ -239,9 +218,9 @@ async fn nodes_that_share_a_certificate_bootstrap_with_zones_through_any_node() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_of_one_node_answers_in_one_shape_in_every_phase() -> Result<()> {
-    let all = Nodes::new(&["a"])?;
-    let file = |name| all.path("peer-certs").join(name);
-    let mut node = all.prepare(0, "a", "peer-certs")?;
+    let all = Members::named(&["a"])?;
+    let file = |name| all.folder().join("peer-certs").join(name);
+    let mut node = Node::prepare(all.member(0))?;
     set(&mut node, "cluster.replicas=1");
     set(
         &mut node,
@@ -253,7 +232,7 @@ async fn a_cluster_of_one_node_answers_in_one_shape_in_every_phase() -> Result<(
     );
     set(&mut node, "admin.hosts=a");
     node.launch()?;
-    sees(&node, all.folder.path(), 1)?;
+    discovers(&node, 1)?;
     let tls = Admin::new(&format!("https://{}", node.admin()), Some(TOKEN.into()));
     let tls = tls.trusting(Trust::CaFile(file("peer-ca.pem")));
     let wrong = tls.clone().with_server_name("b").status().await;
@@ -282,15 +261,11 @@ async fn a_cluster_of_one_node_answers_in_one_shape_in_every_phase() -> Result<(
         ..BootstrapRequest::default()
     };
     let cluster = admin.bootstrap(&request).await?.cluster_id();
-    node.wait_ready(READY_WITHIN)?;
+    node.wait_ready(TIMEOUT)?;
     ensure!(fields(&node)? == before);
     ensure!(!admin.can_stop().await?.safe);
     let words = ["--timeout", "1", "cluster", "drain"];
-    exits(
-        chatctl(Some(&node), all.folder.path(), &words)?,
-        6,
-        &["it leads 9 shards"],
-    )?;
+    exits(all.chatctl(Some(&node), &words)?, 6, &["it leads 9 shards"])?;
     ensure!(admin.metrics().await?.text.contains("\nchatd_draining 1\n"));
 
     node.terminate()?;
@@ -332,15 +307,21 @@ async fn a_cluster_of_one_node_answers_in_one_shape_in_every_phase() -> Result<(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_read_only_token_changes_nothing_and_both_tokens_are_reloaded() -> Result<()> {
-    let all = Nodes::new(&["a"])?;
-    fs::write(all.path("read-token"), format!("\u{feff}{READ_TOKEN}\r\n"))?;
-    let mut node = all.prepare(0, "a", "peer-certs")?;
+    let all = Members::named(&["a"])?;
+    fs::write(
+        all.folder().join("read-token"),
+        format!("\u{feff}{READ_TOKEN}\r\n"),
+    )?;
+    let mut node = Node::prepare(all.member(0))?;
     set(
         &mut node,
-        &format!("admin.read_token_file={}", all.path("read-token").display()),
+        &format!(
+            "admin.read_token_file={}",
+            all.folder().join("read-token").display()
+        ),
     );
     node.launch()?;
-    sees(&node, all.folder.path(), 1)?;
+    discovers(&node, 1)?;
     let reader = with_token(&node, READ_TOKEN);
     ensure!(reader.can_stop().await?.safe && reader.metrics().await?.status == 200);
     for (status, text) in [
@@ -352,21 +333,27 @@ async fn the_read_only_token_changes_nothing_and_both_tokens_are_reloaded() -> R
     }
     ensure!(!reader.status().await?.draining);
 
-    fs::write(all.path("token"), "short")?;
-    logs(&node, "at least 16 bytes")?;
-    fs::write(all.path("read-token"), "another token for monitoring")?;
-    let accepts = async |token| Ok(with_token(&node, token).status().await.is_ok());
-    until("the new read token works", async || {
-        accepts("another token for monitoring").await
+    fs::write(all.folder().join("token"), "short")?;
+    node.wait_for_log("at least 16 bytes")?;
+    fs::write(
+        all.folder().join("read-token"),
+        "another token for monitoring",
+    )?;
+    eventually(async || {
+        Ok(with_token(&node, "another token for monitoring")
+            .status()
+            .await?)
     })
     .await?;
     ensure!(refusal(reader.status().await)?.0 == 401);
     admin(&node).undrain().await?;
     ensure!(node.log().matches("line of admin.token_file").count() == 1);
 
-    fs::write(all.path("token"), "another token of an operator")?;
-    until("the new admin token works", async || {
-        accepts("another token of an operator").await
+    fs::write(all.folder().join("token"), "another token of an operator")?;
+    eventually(async || {
+        Ok(with_token(&node, "another token of an operator")
+            .status()
+            .await?)
     })
     .await?;
     ensure!(refusal(admin(&node).undrain().await)?.0 == 401);

@@ -22,23 +22,23 @@ type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 /// The node's own is among them.
 const VERSIONS: RangeInclusive<u32> = 1..=99;
 /// The level of a new cluster, which follows the greeting.
-const FEATURE_LEVEL: u32 = 5;
+const FEATURE_LEVEL: u32 = 6;
 /// Answers to a greeting.
 const WELCOME: u8 = 1;
 const TWICE: u8 = 6;
 
 struct Cluster {
     nodes: Vec<Node>,
-    all: Nodes,
+    all: Members,
     /// Of c to a: cluster, from, to, boot nonce, end of the log, start number.
     handshake: [u64; 6],
 }
 
 impl Cluster {
-    fn new() -> anyhow::Result<Self> {
+    async fn new() -> anyhow::Result<Self> {
         let names = ["a", "b", "c"];
-        let all = Nodes::new(&names)?;
-        let mut nodes = all.bootstrapped(&names, 3)?;
+        let all = Members::named(&names)?;
+        let mut nodes = all.bootstrap(3).await?;
         nodes[2].kill();
         let record: Value = serde_json::from_slice(&fs::read(nodes[0].data().join("CLUSTER"))?)?;
         let cluster = record["cluster"].as_u64().context("its number")?;
@@ -53,7 +53,7 @@ impl Cluster {
 
     fn identity(&self, name: &str) -> anyhow::Result<Identity> {
         let [certificate, key] =
-            [".pem", "-key.pem"].map(|end| self.all.path(&format!("{name}{end}")));
+            [".pem", "-key.pem"].map(|end| self.all.folder().join(format!("{name}{end}")));
         read_identity(&certificate, &key)
     }
 
@@ -66,7 +66,7 @@ impl Cluster {
     ) -> anyhow::Result<(u8, Link)> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(
-            self.all.path("peer-certs/peer-ca.pem"),
+            self.all.folder().join("peer-certs/peer-ca.pem"),
         )?)?;
         let config = ClientConfig::builder().with_root_certificates(roots);
         let mut config = match shows {
@@ -77,7 +77,7 @@ impl Cluster {
             .map(|version| format!("chatd-peer/{version}").into())
             .collect();
         let mut socket = TcpStream::connect(("127.0.0.1", self.all.ports[0]))?;
-        socket.set_read_timeout(Some(WITHIN))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let mut tls = ClientConnection::new(Arc::new(config), "a".try_into()?)?;
         // It leaves with the end of the handshake: a later write could meet a closed socket, and hide the alert.
         tls.writer()
@@ -124,14 +124,12 @@ fn read_identity(certificate: &Path, key: &Path) -> anyhow::Result<Identity> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_without_a_certificate_or_with_a_wrong_one_is_refused() -> anyhow::Result<()> {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::new().await?;
     ensure!(cluster.alert(None, VERSIONS)? == AlertDescription::CertificateRequired);
     exits(
-        chatctl(
-            None,
-            cluster.all.folder.path(),
-            &["certs", "--out", "others", "c"],
-        )?,
+        cluster
+            .all
+            .chatctl(None, &["certs", "--out", "others", "c"])?,
         0,
         &[],
     )?;
@@ -140,38 +138,38 @@ async fn a_peer_without_a_certificate_or_with_a_wrong_one_is_refused() -> anyhow
     let of_clients = cluster.nodes[0].certificate();
     let of_clients = read_identity(&of_clients, &of_clients.with_file_name("key.pem"))?;
     cluster.alert(Some(of_clients), VERSIONS)?;
-    let stranger = cluster.all.launch(2, "c", "others")?;
-    logs(&cluster.nodes[0], "its certificate is refused: compare")?;
+    let stranger = Node::spawn(cluster.all.member_with(2, "others/c", ""))?;
+    cluster.nodes[0].wait_for_log("its certificate is refused: compare")?;
     drop(stranger);
     cluster.serves().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_of_another_cluster_is_refused() -> anyhow::Result<()> {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::new().await?;
     let mut handshake = cluster.handshake;
     handshake[0] ^= 1;
     ensure!(cluster.send_handshake_as("c", handshake)?.0 != WELCOME);
-    logs(&cluster.nodes[0], "it belongs to another cluster")?;
+    cluster.nodes[0].wait_for_log("it belongs to another cluster")?;
     cluster.serves().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_with_another_nodes_id_is_refused() -> anyhow::Result<()> {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::new().await?;
     ensure!(cluster.send_handshake_as("b", cluster.handshake)?.0 != WELCOME);
-    logs(&cluster.nodes[0], "its certificate has another name")?;
+    cluster.nodes[0].wait_for_log("its certificate has another name")?;
     cluster.serves().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_of_an_unknown_version_is_refused() -> anyhow::Result<()> {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::new().await?;
     let shows = cluster.identity("peer-certs/c")?;
     ensure!(cluster.alert(Some(shows), 999..=999)? == AlertDescription::NoApplicationProtocol);
     // A new cluster is finalized, so it refuses the previous release too.
     let shows = cluster.identity("peer-certs/c")?;
-    ensure!(cluster.alert(Some(shows), 6..=7)? == AlertDescription::NoApplicationProtocol);
+    ensure!(cluster.alert(Some(shows), 6..=9)? == AlertDescription::NoApplicationProtocol);
     // And whoever finds one where a node was says what to do.
     let (chain, key) = cluster.identity("peer-certs/c")?;
     let mut config = ServerConfig::builder()
@@ -180,7 +178,7 @@ async fn a_peer_of_an_unknown_version_is_refused() -> anyhow::Result<()> {
     config.alpn_protocols = vec![b"chatd-peer/999".into()];
     let config = Arc::new(config);
     let listener = TcpListener::bind(("127.0.0.1", cluster.all.ports[2]))?;
-    cluster.nodes[0].wait_until(WITHIN, |node| {
+    cluster.nodes[0].wait_until(TIMEOUT, |node| {
         let mut tls = ServerConnection::new(Arc::clone(&config))?;
         ensure!(tls.complete_io(&mut listener.accept()?.0).is_err());
         Ok(node.log().contains("run the same chatd version"))
@@ -192,10 +190,10 @@ async fn a_peer_of_an_unknown_version_is_refused() -> anyhow::Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frame_that_is_too_long_or_malformed_ends_its_link_and_nothing_else() -> anyhow::Result<()>
 {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::new().await?;
     let send_handshake = || cluster.send_handshake_as("c", cluster.handshake);
     let node = &cluster.nodes[0];
-    node.wait_until(WITHIN, |_| Ok(send_handshake()?.0 != TWICE))?;
+    node.wait_until(TIMEOUT, |_| Ok(send_handshake()?.0 != TWICE))?;
     // The length of the third class, and its bytes.
     let frames: [(u32, &[u8]); 4] = [
         (u32::MAX, b""),
@@ -210,7 +208,7 @@ async fn a_frame_that_is_too_long_or_malformed_ends_its_link_and_nothing_else() 
         ensure!(answer == WELCOME, "{answer}");
         link.write_all(&[&header, bytes].concat())?;
         link.flush()?;
-        node.wait_until(WITHIN, |node| {
+        node.wait_until(TIMEOUT, |node| {
             Ok(node.log().matches("too long or malformed").count() > before)
         })?;
     }

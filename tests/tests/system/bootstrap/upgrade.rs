@@ -6,7 +6,7 @@
 
 use Version::{New, Old};
 use anyhow::Result;
-use chat_tests::{chatter::Chatter, disk::contents, node::all_ready};
+use chat_tests::{chatter::Chatter, disk::contents, node::all_ready, scratch};
 use tokio::task::block_in_place;
 
 use super::*;
@@ -32,7 +32,7 @@ impl Version {
 
     /// The highest feature level that the binary supports. It is 0 for a binary without levels.
     fn level(self) -> Result<u64> {
-        let folder = tempfile::tempdir()?;
+        let folder = scratch::folder()?;
         for level in 1..100 {
             let mut check = Command::new(self.chatd()?);
             check.args([
@@ -54,10 +54,10 @@ fn select(node: &mut Node, version: Version) -> Result<()> {
 }
 
 /// A bootstrapped cluster with these versions.
-fn cluster(all: &Nodes, versions: [Version; 3]) -> Result<Vec<Node>> {
+fn cluster(all: &Members, versions: [Version; 3]) -> Result<Vec<Node>> {
     let mut nodes = Vec::new();
     for (at, version) in versions.into_iter().enumerate() {
-        let mut node = all.prepare(at, NAMES[at], "peer-certs")?;
+        let mut node = Node::prepare(all.member(at))?;
         node.options_mut()
             .arguments
             .extend(SMALL_FLUSHES.map(Into::into));
@@ -69,9 +69,9 @@ fn cluster(all: &Nodes, versions: [Version; 3]) -> Result<Vec<Node>> {
         nodes.push(node);
     }
     for node in &nodes {
-        sees(node, all.folder.path(), NAMES.len())?;
+        discovers(node, NAMES.len())?;
     }
-    exits(all.bootstrap(&nodes[0], &NAMES)?, 0, &[])?;
+    exits(bootstrap(all, &nodes[0], &NAMES)?, 0, &[])?;
     all_ready(&mut nodes)?;
     Ok(nodes)
 }
@@ -109,16 +109,16 @@ async fn flows(load: &mut Chatter, step: &str) -> Result<()> {
 }
 
 /// Runs `chatctl cluster finalize`, checks whether it succeeds, and returns its output.
-fn finalize(all: &Nodes, at: &Node, dead: &[&str], succeeds: bool) -> Result<String> {
+fn finalize(all: &Members, at: &Node, dead: &[&str], succeeds: bool) -> Result<String> {
     let arguments = [&["--timeout", "60", "cluster", "finalize"], dead].concat();
-    let (status, printed) = block_in_place(|| chatctl(Some(at), all.folder.path(), &arguments))?;
+    let (status, printed) = block_in_place(|| all.chatctl(Some(at), &arguments))?;
     ensure!((status == 0) == succeeds, "exit code {status}: {printed}");
     Ok(printed)
 }
 
 /// Waits until the node has flushed more, and compares the segments of all replicas. Two versions
 /// that apply one log must write the same bytes.
-async fn replicas_agree(all: &Nodes, node: &Node, load: &mut Chatter) -> Result<()> {
+async fn replicas_agree(all: &Members, node: &Node, load: &mut Chatter) -> Result<()> {
     let flushed = || -> Result<u64> {
         let details = get(node, "/v1/node")?;
         let shards = details["shards"].as_array().context("no shards")?;
@@ -126,12 +126,12 @@ async fn replicas_agree(all: &Nodes, node: &Node, load: &mut Chatter) -> Result<
     };
     let (before, began) = (flushed()?, std::time::Instant::now());
     while flushed()? == before {
-        ensure!(began.elapsed() < WITHIN, "the load causes no flush");
+        ensure!(began.elapsed() < TIMEOUT, "the load causes no flush");
         load.await_progress().await?;
     }
     flows(load, "a segment was flushed").await?;
     let audit = ["audit", "--replicas"];
-    let (status, printed) = block_in_place(|| chatctl(Some(node), all.folder.path(), &audit))?;
+    let (status, printed) = block_in_place(|| all.chatctl(Some(node), &audit))?;
     ensure!(status == 0, "{printed}");
     println!("{printed}");
     Ok(())
@@ -158,7 +158,7 @@ fn old_binary_refuses(node: &mut Node) -> Result<()> {
     let mut before = contents(node.data())?;
     select(node, Old)?;
     node.launch()?;
-    ensure!(node.wait_exit(WITHIN)?.code() == Some(1), "{}", node.log());
+    ensure!(node.wait_exit(TIMEOUT)?.code() == Some(1), "{}", node.log());
     // Release 156a033 words the reason differently.
     let (log, reasons) = (node.log(), ["it has version", "it is of version"]);
     ensure!(reasons.iter().any(|it| log.contains(it)), "{log}");
@@ -173,7 +173,7 @@ fn old_binary_refuses(node: &mut Node) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it needs the previous release: cargo xtask upgrade"]
 async fn three_nodes_roll_forward_back_and_forward_and_finalize_under_load() -> Result<()> {
-    let all = Nodes::new(&NAMES)?;
+    let all = Members::named(&NAMES)?;
     let (old, new) = (Old.level()?, New.level()?);
     let mut nodes = cluster(&all, [Old; 3])?;
     let mut load = Chatter::begin(&nodes).await?;
@@ -182,7 +182,7 @@ async fn three_nodes_roll_forward_back_and_forward_and_finalize_under_load() -> 
         restart(node, New, &mut load).await?;
     }
     let doctor = ["--server", &nodes[0].websocket(), "doctor"];
-    let (_, printed) = block_in_place(|| chatctl(Some(&nodes[0]), all.folder.path(), &doctor))?;
+    let (_, printed) = block_in_place(|| all.chatctl(Some(&nodes[0]), &doctor))?;
     ensure!(
         printed.contains("finalizing is due") == (old < new),
         "{printed}"
@@ -216,7 +216,7 @@ async fn three_nodes_roll_forward_back_and_forward_and_finalize_under_load() -> 
 #[ignore = "it needs the previous release: cargo xtask upgrade"]
 async fn an_old_node_that_was_declared_dead_rejoins_only_at_the_level_of_the_cluster() -> Result<()>
 {
-    let all = Nodes::new(&NAMES)?;
+    let all = Members::named(&NAMES)?;
     let (old, new) = (Old.level()?, New.level()?);
     // A bootstrap that includes an old node leaves the cluster at that node's level.
     let mut nodes = cluster(&all, [New, New, Old])?;
@@ -230,10 +230,10 @@ async fn an_old_node_that_was_declared_dead_rejoins_only_at_the_level_of_the_clu
     nodes[2].launch()?;
     block_in_place(|| {
         if old == new {
-            return nodes[2].wait_ready(READY_WITHIN);
+            return nodes[2].wait_ready(TIMEOUT);
         }
-        logs(&nodes[2], "another version of the peer protocol")?;
-        logs(&nodes[0], "it runs an older version of chatd")
+        nodes[2].wait_for_log("another version of the peer protocol")?;
+        nodes[0].wait_for_log("it runs an older version of chatd")
     })?;
     nodes[2].kill();
     restart(&mut nodes[2], New, &mut load).await?;
@@ -246,13 +246,12 @@ async fn an_old_node_that_was_declared_dead_rejoins_only_at_the_level_of_the_clu
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "it needs the previous release: cargo xtask upgrade"]
 async fn a_standalone_node_rolls_back_until_its_level_is_raised() -> Result<()> {
-    let all = Nodes::new(&NAMES)?;
+    let all = Members::named(&NAMES)?;
     let mut node = Node::prepare(Options {
         settings: Some(format!(
             "admin: {{token_file: {}}}\n\
-             log: {{file_bytes: 4194304, budget_bytes: 50331648, ballast_bytes: 0}}\n\
              cluster: {{shards: 8}}\n",
-            all.path("token").display()
+            all.folder().join("token").display()
         )),
         arguments: SMALL_FLUSHES.map(Into::into).into(),
         ..Options::default()

@@ -3,13 +3,13 @@
 use std::{fs, net::TcpListener, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
-use chat_tests::node::binary;
+use chat_tests::{node::binary, scratch};
 use rcgen::{KeyPair, PKCS_ED25519};
 use tempfile::TempDir;
 
 /// A folder with the settings of a cluster node and every file that they name.
 fn complete(port: u16) -> Result<TempDir> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let write = |name, text: &[u8]| fs::write(folder.path().join(name), text);
     let chatctl = |arguments: &[&str]| {
         let mut command = Command::new(binary("chatctl")?);
@@ -106,7 +106,7 @@ fn each_mistake_is_one_plain_line_that_names_the_setting() -> Result<()> {
 
 #[test]
 fn a_required_feature_level_passes_only_if_this_version_supports_it() -> Result<()> {
-    for (level, code) in [("5", 0), ("6", 2)] {
+    for (level, code) in [("6", 0), ("7", 2)] {
         let output = Command::new(binary("chatd")?)
             .args(["--require-level", level, "--check-config", "--dev"])
             .output()?;

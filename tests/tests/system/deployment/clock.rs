@@ -2,10 +2,13 @@
 
 use anyhow::Result;
 use chat_tests::{
-    node::{Node, READY_WITHIN},
+    frames,
+    node::Node,
     programs::{clock_from, output},
+    scratch,
     skip::or_skip,
-    socket::{self, Socket},
+    socket::Socket,
+    wait::TIMEOUT,
 };
 use chat_wire::frame::{Body, Sent};
 
@@ -14,10 +17,10 @@ const DAY_MS: u64 = 24 * 3_600_000;
 /// Sends one message in a new session, under an id that follows from `number` and `id_ms`.
 fn send_one(node: &Node, (from, to): (&str, &str), (number, id_ms): (u8, u64), after: i64) -> Sent {
     let (mut socket, _) = Socket::device(node, from, 1);
-    let Some(Body::Send(mut send)) = socket::send(number.into(), to, "x").body else {
+    let Some(Body::Send(mut send)) = frames::text(number.into(), to, "x").body else {
         unreachable!("it is a SEND");
     };
-    send.client_msg_id = [&id_ms.to_be_bytes()[2..], &send.client_msg_id[6..]]
+    send.client_msg_id = [&id_ms.to_be_bytes()[2..], &[0x70, 0, 0x80], &[number; 7]]
         .concat()
         .into();
     send.after = after;
@@ -34,7 +37,7 @@ fn doctor(node: &Node) -> Result<String> {
 #[test]
 fn a_clock_jump_is_named_and_leaves_order_retries_and_other_conversations_intact() -> Result<()> {
     let name = "a_clock_jump_is_named_and_leaves_order_retries_and_other_conversations_intact";
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let clock = folder.path().join("clock");
     std::fs::write(&clock, "+0")?;
     let cache = ("FAKETIME_CACHE_DURATION", "1");
@@ -46,7 +49,7 @@ fn a_clock_jump_is_named_and_leaves_order_retries_and_other_conversations_intact
     assert!(!doctor(&node)?.contains("clock jump"));
 
     std::fs::write(&clock, "+30d")?;
-    node.wait_until(READY_WITHIN, |node| Ok(node.log().contains("clock jumped")))?;
+    node.wait_for_log("clock jumped")?;
     chat_tests::members::advises(&node, &["the node's clock jumped ahead by"])?;
     let future_id = (2, now_ms + 30 * DAY_MS);
     let question = send_one(&node, ("ann", "bob"), future_id, 0);
@@ -67,7 +70,7 @@ fn a_clock_jump_is_named_and_leaves_order_retries_and_other_conversations_intact
     let unrelated = send_one(&node, ("cem", "bob"), (7, now_ms), i64::MAX);
     assert!(unrelated.ts_ms < now_ms + DAY_MS);
     let is_logged = |node: &Node| Ok(node.log().contains("message ids are ahead of the clock"));
-    node.wait_until(READY_WITHIN, is_logged)?;
+    node.wait_until(TIMEOUT, is_logged)?;
     let report = doctor(&node)?;
     assert_contains!(report, "up to 29d 23h ahead");
     Ok(())

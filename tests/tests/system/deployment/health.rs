@@ -1,19 +1,18 @@
 //! The health checks of the client port.
 
 use anyhow::Result;
-use chat_tests::{cluster, http, node::READY_WITHIN};
+use chat_tests::{cluster, http, wait::TIMEOUT};
 
 use crate::deployment::with_settings;
 
 #[test]
 fn the_client_port_is_ready_only_with_a_quorum_and_gives_no_reason() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut nodes = cluster::start(folder.path(), 3, &with_settings(&["edge.web=false"]))?;
+    let mut nodes = cluster::three(&with_settings(&["edge.web=false"]))?;
     let address = nodes[0].address();
     let get = |path| http::get(address, path, "");
     assert_eq!(get("/readyz?clients")?, (200, "ready\n".into()));
     nodes.truncate(1);
-    nodes[0].wait_until(READY_WITHIN, |_| {
+    nodes[0].wait_until(TIMEOUT, |_| {
         Ok(get("/readyz")? == (503, "not ready\n".into()))
     })?;
     assert_eq!(get("/healthz")?.0, 200);

@@ -1,10 +1,10 @@
 //! The client and `chatctl` with the files, names and URLs that other tools produce.
 
-use std::{fs, time::Duration};
+use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use chat_client::{Client, Config, ConnectError, Incoming, Token};
-use chat_tests::{node::Node, programs::stdout};
+use chat_tests::{node::Node, programs::stdout, wait::TIMEOUT};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional},
     net::{TcpListener, TcpStream},
@@ -88,7 +88,7 @@ async fn a_client_outlasts_a_token_file_that_is_being_rewritten() -> Result<()> 
     node.restart()?;
     let mut was_refused = false;
     loop {
-        let incoming = timeout(Duration::from_secs(60), events.recv()).await?;
+        let incoming = timeout(TIMEOUT, events.recv()).await?;
         match incoming.context("the client ended")? {
             Incoming::Disconnected { reason, .. } if reason.contains("BAD_TOKEN") => {
                 was_refused = true;

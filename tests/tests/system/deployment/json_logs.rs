@@ -1,7 +1,10 @@
 //! With `logging.format: json`, every line on standard output and standard error is JSON.
 
 use anyhow::{Context as _, Result};
-use chat_tests::node::{Node, Options, READY_WITHIN};
+use chat_tests::{
+    node::{Node, Options},
+    wait::TIMEOUT,
+};
 use serde_json::Value;
 
 use crate::deployment::with_settings;
@@ -24,7 +27,7 @@ fn events(node: &Node) -> Result<Vec<Value>> {
 /// The last message of a node that ends by itself with this exit code.
 fn last_message(options: Options, exit_code: i32) -> Result<String> {
     let mut node = Node::spawn(options)?;
-    assert_eq!(node.wait_exit(READY_WITHIN)?.code(), Some(exit_code));
+    assert_eq!(node.wait_exit(TIMEOUT)?.code(), Some(exit_code));
     let events = events(&node)?;
     let fatal = events.iter().find(|event| event["exit_code"] == exit_code);
     Ok(fatal.context("no line has the exit code")?["message"].to_string())

@@ -10,8 +10,10 @@ use std::{
 use anyhow::Result;
 use chat_tests::{
     http,
-    node::{Node, Options, READY_WITHIN, signal},
+    node::{Node, Options, signal},
     port::own_port,
+    scratch,
+    wait::TIMEOUT,
 };
 use chat_wire::ids::UserId;
 use rustix::process::Signal;
@@ -22,7 +24,7 @@ use crate::deployment::with_settings;
 /// The lines of an audit log, once it has so many.
 fn read(node: &Node, path: &Path, count: usize) -> Result<Vec<Value>> {
     let text = || fs::read_to_string(path).unwrap_or_default();
-    node.wait_until(READY_WITHIN, |_| Ok(text().matches('\n').count() >= count))?;
+    node.wait_until(TIMEOUT, |_| Ok(text().matches('\n').count() >= count))?;
     assert!(
         !text().contains("zoe") && !text().contains("secret"),
         "{}",
@@ -63,7 +65,7 @@ fn call(address: SocketAddr, key: &str, request: &str, body: &str) -> u16 {
 
 #[test]
 fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api, path) = start_audited(folder.path())?;
     let message = r#"{"from": "ann", "to": {"user": "zoe"}, "content": {"text": "secret"}}"#;
     assert_eq!(call(api, "chatd_dev", "POST ~/messages", message), 200);
@@ -110,9 +112,10 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
     let rotate = |count| {
         fs::rename(&path, folder.path().join("rotated"))?;
         signal(node.process().unwrap(), Signal::HUP);
-        node.wait_until(READY_WITHIN, |it| {
-            Ok(it.log().matches("SIGHUP").count() == count)
-        })
+        node.wait_until(
+            TIMEOUT,
+            |it| Ok(it.log().matches("SIGHUP").count() == count),
+        )
     };
     rotate(1)?;
     for token in ["a-wrong-secret", TOKEN] {
@@ -143,12 +146,12 @@ fn the_audit_log_says_who_did_what_without_names_texts_or_keys() -> Result<()> {
 
 #[test]
 fn the_audit_log_returns_to_its_path_and_has_the_changed_values() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api, path) = start_audited(folder.path())?;
     fs::remove_file(&path)?;
     fs::create_dir(&path)?;
     signal(node.process().unwrap(), Signal::HUP);
-    node.wait_until(READY_WITHIN, |it| {
+    node.wait_until(TIMEOUT, |it| {
         call(api, "chatd_dev", "GET ~/users/zoe", "");
         Ok(it.log().contains("stays in its previous file"))
     })?;
@@ -176,7 +179,7 @@ fn the_audit_log_returns_to_its_path_and_has_the_changed_values() -> Result<()> 
         r#""permissions":{"upload":false}"#,
         r#""ttl_seconds":60"#,
     ];
-    node.wait_until(READY_WITHIN, |_| {
+    node.wait_until(TIMEOUT, |_| {
         let lines = fs::read_to_string(&path).unwrap_or_default();
         Ok(recorded.iter().all(|it| lines.contains(it)))
     })?;
@@ -185,7 +188,7 @@ fn the_audit_log_returns_to_its_path_and_has_the_changed_values() -> Result<()> 
 
 #[test]
 fn no_log_takes_text_that_the_server_does_not_validate() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api, path) = start_audited(folder.path())?;
     let address = "ab".repeat(32);
     call(
@@ -200,15 +203,13 @@ fn no_log_takes_text_that_the_server_does_not_validate() -> Result<()> {
     let lines = read(&node, &path, 3)?;
     assert_eq!(lines[0]["params"], json!({"file": address[..32]}));
     assert_eq!(lines[1]["params"], json!({}));
-    node.wait_until(READY_WITHIN, |it| {
-        Ok(it.log().contains("/v1/api-keys/{id}"))
-    })?;
+    node.wait_until(TIMEOUT, |it| Ok(it.log().contains("/v1/api-keys/{id}")))?;
     Ok(())
 }
 
 #[test]
 fn a_request_whose_caller_disconnects_is_audited() -> Result<()> {
-    let (folder, bucket) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0")?);
+    let (folder, bucket) = (scratch::folder()?, TcpListener::bind("127.0.0.1:0")?);
     let (path, key) = (folder.path().join("audit"), folder.path().join("key"));
     fs::write(&key, TOKEN)?;
     let node = Node::start_with(with_settings(&[

@@ -10,9 +10,10 @@ use anyhow::Result;
 use chat_tests::{
     cgroup::Cgroup,
     http,
-    node::{Node, Options, READY_WITHIN},
+    node::{Node, Options},
     port::own_port,
     skip::skipped,
+    wait::TIMEOUT,
 };
 use serde_json::{Value, json};
 
@@ -40,6 +41,8 @@ fn options(wrapper: Option<&Cgroup>, settings: &[&str]) -> Result<(Options, Sock
     Ok((
         Options {
             wrapper,
+            // Files on tmpfs would count against the limit.
+            small_storage: false,
             ..with_settings(&own).set(settings)
         },
         api,
@@ -51,7 +54,7 @@ fn call(api: SocketAddr, method: &str, path: &str, body: &str) -> Result<(u16, V
         format!("/server/v1/apps/default/{path}"),
         "Authorization: Bearer chatd_dev\r\n",
     );
-    let answer = http::request_within(READY_WITHIN, api, method, &path, key, body.as_bytes())?;
+    let answer = http::request_within(TIMEOUT, api, method, &path, key, body.as_bytes())?;
     Ok((answer.status, serde_json::from_str(&answer.text())?))
 }
 
@@ -82,7 +85,7 @@ fn a_node_with_too_little_memory_says_how_much_it_needs() -> Result<()> {
         return Ok(());
     };
     let mut node = Node::spawn(options(Some(&cgroup), &["cluster.shards=1024"])?.0)?;
-    assert_eq!(node.wait_exit(READY_WITHIN)?.code(), Some(1));
+    assert_eq!(node.wait_exit(TIMEOUT)?.code(), Some(1));
     assert_contains!(
         node.log(),
         "is 128 MiB, but with 1024 shards a node needs at least 256 MiB"
@@ -99,7 +102,7 @@ fn the_stored_shards_decide_how_much_memory_a_node_needs() -> Result<()> {
     node.terminate()?;
     *node.options_mut() = options(Some(&cgroup), &[])?.0;
     node.launch()?;
-    assert_eq!(node.wait_exit(READY_WITHIN)?.code(), Some(1));
+    assert_eq!(node.wait_exit(TIMEOUT)?.code(), Some(1));
     assert_contains!(node.log(), "with 256 shards a node needs at least 136 MiB");
     Ok(())
 }
@@ -137,7 +140,7 @@ fn a_burst_of_batches_above_the_limit_is_shed_and_the_node_recovers() -> Result<
     let is_shed =
         |(status, body): &(u16, Value)| *status == 429 && body["error"]["code"] == "OVERLOADED";
     assert!(answers.iter().flatten().any(is_shed));
-    node.wait_until(READY_WITHIN, |_| Ok(post()?.0 == 200))?;
+    node.wait_until(TIMEOUT, |_| Ok(post()?.0 == 200))?;
     assert_contains!(
         node.get("/metrics")?.1,
         "chatd_memory_part_bytes{part=\"request_bodies\"} 0\n"
@@ -182,7 +185,7 @@ fn pages_that_are_not_read_stay_within_their_share() -> Result<()> {
     }
     assert_eq!(call(api, "GET", "users/bob/unread", "")?.0, 200);
     drop(unread);
-    node.wait_until(READY_WITHIN, |_| Ok(call(api, "GET", page, "")?.0 == 200))
+    node.wait_until(TIMEOUT, |_| Ok(call(api, "GET", page, "")?.0 == 200))
 }
 
 #[test]
@@ -193,14 +196,14 @@ fn a_wal_from_a_larger_limit_is_refused_with_the_limit_that_replays_it() -> Resu
     let ((options, api), body) = (options(None, &[])?, batch());
     let mut node = Node::prepare(options)?;
     node.launch_with(&["shards.memory_bytes=1Gi", "shards.flush_bytes=1Gi"])?;
-    node.wait_ready(READY_WITHIN)?;
+    node.wait_ready(TIMEOUT)?;
     for _ in 0..24 {
         assert_eq!(call(api, "POST", "messages/batch", &body)?.0, 200);
     }
     node.kill();
     node.options_mut().wrapper = small.wrapper();
     node.launch()?;
-    assert_eq!(node.wait_exit(READY_WITHIN)?.code(), Some(1));
+    assert_eq!(node.wait_exit(TIMEOUT)?.code(), Some(1));
     let log = node.log();
     let (_, needed) = log
         .split_once("needs a memory limit of at least ")
@@ -209,7 +212,7 @@ fn a_wal_from_a_larger_limit_is_refused_with_the_limit_that_replays_it() -> Resu
     for cgroup in [&enough, &small] {
         node.options_mut().wrapper = cgroup.wrapper();
         node.restart()?;
-        node.wait_until(READY_WITHIN, |node| {
+        node.wait_until(TIMEOUT, |node| {
             Ok((1.0..3e7).contains(&node.metric("chatd_memory_part_bytes{part=\"logs\"}")?))
         })?;
         for user in 0..32 {

@@ -16,14 +16,15 @@ use chat_tests::{
     node::{Node, Options},
     port::own_port,
     programs::{Running, blocks, find_proxy, nginx_main, stdout},
+    scratch,
     socket::upgrade_request,
+    wait::TIMEOUT,
 };
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use tokio::time::timeout;
 
 use crate::{deployment::with_settings, messages::send_text};
 
-const WITHIN: Duration = Duration::from_secs(60);
 const TERMINATING: &str = "Terminating TLS";
 const PASSING: &str = "Passing TLS through";
 /// A loopback address that the page's settings do not trust.
@@ -62,7 +63,7 @@ impl Deployment {
         let block = |language| {
             anyhow::Ok(blocks("operations/proxies.md", Some(heading), language)?.remove(0))
         };
-        let folder = tempfile::tempdir()?;
+        let folder = scratch::folder()?;
         write_certificate(folder.path())?;
         let files = folder.path().display().to_string();
         let node = Node::start_with(Options {
@@ -102,7 +103,7 @@ impl Deployment {
             folder,
         };
         let listens = |_: &Node| Ok(TcpStream::connect(address).is_ok());
-        deployment.node.wait_until(WITHIN, listens)?;
+        deployment.node.wait_until(TIMEOUT, listens)?;
         Ok(Some(deployment))
     }
 
@@ -123,7 +124,7 @@ impl Deployment {
         socket.bind((CLIENT, 0).into())?;
         let socket = socket.connect(self.address).await?.into_std()?;
         socket.set_nonblocking(false)?;
-        socket.set_read_timeout(Some(WITHIN))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let trusted = chat_net::pem::certificates(&fs::read(self.certificate())?)?;
         let config = ClientConfig::builder()
             .dangerous()

@@ -13,9 +13,12 @@ use chat_client::admin::{Admin, AdminError};
 use chat_tests::{
     cluster,
     disk::Disk,
-    node::{Node, Options, READY_WITHIN},
+    frames,
+    members::TOKEN,
+    node::{Node, Options},
     programs::{exits, output},
-    socket::{self, Socket},
+    socket::Socket,
+    wait::TIMEOUT,
 };
 use chat_wire::{
     codec::Encoding,
@@ -28,36 +31,32 @@ use crate::deployment::{
     with_settings,
 };
 
-const TOKEN: &str = "the admin token of these tests";
 const MESSAGE_BYTES: u64 = 16_000;
 /// Base64 turns this many bytes into one message.
 const NOISE_BYTES: usize = 12_000;
 const IN_FLIGHT: u64 = 8;
 const RECEIVERS: u32 = 32;
 
-/// A node without rate limits whose admin token is in `folder`.
-fn options(folder: &Path, settings: &[&str]) -> Result<Options> {
-    let token = folder.join("token");
-    fs::write(&token, TOKEN)?;
-    let common = [
-        &format!("admin.token_file={}", token.display()),
+/// A node with the admin token and without rate limits.
+fn options(settings: &[&str]) -> Options {
+    let unlimited = [
         "limits.sends_per_second=1000000",
         "limits.sends_burst=1000000",
     ];
-    Ok(with_settings(&[&common, settings].concat()))
+    with_settings(&unlimited).set(settings).with_admin_token()
 }
 
-fn on_disk(disk: &Disk, folder: &Path) -> Result<Node> {
+fn on_disk(disk: &Disk) -> Result<Node> {
     Node::start_with(Options {
         data: Some(disk.at().join("data")),
-        ..options(folder, &[])?
+        small_storage: false,
+        ..options(&[])
     })
 }
 
 /// Runs `chatctl cluster retention`, and returns its exit code and all that it printed.
-fn retention(node: &Node, folder: &Path, arguments: &str) -> Result<(i32, String)> {
+fn retention(node: &Node, arguments: &str) -> Result<(i32, String)> {
     let mut chatctl = node.chatctl()?;
-    chatctl.arg("--admin-token-file").arg(folder.join("token"));
     output(
         chatctl
             .args(["cluster", "retention"])
@@ -65,8 +64,8 @@ fn retention(node: &Node, folder: &Path, arguments: &str) -> Result<(i32, String
     )
 }
 
-fn expect(node: &Node, folder: &Path, arguments: &str, (code, message): (i32, &str)) -> Result<()> {
-    exits(retention(node, folder, arguments)?, code, &[message]).context(arguments.to_owned())
+fn expect(node: &Node, arguments: &str, (code, message): (i32, &str)) -> Result<()> {
+    exits(retention(node, arguments)?, code, &[message]).context(arguments.to_owned())
 }
 
 fn attach(node: &Node, name: &str, device: u64, resume: Option<Resume>) -> Socket {
@@ -112,7 +111,7 @@ impl Writer {
                 rand::fill(&mut noise[..]);
                 self.req += 1;
                 let to = format!("r{}", self.req % self.receivers);
-                let send = socket::send(self.req, &to, &STANDARD.encode(noise));
+                let send = frames::text(self.req, &to, &STANDARD.encode(noise));
                 self.socket.queue(&send);
             }
             let n = u32::try_from(IN_FLIGHT).expect("a small number");
@@ -143,10 +142,7 @@ fn write_with_retries(node: &Node, writer: &mut Writer) -> Result<u64> {
     let (began, mut waits) = (Instant::now(), 0);
     while let Err(error) = writer.write(MIB) {
         let is_backpressure = error.code == u32::from(Code::Overloaded.number());
-        ensure!(
-            is_backpressure && began.elapsed() < READY_WITHIN,
-            "{error:?}"
-        );
+        ensure!(is_backpressure && began.elapsed() < TIMEOUT, "{error:?}");
         std::thread::sleep(Duration::from_millis(error.retry_after_ms.max(20).into()));
         // A new session gives up the refused messages.
         (*writer, waits) = (Writer::new(node), waits + 1);
@@ -167,11 +163,9 @@ fn folder_bytes(folder: &Path) -> u64 {
 
 #[test]
 fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let folder = folder.path();
     let settings = ["cluster.shards=2", "shards.flush_bytes=262144"];
-    let mut node = Node::start_with(options(folder, &settings)?)?;
-    let Some(Body::Send(mut old)) = socket::send(1, "r0", "old").body else {
+    let mut node = Node::start_with(options(&settings))?;
+    let Some(Body::Send(mut old)) = frames::text(1, "r0", "old").body else {
         unreachable!("it is a SEND");
     };
     // This dates the id 4.7 hours back, because young ids are never too old.
@@ -181,7 +175,7 @@ fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<(
     assert!(matches!(send_old(&node), Body::Sent(_)));
     assert_eq!(write(&node, 1, 6 * MIB), Ok(()));
     let stored = |node: &Node| folder_bytes(node.data());
-    node.wait_until(READY_WITHIN, |node| Ok(stored(node) > 4 * MIB))?;
+    node.wait_until(TIMEOUT, |node| Ok(stored(node) > 4 * MIB))?;
 
     for (arguments, answer) in [
         ("", (0, "retention: off")),
@@ -192,14 +186,14 @@ fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<(
         ("", (0, "retention: off")),
         ("--size 1Mi --yes", (0, "changed from off to size 1.0 MiB")),
     ] {
-        expect(&node, folder, arguments, answer)?;
+        expect(&node, arguments, answer)?;
     }
     assert!(node.log().contains("retention changed"));
-    node.wait_until(READY_WITHIN, |node| Ok(stored(node) < 3 * MIB / 2))?;
+    node.wait_until(TIMEOUT, |node| Ok(stored(node) < 3 * MIB / 2))?;
 
     node.kill();
     node.restart()?;
-    expect(&node, folder, "", (0, "retention: size 1.0 MiB"))?;
+    expect(&node, "", (0, "retention: size 1.0 MiB"))?;
     let too_old = send_old(&node);
     let code = u32::from(Code::TooOld.number());
     assert!(
@@ -216,13 +210,12 @@ fn a_size_limit_deletes_old_messages_and_clients_below_it_continue() -> Result<(
         bail!("the device got no event");
     };
     assert_eq!(batch.events[0].inbox_seq, gap.head + 1);
-    expect(&node, folder, "--size off", (0, "to off"))
+    expect(&node, "--size off", (0, "to off"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_node_of_a_cluster_changes_the_same_limits_and_demands_confirmation() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let nodes = cluster::start(folder.path(), 3, &options(folder.path(), &[])?)?;
+    let nodes = cluster::three(&options(&[]))?;
     let admin = |at: usize| Admin::new(&nodes[at % 3].admin().to_string(), Some(TOKEN.into()));
     for (at, days) in [(0, 30), (1, 20), (2, 10)] {
         let mut request = RetentionRequest {
@@ -251,20 +244,19 @@ fn a_disk_that_messages_filled_recovers_once_retention_is_set() -> Result<()> {
     let Some(disk) = mount(name, 256) else {
         return Ok(());
     };
-    let folder = tempfile::tempdir()?;
     // Another file takes a part of the volume, which keeps the test short.
     fs::write(disk.at().join("other"), vec![1; 80 << 20])?;
-    let node = on_disk(&disk, folder.path())?;
+    let node = on_disk(&disk)?;
     let full = u32::from(Code::DiskFull.number());
     let began = Instant::now();
     while write(&node, RECEIVERS, 256 * MIB).map_err(|it| it.code) != Err(full) {
         std::thread::sleep(Duration::from_millis(100));
-        ensure!(began.elapsed() < 4 * READY_WITHIN, "{}", node.log());
+        ensure!(began.elapsed() < 4 * TIMEOUT, "{}", node.log());
     }
     let used = used_mib(&disk)?;
-    expect(&node, folder.path(), "--size 16Mi --yes", (0, "changed"))?;
-    node.wait_until(READY_WITHIN, |_| Ok(used_mib(&disk)? + 30 < used))?;
-    node.wait_until(READY_WITHIN, |node| Ok(write(node, RECEIVERS, 1).is_ok()))?;
+    expect(&node, "--size 16Mi --yes", (0, "changed"))?;
+    node.wait_until(TIMEOUT, |_| Ok(used_mib(&disk)? + 30 < used))?;
+    node.wait_until(TIMEOUT, |node| Ok(write(node, RECEIVERS, 1).is_ok()))?;
     let mut writer = Writer::new(&node);
     (0..8).try_for_each(|_| write_with_retries(&node, &mut writer).map(drop))
 }
@@ -275,10 +267,10 @@ fn soak() -> Result<()> {
     let number = |name, default| std::env::var(name).map_or(Ok(default), |it| it.parse::<u64>());
     let volume_mib = number("CHAT_SOAK_VOLUME_MIB", 256)?;
     let times = number("CHAT_SOAK_TIMES", 10)?;
-    let (disk, folder) = (Disk::mount(volume_mib * MIB)?, tempfile::tempdir()?);
-    let node = on_disk(&disk, folder.path())?;
+    let disk = Disk::mount(volume_mib * MIB)?;
+    let node = on_disk(&disk)?;
     let limit = format!("--size {}Mi --yes", volume_mib / 4);
-    expect(&node, folder.path(), &limit, (0, "changed"))?;
+    expect(&node, &limit, (0, "changed"))?;
     let (mut writer, began) = (Writer::new(&node), Instant::now());
     let (mut peak_mib, mut waits) = (0, 0);
     for written_mib in 1..=times * volume_mib {

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use chat_client::{Client, Config, Content, Network, Target, Token, Trust};
-use chat_tests::{cluster, node::Node};
+use chat_tests::{cluster, node::Node, scratch};
 use tokio::{sync::watch, task::JoinSet};
 
 use crate::deployment::{service::Service, with_settings};
@@ -44,7 +44,7 @@ async fn keep_sending(
 
 async fn stop_a_node(scheme: &str, shared: Option<Network>) -> Result<()> {
     let count = std::env::var("CHAT_ROLL_CLIENTS").map_or(Ok(12_u32), |count| count.parse())?;
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     // A node that listens on every address, as in a pod, names no other node in GOAWAY. Here the
     // nodes name the service instead.
     let service = Service::start(Vec::new()).await?;

@@ -10,6 +10,7 @@ use std::{
 use anyhow::{Result, ensure};
 use chat_tests::{
     node::{Node, Options, binary},
+    scratch,
     skip::skipped,
 };
 use rcgen::{KeyPair, PKCS_ED25519};
@@ -72,7 +73,7 @@ fn tokens_of_the_key_log_in(key: &Path) -> Result<()> {
 
 #[test]
 fn tokens_from_a_key_of_rcgen_log_in() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let key = folder.path().join("key.pem");
     fs::write(&key, KeyPair::generate_for(&PKCS_ED25519)?.serialize_pem())?;
     tokens_of_the_key_log_in(&key)
@@ -80,7 +81,7 @@ fn tokens_from_a_key_of_rcgen_log_in() -> Result<()> {
 
 #[test]
 fn tokens_from_a_key_of_openssl_log_in() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let key = folder.path().join("key.pem");
     let mut openssl = Command::new("openssl");
     openssl.args(["genpkey", "-algorithm", "ed25519", "-out"]);
@@ -97,7 +98,7 @@ fn tokens_from_a_key_of_openssl_log_in() -> Result<()> {
 
 #[test]
 fn an_unusable_key_is_refused_with_the_command_that_makes_one() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let key = folder.path().join("key.pem");
     let p256 = KeyPair::generate()?;
     for (text, expected) in [
@@ -116,7 +117,7 @@ fn an_unusable_key_is_refused_with_the_command_that_makes_one() -> Result<()> {
 
 #[test]
 fn out_writes_the_token_to_a_private_file_and_prints_nothing() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let key = folder.path().join("key.pem");
     fs::write(&key, KeyPair::generate_for(&PKCS_ED25519)?.serialize_pem())?;
     let file = folder.path().join("token");

@@ -7,7 +7,8 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use chat_client::{Client, Config, Content, Start, Target, Token};
 use chat_tests::{
     disk::Disk,
-    node::{Node, Options, READY_WITHIN},
+    node::{Node, Options},
+    wait::TIMEOUT,
 };
 
 use crate::deployment::with_settings;
@@ -34,6 +35,7 @@ fn options(disk: &Disk, sizes: &[&str]) -> Options {
     ];
     Options {
         data: Some(disk.at().join("data")),
+        small_storage: false,
         ..with_settings(&[&unlimited, sizes].concat())
     }
 }
@@ -59,7 +61,7 @@ async fn send(node: &Node, most: u64) -> Result<u64> {
         let content = Content::text(STANDARD.encode(&noise));
         let mut pending = client.send(Target::name("bob"), content).await?;
         let mut answer = None;
-        for _ in 0..READY_WITHIN.as_secs() {
+        for _ in 0..TIMEOUT.as_secs() {
             answer = tokio::time::timeout(Duration::from_secs(1), &mut pending)
                 .await
                 .ok();
@@ -84,7 +86,7 @@ async fn receive(node: &Node, count: u64) -> Result<()> {
     let (_client, mut events) = Client::connect(config).await?;
     let mut received = 0;
     while received < count {
-        let next = tokio::time::timeout(READY_WITHIN, events.recv()).await?;
+        let next = tokio::time::timeout(TIMEOUT, events.recv()).await?;
         let next = next.context("the client has ended")?;
         received += u64::from(matches!(next, chat_client::Incoming::Event(_)));
     }
@@ -100,9 +102,9 @@ async fn the_smallest_volume_holds_messages_and_recovers_from_a_stray_file() -> 
     let node = Node::start_with(options(&disk, &[]))?;
     assert_eq!(send(&node, 600).await?, 600);
     disk.fill()?;
-    node.wait_until(READY_WITHIN, is_full)?;
+    node.wait_until(TIMEOUT, is_full)?;
     disk.free_space()?;
-    node.wait_until(READY_WITHIN, |node| Ok(!is_full(node)?))?;
+    node.wait_until(TIMEOUT, |node| Ok(!is_full(node)?))?;
     assert_eq!(send(&node, 10).await?, 10);
     receive(&node, 610).await
 }
@@ -134,7 +136,7 @@ fn a_volume_below_the_minimum_is_refused_unless_the_sizes_are_set() -> Result<()
         return Ok(());
     };
     let mut node = Node::spawn(options(&disk, &[]))?;
-    assert_eq!(node.wait_exit(READY_WITHIN)?.code(), Some(1));
+    assert_eq!(node.wait_exit(TIMEOUT)?.code(), Some(1));
     assert!(node.log().contains("needs a volume of at least 256 MiB"));
     *node.options_mut() = options(&disk, &["log.file_bytes=4194304", "log.stop_free_bytes=0"]);
     node.restart()

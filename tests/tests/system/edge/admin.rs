@@ -2,19 +2,22 @@
 
 use std::fs;
 
-use crate::edge::{
-    client::{Client, is_sent, text},
-    node::{Node, assert_exit, get, run, run_at},
+use chat_tests::{
+    frames::{is_sent, text},
+    scratch,
+    websocket::Client,
 };
+
+use crate::edge::{assert_exit, dev, get, run, run_at};
 
 #[tokio::test]
 async fn health_metrics_and_the_state_of_the_cluster_are_told() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     alice.send_text(2, "bob", "counted").await;
-    assert_eq!(node.get("/healthz").0, 200);
-    assert_eq!(node.get("/readyz").0, 200);
-    let (status, cluster) = node.get("/v1/cluster");
+    assert_eq!(node.get("/healthz").unwrap().0, 200);
+    assert_eq!(node.get("/readyz").unwrap().0, 200);
+    let (status, cluster) = node.get("/v1/cluster").unwrap();
     assert_eq!(status, 200);
     let cluster: serde_json::Value = serde_json::from_str(&cluster).unwrap();
     assert_eq!(cluster["connections"], 1);
@@ -24,8 +27,8 @@ async fn health_metrics_and_the_state_of_the_cluster_are_told() {
         5,
         "four and the system shard"
     );
-    node.until(|| node.metric("chatd_messages_acknowledged_total") == 1.0);
-    let text = node.get("/metrics").1;
+    node.until(|| node.metric("chatd_messages_acknowledged_total").unwrap() == 1.0);
+    let text = node.get("/metrics").unwrap().1;
     for name in [
         "chatd_delivery_seconds_bucket",
         "chatd_messages_acknowledged_total",
@@ -47,16 +50,16 @@ async fn health_metrics_and_the_state_of_the_cluster_are_told() {
         );
     }
     assert!(text.ends_with("# EOF\n"));
-    assert_eq!(node.get("/v1/nothing").0, 404);
-    assert_eq!(node.get("/../etc/passwd").0, 404);
+    assert_eq!(node.get("/v1/nothing").unwrap().0, 404);
+    assert_eq!(node.get("/../etc/passwd").unwrap().0, 404);
 }
 
 #[test]
 fn a_node_that_is_short_of_memory_is_healthy() {
-    let node = Node::dev(&["edge.memory_bytes=1"]);
+    let node = dev(&["edge.memory_bytes=1"]);
     node.until(|| node.log().contains("overload level changed"));
     assert_eq!(
-        node.get("/healthz").0,
+        node.get("/healthz").unwrap().0,
         200,
         "a restart would meet the same clients"
     );
@@ -64,13 +67,13 @@ fn a_node_that_is_short_of_memory_is_healthy() {
 
 #[test]
 fn only_names_of_admin_hosts_are_answered() {
-    let node = Node::dev(&["admin.hosts=chat.internal"]);
+    let node = dev(&["admin.hosts=chat.internal"]);
     for path in ["/healthz", "/readyz", "/metrics", "/v1/cluster"] {
-        let (status, output) = get(node.admin, path, "Host: evil.example\r\n");
+        let (status, output) = get(node.admin(), path, "Host: evil.example\r\n");
         assert_eq!(status, 421, "{path}");
         assert_contains!(output, "admin.hosts");
         for host in ["localhost:7444", "chat.internal", "192.0.2.1"] {
-            let answered = get(node.admin, path, &format!("Host: {host}\r\n")).0;
+            let answered = get(node.admin(), path, &format!("Host: {host}\r\n")).0;
             assert_eq!(answered, 200, "{path} of {host}");
         }
     }
@@ -78,10 +81,10 @@ fn only_names_of_admin_hosts_are_answered() {
 
 #[test]
 fn paths_that_climb_lead_nowhere_and_past_no_token() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let file = folder.path().join("token");
     fs::write(&file, "a-token-of-operators\n").unwrap();
-    let node = Node::dev(&[&format!("admin.token_file={}", file.display())]);
+    let node = dev(&[&format!("admin.token_file={}", file.display())]);
     let right = "Authorization: Bearer a-token-of-operators\r\n";
     for path in [
         "/../etc/passwd",
@@ -104,9 +107,9 @@ fn paths_that_climb_lead_nowhere_and_past_no_token() {
         "file:///etc/passwd",
         "/data/../../../proc/self/environ",
     ] {
-        let (status, output) = get(node.admin, path, "");
+        let (status, output) = get(node.admin(), path, "");
         assert!(matches!(status, 400 | 401 | 404 | 421), "{path}: {status}");
-        let (known, also) = get(node.admin, path, right);
+        let (known, also) = get(node.admin(), path, right);
         let is_metrics = path.starts_with("/metrics?");
         assert!(
             is_metrics || matches!(known, 400 | 404 | 421),
@@ -129,17 +132,17 @@ fn off_loopback_it_needs_a_token_and_then_demands_it() {
         &["admin.token_file"],
     );
 
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let file = folder.path().join("token");
     fs::write(&file, "a-token-of-operators\n").unwrap();
-    let node = Node::dev(&[&format!("admin.token_file={}", file.display())]);
-    assert_eq!(node.get("/readyz").0, 200);
+    let node = dev(&[&format!("admin.token_file={}", file.display())]);
+    assert_eq!(node.get("/readyz").unwrap().0, 200);
     for path in ["/metrics", "/v1/cluster"] {
-        assert_eq!(node.get(path).0, 401, "{path}");
+        assert_eq!(get(node.admin(), path, "").0, 401, "{path}");
         let wrong = "Authorization: Bearer a-token-of-operator\r\n";
-        assert_eq!(get(node.admin, path, wrong).0, 401);
+        assert_eq!(get(node.admin(), path, wrong).0, 401);
         let right = "Authorization: Bearer a-token-of-operators\r\n";
-        assert_eq!(get(node.admin, path, right).0, 200);
+        assert_eq!(get(node.admin(), path, right).0, 200);
     }
     fs::write(&file, "short\n").unwrap();
     let data = folder.path().join("data").display().to_string();
@@ -153,14 +156,14 @@ fn off_loopback_it_needs_a_token_and_then_demands_it() {
 
 #[tokio::test]
 async fn the_audit_reads_what_is_stored_and_finds_nothing_missing() {
-    let node = Node::dev(&["audit.events_per_second=1000000"]);
+    let node = dev(&["audit.events_per_second=1000000"]);
     let mut alice = Client::hello(&node, "alice").await;
     for req in 1..=50 {
         alice.send_text(req + 1, "bob", "audited").await;
     }
-    node.until(|| node.metric("chatd_audit_blocks_total") >= 100.0);
-    assert_eq!(node.metric("chatd_messages_lost_total"), 0.0);
-    assert_eq!(node.metric("chatd_sequence_gap_total"), 0.0);
+    node.until(|| node.metric("chatd_audit_blocks_total").unwrap() >= 100.0);
+    assert_eq!(node.metric("chatd_messages_lost_total").unwrap(), 0.0);
+    assert_eq!(node.metric("chatd_sequence_gap_total").unwrap(), 0.0);
 }
 
 /// 10,000 events among which one block is damaged on the disk, as a bad sector does it.
@@ -174,7 +177,7 @@ async fn one_damaged_block_among_ten_thousand_events_is_counted_within_a_minute(
         "shards.flush_bytes=65536",
         "cluster.shards=1",
     ];
-    let node = Node::dev(&settings);
+    let mut node = dev(&settings);
     let mut alice = Client::hello(&node, "alice").await;
     // One to oneself is one event; many under way at once.
     let mut answered = 0;
@@ -201,21 +204,22 @@ async fn one_damaged_block_among_ten_thousand_events_is_counted_within_a_minute(
         alice.until(is_sent).await;
         answered += 1;
     }
-    node.until(|| node.metric("chatd_audit_blocks_total") >= f64::from(EVENTS));
-    assert_eq!(node.metric("chatd_messages_lost_total"), 0.0);
+    node.until(|| node.metric("chatd_audit_blocks_total").unwrap() >= f64::from(EVENTS));
+    assert_eq!(node.metric("chatd_messages_lost_total").unwrap(), 0.0);
 
-    let folder = node.kill();
-    let segment = largest_segment(&folder.path().join("data"));
+    node.kill();
+    let segment = largest_segment(node.data());
     let mut bytes = fs::read(&segment).unwrap();
     // This is among the events. The first block has rows without which the shard cannot start.
     let at = bytes.len() / 4;
     bytes[at] ^= 0x10;
     fs::write(&segment, bytes).unwrap();
     let began = std::time::Instant::now();
-    let node = Node::spawn(folder, &[&["dev=true"], &settings[..]].concat());
-    node.until(|| node.metric("chatd_messages_lost_total") > 0.0);
+    node.launch().unwrap();
+    node.wait_listening();
+    node.until(|| node.metric("chatd_messages_lost_total").unwrap() > 0.0);
     assert!(began.elapsed() < std::time::Duration::from_secs(60));
-    assert!(node.metric("chatd_sequence_gap_total") >= 1.0);
+    assert!(node.metric("chatd_sequence_gap_total").unwrap() >= 1.0);
     assert_contains!(node.log(), "missing or cannot be read");
 }
 
@@ -223,10 +227,10 @@ async fn one_damaged_block_among_ten_thousand_events_is_counted_within_a_minute(
 #[test]
 fn the_admin_port_evicts_its_oldest_idle_connection() {
     use std::{io::Read as _, net::TcpStream, time::Duration};
-    let node = Node::dev(&[]);
-    let connect = |_| TcpStream::connect(node.admin).unwrap();
+    let node = dev(&[]);
+    let connect = |_| TcpStream::connect(node.admin()).unwrap();
     let held: Vec<_> = (0..32).map(connect).collect();
-    assert_eq!(node.get("/healthz").0, 200);
+    assert_eq!(node.get("/healthz").unwrap().0, 200);
     let is_closed = |mut stream: &TcpStream| {
         let soon = Some(Duration::from_millis(100));
         stream.set_read_timeout(soon).unwrap();

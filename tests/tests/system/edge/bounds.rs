@@ -2,32 +2,37 @@
 
 use std::{io::Write as _, net::TcpStream};
 
+use chat_tests::{
+    frames::{hello_with, text, texts},
+    websocket::Client,
+};
 use chat_wire::{codec::Encoding, error::Code};
 
-use crate::edge::{
-    client::{Client, hello_with, text, texts},
-    node::{Node, get},
-};
+use crate::edge::{dev, get, resident_bytes};
 
 #[tokio::test]
 async fn over_the_cap_a_websocket_is_told_when_to_come_back_and_then_let_in() {
-    let node = Node::dev(&["edge.max_connections=2"]);
+    let node = dev(&["edge.max_connections=2"]);
     let alice = Client::hello(&node, "alice").await;
     let _bob = Client::hello(&node, "bob").await;
-    let (status, text) = get(node.clients, "/v1/ws", "");
+    let (status, text) = get(node.address(), "/v1/ws", "");
     assert_eq!(status, 503, "{text}");
     assert_contains!(text, "Retry-After: 5", "\"code\":607");
-    assert!(node.metric("chatd_connections_refused_total{reason=\"connections\"}") >= 1.0);
+    assert!(
+        node.metric("chatd_connections_refused_total{reason=\"connections\"}")
+            .unwrap()
+            >= 1.0
+    );
     alice.close().await;
-    node.until(|| get(node.clients, "/v1/ws", "").0 == 426);
+    node.until(|| get(node.address(), "/v1/ws", "").0 == 426);
 }
 
 #[test]
 fn half_open_handshakes_time_out_and_free_their_slots() {
-    let node = Node::dev(&["edge.handshake_timeout_ms=300", "edge.handshakes_at_once=8"]);
+    let node = dev(&["edge.handshake_timeout_ms=300", "edge.handshakes_at_once=8"]);
     let open: Vec<_> = (0..8u8)
         .map(|at| {
-            let mut stream = TcpStream::connect(node.clients).unwrap();
+            let mut stream = TcpStream::connect(node.address()).unwrap();
             // Silence, a drip of TLS, a drip of HTTP.
             let drip: &[u8] =
                 [&b""[..], b"\x16\x03\x01", b"GET /v1/ws HTTP/1.1\r\n"][usize::from(at % 3)];
@@ -36,7 +41,7 @@ fn half_open_handshakes_time_out_and_free_their_slots() {
         })
         .collect();
     // While they are open, nobody else is let in; then they are gone by themselves.
-    node.until(|| get(node.clients, "/v1/ws", "").0 == 426);
+    node.until(|| get(node.address(), "/v1/ws", "").0 == 426);
     drop(open);
 }
 
@@ -44,7 +49,7 @@ fn half_open_handshakes_time_out_and_free_their_slots() {
 async fn a_device_that_never_reads_costs_bounded_memory_and_nobody_else() {
     // More than the sockets between them hold.
     const MESSAGES: u32 = 400;
-    let node = Node::dev(&[
+    let node = dev(&[
         "limits.sends_per_second=100000",
         "limits.sends_burst=100000",
         "edge.outbound_session_bytes=1048576",
@@ -59,21 +64,21 @@ async fn a_device_that_never_reads_costs_bounded_memory_and_nobody_else() {
     let _deaf = Client::attach(&node, Encoding::Proto, &deaf_hello(None)).await;
     // From here on it does not read.
     let mut alice = Client::hello(&node, "alice").await;
-    let before = node.memory();
+    let before = resident_bytes(&node);
     let long = "x".repeat(60_000);
     for req in 0..MESSAGES {
         alice.send_text(req + 10, "deaf", &long).await;
     }
     let closed = "chatd_connections_closed_total{transport=\"websocket\",reason=\"SLOW_CONSUMER\"}";
-    node.until(|| node.metric(closed) == 1.0);
+    node.until(|| node.metric(closed).unwrap() == 1.0);
     // The messages themselves, and the copies of their sender, are in memtables until
     // they are flushed.
-    let grown = node.memory().saturating_sub(before);
+    let grown = resident_bytes(&node).saturating_sub(before);
     assert!(
         grown < 200 << 20,
         "{grown} bytes for one client that does not read"
     );
-    assert!(node.metric("chatd_outbound_bytes") < 100_000.0);
+    assert!(node.metric("chatd_outbound_bytes").unwrap() < 100_000.0);
     // The others go on, and what waited is in the inbox.
     let mut bob = Client::hello(&node, "bob").await;
     alice.send(&text(2, "bob", "still here")).await;
@@ -95,9 +100,9 @@ async fn a_device_that_never_reads_costs_bounded_memory_and_nobody_else() {
 
 #[tokio::test]
 async fn a_flood_of_pings_is_answered_no_faster_than_it_is_read() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut flood = Client::hello(&node, "flood").await;
-    let before = node.memory();
+    let before = resident_bytes(&node);
     {
         use futures_util::SinkExt as _;
         for _ in 0..20_000 {
@@ -113,7 +118,7 @@ async fn a_flood_of_pings_is_answered_no_faster_than_it_is_read() {
     }
     let mut alice = Client::hello(&node, "alice").await;
     alice.send_text(2, "alice", "served").await;
-    let grown = node.memory().saturating_sub(before);
+    let grown = resident_bytes(&node).saturating_sub(before);
     assert!(grown < 32 << 20, "{grown} bytes");
 }
 
@@ -123,7 +128,7 @@ async fn those_who_fill_the_memory_with_half_frames_are_closed_together() {
     use futures_util::{StreamExt as _, stream::FuturesUnordered};
     use tokio::io::AsyncWriteExt as _;
     const FRAME_BYTES: usize = 1 << 20;
-    let node = Node::dev(&[
+    let node = dev(&[
         "edge.memory_bytes=167772160",
         "limits.frame_bytes=1048576",
         "log.file_bytes=8388608",

@@ -3,18 +3,22 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use chat_tests::{
+    frames::{hello, text, text_to},
+    node::Node,
+    wait::SHORT_TIMEOUT,
+    websocket::Client,
+};
 use chat_wire::{
     codec::{self, Encoding},
     frame::{Body, target},
 };
 use futures_util::{SinkExt as _, StreamExt as _};
+use rustix::process::Signal;
 use tokio::sync::Semaphore;
 use tokio_websockets::Message;
 
-use crate::edge::{
-    client::{Client, hello, text, text_to},
-    node::{Node, TIMEOUT, assert_exit},
-};
+use crate::edge::{assert_exit, options, start, stderr_of};
 
 const MEMBERS: u32 = 1_023;
 const SENDS: u32 = 384;
@@ -84,7 +88,7 @@ async fn send_until_accepted(from: &mut Client, to: &str) {
         };
         assert!(refused.retryable, "{refused:?}");
         assert!(
-            began.elapsed() < TIMEOUT,
+            began.elapsed() < SHORT_TIMEOUT,
             "nothing is accepted any more: {refused:?}"
         );
     }
@@ -104,14 +108,14 @@ async fn new_user(node: &Node, name: &str) -> Client {
             ),
             Err(closed) => assert_eq!(closed.code, 4600),
         }
-        assert!(began.elapsed() < TIMEOUT, "nobody is let in");
+        assert!(began.elapsed() < SHORT_TIMEOUT, "nobody is let in");
     }
 }
 
 /// A WAL that stayed full would refuse every SEND and HELLO, also after a restart.
 #[tokio::test]
 async fn one_session_cannot_exhaust_the_wal_for_good() {
-    let mut node = Node::start(&SETTINGS);
+    let mut node = start(&SETTINGS);
     let mut attacker = Client::hello(&node, "attacker").await;
     let group = group(&mut attacker).await;
     let accepted = flood(&mut attacker, group).await;
@@ -119,13 +123,18 @@ async fn one_session_cannot_exhaust_the_wal_for_good() {
 
     let mut carol = new_user(&node, "carol").await;
     send_until_accepted(&mut carol, "dave").await;
-    node.until(|| node.get("/readyz").0 == 200);
-    assert!(node.get("/v1/cluster").1.contains("\"disk_full\":false"));
-    node.terminate();
-    node.wait_within(TIMEOUT);
+    node.until(|| node.get("/readyz").unwrap().0 == 200);
+    assert!(
+        node.get("/v1/cluster")
+            .unwrap()
+            .1
+            .contains("\"disk_full\":false")
+    );
+    node.signal(Signal::TERM);
+    node.wait_exit(SHORT_TIMEOUT).unwrap();
 
     // What was accepted is delivered, and the node goes on.
-    let node = Node::start_in(node.kill(), &SETTINGS);
+    node.restart().unwrap();
     let mut carol = new_user(&node, "carol").await;
     send_until_accepted(&mut carol, "dave").await;
     let mut member = Client::resume(&node, "member5").await;
@@ -135,10 +144,9 @@ async fn one_session_cannot_exhaust_the_wal_for_good() {
 
 #[test]
 fn a_log_that_cannot_hold_the_largest_request_is_refused_at_the_start() {
-    let folder = tempfile::tempdir().unwrap();
     let settings = ["cluster.group_members=100000", "limits.frame_bytes=1048576"];
     assert_exit(
-        crate::edge::node::run_on(&folder.path().join("data"), &settings),
+        stderr_of(options(&settings).set(&["dev=true"])),
         1,
         &["the log is too small", "set `log.file_bytes` to "],
     );

@@ -10,6 +10,13 @@ use std::{
     time::Instant,
 };
 
+use chat_tests::{
+    frames::{hello, resume, text},
+    node::{DRAINED_WITHIN, Node, Options},
+    scratch,
+    wait::SHORT_TIMEOUT,
+    websocket::Client,
+};
 use chat_wire::{
     codec::Encoding,
     frame::{Body, Frame, HistoryGet},
@@ -17,10 +24,7 @@ use chat_wire::{
 };
 use tempfile::TempDir;
 
-use crate::edge::{
-    client::{Client, hello, resume, text},
-    node::{Node, TIMEOUT, assert_exit, run_on},
-};
+use crate::edge::{assert_exit, options, stderr_of};
 
 const DISK_FULL: u32 = 602;
 const OVERLOADED: u32 = 600;
@@ -51,7 +55,7 @@ struct Disk {
 impl Disk {
     /// Skips the test where the disk cannot be mounted.
     fn mount(test: &str) -> Option<Self> {
-        let at = tempfile::tempdir().unwrap();
+        let at = scratch::folder().unwrap();
         let mounted = Command::new("mount")
             .args(["-t", "tmpfs", "-o", SIZE, "tmpfs"])
             .arg(at.path())
@@ -63,12 +67,19 @@ impl Disk {
         None
     }
 
-    /// A node's folder whose data directory is on this disk.
-    fn folder(&self) -> TempDir {
-        let folder = tempfile::tempdir().unwrap();
+    /// The options of a node whose data directory is on this disk.
+    fn options(&self, settings: &[&str]) -> Options {
         fs::create_dir_all(self.data()).unwrap();
-        std::os::unix::fs::symlink(self.data(), folder.path().join("data")).unwrap();
-        folder
+        Options {
+            small_storage: false,
+            ..options(settings)
+                .set(&["log.file_bytes=4194304"])
+                .with_data(self.data())
+        }
+    }
+
+    fn start(&self, settings: &[&str]) -> Node {
+        Node::start_with(self.options(settings)).unwrap()
     }
 
     fn data(&self) -> PathBuf {
@@ -168,7 +179,10 @@ impl Texts {
             if !matches!(&answer, Body::Error(error) if error.code == OVERLOADED) {
                 break answer;
             }
-            assert!(began.elapsed() < TIMEOUT, "the log gets no room again");
+            assert!(
+                began.elapsed() < SHORT_TIMEOUT,
+                "the log gets no room again"
+            );
         };
         let accepted = !is_full(&answer);
         if accepted {
@@ -197,7 +211,7 @@ impl Texts {
         let began = Instant::now();
         while self.send(from).await {
             assert!(
-                began.elapsed() < TIMEOUT,
+                began.elapsed() < SHORT_TIMEOUT,
                 "the disk is full and nothing is refused"
             );
         }
@@ -207,7 +221,7 @@ impl Texts {
         let began = Instant::now();
         while !self.send(from).await {
             assert!(
-                began.elapsed() < TIMEOUT,
+                began.elapsed() < SHORT_TIMEOUT,
                 "there is room and nothing is accepted"
             );
         }
@@ -241,18 +255,17 @@ fn a_new_data_directory_on_a_full_disk_is_refused_and_says_so() {
     else {
         return;
     };
-    let folder = disk.folder();
-    let data = folder.path().join("data");
+    let options = disk.options(&["dev=true"]);
     disk.fill();
     // No byte is left; then room for the node's own files, and none for a log.
     let filled = fs::metadata(disk.filler()).unwrap().len();
     for free_bytes in [0, 1 << 20] {
         disk.free_space(filled - free_bytes);
-        assert_exit(run_on(&data, &[]), 1, &["disk", " full", "/data"]);
+        assert_exit(stderr_of(options.clone()), 1, &["disk", " full", "/data"]);
     }
     // What the tries have left behind does not matter.
     disk.free_space(0);
-    drop(Node::start_in(folder, &["dev=true"]));
+    Node::start_with(options).unwrap();
 }
 
 #[tokio::test]
@@ -262,7 +275,7 @@ async fn while_the_disk_is_full_sends_are_refused_reads_are_served_and_nothing_i
     ) else {
         return;
     };
-    let node = Node::start_in(disk.folder(), &THRESHOLDS);
+    let mut node = disk.start(&THRESHOLDS);
     let mut alice = Client::hello(&node, "alice").await;
     let mut bob = Client::hello(&node, "bob").await;
     let mut texts = Texts::default();
@@ -272,7 +285,12 @@ async fn while_the_disk_is_full_sends_are_refused_reads_are_served_and_nothing_i
     texts.all_arrive(&mut bob, &mut Vec::new()).await;
     disk.fill_under(&node);
     texts.send_until_full(&mut alice).await;
-    node.until(|| node.get("/v1/cluster").1.contains("\"disk_full\":true"));
+    node.until(|| {
+        node.get("/v1/cluster")
+            .unwrap()
+            .1
+            .contains("\"disk_full\":true")
+    });
     // Open sessions read, and so do those who come again; somebody new waits.
     // The copies of one's own come by the outbox, and the last may wait for room.
     assert!(history(&mut alice, "bob").await >= 3);
@@ -282,7 +300,11 @@ async fn while_the_disk_is_full_sends_are_refused_reads_are_served_and_nothing_i
     let mut read = Vec::new();
     texts.all_arrive(&mut bob, &mut read).await;
     assert_eq!(new_session_close_code(&node).await, 4602);
-    assert_eq!(node.get("/healthz").0, 200, "a restart makes no room");
+    assert_eq!(
+        node.get("/healthz").unwrap().0,
+        200,
+        "a restart makes no room"
+    );
     // Tried again, it is refused again.
     assert!(!texts.send(&mut alice).await);
 
@@ -294,9 +316,15 @@ async fn while_the_disk_is_full_sends_are_refused_reads_are_served_and_nothing_i
         Client::hello(&node, "stranger").await.close().await.code,
         1000
     );
-    node.until(|| node.get("/v1/cluster").1.contains("\"disk_full\":false"));
+    node.until(|| {
+        node.get("/v1/cluster")
+            .unwrap()
+            .1
+            .contains("\"disk_full\":false")
+    });
 
-    let node = Node::start_in(node.kill(), &THRESHOLDS);
+    node.kill();
+    node.restart().unwrap();
     let mut bob = Client::resume(&node, "bob").await;
     texts.all_arrive(&mut bob, &mut Vec::new()).await;
 }
@@ -306,30 +334,29 @@ async fn a_node_starts_on_a_full_disk_and_serves_reads() {
     let Some(disk) = Disk::mount("a_node_starts_on_a_full_disk_and_serves_reads") else {
         return;
     };
-    let node = Node::start_in(disk.folder(), &THRESHOLDS);
+    let mut node = disk.start(&THRESHOLDS);
     let mut alice = Client::hello(&node, "alice").await;
     Client::hello(&node, "bob").await.close().await;
     let mut texts = Texts::default();
     for _ in 0..20 {
         assert!(texts.send(&mut alice).await);
     }
-    let folder = node.kill();
+    node.kill();
     // Not even the number of the process that had it before is left to be overwritten.
     File::create(disk.data().join("LOCK")).unwrap();
     disk.fill();
     // A start that uses something up would not work a second time.
-    let mut folder = Some(folder);
     for _ in 0..3 {
-        let node = Node::start_in(folder.take().unwrap(), &THRESHOLDS);
+        node.restart().unwrap();
         let mut bob = Client::resume(&node, "bob").await;
         texts.all_arrive(&mut bob, &mut Vec::new()).await;
         assert_eq!(history(&mut bob, "alice").await, texts.sent.len());
         let mut alice = Client::hello(&node, "alice").await;
         texts.send_until_full(&mut alice).await;
         assert_eq!(new_session_close_code(&node).await, 4602);
-        folder = Some(node.kill());
+        node.kill();
     }
-    let node = Node::start_in(folder.take().unwrap(), &THRESHOLDS);
+    node.restart().unwrap();
     let mut alice = Client::hello(&node, "alice").await;
     disk.free_space(0);
     texts.send_until_accepted(&mut alice).await;
@@ -344,7 +371,7 @@ async fn a_disk_that_is_full_to_the_last_byte_refuses_what_does_not_fit_and_take
     ) else {
         return;
     };
-    let node = Node::start_in(disk.folder(), &NO_THRESHOLDS);
+    let mut node = disk.start(&NO_THRESHOLDS);
     let mut alice = Client::hello(&node, "alice").await;
     Client::hello(&node, "bob").await.close().await;
     let mut texts = Texts {
@@ -363,7 +390,8 @@ async fn a_disk_that_is_full_to_the_last_byte_refuses_what_does_not_fit_and_take
     // Once more, with a crash while it is full.
     disk.fill_under(&node);
     texts.send_until_full(&mut alice).await;
-    let node = Node::start_in(node.kill(), &NO_THRESHOLDS);
+    node.kill();
+    node.restart().unwrap();
     let mut bob = reader(&node).await;
     let mut read = Vec::new();
     texts.all_arrive(&mut bob, &mut read).await;
@@ -382,7 +410,7 @@ async fn a_bad_sector_is_recorded_even_on_a_full_disk() {
         return;
     };
     let flushing = ["shards.flush_bytes=65536", "log.cache_bytes=0"];
-    let node = Node::start_in(disk.folder(), &[&THRESHOLDS[..], &flushing].concat());
+    let mut node = disk.start(&[&THRESHOLDS[..], &flushing].concat());
     let mut alice = Client::hello(&node, "alice").await;
     let mut texts = Texts {
         filling: "x".repeat(20_000),
@@ -390,7 +418,7 @@ async fn a_bad_sector_is_recorded_even_on_a_full_disk() {
     };
     // What both have is in segments, and read from there.
     let is_flushed = || {
-        let cluster = node.get("/v1/cluster").1;
+        let cluster = node.get("/v1/cluster").unwrap().1;
         let positions = cluster.split("\"flushed\":").skip(1);
         positions
             .filter(|position| !position.starts_with('0'))
@@ -403,10 +431,8 @@ async fn a_bad_sector_is_recorded_even_on_a_full_disk() {
     // A node that flushes nothing more: a file that came between the read and the cut would be
     // found damaged before it was mapped, which is another case.
     alice.close().await;
-    let mut node = Node::start_in(
-        node.stop(),
-        &[&THRESHOLDS[..], &["log.cache_bytes=0"]].concat(),
-    );
+    assert!(node.terminate().unwrap().success());
+    let mut node = disk.start(&[&THRESHOLDS[..], &["log.cache_bytes=0"]].concat());
     let mut alice = Client::hello(&node, "alice").await;
     // A file is mapped when it is read first.
     assert_ne!(history(&mut alice, "bob").await, 0);
@@ -424,7 +450,12 @@ async fn a_bad_sector_is_recorded_even_on_a_full_disk() {
     alice.send(&Frame::new(9, Body::History(again))).await;
     while alice.next().await.is_ok() {}
     let bus = rustix::process::Signal::BUS.as_raw();
-    assert_eq!(node.wait().signal(), Some(bus), "{}", node.log());
+    assert_eq!(
+        node.wait_exit(DRAINED_WITHIN).unwrap().signal(),
+        Some(bus),
+        "{}",
+        node.log()
+    );
     let noted = fs::read_to_string(disk.data().join("faults")).unwrap();
     assert!(
         noted.starts_with("segments/") && noted.ends_with(".seg\n"),
@@ -444,6 +475,6 @@ async fn reader(node: &Node) -> Client {
             Ok(frame) => assert!(is_full(&frame.body.unwrap())),
             Err(closed) => assert_eq!(closed.code, 4602),
         }
-        assert!(began.elapsed() < TIMEOUT, "nobody is let in");
+        assert!(began.elapsed() < SHORT_TIMEOUT, "nobody is let in");
     }
 }

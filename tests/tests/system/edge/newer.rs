@@ -7,11 +7,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chat_tests::{
+    frames::{hello, text},
+    node::Node,
+    websocket::Client,
+};
 use chat_wire::frame::Body;
 
 use crate::edge::{
-    client::{Client, hello, text},
-    node::{Node, run_on},
+    dev, options, stderr_of,
     stopped::{self, UNKNOWN_KIND, shard_of},
 };
 
@@ -91,20 +95,20 @@ fn newer_frame(data: &Path) -> (PathBuf, Vec<u8>) {
 
 #[tokio::test]
 async fn data_of_a_newer_format_is_refused_with_both_versions_and_left_as_it_is() {
-    let node = Node::dev(&[]);
+    let mut node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     alice.send_text(2, "bob", "of this version").await;
     alice.close().await;
-    let folder = node.stop();
-    let data = folder.path().join("data");
+    assert!(node.terminate().unwrap().success());
+    let data = node.data().to_owned();
     for (path, newer) in [newer_manifest(&data), newer_frame(&data)] {
         let old = fs::read(&path).unwrap();
         fs::write(&path, newer).unwrap();
         let before = chat_tests::disk::contents(&data).unwrap();
         // Twice: the first try must not have made the second one different.
         for _ in 0..2 {
-            let (code, output) = run_on(&data, &[]);
-            assert_eq!(code, Some(1), "{}: {output}", path.display());
+            let (code, output) = stderr_of(options(&["dev=true"]).with_data(&data));
+            assert_eq!(code, 1, "{}: {output}", path.display());
             let all = [
                 &*data.display().to_string(),
                 "format 3",
@@ -123,14 +127,14 @@ async fn data_of_a_newer_format_is_refused_with_both_versions_and_left_as_it_is(
         fs::write(&path, old).unwrap();
     }
     // To the version that wrote it everything is there.
-    let node = Node::start_in(folder, &["dev=true"]);
+    node.restart().unwrap();
     let mut bob = Client::resume(&node, "bob").await;
     assert_eq!(bob.texts(1).await, ["of this version"]);
 }
 
 #[tokio::test]
 async fn a_segment_of_a_newer_version_keeps_its_shard_down_and_stays_as_it_is() {
-    let node = Node::dev(&["shards.flush_bytes=65536"]);
+    let mut node = dev(&["shards.flush_bytes=65536"]);
     let [bob, alice, carol] = names();
     let mut from = Client::hello(&node, &alice).await;
     let long = "x".repeat(60_000);
@@ -151,7 +155,7 @@ async fn a_segment_of_a_newer_version_keeps_its_shard_down_and_stays_as_it_is() 
     node.until(|| cluster(&node)["shards"][shard]["flushed"].as_u64() > Some(0));
     let path = segment().unwrap();
     from.close().await;
-    let folder = node.stop();
+    assert!(node.terminate().unwrap().success());
 
     let old = fs::read(&path).unwrap();
     let mut newer = old.clone();
@@ -161,39 +165,42 @@ async fn a_segment_of_a_newer_version_keeps_its_shard_down_and_stays_as_it_is() 
     let crc = crc32(newer[footer..footer + 92].iter().copied());
     newer[footer + 92..].copy_from_slice(&crc.to_le_bytes());
     fs::write(&path, &newer).unwrap();
-    let node = Node::spawn(folder, &["dev=true"]);
-    node.until(|| node.get("/readyz").1.contains(" is down: "));
-    let (status, output) = node.get("/readyz");
+    *node.options_mut() = options(&["dev=true"]);
+    node.launch().unwrap();
+    node.wait_listening();
+    node.until(|| node.get("/readyz").unwrap().1.contains(" is down: "));
+    let (status, output) = node.get("/readyz").unwrap();
     let name = path.file_name().unwrap().to_str().unwrap();
     assert_eq!(status, 503);
     for part in [&format!("shard {shard} "), name, "a newer version wrote it"] {
         assert!(output.contains(part), "{part} is not in: {output}");
     }
     others_are_served(&node, &bob, &alice, &carol).await;
-    let folder = node.kill();
+    node.kill();
     assert!(fs::read(&path).unwrap() == newer, "the file was changed");
     fs::write(&path, old).unwrap();
-    let node = Node::start_in(folder, &["dev=true"]);
+    node.restart().unwrap();
     let mut to = Client::resume(&node, &bob).await;
     assert_eq!(to.texts(3).await, [&*long, &*long, &*long]);
 }
 
 #[tokio::test]
 async fn a_log_entry_of_an_unknown_kind_stops_its_shard_is_told_and_nothing_is_lost() {
-    let node = Node::dev(&[]);
+    let mut node = dev(&[]);
     let [bob, alice, carol] = names();
     let mut from = Client::hello(&node, &alice).await;
     for (req, output) in (2..).zip(["one", "two"]) {
         from.send_text(req, &bob, output).await;
     }
     from.close().await;
-    let folder = node.stop();
-    let data = folder.path().join("data");
+    assert!(node.terminate().unwrap().success());
+    let data = node.data().to_owned();
     let shard = shard_of(&bob);
     let position = stopped::add_unknown(&data, shard);
     let before = stopped::entries(&data, shard);
 
-    let node = Node::spawn(folder, &["dev=true"]);
+    node.launch().unwrap();
+    node.wait_listening();
     let why = format!(
         "position {position}: the log has a command of kind {UNKNOWN_KIND} that this chatd does \
          not know: start the newer version that wrote it"
@@ -211,7 +218,7 @@ async fn a_log_entry_of_an_unknown_kind_stops_its_shard_is_told_and_nothing_is_l
             .count()
             == 4
     });
-    let (status, output) = node.get("/readyz");
+    let (status, output) = node.get("/readyz").unwrap();
     assert_eq!(status, 503);
     assert_contains!(output, &format!("shard {shard} "), &why);
     let reported = cluster(&node);
@@ -222,13 +229,13 @@ async fn a_log_entry_of_an_unknown_kind_stops_its_shard_is_told_and_nothing_is_l
     others_are_served(&node, &bob, &alice, &carol).await;
 
     // What this version could not apply is as it was, with all before it.
-    let folder = node.stop();
+    assert!(node.terminate().unwrap().success());
     let after = stopped::entries(&data, shard);
     assert_eq!(after[..before.len()], before);
     // For a version that knows the kind the shard goes on: here the entry becomes one that
     // says nothing.
     stopped::put(&data, shard, position, bytes::Bytes::new());
-    let node = Node::start_in(folder, &["dev=true"]);
+    node.restart().unwrap();
     let mut to = Client::resume(&node, &bob).await;
     assert_eq!(to.texts(2).await, ["one", "two"]);
     let mut from = Client::hello(&node, &alice).await;
@@ -246,7 +253,7 @@ fn names() -> [String; 3] {
 }
 
 fn cluster(node: &Node) -> serde_json::Value {
-    serde_json::from_str(&node.get("/v1/cluster").1).unwrap_or_default()
+    serde_json::from_str(&node.get("/v1/cluster").unwrap().1).unwrap_or_default()
 }
 
 /// A shard is down: its people are told so, those of the others chat.
@@ -266,7 +273,7 @@ async fn others_are_served(node: &Node, down: &str, alice: &str, carol: &str) {
     from.close().await;
     to.close().await;
     assert_eq!(
-        node.get("/healthz").0,
+        node.get("/healthz").unwrap().0,
         200,
         "a restart repairs no corruption"
     );

@@ -4,14 +4,14 @@ use std::io::Read as _;
 
 use chat_tests::{http::request, node::workspace};
 
-use crate::edge::node::{Node, get};
+use crate::edge::{dev, get};
 
 #[test]
 fn a_development_node_serves_every_file_of_the_page_with_a_strict_policy() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let folder = workspace().join("chatd/page");
     let fetch = |method, path: &str, headers: &str| {
-        request(node.clients, method, path, headers, b"").unwrap()
+        request(node.address(), method, path, headers, b"").unwrap()
     };
     for entry in std::fs::read_dir(&folder).unwrap().map(Result::unwrap) {
         let name = entry.file_name().into_string().unwrap();
@@ -26,13 +26,13 @@ fn a_development_node_serves_every_file_of_the_page_with_a_strict_policy() {
         let cached = fetch("GET", &path, &cached);
         assert!(cached.status == 304 && cached.body.is_empty(), "{cached:?}");
     }
-    let config = get(node.clients, "/config.json", "").1;
+    let config = get(node.address(), "/config.json", "").1;
     assert!(config.ends_with(r#"{"dev":true}"#), "{config}");
     let head = fetch("HEAD", "/", "");
     assert!(head.status == 200 && head.body.is_empty());
     assert_eq!(fetch("POST", "/", "").status, 405);
-    assert_eq!(get(node.clients, "/page/app.js", "").0, 404);
-    let (status, response) = get(node.clients, "/", "Upgrade: websocket\r\n");
+    assert_eq!(get(node.address(), "/page/app.js", "").0, 404);
+    let (status, response) = get(node.address(), "/", "Upgrade: websocket\r\n");
     assert!(status == 404 && response.contains("/v1/ws"), "{response}");
 
     let compressed = fetch("GET", "/app.js", "Accept-Encoding: br, gzip\r\n").body;
@@ -44,7 +44,7 @@ fn a_development_node_serves_every_file_of_the_page_with_a_strict_policy() {
 
 #[test]
 fn the_setting_turns_the_page_off() {
-    let node = Node::dev(&["edge.web=false"]);
-    assert_eq!(get(node.clients, "/", "").0, 404);
-    assert_eq!(get(node.clients, "/app.js", "").0, 404);
+    let node = dev(&["edge.web=false"]);
+    assert_eq!(get(node.address(), "/", "").0, 404);
+    assert_eq!(get(node.address(), "/app.js", "").0, 404);
 }

@@ -1,36 +1,32 @@
 //! Tests how a node handles panics, which are injected into each thread of the real binary, into a log
 //! entry and into a connection's task.
 
-use std::fs;
+use std::{fs, path::Path};
 
-use chat_tests::node::Options;
-use tempfile::TempDir;
-
-use crate::edge::{
-    client::{Client, is_sent, text},
-    node::{Node, options, stderr_of},
-    stopped::shard_of,
+use chat_tests::{
+    frames::{is_sent, text},
+    members::advises,
+    node::{DRAINED_WITHIN, Node, Options},
+    scratch,
+    websocket::Client,
 };
+
+use crate::edge::{options, stderr_of, stopped::shard_of};
 
 const PLANTED: &str = "CHATD_PLANTED_PANIC";
 /// `EX_SOFTWARE`.
-const PANICKED: Option<i32> = Some(70);
+const PANICKED: i32 = 70;
 
 /// The options of a node with an injected panic.
-fn panicking(folder: &TempDir, planted: &str) -> Options {
+fn panicking(planted: &str) -> Options {
     Options {
         environment: vec![(PLANTED.into(), planted.into())],
-        ..options(&folder.path().join("data"), &["dev=true"])
+        ..options(&["dev=true"])
     }
 }
 
-fn listening(folder: TempDir, planted: &str) -> Node {
-    let options = panicking(&folder, planted);
-    Node::launch(folder, options).listening()
-}
-
-fn note(folder: &TempDir) -> String {
-    fs::read_to_string(folder.path().join("data/PANIC")).unwrap()
+fn note(data: &Path) -> String {
+    fs::read_to_string(data.join("PANIC")).unwrap()
 }
 
 /// Two names whose inboxes are in other shards.
@@ -47,8 +43,9 @@ fn names() -> (String, String) {
 #[test]
 fn a_panic_in_any_thread_exits_the_node_with_a_reason() {
     for thread in ["shards-0", "log", "flush", "pool", "reader-2"] {
-        let folder = tempfile::tempdir().unwrap();
-        let (code, output) = stderr_of(panicking(&folder, &format!("thread:{thread}")));
+        let folder = scratch::folder().unwrap();
+        let (code, output) =
+            stderr_of(panicking(&format!("thread:{thread}")).with_data(folder.path()));
         assert_eq!(code, PANICKED, "{thread}: {output}");
         // Others go on until the process has ended, and may say something in between.
         let mut lines = output.lines();
@@ -60,7 +57,7 @@ fn a_panic_in_any_thread_exits_the_node_with_a_reason() {
                 && last.contains("planted in a thread"),
             "{thread}: {output}"
         );
-        assert_contains!(note(&folder), thread);
+        assert_contains!(note(folder.path()), thread);
     }
 }
 
@@ -69,8 +66,7 @@ async fn a_shard_that_panics_twice_at_a_position_stays_down_there_and_the_others
     let position = 12;
     let (bob, carol) = names();
     let planted = format!("apply:{}:{position}", shard_of(&bob));
-    let mut node = listening(tempfile::tempdir().unwrap(), &planted);
-    node.until(|| node.get("/readyz").0 == 200);
+    let mut node = Node::start_with(panicking(&planted)).unwrap();
     let mut alice = Client::hello(&node, &carol).await;
     let mut acknowledged = 0;
     for req in 2.. {
@@ -81,31 +77,41 @@ async fn a_shard_that_panics_twice_at_a_position_stays_down_there_and_the_others
         acknowledged += 1;
     }
     assert!(acknowledged > 0);
-    assert_eq!(node.wait().code(), PANICKED, "{}", node.log());
-    let folder = node.kill();
+    assert_eq!(
+        node.wait_exit(DRAINED_WITHIN).unwrap().code(),
+        Some(PANICKED),
+        "{}",
+        node.log()
+    );
 
     // The entry is in the log: the next start comes to it again.
-    let (code, output) = stderr_of(panicking(&folder, &planted));
+    let (code, output) = stderr_of(panicking(&planted).with_data(node.data()));
     assert_eq!(code, PANICKED, "{output}");
 
-    let node = listening(folder, &planted);
+    node.launch().unwrap();
+    node.wait_listening();
     let down = format!("panicked twice at position {position}");
     node.until(|| {
-        let (status, text) = node.get("/readyz");
+        let (status, text) = node.get("/readyz").unwrap();
         status == 503 && text.contains(&down) && !text.contains("do not serve yet")
     });
-    assert_eq!(node.get("/healthz").0, 200, "a restart repairs nothing");
-    let cluster = node.get("/v1/cluster").1;
+    assert_eq!(
+        node.get("/healthz").unwrap().0,
+        200,
+        "a restart repairs nothing"
+    );
+    let cluster = node.get("/v1/cluster").unwrap().1;
     assert!(cluster.contains(&down) && cluster.contains("planted in an entry"));
-    node.advises(&[&down, "delete the file PANIC"]);
+    advises(&node, &[&down, "delete the file PANIC"]).unwrap();
     let mut alice = Client::hello(&node, &carol).await;
     alice.send_text(2, &carol, "to another shard").await;
     drop(alice);
-    let folder = node.stop();
+    assert!(node.terminate().unwrap().success());
 
     // Nothing is lost: without the defect, and when it is told to try again, all is there.
-    fs::remove_file(folder.path().join("data/PANIC")).unwrap();
-    let node = Node::start_in(folder, &["dev=true"]);
+    fs::remove_file(node.data().join("PANIC")).unwrap();
+    node.options_mut().environment.clear();
+    node.restart().unwrap();
     let mut bob = Client::resume(&node, &bob).await;
     let texts = bob.texts(acknowledged).await;
     assert!(texts.len() >= acknowledged);
@@ -129,12 +135,11 @@ async fn sent(client: &mut Client) -> bool {
 
 #[tokio::test]
 async fn a_panic_in_a_connections_task_ends_that_connection_and_its_session_alone() {
-    let node = listening(tempfile::tempdir().unwrap(), "user:mallory");
-    node.until(|| node.get("/readyz").0 == 200);
+    let node = Node::start_with(panicking("user:mallory")).unwrap();
     let mut alice = Client::hello(&node, "alice").await;
     let mut mallory = Client::hello(&node, "mallory").await;
     let sessions = || {
-        let cluster = node.get("/v1/cluster").1;
+        let cluster = node.get("/v1/cluster").unwrap().1;
         let status: serde_json::Value = serde_json::from_str(&cluster).unwrap();
         let shards = status["shards"].as_array().unwrap();
         shards
@@ -145,37 +150,36 @@ async fn a_panic_in_a_connections_task_ends_that_connection_and_its_session_alon
     node.until(|| sessions() == 2);
     mallory.send(&text(2, "alice", "what has the defect")).await;
     while mallory.next().await.is_ok() {}
-    node.until(|| node.metric("chatd_task_panics_total") == 1.0);
+    node.until(|| node.metric("chatd_task_panics_total").unwrap() == 1.0);
     node.until(|| sessions() == 1);
     let closed = "chatd_connections_closed_total{transport=\"websocket\",reason=\"panic\"}";
-    assert_eq!(node.metric(closed), 1.0);
+    assert_eq!(node.metric(closed).unwrap(), 1.0);
     assert_contains!(node.log(), "planted in a connection");
     alice.send_text(2, "bob", "others go on").await;
-    let health = node.get("/healthz");
+    let health = node.get("/healthz").unwrap();
     assert_eq!(health.0, 200, "{}", health.1);
-    assert!(!note(&node.folder).contains("planted"));
+    assert!(!note(node.data()).contains("planted"));
 }
 
 #[test]
 fn the_liveness_probe_passes_during_recovery() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     // A start opens this file once the log is read, and waits for somebody to read it.
     let pipe = folder.path().join("pipe");
     let mode = rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR;
     rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
     let trace = format!("log.trace_writes={}", pipe.display());
-    let options = options(&folder.path().join("data"), &["dev=true", &trace]);
-    let mut starting = Node::launch(folder, options);
+    let options = options(&["dev=true", &trace]);
+    let mut starting = Node::spawn(options).unwrap();
     starting.until(|| starting.log().contains("the admin port answers"));
-    assert_eq!(starting.get("/healthz").0, 200);
-    let (status, output) = starting.get("/readyz");
+    assert_eq!(starting.get("/healthz").unwrap().0, 200);
+    let (status, output) = starting.get("/readyz").unwrap();
     assert_eq!(status, 503);
     assert_contains!(output, "data directory is being opened");
-    assert_eq!(starting.get("/v1/cluster").0, 503);
-    assert_eq!(starting.get("/metrics").0, 200);
+    assert_eq!(starting.get("/v1/cluster").unwrap().0, 503);
+    assert_eq!(starting.get("/metrics").unwrap().0, 200);
     let reader = fs::File::open(pipe).unwrap();
-    starting.until(|| starting.get("/readyz").0 == 200);
+    starting.until(|| starting.get("/readyz").unwrap().0 == 200);
     drop(reader);
-    starting.terminate();
-    starting.wait();
+    starting.terminate().unwrap();
 }

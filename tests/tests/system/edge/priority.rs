@@ -2,11 +2,13 @@
 
 use std::fs;
 
-use crate::edge::node::Node;
+use chat_tests::node::Node;
+
+use crate::edge::dev;
 
 /// The niceness of the thread with this name, once it runs.
 fn niceness(node: &Node, name: &str) -> Option<i32> {
-    let mut threads = fs::read_dir(format!("/proc/{}/task", node.id())).unwrap();
+    let mut threads = fs::read_dir(format!("/proc/{}/task", node.process().unwrap())).unwrap();
     threads.find_map(|thread| {
         let stat = fs::read_to_string(thread.ok()?.path().join("stat")).ok()?;
         let (_, fields) = stat.split_once(&format!("({name}) "))?;
@@ -16,7 +18,7 @@ fn niceness(node: &Node, name: &str) -> Option<i32> {
 
 #[test]
 fn transfers_and_compaction_yield_to_requests() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let normal = rustix::process::nice(0).unwrap();
     for (name, above) in [
         ("transfer", 10),

@@ -7,6 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
+use chat_tests::{
+    frames::{hello, is_sent, text, texts},
+    node::Node,
+    wait::SHORT_TIMEOUT,
+    websocket::{tls_config, tls_roots},
+};
 use chat_wire::{
     codec::{self, Encoding},
     frame::{self, Body, Frame},
@@ -14,11 +20,7 @@ use chat_wire::{
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream};
 use serde_json::json;
 
-use crate::edge::{
-    client::{hello, is_sent, text, texts, tls_config, tls_roots},
-    node::{Node, TIMEOUT},
-    unauthenticated::from,
-};
+use crate::edge::{dev, resident_bytes, unauthenticated::from};
 
 pub(crate) struct Client {
     pub(crate) connection: Connection,
@@ -28,7 +30,7 @@ pub(crate) struct Client {
 }
 
 async fn connect(node: &Node, alpn: &[u8]) -> Result<(Endpoint, Connection), ConnectionError> {
-    connect_at(node, node.clients, alpn).await
+    connect_at(node, node.address(), alpn).await
 }
 
 async fn connect_at(
@@ -36,12 +38,14 @@ async fn connect_at(
     address: std::net::SocketAddr,
     alpn: &[u8],
 ) -> Result<(Endpoint, Connection), ConnectionError> {
-    let tls = tls_config(&node.data(), &[alpn]);
+    let tls = tls_config(node.data(), &[alpn]);
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
     let mut endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(tls)));
     let connecting = endpoint.connect(address, "localhost").unwrap();
-    let connection = tokio::time::timeout(TIMEOUT, connecting).await.unwrap()?;
+    let connection = tokio::time::timeout(SHORT_TIMEOUT, connecting)
+        .await
+        .unwrap()?;
     Ok((endpoint, connection))
 }
 
@@ -62,7 +66,7 @@ pub(crate) async fn read(stream: &mut RecvStream) -> Frame {
         stream.read_exact(&mut bytes).await.unwrap();
         codec::decode(Encoding::Proto, &Bytes::from(bytes), usize::MAX).unwrap()
     };
-    tokio::time::timeout(TIMEOUT, read).await.unwrap()
+    tokio::time::timeout(SHORT_TIMEOUT, read).await.unwrap()
 }
 
 impl Client {
@@ -102,7 +106,7 @@ impl Client {
     }
 
     pub(crate) async fn closed(&self) -> ConnectionError {
-        tokio::time::timeout(TIMEOUT, self.connection.closed())
+        tokio::time::timeout(SHORT_TIMEOUT, self.connection.closed())
             .await
             .unwrap()
     }
@@ -118,7 +122,7 @@ pub(crate) fn code(error: &ConnectionError) -> u64 {
 // The metrics are asked for on this thread while the client goes on.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_clients_chat_and_a_page_comes_on_a_stream_of_its_own() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     let mut bob = Client::hello(&node, "bob").await;
     alice.send(&text(2, "bob", "over QUIC")).await;
@@ -133,7 +137,7 @@ async fn two_clients_chat_and_a_page_comes_on_a_stream_of_its_own() {
     // The sender's own copy comes through the outbox.
     assert_eq!(alice.until(texts).await, ["over QUIC"]);
     alice.send(&Frame::new(3, Body::History(history))).await;
-    let mut stream = tokio::time::timeout(TIMEOUT, alice.connection.accept_uni())
+    let mut stream = tokio::time::timeout(SHORT_TIMEOUT, alice.connection.accept_uni())
         .await
         .unwrap()
         .unwrap();
@@ -158,19 +162,27 @@ async fn two_clients_chat_and_a_page_comes_on_a_stream_of_its_own() {
         let request: chat_proto::frame::Frame = serde_json::from_value(request).unwrap();
         let bytes = with_length(&chat_proto::codec::encode(Encoding::Proto, &request));
         alice.send.write_all(&bytes).await.unwrap();
-        let stream = tokio::time::timeout(TIMEOUT, alice.connection.accept_uni()).await;
+        let stream = tokio::time::timeout(SHORT_TIMEOUT, alice.connection.accept_uni()).await;
         assert_eq!(read(&mut stream.unwrap().unwrap()).await.req, request.req);
     }
-    assert_eq!(node.metric("chatd_connections{transport=\"quic\"}"), 2.0);
+    assert_eq!(
+        node.metric("chatd_connections{transport=\"quic\"}")
+            .unwrap(),
+        2.0
+    );
     alice.connection.close(0u32.into(), b"bye");
-    node.until(|| node.metric("chatd_connections{transport=\"quic\"}") < 2.0);
+    node.until(|| {
+        node.metric("chatd_connections{transport=\"quic\"}")
+            .unwrap()
+            < 2.0
+    });
     let closed = "chatd_connections_closed_total{transport=\"quic\",reason=\"client\"}";
-    assert_eq!(node.metric(closed), 1.0);
+    assert_eq!(node.metric(closed).unwrap(), 1.0);
 }
 
 #[tokio::test]
 async fn another_protocol_is_refused_in_the_handshake() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let refused = connect(&node, b"h3").await.err().unwrap();
     assert!(
         matches!(refused, ConnectionError::ConnectionClosed(_)),
@@ -180,9 +192,9 @@ async fn another_protocol_is_refused_in_the_handshake() {
 
 #[tokio::test]
 async fn without_a_stream_in_time_the_connection_closes_with_hello_timeout() {
-    let node = Node::dev(&["edge.handshake_timeout_ms=300"]);
+    let node = dev(&["edge.handshake_timeout_ms=300"]);
     let (_endpoint, connection) = connect(&node, b"chat/1").await.unwrap();
-    let closed = tokio::time::timeout(TIMEOUT, connection.closed())
+    let closed = tokio::time::timeout(SHORT_TIMEOUT, connection.closed())
         .await
         .unwrap();
     assert_eq!(code(&closed), 104);
@@ -190,7 +202,7 @@ async fn without_a_stream_in_time_the_connection_closes_with_hello_timeout() {
 
 #[tokio::test]
 async fn a_frame_beyond_the_limit_is_told_and_closes_with_101() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
     client
         .send
@@ -208,7 +220,7 @@ async fn a_frame_beyond_the_limit_is_told_and_closes_with_101() {
 
 #[tokio::test]
 async fn a_client_can_open_one_stream_and_no_more() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let client = Client::hello(&node, "alice").await;
     for opened in [
         tokio::time::timeout(Duration::from_millis(200), async {
@@ -226,7 +238,7 @@ async fn a_client_can_open_one_stream_and_no_more() {
 
 #[tokio::test]
 async fn a_connection_keeps_its_session_when_its_address_changes() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
     // More often than its handshake has paid for.
     for req in 2..22 {
@@ -241,7 +253,7 @@ async fn a_connection_keeps_its_session_when_its_address_changes() {
 /// A forged packet of 30 bytes must not trigger a path challenge of 1,200 bytes.
 #[tokio::test]
 async fn forged_migrations_are_not_amplified() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let bind = async || tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let relay = bind().await;
     let mut datagram = vec![0; 65_536];
@@ -250,12 +262,12 @@ async fn forged_migrations_are_not_amplified() {
         let mut client = None;
         loop {
             let (bytes, from) = relay.recv_from(&mut datagram).await.unwrap();
-            let to = if from == node.clients {
+            let to = if from == node.address() {
                 client.unwrap()
             } else {
                 client = Some(from);
                 sent += bytes;
-                node.clients
+                node.address()
             };
             relay.send_to(&datagram[..bytes], to).await.unwrap();
         }
@@ -278,18 +290,18 @@ async fn forged_migrations_are_not_amplified() {
         send.write_all(&[*byte]).await.unwrap();
         let bytes = loop {
             let (bytes, from) = relay.recv_from(&mut datagram).await.unwrap();
-            if from != node.clients {
+            if from != node.address() {
                 break bytes;
             }
         };
         let victim = bind().await;
         sent += victim
-            .send_to(&datagram[..bytes], node.clients)
+            .send_to(&datagram[..bytes], node.address())
             .await
             .unwrap();
         // That nothing comes cannot be waited for, but the first one is answered.
         let wait = if victims.is_empty() {
-            TIMEOUT
+            SHORT_TIMEOUT
         } else {
             Duration::from_millis(20)
         };
@@ -304,7 +316,7 @@ async fn forged_migrations_are_not_amplified() {
 
 #[tokio::test]
 async fn packets_from_a_new_address_are_ignored_when_migration_is_off() {
-    let node = Node::dev(&["edge.quic_moves=false"]);
+    let node = dev(&["edge.quic_moves=false"]);
     let mut client = Client::hello(&node, "alice").await;
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     client._endpoint.rebind(socket).unwrap();
@@ -315,7 +327,7 @@ async fn packets_from_a_new_address_are_ignored_when_migration_is_off() {
 
 #[tokio::test]
 async fn a_client_that_finishes_its_stream_is_still_answered() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
     client.send(&text(2, "alice", "the last word")).await;
     client.send.finish().unwrap();
@@ -327,14 +339,14 @@ async fn a_client_that_finishes_its_stream_is_still_answered() {
     assert_eq!(client.until(texts).await, ["still there?"]);
     client.connection.close(0u32.into(), b"done");
     let closed = "chatd_connections_closed_total{transport=\"quic\",reason=\"client\"}";
-    tokio::task::spawn_blocking(move || node.until(|| node.metric(closed) == 1.0))
+    tokio::task::spawn_blocking(move || node.until(|| node.metric(closed).unwrap() == 1.0))
         .await
         .unwrap();
 }
 
 #[tokio::test]
 async fn a_stream_that_ends_within_a_frame_is_told_and_closes_with_100() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
     let frame = framed(&text(2, "alice", "half of it"));
     client
@@ -357,9 +369,9 @@ async fn a_stream_that_ends_within_a_frame_is_told_and_closes_with_100() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_stream_resets_costs_nothing_that_stays() {
     const RESETS: u32 = 200;
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut bob = Client::hello(&node, "bob").await;
-    let before = node.memory();
+    let before = resident_bytes(&node);
     for _ in 0..RESETS {
         let (_endpoint, connection) = connect(&node, b"chat/1").await.unwrap();
         let (mut send, mut receive) = connection.open_bi().await.unwrap();
@@ -368,12 +380,14 @@ async fn a_flood_of_stream_resets_costs_nothing_that_stays() {
         send.write_all(&part).await.unwrap();
         send.reset(7u32.into()).unwrap();
         drop(receive.stop(7u32.into()));
-        let closed = tokio::time::timeout(TIMEOUT, connection.closed());
+        let closed = tokio::time::timeout(SHORT_TIMEOUT, connection.closed());
         closed.await.unwrap();
     }
     let sessions = "chatd_connections{transport=\"quic\"}";
-    node.until(|| node.metric(sessions) == 1.0 && node.metric("chatd_newcomers") == 0.0);
-    let grown = node.memory().saturating_sub(before);
+    node.until(|| {
+        node.metric(sessions).unwrap() == 1.0 && node.metric("chatd_newcomers").unwrap() == 0.0
+    });
+    let grown = resident_bytes(&node).saturating_sub(before);
     assert!(grown < 24 << 20, "{grown} bytes after {RESETS} resets");
     bob.send(&text(2, "bob", "served")).await;
     bob.until(is_sent).await;
@@ -387,7 +401,7 @@ fn endpoint_of(node: &Node, address: [u8; 4]) -> Endpoint {
     let mut tls = rustls::ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .unwrap()
-        .with_root_certificates(tls_roots(&node.data()))
+        .with_root_certificates(tls_roots(node.data()))
         .with_no_client_auth();
     tls.alpn_protocols = vec![b"chat/1".to_vec()];
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
@@ -399,7 +413,7 @@ fn endpoint_of(node: &Node, address: [u8; 4]) -> Endpoint {
 /// First datagrams of clients, caught on their way to a server that is none.
 fn initials(node: &Node, count: usize) -> Vec<Vec<u8>> {
     let trap = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    trap.set_read_timeout(Some(TIMEOUT)).unwrap();
+    trap.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
     let endpoint = endpoint_of(node, [127, 0, 0, 1]);
     let mut datagram = [0; 2048];
     // Kept until all are there: one that is given up says so.
@@ -428,7 +442,7 @@ fn is_retry(datagram: &[u8]) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn forged_initials_do_not_lock_their_address_out() {
     const VICTIM: [u8; 4] = [127, 0, 0, 9];
-    let node = Node::dev(&[
+    let node = dev(&[
         "edge.trusted_proxies=",
         "edge.connects_per_second=1",
         "edge.connects_burst=40",
@@ -436,9 +450,9 @@ async fn forged_initials_do_not_lock_their_address_out() {
     ]);
     let forged = initials(&node, 96);
     let socket = std::net::UdpSocket::bind((std::net::IpAddr::from(VICTIM), 0)).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
     for initial in &forged {
-        socket.send_to(initial, node.clients).unwrap();
+        socket.send_to(initial, node.address()).unwrap();
     }
     // A few are taken at their word; all others are asked to prove it.
     let mut datagram = [0; 2048];
@@ -449,7 +463,7 @@ async fn forged_initials_do_not_lock_their_address_out() {
     }
     // Over TCP, and over QUIC, the real owner of the address comes in.
     for _ in 0..20 {
-        let mut tcp = from(VICTIM, node.clients);
+        let mut tcp = from(VICTIM, node.address());
         tcp.write_all(b"GET /x HTTP/1.1\r\nHost: x\r\n\r\n")
             .unwrap();
         let mut answer = [0; 12];
@@ -457,29 +471,31 @@ async fn forged_initials_do_not_lock_their_address_out() {
         assert_eq!(&answer, b"HTTP/1.1 404");
     }
     let endpoint = endpoint_of(&node, VICTIM);
-    let connecting = endpoint.connect(node.clients, "localhost").unwrap();
-    let connection = tokio::time::timeout(TIMEOUT, connecting).await.unwrap();
+    let connecting = endpoint.connect(node.address(), "localhost").unwrap();
+    let connection = tokio::time::timeout(SHORT_TIMEOUT, connecting)
+        .await
+        .unwrap();
     assert!(connection.is_ok(), "{connection:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forged_initial_is_answered_with_at_most_three_times_its_bytes() {
     const FORGED: usize = 12;
-    let node = Node::dev(&["edge.trusted_proxies=", "edge.handshake_timeout_ms=8000"]);
+    let node = dev(&["edge.trusted_proxies=", "edge.handshake_timeout_ms=8000"]);
     let victims: Vec<_> = initials(&node, FORGED)
         .into_iter()
         .enumerate()
         .map(|(at, initial)| {
             let address = [127, 0, 1, u8::try_from(at + 1).unwrap()];
             let socket = std::net::UdpSocket::bind((std::net::IpAddr::from(address), 0)).unwrap();
-            socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-            socket.send_to(&initial, node.clients).unwrap();
+            socket.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
+            socket.send_to(&initial, node.address()).unwrap();
             (socket, initial.len())
         })
         .collect();
-    node.until(|| node.metric("chatd_newcomers") == FORGED as f64);
+    node.until(|| node.metric("chatd_newcomers").unwrap() == FORGED as f64);
     // All repetitions, and the close at the end.
-    node.until(|| node.metric("chatd_newcomers") == 0.0);
+    node.until(|| node.metric("chatd_newcomers").unwrap() == 0.0);
     // What was on its way then has gone when somebody else has been served.
     let mut client = Client::hello(&node, "alice").await;
     client.send(&text(2, "alice", "served")).await;
@@ -502,7 +518,7 @@ async fn a_forged_initial_is_answered_with_at_most_three_times_its_bytes() {
 
 #[test]
 fn a_kernel_that_caps_the_buffers_of_udp_is_warned_of() {
-    let node = Node::dev(&["edge.udp_buffer_bytes=1073741824"]);
+    let node = dev(&["edge.udp_buffer_bytes=1073741824"]);
     let output = node.log();
     assert_contains!(output, "net.core.rmem_max");
 }
@@ -511,19 +527,19 @@ fn a_kernel_that_caps_the_buffers_of_udp_is_warned_of() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flood_of_initials_is_answered_by_retry_and_real_clients_come_through() {
     const INITIALS: usize = 300;
-    let node = Node::dev(&[
+    let node = dev(&[
         "edge.handshakes_at_once=64",
         "edge.handshake_timeout_ms=20000",
     ]);
     // Real Initials, caught on their way to a server that is none.
     let trap = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    trap.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let tls = tls_config(&node.data(), &[b"chat/1"]);
+    trap.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
+    let tls = tls_config(node.data(), &[b"chat/1"]);
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
     let mut endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(tls)));
     let flood = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    flood.set_read_timeout(Some(TIMEOUT)).unwrap();
+    flood.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
     let answers = flood.try_clone().unwrap();
     let retried = tokio::task::spawn_blocking(move || {
         let mut datagram = [0; 2048];
@@ -545,7 +561,7 @@ async fn a_flood_of_initials_is_answered_by_retry_and_real_clients_come_through(
                 .unwrap(),
         );
         let length = trap.recv(&mut datagram).unwrap();
-        flood.send_to(&datagram[..length], node.clients).unwrap();
+        flood.send_to(&datagram[..length], node.address()).unwrap();
     }
     retried.await.unwrap();
     let mut client = Client::hello(&node, "alice").await;
@@ -555,14 +571,14 @@ async fn a_flood_of_initials_is_answered_by_retry_and_real_clients_come_through(
 
 #[tokio::test]
 async fn early_data_is_not_accepted() {
-    let node = Node::dev(&[]);
-    let mut tls = tls_config(&node.data(), &[b"chat/1"]);
+    let node = dev(&[]);
+    let mut tls = tls_config(node.data(), &[b"chat/1"]);
     tls.enable_early_data = true;
     let tls = quinn::crypto::rustls::QuicClientConfig::try_from(tls).unwrap();
     let mut endpoint = Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     endpoint.set_default_client_config(quinn::ClientConfig::new(Arc::new(tls)));
     let first = endpoint
-        .connect(node.clients, "localhost")
+        .connect(node.address(), "localhost")
         .unwrap()
         .await
         .unwrap();
@@ -573,7 +589,7 @@ async fn early_data_is_not_accepted() {
         read(&mut receive).await.body,
         Some(Body::Welcome(_))
     ));
-    let again = endpoint.connect(node.clients, "localhost").unwrap();
+    let again = endpoint.connect(node.address(), "localhost").unwrap();
     assert!(
         again.into_0rtt().is_err(),
         "the server's tickets allow no early data"

@@ -3,13 +3,15 @@
 use std::io::{Read as _, Write as _};
 
 use chat_admin::{CertificateState, RefusalReport, Refusals};
+use chat_tests::{
+    frames::hello,
+    node::Node,
+    scratch,
+    websocket::{Client, tls_config},
+};
 use chat_wire::codec::Encoding;
 
-use crate::edge::{
-    client::{Client, hello, tls_config},
-    node::{Node, get},
-    unauthenticated::from,
-};
+use crate::edge::{dev, get, unauthenticated::from};
 
 const PROXY: [u8; 4] = [127, 0, 0, 1];
 const UNTRUSTED: [u8; 4] = [127, 0, 0, 2];
@@ -26,7 +28,7 @@ fn request(headers: &str) -> String {
 
 /// Sends bytes, and returns the HTTP status (0 for none) and the open connection.
 fn send(node: &Node, source: [u8; 4], bytes: impl AsRef<[u8]>) -> (u16, std::net::TcpStream) {
-    let mut stream = from(source, node.clients);
+    let mut stream = from(source, node.address());
     drop(stream.write_all(bytes.as_ref()));
     let mut line = [0; "HTTP/1.1 101".len()];
     drop(stream.read_exact(&mut line));
@@ -35,7 +37,7 @@ fn send(node: &Node, source: [u8; 4], bytes: impl AsRef<[u8]>) -> (u16, std::net
 }
 
 fn reported(node: &Node) -> Refusals {
-    let (_, response) = node.get("/v1/refusals");
+    let (_, response) = node.get("/v1/refusals").unwrap();
     serde_json::from_str(&response).unwrap()
 }
 
@@ -56,7 +58,7 @@ fn refusal(node: &Node, cause: &str, setting: &str) -> RefusalReport {
 
 #[test]
 fn a_repeated_refusal_is_counted_and_logged_once() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     for _ in 0..20 {
         let foreign = request("Origin: https://other.example\r\n");
         assert_eq!(send(&node, UNTRUSTED, foreign).0, 403);
@@ -71,10 +73,10 @@ fn a_repeated_refusal_is_counted_and_logged_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_stage_of_a_connection_reports_its_refusals() {
-    let node = Node::dev(&["edge.handshake_timeout_ms=1000", "edge.max_connections=8"]);
-    let _silent = from(UNTRUSTED, node.clients);
+    let node = dev(&["edge.handshake_timeout_ms=1000", "edge.max_connections=8"]);
+    let _silent = from(UNTRUSTED, node.address());
     // A TLS record with the fatal alert unknown_ca, after the start of a handshake.
-    let mut alerted = from(PROXY, node.clients);
+    let mut alerted = from(PROXY, node.address());
     let record = b"\x16\x03\x01\x00\x01\x01\x15\x03\x01\x00\x02\x02\x30";
     alerted.write_all(record).unwrap();
     drop(alerted.read_to_end(&mut Vec::new()));
@@ -84,7 +86,7 @@ async fn each_stage_of_a_connection_reports_its_refusals() {
     assert_eq!(client.error().await, 200);
     assert!(refusal(&node, "hello_refused", "").detail.contains("token"));
     refusal(&node, "handshake_timeout", "edge.handshake_timeout_ms");
-    node.until(|| node.metric("chatd_newcomers") == 0.0);
+    node.until(|| node.metric("chatd_newcomers").unwrap() == 0.0);
     let mut sessions = Vec::new();
     for number in 0..8 {
         sessions.push(Client::hello(&node, &format!("user{number}")).await);
@@ -96,24 +98,24 @@ async fn each_stage_of_a_connection_reports_its_refusals() {
 #[test]
 fn large_cookies_pass_up_to_the_setting_on_both_ports() {
     let cookie = format!("Cookie: a={}\r\n", "c".repeat(60_000));
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     assert_eq!(send(&node, PROXY, request(&cookie)).0, 101);
-    assert_eq!(get(node.admin, "/healthz", &cookie).0, 200);
+    assert_eq!(get(node.admin(), "/healthz", &cookie).0, 200);
 
     let cookie = format!("Cookie: a={}\r\n", "c".repeat(20_000));
-    let node = Node::dev(&[
+    let node = dev(&[
         "edge.http_header_bytes=8192",
         "admin.http_header_bytes=8192",
     ]);
     assert_eq!(send(&node, PROXY, request(&cookie)).0, 431);
     refusal(&node, "http_header_size", "edge.http_header_bytes");
-    assert_ne!(get(node.admin, "/healthz", &cookie).0, 200);
+    assert_ne!(get(node.admin(), "/healthz", &cookie).0, 200);
     refusal(&node, "admin_header_size", "admin.http_header_bytes");
 }
 
 #[test]
 fn limits_apply_to_the_address_that_a_trusted_proxy_forwards() {
-    let node = Node::dev(&ONE_EACH);
+    let node = dev(&ONE_EACH);
     let forwarded = |source, client: &str| {
         send(
             &node,
@@ -133,7 +135,7 @@ fn limits_apply_to_the_address_that_a_trusted_proxy_forwards() {
         "its header is ignored"
     );
     drop(first);
-    node.until(|| node.metric("chatd_newcomers") == 0.0);
+    node.until(|| node.metric("chatd_newcomers").unwrap() == 0.0);
     assert_eq!(forwarded(PROXY, "192.0.2.1").0, 101);
 }
 
@@ -145,11 +147,11 @@ fn x_forwarded_for_counts_under_tls_only_if_the_setting_says_so() {
         (Some("edge.forwarded_for=true"), true, "192.0.2.1"),
         (Some("edge.forwarded_for=false"), false, "127.0.0.1"),
     ] {
-        let node = Node::dev(&[&ONE_EACH[..], setting.as_slice()].concat());
+        let node = dev(&[&ONE_EACH[..], setting.as_slice()].concat());
         if uses_tls {
-            let (config, name) = (tls_config(&node.data(), &[]), "localhost".try_into());
+            let (config, name) = (tls_config(node.data(), &[]), "localhost".try_into());
             let tls = rustls::ClientConnection::new(config.into(), name.unwrap()).unwrap();
-            let mut stream = rustls::StreamOwned::new(tls, from(PROXY, node.clients));
+            let mut stream = rustls::StreamOwned::new(tls, from(PROXY, node.address()));
             stream.write_all(forged.as_bytes()).unwrap();
             stream.read_exact(&mut [0]).unwrap();
         } else {
@@ -166,7 +168,7 @@ fn the_proxy_protocol_is_accepted_from_trusted_proxies_only() {
     let v2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x01\xc0\0\x02\x09\x12\x67\x01\xbb";
     let health_check = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
     let with = |header: &[u8]| [header, request("").as_bytes()].concat();
-    let node = Node::dev(&[&ONE_EACH[..], &["edge.proxy_protocol=true"]].concat());
+    let node = dev(&[&ONE_EACH[..], &["edge.proxy_protocol=true"]].concat());
     let first = send(&node, PROXY, with(v1));
     assert_eq!(first.0, 101);
     assert_eq!(send(&node, PROXY, with(v2)).0, 0, "it is the same client");
@@ -183,12 +185,12 @@ fn the_proxy_protocol_is_accepted_from_trusted_proxies_only() {
     refused(&node, UNTRUSTED, v1, "outside edge.trusted_proxies");
     refused(&node, PROXY, b"PROXY TCP4 nonsense\r\n", "malformed");
     refused(&node, PROXY, &b"PROXY ".repeat(50), "malformed");
-    refused(&Node::dev(&[]), PROXY, v2, "edge.proxy_protocol is false");
+    refused(&dev(&[]), PROXY, v2, "edge.proxy_protocol is false");
 }
 
 #[test]
 fn an_expired_certificate_is_reported_until_it_is_renewed() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let [certificate, key] = ["cert.pem", "key.pem"].map(|name| folder.path().join(name));
     let pair = rcgen::KeyPair::generate().unwrap();
     std::fs::write(&key, pair.serialize_pem()).unwrap();
@@ -198,7 +200,7 @@ fn an_expired_certificate_is_reported_until_it_is_renewed() {
         std::fs::write(&certificate, parameters.self_signed(&pair).unwrap().pem()).unwrap();
     };
     issue(2001);
-    let node = Node::dev(&[
+    let node = dev(&[
         &format!("tls.certificate={}", certificate.display()),
         &format!("tls.key={}", key.display()),
     ]);
@@ -211,7 +213,7 @@ fn an_expired_certificate_is_reported_until_it_is_renewed() {
 
 #[tokio::test]
 async fn by_default_an_idle_websocket_is_pinged_before_a_proxy_closes_it() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::connect(&node, Encoding::Proto, false).await;
     client.send(&hello("dev:alice")).await;
     assert!(client.welcome().await.heartbeat_ms * 3 / 2 < 40_000);

@@ -4,6 +4,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use chat_tests::{
+    frames::{hello, hello_with, is_sent, text, text_to},
+    websocket::Client,
+};
 use chat_wire::{
     codec::{self, Encoding},
     frame::{
@@ -16,8 +20,7 @@ use chatd_core::command::{Command, compaction::LowWaterMark};
 use tokio_websockets::Message;
 
 use crate::edge::{
-    client::{Client, hello, hello_with, is_sent, text, text_to},
-    node::Node,
+    dev,
     stopped::{self, shard_of},
 };
 
@@ -47,15 +50,9 @@ fn bob() -> To {
     To::Name("bob".into())
 }
 
-impl Client {
+trait Requests {
     /// The error that a request is answered with; 0 if it is answered with something else.
-    async fn refused(&mut self, frame: &Frame) -> u32 {
-        self.send(frame).await;
-        match self.answer(frame.req).await {
-            Body::Error(error) => error.code,
-            _ => 0,
-        }
-    }
+    async fn refused(&mut self, frame: &Frame) -> u32;
 
     /// The session is as good as before.
     async fn is_served(&mut self) {
@@ -63,9 +60,19 @@ impl Client {
     }
 }
 
+impl Requests for Client {
+    async fn refused(&mut self, frame: &Frame) -> u32 {
+        self.send(frame).await;
+        match self.answer(frame.req).await {
+            Body::Error(error) => error.code,
+            _ => 0,
+        }
+    }
+}
+
 #[tokio::test]
 async fn nobody_sends_as_somebody_else() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut bob = Client::hello(&node, "bob").await;
     let mut mallory = Client::hello(&node, "mallory").await;
     // Whom one has written to may show that they type.
@@ -108,7 +115,7 @@ async fn nobody_sends_as_somebody_else() {
 
 #[tokio::test]
 async fn who_has_left_a_group_cannot_send_to_it() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     let mut bob = Client::hello(&node, "bob").await;
     let group = alice.create_group(vec!["bob".into()]).await;
@@ -127,7 +134,7 @@ async fn who_has_left_a_group_cannot_send_to_it() {
 
 #[tokio::test]
 async fn groups_and_people_of_another_app_are_not_found() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     let group = alice.create_group(vec!["bob".into()]).await;
     let mut eve = Client::hello(&node, "eve@shop").await;
@@ -139,7 +146,7 @@ async fn groups_and_people_of_another_app_are_not_found() {
 
 #[tokio::test]
 async fn the_same_id_with_another_text_is_a_conflict_and_the_first_stays() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     let id = op_id();
     let say = |req, text: &str| {
@@ -160,7 +167,7 @@ async fn the_same_id_with_another_text_is_a_conflict_and_the_first_stays() {
 
 #[tokio::test]
 async fn an_id_from_the_future_is_refused() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     let dated = |ahead_ms: u64| {
         let mut id = op_id().to_vec();
@@ -176,7 +183,7 @@ async fn an_id_from_the_future_is_refused() {
 
 #[tokio::test]
 async fn an_id_below_the_dedup_floor_is_too_old_and_a_cursor_below_it_a_gap() {
-    let node = Node::dev(&[]);
+    let mut node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     let first = send(2, bob(), |_| ());
     assert_eq!(alice.refused(&first).await, 0);
@@ -190,10 +197,9 @@ async fn an_id_below_the_dedup_floor_is_too_old_and_a_cursor_below_it_a_gap() {
         oldest_seq: 3,
         dedup_before_ms: now_ms(),
     };
-    let folder = node.stop();
-    let data = folder.path().join("data");
-    stopped::add(&data, shard_of("bob"), &Command::LowWaterMark(floor));
-    let node = Node::start_in(folder, &["dev=true"]);
+    assert!(node.terminate().unwrap().success());
+    stopped::add(node.data(), shard_of("bob"), &Command::LowWaterMark(floor));
+    node.restart().unwrap();
     let mut alice = Client::hello(&node, "alice").await;
     assert_eq!(alice.refused(&first).await, 406);
     alice.is_served().await;
@@ -204,7 +210,7 @@ async fn an_id_below_the_dedup_floor_is_too_old_and_a_cursor_below_it_a_gap() {
 
 #[tokio::test]
 async fn numbers_beyond_what_exists_are_refused_or_empty_and_overflow_nothing() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     alice.is_served().await;
     for (req, after, code) in [(2, -1, 408), (3, i64::MIN, 408)] {
@@ -259,12 +265,12 @@ async fn numbers_beyond_what_exists_are_refused_or_empty_and_overflow_nothing() 
         assert_eq!(ahead.closed().await.code, 4609);
     }
     Client::hello(&node, "alice").await.is_served().await;
-    assert_eq!(node.get("/readyz").0, 200);
+    assert_eq!(node.get("/readyz").unwrap().0, 200);
 }
 
 #[tokio::test]
 async fn a_frame_of_an_unknown_kind_is_refused_and_one_cut_short_ends_the_session() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::hello(&node, "alice").await;
     // req 7, and a field 1000 of no bytes: what a newer client may send.
     let unknown = Message::binary(&b"\x08\x07\xc2\x3e\x00"[..]);
@@ -287,7 +293,7 @@ async fn a_frame_of_an_unknown_kind_is_refused_and_one_cut_short_ends_the_sessio
 
 #[tokio::test]
 async fn half_an_emoji_fails_its_message_and_not_the_session() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::attach(&node, Encoding::Json, &hello("dev:alice")).await;
     let frame = text(2, "bob", "HALF");
     let json = serde_json::to_string(&frame)

@@ -4,16 +4,18 @@
 use std::fs;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use chat_tests::{
+    frames::{hello, text},
+    node::Node,
+    scratch,
+    websocket::{Client, tls_config},
+};
 use chat_wire::{
     codec::Encoding,
     frame::{Body, Frame},
 };
 
-use crate::edge::{
-    client::{Client, hello, text, tls_config},
-    node::{Node, get},
-    tokens::Signer,
-};
+use crate::edge::{dev, get, start, tokens::Signer};
 
 /// Says HELLO and then something wrong; all that the server says back.
 async fn refused(node: &Node, token: &str) -> String {
@@ -35,18 +37,18 @@ async fn refused(node: &Node, token: &str) -> String {
 
 #[tokio::test]
 async fn tokens_payloads_and_keys_stand_in_no_metric_no_log_at_trace_level_and_no_error() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (keys, admin) = (folder.path().join("keys.json"), folder.path().join("admin"));
     let (signer, stranger) = (Signer::new("ours"), Signer::new("theirs"));
     fs::write(&keys, &signer.set).unwrap();
     let admin_token = "the-token-of-the-admin-port";
     fs::write(&admin, admin_token).unwrap();
     // A certificate of its own, of which the key is a secret.
-    let made = Node::dev(&[]);
-    tls_config(&made.data(), &[]);
-    let made = made.stop();
-    let tls = made.path().join("data/tls");
-    let node = Node::start(&[
+    let mut made = dev(&[]);
+    tls_config(made.data(), &[]);
+    assert!(made.terminate().unwrap().success());
+    let tls = made.data().join("tls");
+    let node = start(&[
         &format!("auth.jwks_file={}", keys.display()),
         &format!("admin.token_file={}", admin.display()),
         &format!("tls.certificate={}", tls.join("cert.pem").display()),
@@ -80,7 +82,7 @@ async fn tokens_payloads_and_keys_stand_in_no_metric_no_log_at_trace_level_and_n
             "Authorization: Bearer wrong\r\n".to_owned(),
             format!("Authorization: Bearer {admin_token}\r\n"),
         ] {
-            output.push((path, get(node.admin, path, &header).1));
+            output.push((path, get(node.admin(), path, &header).1));
         }
     }
     assert!(

@@ -12,14 +12,12 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use chat_tests::{frames::hello, node::Node, scratch, websocket::Client};
 use chat_wire::{codec::Encoding, frame::Body};
 use jsonwebtoken::{Algorithm, EncodingKey, Header, encode, jwk::Jwk};
 use serde_json::json;
 
-use crate::edge::{
-    client::{Client, hello},
-    node::{Node, assert_exit, run_at},
-};
+use crate::edge::{assert_exit, options, run_at, start};
 
 pub(crate) struct Signer {
     kid: &'static str,
@@ -60,11 +58,11 @@ fn now_s() -> u64 {
 
 /// A node that reads this signer's key from a file, and that file.
 fn trusting(signer: &Signer) -> (Node, std::path::PathBuf) {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("keys.json");
+    let mut node = Node::prepare(options(&["auth.jwks_file=keys.json"])).unwrap();
+    let file = node.folder().join("keys.json");
     fs::write(&file, &signer.set).unwrap();
-    let setting = format!("auth.jwks_file={}", file.display());
-    (Node::start_in(folder, &[&setting]), file)
+    node.restart().unwrap();
+    (node, file)
 }
 
 async fn send_hello(node: &Node, token: &str) -> Result<Client, u16> {
@@ -186,10 +184,16 @@ async fn keys_at_an_address_are_fetched_and_a_redirect_is_not_followed() {
     );
     let url = serve(Arc::clone(&answer), Arc::clone(&asked));
     let url = format!("auth.jwks_url={url}");
-    let node = Node::spawn(tempfile::tempdir().unwrap(), &[&url]);
+    let node = Node::spawn(options(&[&url])).unwrap();
+    node.wait_listening();
     node.until(|| node.log().contains("redirects are not followed"));
     // It runs, and logins can be tried again later; a node without keys was ready for clients.
-    node.until(|| node.get("/readyz").1.contains("no keys for tokens yet"));
+    node.until(|| {
+        node.get("/readyz")
+            .unwrap()
+            .1
+            .contains("no keys for tokens yet")
+    });
     assert_eq!(
         send_hello(&node, &signer.token("alice", 600)).await.err(),
         Some(4603)
@@ -197,7 +201,7 @@ async fn keys_at_an_address_are_fetched_and_a_redirect_is_not_followed() {
     *answer.lock().unwrap() = ok(&signer.set);
     let before = asked.load(Ordering::SeqCst);
     node.until(|| asked.load(Ordering::SeqCst) > before);
-    node.until(|| node.get("/readyz").0 == 200);
+    node.until(|| node.get("/readyz").unwrap().0 == 200);
     let mut tries = 0;
     while send_hello(&node, &signer.token("alice", 600))
         .await
@@ -210,7 +214,7 @@ async fn keys_at_an_address_are_fetched_and_a_redirect_is_not_followed() {
 
 #[test]
 fn an_address_without_tls_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let data = folder.path().join("data").display().to_string();
     assert_exit(
         run_at(
@@ -228,8 +232,8 @@ async fn an_unknown_key_is_final_only_after_a_fresh_fetch() {
     let answer = Arc::new(Mutex::new(ok(&old.set)));
     let asked = Arc::new(AtomicU32::new(0));
     let url = serve(Arc::clone(&answer), Arc::clone(&asked));
-    let node = Node::start(&[&format!("auth.jwks_url={url}")]);
-    node.until(|| node.get("/readyz").0 == 200);
+    let node = start(&[&format!("auth.jwks_url={url}")]);
+    node.until(|| node.get("/readyz").unwrap().0 == 200);
     *answer.lock().unwrap() = ok(&new.set);
     let began = std::time::Instant::now();
     assert!(send_hello(&node, &new.token("alice", 600)).await.is_ok());
@@ -240,7 +244,11 @@ async fn an_unknown_key_is_final_only_after_a_fresh_fetch() {
         tokio::time::sleep(std::time::Duration::from_millis(250)).await;
     }
     assert_eq!(asked.load(Ordering::SeqCst), 3);
-    assert_eq!(node.metric("chatd_logins_total{reason=\"BAD_TOKEN\"}"), 1.0);
+    assert_eq!(
+        node.metric("chatd_logins_total{reason=\"BAD_TOKEN\"}")
+            .unwrap(),
+        1.0
+    );
     assert_eq!(node.log().matches("token_unknown_key").count(), 1);
 }
 
@@ -253,6 +261,7 @@ async fn an_unknown_key_is_retryable_while_the_key_set_cannot_be_loaded() {
     assert_eq!(send_hello(&node, &token).await.err(), Some(4603));
     assert!(
         node.get("/v1/refusals")
+            .unwrap()
             .1
             .contains("keys.json: it is empty")
     );
@@ -262,12 +271,12 @@ async fn an_unknown_key_is_retryable_while_the_key_set_cannot_be_loaded() {
 
 #[tokio::test]
 async fn a_refused_token_is_reported_with_the_setting_that_governs_it() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let file = folder.path().join("keys.json");
     let signer = Signer::new("a");
     fs::write(&file, &signer.set).unwrap();
     let keys = format!("auth.jwks_file={}", file.display());
-    let node = Node::start(&[&keys, "auth.issuer=us", "auth.token_bytes=96Ki"]);
+    let node = start(&[&keys, "auth.issuer=us", "auth.token_bytes=96Ki"]);
     let token = |issuer: &str, audience: &str, padding: usize| {
         signer.sign(&json!({"sub": "alice", "iss": issuer, "aud": audience,
             "exp": now_s() + 600, "roles": "r".repeat(padding)}))
@@ -292,7 +301,7 @@ async fn a_refused_token_is_reported_with_the_setting_that_governs_it() {
         ),
     ] {
         assert_eq!(send_hello(&node, &token).await.err(), Some(code));
-        for text in [node.log(), node.get("/v1/refusals").1] {
+        for text in [node.log(), node.get("/v1/refusals").unwrap().1] {
             assert!(expected.iter().all(|it| text.contains(it)), "{text}");
             assert!(!text.contains(&token[token.len() - 20..]), "{text}");
         }
@@ -319,7 +328,7 @@ fn serve_untrusted_tls() -> String {
 
 #[test]
 fn each_failure_to_fetch_keys_is_reported_with_its_own_cause() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let ca = folder.path().join("ca.pem");
     let other = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap();
     fs::write(&ca, other.cert.pem()).unwrap();
@@ -347,8 +356,9 @@ fn each_failure_to_fetch_keys_is_reported_with_its_own_cause() {
             "auth.jwks_bytes=1Ki",
             "auth.jwks_timeout_ms=1s",
         ];
-        let node = Node::spawn(tempfile::tempdir().unwrap(), &settings);
-        node.until(|| node.get("/v1/refusals").1.contains(expected));
+        let node = Node::spawn(options(&settings)).unwrap();
+        node.wait_listening();
+        node.until(|| node.get("/v1/refusals").unwrap().1.contains(expected));
         let log = node.log();
         assert_contains!(log, &url, expected);
     }

@@ -3,6 +3,12 @@
 
 use std::time::Duration;
 
+use chat_tests::{
+    frames::{hello, hello_with, text},
+    socket::upgrade,
+    wait::SHORT_TIMEOUT,
+    websocket::Client,
+};
 use chat_wire::{
     codec::Encoding,
     error::Code,
@@ -11,11 +17,7 @@ use chat_wire::{
 use tokio::time::timeout;
 use tokio_websockets::Message;
 
-use crate::edge::{
-    client::{Client, hello, hello_with, text, upgrade},
-    node::{Node, TIMEOUT},
-    quic,
-};
+use crate::edge::{dev, quic};
 
 /// The code of the last ERROR, if one came, and the close code.
 async fn end(client: &mut Client) -> (Option<u32>, u16) {
@@ -38,7 +40,7 @@ async fn end(client: &mut Client) -> (Option<u32>, u16) {
 
 #[tokio::test]
 async fn a_websocket_closes_with_what_the_error_says() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let first = |code: Code| (Some(u32::from(code.number())), code.websocket_close());
     let attach = async |encoding, device| {
         let hello = hello_with("dev:eve", |it| it.device = device);
@@ -81,7 +83,7 @@ async fn a_websocket_closes_with_what_the_error_says() {
 
 #[test]
 fn an_upgrade_that_is_not_understood_is_told_so() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let offer = |names: &str| format!("Sec-WebSocket-Protocol: {names}\r\n");
     for (path, extra, status) in [
         ("/v2/ws", String::new(), "404"),
@@ -101,7 +103,7 @@ fn an_upgrade_that_is_not_understood_is_told_so() {
 
 #[tokio::test]
 async fn both_transports_and_encodings_carry_the_same_events_and_pages() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut alice = Client::attach(&node, Encoding::Json, &hello("dev:alice")).await;
     alice.send(&text(2, "bob", "größer 😀")).await;
     let Body::Sent(sent) = alice.body().await else {
@@ -142,7 +144,7 @@ async fn both_transports_and_encodings_carry_the_same_events_and_pages() {
     bob.send(&Frame::new(3, Body::Ping(Ping {}))).await;
     let pong = quic::read(&mut bob.receive).await;
     assert!(matches!((pong.req, pong.body), (3, Some(Body::Pong(_)))));
-    let stream = timeout(TIMEOUT, bob.connection.accept_uni()).await;
+    let stream = timeout(SHORT_TIMEOUT, bob.connection.accept_uni()).await;
     let page = quic::read(&mut stream.unwrap().unwrap()).await;
     assert_eq!(page.req, 2);
     let Some(Body::HistoryPage(page)) = page.body else {
@@ -153,7 +155,7 @@ async fn both_transports_and_encodings_carry_the_same_events_and_pages() {
 
 #[tokio::test]
 async fn a_quic_connection_closes_with_the_code_of_the_error() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let is_error =
         |body, code: Code| matches!(body, Body::Error(it) if it.code == u32::from(code.number()));
     let mut eve = quic::Client::open(&node).await;
@@ -176,9 +178,10 @@ async fn a_quic_connection_closes_with_the_code_of_the_error() {
 /// timeout: half a minute in which it believes that it is connected.
 #[tokio::test]
 async fn a_quic_client_learns_at_once_that_the_server_was_killed() {
-    let mut node = Node::dev(&[]);
+    let mut node = dev(&[]);
     let mut alice = quic::Client::hello(&node, "alice").await;
-    node.restart();
+    node.kill();
+    node.restart().unwrap();
     alice.send(&Frame::new(2, Body::Ping(Ping {}))).await;
     let closed = timeout(Duration::from_secs(5), alice.connection.closed()).await;
     assert_eq!(closed.unwrap(), quinn::ConnectionError::Reset);

@@ -6,16 +6,19 @@ use std::{
     net::{IpAddr, SocketAddr, TcpStream},
 };
 
-use chat_tests::socket::upgrade_request;
+use chat_tests::{
+    frames::{hello, hello_with},
+    node::Node,
+    socket::{upgrade, upgrade_request},
+    wait::SHORT_TIMEOUT,
+    websocket::Client,
+};
 use chat_wire::{codec::Encoding, frame, limits::HELLO_BYTES};
 use futures_util::SinkExt as _;
 use socket2::{Domain, Socket, Type};
 use tokio_websockets::Message;
 
-use crate::edge::{
-    client::{Client, hello, hello_with, upgrade},
-    node::{Node, TIMEOUT},
-};
+use crate::edge::{dev, resident_bytes};
 
 /// A WebSocket without a HELLO, on a bare socket.
 struct Tokenless(TcpStream);
@@ -44,8 +47,8 @@ impl Tokenless {
 #[test]
 fn unauthenticated_connections_with_partial_frames_hold_little_memory() {
     const EACH: usize = 150;
-    let node = Node::dev(&["edge.handshake_timeout_ms=60000"]);
-    let before = node.memory();
+    let node = dev(&["edge.handshake_timeout_ms=60000"]);
+    let before = resident_bytes(&node);
     let mut all = Vec::new();
     for _ in 0..EACH {
         // 65,536 bytes and more have this form of a length.
@@ -53,7 +56,7 @@ fn unauthenticated_connections_with_partial_frames_hold_little_memory() {
         part.holds_a_part(200_000);
         all.push(part);
     }
-    let grown = node.memory().saturating_sub(before);
+    let grown = resident_bytes(&node).saturating_sub(before);
     // 2 x 16 KiB each, and what the process needs anyway.
     let ceiling = EACH as u64 * 32 * 1024 + (8 << 20);
     assert!(
@@ -65,11 +68,11 @@ fn unauthenticated_connections_with_partial_frames_hold_little_memory() {
 #[test]
 fn half_open_connections_cost_a_few_kibibytes_each() {
     const EACH: usize = 300;
-    let node = Node::dev(&["edge.handshake_timeout_ms=60000"]);
-    let before = node.memory();
+    let node = dev(&["edge.handshake_timeout_ms=60000"]);
+    let before = resident_bytes(&node);
     let open: Vec<_> = (0..3 * EACH)
         .map(|at| {
-            let mut stream = TcpStream::connect(node.clients).unwrap();
+            let mut stream = TcpStream::connect(node.address()).unwrap();
             // Silence; a TLS handshake that promises 16 KiB and never ends; a long head.
             let tls = [&b"\x16\x03\x01\x40\x00\x01\x00\x3f\xfc"[..], &[0; 7_000]].concat();
             let head = [&b"GET /v1/ws HTTP/1.1\r\nCookie: "[..], &[b'x'; 7_000]].concat();
@@ -78,9 +81,9 @@ fn half_open_connections_cost_a_few_kibibytes_each() {
             stream
         })
         .collect();
-    let unauthenticated = |node: &Node| node.metric("chatd_newcomers");
+    let unauthenticated = |node: &Node| node.metric("chatd_newcomers").unwrap();
     node.until(|| unauthenticated(&node) >= (3 * EACH) as f64);
-    let grown = node.memory().saturating_sub(before);
+    let grown = resident_bytes(&node).saturating_sub(before);
     let ceiling = 3 * EACH as u64 * 32 * 1024 + (8 << 20);
     assert!(
         grown < ceiling,
@@ -91,7 +94,7 @@ fn half_open_connections_cost_a_few_kibibytes_each() {
 
 #[tokio::test]
 async fn before_welcome_a_client_may_send_little_more_than_a_token_and_is_told_so() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     for tls in [false, true] {
         // One message, promised or sent, and many small ones.
         let mut long = Client::connect(&node, Encoding::Proto, tls).await;
@@ -121,7 +124,7 @@ async fn before_welcome_a_client_may_send_little_more_than_a_token_and_is_told_s
 
 #[tokio::test]
 async fn the_longest_hello_fits_into_what_may_be_sent_before_welcome() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     for encoding in [Encoding::Proto, Encoding::Json] {
         let mut client = Client::connect(&node, encoding, true).await;
         let token = "x".repeat(chat_wire::limits::TOKEN_BYTES);
@@ -134,15 +137,15 @@ async fn the_longest_hello_fits_into_what_may_be_sent_before_welcome() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_unauthenticated_connections_are_evicted_for_valid_tokens() {
-    let node = Node::dev(&[
+    let node = dev(&[
         "edge.max_connections=8",
         "edge.reserved=2",
         "edge.handshake_timeout_ms=60000",
     ]);
     let mut silent: Vec<_> = (0..8)
-        .map(|_| TcpStream::connect(node.clients).unwrap())
+        .map(|_| TcpStream::connect(node.address()).unwrap())
         .collect();
-    node.until(|| node.metric("chatd_newcomers") == 6.0);
+    node.until(|| node.metric("chatd_newcomers").unwrap() == 6.0);
     // Eight valid tokens come in one after another, as soon as a moment has passed in
     // which no connection is evicted.
     let mut known = Vec::new();
@@ -154,14 +157,18 @@ async fn idle_unauthenticated_connections_are_evicted_for_valid_tokens() {
                 }
             }
         };
-        let mut client = tokio::time::timeout(TIMEOUT, come_in).await.unwrap();
+        let mut client = tokio::time::timeout(SHORT_TIMEOUT, come_in).await.unwrap();
         client.send(&hello(&format!("dev:user{at}"))).await;
         client.welcome().await;
         known.push(client);
     }
-    node.until(|| node.metric("chatd_connections{transport=\"websocket\"}") == 8.0);
+    node.until(|| {
+        node.metric("chatd_connections{transport=\"websocket\"}")
+            .unwrap()
+            == 8.0
+    });
     for stream in &mut silent {
-        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        stream.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
         assert_eq!(stream.read(&mut [0]).unwrap_or(0), 0, "it gave way");
     }
     for client in &mut known {
@@ -171,19 +178,21 @@ async fn idle_unauthenticated_connections_are_evicted_for_valid_tokens() {
 
 #[test]
 fn one_address_cannot_take_all_unauthenticated_slots() {
-    let node = Node::dev(&[
+    let node = dev(&[
         "edge.trusted_proxies=",
         "edge.handshakes_per_address=4",
         "edge.handshake_timeout_ms=60000",
     ]);
-    let _silent: Vec<_> = (0..4).map(|_| from([127, 0, 0, 2], node.clients)).collect();
-    node.until(|| node.metric("chatd_newcomers") == 4.0);
-    let mut fifth = from([127, 0, 0, 2], node.clients);
+    let _silent: Vec<_> = (0..4)
+        .map(|_| from([127, 0, 0, 2], node.address()))
+        .collect();
+    node.until(|| node.metric("chatd_newcomers").unwrap() == 4.0);
+    let mut fifth = from([127, 0, 0, 2], node.address());
     assert_eq!(fifth.read(&mut [0]).unwrap_or(0), 0, "it is closed");
     let refused = "chatd_connections_refused_total{reason=\"address\"}";
-    assert_eq!(node.metric(refused), 1.0);
+    assert_eq!(node.metric(refused).unwrap(), 1.0);
     // Others do not notice.
-    let mut other = from([127, 0, 0, 3], node.clients);
+    let mut other = from([127, 0, 0, 3], node.address());
     other
         .write_all(upgrade_request("/v1/ws", "").as_bytes())
         .unwrap();
@@ -200,6 +209,6 @@ pub(crate) fn from(address: [u8; 4], to: SocketAddr) -> TcpStream {
         .unwrap();
     socket.connect(&to.into()).unwrap();
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    stream.set_read_timeout(Some(SHORT_TIMEOUT)).unwrap();
     stream
 }

@@ -6,6 +6,12 @@ use std::{
     net::TcpStream,
 };
 
+use chat_tests::{
+    frames::{hello, is_sent, text, texts},
+    node::Node,
+    socket::upgrade,
+    websocket::{Client, Closed},
+};
 use chat_wire::{
     codec::Encoding,
     frame::{self, Body, Frame},
@@ -13,14 +19,11 @@ use chat_wire::{
 use futures_util::{SinkExt as _, StreamExt as _};
 use tokio_websockets::Message;
 
-use crate::edge::{
-    client::{Client, Closed, hello, is_sent, text, texts, upgrade},
-    node::{Node, get},
-};
+use crate::edge::{dev, get};
 
 #[tokio::test]
 async fn an_independent_client_chats_in_both_encodings_with_and_without_tls() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut expected = Vec::new();
     let mut bob = Client::connect(&node, Encoding::Json, true).await;
     bob.send(&hello("dev:bob")).await;
@@ -48,18 +51,19 @@ async fn an_independent_client_chats_in_both_encodings_with_and_without_tls() {
         assert_eq!(bob.until(texts).await, expected[at..]);
         assert_eq!(alice.close().await.code, 1000);
     }
-    node.until(|| node.metric("chatd_delivery_seconds_count") >= 4.0);
+    node.until(|| node.metric("chatd_delivery_seconds_count").unwrap() >= 4.0);
     let opened = |transport| {
         node.metric(&format!(
             "chatd_connections_opened_total{{transport=\"{transport}\"}}"
         ))
+        .unwrap()
     };
     assert_eq!((opened("websocket"), opened("websocket_tls")), (2.0, 3.0));
 }
 
 #[tokio::test]
 async fn the_wrong_kind_of_message_closes_with_1003() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut proto = Client::connect(&node, Encoding::Proto, false).await;
     proto.send_raw(Message::text("{}")).await;
     assert_eq!(proto.closed().await.code, 1003);
@@ -70,7 +74,7 @@ async fn the_wrong_kind_of_message_closes_with_1003() {
 
 #[tokio::test]
 async fn a_frame_beyond_the_limit_is_told_and_closes_with_4101() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
     client
         .socket
@@ -83,7 +87,7 @@ async fn a_frame_beyond_the_limit_is_told_and_closes_with_4101() {
 
 #[tokio::test]
 async fn bytes_that_are_no_frame_close_with_4100() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
     client
         .socket
@@ -96,7 +100,7 @@ async fn bytes_that_are_no_frame_close_with_4100() {
 
 #[tokio::test]
 async fn hello_must_come_once_first_and_in_time() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut silent = Client::connect(&node, Encoding::Proto, false).await;
     let mut other = Client::connect(&node, Encoding::Proto, false).await;
     other.send(&text(3, "bob", "too early")).await;
@@ -110,7 +114,7 @@ async fn hello_must_come_once_first_and_in_time() {
 
 #[tokio::test]
 async fn a_ping_of_either_kind_is_answered() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut client = Client::hello(&node, "alice").await;
     client
         .send(&Frame::new(9, Body::Ping(frame::Ping {})))
@@ -124,7 +128,7 @@ async fn a_ping_of_either_kind_is_answered() {
 
 #[tokio::test]
 async fn a_second_session_of_a_device_replaces_the_first() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut first = Client::hello(&node, "alice").await;
     let _second = Client::hello(&node, "alice").await;
     first
@@ -135,11 +139,11 @@ async fn a_second_session_of_a_device_replaces_the_first() {
 
 #[test]
 fn other_paths_and_the_admin_api_are_not_on_the_clients_port() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     for path in ["/metrics", "/v1/cluster", "/v1/ws/../cluster"] {
-        assert_eq!(get(node.clients, path, "").0, 404, "{path}");
+        assert_eq!(get(node.address(), path, "").0, 404, "{path}");
     }
-    assert_eq!(get(node.clients, "/v1/ws", "").0, 426);
+    assert_eq!(get(node.address(), "/v1/ws", "").0, 426);
 }
 
 /// A client that writes frames by hand.
@@ -202,7 +206,7 @@ impl Bare {
 
 #[test]
 fn a_fragmented_hello_with_a_ping_inside_is_one_hello() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut bare = Bare::connect(&node);
     bare.frame(0x01, br#"{"req":1,"hello":{"minVersion":1,"maxVersion":1,"#);
     bare.frame(0x89, b"in between");
@@ -219,7 +223,7 @@ fn a_fragmented_hello_with_a_ping_inside_is_one_hello() {
 
 #[test]
 fn what_breaks_the_rfc_closes_with_its_code_and_says_why() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     for (name, code, act) in [
         (
             "no mask",
@@ -254,7 +258,7 @@ fn what_breaks_the_rfc_closes_with_its_code_and_says_why() {
 
 #[test]
 fn a_frame_that_drips_in_does_not_stretch_the_time_for_hello() {
-    let node = Node::dev(&[]);
+    let node = dev(&[]);
     let mut bare = Bare::connect(&node);
     let began = std::time::Instant::now();
     let mut drip = bare.0.try_clone().unwrap();
@@ -281,7 +285,7 @@ fn a_frame_that_drips_in_does_not_stretch_the_time_for_hello() {
 
 #[tokio::test]
 async fn a_client_that_does_not_answer_is_silent_and_one_that_does_stays() {
-    let node = Node::dev(&["edge.websocket_heartbeat_ms=1000"]);
+    let node = dev(&["edge.websocket_heartbeat_ms=1000"]);
     let mut lively = Client::hello(&node, "lively").await;
     let mut bare = Bare::connect(&node);
     let hello = br#"{"hello":{"minVersion":1,"maxVersion":1,"token":"dev:a","device":"5"}}"#;

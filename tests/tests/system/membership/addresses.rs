@@ -4,8 +4,9 @@ use anyhow::{Result, ensure};
 use chat_tests::{
     chatter::Chatter,
     members::{Members, advises, eventually, settled},
-    node::{Node, READY_WITHIN, all_ready},
+    node::{Node, all_ready},
     programs::copy_directory,
+    wait::TIMEOUT,
 };
 
 use super::runbooks::{follow, shell};
@@ -57,9 +58,7 @@ async fn one_member_and_then_all_of_them_change_their_addresses() -> Result<()> 
 
     // A process on a copy of the data directory announces itself, and the peers stay with the original.
     copy.launch()?;
-    copy.wait_until(READY_WITHIN, |it| {
-        Ok(it.log().contains("is not stored yet"))
-    })?;
+    copy.wait_until(TIMEOUT, |it| Ok(it.log().contains("is not stored yet")))?;
     let doctor = shell(&members, &nodes[0], "chatctl doctor", &[])?;
     let doctor = String::from_utf8(doctor.stdout)?;
     ensure!(!doctor.contains("its peer.advertise"), "{doctor}");

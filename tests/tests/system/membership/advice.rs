@@ -8,6 +8,7 @@ use chat_tests::{
     members::{Members, admin, advises, eventually, settled},
     node::Node,
     programs::{exits, output, stdout},
+    scratch,
 };
 
 use super::runbooks::shell;
@@ -76,7 +77,7 @@ async fn a_quorum_in_one_zone_or_on_one_host_is_named_and_spread() -> Result<()>
 
 #[test]
 fn a_failed_backup_is_reported_until_the_next_one_succeeds() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let members = Members::new(1, 1)?;
     let destination = folder.path().join("backups");
     fs::create_dir(&destination)?;

@@ -7,7 +7,8 @@ use chat_admin::RebalanceRequest;
 use chat_tests::{
     chatter::Chatter,
     members::{Members, admin, eventually, settled},
-    node::{Node, READY_WITHIN, all_ready},
+    node::{Node, all_ready},
+    wait::TIMEOUT,
 };
 
 /// Flips a bit in the first entry of the WAL that has these bytes.
@@ -42,7 +43,7 @@ async fn a_replica_with_a_corrupt_wal_is_rebuilt_from_the_others() -> Result<()>
     .await?;
     ensure_contains!(nodes[2].log(), "WAL is corrupt");
     settled(&nodes[2]).await?;
-    nodes[2].wait_ready(READY_WITHIN)?;
+    nodes[2].wait_ready(TIMEOUT)?;
     nodes[0].kill();
     chatter.await_progress().await?;
     chatter.finish().await

@@ -5,7 +5,8 @@ use chat_admin::RebalanceRequest;
 use chat_tests::{
     chatter::Chatter,
     members::{Members, admin, eventually, settled},
-    node::{Node, READY_WITHIN},
+    node::Node,
+    wait::TIMEOUT,
 };
 
 use super::is_refused;
@@ -47,7 +48,7 @@ async fn a_standalone_node_grows_into_three_with_its_messages() -> Result<()> {
     })
     .await?;
     settled(&nodes[0]).await?;
-    new.wait_ready(READY_WITHIN)?;
+    new.wait_ready(TIMEOUT)?;
     ensure!(admin(&new).overview().await?.local.generation == generation);
     chatter.await_progress().await?;
     chatter.finish().await
@@ -62,7 +63,7 @@ async fn a_standalone_node_refuses_to_start_beside_another_cluster_and_keeps_its
     node.kill();
     *node.options_mut() = members.member(3);
     node.launch()?;
-    let (status, log) = (node.wait_exit(READY_WITHIN)?, node.log());
+    let (status, log) = (node.wait_exit(TIMEOUT)?, node.log());
     ensure!(
         !status.success() && log.contains("data cannot be merged"),
         "{log}"

@@ -7,7 +7,7 @@ use chat_admin::Health;
 use chat_client::{Client, Config, Start, Token};
 use chat_tests::{
     members::{Members, admin, eventually, settled},
-    node::{Node, READY_WITHIN, all_ready, binary},
+    node::{Node, all_ready, binary},
     port::own_port,
     programs::{blocks, copy_directory, exits, output},
 };
@@ -119,9 +119,7 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     // A copy that does not know of its removal is recovered too, and must not remove the survivor.
     exits(offline(&second, confirm)?, 0, &["Done"])?;
     second.launch()?;
-    survivor.wait_until(READY_WITHIN, |node| {
-        Ok(node.log().contains("runs as a second cluster"))
-    })?;
+    survivor.wait_for_log("runs as a second cluster")?;
     second.kill();
 
     let mut new = [members.waiting(1).await?, members.waiting(4).await?];

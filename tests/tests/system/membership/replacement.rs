@@ -5,7 +5,8 @@ use chat_admin::{AddNodeRequest, Phase};
 use chat_tests::{
     chatter::Chatter,
     members::{Members, admin, advises, eventually, settled},
-    node::{Node, Options, READY_WITHIN},
+    node::{Node, Options},
+    wait::TIMEOUT,
 };
 
 use super::{is_refused, refuses_clients};
@@ -33,7 +34,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_sends_and_cannot_return() -
 
     // The new node has the old one's name and address, and still does not join by itself.
     let mut new = members.waiting(2).await?;
-    nodes[0].wait_until(READY_WITHIN, |it| Ok(it.log().contains("waits to join as")))?;
+    nodes[0].wait_until(TIMEOUT, |it| Ok(it.log().contains("waits to join as")))?;
     ensure!(admin(&new).status().await?.phase == Phase::AwaitingBootstrap);
     let added = members.admit(&nodes[0], 2, None).await;
     is_refused(added, 409, "chatctl cluster replace")?;
@@ -54,7 +55,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_sends_and_cannot_return() -
     let placement = settled(&nodes[0]).await?;
     ensure!(placement.removed == [old.as_str()]);
     ensure!(placement.nodes.iter().all(|node| node.replicas == 3));
-    new.wait_ready(READY_WITHIN)?;
+    new.wait_ready(TIMEOUT)?;
     ensure!(
         admin(&new)
             .overview()

@@ -6,8 +6,9 @@ use anyhow::{Result, ensure};
 use chat_tests::{
     chatter::Chatter,
     members::{Members, admin, advises, eventually, settled},
-    node::{Node, READY_WITHIN},
+    node::Node,
     programs::blocks,
+    wait::TIMEOUT,
 };
 
 /// The shell blocks below a heading of the page, joined.
@@ -157,7 +158,7 @@ async fn a_lost_quorum_is_recovered_and_the_lost_node_replaced() -> Result<()> {
     nodes[1].restart()?;
     are_led(&nodes[0], 2).await?;
     follow(&members, &nodes[0], "Replace a node", &lost).await?;
-    nodes[2].wait_ready(READY_WITHIN)?;
+    nodes[2].wait_ready(TIMEOUT)?;
     ensure!(settled(&nodes[0]).await?.removed.len() == 1);
     chatter.await_progress().await?;
     chatter.finish().await

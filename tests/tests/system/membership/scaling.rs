@@ -5,7 +5,7 @@ use chat_admin::{DecommissionRequest, RebalanceRequest};
 use chat_tests::{
     chatter::Chatter,
     members::{Members, admin, eventually, settled},
-    node::READY_WITHIN,
+    wait::TIMEOUT,
 };
 
 use super::{is_refused, refuses_clients};
@@ -74,5 +74,5 @@ async fn a_node_that_was_down_links_with_a_member_that_it_has_never_heard_of() -
     let log = nodes[2].log();
     ensure!(!log.contains("rejected a peer's handshake"), "{log}");
     nodes[0].launch()?;
-    nodes[2].wait_ready(READY_WITHIN)
+    nodes[2].wait_ready(TIMEOUT)
 }

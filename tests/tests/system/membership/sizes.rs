@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use chat_tests::{
     chatter::Chatter,
     members::{Members, eventually},
-    node::READY_WITHIN,
+    wait::TIMEOUT,
 };
 
 const ZONE: &str = "northamerica-northeast1-a-dedicated-messaging-node-pool";
@@ -40,8 +40,8 @@ async fn members_without_replicas_start_again_and_serve_clients() -> Result<()> 
         node.launch()?;
     }
     for node in &mut nodes {
-        node.wait_ready(READY_WITHIN)?;
-        node.wait_until(READY_WITHIN, |it| Ok(it.get("/readyz?clients")?.0 == 200))?;
+        node.wait_ready(TIMEOUT)?;
+        node.wait_until(TIMEOUT, |it| Ok(it.get("/readyz?clients")?.0 == 200))?;
     }
     let mut chatter = Chatter::begin(&nodes).await?;
     chatter.await_progress().await?;

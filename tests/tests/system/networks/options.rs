@@ -10,7 +10,10 @@ use std::{
 
 use anyhow::Result;
 use chat_client::{Client, Config, Options, Token, media::Upload};
-use chat_tests::node::{self, Node};
+use chat_tests::{
+    node::{self, Node},
+    scratch,
+};
 
 use crate::{edge::tokens::Signer, messages::send_text};
 
@@ -77,7 +80,7 @@ async fn the_application_verifies_the_chain_of_sessions_and_files() -> Result<()
 async fn an_accepted_chain_must_still_have_the_host_name() -> Result<()> {
     let (pair, folder) = (
         rcgen::generate_simple_self_signed(["other.test".into()])?,
-        tempfile::tempdir()?,
+        scratch::folder()?,
     );
     let mut options = node::Options::default();
     for (name, pem) in [

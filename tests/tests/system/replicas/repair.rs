@@ -45,8 +45,7 @@ fn doctor(node: &Node) -> anyhow::Result<(Option<i32>, String)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn flipped_bytes_on_a_follower_and_a_leader_and_missing_or_fenced_files_are_repaired()
 -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut nodes = cluster::start(folder.path(), 3, &Options::with_file(SMALL_WAL))?;
+    let mut nodes = cluster::three(&Options::with_file(SMALL_WAL))?;
     let (alice, _events) = nodes[0].connect("alice").await?;
     load(&alice, &PEOPLE, 8).await?;
     wait_for_all(&nodes, "flushed")?;
@@ -63,7 +62,7 @@ async fn flipped_bytes_on_a_follower_and_a_leader_and_missing_or_fenced_files_ar
         victims.push((node, path));
     }
     for (node, path) in victims {
-        node.wait_until(WITHIN, |node| {
+        node.wait_until(TIMEOUT, |node| {
             Ok(!path.exists() && node.metric(REPAIRS)? > 0.0 && node.get("/readyz")?.0 == 200)
         })?;
         ensure!(node.log().contains("has a corrupt segment"));
@@ -80,7 +79,7 @@ async fn flipped_bytes_on_a_follower_and_a_leader_and_missing_or_fenced_files_ar
     let line = format!("{}\n", fenced.strip_prefix(nodes[2].data())?.display());
     fs::write(nodes[2].data().join("faults"), line)?;
     nodes[2].restart()?;
-    nodes[2].wait_ready(WITHIN)?;
+    nodes[2].wait_ready(TIMEOUT)?;
     ensure!(nodes[2].metric(REPAIRS)? == (removed.len() + 1) as f64);
 
     load(&alice, &PEOPLE, 5).await?;
@@ -104,13 +103,13 @@ async fn a_standalone_node_reports_a_corrupt_segment_in_log_readiness_and_doctor
     let mut node = Node::start_with(Options::with_file(SMALL_WAL))?;
     let (alice, _events) = node.connect("alice").await?;
     load(&alice, &PEOPLE[..1], 6).await?;
-    node.wait_until(WITHIN, |node| Ok(!newest_segments(node)?.is_empty()))?;
+    node.wait_until(TIMEOUT, |node| Ok(!newest_segments(node)?.is_empty()))?;
     let (_, path) = newest_segments(&node)?.pop_first().context("a segment")?;
     let intact = fs::read(&path)?;
     flip(&path)?;
     let name = path.file_name().context("a name")?.to_string_lossy();
     let is_reported = |text: &str| text.contains(&*name) && text.contains("No other replica");
-    node.wait_until(WITHIN, |node| {
+    node.wait_until(TIMEOUT, |node| {
         let (status, body) = node.get("/readyz")?;
         Ok(status == 503 && is_reported(&body) && is_reported(&node.log()))
     })?;
@@ -129,7 +128,7 @@ async fn a_standalone_node_reports_a_corrupt_segment_in_log_readiness_and_doctor
     fs::remove_file(&path)?;
     node.launch()?;
     let is_down = |line: &str| line.contains("is down") && is_reported(line);
-    node.wait_until(WITHIN, |node| {
+    node.wait_until(TIMEOUT, |node| {
         let is_unready = node.get("/readyz").is_ok_and(|(_, body)| is_down(&body));
         Ok(is_unready && node.log().lines().any(is_down))
     })?;

@@ -7,6 +7,7 @@ use chat_tests::{
     disk::files_below,
     members::{Members, admin, advises},
     node::Node,
+    wait::until,
 };
 
 use super::{
@@ -17,7 +18,7 @@ use super::{
     media::{files, upload},
     refuses_to_start, with_api,
 };
-use crate::apps::backend::{message, until};
+use crate::apps::backend::message;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encryption_covers_everything_and_its_key_can_be_replaced() -> Result<()> {

@@ -9,11 +9,13 @@ use std::{
 use chat_tests::{
     node::binary,
     programs::{copy_directory, exits, output},
+    scratch,
+    wait::until,
 };
 use serde_json::{Value, json};
 
 use super::{files_below, integrity::corrupt};
-use crate::apps::backend::{Api, message, one_node, text, until};
+use crate::apps::backend::{Api, message, one_node, text};
 
 /// The messages that bob has with a user, as one text.
 fn conversation(api: &Api, with: &Value) -> String {
@@ -38,7 +40,7 @@ fn finds_corrupt_list(setting: &str) {
 
 #[test]
 fn a_disk_snapshot_revives_nobody_and_a_corrupt_list_is_reported_and_written_again() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (folder, destination) = (folder.path(), folder.path().join("destination"));
     let backup = format!("backup.url={}", destination.display());
     let (mut node, api) = one_node(folder, &[&backup]);
@@ -97,7 +99,7 @@ fn a_disk_snapshot_revives_nobody_and_a_corrupt_list_is_reported_and_written_aga
 
 #[test]
 fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_backup() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (folder, destination) = (folder.path(), folder.path().join("destination"));
     let [backup, restore] =
         ["backup", "restore"].map(|it| format!("{it}.url={}", destination.display()));
@@ -152,7 +154,7 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
 
 #[test]
 fn a_receipt_waits_for_the_objects_that_an_ancestor_has_not_removed() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (folder, destination) = (folder.path(), folder.path().join("destination"));
     let [backup, restore] =
         ["backup", "restore"].map(|it| format!("{it}.url={}", destination.display()));

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use chat_tests::{
     members::{Members, admin},
     node::Node,
+    wait::until,
 };
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ use super::{
     media::upload,
     with_api,
 };
-use crate::apps::backend::{Api, until};
+use crate::apps::backend::Api;
 
 const CREATE: &str = "chatctl backup create --keep-last 1";
 

@@ -10,7 +10,7 @@ use chat_client::{
     frame::{content::Kind, event::What},
     ids::{ConversationId, GroupId, UserId},
 };
-use chat_tests::{members::eventually, node::Node};
+use chat_tests::{members::eventually, node::Node, wait::TIMEOUT};
 use tokio::{sync::watch, task::JoinHandle, time::timeout};
 
 use crate::messages::next;
@@ -19,7 +19,6 @@ const PEOPLE: [&str; 4] = ["ann", "bob", "cat", "dan"];
 const PACE: Duration = Duration::from_millis(10);
 /// How many numbers each person sends before [`Load::advances`] returns.
 const STEP: u64 = 20;
-const WITHIN: Duration = Duration::from_secs(60);
 
 /// What a restore must hold.
 #[derive(Debug, serde::Deserialize, serde::Serialize)]
@@ -91,7 +90,7 @@ impl Load {
     pub(super) async fn advances(&self) -> Result<Acknowledged> {
         let wanted: Vec<_> = self.counts.iter().map(|it| *it.borrow() + STEP).collect();
         for (mut count, wanted) in self.counts.iter().cloned().zip(wanted) {
-            timeout(WITHIN, count.wait_for(|count| *count >= wanted)).await??;
+            timeout(TIMEOUT, count.wait_for(|count| *count >= wanted)).await??;
         }
         Ok(Acknowledged {
             group: self.group.0,
@@ -104,7 +103,7 @@ impl Load {
         self.stop.send_replace(true);
         let mut states = Vec::new();
         for person in self.people {
-            states.push(timeout(WITHIN, person).await???);
+            states.push(timeout(TIMEOUT, person).await???);
         }
         Ok(states.remove(0))
     }

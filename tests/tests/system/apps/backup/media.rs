@@ -9,6 +9,8 @@ use chat_tests::{
     members::{Members, admin, advises},
     node::Node,
     s3::S3Server,
+    scratch,
+    wait::{TIMEOUT, until},
 };
 
 use super::{
@@ -16,7 +18,7 @@ use super::{
     last_success,
     manual::{Manual, with_settings},
 };
-use crate::apps::backend::{one_node, until};
+use crate::apps::backend::one_node;
 
 /// Uploads a file as a user.
 pub(super) fn upload(
@@ -116,14 +118,12 @@ async fn a_copy_stays_while_media_is_off_and_expires_with_a_warning_without_back
     for (setting, stays) in [("media.enabled=false", true), ("backup.media=false", false)] {
         node.kill();
         node.launch_with(&[setting])?;
-        node.wait_ready(chat_tests::node::READY_WITHIN)?;
+        node.wait_ready(TIMEOUT)?;
         manual.run(&node, "chatctl backup create --keep-last 1")?;
         let objects = files_below(manual.folder())?;
         ensure!(objects.iter().any(|it| name(it).starts_with(name(&lost))) == stays);
     }
-    node.wait_until(chat_tests::node::READY_WITHIN, |it| {
-        Ok(it.log().contains("may have no copy left"))
-    })
+    node.wait_until(TIMEOUT, |it| Ok(it.log().contains("may have no copy left")))
 }
 
 /// Corrupts every unencrypted list of media files.
@@ -198,7 +198,7 @@ async fn a_restored_bucket_has_the_headers_and_no_file_of_a_user_who_was_erased_
     let Some(s3) = S3Server::start() else {
         return Ok(());
     };
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let destination = folder.path().join("destination");
     let start = |prefix: &str, section: &str| {
         let settings = [

@@ -15,10 +15,12 @@ use chat_objects::object_store::ObjectStoreExt as _;
 use chat_tests::{
     node::{Node, Options},
     s3::S3Server,
+    scratch,
+    wait::TIMEOUT,
 };
 use futures_util::{FutureExt as _, TryStreamExt as _};
 
-use super::{WITHIN, open, read, texts};
+use super::{open, read, texts};
 use crate::messages::next;
 
 struct Server {
@@ -42,7 +44,7 @@ impl Server {
             settings,
             ..Options::default()
         };
-        let (node, keys) = (Node::start_with(options)?, tempfile::tempdir()?);
+        let (node, keys) = (Node::start_with(options)?, scratch::folder()?);
         Ok(Self { node, keys })
     }
 
@@ -97,7 +99,7 @@ async fn flagged(client: &Client, group: GroupId) -> Result<()> {
         }
         Ok(())
     };
-    tokio::time::timeout(WITHIN, asking).await?
+    tokio::time::timeout(TIMEOUT, asking).await?
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -291,7 +293,7 @@ async fn refusals_name_their_cause_and_devices_recover() -> Result<()> {
     bob.set_patience(Duration::ZERO);
     let early = bob.send(group, Plaintext::text("early")).await;
     ensure!(matches!(early, Err(Error::NotJoined)), "{early:?}");
-    bob.set_patience(WITHIN);
+    bob.set_patience(TIMEOUT);
     ann.sync(group).await?;
     bob.send(group, Plaintext::text("back")).await?;
     ensure!(read(&mut ann, group).await? == ["stale", "crash", "back"]);

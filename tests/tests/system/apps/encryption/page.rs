@@ -4,11 +4,12 @@ use anyhow::{Result, ensure};
 use chat_tests::{
     node::Node,
     programs::{blocks, stdout},
+    scratch,
 };
 
 #[test]
 fn the_page_on_encryption_runs_as_written() -> Result<()> {
-    let (node, folder) = (Node::start()?, tempfile::tempdir()?);
+    let (node, folder) = (Node::start()?, scratch::folder()?);
     let run = |script: &str| stdout(node.shell("--timeout 120", script)?.current_dir(&folder));
     let blocks = blocks("apps/encryption.md", None, "sh")?;
     let printed = blocks

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use chat_client::ids::MsgId;
 use chat_e2ee::Plaintext;
-use chat_tests::cluster::leads;
+use chat_tests::{cluster::leads, scratch};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::task::block_in_place;
 
@@ -17,7 +17,7 @@ const DEVICES: u64 = 4;
 /// In each round, every device sends a message and a commit for the same epoch, and retries until both are
 /// accepted. A kill comes when the first device of its round has won and the others are still trying.
 async fn race(commits: u64, rounds_per_kill: u64) -> Result<()> {
-    let (mut cluster, keys) = (Cluster::start()?, tempfile::tempdir()?);
+    let (mut cluster, keys) = (Cluster::start()?, scratch::folder()?);
     let names: Vec<_> = (0..DEVICES).map(|it| format!("racer {it}")).collect();
     let mut devices = Vec::new();
     for (node, name) in names.iter().enumerate() {

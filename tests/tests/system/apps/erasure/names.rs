@@ -1,10 +1,10 @@
 //! Tests the rights of a name without an account: one that was erased, or that only an import has stored.
 
-use chat_tests::node::Node;
+use chat_tests::{node::Node, scratch, wait::until};
 use serde_json::{Value, json};
 
 use crate::apps::{
-    backend::{Api, message, one_node, text, until},
+    backend::{Api, message, one_node, text},
     disk_search::search,
 };
 
@@ -33,7 +33,7 @@ fn import(node: &Node, api: &Api, id: &str, members: &[&str]) {
 
 #[test]
 fn no_request_writes_an_erased_name_to_the_disk() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (node, api) = one_node(folder.path(), &SETTINGS);
     let create =
         |owner: &str, member: &str| json!({"name": "team", "owner": owner, "members": [member]});
@@ -89,7 +89,7 @@ fn no_request_writes_an_erased_name_to_the_disk() {
 
 #[test]
 fn an_imported_author_is_exported_with_or_without_an_account() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = scratch::folder().unwrap();
     let (node, api) = one_node(folder.path(), &SETTINGS);
     let count = || {
         let export = api.chatctl(&node, &["user", "export", NAME]);

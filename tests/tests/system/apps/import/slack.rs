@@ -3,11 +3,15 @@
 use std::{fs, path::Path, process::Command};
 
 use anyhow::Result;
-use chat_tests::programs::{exits, stdout};
+use chat_tests::{
+    programs::{exits, stdout},
+    scratch,
+    wait::until,
+};
 use serde_json::{Value, json};
 
 use super::{assert_empty, history, import, in_app};
-use crate::apps::backend::{one_node, text, until};
+use crate::apps::backend::{one_node, text};
 
 /// The files of an export. Each of its four conversations has the same messages.
 fn export() -> Vec<(String, Value)> {
@@ -45,7 +49,7 @@ fn export() -> Vec<(String, Value)> {
 
 #[test]
 fn an_export_keeps_senders_times_threads_reactions_and_mentions() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let write = |name: &str, bytes: &[u8]| {
         let path = folder.path().join(name);
@@ -123,7 +127,7 @@ fn write_room(path: &Path, mut room: Value, messages: &Value) -> Result<()> {
 
 #[test]
 fn a_later_export_takes_access_away_or_is_refused() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let path = &folder.path().join("export");
     let roles = || {
@@ -167,7 +171,7 @@ fn a_later_export_takes_access_away_or_is_refused() -> Result<()> {
 
 #[test]
 fn pins_and_threads_stay_and_what_is_odd_is_counted() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let path = &folder.path().join("export");
     let room = json!({"members": ["U1", "U2"], "pins": [{"id": "1560000001.0", "user": "U2"}, {"id": "F1"}]});
@@ -200,7 +204,7 @@ fn pins_and_threads_stay_and_what_is_odd_is_counted() -> Result<()> {
 
 #[test]
 fn an_import_that_kept_less_is_repeated_without_a_conflict_or_a_double() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let (file, path) = (&folder.path().join("in"), &folder.path().join("export"));
     let earlier = r#"{"type": "group", "id": "C1", "name": "room", "owner": "ann", "channel": true}
@@ -228,7 +232,7 @@ fn said(second: u64, user: &str, text: &str) -> Value {
 
 #[test]
 fn a_later_export_finds_a_channel_whose_first_owner_was_not_its_creator() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let path = &folder.path().join("export");
     for members in [&["U3", "U9"][..], &["U9", "U2"], &["U1", "U2"]] {
@@ -248,7 +252,7 @@ fn a_later_export_finds_a_channel_whose_first_owner_was_not_its_creator() -> Res
 
 #[test]
 fn an_erased_user_is_not_named_again_and_is_counted() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let receipt = api.post("/users/ann/erasures", json!({"messages": true}));
     until("the user is removed", || {
@@ -274,7 +278,7 @@ fn an_erased_user_is_not_named_again_and_is_counted() -> Result<()> {
 
 #[test]
 fn a_renamed_user_keeps_the_account_and_a_name_that_another_has_taken_is_refused() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let path = &folder.path().join("export");
     write_room(
@@ -302,7 +306,7 @@ fn a_renamed_user_keeps_the_account_and_a_name_that_another_has_taken_is_refused
 
 #[test]
 fn an_odd_day_does_not_stop_the_import_but_a_broken_list_of_users_does() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let path = &folder.path().join("export");
     let timeless = json!([{"user": "U1", "text": "x"}, {"user": "U1", "text": "x", "ts": "0.0"}]);
@@ -332,7 +336,7 @@ fn an_odd_day_does_not_stop_the_import_but_a_broken_list_of_users_does() -> Resu
 
 #[test]
 fn a_later_range_continues_a_thread_and_a_dry_run_refuses_an_earlier_one() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let (path, room) = (&folder.path().join("export"), json!({"members": ["U1"]}));
     for second in [5, 6] {

@@ -16,13 +16,12 @@ const FILE_BYTES: usize = 2 * PART_BYTES + 1_000;
 const QUOTA_BYTES: usize = FILE_BYTES + 500;
 
 pub(super) async fn an_upload_resumes_after_a_node_is_killed(store: &Store) -> Result<()> {
-    let folder = tempfile::tempdir()?;
     let limits = [
         format!("media.file_bytes={FILE_BYTES}"),
         format!("media.quota_bytes={QUOTA_BYTES}"),
     ];
     let options = store.options("cluster", &[&limits[0], &limits[1]]);
-    let mut nodes = tokio::task::block_in_place(|| cluster::start(folder.path(), 3, &options))?;
+    let mut nodes = tokio::task::block_in_place(|| cluster::three(&options))?;
     active_content_is_served_as_a_download(&nodes[1]).await?;
     only_the_announced_bytes_become_a_file(&nodes[1]).await?;
 

@@ -15,6 +15,7 @@ use chat_tests::{
     node::{Node, Options, workspace},
     programs::{Running, stdout},
     s3::S3Server,
+    scratch,
     skip::skipped,
 };
 use hyper::Request;
@@ -89,11 +90,11 @@ async fn azure_stores_media_and_backups() -> Result<()> {
     if !program.exists() {
         skipped(
             "azure_stores_media_and_backups",
-            "Azurite is not installed: `cargo xtask test-heavy` installs it with npm",
+            "Azurite is not installed: `.ci/run --long` installs it with npm",
         );
         return Ok(());
     }
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let mut command = Command::new(program);
     command
         .args(["--blobHost", "127.0.0.1", "--blobPort", "0"])

@@ -9,10 +9,11 @@ use chat_client::{
     ids::{GroupId, UserId},
     media::Upload,
 };
+use chat_tests::{scratch, wait::until};
 use serde_json::Value;
 
 use super::fixture::{Store, connect, http};
-use crate::apps::backend::{Api, message, one_node, text, until};
+use crate::apps::backend::{Api, message, one_node, text};
 
 async fn file(client: &Client, id: u64) -> Result<Content> {
     let upload = Upload::bytes("bytes", "text/plain").id(id);
@@ -26,7 +27,7 @@ async fn stored(client: &Client) -> Result<Vec<u64>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deletion_right_after_an_edit_deletes_the_new_file_and_not_the_kept_one() -> Result<()> {
-    let store = Store::Folder(tempfile::tempdir()?);
+    let store = Store::Folder(scratch::folder()?);
     let node = store.node("edits", &[])?;
     let ann = connect(&[&node], "ann").await?;
     // The author's history lags only if the group's home is another shard, so several groups are tried.
@@ -45,7 +46,7 @@ async fn a_deletion_right_after_an_edit_deletes_the_new_file_and_not_the_kept_on
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_edit_and_a_deletion_succeed_although_their_files_cannot_be_deleted() -> Result<()> {
-    let store = Store::Folder(tempfile::tempdir()?);
+    let store = Store::Folder(scratch::folder()?);
     let limits = [
         "limits.sends_per_second=1",
         "limits.sends_burst=12",
@@ -79,7 +80,7 @@ async fn an_edit_and_a_deletion_succeed_although_their_files_cannot_be_deleted()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_backend_of_its_app_deletes_the_file_of_a_banned_user() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let other = Api {
         app: "other".into(),
@@ -109,7 +110,7 @@ async fn only_the_backend_of_its_app_deletes_the_file_of_a_banned_user() -> Resu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reported_file_stays_for_the_backend_alone_until_its_last_report_is_resolved()
 -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &["cluster.shards=1"]);
     let mal = connect(&[&node], "mal").await?;
     let file = mal

@@ -14,6 +14,7 @@ use chat_tests::{
     node::{Node, Options},
     port::own_port,
     programs::{self, Running, stdout},
+    scratch,
 };
 
 use super::fixture::{Store, connect, http, pattern, signed_url};
@@ -41,7 +42,7 @@ fn start_nginx(folder: &Path, port: u16, origin: &str) -> Result<Option<Running>
 }
 
 pub(super) async fn the_page_runs_and_a_cache_reads_once(store: &Store) -> Result<()> {
-    let (folder, cdn_port) = (tempfile::tempdir()?, own_port()?);
+    let (folder, cdn_port) = (scratch::folder()?, own_port()?);
     let settings = ["cluster.shards=2", "log.file_bytes=4194304"];
     let mut node = Node::prepare(Options::default().set(&settings))?;
     let own = format!("http://{}", node.address());

@@ -1,5 +1,7 @@
 //! Tests that users report, answer and pin the copy of a message that their own history shows.
 
+use chat_tests::cluster::quiesce;
+
 use super::*;
 use crate::apps::backend::{Api, admin};
 
@@ -13,7 +15,7 @@ fn shows(api: &Api, path: &str, text: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_report_has_what_a_former_member_saw_and_the_later_edit() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let (ann, mut events) = connect(&node, "ann").await?;
     let (mal, _events) = connect(&node, "mal").await?;
@@ -41,7 +43,7 @@ async fn a_report_has_what_a_former_member_saw_and_the_later_edit() -> Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_has_expired_elsewhere_takes_reports_replies_and_pins() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &["shards.flush_bytes=65536"]);
     assert_eq!(
         admin(
@@ -83,6 +85,7 @@ async fn a_message_that_has_expired_elsewhere_takes_reports_replies_and_pins() -
             json!({"user": "busy"}),
         ),
     ];
+    quiesce([&node])?;
     for (conversation, id, _) in &places {
         client.pin(ConversationId(*conversation), *id).await?;
     }

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backend_removes_the_reactions_of_many_users_and_an_earlier_name() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let names: Vec<_> = (0..70).map(|at| format!("u{at}")).collect();
     let mut users = Vec::new();
@@ -68,7 +68,7 @@ async fn the_backend_removes_the_reactions_of_many_users_and_an_earlier_name() -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hook_that_asks_for_texts_gets_them_and_cannot_replace_them() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let folder = scratch::folder()?;
     let (node, api) = one_node(folder.path(), &[]);
     let endpoint = Endpoint::deciding(|_, _| {
         (

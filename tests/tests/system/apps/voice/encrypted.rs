@@ -8,6 +8,7 @@ use chat_client::{
     voice::{FloorError, Heard},
 };
 use chat_e2ee::Device;
+use chat_tests::scratch;
 
 use super::{next, play};
 use crate::apps::signed_in::Cluster;
@@ -15,7 +16,7 @@ use crate::apps::signed_in::Cluster;
 const SECRET: &[u8] = b"said to the encrypted group";
 
 pub(super) async fn only_devices_with_the_key_hear(cluster: &Cluster) -> Result<()> {
-    let (keys, mut devices) = (tempfile::tempdir()?, Vec::new());
+    let (keys, mut devices) = (scratch::folder()?, Vec::new());
     for (node, name) in ["ann", "bob", "cat"].into_iter().enumerate() {
         let (client, mut events) = Client::connect(cluster.config(node, name, 1)?).await?;
         tokio::spawn(async move { while events.recv().await.is_some() {} });

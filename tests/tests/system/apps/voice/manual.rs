@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use chat_tests::{
     node::Node,
     programs::{blocks, stdout},
+    scratch,
     skip::skipped,
 };
 use chat_voice::{Recording, SAMPLE_RATE, codec};
@@ -46,7 +47,7 @@ fn the_page_runs_as_written() -> Result<()> {
     let [prepare, listen, talk] = &blocks[..] else {
         anyhow::bail!("the page has {} shell blocks", blocks.len());
     };
-    let (node, folder) = (Node::start()?, tempfile::tempdir()?);
+    let (node, folder) = (Node::start()?, scratch::folder()?);
     let shell = |script: &str| {
         let mut shell = node.shell("--timeout 60", script)?;
         shell.current_dir(&folder);
@@ -84,7 +85,7 @@ fn the_page_runs_as_written() -> Result<()> {
 
 #[test]
 fn a_voice_message_keeps_the_output_gain_of_its_file() -> Result<()> {
-    let (node, folder) = (Node::start()?, tempfile::tempdir()?);
+    let (node, folder) = (Node::start()?, scratch::folder()?);
     let packets = vec![vec![0xf8, 0xff, 0xfe].into(); 5];
     let file = Recording { packets }.to_ogg_with_gain(-12 * 256);
     ensure_contains!(

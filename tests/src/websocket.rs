@@ -1,10 +1,9 @@
-//! A minimal test client that exchanges frames, says HELLO and sends messages.
+//! An asynchronous client on tokio-websockets, which shares only the schema with the server. It panics if the
+//! node does not answer.
 
-use std::{
-    io::{Read as _, Write as _},
-    path::Path,
-    sync::Arc,
-};
+#![expect(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+
+use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
 use chat_wire::{
@@ -16,51 +15,54 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_websockets::{ClientBuilder, CloseCode, Message, WebSocketStream};
 
-use crate::edge::node::{Node, TIMEOUT};
+use crate::{
+    frames::{hello, is_sent, resume, subprotocol, text, texts},
+    node::Node,
+    wait::SHORT_TIMEOUT,
+};
 
-pub(crate) trait Stream:
-    tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send
-{
-}
+/// A connection with or without TLS.
+pub trait Stream: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send {}
 impl Stream for TcpStream {}
 impl Stream for TlsStream<TcpStream> {}
 
 /// A client over tokio-websockets.
-pub(crate) struct Client {
-    pub(crate) socket: WebSocketStream<Box<dyn Stream>>,
+pub struct Client {
+    /// The connection, for tests that bypass the framing.
+    pub socket: WebSocketStream<Box<dyn Stream>>,
     encoding: Encoding,
 }
 
 /// What ends a WebSocket.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Closed {
-    pub(crate) code: u16,
-    pub(crate) reason: String,
+pub struct Closed {
+    /// The close code.
+    pub code: u16,
+    /// The text of the close frame.
+    pub reason: String,
 }
 
 impl Client {
-    pub(crate) async fn connect(node: &Node, encoding: Encoding, tls: bool) -> Self {
+    /// Opens a WebSocket that has said nothing yet.
+    pub async fn connect(node: &Node, encoding: Encoding, tls: bool) -> Self {
         Self::try_connect(node, encoding, tls).await.unwrap()
     }
 
     /// A WebSocket, or how its upgrade was refused.
-    pub(crate) async fn try_connect(
+    pub async fn try_connect(
         node: &Node,
         encoding: Encoding,
         tls: bool,
     ) -> Result<Self, tokio_websockets::Error> {
-        let tcp = TcpStream::connect(node.clients).await.unwrap();
+        let tcp = TcpStream::connect(node.address()).await.unwrap();
         let stream: Box<dyn Stream> = if tls {
-            let connector = TlsConnector::from(Arc::new(tls_config(&node.data(), &[])));
+            let connector = TlsConnector::from(Arc::new(tls_config(node.data(), &[])));
             let name = "localhost".try_into().unwrap();
             Box::new(connector.connect(name, tcp).await.unwrap())
         } else {
             Box::new(tcp)
         };
-        let protocol = match encoding {
-            Encoding::Proto => "chat.v1.proto",
-            Encoding::Json => "chat.v1.json",
-        };
+        let protocol = subprotocol(encoding);
         let name = "sec-websocket-protocol".try_into().unwrap();
         let (socket, response) = ClientBuilder::new()
             .uri("ws://localhost/v1/ws")
@@ -77,17 +79,17 @@ impl Client {
     }
 
     /// A session of `dev:<name>`, ready for requests.
-    pub(crate) async fn hello(node: &Node, name: &str) -> Self {
+    pub async fn hello(node: &Node, name: &str) -> Self {
         Self::attach(node, Encoding::Proto, &hello(&format!("dev:{name}"))).await
     }
 
     /// A session of `dev:<name>` that asks for its whole inbox.
-    pub(crate) async fn resume(node: &Node, name: &str) -> Self {
+    pub async fn resume(node: &Node, name: &str) -> Self {
         Self::attach(node, Encoding::Proto, &resume(name)).await
     }
 
     /// A session without TLS whose HELLO was accepted.
-    pub(crate) async fn attach(node: &Node, encoding: Encoding, hello: &Frame) -> Self {
+    pub async fn attach(node: &Node, encoding: Encoding, hello: &Frame) -> Self {
         let mut client = Self::connect(node, encoding, false).await;
         client.send(hello).await;
         client.welcome().await;
@@ -95,13 +97,13 @@ impl Client {
     }
 
     /// Sends a text, and waits for SENT.
-    pub(crate) async fn send_text(&mut self, req: u32, to: &str, message: &str) -> frame::Sent {
+    pub async fn send_text(&mut self, req: u32, to: &str, message: &str) -> frame::Sent {
         self.send(&text(req, to, message)).await;
         self.until(is_sent).await
     }
 
     /// Creates a group, and returns its ID.
-    pub(crate) async fn create_group(&mut self, members: Vec<String>) -> u64 {
+    pub async fn create_group(&mut self, members: Vec<String>) -> u64 {
         let create = frame::GroupCreate {
             op_id: Bytes::copy_from_slice(uuid::Uuid::now_v7().as_bytes()),
             name: "a group".into(),
@@ -116,12 +118,12 @@ impl Client {
     }
 
     /// Sends a WebSocket message that need not be a frame.
-    pub(crate) async fn send_raw(&mut self, message: Message) {
+    pub async fn send_raw(&mut self, message: Message) {
         self.socket.send(message).await.unwrap();
     }
 
     /// What was answered to a request.
-    pub(crate) async fn answer(&mut self, req: u32) -> Body {
+    pub async fn answer(&mut self, req: u32) -> Body {
         loop {
             let frame = self.next().await.expect("a frame and not the end");
             if frame.req == req {
@@ -131,7 +133,7 @@ impl Client {
     }
 
     /// Reads events until there are so many texts, for which it grants credits.
-    pub(crate) async fn texts(&mut self, count: usize) -> Vec<String> {
+    pub async fn texts(&mut self, count: usize) -> Vec<String> {
         let mut all = Vec::new();
         let credit = frame::Credit {
             lane: frame::Lane::Events.into(),
@@ -144,7 +146,8 @@ impl Client {
         all
     }
 
-    pub(crate) async fn send(&mut self, frame: &Frame) {
+    /// Sends a frame.
+    pub async fn send(&mut self, frame: &Frame) {
         let bytes = codec::encode(self.encoding, frame);
         let message = match self.encoding {
             Encoding::Proto => Message::binary(bytes),
@@ -154,7 +157,7 @@ impl Client {
     }
 
     /// The next frame, or how the connection ended.
-    pub(crate) async fn next(&mut self) -> Result<Frame, Closed> {
+    pub async fn next(&mut self) -> Result<Frame, Closed> {
         let next = async {
             loop {
                 let Some(Ok(message)) = self.socket.next().await else {
@@ -176,12 +179,13 @@ impl Client {
                 }
             }
         };
-        tokio::time::timeout(TIMEOUT, next)
+        tokio::time::timeout(SHORT_TIMEOUT, next)
             .await
             .expect("the server says something in time")
     }
 
-    pub(crate) async fn body(&mut self) -> Body {
+    /// The body of the next frame.
+    pub async fn body(&mut self) -> Body {
         self.next()
             .await
             .expect("a frame and not the end")
@@ -189,7 +193,8 @@ impl Client {
             .unwrap()
     }
 
-    pub(crate) async fn welcome(&mut self) -> frame::Welcome {
+    /// The next frame, which must be WELCOME.
+    pub async fn welcome(&mut self) -> frame::Welcome {
         match self.body().await {
             Body::Welcome(welcome) => welcome,
             other => panic!("not WELCOME: {other:?}"),
@@ -197,7 +202,7 @@ impl Client {
     }
 
     /// Reads until a frame is what is looked for.
-    pub(crate) async fn until<T>(&mut self, wanted: impl Fn(Body) -> Option<T>) -> T {
+    pub async fn until<T>(&mut self, wanted: impl Fn(Body) -> Option<T>) -> T {
         loop {
             if let Some(found) = wanted(self.body().await) {
                 return found;
@@ -205,11 +210,17 @@ impl Client {
         }
     }
 
-    pub(crate) async fn error(&mut self) -> u32 {
-        self.until(variant!(Body::Error)).await.code
+    /// The code of the next ERROR.
+    pub async fn error(&mut self) -> u32 {
+        loop {
+            if let Body::Error(error) = self.body().await {
+                return error.code;
+            }
+        }
     }
 
-    pub(crate) async fn closed(&mut self) -> Closed {
+    /// Reads until the connection ends.
+    pub async fn closed(&mut self) -> Closed {
         loop {
             if let Err(closed) = self.next().await {
                 return closed;
@@ -217,7 +228,8 @@ impl Client {
         }
     }
 
-    pub(crate) async fn close(mut self) -> Closed {
+    /// Closes the connection, and returns the server's answer.
+    pub async fn close(mut self) -> Closed {
         let close = Message::close(Some(CloseCode::NORMAL_CLOSURE), "");
         self.socket.send(close).await.unwrap();
         self.closed().await
@@ -225,8 +237,8 @@ impl Client {
 }
 
 /// Trusts the node's own certificate.
-pub(crate) fn tls_roots(data: &Path) -> rustls::RootCertStore {
-    use rustls_pki_types::{CertificateDer, pem::PemObject as _};
+pub fn tls_roots(data: &Path) -> rustls::RootCertStore {
+    use rustls::pki_types::{CertificateDer, pem::PemObject as _};
     let mut roots = rustls::RootCertStore::empty();
     roots
         .add(CertificateDer::from_pem_file(data.join("tls/cert.pem")).unwrap())
@@ -235,7 +247,7 @@ pub(crate) fn tls_roots(data: &Path) -> rustls::RootCertStore {
 }
 
 /// Trusts the node's own certificate.
-pub(crate) fn tls_config(data: &Path, alpn: &[&[u8]]) -> rustls::ClientConfig {
+pub fn tls_config(data: &Path, alpn: &[&[u8]]) -> rustls::ClientConfig {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -244,85 +256,4 @@ pub(crate) fn tls_config(data: &Path, alpn: &[&[u8]]) -> rustls::ClientConfig {
         .with_no_client_auth();
     config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
     config
-}
-
-pub(crate) fn hello(token: &str) -> Frame {
-    hello_with(token, |_| ())
-}
-
-/// HELLO with changed fields.
-pub(crate) fn hello_with(token: &str, change: impl FnOnce(&mut frame::Hello)) -> Frame {
-    let mut hello = frame::Hello {
-        min_version: 1,
-        max_version: 1,
-        token: token.into(),
-        device: 1,
-        ..frame::Hello::default()
-    };
-    change(&mut hello);
-    Frame::new(1, Body::Hello(hello))
-}
-
-/// HELLO of a device that asks for everything.
-pub(crate) fn resume(name: &str) -> Frame {
-    hello_with(&format!("dev:{name}"), |it| {
-        it.resume = Some(frame::Resume::default())
-    })
-}
-
-pub(crate) fn text(req: u32, to: &str, text: &str) -> Frame {
-    text_to(req, frame::target::To::Name(to.into()), text)
-}
-
-pub(crate) fn text_to(req: u32, to: frame::target::To, text: &str) -> Frame {
-    let send = frame::Send {
-        client_msg_id: Bytes::copy_from_slice(uuid::Uuid::now_v7().as_bytes()),
-        to: Some(frame::Target { to: Some(to) }),
-        content: Some(frame::Content {
-            kind: Some(frame::content::Kind::Text(text.into())),
-        }),
-        ..frame::Send::default()
-    };
-    Frame::new(req, Body::Send(send))
-}
-
-/// The texts of an EVENT.
-pub(crate) fn texts(body: Body) -> Option<Vec<String>> {
-    let Body::Event(batch) = body else {
-        return None;
-    };
-    Some(batch.events.into_iter().filter_map(text_of).collect())
-}
-
-fn text_of(event: frame::Event) -> Option<String> {
-    match event.what? {
-        frame::event::What::Message(message) => match message.content?.kind? {
-            frame::content::Kind::Text(text) => Some(text),
-            _ => None,
-        },
-        frame::event::What::GroupChange(_) | frame::event::What::Operation(_) => None,
-    }
-}
-
-pub(crate) fn is_sent(body: Body) -> Option<frame::Sent> {
-    match body {
-        Body::Sent(sent) => Some(sent),
-        _ => None,
-    }
-}
-
-/// Requests an upgrade on a plain socket, and returns the head of the response and the socket.
-pub(crate) fn upgrade(node: &Node, path: &str, headers: &str) -> (String, std::net::TcpStream) {
-    let mut stream = std::net::TcpStream::connect(node.clients).unwrap();
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    stream.set_write_timeout(Some(TIMEOUT)).unwrap();
-    let request = chat_tests::socket::upgrade_request(path, headers);
-    stream.write_all(request.as_bytes()).unwrap();
-    let (mut head, mut byte) = (Vec::new(), [0]);
-    // What follows the head belongs to the WebSocket, so this reads one byte at a time.
-    while !head.ends_with(b"\r\n\r\n") {
-        stream.read_exact(&mut byte).unwrap();
-        head.push(byte[0]);
-    }
-    (String::from_utf8(head).unwrap(), stream)
 }
