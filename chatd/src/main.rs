@@ -7,7 +7,7 @@ use std::{io::Write as _, process::ExitCode};
 
 use chatd::{
     logging, server,
-    settings::{self, LogFormat, Settings, Sources, flags::Flags},
+    settings::{self, LogFormat, Settings, Sources, automatic, flags::Flags},
 };
 use clap::Parser as _;
 use rustix::fs::Mode;
@@ -44,6 +44,12 @@ fn run() -> ExitCode {
     if flags.check_config {
         return check_config(&sources, flags.require_level);
     }
+    let completed = flags
+        .auto_configure
+        .then(|| automatic::complete(&sources))
+        .flatten();
+    let needs_keys = completed.is_some();
+    let sources = completed.unwrap_or(sources);
     let reads_backups = flags.list_backups || flags.verify_backup.is_some();
     let load = if reads_backups {
         settings::load_partial
@@ -66,6 +72,9 @@ fn run() -> ExitCode {
             name,
             "this environment variable matches no setting and is ignored"
         );
+    }
+    if needs_keys && let Err(error) = server::keys::generate(&settings) {
+        return refuse(format, &format!("{error:#}"), FAILED);
     }
     if flags.force_new_cluster {
         return match server::recovery::run(&settings, flags.yes, &mut std::io::stdout()) {

@@ -18,6 +18,7 @@ pub(crate) mod crash_report;
 pub(crate) mod data;
 pub mod dev_cluster;
 mod erasure_list;
+pub mod keys;
 mod memory;
 mod process;
 pub mod recovery;
@@ -455,7 +456,7 @@ fn connections(settings: &Settings, data: &Data, workers: usize) -> Result<(usiz
             + settings
                 .api
                 .listen
-                .map_or(0, |_| crate::api::PROFILE.connections)) as u64,
+                .map_or(0, |_| apps::api_connections(settings))) as u64,
     };
     let connections = needs.connections(limit, wanted)?;
     file_descriptors::refill();

@@ -6,6 +6,7 @@
 //! `docs/reference/configuration.md` are derived from it, so no setting can be undocumented. Every mistake is
 //! reported, each with its origin, and an unknown key with the most similar known one.
 
+pub mod automatic;
 mod check;
 mod file;
 pub mod flags;
@@ -187,28 +188,33 @@ pub fn log_format(sources: &Sources) -> LogFormat {
 /// Reads every setting. One that is wrong is reported and keeps its default.
 fn read(sources: &Sources) -> (Settings, Vec<Problem>) {
     let mut problems = Vec::new();
-    let mut given = Given::default();
-    if let Some(path) = &sources.file {
-        for (key, raw, origin) in file::read(path, &mut problems) {
-            given.put(&key, raw, origin, &mut problems);
-        }
-    }
-    for (name, text) in &sources.environment {
-        given.put_variable(name, text);
-    }
-    for (key, text, flag) in &sources.flags {
-        given.put(
-            key,
-            Raw::Text(text.clone()),
-            Origin::Flag(flag.clone()),
-            &mut problems,
-        );
-    }
+    let given = Given::read(sources, &mut problems);
     let settings = Settings::build(&given, &mut problems);
     (settings, problems)
 }
 
 impl Given {
+    fn read(sources: &Sources, problems: &mut Vec<Problem>) -> Self {
+        let mut given = Self::default();
+        if let Some(path) = &sources.file {
+            for (key, raw, origin) in file::read(path, problems) {
+                given.put(&key, raw, origin, problems);
+            }
+        }
+        for (name, text) in &sources.environment {
+            given.put_variable(name, text);
+        }
+        for (key, text, flag) in &sources.flags {
+            given.put(
+                key,
+                Raw::Text(text.clone()),
+                Origin::Flag(flag.clone()),
+                problems,
+            );
+        }
+        given
+    }
+
     fn put(&mut self, key: &str, raw: Raw, origin: Origin, problems: &mut Vec<Problem>) {
         if let Some(row) = TABLE.iter().find(|row| row.key == key) {
             self.0.insert(row.key, (raw, origin));

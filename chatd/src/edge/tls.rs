@@ -68,7 +68,7 @@ pub enum TlsError {
         error: String,
     },
     /// None could be made.
-    #[error("a certificate for --dev cannot be made: {0}")]
+    #[error("a self-signed certificate cannot be made: {0}")]
     Make(String),
     /// The peer certificates cannot be used.
     #[error("the peer certificates cannot be used: {0}")]
@@ -236,7 +236,7 @@ pub(crate) fn file_error(path: &Path, error: impl std::fmt::Display) -> TlsError
     }
 }
 
-/// The certificate of `--dev`: for this machine's names, signed by itself, made once.
+/// The self-signed certificate of `--dev` and `--auto-configure`, which is generated once for loopback.
 /// Clients trust `<data>/tls/cert.pem`.
 pub(crate) fn dev_files(data: &PrivateDir) -> Result<Files, TlsError> {
     const CERTIFICATE: &str = "cert.pem";
@@ -257,7 +257,7 @@ pub(crate) fn dev_files(data: &PrivateDir) -> Result<Files, TlsError> {
     parameters.distinguished_name = rcgen::DistinguishedName::new();
     parameters
         .distinguished_name
-        .push(rcgen::DnType::CommonName, "chatd --dev");
+        .push(rcgen::DnType::CommonName, "chatd");
     let certificate = parameters.self_signed(&key).map_err(make)?;
     // The key first: a certificate without its key would never be replaced.
     let write = |name, text: String| folder.replace(name, text.as_bytes());

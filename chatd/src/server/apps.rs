@@ -70,6 +70,17 @@ pub(super) fn issuer(settings: &Settings) -> Result<Option<Arc<Issuer>>> {
     ))))
 }
 
+/// The most connections of the server API. The usual number does not fit into the 1,024 file descriptors
+/// that containerd allows by default.
+pub(super) fn api_connections(settings: &Settings) -> usize {
+    let is_scarce = crate::file_descriptors::raise_limit().is_some_and(|limit| limit <= 1_024);
+    if is_scarce && settings.api.listen.is_some() {
+        api::PROFILE.connections / 8
+    } else {
+        api::PROFILE.connections
+    }
+}
+
 fn vapid(path: &Path, contact: &str) -> Result<Vapid> {
     let key = EcdsaKeyPair::from_private_key_der(
         &ECDSA_P256_SHA256_FIXED_SIGNING,
@@ -252,6 +263,7 @@ impl Apps {
             router,
             port::Profile {
                 all_bodies_bytes: api_bytes,
+                connections: api_connections(settings),
                 ..api::PROFILE
             },
             head_bytes,

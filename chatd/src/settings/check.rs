@@ -44,6 +44,12 @@ impl Settings {
             .or(clients.map(|it| SocketAddr::new(it.ip(), port(it))))
     }
 
+    /// Whether the settings name a way for clients to log in.
+    pub(super) fn has_login(&self) -> bool {
+        let has_key_set = self.auth.jwks_file.is_some() || self.auth.jwks_url.is_some();
+        self.dev || has_key_set || self.api.signing_key_file.is_some()
+    }
+
     /// What follows from several settings together.
     #[must_use]
     pub fn mode(&self) -> Mode {
@@ -203,8 +209,7 @@ fn apps(settings: &Settings, wrong: &mut impl FnMut(&str)) {
 
 fn authentication(settings: &Settings, wrong: &mut impl FnMut(&str)) {
     let auth = &settings.auth;
-    let has_key_set = auth.jwks_file.is_some() || auth.jwks_url.is_some();
-    if !settings.dev && !has_key_set && settings.api.signing_key_file.is_none() {
+    if !settings.has_login() {
         wrong(
             "nobody could log in: set `auth.jwks_file` or `auth.jwks_url` to the keys that sign \
              tokens, or start with --dev to try chatd on this machine",

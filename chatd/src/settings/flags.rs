@@ -20,6 +20,11 @@ pub struct Flags {
     #[arg(long, value_name = "NUMBER", requires = "dev", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=7))]
     pub nodes: u16,
+    /// Runs a standalone node for other machines, with a self-signed certificate and a key for tokens
+    /// that it generates in the data directory. It has no effect if the settings name a cluster or
+    /// a way to log in.
+    #[arg(long, conflicts_with_all = ["check_config", "list_backups", "verify_backup", "force_new_cluster"])]
+    pub auto_configure: bool,
     /// The settings file (YAML).
     #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
     config: Option<PathBuf>,
