@@ -2,6 +2,7 @@
 
 import nesting from "postcss-nesting";
 import { defineConfig } from "vite";
+import { completeLicenses, LICENSES } from "./scripts/licenses.js";
 import { scopeStyles } from "./scripts/scope-styles.js";
 
 const CHATD = process.env.CHATD_URL ?? "http://127.0.0.1:7443";
@@ -12,7 +13,9 @@ export default defineConfig({
   // Preact runs the React components in a tenth of the bytes.
   resolve: { alias: { "react-dom": "preact/compat", react: "preact/compat" } },
   css: { postcss: { plugins: [nesting(), scopeStyles] } },
+  plugins: [completeLicenses],
   build: {
+    license: { fileName: LICENSES },
     outDir: "../../chatd/page",
     emptyOutDir: true,
     // An app that bundles the element moves its chunks, so only the page preloads them.
