@@ -5,27 +5,26 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --workspace --profile dist --bin chatd --bin chatctl --bin chat-operator
-# /rootfs gets the shared libraries, the CA bundle and the user that both images need.
+RUN cargo xtask image
+# Each archive has one layer, which is the whole file system.
 RUN set -eu; \
-    mkdir -p /programs /rootfs/etc; \
-    for name in chatd chatctl chat-operator; do strip -o "/programs/$name" "target/dist/$name"; done; \
-    for file in $(ldd /programs/* | grep -o '/[^ ]* (0x' | cut -d' ' -f1 | sort -u) /etc/ssl/certs/ca-certificates.crt; do \
-        cp --parents --dereference "$file" /rootfs; \
-    done; \
-    printf 'root:x:0:0::/:/sbin/nologin\nnonroot:x:65532:65532::/:/sbin/nologin\n' >/rootfs/etc/passwd; \
-    echo 'hosts: files dns' >/rootfs/etc/nsswitch.conf
+    for name in chatd chat-operator; do \
+        layer=$(tar -xOf "target/images/$name.tar" manifest.json | sed 's/.*"Layers":\["\([^"]*\)".*/\1/'); \
+        tar -xOf "target/images/$name.tar" "$layer" >layer; \
+        mkdir -p "/rootfs/$name"; \
+        tar -xf layer -C "/rootfs/$name"; \
+    done
 
 FROM scratch AS base
-COPY --from=build /rootfs /
 ENV PATH=/usr/bin
 USER 65532:65532
 LABEL org.opencontainers.image.licenses=Apache-2.0
 
 FROM base AS chat-operator
-COPY --from=build /programs/chat-operator /usr/bin/
+COPY --from=build /rootfs/chat-operator /
 ENTRYPOINT ["/usr/bin/chat-operator"]
 
 FROM base AS chatd
-COPY --from=build /programs/chatd /programs/chatctl /usr/bin/
+COPY --from=build /rootfs/chatd /
 ENTRYPOINT ["/usr/bin/chatd"]
+CMD ["--auto-configure"]

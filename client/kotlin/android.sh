@@ -40,7 +40,7 @@ cp -R "$sdk/aar" "$build/aar"
 mv "$jni" "$build/aar"
 touch "$build/aar/R.txt"
 jar --create --no-manifest --file "$build/aar/classes.jar" -C "$build/classes" .
-publish chatd-android aar "$build/aar"
+publish chatd-android aar "$build/aar" aarch64-linux-android armv7-linux-androideabi x86_64-linux-android
 mkdir -p target/publish
 cp "$repository/dev/chat/chatd-android/$version"/*.{aar,pom} target/publish
 echo "dev.chat:chatd-android:$version is in $repository."

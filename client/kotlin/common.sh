@@ -53,12 +53,13 @@ dependency() {
 	echo "<dependency><groupId>$1</groupId><artifactId>$2</artifactId><version>$number</version><type>$4</type></dependency>"
 }
 
-# Usage: publish ARTIFACT jar|aar FOLDER
+# Usage: publish ARTIFACT jar|aar FOLDER [RUST_TARGET...]
 # Adds a folder's archive, its sources and its POM to the repository. JNA has its Android libraries only in its AAR.
 publish() {
 	local base=$repository/dev/chat/$1/$version/$1-$version file
 	mkdir -p "${base%/*}" "$3/META-INF"
-	cp "$root/LICENSE" "$root/client/ffi/NOTICE" "$3/META-INF"
+	cp "$root/client/ffi/NOTICE" "$3/META-INF"
+	(cd "$root" && cargo xtask licenses chat-ffi "$3/META-INF" "${@:4}")
 	jar --create --no-manifest --file "$base.$2" -C "$3" .
 	jar --create --file "$base-sources.jar" -C "$sdk/src/main/kotlin" . -C "$build/bindings" .
 	cat >"$base.pom" <<-END

@@ -31,7 +31,7 @@ rm -rf "$work" "$archive"
 build_platform ios aarch64-apple-ios
 build_platform simulator aarch64-apple-ios-sim x86_64-apple-ios
 build_platform macos aarch64-apple-darwin x86_64-apple-darwin
-client/swift/sources.sh target/aarch64-apple-ios/release/libchat_ffi.a "$package"
+client/swift/sources.sh target/aarch64-apple-ios/release/libchat_ffi.a "$package" {aarch64,x86_64}-apple-{ios,darwin}
 xcodebuild -create-xcframework -output "$package/ChatdCore.xcframework" \
 	-library "$work/ios/libchat_ffi.a" -library "$work/simulator/libchat_ffi.a" -library "$work/macos/libchat_ffi.a"
 

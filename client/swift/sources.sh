@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: sources.sh LIBRARY FOLDER
+# Usage: sources.sh LIBRARY FOLDER [RUST_TARGET...]
 # Writes the Swift package for a build of chat-ffi into a new folder. package.sh and apple.sh add the native library.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -18,7 +18,8 @@ replace() {
 }
 
 mkdir -p "$package/Sources/ChatdFFI/include"
-cp -R "$here/Package.swift" "$here/Sources" "$here/../../LICENSE" "$here/../ffi/NOTICE" "$package"
+cp -R "$here/Package.swift" "$here/Sources" "$here/../ffi/NOTICE" "$package"
+(folder=$(cd "$package" && pwd) && cd "$here" && cargo xtask licenses chat-ffi "$folder" "${@:3}")
 "$here/../ffi/bindings.sh" swift "$1" "$package/Sources/Chatd"
 mv "$package/Sources/Chatd/ChatdFFI.h" "$package/Sources/ChatdFFI/include"
 

@@ -1,5 +1,6 @@
 //! `cargo xtask image`: builds OCI image archives without a container engine.
 
+pub(crate) mod licenses;
 mod oci;
 mod rootfs;
 
@@ -22,6 +23,14 @@ use crate::{
 const PRODUCT: &[(&str, &[&str])] = &[
     ("chatd", &["chatd", "chatctl"]),
     ("chat-operator", &["chat-operator"]),
+];
+
+/// The folders in which chatd and chatctl write by default, with their modes. The image declares no
+/// volume, because a runtime would then add one to every pod.
+const WRITABLE: &[(&str, u32)] = &[
+    ("chatd-data", 0o700),
+    (".local/state", 0o700),
+    ("tmp", 0o1777),
 ];
 
 /// How images are built and named.
@@ -52,14 +61,24 @@ pub(crate) struct Arguments {
     /// Also writes the images chat-e2e and chatd-crash, which `cargo xtask e2e --kubeconfig` needs.
     #[arg(long)]
     e2e: bool,
+    /// Then runs the chatd image in containerd, which needs root.
+    #[arg(long)]
+    test: bool,
 }
 
-pub(crate) fn run(Arguments { options, e2e }: &Arguments) -> Result<ExitCode> {
+pub(crate) fn run(Arguments { options, e2e, test }: &Arguments) -> Result<ExitCode> {
     options.build(if *e2e { &["--bin=chat-e2e"] } else { &[] })?;
     let folder = target().join("images");
     options.write_product(&folder)?;
     if *e2e {
         options.write_test_images(&folder)?;
+    }
+    if *test {
+        let mut script = Command::new(root().join("e2e/container.sh"));
+        must_pass(
+            "the image in containerd",
+            script.arg(folder.join("chatd.tar")),
+        )?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -118,18 +137,32 @@ impl Options {
 
     /// Writes the images of chatd and the operator, and returns the paths of the archives.
     pub(crate) fn write_product(&self, folder: &Path) -> Result<Vec<PathBuf>> {
-        let write = |(name, programs): &(&str, &[&str])| {
-            let programs: Vec<_> = programs.iter().map(|name| self.program(name)).collect();
-            self.write(folder, self.name(name), &programs)
+        let write = |&(name, programs): &(&str, &[&str])| {
+            let paths: Vec<_> = programs.iter().map(|name| self.program(name)).collect();
+            let mut image = assemble(self.name(name), &paths)?;
+            for (name, file) in licenses::of_crates(programs, &[])? {
+                image
+                    .files
+                    .insert(Path::new(rootfs::LICENSES).join(name), file);
+            }
+            if name == "chatd" {
+                image.arguments = &["--auto-configure"];
+                image.writable = WRITABLE;
+            }
+            self.save(folder, name, &image)
         };
         PRODUCT.iter().map(write).collect()
     }
 
-    /// Writes chatd, chatctl and the licence into `NAME.tar.gz`, which unpacks into the folder `NAME`.
+    /// Writes chatd, chatctl and their licences into `NAME.tar.gz`, which unpacks into the folder `NAME`.
     pub(crate) fn write_binaries(&self, folder: &Path, name: &str) -> Result<()> {
-        let (inside, licence) = (Path::new(name), fs::read(root().join("LICENSE"))?);
-        let mut files = oci::Files::from([(inside.join("LICENSE"), (0o644, licence))]);
-        for program in ["chatd", "chatctl"] {
+        let inside = Path::new(name);
+        let programs = ["chatd", "chatctl"];
+        let licenses = licenses::of_crates(&programs, &[])?.into_iter();
+        let mut files: oci::Files = licenses
+            .map(|(name, file)| (inside.join(name), file))
+            .collect();
+        for program in programs {
             let data = rootfs::stripped(&self.program(program))?;
             files.insert(inside.join(program), (0o755, data));
         }
@@ -139,7 +172,7 @@ impl Options {
             Compression::default()
         };
         let archive = File::create(folder.join(format!("{name}.tar.gz")))?;
-        oci::tar(&files, GzEncoder::new(archive, level))?.finish()?;
+        oci::tar(&files, &[], GzEncoder::new(archive, level))?.finish()?;
         Ok(())
     }
 
@@ -162,23 +195,11 @@ impl Options {
         [&self.repository, name, &self.tag]
     }
 
-    fn write(
-        &self,
-        folder: &Path,
-        [prefix, name, tag]: [&str; 3],
-        programs: &[PathBuf],
-    ) -> Result<PathBuf> {
-        ensure!(
-            cfg!(target_os = "linux"),
-            "images hold the programs of this machine, so they need Linux: use the Dockerfile instead"
-        );
-        let entrypoint = programs[0].file_name().unwrap_or_default().display();
-        let image = oci::Image {
-            repository: format!("{prefix}/{name}"),
-            tag: tag.to_owned(),
-            entrypoint: format!("/usr/bin/{entrypoint}"),
-            files: rootfs::collect(programs)?,
-        };
+    fn write(&self, folder: &Path, name: [&str; 3], programs: &[PathBuf]) -> Result<PathBuf> {
+        self.save(folder, name[1], &assemble(name, programs)?)
+    }
+
+    fn save(&self, folder: &Path, name: &str, image: &oci::Image) -> Result<PathBuf> {
         let path = folder.join(format!("{name}.tar"));
         // Development images are large and stay on this machine, so compression only costs time.
         let digest = fs::create_dir_all(folder)
@@ -186,13 +207,31 @@ impl Options {
             .and_then(|file| image.write(!self.is_dev(), BufWriter::new(file)))
             .with_context(|| format!("cannot write {}", path.display()))?;
         println!(
-            "{}: {}:{tag}, {:.1} MiB, {digest}",
+            "{}: {}:{}, {:.1} MiB, {digest}",
             path.strip_prefix(root()).unwrap_or(&path).display(),
             image.repository,
+            image.tag,
             fs::metadata(&path)?.len() as f64 / f64::from(1 << 20),
         );
         Ok(path)
     }
+}
+
+/// An image with these programs, of which the first is the entrypoint.
+fn assemble([prefix, name, tag]: [&str; 3], programs: &[PathBuf]) -> Result<oci::Image> {
+    ensure!(
+        cfg!(target_os = "linux"),
+        "images hold the programs of this machine, so they need Linux: use the Dockerfile instead"
+    );
+    let entrypoint = programs[0].file_name().unwrap_or_default().display();
+    Ok(oci::Image {
+        repository: format!("{prefix}/{name}"),
+        tag: tag.to_owned(),
+        entrypoint: format!("/usr/bin/{entrypoint}"),
+        files: rootfs::collect(programs)?,
+        arguments: &[],
+        writable: &[],
+    })
 }
 
 /// Compiles a C file of e2e/images.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 /// The user and group that every image runs as.
-pub(super) const USER: &str = "65532:65532";
+pub(super) const USER: u64 = 65532;
 
 /// Files by their path relative to the root, each with its mode and contents.
 pub(super) type Files = BTreeMap<PathBuf, (u32, Vec<u8>)>;
@@ -21,7 +21,11 @@ pub(super) struct Image {
     pub(super) repository: String,
     pub(super) tag: String,
     pub(super) entrypoint: String,
+    /// The arguments of a container that is given none.
+    pub(super) arguments: &'static [&'static str],
     pub(super) files: Files,
+    /// Empty folders that belong to [`USER`], with their modes.
+    pub(super) writable: &'static [(&'static str, u32)],
 }
 
 impl Image {
@@ -29,7 +33,7 @@ impl Image {
     pub(super) fn write(&self, compress: bool, out: impl Write) -> io::Result<String> {
         let reference = format!("{}:{}", self.repository, self.tag);
         let mut archive = Files::new();
-        let layer = tar(&self.files, Vec::new())?;
+        let layer = tar(&self.files, self.writable, Vec::new())?;
         let layer = if compress {
             let diff_id = digest(&layer);
             let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
@@ -46,8 +50,9 @@ impl Image {
             "os": "linux",
             "config": {
                 "Entrypoint": [self.entrypoint],
+                "Cmd": self.arguments,
                 "Env": ["PATH=/usr/bin"],
-                "User": USER,
+                "User": format!("{USER}:{USER}"),
                 "WorkingDir": "/",
                 "Labels": {
                     "org.opencontainers.image.licenses": env!("CARGO_PKG_LICENSE"),
@@ -88,7 +93,7 @@ impl Image {
         ] {
             archive.insert(name.into(), (0o644, bytes(&value)));
         }
-        tar(&archive, out)?.flush()?;
+        tar(&archive, &[], out)?.flush()?;
         Ok(manifest_digest)
     }
 }
@@ -126,14 +131,21 @@ fn add_blob(archive: &mut Files, kind: &str, data: Vec<u8>) -> Value {
     descriptor
 }
 
-/// Entries are sorted, belong to root and have no modification time.
-pub(super) fn tar<W: Write>(files: &Files, out: W) -> io::Result<W> {
+/// Entries are sorted and have no modification time. All but the `writable` folders belong to root.
+pub(super) fn tar<W: Write>(files: &Files, writable: &[(&str, u32)], out: W) -> io::Result<W> {
     let mut entries: BTreeMap<&Path, (tar::EntryType, u32, &[u8])> = BTreeMap::new();
     for (path, (mode, data)) in files {
         entries.insert(path, (tar::EntryType::Regular, *mode, data));
+    }
+    for (path, mode) in writable {
+        entries.insert(Path::new(path), (tar::EntryType::Directory, *mode, &[]));
+    }
+    for path in Vec::from_iter(entries.keys().copied()) {
         let parents = path.ancestors().skip(1);
         for parent in parents.filter(|parent| !parent.as_os_str().is_empty()) {
-            entries.insert(parent, (tar::EntryType::Directory, 0o755, &[]));
+            entries
+                .entry(parent)
+                .or_insert((tar::EntryType::Directory, 0o755, &[]));
         }
     }
     let mut builder = tar::Builder::new(out);
@@ -141,8 +153,10 @@ pub(super) fn tar<W: Write>(files: &Files, out: W) -> io::Result<W> {
         let mut header = tar::Header::new_ustar();
         header.set_entry_type(kind);
         header.set_mode(mode);
-        header.set_uid(0);
-        header.set_gid(0);
+        let is_writable = writable.iter().any(|it| path == Path::new(it.0));
+        let owner = if is_writable { USER } else { 0 };
+        header.set_uid(owner);
+        header.set_gid(owner);
         header.set_mtime(0);
         header.set_size(data.len() as u64);
         builder.append_data(&mut header, path, data)?;
@@ -161,6 +175,8 @@ mod tests {
             repository: "localhost/app".into(),
             tag: "1".into(),
             entrypoint: "/usr/bin/app".into(),
+            arguments: &[],
+            writable: &[],
             files: Files::from([("usr/bin/app".into(), (0o755, b"program".to_vec()))]),
         };
         let mut archive = Vec::new();

@@ -1,7 +1,8 @@
-//! Collects the files of an image from this machine: stripped programs, their shared libraries
-//! and the CA bundle.
+//! Collects the files of an image from this machine: stripped programs, their shared libraries,
+//! the CA bundle, and the licences of those system files.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -9,7 +10,18 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::oci::{Files, USER};
+use super::{
+    licenses,
+    oci::{Files, USER},
+};
+
+/// The folder of an image's licence texts.
+pub(super) const LICENSES: &str = "usr/share/licenses";
+/// The CA bundle is generated, so its package is found by the program that writes it.
+const CA_TOOLS: &[&str] = &[
+    "/usr/sbin/update-ca-certificates",
+    "/usr/bin/update-ca-trust",
+];
 
 /// Where distributions keep the CA bundle. The first path is also its path in the image.
 const CA_BUNDLES: &[&str] = &[
@@ -24,12 +36,14 @@ pub(super) fn collect(programs: &[PathBuf]) -> Result<Files> {
     let mut add = |path: &str, mode, data| {
         files.insert(path.trim_start_matches('/').into(), (mode, data));
     };
-    let passwd = format!("root:x:0:0::/:/sbin/nologin\nnonroot:x:{USER}::/:/sbin/nologin\n");
+    let passwd = format!("root:x:0:0::/:/sbin/nologin\nnonroot:x:{USER}:{USER}::/:/sbin/nologin\n");
     add("/etc/passwd", 0o644, passwd.into());
     add("/etc/nsswitch.conf", 0o644, "hosts: files dns\n".into());
     let bundle = CA_BUNDLES.iter().find_map(|path| fs::read(path).ok());
     let bundle = bundle.context("this machine has no CA bundle: install ca-certificates")?;
     add(CA_BUNDLES[0], 0o644, bundle);
+    let tools = CA_TOOLS.iter().map(PathBuf::from);
+    let mut packaged: BTreeSet<_> = tools.filter(|it| it.exists()).collect();
     for program in programs {
         ensure!(
             program.is_file(),
@@ -41,8 +55,15 @@ pub(super) fn collect(programs: &[PathBuf]) -> Result<Files> {
         for library in shared_libraries(program)? {
             let data = fs::read(&library).with_context(|| format!("cannot read {library}"))?;
             add(&library, 0o755, data);
+            packaged.insert(library.into());
         }
     }
+    let texts = licenses::of_system(&packaged)?;
+    add(
+        &format!("{LICENSES}/SYSTEM-LICENSES.txt"),
+        0o644,
+        texts.into(),
+    );
     Ok(files)
 }
 
