@@ -1,4 +1,5 @@
 # Publishes what `cargo xtask release` writes, and the Android and Swift packages.
+# The job `release` completes the server's release. npm and the phone packages follow it, and can fail alone.
 # CONTRIBUTING.md lists the variable and the secrets.
 name: Release
 
@@ -11,6 +12,7 @@ permissions:
 
 env:
   REPOSITORY: ${{ vars.IMAGE_REPOSITORY }}
+  GH_REPO: ${{ github.repository }}
 
 defaults:
   run:
@@ -22,11 +24,21 @@ jobs:
     runs-on: ubuntu-24.04
     steps:
       - name: Refuse a version that is published already
+        env:
+          GH_TOKEN: ${{ github.token }}
         run: |
-          if [[ -n $(npm view "chatd-client@${GITHUB_REF_NAME#v}" version 2>/dev/null) ]]; then
+          published=$(gh release list --exclude-drafts --limit 1000 --json tagName --jq '.[].tagName')
+          if grep -qxF "$GITHUB_REF_NAME" <<<"$published"; then
             echo "::error::$GITHUB_REF_NAME is published already: raise the version"
             exit 1
           fi
+      - name: Check the registry's credentials
+        env:
+          USERNAME: ${{ secrets.REGISTRY_USERNAME }}
+          PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+        run: |
+          : "${REPOSITORY:?set the variable IMAGE_REPOSITORY}"
+          skopeo login --username "$USERNAME" --password-stdin "${REPOSITORY%%/*}" <<<"$PASSWORD"
 
   build:
     needs: check
@@ -37,7 +49,7 @@ jobs:
           - {arch: amd64, runner: ubuntu-24.04}
           - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v5
         with:
@@ -46,11 +58,13 @@ jobs:
         with:
           node-version: 22
       - uses: azure/setup-helm@v4
-      - name: Build the release
+      - name: Build and test the release
         run: |
           rustup toolchain install
           rustup component add llvm-tools
-          cargo xtask release --pgo --repository "${REPOSITORY:?set the variable IMAGE_REPOSITORY}" --tag "${GITHUB_REF_NAME#v}"
+          # npm compares this field with the repository of the trusted publisher.
+          (cd web && npm pkg set repository.type=git "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git")
+          cargo xtask release --pgo --repository "$REPOSITORY" --tag "${GITHUB_REF_NAME#v}"
 
       - uses: anchore/sbom-action/download-syft@v0
       # The images have no package database, so the SBOM lists what they are built from.
@@ -112,9 +126,9 @@ jobs:
           if-no-files-found: error
           overwrite: true
 
-  # Only this job can sign and publish, and it runs no code of a dependency.
+  # Only the jobs from here on can sign and publish, and they run no code of a dependency. Each can be repeated.
   release:
-    needs: [build, android, apple]
+    needs: build
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -123,10 +137,8 @@ jobs:
     steps:
       - uses: actions/download-artifact@v7
         with:
+          pattern: a*64
           path: target
-      - uses: actions/setup-node@v5
-        with:
-          node-version: 22
       - uses: sigstore/cosign-installer@v4.1.2
 
       - name: Join and sign the files
@@ -135,14 +147,22 @@ jobs:
           mv amd64 publish
           cd publish
           mv ../arm64/*-linux-aarch64.tar.gz ../arm64/*.spdx.json .
-          mv ../android/chatd-android-* ../apple/chatd-swift-*.zip .
           for image in *-image.tar; do
             mv "../arm64/$image" "${image%.tar}-arm64.tar"
           done
           sha256sum chat* >SHA256SUMS
           cosign sign-blob --yes --bundle SHA256SUMS.sigstore.json SHA256SUMS
 
-      - name: Push and sign the images and the charts
+      - name: Upload the files to a draft
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          options=(--draft --verify-tag --generate-notes)
+          [[ $GITHUB_REF_NAME != *-* ]] || options+=(--prerelease)
+          gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" "${options[@]}"
+          gh release upload --clobber "$GITHUB_REF_NAME" target/publish/*
+
+      - name: Push and sign the images as candidates
         working-directory: target/publish
         env:
           USERNAME: ${{ secrets.REGISTRY_USERNAME }}
@@ -158,12 +178,24 @@ jobs:
             for archive in "$name-$version"-image*.tar; do
               buildah manifest add "$name" "oci-archive:$archive"
             done
-            buildah manifest push --all --digestfile "$RUNNER_TEMP/digest" "$name" "docker://$image:$version"
+            buildah manifest push --all --digestfile "$RUNNER_TEMP/digest" "$name" "docker://$image:$version-candidate"
             digest=$(<"$RUNNER_TEMP/digest")
             cosign sign --yes --recursive "$image@$digest"
             for sbom in *.spdx.json; do
               cosign attest --yes --type spdxjson --predicate "$sbom" "$image@$digest"
             done
+          done
+
+      # Nothing has the version's name before this step, and each part appears after those that it needs.
+      - name: Publish the images, the charts and the draft
+        working-directory: target/publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          for name in chatd chat-operator; do
+            image=docker://${REPOSITORY%/}/$name:$version
+            skopeo copy --all --preserve-digests "$image-candidate" "$image"
           done
           for name in chat-operator chat-cluster; do
             helm push "$name-$version.tgz" "oci://${REPOSITORY%/}/charts"
@@ -171,26 +203,54 @@ jobs:
             digest=$(skopeo inspect --raw "docker://$chart:$version" | sha256sum)
             cosign sign --yes "$chart@sha256:${digest%% *}"
           done
+          gh release edit "$GITHUB_REF_NAME" --draft=false
 
+  npm:
+    needs: release
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: amd64
+      # Trusted publishing needs npm 11.5.1, which Node.js 22 lacks.
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 24
       - name: Publish the npm package
-        working-directory: target/publish
-        env:
-          NPM_TOKEN: ${{ secrets.NPM_TOKEN }}
         run: |
-          version=${GITHUB_REF_NAME#v} registry=$(npm config get registry) tag=latest
+          version=${GITHUB_REF_NAME#v} tag=latest
           [[ $version != *-* ]] || tag=next
-          # npm refuses a version twice, and a failed run must be repeatable.
+          # npm refuses a version twice.
           if [[ -z $(npm view "chatd-client@$version" version 2>/dev/null) ]]; then
-            npm config set -- "${registry#https:}:_authToken" "$NPM_TOKEN"
             npm publish "./chatd-client-$version.tgz" --tag "$tag"
           fi
 
-      - name: Create the GitHub release
+  phones:
+    needs: [release, android, apple]
+    # The package of one platform is attached even if the other has failed.
+    if: ${{ !cancelled() && needs.release.result == 'success' }}
+    strategy:
+      fail-fast: false
+      matrix:
+        platform: [android, apple]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    permissions:
+      contents: write
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: ${{ matrix.platform }}
+      - uses: sigstore/cosign-installer@v4.1.2
+      - name: Sign the package and attach it to the release
         env:
           GH_TOKEN: ${{ github.token }}
-          GH_REPO: ${{ github.repository }}
+          SUMS: SHA256SUMS-${{ matrix.platform }}
         run: |
-          options=(--verify-tag --generate-notes)
-          [[ $GITHUB_REF_NAME != *-* ]] || options+=(--prerelease)
-          gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" "${options[@]}"
-          gh release upload --clobber "$GITHUB_REF_NAME" target/publish/*
+          sha256sum chatd-* >"$SUMS"
+          cosign sign-blob --yes --bundle "$SUMS.sigstore.json" "$SUMS"
+          gh release upload --clobber "$GITHUB_REF_NAME" chatd-* "$SUMS"*

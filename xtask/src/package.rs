@@ -3,7 +3,7 @@
 //!
 //! All builds share `target/packaging`, so later steps and later runs reuse the dependencies.
 
-mod tour;
+pub(crate) mod tour;
 
 use std::{
     fs::{self, File},

@@ -1,4 +1,7 @@
-//! `cargo xtask release`: writes the files that a release publishes to `target/publish`.
+//! `cargo xtask release`: writes the files that a release publishes to `target/publish`, and tests
+//! its binaries. `SHA256SUMS` is written last, and only if the tests pass.
+
+mod verify;
 
 use std::{
     env,
@@ -55,6 +58,9 @@ pub(crate) fn run(options: &image::Options) -> Result<ExitCode> {
     let crd = "chatclusters.chat.dev.yaml";
     fs::copy(root().join("crds").join(crd), folder.join(crd))?;
     must_pass("npm pack", &mut npm::pack(&folder))?;
+
+    verify::run(&folder.join(format!("{binaries}.tar.gz")), &binaries)
+        .context("the binaries of the release fail their tests")?;
 
     let sums = checksums(&folder)?;
     fs::write(folder.join("SHA256SUMS"), &sums)?;

@@ -36,7 +36,7 @@ struct Terminal<'a> {
 }
 
 /// `home/bin` holds the binaries.
-pub(super) fn run(home: &Path) -> Result<()> {
+pub(crate) fn run(home: &Path) -> Result<()> {
     println!("--- tour");
     let page = fs::read_to_string(root().join(PAGE)).context(PAGE)?;
     let mut terminal = Terminal {
