@@ -5554,8 +5554,7 @@ export type SearchPage = Message$1<"chat.v1.SearchPage"> & {
   others: Uint8Array[];
 
   /**
-   * The next page has events that were sent or edited up to this msg_id. Before feature level 5,
-   * that does not hold after an import.
+   * The next page has events that were sent or edited up to this msg_id.
    *
    * @generated from field: int64 reached = 5;
    */

@@ -1,4 +1,4 @@
-//! Takes settings and commands from `docs/operations/backup.md`, and runs them against a test's nodes.
+//! Takes settings and commands from the manual's pages on backups, and runs them against a test's nodes.
 
 use std::{
     fs,
@@ -14,7 +14,8 @@ use chat_tests::{
     s3::S3Server,
 };
 
-/// The folder that the page names.
+const PAGES: [&str; 4] = ["backup", "backup-encryption", "backup-media", "restore"];
+/// The folder that the pages name.
 const FOLDER: &str = "/mnt/backups/chatd";
 const KEYS_FILE: &str = "/etc/chatd/backup-keys";
 
@@ -50,7 +51,8 @@ impl Manual {
     }
 
     fn blocks(&self, heading: &str, language: &str) -> Vec<String> {
-        let blocks = blocks("operations/backup.md", Some(heading), language).unwrap();
+        let on_page = |page| blocks(&format!("operations/{page}.md"), Some(heading), language).ok();
+        let blocks = PAGES.into_iter().find_map(on_page).expect(heading);
         let folder = self.folder.to_string_lossy();
         blocks
             .iter()
