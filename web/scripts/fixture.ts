@@ -1,13 +1,14 @@
 /**
  * Writes `tests/fixtures/<commit>/sdk.tar.gz`, which `tests/old-data.test.ts` opens: the stores that a release's SDK
- * leaves for two test users, and the data directory of that release's node.
+ * leaves for two test users, and the data directory of that release's node. It also has the directories that
+ * `client/app/tests/app/stored/write.rs` leaves, and a recovery archive of each SDK with its key.
  *
  *     cargo xtask fixtures sdk COMMIT
  */
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { existsSync } from "node:fs";
+import { existsSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import type { ChatClient } from "../sdk/node.js";
 import { reads } from "../tests/support/encrypted.js";
@@ -34,6 +35,22 @@ function open(name: string, store = name): ChatClient {
     cache: true,
   });
 }
+
+// The archive has the same messages as that of the Rust writer.
+const owner = open("typescript");
+const peer = open("peer");
+await Promise.all([owner.ready(), peer.ready()]);
+const archived = (await e2ee.createEncryptedGroup(peer, "archived", ["typescript"])).id;
+const outdated = await peer.send(archived, "outdated");
+await peer.edit(outdated, "edited");
+await peer.react(outdated, "👍");
+await peer.send(archived, { ...(await e2ee.uploadEncrypted(peer, new Blob(["the plan"]))), caption: "a file" });
+await reads(owner, archived, ["edited", "a file"]);
+writeFileSync(join(folder, "typescript.recovery"), await e2ee.createRecoveryKey(owner));
+await e2ee.backUpHistory(owner);
+await Promise.all([owner.close(), peer.close()]);
+const writer = join(dirname(process.env.CHATD), "examples/fixture");
+execFileSync(writer, [`ws://${server.address}`, folder], { timeout: 120_000 });
 
 const [ann, ben] = [open("ann"), open("ben")];
 await Promise.all([ann.ready(), ben.ready()]);
@@ -70,5 +87,6 @@ await offline.close();
 await queued;
 
 const options = ["--sparse", "--hole-detection=raw", "--owner=0", "--group=0", "--sort=name"];
-const keys = ["--exclude=data/tls", "--exclude=data/SECRET", "--exclude=data/media"];
-execFileSync("tar", [...options, ...keys, "-C", folder, "-czf", archive, "data", "ann", "ben"]);
+const keys = ["--exclude=data/tls", "--exclude=data/SECRET", "--exclude=data/media/signing.key"];
+const names = ["data", "ann", "ben", "ana", "bo", "rust.recovery", "typescript.recovery"];
+execFileSync("tar", [...options, ...keys, "-C", folder, "-czf", archive, ...names]);

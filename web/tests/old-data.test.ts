@@ -2,27 +2,34 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { rmSync } from "node:fs";
+import { readFileSync, rmSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
-import { test } from "node:test";
-import { encryption } from "../sdk/e2ee.js";
+import { test, type TestContext } from "node:test";
+import { downloadEncrypted, encryption, restoreHistory } from "../sdk/e2ee.js";
 import { ErrorCode, fileStorage, type ChatClient } from "../sdk/node.js";
-import { reads } from "./support/encrypted.js";
+import { device, reads } from "./support/encrypted.js";
 import { Server, WEB } from "./support/server.js";
 import { collect, eventually, texts, until } from "./support/waiting.js";
 
 /** These stores have no drafts, refused messages or offline copies. */
 const WITHOUT_DRAFTS = "9f094fe6";
+const WITH_ARCHIVES = ["c17f8750"];
 
-for (const release of [WITHOUT_DRAFTS, "0d4027be", "89dee699"]) {
+/** A stopped node on the data of a release, and the folder with the stores. */
+async function unpack(release: string, context: TestContext): Promise<{ server: Server; folder: string }> {
+  const server = await Server.start();
+  context.after(() => server.stop());
+  await server.kill();
+  const folder = dirname(server.dataDirectory);
+  rmSync(server.dataDirectory, { recursive: true });
+  const archive = resolve(WEB, "../tests/fixtures", release, "sdk.tar.gz");
+  execFileSync("tar", ["--no-same-owner", "-C", folder, "-xzf", archive]);
+  return { server, folder };
+}
+
+for (const release of [WITHOUT_DRAFTS, "0d4027be", "89dee699", ...WITH_ARCHIVES]) {
   test(`the stores of ${release} resume, send their queue and decrypt`, async (context) => {
-    const server = await Server.start();
-    context.after(() => server.stop());
-    await server.kill();
-    const folder = dirname(server.dataDirectory);
-    rmSync(server.dataDirectory, { recursive: true });
-    const archive = resolve(WEB, "../tests/fixtures", release, "sdk.tar.gz");
-    execFileSync("tar", ["--no-same-owner", "-C", folder, "-xzf", archive]);
+    const { server, folder } = await unpack(release, context);
     if (release !== WITHOUT_DRAFTS) {
       const offline = server.client("ben", { storage: fileStorage(join(folder, "ben")), encryption, cache: true });
       const [timeline, list] = [offline.timeline("ann"), offline.conversations()];
@@ -54,6 +61,24 @@ for (const release of [WITHOUT_DRAFTS, "0d4027be", "89dee699"]) {
     await ann.send(secret, "answer");
     for (const client of [ann, ben]) {
       await reads(client, secret, ["already read", "not yet read", "in the next epoch", "queued in secret", "answer"]);
+    }
+  });
+}
+
+for (const release of WITH_ARCHIVES) {
+  test(`a new device restores the archives that both SDKs of ${release} have written`, async (context) => {
+    const { server, folder } = await unpack(release, context);
+    await server.restart();
+    for (const user of ["rust", "typescript"]) {
+      const client = await device(server, user);
+      assert.equal(await restoreHistory(client, readFileSync(join(folder, `${user}.recovery`), "utf8")), 2);
+      const list = client.conversations();
+      const { id } = await until("the group is listed", () => list.items[0]);
+      await reads(client, id, ["edited", "a file"]);
+      const [file, edited] = (await client.history(id)).items.filter((it) => it.kind === "message");
+      assert.equal(edited?.reactions[0]?.emoji, "👍");
+      assert.ok(file?.content.type === "media");
+      assert.equal(await (await downloadEncrypted(client, file.content)).text(), "the plan");
     }
   });
 }

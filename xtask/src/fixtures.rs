@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
 };
 
@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::{
     npm, released, root, semver_checks,
-    steps::{campaign, must_pass},
+    steps::{campaign, cargo, must_pass},
 };
 
 /// The kinds of fixtures. No command overwrites an existing one.
@@ -20,9 +20,11 @@ pub(crate) enum Kind {
     Features(Release),
     /// Data directories of a standalone node and of three nodes, with the acknowledged messages.
     Cluster(Release),
-    /// The stored state of the TypeScript SDK.
+    /// Three nodes that have doubled their shards, and their encrypted backup.
+    Doubled(Release),
+    /// The stores and the recovery archives of the TypeScript SDK and of chat-app.
     Sdk(Release),
-    /// The table of the public Rust types and signatures.
+    /// The tables of the public Rust types and signatures.
     Api {
         /// The release's commit.
         commit: String,
@@ -35,7 +37,7 @@ pub(crate) enum Kind {
 pub(crate) struct Release {
     /// The release's commit, which also names its folder in tests/fixtures.
     commit: String,
-    /// A folder with the release's chatd and chatctl. By default they are built from git.
+    /// A folder with the release's chatd and chatctl, and for `sdk` its examples/fixture. By default they are built from git.
     #[arg(long, value_name = "FOLDER")]
     programs: Option<PathBuf>,
 }
@@ -44,6 +46,7 @@ pub(crate) fn run(kind: &Kind) -> Result<ExitCode> {
     match kind {
         Kind::Features(release) => release.write_data("features::write::write_fixtures"),
         Kind::Cluster(release) => release.write_data("write_fixtures"),
+        Kind::Doubled(release) => release.write_data("features::doubled::write_fixtures"),
         Kind::Sdk(release) => release.write_sdk(),
         Kind::Api { commit } => write_api(commit),
         Kind::Log => must_pass(
@@ -76,7 +79,11 @@ impl Release {
         if let Some(missing) = npm::install()? {
             bail!(missing);
         }
-        let web = released::export(&self.commit)?.join("web");
+        let sources = released::export(&self.commit)?;
+        if self.programs.is_none() {
+            build_app_writer(&sources)?;
+        }
+        let web = sources.join("web");
         let mut install = Command::new("npm");
         install.args(["ci", "--ignore-scripts", "--omit=dev"]);
         must_pass("install the release's packages", install.current_dir(&web))?;
@@ -90,9 +97,28 @@ impl Release {
     }
 }
 
+/// Builds this tree's writer against the `chat-app` of a release.
+fn build_app_writer(sources: &Path) -> Result<()> {
+    let writer = root().join("client/app/tests/app/stored/write.rs");
+    fs::copy(writer, sources.join("client/app/examples/fixture.rs"))?;
+    let mut build = cargo(&["build", "--locked", "--target-dir=target"]);
+    build.args(["--package=chat-app", "--example=fixture"]);
+    must_pass("build the writer", build.current_dir(sources))
+}
+
+/// `chat-app` has a table of its own, because `cargo xtask test` does not compile that crate.
 fn write_api(commit: &str) -> Result<()> {
-    let sources = released::export(commit)?;
-    let file = fixture_folder(commit)?.join("api.rs");
+    let crates = semver_checks::describe(&released::export(commit)?, commit)?;
+    let (app, others): (Vec<_>, Vec<_>) = crates
+        .into_iter()
+        .partition(|it| it.ends_with("chat_app.json"));
+    write_table(commit, "api.rs", &others)?;
+    write_table(commit, "app-api.rs", &app)
+}
+
+/// Writes the lines that the tables of other releases lack.
+fn write_table(commit: &str, name: &str, crates: &[PathBuf]) -> Result<()> {
+    let file = fixture_folder(commit)?.join(name);
     ensure!(
         !file.exists(),
         "{} exists, and never changes",
@@ -100,7 +126,8 @@ fn write_api(commit: &str) -> Result<()> {
     );
     let table = Command::new("python3")
         .arg(root().join("tests/tests/old_data/freeze_api.py"))
-        .args(semver_checks::describe(&sources, commit)?)
+        .arg(&file)
+        .args(crates)
         .stderr(Stdio::inherit())
         .output()
         .context("python3 does not start")?;

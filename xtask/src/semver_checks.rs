@@ -16,10 +16,11 @@ use crate::{
 
 /// This version reads the rustdoc JSON of the pinned toolchain.
 const CARGO_SEMVER_CHECKS: &str = "0.51.0";
-const STABLE_CRATES: [&str; 7] = [
+const STABLE_CRATES: [&str; 8] = [
     "chat-wire",
     "chat-admin",
     "chat-client",
+    "chat-app",
     "chat-e2ee",
     "chat-voice",
     "logstore-types",

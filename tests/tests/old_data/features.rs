@@ -17,6 +17,7 @@
 //! The tests must pass on any date. The fixtures therefore have no age limit, the answers omit what a
 //! purge round or a webhook's deadline changes, and no test uses a stored key package.
 
+mod doubled;
 mod rows;
 mod run;
 mod write;
@@ -30,8 +31,8 @@ use serde_json::Value;
 use self::run::{Build, Run};
 use crate::read::{self, Everything};
 
-/// The commits that have written these fixtures, at the feature levels 3 and 4.
-const RELEASES: [&str; 2] = ["9f094fe6", "89dee699"];
+/// The commits that have written these fixtures, at the feature levels 3, 4 and 5.
+const RELEASES: [&str; 3] = ["9f094fe6", "89dee699", "c17f8750"];
 /// The content of the file that alice sends to bob.
 const FILE: &str = "the route of the hike\n";
 /// The message that waits in the send queue of `chatctl`.
@@ -50,7 +51,7 @@ struct Recording {
 /// The answers of one node.
 #[derive(Deserialize, Serialize)]
 struct Answers {
-    /// Each command of `chatctl` with its output.
+    /// Each command of [`Run::execute`] with its output.
     commands: Vec<(String, Vec<Value>)>,
     /// What a client without capabilities reads.
     frames: Vec<Everything>,
@@ -59,7 +60,7 @@ struct Answers {
 impl Answers {
     fn read(run: &Run, commands: &[String], users: &[&str]) -> Result<Self> {
         let answer = |command: &String| {
-            let mut output = run.chatctl(command)?;
+            let mut output = run.execute(command)?;
             output.iter_mut().for_each(remove_changing_parts);
             Ok((command.clone(), output))
         };

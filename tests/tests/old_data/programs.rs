@@ -1,9 +1,11 @@
 //! Compiles code that was written against a release, so that a break of the stable Rust API fails the build.
 //!
-//! `api.rs` has a struct literal or an exhaustive match for each public type of the seven stable crates. It
+//! `api.rs` has a struct literal or an exhaustive match for each public type of the stable crates. It
 //! also pins the types of fields, constants and functions, which cargo-semver-checks does not compare.
 //! `cargo xtask fixtures api` writes that table for another release. An error here means that the change must become
 //! an addition: see `docs/decisions/0060-released-rust-types-are-frozen.md`.
+//!
+//! A table omits the lines of earlier tables. `client/app/tests/app/stored.rs` compiles that of `chat-app`.
 
 #![allow(dead_code, deprecated, reason = "the code is compiled, and never run")]
 #![allow(
@@ -14,6 +16,8 @@
     reason = "the table is generated"
 )]
 
+#[macro_use]
+mod macros;
 #[path = "../../fixtures/9f094fe6/program.rs"]
 mod program;
 
@@ -26,66 +30,11 @@ use std::{
 
 use serde::Serialize;
 
-fn any<T>() -> T {
-    unreachable!("the code is never run")
-}
-
-/// Builds a struct from all of its fields.
-macro_rules! literal {
-    ($path:path { $($field:tt $(: $type:ty)?),* }) => {
-        const _: fn() = || {
-            use $path as T;
-            let _value = T { $($field: any $(::<$type>)? ()),* };
-        };
-    };
-}
-
-/// Builds each variant of an enum, and matches them all. Only a non-exhaustive enum has the wildcard.
-macro_rules! arms {
-    ($path:path { $($variant:ident { $($field:tt $(: $type:ty)?),* })* } $($wildcard:pat)?) => {
-        const _: fn() = || {
-            use $path as T;
-            for value in [$(T::$variant { $($field: any $(::<$type>)? ()),* }),*] {
-                match value { $(T::$variant { .. } => {})* $($wildcard => {})? }
-            }
-        };
-    };
-}
-
-/// Calls a function of a type or a module with arguments and a result of these types.
-macro_rules! call {
-    ($path:path, $method:ident($($argument:ty),*) $($await:ident)? -> $result:ty) => {
-        const _: () = {
-            async fn call() {
-                use $path as T;
-                let _result: $result = T::$method($(any::<$argument>()),*)$(.$await)?;
-            }
-        };
-    };
-}
-
-/// Reads a constant of a type or a module.
-macro_rules! constant {
-    ($path:path, $name:ident: $type:ty) => {
-        const _: fn() = || {
-            use $path as T;
-            let _value: $type = T::$name;
-        };
-    };
-}
-
-/// Requires traits of a type.
-macro_rules! implements {
-    ($path:path, $($traits:tt)*) => {
-        const _: fn() = || {
-            fn require<T: $($traits)*>() {}
-            require::<$path>();
-        };
-    };
-}
+use macros::any;
 
 include!("../../fixtures/9f094fe6/api.rs");
 include!("../../fixtures/89dee699/api.rs");
+include!("../../fixtures/c17f8750/api.rs");
 
 #[test]
 fn the_stable_descriptors_keep_their_file_name() {

@@ -26,6 +26,8 @@ use super::{Acknowledged, Answers, BUDGET, LEAN, SMALL, read, read::Device};
 const PEOPLE: [&str; 8] = [
     "alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi",
 ];
+/// The topology stores these, so they lie below the ports that `own_port` gives to other tests.
+const PEER_PORTS: [u16; 3] = [10_090, 10_091, 10_092];
 /// Devices that write have this number.
 const WRITER: u64 = 1;
 const WITHIN: Duration = Duration::from_secs(60);
@@ -111,7 +113,13 @@ pub(crate) fn cluster(folder: &Path, binary: &Path) -> anyhow::Result<()> {
         ..super::options(&LEAN)
     };
     let configured = cluster::configure(data.path(), 3, &options)?;
-
+    for data in configured.iter().filter_map(|it| it.data.as_ref()) {
+        let mut record = super::record(data)?;
+        for (index, port) in PEER_PORTS.iter().enumerate() {
+            record["nodes"][index]["address"] = format!("127.0.0.1:{port}").into();
+        }
+        std::fs::write(data.join("CLUSTER"), record.to_string())?;
+    }
     fill_and_pack(folder, "cluster", &mut cluster::start_each(configured)?)
 }
 

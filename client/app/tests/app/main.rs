@@ -12,5 +12,6 @@ mod model;
 mod outbox;
 mod previews;
 mod recovery;
+mod stored;
 mod support;
 mod views;

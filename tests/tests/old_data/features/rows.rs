@@ -14,7 +14,7 @@ use logstore::{
     storage::{Storage, disk::Disk},
 };
 
-use super::{Build, RELEASES, Run, recording};
+use super::{Build, RELEASES, Run, doubled, recording};
 use crate::unpack;
 
 /// The kinds of rows that users and apps write, as [`kind`] names them. `docs/internals/rows.md`
@@ -27,12 +27,17 @@ const BACKGROUND_ROWS: &str = "121 122 123 124 125 125/01 125/02 125/03 125/04 1
     141/01 141/02 141/03";
 /// The further kinds of rows that users and apps write at feature level 4.
 const LEVEL_4_ROWS: &str = "21 44 51 52 53 54 55 56 103 104 105";
+/// The same at feature level 5.
+const LEVEL_5_ROWS: &str = "57 58 106";
+/// The further kinds of rows at feature level 4 that a replay does not determine.
+const LEVEL_4_BACKGROUND_ROWS: &str = "125/29 150 151 152 153 154 155 156 157";
 /// The kinds of rows that each of [`RELEASES`] has besides.
 const ADDED_ROWS: [&[&str]; RELEASES.len()] = [
     &[],
-    &[LEVEL_4_ROWS, "125/29 150 151 152 153 154 155 156 157"],
+    &[LEVEL_4_ROWS, LEVEL_4_BACKGROUND_ROWS],
+    &[LEVEL_4_ROWS, LEVEL_4_BACKGROUND_ROWS, LEVEL_5_ROWS],
 ];
-/// The kinds of rows that no fixture holds, each with the reason.
+/// The kinds of rows that neither the standalone node nor the member holds, each with the reason.
 const ABSENT_ROWS: [(&str, &str); 3] = [
     (
         "125/09",
@@ -40,7 +45,7 @@ const ABSENT_ROWS: [(&str, &str); 3] = [
     ),
     (
         "151",
-        "only the upgrade of a cluster with push tokens writes it",
+        "only a new leader that finds push tokens writes it, as in the doubled cluster",
     ),
     (
         "157",
@@ -95,7 +100,9 @@ pub(super) fn replay(build: &Build, release: &str) -> Result<Digests> {
     let mut digests = Digests::new();
     for (key, row) in new.into_values().flatten() {
         let kind = kind(&key);
-        let mut kinds = FEATURE_ROWS.split(' ').chain(LEVEL_4_ROWS.split(' '));
+        let mut kinds = [FEATURE_ROWS, LEVEL_4_ROWS, LEVEL_5_ROWS]
+            .into_iter()
+            .flat_map(str::split_whitespace);
         if key.inbox != uploader && kinds.any(|it| it == kind) {
             let name = format!("{kind} {:016x} {}", key.inbox, hex(key.sub()));
             digests.insert(name, row.map_or_else(|| "deleted".into(), digest));
@@ -128,6 +135,18 @@ fn the_segments_hold_every_kind_of_row() -> Result<()> {
         let found: BTreeSet<String> = live.map(|(key, _)| kind(key)).collect();
         let difference: Vec<_> = found.symmetric_difference(&expected).collect();
         assert!(difference.is_empty(), "{release}: {difference:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn the_segments_of_a_doubled_cluster_hold_the_trimming_row() -> Result<()> {
+    for release in doubled::RELEASES {
+        let mut rows = stored(release, "doubled-0")?.into_values().flatten();
+        assert!(
+            rows.any(|(key, row)| kind(&key) == "125/13" && row.is_some()),
+            "{release}"
+        );
     }
     Ok(())
 }

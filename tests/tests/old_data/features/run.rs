@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use chat_tests::{
+    http,
     members::{Members, TOKEN},
     node::{Node, Options, binary},
     port::own_port,
@@ -43,6 +44,9 @@ pub(super) struct Run {
 }
 
 impl Run {
+    /// The port of the stored webhooks may belong to another program by now, so a node must not connect to it.
+    pub(super) const NO_WEBHOOKS: &str = "webhooks.allow_private=false";
+
     /// A stopped node with an empty data directory.
     pub(super) fn prepare(build: &Build, options: Options) -> Result<Self> {
         let node = Node::prepare(Options {
@@ -73,10 +77,9 @@ impl Run {
         self.node.launch()
     }
 
-    /// Starts the node on stored data. The port of the stored webhooks may belong to another program by
-    /// now, so the node must not connect to it.
-    fn open(mut self, settings: &[&str]) -> Result<Self> {
-        self.launch(&[settings, &["webhooks.allow_private=false"]].concat())?;
+    /// Starts the node on stored data.
+    pub(super) fn open(mut self, settings: &[&str]) -> Result<Self> {
+        self.launch(&[settings, &[Self::NO_WEBHOOKS]].concat())?;
         self.node.wait_ready(TIMEOUT)?;
         Ok(self)
     }
@@ -138,6 +141,25 @@ impl Run {
         ensure!(output.status.success(), "chatctl {arguments:.200}: {error}");
         let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
         Ok(lines.collect::<Result<_, _>>()?)
+    }
+
+    /// Runs a command of `chatctl`, or a request of the server API in the form `METHOD /APP/PATH [BODY]`.
+    pub(super) fn execute(&self, command: &str) -> Result<Vec<Value>> {
+        let Some((method @ ("GET" | "PATCH" | "POST"), rest)) = command.split_once(' ') else {
+            return self.chatctl(command);
+        };
+        let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
+        let path = format!("/server/v1/apps{path}");
+        let key = "Authorization: Bearer chatd_dev\r\n";
+        let response = http::request(self.api, method, &path, key, body.as_bytes())?;
+        ensure!(response.status < 300, "{command}: {}", response.text());
+        Ok(vec![serde_json::from_str(&response.text())?])
+    }
+
+    /// Repeats a command that the cluster refuses until its nodes have found each other.
+    pub(super) fn wait_until_accepted(&self, arguments: &str) -> Result<()> {
+        let waited = (self.node).wait_until(TIMEOUT, |_| Ok(self.chatctl(arguments).is_ok()));
+        waited.map_err(|it| it.context(format!("{:?}", self.chatctl(arguments))))
     }
 
     /// Repeats a command until its output meets the condition.

@@ -13,6 +13,7 @@ use chat_tests::{members::Members, node::Options, socket::Socket};
 use chat_wire::{
     codec::Encoding,
     frame::{Body, Hello, MediaCreate},
+    ids::{MsgId, ShardId},
 };
 
 use super::{Answers, Build, FILE, Recording, Run, UNSENT, rows};
@@ -30,7 +31,7 @@ const ERASURE: &str = "
     user erase erin --app APP --messages --yes";
 
 /// The commands that use every feature. `ID` is the message id in the latest output of `send`.
-const FEATURES: &str = "
+const FEATURES: &str = r#"
     api-key create --app APP --name backend --scope all
     ranking set on --app APP --pause 1ms
     --as alice@APP profile set --display-name Alice --avatar-url https://chat.example/a.png --custom hiker
@@ -47,6 +48,9 @@ const FEATURES: &str = "
     --as bob@APP delete alice ID
     --as alice@APP send alice a note
     --as alice@APP media send bob route.txt --caption route
+    --as bob@APP report alice ID --reason spam
+    --as bob@APP send alice in a direct thread --thread ID
+    POST /APP/messages {"from": "alice", "to": {"user": "bob"}, "content": {"media": {"url": "https://chat.example/front.png"}, "more_files": [{"url": "https://chat.example/back.png"}], "fields": {"order": 1042}}}
     --as bob@APP block dave
     --as dave@APP send bob blocked
     --as dave@APP pin bob ID
@@ -69,6 +73,8 @@ const FEATURES: &str = "
     --as alice@APP send group:hikers the pinned root
     --as alice@APP pin group:hikers ID
     --as bob@APP send group:hikers in the thread --thread ID --mention alice
+    --as alice@APP send group:hikers hidden by bob
+    --as bob@APP delete group:hikers ID
     --as bob@APP group remove hikers dave
     --as alice@APP group create news bob carol dave --channel
     --as alice@APP send group:news first edition
@@ -86,6 +92,7 @@ const FEATURES: &str = "
     --as alice@APP e2ee send bob in the next epoch
     permissions set --app APP --create-channels false
     group ensure order Order alice bob --app APP --custom paid --open true --earlier-history true --slow-mode 600
+    PATCH /APP/groups/external:order {"avatar_url": "https://chat.example/order.png"}
     --as bob@APP send group:external:order before the join
     --as bob@APP edit group:external:order ID edited before the join
     --as carol@APP group join external:order
@@ -97,10 +104,11 @@ const FEATURES: &str = "
     group delete external:gone --app APP --yes
     import history.jsonl --app APP
     --as carol@APP push subscribe fcm example-token
+    --as dave@APP push subscribe fcm-data another-token
     webhook set retrying HOOK --app APP --retry 7d
     webhook set dead HOOK --app APP --retry 0 --events message.created,group.changed
     --as alice@APP send carol for the webhooks
-    --as alice@APP group add hikers carol";
+    --as alice@APP group add hikers carol"#;
 
 /// The history that is imported.
 const IMPORT: &str = r#"{"type": "group", "id": "old", "name": "old", "owner": "alice", "members": ["bob"]}
@@ -120,6 +128,9 @@ const QUERIES: &str = "
     group list --app APP
     reports list --app APP
     permissions show --app APP
+    GET /APP/users/alice/unread
+    GET /APP/users/bob/conversations
+    --as alice@APP thread list bob
     --as alice@APP group bans external:order
     --as carol@APP history group:external:order
     --as bob@APP history group:external:old
@@ -152,7 +163,10 @@ const QUERIES: &str = "
 const CLUSTER_QUERIES: &str = "
     api-key list
     ranking status
-    cluster settings
+    cluster settings";
+
+/// The recorded commands for what [`expire_and_purge`] leaves.
+const EXPIRY_QUERIES: &str = "
     user erasures --app expired
     --as bob@expired history alice
     --as bob@expired conversations";
@@ -198,7 +212,13 @@ fn expire_and_purge(run: &mut Run) -> Result<()> {
     run.chatctl("inspect data --restored").map(drop)
 }
 
-fn begin_erasure(run: &Run, app: &str) -> Result<()> {
+/// Marks and push notifications are written after a delay, and must not be pending in a fixture.
+pub(super) fn wait_for_delayed_writes(runs: &[Run]) -> Result<()> {
+    std::thread::sleep(std::time::Duration::from_secs(7));
+    runs.iter().try_for_each(wait_for_outboxes)
+}
+
+pub(super) fn begin_erasure(run: &Run, app: &str) -> Result<()> {
     for command in lines(ERASURE, app) {
         wait_for_outboxes(run)?;
         run.chatctl(&command)?;
@@ -206,13 +226,20 @@ fn begin_erasure(run: &Run, app: &str) -> Result<()> {
     Ok(())
 }
 
-fn use_features(run: &Run, app: &str, hook: &str) -> Result<()> {
+pub(super) fn use_features(run: &Run, app: &str) -> Result<()> {
+    // Every webhook fails, because this endpoint closes each connection.
+    let endpoint = TcpListener::bind("127.0.0.1:0")?;
+    let hook = format!("http://{}/", endpoint.local_addr()?);
+    std::thread::spawn(move || endpoint.incoming().for_each(drop));
+
+    fs::write(run.path("route.txt"), FILE)?;
+    fs::write(run.path("history.jsonl"), IMPORT)?;
     run.wait_for(&format!("user erasures --app {app}"), |it| {
         it[0]["stage"] == "removed"
     })?;
     let mut id = String::new();
     for command in lines(FEATURES, app) {
-        let output = run.chatctl(&command.replace("ID", &id).replace("HOOK", hook))?;
+        let output = run.execute(&command.replace("ID", &id).replace("HOOK", &hook))?;
         if command.contains(" send ") {
             id = output[0]["msgId"].as_str().context("an id")?.into();
         }
@@ -250,9 +277,7 @@ fn interrupt_clients(run: &mut Run) -> Result<()> {
     let mut chat = chat.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut remarks = BufReader::new(chat.stderr.take().context("a pipe")?).lines();
     ensure!(remarks.any(|line| line.is_ok_and(|it| it.contains("you are"))));
-    // Marks and push notifications are written after a delay, and must not be pending at the end.
-    std::thread::sleep(std::time::Duration::from_secs(7));
-    wait_for_outboxes(run)?;
+    wait_for_delayed_writes(std::slice::from_ref(run))?;
     run.node.kill();
     writeln!(chat.stdin.take().context("a pipe")?, "{UNSENT}")?;
     ensure!(chat.wait()?.code() == Some(6), "the message is not pending");
@@ -260,29 +285,37 @@ fn interrupt_clients(run: &mut Run) -> Result<()> {
 }
 
 fn standalone(build: &Build, folder: &Path) -> Result<()> {
-    // Every webhook fails, because this endpoint closes each connection.
-    let endpoint = TcpListener::bind("127.0.0.1:0")?;
-    let hook = format!("http://{}/", endpoint.local_addr()?);
-    std::thread::spawn(move || endpoint.incoming().for_each(drop));
-
     let mut run = Run::prepare(build, Options::default())?;
-    fs::write(run.path("route.txt"), FILE)?;
-    fs::write(run.path("history.jsonl"), IMPORT)?;
     expire_and_purge(&mut run)?;
     let backups = format!("backup.url={}", run.path("backup").display());
     restart(&mut run, &[&backups, "backup.keep_last=1"])?;
     begin_erasure(&run, "flushed")?;
     // A backup flushes every shard. This one flushes the open erasure, and the next the rows of this one.
     run.chatctl("backup create")?;
-    use_features(&run, "flushed", &hook)?;
+    use_features(&run, "flushed")?;
     begin_upload(&run)?;
     run.chatctl("backup create")?;
     pack(&run.path("backup"), &folder.join("backup.tar.gz"))?;
     begin_erasure(&run, "logged")?;
-    use_features(&run, "logged", &hook)?;
+    use_features(&run, "logged")?;
     interrupt_clients(&mut run)?;
     pack(run.node.data(), &folder.join("standalone.tar.gz"))?;
     pack(&run.state(), &folder.join("chatctl.tar.gz"))
+}
+
+/// Creates the group `all` in shard 2, which the first node holds. A group's id, and so its shard, is random.
+fn create_group_on_first_node(run: &Run) -> Result<()> {
+    let members = MEMBERS[1..].join(" ");
+    for number in 0..32 {
+        let output = run.chatctl(&format!("--as ann group create g{number} {members}"))?;
+        let id = output[0]["msgId"].as_str().context("an id")?.parse()?;
+        if MsgId(id).shard() == ShardId(2) {
+            return run
+                .chatctl(&format!("--as ann group rename g{number} all"))
+                .map(drop);
+        }
+    }
+    anyhow::bail!("no group has its home in shard 2")
 }
 
 /// Bootstraps two nodes with one replica of each shard, and removes one of them.
@@ -308,15 +341,12 @@ fn member(build: &Build, folder: &Path) -> Result<()> {
         members.address(0),
         members.address(1)
     );
-    (stays.node).wait_until(TIMEOUT, |_| Ok(stays.chatctl(&bootstrap).is_ok()))?;
+    stays.wait_until_accepted(&bootstrap)?;
     stays.node.wait_ready(TIMEOUT)?;
     for (from, to) in MEMBERS.iter().zip(MEMBERS.iter().cycle().skip(1)) {
         stays.chatctl(&format!("--as {from} send {to} hello"))?;
     }
-    stays.chatctl(&format!(
-        "--as ann group create all {}",
-        MEMBERS[1..].join(" ")
-    ))?;
+    create_group_on_first_node(&stays)?;
 
     // Marks and outbox entries for the stopped node are still rows when the long messages cause a flush.
     // The commands of users whose shard is on that node fail.
@@ -341,7 +371,7 @@ fn member(build: &Build, folder: &Path) -> Result<()> {
     // The restarted node can be ready before the other one has a link to it.
     let decommission = format!("cluster decommission {}", members.address(1));
     let dry_run = format!("{decommission} --dry-run");
-    (stays.node).wait_until(TIMEOUT, |_| Ok(stays.chatctl(&dry_run).is_ok()))?;
+    stays.wait_until_accepted(&dry_run)?;
     stays.chatctl(&decommission)?;
     stays.node.wait_ready(TIMEOUT)?;
     wait_for_outboxes(&stays)?;
@@ -350,38 +380,51 @@ fn member(build: &Build, folder: &Path) -> Result<()> {
     pack(stays.node.data(), &folder.join("member.tar.gz"))
 }
 
-fn record(run: &Run, apps: &[&str]) -> Result<Answers> {
+pub(super) fn record(run: &Run, apps: &[&str], more_queries: &str) -> Result<Answers> {
     let mut commands: Vec<_> = apps.iter().flat_map(|app| lines(QUERIES, app)).collect();
     commands.extend(lines(CLUSTER_QUERIES, ""));
+    commands.extend(lines(more_queries, ""));
     let of_app = |app| ["alice", "bob", "carol", "dave"].map(|user| format!("{user}@{app}"));
     let users: Vec<String> = apps.iter().flat_map(of_app).collect();
     let users: Vec<&str> = users.iter().map(String::as_str).collect();
     Answers::read(run, &commands, &users)
 }
 
-#[test]
-#[ignore = "not a test: cargo xtask fixtures features"]
-fn write_fixtures() -> Result<()> {
-    let (release, programs) = &crate::release_to_write()?;
+/// Creates the folder of a recording that does not exist yet, and returns the release with its programs.
+pub(super) fn begin(recording: &str) -> Result<(String, Build)> {
+    let (release, programs) = crate::release_to_write()?;
+    let folder = crate::fixtures(&release);
+    let exists = folder.join(format!("{recording}.json.gz")).exists();
+    ensure!(!exists, "the fixtures of {release} exist, and never change");
+    fs::create_dir_all(&folder)?;
     let build = Build {
         chatd: programs.join("chatd"),
         chatctl: programs.join("chatctl"),
     };
+    Ok((release, build))
+}
+
+#[test]
+#[ignore = "not a test: cargo xtask fixtures features"]
+fn write_fixtures() -> Result<()> {
+    let (release, build) = &begin("features")?;
     let folder = crate::fixtures(release);
-    let exists = folder.join("features.json.gz").exists();
-    ensure!(!exists, "the fixtures of {release} exist, and never change");
-    fs::create_dir_all(&folder)?;
-    standalone(&build, &folder)?;
-    member(&build, &folder)?;
+    standalone(build, &folder)?;
+    member(build, &folder)?;
     let settings = ["cluster settings".to_owned()];
     let recording = Recording {
         standalone: record(
-            &Run::standalone(&build, release, &[])?,
+            &Run::standalone(build, release, &[])?,
             &["flushed", "logged"],
+            EXPIRY_QUERIES,
         )?,
-        restored: record(&Run::restored(&build, release)?, &["flushed"])?,
-        member: Answers::read(&Run::member(&build, release)?, &settings, &MEMBERS)?,
-        replayed: rows::replay(&build, release)?,
+        restored: record(
+            &Run::restored(build, release)?,
+            &["flushed"],
+            EXPIRY_QUERIES,
+        )?,
+        member: Answers::read(&Run::member(build, release)?, &settings, &MEMBERS)?,
+        replayed: rows::replay(build, release)?,
     };
     keep(&folder, "features", &recording)
 }
