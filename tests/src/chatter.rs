@@ -1,37 +1,33 @@
-//! A background workload for fault tests. Pairs of users chat continuously through all nodes, and a final
-//! check verifies that their devices have every acknowledged message.
+//! A background workload for fault tests and benchmarks. Users chat continuously through all nodes, and a
+//! final check verifies that their devices have every acknowledged message.
+
+mod device;
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use anyhow::{Context as _, Result, bail, ensure};
-use chat_client::{
-    Backoff, Client, Config, Content, Endpoint, Incoming, SendError, Start, Target, Token,
-    frame::{self, content::Kind, event::What},
-};
-use futures_util::{
-    StreamExt as _, TryStreamExt as _,
-    stream::{self, FuturesUnordered},
-};
+use anyhow::{Context as _, Result, ensure};
+use chat_client::{Backoff, Client, Config, Endpoint, Events, Start, Token, ids::GroupId};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::{
     sync::watch,
     task::JoinHandle,
-    time::{Instant, MissedTickBehavior, interval_at, timeout},
+    time::{Instant, timeout},
 };
 
+use self::device::{Device, fresh_device};
 use crate::{
-    checker::{Attempt, Checker, FOREIGN, Outcome, Place, Report, Seen, View, World, body_hash},
+    checker::{Attempt, Change, Checker, Place, Report, View, World},
     node::Node,
 };
 
 /// Two for each way between three nodes, so that each shard is written to from all of them.
 const USERS: u32 = 12;
-/// Each says something so often …
+/// The default time between two messages of one person.
 const PACE: Duration = Duration::from_millis(50);
-/// … unless so much of it has no answer yet.
-const UNANSWERED: usize = 8;
+const GROUP_MEMBERS: u32 = 8;
 /// Devices that connect at once.
 const CONNECT_AT_ONCE: usize = 32;
 /// Whoever waits longer, waits for ever.
@@ -49,6 +45,8 @@ pub struct Participants {
     pub config: Box<Configure>,
     /// Whether the pace holds however many messages are unanswered, as a benchmark needs.
     pub is_open_loop: bool,
+    /// Whether the people also write to groups of eight.
+    pub has_groups: bool,
     /// Makes the text of a message, which must begin with its number and a space.
     pub text: fn(u32) -> String,
 }
@@ -66,6 +64,7 @@ impl Participants {
             prefix: "person".to_owned(),
             config,
             is_open_loop: false,
+            has_groups: false,
             text: |number| format!("{number} is the number of this message"),
         }
     }
@@ -86,6 +85,33 @@ impl Participants {
         format!("{} {person}", self.prefix)
     }
 
+    fn places(&self, person: u32) -> Places {
+        Places {
+            pair: person / 2,
+            group: self.people / 2 + person / GROUP_MEMBERS,
+        }
+    }
+
+    /// Returns the id and the creation of each group.
+    async fn create_groups(&self, clients: &[(Client, Events)]) -> Result<Vec<(GroupId, Change)>> {
+        let mut groups = Vec::new();
+        let owners = (0..self.people).step_by(GROUP_MEMBERS as usize);
+        for owner in owners.filter(|_| self.has_groups) {
+            let joined = Vec::from_iter(owner..self.people.min(owner + GROUP_MEMBERS));
+            let others = Vec::from_iter(joined[1..].iter().map(|it| self.name(*it)));
+            let (client, _) = &clients[owner as usize];
+            let state = client.group_create("chatter", others).await?;
+            let creation = Change {
+                place: self.places(owner).group,
+                group_seq: state.group_seq,
+                joined,
+                left: Vec::new(),
+            };
+            groups.push((GroupId(state.group), creation));
+        }
+        Ok(groups)
+    }
+
     fn device(&self, person: u32, device: u64) -> Config {
         Config {
             start: Start::From(0),
@@ -93,6 +119,13 @@ impl Participants {
             ..(self.config)(person, &self.name(person), device)
         }
     }
+}
+
+/// The checker's numbers of one person's conversations.
+#[derive(Clone, Copy)]
+struct Places {
+    pair: u32,
+    group: u32,
 }
 
 /// The disruption that one person has seen.
@@ -112,7 +145,9 @@ pub type Timing = (std::time::Instant, Duration);
 pub struct Timings {
     /// The waits for SENT.
     pub waits: Vec<Timing>,
-    /// The times until the partner had the message.
+    /// The same from the time at which each send was due, which includes a stall of the sender.
+    pub waits_from_due: Vec<Timing>,
+    /// The times until another person had the message.
     pub deliveries: Vec<Timing>,
 }
 
@@ -120,6 +155,7 @@ pub struct Timings {
 #[derive(Default)]
 struct Sends {
     attempts: Vec<Attempt>,
+    creations: Vec<Change>,
     /// When each attempt began.
     began: Vec<Instant>,
     timings: Timings,
@@ -178,26 +214,13 @@ impl Chatter {
             .map(|person| Client::connect(chatter.participants.device(person, 1)))
             .buffered(CONNECT_AT_ONCE);
         let clients: Vec<_> = clients.try_collect().await?;
+        let groups = chatter.participants.create_groups(&clients).await?;
+        let (groups, creations): (Vec<_>, _) = groups.into_iter().unzip();
+        lock(&chatter.sends).creations = creations;
         for (person, (client, events)) in (0..).zip(clients) {
             let (received, receives) = watch::channel(0);
-            let device = Device {
-                person,
-                partner: chatter.participants.name(person ^ 1),
-                pace: chatter.participants.pace,
-                is_open_loop: chatter.participants.is_open_loop,
-                text: chatter.participants.text,
-                first_send: Instant::now() + chatter.participants.pace * person / people,
-                client,
-                sends: Arc::clone(&chatter.sends),
-                received,
-                view: View {
-                    user: person,
-                    device: 1,
-                    ..View::default()
-                },
-                last: None,
-                answers: None,
-            };
+            let group = groups.get((person / GROUP_MEMBERS) as usize).copied();
+            let device = Device::new(&chatter, person, group, client, received);
             let stop = chatter.stop.subscribe();
             chatter.tasks.push(tokio::spawn(device.live(events, stop)));
             chatter.received.push(receives);
@@ -255,7 +278,7 @@ impl Chatter {
         let mut devices = stream::iter((0..).zip(self.tasks))
             .map(|(person, task)| async move {
                 let mut own = task.await??;
-                let other = fresh_device(participants.device(person, 2), person).await?;
+                let other = fresh_device(participants, person).await?;
                 own.head = other.head;
                 anyhow::Ok([own, other])
             })
@@ -269,10 +292,11 @@ impl Chatter {
             users: self.participants.people as usize,
             places: (0..self.participants.people / 2)
                 .map(|pair| Place::Pair([pair * 2, pair * 2 + 1]))
+                .chain(sends.creations.iter().map(|_| Place::Group))
                 .collect(),
             attempts: sends.attempts,
             orders: sends.orders,
-            ..World::default()
+            changes: sends.creations,
         };
         let mut checker = Checker::new(&world);
         for view in &views {
@@ -280,164 +304,6 @@ impl Chatter {
         }
         Ok((checker.finish(), sends.timings))
     }
-}
-
-/// A user's device that stays connected for the whole run.
-struct Device {
-    person: u32,
-    partner: String,
-    pace: Duration,
-    is_open_loop: bool,
-    text: fn(u32) -> String,
-    /// People take turns, so that the load is even.
-    first_send: Instant,
-    client: Client,
-    sends: Arc<Mutex<Sends>>,
-    received: watch::Sender<u32>,
-    view: View,
-    /// What it said last, and what it heard last.
-    last: Option<u32>,
-    answers: Option<u32>,
-}
-
-impl Device {
-    async fn live(
-        mut self,
-        mut events: chat_client::Events,
-        stop: watch::Receiver<bool>,
-    ) -> Result<View> {
-        let mut pace = interval_at(self.first_send, self.pace);
-        if !self.is_open_loop {
-            pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        }
-        let mut unanswered = FuturesUnordered::new();
-        let mut until = None;
-        loop {
-            tokio::select! {
-                incoming = events.recv() => match incoming.context("the client has ended")? {
-                    Incoming::Event(event) => self.receive(&event),
-                    Incoming::Gap { oldest, head } => bail!("a gap: {oldest} of {head}"),
-                    Incoming::Closed(error) => return Err(error.into()),
-                    Incoming::Disconnected { .. } => {
-                        lock(&self.sends).disruptions[self.person as usize].disconnects += 1;
-                    }
-                    _ => {}
-                },
-                Some((number, answer)) = unanswered.next() => self.answered(number, answer),
-                _ = pace.tick() => {
-                    if *stop.borrow() {
-                        let until = *until.get_or_insert_with(|| Instant::now() + WITHIN);
-                        // What is missing then is found by the checker.
-                        if self.has_all() || Instant::now() > until {
-                            self.client.close().await;
-                            return Ok(self.view);
-                        }
-                    } else if self.is_open_loop || unanswered.len() < UNANSWERED {
-                        let (number, text) = self.next();
-                        let to = Target::name(&self.partner);
-                        let pending = self.client.send(to, Content::text(text)).await?;
-                        unanswered.push(async move { (number, pending.await) });
-                    }
-                }
-            }
-        }
-    }
-
-    fn next(&mut self) -> (u32, String) {
-        let mut sends = lock(&self.sends);
-        let number = u32::try_from(sends.attempts.len()).expect("a test is short");
-        let text = (self.text)(number);
-        sends.began.push(Instant::now());
-        sends.attempts.push(Attempt {
-            sender: self.person,
-            place: self.person / 2,
-            body: body_hash(text.as_bytes()),
-            outcome: Outcome::Unknown,
-        });
-        let answers = self.answers.filter(|_| !sends.clocks_differ);
-        let before = [self.last.replace(number), answers];
-        let orders = before.into_iter().flatten();
-        sends
-            .orders
-            .extend(orders.map(|before| vec![before, number]));
-        (number, text)
-    }
-
-    fn answered(&self, number: u32, answer: Result<frame::Sent, SendError>) {
-        let mut sends = lock(&self.sends);
-        let since = sends.began[number as usize];
-        sends.timings.waits.push((since.into(), since.elapsed()));
-        let longest = &mut sends.disruptions[self.person as usize].longest_wait;
-        *longest = since.elapsed().max(*longest);
-        sends.attempts[number as usize].outcome = match answer {
-            Ok(sent) => Outcome::Acked {
-                msg_id: sent.msg_id,
-                group_seq: 0,
-            },
-            Err(error) => {
-                sends.refusals.push(error.to_string());
-                Outcome::Refused
-            }
-        };
-    }
-
-    fn receive(&mut self, event: &frame::Event) {
-        let seen = seen(event, self.client.user().0, self.person);
-        self.view.events.push(seen);
-        if !seen.own && seen.message != FOREIGN {
-            self.answers = Some(seen.message);
-            self.received.send_replace(seen.message);
-            let sends = &mut *lock(&self.sends);
-            let since = sends.began.get(seen.message as usize);
-            let delivery = since.map(|since| (since.into_std(), since.elapsed()));
-            sends.timings.deliveries.extend(delivery);
-        }
-    }
-
-    /// All that the two have said is answered, and here.
-    fn has_all(&self) -> bool {
-        let sends = lock(&self.sends);
-        let own = sends
-            .attempts
-            .iter()
-            .filter(|it| it.place == self.person / 2);
-        let mut acknowledged = 0;
-        for attempt in own {
-            match attempt.outcome {
-                Outcome::Acked { .. } => acknowledged += 1,
-                Outcome::Refused => {}
-                Outcome::Unknown => return false,
-            }
-        }
-        self.view.events.len() >= acknowledged
-    }
-}
-
-/// What a device finds that comes for the first time.
-async fn fresh_device(config: Config, person: u32) -> Result<View> {
-    let (client, mut events) = Client::connect(config).await?;
-    let mut view = View {
-        user: person,
-        device: 2,
-        ..View::default()
-    };
-    while view
-        .head
-        .is_none_or(|head| view.events.last().map_or(0, |it| it.inbox_seq) < head)
-    {
-        let incoming = timeout(WITHIN, events.recv()).await;
-        match incoming.with_context(|| format!("{} of {:?}", view.events.len(), view.head))? {
-            Some(Incoming::Connected(connected)) => view.head = Some(connected.inbox_head),
-            Some(Incoming::Event(event)) => {
-                view.events.push(seen(&event, client.user().0, person));
-            }
-            Some(Incoming::Closed(error)) => return Err(error.into()),
-            None => bail!("the client has ended"),
-            _ => {}
-        }
-    }
-    client.close().await;
-    Ok(view)
 }
 
 /// They begin at different nodes, and go on to the next one.
@@ -453,32 +319,6 @@ fn config(endpoints: &[Endpoint], person: u32, name: &str, device: u64) -> Confi
             ..Backoff::default()
         },
         ..Config::new(own, Token::dev(name), device)
-    }
-}
-
-/// An event as the checker wants it; `user` is whose device it is.
-fn seen(event: &frame::Event, user: u64, person: u32) -> Seen {
-    let text = match &event.what {
-        Some(What::Message(message)) => {
-            match message.content.as_ref().and_then(|it| it.kind.as_ref()) {
-                Some(Kind::Text(text)) => text.as_str(),
-                _ => "",
-            }
-        }
-        _ => "",
-    };
-    let number = text
-        .split(' ')
-        .next()
-        .and_then(|number| number.parse().ok());
-    Seen {
-        inbox_seq: event.inbox_seq,
-        msg_id: event.msg_id,
-        body: body_hash(text.as_bytes()),
-        place: person / 2,
-        message: number.unwrap_or(FOREIGN),
-        group_seq: event.group_seq,
-        own: event.sender == user,
     }
 }
 
