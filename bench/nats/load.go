@@ -29,7 +29,6 @@ type load struct {
 	acknowledged       atomic.Int64
 	delivered          atomic.Int64
 	stopping           atomic.Bool
-	delays             delays
 }
 
 // connect makes the streams and lets every receiver listen. Who sends and who receives are at
@@ -123,9 +122,6 @@ func (l *load) receive(ready context.Context, connection *nats.Conn, pair int, f
 	}
 	_, err = consumer.Consume(func(message jetstream.Msg) {
 		l.delivered.Add(1)
-		if found.Pace > 0 {
-			l.delays.add(message.Data())
-		}
 	})
 	return err
 }

@@ -1,4 +1,4 @@
-// One round of the sends of `bench -- cluster` against NATS JetStream: three servers with a copy of
+// One round of the sends of `bench compare-cluster` against NATS JetStream: three servers with a copy of
 // every stream, each in a process of its own on this machine, and a sync before each acknowledgement.
 //
 // It prints one JSON line. What is compared, and why NATS is set up so, stands in docs/benchmarks.md.
@@ -25,10 +25,6 @@ type round struct {
 	Delivered float64 `json:"delivered"`
 	// Microseconds of CPU of all three servers a send.
 	CPU float64 `json:"cpu_us"`
-	// Of a paced load: its sends a second, and the milliseconds from send to delivery.
-	Pace int     `json:"pace"`
-	P50  float64 `json:"p50_ms"`
-	P99  float64 `json:"p99_ms"`
 	// Of a group: its size. CPU is then that of a delivery.
 	Members int `json:"members"`
 }
@@ -44,13 +40,12 @@ func main() {
 	inFlight := flag.Int("in-flight", 16, "sends of a sender that wait for their acknowledgement")
 	seconds := flag.Int("seconds", 5, "seconds that are measured")
 	tls := flag.Bool("tls", false, "TLS between the servers")
-	pace := flag.Int("pace", 0, "sends a second, whatever is in flight: measures the time until delivery")
 	members := flag.Int("members", 0, "members of one group, who get one message at a time")
 	flag.Parse()
 	if *streams < 1 || *streams > pairs || *inFlight < 1 || *seconds < 1 {
 		log.Fatalf("-streams is 1 to %d; -in-flight and -seconds are at least 1", pairs)
 	}
-	found := round{Streams: *streams, InFlight: *inFlight, TLS: *tls, Pace: *pace, Members: *members}
+	found := round{Streams: *streams, InFlight: *inFlight, TLS: *tls, Members: *members}
 	if err := measure(&found, *server, time.Duration(*seconds)*time.Second); err != nil {
 		log.Fatal(err)
 	}
@@ -78,8 +73,5 @@ func measure(found *round, program string, period time.Duration) error {
 		return servers.explain(err)
 	}
 	defer load.close()
-	if found.Pace > 0 {
-		return servers.explain(load.runPaced(found, period))
-	}
 	return servers.explain(load.run(servers, found, period))
 }

@@ -3,14 +3,14 @@
 
 mod costs;
 mod features;
+mod idle;
 mod model;
+mod planner;
 mod tables;
 
 use std::{fs, path::PathBuf};
 
 use anyhow::{Context as _, Result};
-
-use crate::rows::planner;
 
 /// The shards of the nodes on which the unit costs are measured.
 pub(crate) const MEASURED_SHARDS: u16 = 64;

@@ -1,6 +1,7 @@
 //! Runs the same workloads on one chatd node, on NATS JetStream, and on PostgreSQL behind a gateway, in
 //! interleaved runs. It needs the feature `compare`. docs/internals/benchmarks.md states each system's guarantees.
 
+pub(crate) mod cluster;
 mod nats;
 pub(crate) mod postgres;
 mod standing;
@@ -21,7 +22,7 @@ use rustix::{
 };
 
 use crate::{
-    node, rows,
+    node,
     turns::{self, Series},
 };
 use nats::Nats;
@@ -64,7 +65,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     files.current = files.maximum;
     setrlimit(Resource::Nofile, files)?;
     let postgres = postgres::Programs::find(None)?;
-    let nats = rows::nats::build()?.join("nats-server");
+    let nats = cluster::build()?.join("nats-server");
     // What the builds have written is not for a turn to sync.
     rustix::fs::sync();
     let turn = async |row, side| match side {

@@ -1,5 +1,8 @@
-//! Compares the cost per message of two chatd builds. Their runs are interleaved, use fresh nodes and never
-//! overlap.
+//! Measures loads and faults on one node and on three, and compares two chatd builds. Their runs are
+//! interleaved, use fresh nodes and never overlap.
+
+mod clients;
+mod failover;
 
 use std::{
     path::{Path, PathBuf},
@@ -10,12 +13,15 @@ use anyhow::{Result, ensure};
 use clap::ValueEnum;
 use serde_json::json;
 
+use self::failover::Fault;
 use crate::{
+    link::Transport,
     loads::{full, group, paced, pairs},
     meter::{self, ENTRIES, Metered, SENDS, SYNCS},
     node::{self, Node},
     report::{Better, round},
     service::Chat,
+    stored,
     turns::{self, Figure, Series, Spread},
     usage::{self, Cost},
 };
@@ -32,7 +38,7 @@ pub(crate) struct Plan {
     /// A setting of that program only, `name=value`; may be repeated.
     #[arg(long, value_name = "SETTING")]
     set: Vec<String>,
-    /// Only these rows.
+    /// Only these rows. The faults on three nodes, from `failover` on, run only if they are named.
     #[arg(long, value_name = "ROW,...", value_delimiter = ',')]
     only: Vec<Row>,
     /// Rounds of each program; the median counts.
@@ -44,6 +50,12 @@ pub(crate) struct Plan {
     /// Messages of the row `kill`. Memory is read after a tenth of them, and after all.
     #[arg(long, default_value_t = 1_000_000)]
     messages: u64,
+    /// Messages that the nodes store before each round, such as 500k or 10M.
+    #[arg(long, value_name = "SIZE", value_parser = stored::parse_size)]
+    stored: Option<u64>,
+    /// How often a round of `failover` kills a node, and a round of `pause` stops one.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
+    faults: u16,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -72,9 +84,22 @@ enum Row {
     Three16,
     #[value(alias = "memory")]
     Kill,
+    Failover,
+    Pause,
+    Rolling,
+    Back,
+    BackQuic,
 }
 
 impl Row {
+    /// Whether the row disrupts three nodes, which it therefore shares with no other row.
+    const fn is_cluster_fault(self) -> bool {
+        matches!(
+            self,
+            Self::Failover | Self::Pause | Self::Rolling | Self::Back | Self::BackQuic
+        )
+    }
+
     const fn is_of_three(self) -> bool {
         matches!(
             self,
@@ -95,7 +120,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let mut sides = vec![(plan.after.as_deref(), settings)];
     sides.extend(plan.before.as_deref().map(|it| (Some(it), Vec::new())));
     let mut rows = Row::value_variants().to_vec();
-    rows.retain(|row| plan.only.is_empty() || plan.only.contains(row));
+    rows.retain(|row| (plan.only.is_empty() && !row.is_cluster_fault()) || plan.only.contains(row));
     let (mut table, mut failed) = (Vec::new(), 0);
     // A cluster takes longer to settle than a row to run: its rows share one, the lightest first.
     for rows in rows.chunk_by(|a, b| a.is_of_three() && b.is_of_three()) {
@@ -128,11 +153,15 @@ async fn turn(
     program: Option<&Path>,
     settings: &[&str],
 ) -> Result<Vec<Figure>> {
-    let mut nodes = if rows[0].is_of_three() {
+    let mut nodes = if rows[0].is_of_three() || rows[0].is_cluster_fault() {
         node::start_three(program, settings).await?
     } else {
         vec![node::start(program, settings).await?]
     };
+    if let Some(messages) = plan.stored {
+        stored::fill(&nodes, messages).await?;
+        stored::wait_for_all(&nodes).await?;
+    }
     let mut figures = Vec::new();
     for &row in rows {
         figures.extend(measure(plan, row, &mut nodes).await?);
@@ -154,6 +183,11 @@ async fn measure(plan: &Plan, row: Row, nodes: &mut [Node]) -> Result<Vec<Figure
         Row::Three2000 => at_pace(nodes, 2_000, seconds, Some((0.6, 0.4)), None).await,
         Row::Three1 => sends(nodes, 1, seconds, Some((0.6, 0.4)), None).await,
         Row::Kill => fill_and_kill(&mut nodes[0], plan.messages).await,
+        Row::Failover => failover::run(nodes, Fault::Kill, plan.faults).await,
+        Row::Pause => failover::run(nodes, Fault::Stop, plan.faults).await,
+        Row::Rolling => clients::rolling(nodes).await,
+        Row::Back => clients::back(nodes, Transport::WebSocket).await,
+        Row::BackQuic => clients::back(nodes, Transport::Quic).await,
     }
 }
 
@@ -205,6 +239,7 @@ fn per_send_figures(work: &str, cost: Cost, counted: &Metered, cpu: Threshold) -
         Figure::new(work, "entries a send", "", each(ENTRIES)),
         Figure::new(work, "syncs a send", "", each(SYNCS)),
         Figure::new(work, "wake-ups a send", "", cost.wake_ups),
+        Figure::new(work, "elections", "", counted.elections()),
     ]
 }
 
@@ -277,7 +312,9 @@ fn print(series: &Series) -> String {
     } = &series.figure;
     let (before, after) = (series.of(BEFORE), series.of(AFTER));
     let both = before.as_ref().zip(after.as_ref());
-    let ratio = both.map(|(before, after)| round(after.median / before.median));
+    let ratio = both
+        .filter(|(before, _)| before.median > 0.0)
+        .map(|(before, after)| round(after.median / before.median));
     let overlap = both.map(|(before, after)| before.overlaps(after));
     let met = ratio
         .zip(*bar)

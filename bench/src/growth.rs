@@ -19,11 +19,10 @@ use crate::{
         fill::{Fill, INBOXES},
         text::Text,
     },
-    node::{self, Node},
+    node,
     report::median,
-    rows,
     service::Chat,
-    stored::{PUBLISHED_MESSAGES, parse_size},
+    stored::parse_size,
 };
 use figures::{Figure, Figures, Side};
 use writes::Writes;
@@ -36,7 +35,7 @@ pub(crate) struct Plan {
     /// Stored messages at which the node is measured, such as 500k or 10M. Each size is at least
     /// twice the previous one.
     #[arg(long, value_name = "SIZE,...", value_delimiter = ',', value_parser = parse_size)]
-    #[arg(default_values_t = [1_000_000, PUBLISHED_MESSAGES])]
+    #[arg(default_values_t = [1_000_000, 10_000_000])]
     sizes: Vec<u64>,
     /// The inboxes that the messages go to. Fewer than 256 count as 256, which the reads sample.
     #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value_t = INBOXES as u64)]
@@ -56,13 +55,6 @@ pub(crate) struct Plan {
     /// The content of the messages.
     #[arg(long, value_enum, default_value_t)]
     text: Text,
-    /// Rows of `bench one-node` to run on the node at its last size.
-    #[arg(long, value_name = "ROW,...", value_delimiter = ',')]
-    #[arg(value_parser = rows::ON_STORED_NODE.to_vec())]
-    rows: Vec<String>,
-    /// Seconds of load in a round of those rows.
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
-    seconds: u64,
     #[cfg(feature = "compare")]
     #[command(flatten)]
     postgres: postgres::Plan,
@@ -92,12 +84,9 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     };
     if let Some(before) = &plan.before {
         let grown = grow(plan, Side::Before, Some(before), &mut figures).await;
-        report(Side::Before, grown.map(drop));
+        report(Side::Before, grown);
     }
-    let measured = async {
-        let mut node = grow(plan, Side::Chatd, plan.chatd.as_deref(), &mut figures).await?;
-        run_rows(plan, &mut node).await
-    };
+    let measured = grow(plan, Side::Chatd, plan.chatd.as_deref(), &mut figures);
     report(Side::Chatd, measured.await);
     #[cfg(feature = "compare")]
     if let Some((programs, size)) = programs {
@@ -122,12 +111,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
 }
 
 /// Grows one node through the sizes of its side, and measures it at each.
-async fn grow(
-    plan: &Plan,
-    side: Side,
-    binary: Option<&Path>,
-    figures: &mut Figures,
-) -> Result<Node> {
+async fn grow(plan: &Plan, side: Side, binary: Option<&Path>, figures: &mut Figures) -> Result<()> {
     let (settings, largest) = match side {
         Side::Before => (Vec::new(), plan.before_up_to.unwrap_or(plan.sizes[0])),
         _ => (plan.set.iter().map(String::as_str).collect(), u64::MAX),
@@ -151,19 +135,6 @@ async fn grow(
         }
         figures.add(side, size, vec![(Figure::Restart, median(&restarts))]);
         eprintln!("{side} at {size} took {:.0?}", started.elapsed());
-    }
-    Ok(node)
-}
-
-async fn run_rows(plan: &Plan, node: &mut Node) -> Result<()> {
-    let rounds = rows::Plan {
-        rounds: 3,
-        seconds: plan.seconds,
-        quick: plan.sizes.iter().all(|size| *size < PUBLISHED_MESSAGES),
-        rate: None,
-    };
-    for row in &plan.rows {
-        rows::on_stored_node(row, rounds, node).await?;
     }
     Ok(())
 }

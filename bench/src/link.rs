@@ -93,7 +93,6 @@ pub(crate) struct Link {
     /// Bulk answers of QUIC come on streams of their own.
     quic: Option<quinn::Connection>,
     events_since_credit: u32,
-    received: u64,
 }
 
 /// The type of a received frame, determined without fully decoding it.
@@ -168,14 +167,7 @@ impl Link {
             output: BytesMut::new(),
             quic,
             events_since_credit: 0,
-            received: 0,
         }
-    }
-
-    /// Bytes that came, the upgrade's answer included; below TLS and QUIC they are more.
-    #[must_use]
-    pub(crate) fn received(&self) -> u64 {
-        self.received
     }
 
     /// Puts a frame into the buffer of the next [`Link::flush`].
@@ -299,7 +291,6 @@ impl Link {
             if read == 0 {
                 bail!("the server closed the connection");
             }
-            self.received += read as u64;
         }
     }
 
@@ -343,11 +334,7 @@ impl Link {
         loop {
             let bytes = tokio::select! {
                 bytes = self.frame() => bytes?,
-                bulk = bulk(quic.as_ref()) => {
-                    let bulk = bulk?;
-                    self.received += bulk.len() as u64 + 4;
-                    bulk
-                }
+                bulk = bulk(quic.as_ref()) => bulk?,
             };
             let frame = Frame::decode(bytes)?;
             if frame.req == req {
@@ -404,11 +391,10 @@ where
             String::from_utf8_lossy(&head)
         );
     }
-    let received = head.len() as u64;
     head.advance(end);
     let (reader, writer) = tokio::io::split(stream);
     let mut link = Link::new(Box::new(reader), Box::new(writer), true, None);
-    (link.input, link.received) = (head, received);
+    link.input = head;
     Ok(link)
 }
 

@@ -7,6 +7,6 @@ pub(crate) mod full;
 pub(crate) mod group;
 pub(crate) mod mixed;
 pub(crate) mod paced;
+pub(crate) mod pages;
 pub(crate) mod pairs;
-pub(crate) mod steady;
 pub(crate) mod text;

@@ -2,10 +2,7 @@
 
 use anyhow::Result;
 
-use crate::{
-    node::{self, Node},
-    report::Threshold,
-};
+use crate::node::{self, Node};
 
 pub(crate) const SENDS: &str = "chatd_messages_acknowledged_total";
 pub(crate) const ENTRIES: &str = "chatd_log_batch_entries_sum";
@@ -57,10 +54,4 @@ pub(crate) fn sum(metrics: &str, name: &str) -> f64 {
     let series = series.filter(|rest| rest.starts_with([' ', '{']));
     let values = series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok());
     values.reduce(|sum, value| sum + value).unwrap_or(f64::NAN)
-}
-
-/// Without a fault no round has any.
-pub(crate) fn print_elections(row: &str, rounds: &[Metered]) {
-    let bar = Threshold::at_most(format!("{row}: elections, worst round"), "", (0.0, 0.0));
-    bar.print_worst(&rounds.iter().map(Metered::elections).collect::<Vec<_>>());
 }

@@ -52,7 +52,7 @@ pub(crate) fn options(chatd: Option<&Path>, settings: &[&str]) -> Result<Options
     let chatd = chatd.map(|it| it.canonicalize().with_context(|| it.display().to_string()));
     let options = Options {
         binary: chatd.transpose()?,
-        ..Options::default()
+        ..Options::production()
     };
     let shards = format!("cluster.shards={}", shards());
     Ok(options.set(&["logging.filter=warn", &shards]).set(settings))
@@ -67,7 +67,7 @@ pub(crate) async fn start(chatd: Option<&Path>, settings: &[&str]) -> Result<Nod
 
 /// Starts a cluster of three with the limits of [`start`].
 pub(crate) async fn start_three(chatd: Option<&Path>, settings: &[&str]) -> Result<Vec<Node>> {
-    settled(prepare_three(chatd, settings, shards(), 3)?).await
+    settled(prepare_three(chatd, settings, shards())?).await
 }
 
 /// Starts prepared nodes, and waits until their leaders have settled.
@@ -77,13 +77,11 @@ pub(crate) async fn settled(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-/// Three nodes that do not run yet, of which the first `leaders` lead. The normal placement never lets one
-/// node lead every shard, but that is the only way to measure the cost of a pure follower.
+/// Three nodes that do not run yet.
 pub(crate) fn prepare_three(
     chatd: Option<&Path>,
     settings: &[&str],
     shards: u16,
-    leaders: usize,
 ) -> Result<Vec<Node>> {
     let options = options(chatd, &[RAISED_LIMITS, settings].concat())?;
     let options = options.set(&[&format!("cluster.shards={shards}")]);
@@ -94,7 +92,7 @@ pub(crate) fn prepare_three(
     }
     let program = chatd.map_or_else(|| binary("chatd"), |it| Ok(it.into()))?;
     let version = cluster::newest_version(&program);
-    let place = |shard| (0..3).map(|next| (shard % leaders + next) % 3).collect();
+    let place = |shard| (0..3).map(|next| (shard + next) % 3).collect();
     let directories: Vec<_> = (nodes.iter().map(|it| (it.data(), Ipv4Addr::LOCALHOST))).collect();
     cluster::write_config(&directories, version, shards.into(), place)?;
     Ok(nodes)
@@ -119,42 +117,11 @@ pub(crate) async fn restart_all_with(nodes: &mut [Node], settings: &[&str]) -> R
     Ok(())
 }
 
-/// Restarts the nodes under strace, which delays the return of each sync and stops at no other call.
-pub(crate) async fn slow_down_syncs(nodes: &mut [Node], by: Duration) -> Result<()> {
-    let strace = format!(
-        "strace -f --seccomp-bpf -o/dev/null --trace=fdatasync --inject=fdatasync:delay_exit={}",
-        by.as_micros()
-    );
-    nodes.iter_mut().for_each(Node::kill);
-    for node in &mut *nodes {
-        node.options_mut().wrapper = strace.split(' ').map(Into::into).collect();
-        let launched = node.launch();
-        launched.context("slow syncs need strace: apt-get install strace")?;
-    }
-    settle(nodes).await
-}
-
 /// Shuts a node down gracefully.
 pub(crate) fn stop(node: &mut Node) -> Result<()> {
     let status = block_in_place(|| node.terminate())?;
     ensure!(status.success(), "{status}:\n{}", node.log());
     Ok(())
-}
-
-/// Kills a node and starts it again. Returns when the first shard and when all shards served.
-pub(crate) async fn kill_and_restart(node: &mut Node) -> Result<(Duration, Duration)> {
-    node.kill();
-    let (started, mut first) = (Instant::now(), None);
-    node.launch()?;
-    poll(node, "/v1/cluster", 5, |text| {
-        if text.contains("\"serves\":true") {
-            first.get_or_insert_with(|| started.elapsed());
-        }
-        text.contains("\"ready\":true")
-    })
-    .await?;
-    let all = started.elapsed();
-    Ok((first.unwrap_or(all), all))
 }
 
 /// Waits until a node serves all its shards.

@@ -18,12 +18,9 @@ use crate::{
     },
     meter,
     node::{self, Node},
-    report::print_median,
     service::Chat,
 };
 
-/// Published send, page and restart figures are taken on nodes with this many messages.
-pub(crate) const PUBLISHED_MESSAGES: u64 = 10_000_000;
 pub(crate) const BACKLOG: &str = "chatd_compaction_backlog_bytes";
 pub(crate) const MERGED: &str = "chatd_compaction_written_bytes_total";
 pub(crate) const PROGRESS_EVERY: Duration = Duration::from_secs(10);
@@ -31,48 +28,6 @@ pub(crate) const PROGRESS_EVERY: Duration = Duration::from_secs(10);
 const STALLED_AFTER: Duration = Duration::from_secs(15);
 /// A finished merge can lead to the next plan, so the backlog must stay empty for this long.
 const QUIET: Duration = Duration::from_secs(1);
-
-/// Nodes that several rows share, because filling them takes minutes.
-pub(crate) struct Filled {
-    messages: u64,
-    nodes: Vec<Node>,
-}
-
-impl Filled {
-    pub(crate) const fn new(messages: u64) -> Self {
-        Self {
-            messages,
-            nodes: Vec::new(),
-        }
-    }
-
-    /// Returns the nodes. The first call starts and fills them, and waits for their compaction.
-    ///
-    /// # Errors
-    /// If the nodes do not start, or the load fails.
-    pub(crate) async fn nodes(
-        &mut self,
-        start: impl Future<Output = Result<Vec<Node>>>,
-    ) -> Result<&mut [Node]> {
-        if self.nodes.is_empty() {
-            let nodes = start.await?;
-            fill(&nodes, self.messages).await?;
-            wait_for_all(&nodes).await?;
-            print_median(
-                "messages stored before the rows",
-                "",
-                &[self.messages as f64],
-            );
-            self.nodes = nodes;
-        }
-        Ok(&mut self.nodes)
-    }
-
-    /// Ends the nodes and deletes their data.
-    pub(crate) fn stop(&mut self) {
-        self.nodes.clear();
-    }
-}
 
 /// Writes `messages` to the nodes, and reports the progress on standard error.
 ///

@@ -6,12 +6,18 @@ use anyhow::{Context as _, Result, ensure};
 use chat_wire::frame::{Body, Frame, Ping};
 use futures_util::future::try_join_all;
 
-use super::features::{self, Features};
+use super::{
+    features::{self, Features},
+    idle,
+};
 use crate::{
     link::{Link, Transport},
-    loads::mixed::{self, GROUP_MEMBERS, Pace, Population},
+    loads::{
+        mixed::{self, GROUP_MEMBERS, Pace, Population},
+        pages,
+    },
     node::{self, Node},
-    rows::{idle, pages, restart, target},
+    rows::target,
     service::{Chat, PAGE, TEXT_BYTES, names, open_all},
     stored,
     usage::{self, ThreadTimes},
@@ -76,7 +82,7 @@ pub(super) async fn measure(sizes: &Sizes) -> Result<Costs> {
 
     eprintln!("disk space of messages");
     // A node of the modelled cluster holds about this many replicas.
-    let mut nodes = node::settled(node::prepare_three(None, &[], 64, 3)?).await?;
+    let mut nodes = node::settled(node::prepare_three(None, &[], 64)?).await?;
     let chat = Arc::new(Chat::at(&nodes)?);
     let users = Population::create(&chat, sizes.workload).await?;
     // The model has a term of its own for the rows of users.
@@ -181,7 +187,7 @@ async fn each<T>(
 
 async fn page(nodes: &[Node], chat: &Chat) -> Result<[f64; 2]> {
     let first = target(&nodes[0])?;
-    restart::load(&first, "sender", "reader", PAGE.into(), TEXT_BYTES).await?;
+    pages::send_texts(&first, "sender", "reader", PAGE.into(), TEXT_BYTES).await?;
     let mut links = Vec::new();
     for (device, node) in (1..).zip(nodes) {
         let (link, _) = Link::open(&target(node)?, Transport::Tls, "reader", device, None).await?;

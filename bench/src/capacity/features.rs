@@ -201,7 +201,7 @@ pub(super) async fn channel(nodes: &[Node]) -> Result<f64> {
     let large = Large {
         chat: Chat::at(nodes)?,
         members: CHANNEL_MEMBERS,
-        node: nodes.first(),
+        node: &nodes[0],
     };
     let round = group::round(&large, CHANNEL_ONLINE, SECONDS).await?;
     Ok(round.cost.cpu_us)

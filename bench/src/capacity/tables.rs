@@ -9,8 +9,8 @@ use super::{
         Assumptions, CACHED_HOURS, GIB, HEARTBEAT_SECONDS, MAX_UTILIZATION, PURGE_DAYS, Sizing,
         USER_BYTES, WRITE_AMPLIFICATION,
     },
+    planner::Planned,
 };
-use crate::rows::planner::Planned;
 
 /// All tables. `plans` has the planner's result for each change from one number of nodes to another.
 pub(super) fn render(

@@ -11,9 +11,8 @@ use anyhow::{Context as _, Result};
 
 use crate::{
     link::Link,
-    loads::pairs::WITHIN,
+    loads::{pages, pairs::WITHIN},
     node::{self, Node},
-    rows::pages,
     service::{Chat, Device, Service},
 };
 

@@ -11,10 +11,10 @@ use crate::{
     link::Link,
     loads::{
         fill::{self, READERS_PER_SENDER},
+        pages,
         pairs::WITHIN,
     },
     report::median,
-    rows::pages,
     service::{Chat, PAGE, Service as _, open_all},
     usage::ThreadTimes,
 };

@@ -99,8 +99,8 @@ pub(crate) async fn logged_at_rest(node: &Node) -> Result<f64> {
 pub(crate) struct Large<'a> {
     pub(crate) chat: Chat,
     pub(crate) members: usize,
-    /// The node, on which the group is a channel. Without it, the servers are the gateway.
-    pub(crate) node: Option<&'a Node>,
+    /// The node that must be at rest before the members connect.
+    pub(crate) node: &'a Node,
 }
 
 impl Service for Large<'_> {
@@ -125,21 +125,8 @@ impl Service for Large<'_> {
             &names("offline", self.members.saturating_sub(online.len())),
         ]
         .concat();
-        let Some(node) = self.node else {
-            let mut followers = open_all(self, online, 0).await?;
-            let create = GroupCreate {
-                members: all[1..].to_vec(),
-                ..GroupCreate::default()
-            };
-            let group = change(&mut followers[0].device.link, Body::GroupCreate(create)).await?;
-            for follower in &mut followers[1..] {
-                // The event of the creation.
-                while !matches!(follower.next().await?, Received::Messages(..)) {}
-            }
-            return Ok((To::Group(group), followers));
-        };
         let group = create(&self.chat, &all).await?;
-        logged_at_rest(node).await?;
+        logged_at_rest(self.node).await?;
         let mut followers = open_all(self, online, 0).await?;
         for follower in &mut followers {
             while follower.cursor.is_none() {

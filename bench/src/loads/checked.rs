@@ -21,7 +21,12 @@ static LOADS: AtomicU32 = AtomicU32::new(0);
 
 /// Starts `rate` sends a second between pairs of users on different nodes.
 pub(crate) async fn begin(nodes: &[Node], rate: u32) -> Result<Chatter> {
-    Chatter::begin_with(Participants {
+    Chatter::begin_with(participants(nodes, rate)?).await
+}
+
+/// The users of [`begin`].
+pub(crate) fn participants(nodes: &[Node], rate: u32) -> Result<Participants> {
+    Ok(Participants {
         people: USERS,
         pace: Duration::from_secs(1) * USERS / rate,
         prefix: format!("load {}", LOADS.fetch_add(1, Relaxed)),
@@ -33,7 +38,6 @@ pub(crate) async fn begin(nodes: &[Node], rate: u32) -> Result<Chatter> {
         },
         ..Participants::on(nodes)?
     })
-    .await
 }
 
 /// A percentile of the timings that began in a range, in ms. It is not a number if there are none.

@@ -25,8 +25,6 @@ pub(crate) struct Round {
     pub(crate) rate: f64,
     /// Of a send.
     pub(crate) cost: Cost,
-    /// Seconds that were measured.
-    pub(crate) seconds: f64,
 }
 
 /// Measures the load for some seconds.
@@ -49,7 +47,6 @@ pub(crate) async fn round(service: &impl Service, in_flight: u64, seconds: u64) 
     Ok(Round {
         rate: (last - first) as f64 / seconds,
         cost: after.each_since(&before, last - first),
-        seconds,
     })
 }
 

@@ -17,8 +17,6 @@ use crate::{
 pub(crate) struct Round {
     /// Until the last member has a message: the median.
     pub(crate) last_ms: f64,
-    /// The longest such wait, warm-up included.
-    pub(crate) slowest_ms: f64,
     /// Of a delivery.
     pub(crate) cost: Cost,
 }
@@ -56,13 +54,12 @@ pub(crate) async fn round(service: &impl Service, members: usize, seconds: u64) 
         }
         Ok(times)
     };
-    let warm_up = send_for(WARM_UP).await?;
+    send_for(WARM_UP).await?;
     let before = Usage::of(service.processes())?;
     let times = send_for(Duration::from_secs(seconds)).await?;
     let deliveries = (times.len() * members) as u64;
     Ok(Round {
         last_ms: median(&times),
-        slowest_ms: warm_up.iter().chain(&times).copied().fold(0.0, f64::max),
         cost: Usage::of(service.processes())?.each_since(&before, deliveries),
     })
 }

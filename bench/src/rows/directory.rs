@@ -32,12 +32,7 @@ pub(crate) struct Plan {
 /// # Errors
 /// If a list does not have each item once.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
-    let nodes = node::prepare_three(
-        None,
-        &["api.requests_per_second=1000000"],
-        node::shards(),
-        3,
-    )?;
+    let nodes = node::prepare_three(None, &["api.requests_per_second=1000000"], node::shards())?;
     let nodes = node::settled(nodes).await?;
     let api = &api_of(&nodes[0])?;
     let users: Vec<_> = (0..plan.users)

@@ -16,7 +16,6 @@ use chat_tests::{
 };
 use tokio::time::sleep;
 
-use super::planner;
 use crate::{
     loads::checked::{self, percentile_ms},
     node::{self, Node},
@@ -61,7 +60,7 @@ struct Moved {
     minimum: usize,
 }
 
-/// Runs the changes and the planner, and prints each target.
+/// Runs the changes, and prints each target.
 ///
 /// # Errors
 /// If a change is refused or does not end, or a send is never answered.
@@ -78,8 +77,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         print_median("bandwidth limit of moves", "MiB/s", &[mib as f64]);
         measure(plan, &members, &mut nodes, mib << 20).await?;
     }
-    drop(nodes);
-    planner::run()
+    Ok(())
 }
 
 /// Makes the three changes under load with one bandwidth limit, and prints their targets.

@@ -128,7 +128,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         &format!("admin.token_file={}", token.display()),
         "api.requests_per_second=0",
     ];
-    let mut nodes = node::prepare_three(None, &settings, node::shards(), 3)?;
+    let mut nodes = node::prepare_three(None, &settings, node::shards())?;
     for (node, cgroup) in nodes.iter_mut().zip(&cgroups) {
         node.options_mut().wrapper = cgroup.wrapper();
     }

@@ -9,10 +9,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use chat_proto::error::Code;
-use chat_wire::frame::{Body, target::To};
+use chat_wire::frame::{Body, Frame, target::To};
 use futures_util::{FutureExt as _, future::try_join_all};
+use prost::Message as _;
 use serde_json::{Value, json};
 use tokio::{
     net::TcpListener,
@@ -20,7 +21,6 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::revocation::closed;
 use crate::{
     backend::{self, call},
     link::{Link, Transport},
@@ -230,5 +230,15 @@ async fn keep_sending(mut link: Link, to: To) -> Result<()> {
         link.flush().await?;
         sleep(OTHERS_PAUSE).await;
     }
+    Ok(())
+}
+
+/// Waits for BAD_TOKEN, and then for the end of the connection.
+async fn closed(link: &mut Link) -> Result<()> {
+    match Frame::decode(link.frame().await?)?.body {
+        Some(Body::Error(error)) if Code::from_number(error.code) == Some(Code::BadToken) => {}
+        other => bail!("the device was not revoked: {other:?}"),
+    }
+    while link.frame().await.is_ok() {}
     Ok(())
 }

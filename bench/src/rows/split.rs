@@ -1,20 +1,30 @@
 //! Measures how long real clients wait for SENT while three filled nodes double their shards.
 
-use std::{ops::Range, time::Duration};
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_admin::{SplitRequest, SplitStage, SplitStatus};
-use chat_client::admin::Admin;
-use chat_tests::members::admin;
+use chat_client::{Config, admin::Admin};
+use chat_tests::{
+    chatter::{Chatter, Participants, Timing},
+    members::admin,
+};
+use chat_wire::frame::target::To;
 use tokio::{
-    sync::mpsc,
-    time::{Instant, sleep},
+    sync::watch,
+    task::JoinSet,
+    time::{sleep, timeout},
 };
 
 use crate::{
-    loads::{steady::Steady, text::Text},
+    link::{Link, Target, Transport},
+    loads::{checked, text::Text},
     node,
     report::{at_most, print_median},
+    service::{Device, Received, Session as _, names},
     stored,
 };
 
@@ -24,6 +34,10 @@ const WARM_UP: Duration = Duration::from_secs(3);
 /// A large replica reports only the end of its trimming.
 const STALLED_AFTER: Duration = Duration::from_mins(60);
 const MAX_DOUBLINGS: u8 = 10;
+/// Raw sessions, which see the ERROR frames that a real client answers with a silent retry.
+const PROBES: usize = 12;
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The name and the period of a stage that has ended.
 type Stage = (String, Range<Instant>);
@@ -51,10 +65,10 @@ pub(crate) struct Plan {
     set: Vec<String>,
 }
 
-/// Fills the nodes, splits under load, and prints the figures of each stage when it ends.
+/// Fills the nodes, splits under load, and prints the figures of each stage.
 ///
 /// # Errors
-/// If the split is refused, gives up or stalls, or a send is never answered.
+/// If the split is refused, gives up or stalls, or a send is refused.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let settings: Vec<_> = plan.set.iter().map(String::as_str).collect();
     let members = node::members(&settings)?;
@@ -73,26 +87,71 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let bytes = stored::segment_files(&nodes[0])?.1;
     print_median("segments of a node", "MB", &[bytes / 1e6]);
 
-    let work = async |load: &Steady| {
-        // The last sends of a stage are answered during the next one, which is followed meanwhile.
-        let (ended, stages) = mpsc::channel(2 * usize::from(MAX_DOUBLINGS) + 1);
-        let (followed, printed) =
-            tokio::join!(follow(plan, &admin, target, ended), print(load, stages));
-        printed.and(followed)
+    let spread = checked::participants(&nodes, plan.rate)?;
+    let participants = Participants {
+        has_groups: true,
+        // Each client stays with its node.
+        config: Box::new(move |person, name, device| Config {
+            others: Vec::new(),
+            ..(spread.config)(person, name, device)
+        }),
+        ..spread
     };
-    let faults = Box::pin(Steady::during(&nodes, plan.rate, work)).await?;
+    let load = Chatter::begin_with(participants).await?;
+    let stop = watch::Sender::new(false);
+    let mut probes = JoinSet::new();
+    for (name, node) in names("probe", PROBES).iter().zip(nodes.iter().cycle()) {
+        let server = Target::trusting(node.address(), None)?;
+        let (link, _) = Link::open(&server, Transport::WebSocket, name, 1, None).await?;
+        let to = To::Name(format!("{name}-partner"));
+        probes.spawn(count_errors(Device::new(link), to, stop.subscribe()));
+    }
+    let stages = follow(plan, &admin, target).await?;
+    stop.send_replace(true);
+    let errors = probes.join_all().await.into_iter().sum::<Result<u32>>()?;
+    let disconnects: u32 = load
+        .take_disruptions()
+        .iter()
+        .map(|it| it.disconnects)
+        .sum();
+    let (report, timings) = load.check().await?;
+    eprintln!("{report}");
+    for stage in &stages {
+        print(stage, &timings.waits_from_due);
+    }
     for (name, count) in [
-        ("messages lost", faults.lost),
-        ("messages doubled", faults.doubled),
-        ("messages reordered", faults.reordered),
-        ("messages in a wrong inbox", faults.misdelivered),
-        ("messages refused", faults.refused),
-        ("ERROR frames of raw sessions", faults.error_frames),
-        ("connections lost", faults.disconnects),
+        ("messages lost", report.lost),
+        ("other violations", report.total() - report.lost),
+        ("sends without an answer", report.unknown as u64),
+        ("ERROR frames of raw sessions", errors.into()),
+        ("connections lost", disconnects.into()),
     ] {
         at_most(name, "", 0.0, count as f64);
     }
     Ok(())
+}
+
+/// Sends one message at a time until it is stopped, and returns how many were refused.
+async fn count_errors(mut probe: Device, to: To, stop: watch::Receiver<bool>) -> Result<u32> {
+    let mut errors = 0;
+    for stamp in (1..).take_while(|_| !*stop.borrow()) {
+        probe.send(&to, stamp);
+        probe.flush().await?;
+        loop {
+            let received = timeout(PROBE_TIMEOUT, probe.next()).await;
+            match received.context("a probe gets no answer")?? {
+                Received::Sent => break,
+                Received::Refused(why) => {
+                    eprintln!("a probe was refused: {why}");
+                    errors += 1;
+                    break;
+                }
+                Received::Messages(..) | Received::Other => {}
+            }
+        }
+        sleep(PROBE_INTERVAL).await;
+    }
+    Ok(errors)
 }
 
 /// A replica that lags for a moment makes the cluster refuse, so the request is repeated for 5 s.
@@ -118,13 +177,11 @@ fn stage_name(status: &SplitStatus) -> Option<String> {
     Some(format!("{} to {shards} shards, {stage}", shards / 2))
 }
 
-async fn follow(plan: &Plan, admin: &Admin, target: u32, ended: mpsc::Sender<Stage>) -> Result<()> {
+async fn follow(plan: &Plan, admin: &Admin, target: u32) -> Result<Vec<Stage>> {
     let idle = Instant::now() + WARM_UP;
     sleep(WARM_UP + Duration::from_secs(plan.idle_seconds)).await;
     let requested = Instant::now();
-    ended
-        .send(("before the split".to_owned(), idle..requested))
-        .await?;
+    let mut stages = vec![("before the split".to_owned(), idle..requested)];
     let mut status = request(admin, target, false).await?;
     let (mut began, mut changed) = (requested, requested);
     while let Some(name) = stage_name(&status) {
@@ -136,30 +193,28 @@ async fn follow(plan: &Plan, admin: &Admin, target: u32, ended: mpsc::Sender<Sta
             eprintln!("{:.1} s: {status}", requested.elapsed().as_secs_f64());
         }
         if stage_name(&status).as_ref() != Some(&name) {
-            ended.send((name, began..changed)).await?;
+            stages.push((name, began..changed));
             began = changed;
         }
     }
     ensure!(status.shards == target, "{status}");
-    Ok(())
+    Ok(stages)
 }
 
-async fn print(load: &Steady, mut stages: mpsc::Receiver<Stage>) -> Result<()> {
-    while let Some((stage, period)) = stages.recv().await {
-        let name = |what: &str| format!("{stage}: {what}");
-        let seconds = |until: Instant| [(until - period.start).as_secs_f64()];
-        let waits = load.waits(&period).await?;
-        print_median(&name("time"), "s", &seconds(period.end));
-        print_median(&name("sends"), "", &[waits.len() as f64]);
-        if let Some((due, wait)) = waits.into_iter().max_by_key(|(_, wait)| *wait) {
-            at_most(
-                &name("longest wait for SENT"),
-                "ms",
-                2_000.0,
-                wait.as_secs_f64() * 1e3,
-            );
-            print_median(&name("that wait began after"), "s", &seconds(due));
-        }
+fn print(stage: &Stage, waits: &[Timing]) {
+    let (stage, period) = stage;
+    let name = |what: &str| format!("{stage}: {what}");
+    let seconds = |until: Instant| [(until - period.start).as_secs_f64()];
+    let waits = Vec::from_iter(waits.iter().filter(|(due, _)| period.contains(due)));
+    print_median(&name("time"), "s", &seconds(period.end));
+    print_median(&name("sends"), "", &[waits.len() as f64]);
+    if let Some(&(due, wait)) = waits.into_iter().max_by_key(|(_, wait)| *wait) {
+        at_most(
+            &name("longest wait for SENT"),
+            "ms",
+            2_000.0,
+            wait.as_secs_f64() * 1e3,
+        );
+        print_median(&name("that wait began after"), "s", &seconds(due));
     }
-    Ok(())
 }

@@ -14,7 +14,7 @@ use chatd_core::{
     },
 };
 
-use crate::report::{Threshold, median};
+use crate::report::median;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const REPLICATION: usize = 3;
@@ -35,24 +35,6 @@ impl Planned {
     pub(crate) fn ms(&self) -> f64 {
         median(&self.rounds_ms)
     }
-}
-
-/// Prints the time for 100 nodes and 1,024 shards.
-///
-/// # Errors
-/// If a plan is refused.
-pub(crate) fn run() -> Result<()> {
-    for (from, to) in [(99, 100), (50, 100), (100, 97)] {
-        let planned = resize(from, to, 1_024)?;
-        let bar = |what, unit, bar| {
-            let name = format!("plan for 1024 shards, {from} to {to} nodes: {what}");
-            Threshold::at_most(name, unit, (bar, bar))
-        };
-        bar("time", "ms", 100.0).print(&planned.rounds_ms);
-        let excess = planned.moved as f64 / planned.minimum as f64;
-        bar("replicas moved against the minimum", "×", 1.1).print(&[excess]);
-    }
-    Ok(())
 }
 
 fn node(index: usize) -> RegisteredNode {

@@ -5,44 +5,16 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use rustix::thread::disable_transparent_huge_pages;
 
-use super::{Plan, label, target};
 use crate::{
     link::{Link, Transport},
     node,
-    report::Threshold,
+    rows::target,
 };
 
 /// Sessions that are opened at once.
 const AT_ONCE: usize = 64;
 /// Until buffers of handshakes are given back.
 const SETTLE: Duration = Duration::from_secs(3);
-
-/// Runs the rows.
-///
-/// # Errors
-/// If a session cannot be opened.
-pub(crate) async fn run(plan: Plan) -> Result<()> {
-    let rows = [
-        (Transport::WebSocket, 6.0, 3.0),
-        (Transport::Tls, 14.0, 10.0),
-        (Transport::Quic, 32.0, 26.0),
-    ];
-    for count in if plan.quick {
-        vec![1_000]
-    } else {
-        vec![1_000, 10_000]
-    } {
-        for (transport, bar, goal) in rows {
-            let mut rounds = Vec::new();
-            for _ in 0..plan.rounds {
-                rounds.push(round(transport, count).await?);
-            }
-            let name = format!("server memory a session, {count} × {}", label(transport));
-            Threshold::at_most(name, "KiB", (bar, goal)).print(&rounds);
-        }
-    }
-    Ok(())
-}
 
 /// The memory of one of `count` sessions on a new node, in KiB.
 ///

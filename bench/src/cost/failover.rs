@@ -15,12 +15,13 @@ use chat_wire::{
 use rustix::process::Signal;
 use tokio::sync::watch;
 
-use super::target;
 use crate::{
     link::{Link, Transport},
     message, meter,
     node::{self, Node},
-    report::{self, Threshold},
+    report::median,
+    rows::target,
+    turns::Figure,
 };
 
 const PROBE_EVERY: Duration = Duration::from_millis(20);
@@ -42,22 +43,21 @@ pub(crate) enum Fault {
 ///
 /// # Errors
 /// If something is not answered at all.
-pub(crate) async fn run(fault: Fault, times: usize) -> Result<()> {
-    let mut nodes = node::start_three(None, &[]).await?;
+pub(crate) async fn run(nodes: &mut [Node], fault: Fault, times: u16) -> Result<Vec<Figure>> {
     let receivers = one_in_each_shard(&nodes[0]).await?;
     let mut waits = Vec::new();
     for _ in 0..times {
-        waits.push(round(&mut nodes, &receivers, fault).await?.as_secs_f64() * 1e3);
+        waits.push(round(nodes, &receivers, fault).await?.as_secs_f64() * 1e3);
     }
-    let name =
-        |signal| format!("three nodes, {signal}: until SENT in every shard, worst of {times}");
-    match fault {
-        Fault::Kill => {
-            Threshold::at_most(name("SIGKILL"), "ms", (3_000.0, 1_000.0)).print_worst(&waits)
-        }
-        Fault::Stop => report::print_highest(&name("SIGSTOP"), "ms", &waits),
-    }
-    Ok(())
+    let work = match fault {
+        Fault::Kill => "three nodes, SIGKILL",
+        Fault::Stop => "three nodes, SIGSTOP",
+    };
+    let longest = waits.iter().copied().fold(0.0, f64::max);
+    Ok(vec![
+        Figure::new(work, "until SENT in every shard", "ms", median(&waits)),
+        Figure::new(work, "the longest such wait", "ms", longest),
+    ])
 }
 
 /// The number of a message says which shard has taken it.
