@@ -10,7 +10,8 @@ import { build, createServer, type Rolldown } from "vite";
 import { Browsers, button, check, composer, message, say, withoutChromium } from "./support/browser.js";
 import { useChat } from "./support/components.js";
 import { Project } from "./support/project.js";
-import { freePort, Server, WEB } from "./support/server.js";
+import { ownPort } from "./support/machine.js";
+import { Server, WEB } from "./support/server.js";
 import { eventually, until } from "./support/waiting.js";
 
 const MAX_GZIPPED_BYTES = 60_000;
@@ -22,7 +23,7 @@ afterEach(() => browsers.closeTabs());
 after(() => Promise.all([browsers.close(), server.stop()]));
 const app = await Project.create();
 const project = app.path;
-const [backendPort, pagePort] = [await freePort(), await freePort()];
+const [backendPort, pagePort] = [await ownPort(), await ownPort()];
 const TSC = `'${WEB}/node_modules/.bin/tsc' --strict --noEmit`;
 
 /** The code blocks of a page in this language. Only their ports are changed, to those of this test. */

@@ -5,7 +5,8 @@ import { after, test } from "node:test";
 import { WebSocket } from "ws";
 import { decode } from "../sdk/frames.js";
 import { ErrorCode, fileStorage, memoryStorage, type ChatOptions } from "../sdk/node.js";
-import { freePort, Server, temporaryDirectory } from "./support/server.js";
+import { ownPort } from "./support/machine.js";
+import { Server, temporaryDirectory } from "./support/server.js";
 import { Issuer } from "./support/tokens.js";
 import { collect, eventually, numbered, texts, until } from "./support/waiting.js";
 
@@ -55,7 +56,7 @@ test("a restarted client sends what it had queued, and gets exactly what it miss
   await first.close();
   const missed = await fay.send("eli", "missed");
 
-  const nowhere = `ws://127.0.0.1:${await freePort()}`;
+  const nowhere = `ws://127.0.0.1:${await ownPort()}`;
   const offline = server.client("eli", { url: nowhere, storage: fileStorage(directory), requestTimeoutMs: 300 });
   const sends = Promise.allSettled(numbered(12).map((text) => offline.send("fay", text)));
   await eventually(() => offline.pending.length, 12);

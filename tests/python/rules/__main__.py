@@ -3,7 +3,6 @@ of sums, so that whoever counts tests counts these."""
 
 import argparse
 import asyncio
-import random
 import sys
 import tempfile
 import time
@@ -118,7 +117,7 @@ class Trial:
 
 def in_world(nodes, case, carrier):
     async def run():
-        world = World(nodes, carrier)
+        world = World(nodes, carrier, case.name)
         try:
             await case.run(world)
             world.check()
@@ -157,7 +156,7 @@ def chosen(found, arguments):
 
 async def run(arguments):
     nodes_folder = tempfile.TemporaryDirectory(prefix="chat-rules-keys-")
-    print(f"seed {arguments.seed} (--seed repeats a run)")
+    print(f"seed {arguments.seed} (--seed selects another)")
     nodes = Nodes(arguments.chatd, Keys(), Path(nodes_folder.name), arguments.seed)
     found = chosen(trials(nodes), arguments)
     if arguments.list:
@@ -209,7 +208,7 @@ async def run(arguments):
 def main():
     parser = argparse.ArgumentParser(prog="rules", description=__doc__)
     parser.add_argument("--chatd", required=True, help="the binary to test")
-    parser.add_argument("--seed", type=int, default=random.SystemRandom().getrandbits(32))
+    parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--list", action="store_true")
     parser.add_argument("--exact", action="store_true")
     parser.add_argument("--skip", action="append", default=[])

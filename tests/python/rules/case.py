@@ -2,7 +2,7 @@
 
 import asyncio
 import contextlib
-import secrets
+import random
 from dataclasses import dataclass
 
 from chat.encoding import Json, Protobuf
@@ -17,6 +17,7 @@ EVERYWHERE = (PROTOBUF, JSON, QUIC)
 
 # What a node of the cases is told beyond its defaults: threads for a machine that runs many nodes.
 SETTINGS = {"edge.workers": 2, "shards.threads": 1, "log.pool_files": 1}
+SMALL_WAL = {"log.file_bytes": 4 << 20, "log.ballast_bytes": 0}
 
 
 @dataclass(frozen=True)
@@ -65,7 +66,7 @@ class Nodes:
 
     async def own(self, settings):
         """A node for one case alone, which may kill it."""
-        node = Node(self.chatd, {**SETTINGS, "auth.jwks_file": self.jwks, **settings})
+        node = Node(self.chatd, {**SETTINGS, **SMALL_WAL, "auth.jwks_file": self.jwks, **settings})
         self.all.append(node)
         return await node.start()
 
@@ -82,11 +83,12 @@ class Nodes:
 class World:
     """What one case sees: names of its own, sessions over its transport, and nodes."""
 
-    def __init__(self, nodes, carrier):
+    def __init__(self, nodes, carrier, case):
         self.nodes = nodes
         self.keys = nodes.keys
         self.carrier = carrier
-        self.suffix = secrets.token_hex(4)
+        # Names decide which users share a shard, so they follow from the seed.
+        self.suffix = random.Random(f"{nodes.seed} {carrier} {case}").randbytes(4).hex()
         self.node = None
         self.devices = {}
         self.sessions = []

@@ -1,33 +1,16 @@
-"""A real node: the built `chatd` on free ports of loopback, that can be killed and started again.
-
-Known limit: a port is chosen by binding and releasing it, so another process can take it in
-between; the start then tries others.
-"""
+"""A real node: the built `chatd` on reserved ports, that can be killed and started again."""
 
 import asyncio
+import os
 import signal
-import socket
 import tempfile
 from pathlib import Path
 
-HOST = "127.0.0.1"
+from rules.machine import HOST, own_port, scratch_root
+
 READY_WITHIN_S = 60
 LOOK_AGAIN_S = 0.01
-PORT_TRIES = 5
 LOG_TAIL = 8192
-
-
-def free_port():
-    """A port that is free for TCP and UDP now."""
-    while True:
-        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp:
-            tcp.bind((HOST, 0))
-            port = tcp.getsockname()[1]
-            try:
-                udp.bind((HOST, port))
-            except OSError:
-                continue
-            return port
 
 
 class Node:
@@ -38,7 +21,7 @@ class Node:
     def __init__(self, chatd, settings):
         self.chatd = chatd
         self.settings = settings
-        self.folder = tempfile.TemporaryDirectory(prefix="chat-rules-")
+        self.folder = tempfile.TemporaryDirectory(prefix="chat-rules-", dir=scratch_root())
         self.data = Path(self.folder.name) / "data"
         self.log = Path(self.folder.name) / "log"
         self.port = self.admin_port = 0
@@ -51,13 +34,8 @@ class Node:
 
     async def start(self):
         """The first start: on ports that are free."""
-        for attempt in range(PORT_TRIES):
-            self.port, self.admin_port = free_port(), free_port()
-            try:
-                return await self.restart()
-            except RuntimeError:
-                if "in use" not in self.tail() or attempt == PORT_TRIES - 1:
-                    raise
+        self.port, self.admin_port = own_port(), own_port()
+        return await self.restart()
 
     async def restart(self):
         """Starts the stopped node, and waits until it is ready."""
@@ -73,6 +51,7 @@ class Node:
                 stdout=log,
                 stderr=log,
                 cwd=self.folder.name,
+                env={**os.environ, "CHAT_TESTS_GRACE_MS": "5000"},
             )
         async with asyncio.timeout(READY_WITHIN_S):
             # Nothing tells from outside when a node is ready: this looks again.

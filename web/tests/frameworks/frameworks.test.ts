@@ -10,7 +10,8 @@ import { WebSocket } from "ws";
 import { Browsers, withoutChromium } from "../support/browser.js";
 import { useChat } from "../support/components.js";
 import { environment, Project } from "../support/project.js";
-import { freePort, Server, WEB } from "../support/server.js";
+import { ownPort } from "../support/machine.js";
+import { Server, WEB } from "../support/server.js";
 import { collect, eventually, texts, until } from "../support/waiting.js";
 
 const TOOLS = [
@@ -46,7 +47,7 @@ test(
       }`,
     });
     await project.shell("npx next build");
-    const port = String(await freePort());
+    const port = String(await ownPort());
     const flags = ["node_modules/next/dist/bin/next", "start", "--hostname", "127.0.0.1", "--port", port];
     const next = spawn(process.execPath, flags, { cwd: project.path, env: environment(), stdio: "ignore" });
     t.after(() => next.kill());

@@ -1,20 +1,20 @@
-/** Runs a real chatd on free loopback ports, and creates clients for it. */
+/** Runs a real chatd on reserved loopback ports, and creates clients for it. */
 
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
-import { createServer, type AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { ChatClient, type AppPermissions, type ChatOptions } from "../../sdk/node.js";
+import { ownPort, scratchRoot } from "./machine.js";
 import { until } from "./waiting.js";
 
 export const WEB = resolve(import.meta.dirname, "../..");
 export const CHATD = process.env.CHATD ?? resolve(WEB, "../target/debug/chatd");
 
 /** A directory that is removed when the process ends. */
-export function temporaryDirectory(): string {
-  const directory = mkdtempSync(join(tmpdir(), "chatd-web-"));
+export function temporaryDirectory(parent = tmpdir()): string {
+  const directory = mkdtempSync(join(parent, "chatd-web-"));
   directories.push(directory);
   return directory;
 }
@@ -27,30 +27,10 @@ process.on("exit", () => {
 });
 process.on("SIGTERM", () => process.exit(1));
 
-/** A port is not bound until its server starts, so it could be drawn twice. */
-const drawnPorts = new Set<number>();
-
-/** A free port below the range from which the kernel assigns them, so that it stays free during a restart. */
-export async function freePort(): Promise<number> {
-  for (;;) {
-    const server = createServer().listen(20_000 + Math.floor(Math.random() * 12_000), "127.0.0.1");
-    try {
-      await once(server, "listening");
-    } catch {
-      continue;
-    }
-    const { port } = server.address() as AddressInfo;
-    await once(server.close(), "close");
-    if (drawnPorts.has(port)) continue;
-    drawnPorts.add(port);
-    return port;
-  }
-}
-
 export class Server {
   /** What the process has printed on standard output. */
   banner = "";
-  readonly #directory = temporaryDirectory();
+  readonly #directory = temporaryDirectory(scratchRoot());
   readonly #clients: ChatClient[] = [];
   #process: ChildProcess | undefined;
 
@@ -63,7 +43,7 @@ export class Server {
 
   static async start(flags: readonly string[] = ["--dev"]): Promise<Server> {
     if (!existsSync(CHATD)) throw new Error(`${CHATD} does not exist: run \`cargo build --bin chatd\`, or set CHATD`);
-    const address = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+    const address = async (): Promise<string> => `127.0.0.1:${await ownPort()}`;
     const server = new Server(await address(), await address(), await address(), flags);
     await server.restart();
     return server;
@@ -81,10 +61,12 @@ export class Server {
   async restart({ erase = false } = {}): Promise<void> {
     const data = this.dataDirectory;
     if (erase) rmSync(data, { recursive: true });
-    const settings = ["cluster.shards=4", "log.file_bytes=4194304", "edge.reconnect_within_ms=100"];
+    const settings = ["log.file_bytes=4194304", "log.ballast_bytes=0", "edge.reconnect_within_ms=100"];
     const flags = ["--data", data, "--listen", this.address, "--admin-listen", this.adminAddress];
     if (this.flags.includes("--dev")) settings.push(`api.listen=${this.apiAddress}`);
-    const child = spawn(CHATD, [...flags, ...settings.flatMap((setting) => ["--set", setting]), ...this.flags]);
+    const child = spawn(CHATD, [...flags, ...settings.flatMap((setting) => ["--set", setting]), ...this.flags], {
+      env: { ...process.env, CHAT_TESTS_GRACE_MS: "5000" },
+    });
     processes.add((this.#process = child));
     let log = "";
     this.banner = "";

@@ -44,7 +44,7 @@ object Server {
     val address = startUntil(
         "quic://", System.getenv("CHATD"), "--dev", "--data=$data", "--log=error", "--listen=127.0.0.1:0",
         "--admin-listen=127.0.0.1:0", "--set=api.listen=127.0.0.1:0", "--set=cluster.shards=4",
-        "--set=log.file_bytes=4194304",
+        "--set=log.file_bytes=4194304", "--set=log.ballast_bytes=0",
     ).substringAfter("quic://")
 
     fun options(user: String, scheme: String = "ws") = ChatOptions("$scheme://$address") { "dev:$user" }
