@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { readFileSync, rmSync } from "node:fs";
+import { readFileSync, rmSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { test, type TestContext } from "node:test";
 import { downloadEncrypted, encryption, restoreHistory } from "../sdk/e2ee.js";
@@ -31,6 +31,9 @@ for (const release of [WITHOUT_DRAFTS, "0d4027be", "89dee699", ...WITH_ARCHIVES]
   test(`the stores of ${release} resume, send their queue and decrypt`, async (context) => {
     const { server, folder } = await unpack(release, context);
     if (release !== WITHOUT_DRAFTS) {
+      // The offline copy of a timeline expires after 30 days, so this part runs on the day of the fixture.
+      const startMs = statSync(join(folder, "ben/view-index.chatd")).mtimeMs - performance.now();
+      const clock = context.mock.method(Date, "now", () => Math.round(startMs + performance.now()));
       const offline = server.client("ben", { storage: fileStorage(join(folder, "ben")), encryption, cache: true });
       const [timeline, list] = [offline.timeline("ann"), offline.conversations()];
       await eventually(() => [texts(timeline.entries), list.items.length], [["before the cursor"], 3]);
@@ -41,6 +44,7 @@ for (const release of [WITHOUT_DRAFTS, "0d4027be", "89dee699", ...WITH_ARCHIVES]
         [ErrorCode.EMPTY_CONTENT],
       );
       await offline.close();
+      clock.mock.restore();
     }
     await server.restart();
     const open = (name: string): ChatClient =>
