@@ -30,22 +30,18 @@ const LEVEL_4_ROWS: &str = "21 44 51 52 53 54 55 56 103 104 105";
 /// The same at feature level 5.
 const LEVEL_5_ROWS: &str = "57 58 106";
 /// The further kinds of rows at feature level 4 that a replay does not determine.
-const LEVEL_4_BACKGROUND_ROWS: &str = "125/29 150 151 152 153 154 155 156 157";
+const LEVEL_4_BACKGROUND_ROWS: &str = "125/29 150 152 153 154 155 156 157";
 /// The kinds of rows that each of [`RELEASES`] has besides.
 const ADDED_ROWS: [&[&str]; RELEASES.len()] = [
     &[],
     &[LEVEL_4_ROWS, LEVEL_4_BACKGROUND_ROWS],
-    &[LEVEL_4_ROWS, LEVEL_4_BACKGROUND_ROWS, LEVEL_5_ROWS],
+    &[LEVEL_4_ROWS, LEVEL_4_BACKGROUND_ROWS, LEVEL_5_ROWS, "151"],
 ];
-/// The kinds of rows that neither the standalone node nor the member holds, each with the reason.
-const ABSENT_ROWS: [(&str, &str); 3] = [
+/// The kinds of rows that no fixture holds, each with the reason.
+const ABSENT_ROWS: [(&str, &str); 2] = [
     (
         "125/09",
         "only the bootstrap of dozens of nodes writes it, when their list exceeds one row of 4 KiB",
-    ),
-    (
-        "151",
-        "only a new leader that finds push tokens writes it, as in the doubled cluster",
     ),
     (
         "157",
