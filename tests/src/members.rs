@@ -13,6 +13,7 @@ use chat_admin::{
 };
 use chat_client::admin::{Admin, AdminError};
 
+pub use crate::node::TOKEN;
 use crate::{
     cluster,
     node::{Node, Options, binary},
@@ -22,8 +23,6 @@ use crate::{
     wait::{TIMEOUT, poll, poll_async},
 };
 
-/// The admin token of every node.
-pub const TOKEN: &str = "the admin token of a test";
 /// It is as long as the names on Kubernetes.
 const DOMAIN: &str = "chat-production-nodes.messaging-platform-production.svc.cluster.local";
 

@@ -11,12 +11,11 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use chat_client::{Client, Config, Events, Token};
+use chat_client::{Client, Config, Events, Token, Trust};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use crate::{
     http,
-    members::TOKEN,
     port::own_port,
     wait::{SHORT_TIMEOUT, TIMEOUT, poll},
 };
@@ -27,6 +26,8 @@ mod options;
 pub use build::{binary, workspace};
 pub use options::Options;
 
+/// The admin token of every node.
+pub const TOKEN: &str = "the admin token of a test";
 /// How long a drained node may take to end.
 pub const DRAINED_WITHIN: Duration = Duration::from_secs(40);
 const LOG_TAIL_BYTES: usize = 64 * 1024;
@@ -426,7 +427,11 @@ impl Node {
     /// # Errors
     /// If the session is refused.
     pub async fn connect(&self, name: &str) -> anyhow::Result<(Client, Events)> {
-        let config = Config::new(self.websocket().parse()?, Token::dev(name), 1);
+        let mut config = Config::new(self.websocket().parse()?, Token::dev(name), 1);
+        // Parsing the system's CAs costs more than the rest of a connection.
+        if self.certificate().exists() {
+            config.trust = Trust::CaFile(self.certificate());
+        }
         Ok(Client::connect(config).await?)
     }
 

@@ -76,6 +76,10 @@ impl Node {
         command.env("CHATCTL_SERVER", self.websocket());
         command.env("CHATCTL_ADMIN", self.admin().to_string());
         command.env("CHATCTL_STATE", self.folder().join("chatctl"));
+        // No test needs the system's CAs, and parsing them is most of the cost of a command.
+        command
+            .env("SSL_CERT_FILE", "/dev/null")
+            .env_remove("SSL_CERT_DIR");
         if self.options().admin_token {
             command.env("CHATCTL_ADMIN_TOKEN_FILE", self.token_file());
         }

@@ -30,7 +30,7 @@ pub struct Options {
     pub folder: Option<PathBuf>,
     /// Its client and admin port, instead of reserved ones.
     pub ports: Option<[u16; 2]>,
-    /// Whether the admin port requires [`crate::members::TOKEN`], without which it changes nothing.
+    /// Whether the admin port requires [`super::TOKEN`], without which it changes nothing.
     pub admin_token: bool,
     /// Whether the temporary folder is in memory, and the WAL has small files unless a setting says otherwise.
     pub small_storage: bool,

@@ -129,6 +129,8 @@ fn node() -> Node {
     let settings = [
         "limits.sends_per_second=1000000",
         "limits.sends_burst=1000000",
+        // The sessions that fill the inbox acknowledge nothing, however long that takes.
+        "shards.slow_consumer_ms=600000",
         "edge.connects_per_second=100000",
         "edge.connects_burst=100000",
     ];

@@ -14,7 +14,7 @@ export default async function* report(events) {
       yield `SKIPPED: ${data.name}: ${data.skip}\n`;
     } else if (type === "test:pass") {
       counts.passed++;
-      yield `test ${data.name} (${Math.round(data.details.duration_ms)} ms) ... ok\n`;
+      yield `test ${data.name} ... ok <${(data.details.duration_ms / 1000).toFixed(3)}s>\n`;
     } else if (type === "test:fail") {
       counts.failed++;
       yield `test ${data.name} ... FAILED\n${inspect(data.details.error.cause ?? data.details.error)}\n`;
