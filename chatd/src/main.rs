@@ -41,15 +41,15 @@ fn run() -> ExitCode {
     let environment = std::env::vars_os()
         .filter_map(|(name, text)| Some((name.into_string().ok()?, text.into_string().ok()?)));
     let sources = flags.sources(environment);
-    if flags.check_config {
-        return check_config(&sources, flags.require_level);
-    }
     let completed = flags
         .auto_configure
         .then(|| automatic::complete(&sources))
         .flatten();
     let needs_keys = completed.is_some();
     let sources = completed.unwrap_or(sources);
+    if flags.check_config {
+        return check_config(&sources, flags.require_level);
+    }
     let reads_backups = flags.list_backups || flags.verify_backup.is_some();
     let load = if reads_backups {
         settings::load_partial
@@ -71,6 +71,11 @@ fn run() -> ExitCode {
         tracing::warn!(
             name,
             "this environment variable matches no setting and is ignored"
+        );
+    }
+    if flags.auto_configure && !needs_keys {
+        tracing::info!(
+            "--auto-configure has no effect, because the settings name a cluster or a way to log in"
         );
     }
     if needs_keys && let Err(error) = server::keys::generate(&settings) {

@@ -212,7 +212,7 @@ fn authentication(settings: &Settings, wrong: &mut impl FnMut(&str)) {
     if !settings.has_login() {
         wrong(
             "nobody could log in: set `auth.jwks_file` or `auth.jwks_url` to the keys that sign \
-             tokens, or start with --dev to try chatd on this machine",
+             tokens, set `api.signing_key_file`, or start with --dev to try chatd on this machine",
         );
     }
     if auth.jwks_file.is_some() && auth.jwks_url.is_some() {

@@ -23,7 +23,7 @@ pub struct Flags {
     /// Runs a standalone node for other machines, with a self-signed certificate and a key for tokens
     /// that it generates in the data directory. It has no effect if the settings name a cluster or
     /// a way to log in.
-    #[arg(long, conflicts_with_all = ["check_config", "list_backups", "verify_backup", "force_new_cluster"])]
+    #[arg(long, conflicts_with_all = ["list_backups", "verify_backup", "force_new_cluster"])]
     pub auto_configure: bool,
     /// The settings file (YAML).
     #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
