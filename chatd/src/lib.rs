@@ -16,6 +16,7 @@ mod directory;
 pub mod edge;
 mod erasure;
 mod file_descriptors;
+mod grace;
 mod key_file;
 pub mod logging;
 mod mailboxes;

@@ -276,6 +276,12 @@ impl<S: ShardStore> Replica<S> {
         !self.is_leader() && (self.leader().is_none() || self.raft.raft.election_elapsed > 0)
     }
 
+    /// Like [`Self::tick`], but a leader and its followers wait `grace_ticks` longer for each other.
+    pub(crate) fn tick_with_grace(&mut self, grace_ticks: u64) {
+        self.leadership.extend_timeout(&mut self.raft, grace_ticks);
+        self.tick();
+    }
+
     /// A tick has passed.
     pub(crate) fn tick(&mut self) {
         self.leadership.tick(&mut self.raft);

@@ -112,7 +112,7 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
         let measured = Measured {
             memory_percent: percent_of(cap).max(if is_exhausted { 100 } else { 0 }),
             log_percent,
-            queue_ms,
+            queue_ms: queue_ms.saturating_sub(crate::grace::ms()),
         };
         let wants = overload.measured(&measured);
         for (of, told) in OverloadSignal::ALL.into_iter().zip(&mut told) {

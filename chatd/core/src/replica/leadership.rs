@@ -32,6 +32,8 @@ pub(super) struct Leadership {
     /// Ticks until this replica asks for votes, because the leader's process is gone.
     campaign_in: Option<usize>,
     successor: Option<Successor>,
+    /// The ticks by which the current election timeout was extended.
+    extended_ticks: u64,
     /// The other voters that decline leadership.
     declining: BTreeSet<ReplicaId>,
     /// The other voters that were reported down and have sent nothing since.
@@ -53,6 +55,19 @@ impl Leadership {
             self.declining.insert(from);
         } else {
             self.declining.remove(&from);
+        }
+    }
+
+    /// Keeps the next tick from ending a leadership, at most `max_ticks` times in a row. Elections without a
+    /// leader and transfers keep their timeouts.
+    pub(super) fn extend_timeout<S: ShardStore>(&mut self, node: &mut Raft<S>, max_ticks: u64) {
+        let raft = &mut node.raft;
+        let is_stable = raft.leader_id != raft::INVALID_ID && raft.lead_transferee.is_none();
+        if raft.election_elapsed + 1 != ELECTION_TICKS {
+            self.extended_ticks = 0;
+        } else if is_stable && self.extended_ticks < max_ticks {
+            self.extended_ticks += 1;
+            raft.election_elapsed -= 1;
         }
     }
 

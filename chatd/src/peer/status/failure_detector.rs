@@ -26,9 +26,9 @@ pub(in crate::peer) struct FailureDetector {
 }
 
 impl FailureDetector {
-    pub(in crate::peer) const fn new() -> Self {
+    pub(in crate::peer) fn new() -> Self {
         Self {
-            left: FIRST_MESSAGE_TIMEOUT,
+            left: crate::grace::extend(FIRST_MESSAGE_TIMEOUT),
         }
     }
 
@@ -49,7 +49,7 @@ impl FailureDetector {
         within: Duration,
     ) -> Result<bool> {
         if let Ok(read) = timeout(within, stream.read_buf(arrived)).await {
-            self.left = FAILURE_TIMEOUT;
+            self.left = crate::grace::extend(FAILURE_TIMEOUT);
             return Ok(read? > 0);
         }
         self.left = self.left.saturating_sub(within);

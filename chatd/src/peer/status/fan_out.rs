@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use crate::{
+    grace,
     peer::{
         bootstrap::{cluster_config::Member, membership::Membership},
         transport::http_client::{QUERY_TIMEOUT, call_peer},
@@ -36,7 +37,8 @@ pub(crate) async fn peer_statuses(membership: &Membership, shards: &Shards) -> P
         .filter(|(node, _)| *node != membership.node());
     let asked = others.map(|(node, member)| async move {
         let reported = if linked.contains(node) {
-            let reported = timeout(WITHIN, get(membership, member, "/summary")).await;
+            let reported =
+                timeout(grace::extend(WITHIN), get(membership, member, "/summary")).await;
             reported.unwrap_or_else(|_| Err(format!("it does not answer within {WITHIN:?}")))
         } else {
             Err(why_unlinked(membership, member).await)
@@ -89,7 +91,11 @@ pub(super) async fn why_unlinked(membership: &Membership, member: &Member) -> St
     if let Some(trouble) = membership.discovery().trouble(&member.address) {
         return trouble;
     }
-    let reported = timeout(WITHIN, get::<Summary>(membership, member, "/summary")).await;
+    let reported = timeout(
+        grace::extend(WITHIN),
+        get::<Summary>(membership, member, "/summary"),
+    )
+    .await;
     let reported = reported.ok().and_then(Result::ok);
     let why =
         reported.and_then(|mut reported| reported.unlinked.remove(&membership.node_info().node)?);

@@ -38,7 +38,7 @@ use super::{
     protocol,
 };
 use crate::{
-    clock,
+    clock, grace,
     peer::{
         bootstrap::{
             cluster_config::ClusterConfig,
@@ -156,7 +156,7 @@ impl PeerListener {
         let tls = self.membership.certificates().current();
         let acceptor = TlsAcceptor::from(tls.server(self.level.get()));
         let mut stream = tokio::select! {
-            accepted = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)) => accepted??,
+            accepted = timeout(grace::extend(HANDSHAKE_TIMEOUT), acceptor.accept(stream)) => accepted??,
             _ = place => bail!("the TLS handshake was evicted by newer connections"),
         };
         if stream.get_ref().1.alpn_protocol() == Some(HTTP_ALPN) {
@@ -165,12 +165,16 @@ impl PeerListener {
         let protocol = protocol::negotiated(stream.get_ref().1);
         let protocol = protocol.context("the peer offered no protocol version")?;
         let mut bytes = [0; handshake::BYTES];
-        timeout(HANDSHAKE_TIMEOUT, stream.read_exact(&mut bytes)).await??;
+        timeout(
+            grace::extend(HANDSHAKE_TIMEOUT),
+            stream.read_exact(&mut bytes),
+        )
+        .await??;
         let handshake = Handshake::decode(&bytes);
         let shown = Shown::by(stream.get_ref().1).context("the peer presented no certificate")?;
         let level = match protocol {
             protocol::WITH_LEVEL.. => {
-                Level(timeout(HANDSHAKE_TIMEOUT, stream.read_u32_le()).await??)
+                Level(timeout(grace::extend(HANDSHAKE_TIMEOUT), stream.read_u32_le()).await??)
             }
             _ => Level::INITIAL,
         };
@@ -189,8 +193,8 @@ impl PeerListener {
                 vec![*answer as u8]
             }
         };
-        timeout(HANDSHAKE_TIMEOUT, stream.write_all(&answer)).await??;
-        timeout(HANDSHAKE_TIMEOUT, stream.flush()).await??;
+        timeout(grace::extend(HANDSHAKE_TIMEOUT), stream.write_all(&answer)).await??;
+        timeout(grace::extend(HANDSHAKE_TIMEOUT), stream.flush()).await??;
         if let Ok((links, heard)) = judged {
             let negotiated = Negotiated { protocol, level };
             links.hear(handshake.from, heard, negotiated, stream).await;

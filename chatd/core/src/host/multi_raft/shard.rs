@@ -33,7 +33,8 @@ use crate::{
 /// 1 MiB at a time, and other shards must run in between.
 const READIES_PER_PASS: usize = 4;
 
-/// How long a leader leads before it returns the shard to the preferred leader.
+/// How long a leader leads before it returns the shard to the preferred leader, whose node may be
+/// restarting repeatedly. The first leader of a shard has replaced nobody, so it does not wait.
 const SETTLED_MS: u64 = 10_000;
 
 /// A follower applies committed entries within this time, or after the WAL bytes below, so that a row
@@ -270,7 +271,8 @@ impl<S: ShardStore> Shard<S> {
     /// this, leadership would collect on the node with the longest uptime.
     pub(in crate::host) fn give_back(&mut self, now_ms: u64) -> bool {
         let leader = self.leader.as_ref();
-        leader.is_some_and(|leader| now_ms >= leader.since_ms + SETTLED_MS)
+        let is_first = self.state.replica.term() == 1;
+        leader.is_some_and(|leader| is_first || now_ms >= leader.since_ms + SETTLED_MS)
             && self.state.stopped.is_none()
             && self.state.replica.give_back()
     }
@@ -298,7 +300,8 @@ impl<S: ShardStore> Shard<S> {
             return false;
         }
         shared.panic_context.enter(self.shard_position());
-        (0..ticks).for_each(|_| self.state.replica.tick());
+        let grace_ticks = shared.settings.election_grace_ticks;
+        (0..ticks).for_each(|_| self.state.replica.tick_with_grace(grace_ticks));
         self.report_lagging_followers(shared);
         self.state.replica.has_ready()
     }

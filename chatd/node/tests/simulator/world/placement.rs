@@ -138,3 +138,41 @@ fn chat_beside_a_shard_without_a_leader(bug: Option<Bug>) -> World {
     }
     world
 }
+
+#[test]
+fn only_the_first_leader_of_a_shard_returns_it_to_the_preferred_one_at_once() {
+    let mut world = World::new(Scenario::by_hand(1, 3, &[]), None);
+    let preferred = world.placed[usize::from(SHARD.0)][0];
+    let leader_after = |world: &mut World, ms| {
+        (0..ms).for_each(|_| world.turn(false, false));
+        world.nodes.iter().position(|it| it.leads(SHARD)).unwrap()
+    };
+    world.ailments[preferred].down_until_ms = 3_000;
+    assert_ne!(leader_after(&mut world, 2_900), preferred);
+    assert_eq!(leader_after(&mut world, 4_000), preferred);
+
+    world.stop(preferred, SimulatedDisk::kill);
+    world.ailments[preferred].down_until_ms = world.now.mono_ms + 3_000;
+    assert_ne!(leader_after(&mut world, 9_000), preferred);
+    assert_eq!(leader_after(&mut world, 6_000), preferred);
+}
+
+#[test]
+fn followers_replace_a_silent_leader_only_after_the_grace_period() {
+    let mut scenario = Scenario::by_hand(1, 3, &[]);
+    scenario.silent_ms = 60_000;
+    let mut world = World::new(scenario, None);
+    for node in &mut world.nodes {
+        node.config.host.election_grace_ticks = 5_000 / chatd_core::host::TICK_MS;
+    }
+    let preferred = world.placed[usize::from(SHARD.0)][0];
+    let is_replaced_after = |world: &mut World, ms| {
+        (0..ms).for_each(|_| world.turn(false, false));
+        (0..3).any(|at| at != preferred && world.nodes[at].leads(SHARD))
+    };
+    assert!(!is_replaced_after(&mut world, 3_000));
+    assert!(world.nodes[preferred].leads(SHARD));
+    world.begin(Fault::Pause, preferred, 60_000);
+    assert!(!is_replaced_after(&mut world, 5_000));
+    assert!(is_replaced_after(&mut world, 4_000));
+}
