@@ -14,10 +14,10 @@ use std::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    FIRST_SEED, SEEDS,
     planted::{self, Bug, Planted},
     run::{Run, Summary, in_parallel},
     scenario::{FIRST_DOUBLING_SEED, Scenario},
+    seeds::LONG_FAULTS,
     trace,
     world::model,
 };
@@ -89,7 +89,7 @@ fn step(journal: &Path, seeds: Range<u64>, goes_on: impl Fn(&u64) -> bool + Send
     reason = "the length of a step; no run sees it"
 )]
 fn seeds() {
-    let (seeds, began) = (range(FIRST_SEED, 2 * SEEDS), Instant::now());
+    let (seeds, began) = (range(0, 2 * LONG_FAULTS), Instant::now());
     let is_model = argument("MODEL").is_some();
     let name = format!("{}{seeds:?}", if is_model { "model-" } else { "" });
     let (journal, count) = (journal(&name), seeds.end - seeds.start);
@@ -116,7 +116,7 @@ fn seeds() {
         never.extend(summary.happened().never_in_doublings());
     }
     assert!(
-        is_model || count < SEEDS || never.is_empty(),
+        is_model || count < LONG_FAULTS || never.is_empty(),
         "never happened: {never:?}"
     );
 }

@@ -1,6 +1,6 @@
 //! The deterministic cluster simulator. It runs one to seven nodes on one thread, with the production code
 //! on simulated disks and links. Simulated users chat while the faults that the seed has chosen strike.
-//! docs/internals/verification.md lists the checks.
+//! docs/internals/simulator.md lists the checks.
 //!
 //! A failing run prints its seed, and the same seed gives the same run: `cargo xtask sim --seed N --trace`.
 
@@ -27,6 +27,7 @@ mod planted;
 mod process;
 mod run;
 mod scenario;
+mod seeds;
 mod sending;
 mod sight;
 mod subscriber;
@@ -44,11 +45,6 @@ use run::{Run, Summary, in_parallel};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The tests run the seeds from here on. Raise it by hand for fresh ones.
-const FIRST_SEED: u64 = 0;
-/// The number of seeds in a test run.
-const SEEDS: u64 = 150;
-
 /// Names the seed of a run that fails.
 struct Seed(u64);
 
@@ -62,19 +58,19 @@ impl Drop for Seed {
 
 #[test]
 fn whatever_is_cut_off_nothing_acknowledged_is_lost_doubled_reordered_or_shown_to_a_stranger() {
-    let runs = in_parallel(FIRST_SEED..FIRST_SEED + SEEDS, Run::shared);
+    let seeds = seeds::of_this_run(seeds::FAULTS, 0..seeds::LONG_FAULTS);
+    let runs = in_parallel(seeds.into_iter(), Run::shared);
     let summary = Summary(&runs);
     println!("{summary}");
     assert!(runs.iter().all(Run::is_ok));
-    assert_eq!(summary.happened().never(), [""; 0], "never happened");
+    let missed = runs.iter().map(|run| (run.seed, run.happened.never()));
+    seeds::assert_coverage(seeds::FAULTS, &Vec::from_iter(missed));
     assert!(summary.sends_per_second() >= 20);
 }
 
-/// The seeds include one node, upgrades, membership changes, backups, webhooks, corrupt segments and retention.
 #[test]
 fn every_rule_holds_while_the_shards_double() {
-    let seeds = [0, 2, 3, 5, 7, 8, 10, 11, 14, 16].map(|it| scenario::FIRST_DOUBLING_SEED + it);
-    let runs = in_parallel(seeds.into_iter(), Run::shared);
+    let runs = in_parallel(seeds::DOUBLINGS.iter().copied(), Run::shared);
     let summary = Summary(&runs);
     println!("{summary}");
     assert!(runs.iter().all(Run::is_ok));
@@ -86,7 +82,7 @@ fn every_rule_holds_while_the_shards_double() {
 
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let hashes = in_parallel(FIRST_SEED..FIRST_SEED + 10, |seed| {
+    let hashes = in_parallel(0..10, |seed| {
         let (first, second) = (Run::shared(seed).hash, Run::of(seed, None).hash);
         assert_eq!(first, second, "seed {seed}");
         first

@@ -10,6 +10,7 @@ use crate::{
     carrier::Carrier,
     run::{Run, Verdict, in_parallel},
     scenario::{FIRST_DOUBLING_SEED, Fault, Scenario},
+    seeds,
     world::model,
 };
 
@@ -191,17 +192,23 @@ pub(crate) fn record(found: impl Iterator<Item = (String, u64)>) {
     fs::write(RECORDED, lines.collect::<String>()).unwrap();
 }
 
-/// By its recorded seed. What a seed does changes with the code of the nodes: then the next ones are tried, which only
-/// takes longer.
+/// Only the seeds of every test run count. The recorded one is tried first, which saves time.
 #[test]
 fn each_planted_bug_is_found() {
     let recorded = recorded();
     let missed = in_parallel(ALL.iter(), |planted| {
-        let lowest = planted.first_seed;
-        let first = recorded.get(&planted.name()).copied().unwrap_or(lowest);
-        let found = planted.find((first..lowest + FOUND_WITHIN).chain(lowest..first));
+        let mut seeds = Vec::from(match planted.first_seed {
+            _ if planted.is_for_model => seeds::MODEL,
+            FIRST_DOUBLING_SEED => seeds::DOUBLINGS,
+            _ => seeds::FAULTS,
+        });
+        seeds.sort_by_key(|seed| recorded.get(&planted.name()) != Some(seed));
+        let found = planted.find(seeds.into_iter());
         found.is_none().then(|| planted.name())
     });
     let missed: Vec<_> = missed.into_iter().flatten().collect();
-    assert!(missed.is_empty(), "not found: {missed:?}");
+    assert!(
+        missed.is_empty(),
+        "not found: {missed:?}. Run `cargo xtask sim --plant NAME --record`, and add its seed to seeds.rs."
+    );
 }

@@ -25,6 +25,7 @@ use crate::{
     happened::Event,
     run::{BySeed, Run, Summary, Verdict, in_parallel},
     scenario::LEVEL_3,
+    seeds,
 };
 
 mod cases;
@@ -39,12 +40,6 @@ mod settling;
 mod steps;
 mod threads;
 
-/// The seeds of a test run. Together they take every step, and the last ones add the rarest steps and orders.
-const SEEDS: [u64; 36] = [
-    0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 12, 18, 69, 77, 500, 501, 502, 1086, 1114, 1221, 1231, 1243,
-    2004, 2046, 2109, 2117, 2226, 2318, 2379, 2399, 3053, 3275, 8309, 1_000_001, 1_000_009,
-    1_000_502,
-];
 /// The number of steps of a run.
 const STEPS: usize = 90;
 /// The most steps that a run takes before its upgrade is finalized.
@@ -295,7 +290,8 @@ pub(crate) fn shared(seed: u64) -> (Run, Log) {
 
 #[test]
 fn every_read_path_shows_what_the_model_allows_and_the_disks_forget_the_rest() {
-    let results = in_parallel(SEEDS.into_iter(), shared);
+    let seeds = seeds::of_this_run(seeds::MODEL, seeds::LONG_MODEL.iter().copied());
+    let results = in_parallel(seeds.into_iter(), shared);
     let (runs, logs): (Vec<_>, Vec<_>) = results.into_iter().unzip();
     println!("{}", Summary(&runs));
     assert!(
@@ -303,14 +299,11 @@ fn every_read_path_shows_what_the_model_allows_and_the_disks_forget_the_rest() {
         "look at one with `cargo xtask sim --model --seed N`"
     );
     assert!(Summary(&runs).happened().count(Event::DoublingUnderFaults) > 0);
-    let is_taken = |step: &&str| logs.iter().flatten().any(|(name, _)| name == step);
-    let names = steps::ALL
-        .iter()
-        .map(|step| step.name)
-        .chain(cases::ALL.iter().map(|it| it.0));
-    let missing: Vec<_> = names.filter(|step| !is_taken(step)).collect();
-    assert!(
-        missing.is_empty(),
-        "never taken: {missing:?}; add seeds with these steps and cases to `SEEDS`"
-    );
+    let missed = runs.iter().zip(&logs).map(|(run, log)| {
+        let names = steps::ALL.iter().map(|step| step.name);
+        let names = names.chain(cases::ALL.iter().map(|it| it.0));
+        let missed = names.filter(|name| log.iter().all(|it| it.0 != *name));
+        (run.seed, missed.collect())
+    });
+    seeds::assert_coverage(seeds::MODEL, &Vec::from_iter(missed));
 }
