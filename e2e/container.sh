@@ -96,3 +96,4 @@ prints 'Hello, Bob!' chatctl --token "$token" --server quic://localhost history 
 prints 'An imported message' chatctl --token "$token" --server wss://localhost history bob
 stop_gracefully
 echo "test the_image_runs_a_node_with_one_volume ... ok"
+echo "1 passed, 0 failed, 0 skipped"

@@ -31,7 +31,7 @@ jobs:
     timeout-minutes: 120
     container:
       image: rust:1.95-bookworm
-      options: --init --privileged --shm-size 4g
+      options: --init --privileged --tmpfs /dev/shm:rw,exec,size=8g
     steps:
       - uses: actions/checkout@v5
         with:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints and packages the SDK, and tests the package and its guide against a real chatd. It needs JDK 17, Maven and Node.
+# Packages the SDK, and tests the package and its guide against a real chatd. It needs JDK 17, Maven and Node.
 # CHAT_FFI_LIBRARY and CHATD name other builds than those in target/debug.
 set -euo pipefail
 # shellcheck source=client/kotlin/common.sh
@@ -29,7 +29,7 @@ generate_bindings "$library"
 # The guide's Android code is only compiled.
 mkdir "$build/guide"
 awk '/^```/ { inside = 0 } /^import android/ { inside = 1 } inside' "$root/docs/apps/kotlin.md" | grep . >"$build/guide/Android.kt"
-maven ktlint:check kotlin:compile@sdk kotlin:test-compile@tests dependency:build-classpath
+maven kotlin:compile@sdk kotlin:test-compile@tests dependency:build-classpath
 publish_jar "$library"
 
 # Maven may leave an escape code, which must not begin the line of a test.

@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The tests of the SDK in `client/LANGUAGE`. The library and chatd must be built.
-pub(crate) fn tests(language: &str) -> Command {
+fn tests(language: &str) -> Command {
     let library = format!("debug/libchat_ffi{}", std::env::consts::DLL_SUFFIX);
     let mut command = Command::new(root().join(format!("client/{language}/test.sh")));
     command
@@ -21,7 +21,7 @@ pub(crate) fn run(language: &str) -> anyhow::Result<ExitCode> {
     if let Some(missing) = npm::install()? {
         anyhow::bail!("the tests need the TypeScript SDK: {missing}");
     }
-    // The examples select the features of the test build, so nothing is compiled twice.
+    // The examples select the features of `cargo test`, so both share their crates.
     must_pass(
         "build",
         &mut cargo(&[

@@ -43,11 +43,14 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Tests every crate, the SDK and a cluster of three nodes. It needs no root, and installs no system package.
+    /// Tests the server, the engine, the operator, chatctl, the Rust client, the SDK and a cluster of three nodes.
+    /// It needs no root, and installs no system package.
     Test(tests::Arguments),
-    /// Runs the lints and all other tests: browsers, proxies, faults, Kubernetes and most simulator seeds.
+    /// Runs the lints and all other tests: browsers, proxies, faults, Kubernetes and the simulator.
     /// As root it installs the packages that they need.
     TestHeavy(tests::Arguments),
+    /// Repeats process tests with delayed syncs, a busy loop and leadership transfers.
+    Stress(tests::stress::Arguments),
     /// Runs a local cluster and injects faults into it: `cluster 3`, then for example `cluster kill 2`.
     Cluster(cluster::Arguments),
     /// Replays real conversations through a real node and verifies what every device received.
@@ -64,7 +67,7 @@ enum Command {
     Membership(membership::Arguments),
     /// Races 1,000 MLS commits on three nodes while leaders are killed, and fails on a fork.
     Mls,
-    /// Tests the Kotlin SDK, as `test-heavy` does. It needs JDK 17 and Maven.
+    /// Tests the Kotlin SDK. It needs JDK 17 and Maven.
     Kotlin,
     /// Tests the Swift SDK. It needs Swift 6, which root gets in a Debian chroot.
     Swift,
@@ -81,6 +84,8 @@ enum Command {
     /// Writes the binaries, images, charts, npm package and checksums of a release to target/publish.
     /// It fails unless `--tag` is the version of the workspace.
     Release(image::Options),
+    /// Writes the licence texts of a crate and of its dependencies into a folder.
+    Licenses(image::licenses::Arguments),
     /// Runs the end-to-end scenarios on a real Kubernetes cluster.
     E2e(e2e::Arguments),
     /// Raises the version of the crates, the charts and the npm package.
@@ -103,8 +108,9 @@ enum Command {
 
 fn main() -> ExitCode {
     let result = match Arguments::parse().command {
-        Command::Test(arguments) => tests::run(tests::Part::Light, &arguments),
-        Command::TestHeavy(arguments) => tests::run(tests::Part::Heavy, &arguments),
+        Command::Test(arguments) => tests::run(tests::Part::Light, arguments),
+        Command::TestHeavy(arguments) => tests::run(tests::Part::Heavy, arguments),
+        Command::Stress(arguments) => tests::stress::run(&arguments),
         Command::Cluster(arguments) => cluster::run(&arguments),
         Command::Replay(arguments) => replay::run(&arguments),
         Command::Sim(arguments) => sim::run(&arguments),
@@ -121,6 +127,7 @@ fn main() -> ExitCode {
         Command::Package(arguments) => package::run(&arguments),
         Command::Image(arguments) => image::run(&arguments),
         Command::Release(options) => release::run(&options),
+        Command::Licenses(arguments) => image::licenses::run(&arguments),
         Command::E2e(arguments) => e2e::run(&arguments),
         Command::Version { version } => version::run(&version),
         Command::Semver => semver_checks::run(),

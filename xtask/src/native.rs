@@ -37,6 +37,7 @@ const TOOLS: &[Need] = &[
     ("haproxy", "/usr/sbin/haproxy", &["-v"]),
     ("shellcheck", "shellcheck", &["--version"]),
     ("chromium", "chromium", &["--version"]),
+    ("jq", "jq", &["--version"]),
     ("curl", "curl", &["--version"]),
     ("default-jdk-headless", "javac", &["-version"]),
     ("maven", "mvn", &["--version"]),

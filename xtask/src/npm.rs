@@ -11,18 +11,25 @@ use crate::{root, steps::step};
 /// The oldest Node.js that Vite and eslint support, as major and minor version.
 const OLDEST_NODE: (u32, u32) = (20, 19);
 
+/// Says how to install Node.js and npm, if they are missing or too old.
+pub(crate) fn missing() -> Option<String> {
+    let has_npm = crate::steps::answers("npm", &["--version"]);
+    let (major, minor) = OLDEST_NODE;
+    (!has_npm || node_version().is_none_or(|version| version < OLDEST_NODE)).then(|| {
+        format!(
+            "Node.js {major}.{minor} or later is needed, with npm: install it, for example with `nvm install 22`"
+        )
+    })
+}
+
 /// Runs `npm ci` unless the installed packages are those of the lock file. If the scripts cannot run
 /// here, the result says why and what to do.
 ///
 /// # Errors
 /// If the lock file cannot be read, or the installation fails.
 pub(crate) fn install() -> anyhow::Result<Option<String>> {
-    let has_npm = crate::steps::answers("npm", &["--version"]);
-    if !has_npm || node_version().is_none_or(|version| version < OLDEST_NODE) {
-        let (major, minor) = OLDEST_NODE;
-        return Ok(Some(format!(
-            "Node.js {major}.{minor} or later is needed, with npm: install it, for example with `nvm install 22`"
-        )));
+    if let Some(missing) = missing() {
+        return Ok(Some(missing));
     }
     let lock = fs::read(root().join("web/package-lock.json"))?;
     let installed = root().join("web/node_modules/.installed-lock.json");

@@ -11,7 +11,7 @@ pub(crate) struct Arguments {
     /// or after Ctrl-C, the same command resumes it.
     #[arg(long)]
     seeds: Option<u64>,
-    /// The first seed, instead of the one with which the tests begin. The shards double in the seeds from 1000000 on.
+    /// The first seed (default 0). The shards double in the seeds from 1000000 on.
     #[arg(long)]
     from: Option<u64>,
     /// Runs only this seed.

@@ -118,16 +118,15 @@ fn the_code_map_names_every_crate_and_major_folder() {
 
 /// Runs `.ci/run` with a shell function in place of cargo, which would start this suite again.
 #[test]
-fn ci_runs_both_parts_and_fails_if_either_does() {
+fn ci_runs_all_tests_and_ends_with_a_total_even_if_they_cannot_start() {
     let passes = "echo '2 passed, 0 failed, 1 skipped'";
     let fails = "echo '5 passed, 3 failed, 0 skipped'; false";
-    for (light, heavy, total) in [
-        (passes, passes, "4 passed, 0 failed, 2 skipped"),
-        (fails, "false", "5 passed, 4 failed, 0 skipped"),
-        (fails, passes, "7 passed, 3 failed, 1 skipped"),
-        (passes, "false", "2 passed, 1 failed, 1 skipped"),
+    for (suite, total) in [
+        (passes, "2 passed, 0 failed, 1 skipped"),
+        (fails, "5 passed, 3 failed, 0 skipped"),
+        ("false", "0 passed, 1 failed, 0 skipped"),
     ] {
-        let cargo = format!("cargo() {{ case $2 in test) {light};; test-heavy) {heavy};; esac; }}");
+        let cargo = format!("cargo() {{ [[ $* == 'xtask test --all' ]] && {suite}; }}");
         let output = std::process::Command::new("bash")
             .args(["-c", &format!("{cargo}; export -f cargo; bash .ci/run")])
             .current_dir(root())
@@ -135,6 +134,6 @@ fn ci_runs_both_parts_and_fails_if_either_does() {
             .unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
         assert_eq!(printed.lines().last(), Some(total));
-        assert_eq!(output.status.success(), light == heavy);
+        assert_eq!(output.status.success(), suite == passes);
     }
 }

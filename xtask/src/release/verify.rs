@@ -35,8 +35,9 @@ pub(super) fn run(archive: &Path, name: &str) -> Result<()> {
         let tests: Vec<_> = tests.filter(|it| it.starts_with(prefix)).collect();
         ensure!(!tests.is_empty(), "{name} has no test `{prefix}`");
         let mut command = Command::new(program);
+        // A release binary has production's timeouts, so each test gets the whole machine.
         command
-            .arg("--exact")
+            .args(["--exact", "--test-threads=1"])
             .args(tests)
             .current_dir(root().join("tests"));
         must_pass(name, &mut command)?;

@@ -1,12 +1,11 @@
 //! The parts of `cargo xtask test-heavy` that need Kubernetes tools.
 
-use std::{env, ffi::OsString, process::Command};
+use std::{env, ffi::OsString};
 
-use anyhow::Result;
+use super::{Job, Part, Suite};
+use crate::{e2e::local, steps::target};
 
-use super::{Job, Suite};
-use crate::e2e::local;
-
+const IMAGE: &str = "the image in containerd";
 /// The scenarios of every run: installation and a first chat.
 const SCENARIOS: &[&str] = &["quick-start"];
 /// The long run adds a rolling restart.
@@ -32,26 +31,22 @@ pub(super) fn chart_tools() -> Vec<(&'static str, OsString)> {
     }
 }
 
-/// Runs scenarios on a cluster of its own with the binaries of the test build. The job takes its
-/// turn among the tests with timeouts, so it never competes with them for a processor.
-pub(super) fn scenarios(suite: &Suite, is_long: bool) -> Result<Option<Job>> {
+/// Runs the image in containerd, and scenarios on a cluster of its own, with the binaries of the test build.
+/// The jobs take their turns among the tests with timeouts, so they never compete with them for a processor.
+pub(super) fn scenarios(suite: &Suite) -> Vec<Job> {
+    let is_long = suite.has(Part::Long);
     let scenarios = if is_long { LONG_SCENARIOS } else { SCENARIOS };
-    if let Some(unsupported_reason) = local::unsupported_reason() {
-        for scenario in scenarios {
-            suite
-                .tally()
-                .skip(&format!("{scenario}: {unsupported_reason}"));
+    if let Some(reason) = local::unsupported_reason() {
+        for name in scenarios.iter().chain([&IMAGE]) {
+            suite.tally().skip(&format!("{name}: {reason}"));
         }
-        return Ok(None);
+        return Vec::new();
     }
-    let mut command = Command::new(env::current_exe()?);
-    command
-        .args(["e2e", "--profile=dev", "--no-build"])
-        .args(scenarios)
-        .env("CHAT_E2E_CLUSTER", "test");
-    Ok(Some(Job {
-        name: "Kubernetes scenarios".to_owned(),
-        command,
-        has_timeouts: true,
-    }))
+    // The build replaces the running program, whose own path then names a deleted file.
+    let xtask = target().join("debug/xtask");
+    let image = Job::waiting(IMAGE, &xtask, "image --profile=dev --no-build --test");
+    let arguments = format!("e2e --profile=dev --no-build {}", scenarios.join(" "));
+    let mut cluster = Job::waiting("Kubernetes scenarios", &xtask, &arguments);
+    cluster.command.env("CHAT_E2E_CLUSTER", "test");
+    vec![image, cluster]
 }

@@ -1,41 +1,45 @@
-//! Decides which command runs a test, and which tests run beside each other.
+//! Decides which command runs a test, and how many tests run beside each other.
 
-use std::{num::NonZero, path::Path, process::Command, thread};
+use std::{num::NonZero, process::Command, thread};
 
 use anyhow::{Result, ensure};
 
-/// The two commands of the suite. Each test belongs to exactly one.
-#[derive(Clone, Copy, PartialEq, Eq)]
+use super::{Job, build::Program};
+use Part::{Heavy, Light, Long};
+
+/// The parts of the suite. Each test belongs to exactly one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// `cargo xtask test`, whose tests need neither root nor a system tool.
+    /// `cargo xtask test`, whose tests need neither root nor a system tool, and are fast without optimisation.
     Light,
     /// `cargo xtask test-heavy`.
     Heavy,
+    /// The option `--long`.
+    Long,
 }
 
 const SYSTEM: &str = "tests/tests/system/main.rs";
+const CORE: &str = "chatd/core/src/lib.rs";
+/// This program does not use libtest, and selects its cases itself.
+const PROTOCOL_RULES: &str = "tests/tests/protocol_rules.rs";
 
-/// The programs that have heavy tests, each with the name prefixes of its light tests. All other programs
-/// are light.
-const LIGHT_TESTS: &[(&str, &[&str])] = &[
-    (
-        "chatd/node/tests/simulator/main.rs",
-        &["requests_that_come_twice", "world::regressions::"],
-    ),
-    ("client/app/tests/app/main.rs", &["features::", "outbox::"]),
-    ("logstore/tests/suite/main.rs", &["engine::", "versions::"]),
-    ("operator/tests/charts/main.rs", &[]),
-    ("operator/tests/reconcile/main.rs", &[]),
-    ("tests/tests/protocol_rules.rs", &[]),
-    (
-        SYSTEM,
-        &[
-            "apps::server_api::",
-            "chatctl::",
-            "client_example::",
-            "cluster::",
-        ],
-    ),
+/// A program, a prefix of its tests' names, and their part. The first row that matches applies. Without one,
+/// the unit tests of a library are light and all other tests are heavy.
+const PARTS: &[(&str, &str, Part)] = &[
+    ("chatctl/src/main.rs", "", Light),
+    ("chatctl/tests/cli/main.rs", "", Light),
+    ("client/app/src/lib.rs", "", Heavy),
+    ("tests/tests/old_data/main.rs", "", Light),
+    ("tests/tests/tidy/main.rs", "", Light),
+    (CORE, "host::tests::", Heavy),
+    (CORE, "replica::tests::what_is_committed", Heavy),
+    (CORE, "features::channels::tests::a_quiet_channel", Heavy),
+    (CORE, "features::permissions::tests::every_role", Heavy),
+    (SYSTEM, "apps::server_api::", Light),
+    (SYSTEM, "chatctl::", Light),
+    (SYSTEM, "client_example::", Light),
+    (SYSTEM, "cluster::clients_", Light),
+    (SYSTEM, "apps::media::clouds::azure_", Long),
 ];
 
 /// Folders of the crates whose tests run on virtual time, and can therefore run at a low priority.
@@ -50,141 +54,98 @@ const WITHOUT_CLOCK: &[&str] = &[
     "operator",
 ];
 
-/// Name prefixes of the tests of `system` that run one per core, after the others.
-const DEMANDING: &[&str] = &[
-    // These keep a core busy, and would starve their neighbours.
-    "apps::erasure::",
-    "apps::ranking::corpus::",
-    "crowd::",
-    "deployment::volume::",
-    "histories::",
-    "replay::",
-    // A starved node sheds load, and these expect it not to.
-    "first_screen::",
-    "edge::budget::",
-    // These depend on rates, or on timeouts of a few seconds.
-    "apps::voice::",
-    "edge::bounds::",
-    "edge::full_disk::",
-    "edge::quic::",
-    "edge::refusals::",
-    "edge::unauthenticated::",
-    "edge::websocket::",
-    "faults::",
-    "limits::",
-    "networks::",
-    "presence::",
-];
-/// The other tests of `system` mostly wait, so several share a core.
-const WAITING_TESTS_PER_CORE: usize = 3;
+/// The tests of these programs mostly wait, so several share a core.
+const TESTS_PER_CORE: &[(&str, usize)] = &[(SYSTEM, 3), ("client/app/tests/app/main.rs", 2)];
 
-pub(super) fn has_timeouts(crate_folder: &Path) -> bool {
-    !WITHOUT_CLOCK.iter().any(|it| crate_folder.ends_with(it))
-}
-
-/// One start of a test program.
-pub(super) struct Run {
-    pub(super) name: String,
-    pub(super) arguments: Vec<String>,
-}
-
-/// The runs of a program that together have each of its tests of this part once.
-pub(super) fn runs(part: Part, source: &str, program: &Path) -> Result<Vec<Run>> {
-    let whole = |owner| {
-        Vec::from_iter((part == owner).then(|| Run {
-            name: source.into(),
-            arguments: Vec::new(),
-        }))
-    };
-    match LIGHT_TESTS.iter().find(|it| it.0 == source) {
-        None => Ok(whole(Part::Light)),
-        Some((_, [])) => Ok(whole(Part::Heavy)),
-        Some((_, light)) => {
-            let list = Command::new(program).arg("--list").output()?;
-            ensure!(
-                list.status.success(),
-                "{} fails: {list:?}",
-                program.display()
-            );
-            select(part, source, light, &String::from_utf8(list.stdout)?)
-        }
+/// Fails if the build lacks a program that [`PARTS`] names for these parts.
+pub(super) fn check_built(parts: &[Part], is_built: impl Fn(&str) -> bool) -> Result<()> {
+    for (source, ..) in PARTS.iter().filter(|row| parts.contains(&row.2)) {
+        ensure!(is_built(source), "the build has no tests of {source}");
     }
+    Ok(())
 }
 
-/// Selects from the output of `--list`. It fails if a filter matches no test, so that a renamed test does not
-/// silently move.
-fn select(part: Part, source: &str, light: &[&str], list: &str) -> Result<Vec<Run>> {
-    let demanding = if source == SYSTEM { DEMANDING } else { &[] };
+/// The job that runs a program's tests of these parts, if it has any. `filter` must be a part of a test's
+/// name or of `source`.
+pub(super) fn job(
+    parts: &[Part],
+    source: &str,
+    program: &Program,
+    filter: &str,
+) -> Result<Option<Job>> {
+    let filter = if source.contains(filter) { "" } else { filter };
+    let folder = &program.crate_folder;
+    let mut job = if WITHOUT_CLOCK.iter().any(|it| folder.ends_with(it)) {
+        Job::computing(source, &program.executable, "--show-output")
+    } else {
+        Job::waiting(source, &program.executable, "--show-output")
+    };
+    job.command.current_dir(folder);
+    if source == PROTOCOL_RULES {
+        job.command.arg(filter);
+        return Ok(parts.contains(&Heavy).then_some(job));
+    }
+    let list = Command::new(&program.executable).arg("--list").output()?;
+    ensure!(list.status.success(), "{source} fails: {list:?}");
+    let list = String::from_utf8(list.stdout)?;
+    let mut tests = select(parts, source, &list)?;
+    tests.retain(|it| it.contains(filter));
+    let per_core = TESTS_PER_CORE.iter().find(|it| it.0 == source);
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let threads = cores * per_core.map_or(1, |it| it.1);
+    job.command.arg("--exact").args(&tests);
+    job.command.arg(format!("--test-threads={threads}"));
+    // Libtest reports the time of each test only as an unstable option.
+    job.command.env("RUSTC_BOOTSTRAP", "1");
+    job.command.args(["-Zunstable-options", "--report-time"]);
+    // Without a name, the program would run all its tests.
+    Ok((!tests.is_empty()).then_some(job))
+}
+
+/// Selects from the output of `--list`. It fails if a row of [`PARTS`] matches no test, so that a renamed test
+/// does not silently move.
+fn select<'a>(parts: &[Part], source: &str, list: &'a str) -> Result<Vec<&'a str>> {
     let tests = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    for prefix in light.iter().chain(demanding) {
+    let rows = PARTS.iter().filter(|row| row.0 == source);
+    for (_, prefix, _) in rows.clone() {
         ensure!(
             tests.clone().any(|it| it.starts_with(prefix)),
             "`{prefix}` in {} names no test of {source}",
             file!()
         );
     }
-    let has = |prefixes: &[&str], test: &str| prefixes.iter().any(|it| test.starts_with(it));
-    let (waiting, others): (Vec<_>, Vec<_>) = tests
-        .filter(|test| has(light, test) == (part == Part::Light))
-        .partition(|test| source == SYSTEM && !has(demanding, test));
-    let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    let groups = [(waiting, WAITING_TESTS_PER_CORE), (others, 1)].into_iter();
-    // Without a name, the program would run all its tests.
-    let groups = groups.filter(|(tests, _)| !tests.is_empty());
-    Ok(Vec::from_iter(groups.map(|(tests, per_core)| {
-        let options = [
-            "--exact".into(),
-            format!("--test-threads={}", cores * per_core),
-        ];
-        Run {
-            name: format!("{source}: {per_core} per core"),
-            arguments: tests.into_iter().map(String::from).chain(options).collect(),
-        }
-    })))
+    let part = |test: &str| match rows.clone().find(|row| test.starts_with(row.1)) {
+        Some(row) => row.2,
+        None if source.ends_with("/src/lib.rs") => Light,
+        None => Heavy,
+    };
+    Ok(tests.filter(|test| parts.contains(&part(test))).collect())
 }
 
 #[cfg(test)]
 mod unit {
     use super::*;
 
-    #[test]
-    fn each_test_runs_once_in_one_part() {
-        let demanding = Vec::from_iter(DEMANDING.iter().map(|it| format!("{it}a")));
-        let list = format!(
-            "cluster::a: test\napps::cluster::a: test\n{}: test\n\n20 tests",
-            demanding.join(": test\n")
-        );
-        let names = |part| {
-            let runs = select(part, SYSTEM, &["cluster::"], &list).unwrap();
-            let names = |run: &Run| {
-                run.arguments
-                    .join(" ")
-                    .split_once(" --exact")
-                    .unwrap()
-                    .0
-                    .to_owned()
-            };
-            Vec::from_iter(runs.iter().map(names))
-        };
-        assert_eq!(names(Part::Light), ["cluster::a"]);
-        assert_eq!(
-            names(Part::Heavy),
-            ["apps::cluster::a", &demanding.join(" ")]
-        );
-        assert!(select(Part::Light, SYSTEM, &["renamed::"], &list).is_err());
+    fn parts_of(source: &str, test: &str) -> Vec<Part> {
+        let names = PARTS.iter().map(|row| row.1).chain([test]);
+        let list = Vec::from_iter(names).join(": test\n") + ": test\n\n20 tests";
+        let selects = |part: &Part| select(&[*part], source, &list).unwrap().contains(&test);
+        [Light, Heavy, Long].into_iter().filter(selects).collect()
     }
 
     #[test]
-    fn an_undivided_program_runs_in_one_part() {
-        let counts = |source| {
-            [Part::Light, Part::Heavy].map(|part| runs(part, source, Path::new("")).unwrap().len())
-        };
-        assert_eq!(counts("new/src/lib.rs"), [1, 0]);
-        assert_eq!(counts("tests/tests/protocol_rules.rs"), [0, 1]);
-        assert!(
-            LIGHT_TESTS
-                .iter()
-                .all(|it| crate::root().join(it.0).is_file())
-        );
+    fn each_test_belongs_to_one_part() {
+        for (source, prefix, part) in PARTS {
+            assert!(crate::root().join(source).is_file(), "{source}");
+            assert_eq!(parts_of(source, &format!("{prefix}a")), [*part]);
+        }
+        assert_eq!(parts_of(SYSTEM, "apps::chatctl::a"), [Heavy]);
+        assert_eq!(parts_of("new/src/lib.rs", "a"), [Light]);
+        assert_eq!(parts_of("new/tests/new.rs", "a"), [Heavy]);
+    }
+
+    #[test]
+    fn a_row_that_matches_no_test_is_an_error() {
+        assert!(select(&[Heavy], SYSTEM, "renamed::a: test").is_err());
     }
 }

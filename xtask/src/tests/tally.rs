@@ -4,7 +4,9 @@
 //! counts it as skipped. A failed job that is not a test, such as a lint, counts as one failure. An ignored function
 //! whose reason begins with `not a test` is the entry point of a command or a subprocess, and is not counted.
 
-use std::{ops::Range, time::Duration};
+use std::time::Duration;
+
+use super::times::Times;
 
 /// The number of a failed job's last lines that the summary repeats.
 const EXCERPT_LINES: usize = 60;
@@ -19,8 +21,7 @@ pub(super) struct Tally {
     failures: Vec<String>,
     /// The output of failed jobs. The summary repeats it, because a CI log may keep only its end.
     excerpts: Vec<String>,
-    /// When each job ran, from the start of the run.
-    times: Vec<(Range<Duration>, String)>,
+    pub(super) times: Times,
 }
 
 impl Tally {
@@ -48,19 +49,8 @@ impl Tally {
         shown
     }
 
-    pub(super) fn record_time(&mut self, job: &str, during: Range<Duration>) {
-        self.times.push((during, job.to_owned()));
-        self.times.sort_by_key(|(during, _)| during.start);
-    }
-
-    /// The start and the duration of each job, in the order of their starts.
-    fn table(&self, total: Duration) -> String {
-        let mut table = "start (s)  time (s)  job\n".to_owned();
-        for (during, job) in &self.times {
-            let (start, took) = (during.start, during.end.saturating_sub(during.start));
-            table += &format!("{:9}  {:8}  {job}\n", start.as_secs(), took.as_secs());
-        }
-        table + &format!("{:.1} minutes in all", total.as_secs_f32() / 60.0)
+    pub(super) fn has_results(&self) -> bool {
+        self.passed + self.failed > 0
     }
 
     /// Prints the last lines. True if nothing has failed.
@@ -68,7 +58,7 @@ impl Tally {
         for reason in &self.skips {
             println!("skipped: {reason}");
         }
-        println!("{}", self.table(total));
+        println!("{}", self.times.tables(total));
         for excerpt in &self.excerpts {
             println!("{excerpt}");
         }
@@ -169,12 +159,13 @@ impl Reader {
             // Only the total of the whole run may have this form.
             return false;
         }
-        if let Some(name) = line
+        if let Some((name, _)) = line
             .strip_prefix("test ")
-            .and_then(|l| l.strip_suffix(" ... FAILED"))
+            .and_then(|it| it.split_once(" ... FAILED"))
         {
             tally.failures.push(name.to_owned());
         }
+        tally.times.add_test(line);
         !self.quiet
     }
 }
@@ -186,7 +177,7 @@ mod unit {
     #[test]
     fn results_are_summed_and_skips_are_not_passes() {
         let output = "running 3 tests\n\
-            test a ... ok\ntest b ... FAILED\ntest c ... ok\n\nsuccesses:\n\n---- c stdout ----\n\
+            test a ... ok\ntest b ... FAILED <0.100s>\ntest c ... ok\n\nsuccesses:\n\n---- c stdout ----\n\
             SKIPPED: c: no ptrace here\n\n\nsuccesses:\n    a\n    c\n\nfailures:\n\n---- b stdout ----\n\
             boom\n\ntest result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 0 filtered out; \
             finished in 0.11s\n\ntest d ... ignored\ntest e ... ignored, it is slow\n\
@@ -214,19 +205,6 @@ mod unit {
         tally.count("web", false, &output);
         let expected = "--- web failed:\n    test a ... FAILED\n    ENOENT";
         assert_eq!(tally.excerpts, [expected]);
-    }
-
-    #[test]
-    fn the_table_lists_overlapping_jobs_in_the_order_of_their_starts() {
-        let (mut tally, seconds) = (Tally::default(), Duration::from_secs);
-        tally.record_time("lint", seconds(20)..seconds(25));
-        tally.record_time("build", seconds(1)..seconds(90));
-        let table = tally.table(seconds(90));
-        let rows = table.lines().skip(1);
-        let rows: Vec<_> = rows
-            .map(|it| Vec::from_iter(it.split_whitespace()).join(" "))
-            .collect();
-        assert_eq!(rows, ["1 89 build", "20 5 lint", "1.5 minutes in all"]);
     }
 
     #[test]

@@ -1,48 +1,34 @@
 //! The jobs for `web/`: its tests against the chatd that was just built, its lints, and the check of its
 //! generated files.
 
-use super::{Job, Part, Suite, low_priority};
-use crate::{npm, root, steps::target};
+use super::{Job, Part, Suite};
+use crate::{root, steps::target};
 
-/// The scripts of `web/package.json` that only compute.
-const CHECKS: [&str; 3] = ["check:types", "check:lint", "check:generated"];
+/// The suites of `web/scripts/test.ts`, whose reporter prints the lines that `Tally` counts.
+const SUITES: [(&str, Part); 4] = [
+    ("basic", Part::Light),
+    ("sdk", Part::Heavy),
+    ("browser", Part::Heavy),
+    ("frameworks", Part::Long),
+];
 
-pub(super) fn jobs(suite: &Suite, part: Part) -> Vec<Job> {
-    match npm::install() {
-        Ok(None) => {}
-        Ok(Some(missing)) => {
-            suite
-                .tally()
-                .skip(&format!("the SDK and the web chat: {missing}"));
-            return Vec::new();
-        }
-        Err(error) => {
-            suite.tally().count(&format!("{error:#}"), false, "");
-            return Vec::new();
-        }
-    }
-    let (script, checks) = match part {
-        Part::Light => ("test:sdk", &[][..]),
-        Part::Heavy => ("test:browser", &CHECKS[..]),
+/// The jobs for the test files whose path contains `filter`.
+pub(super) fn tests(suite: &Suite, filter: &str) -> Vec<Job> {
+    let job = |(name, _): (&str, Part)| {
+        let mut job = Job::waiting(&format!("web: npm test {name}"), "npm", "test --silent --");
+        job.command.arg(name).arg(format!("--filter={filter}"));
+        job.command.env("CHATD", target().join("debug/chatd"));
+        job.command.current_dir(root().join("web"));
+        job
     };
-    // Its reporter prints the lines that `Tally` counts.
-    let mut command = npm::script(script);
-    command.env("CHATD", target().join("debug/chatd"));
-    let mut jobs = vec![Job {
-        name: format!("web: npm run {script}"),
-        command,
-        has_timeouts: true,
-    }];
-    for script in checks {
-        let mut command = low_priority("npm".as_ref());
-        command
-            .args(["run", "--silent", script])
-            .current_dir(root().join("web"));
-        jobs.push(Job {
-            name: format!("web: npm run {script}"),
-            command,
-            has_timeouts: false,
-        });
-    }
-    jobs
+    let selected = SUITES.into_iter().filter(|it| suite.has(it.1));
+    selected.map(job).collect()
+}
+
+pub(super) fn checks() -> [Job; 3] {
+    ["check:lint", "check:types", "check:generated"].map(|script| {
+        let mut job = Job::computing(&format!("web: npm run {script}"), "npm", "run --silent");
+        job.command.arg(script).current_dir(root().join("web"));
+        job
+    })
 }
