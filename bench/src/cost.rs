@@ -234,12 +234,13 @@ fn place(nodes: &[Node]) -> &'static str {
 /// All are of all nodes together.
 fn per_send_figures(work: &str, cost: Cost, counted: &Metered, cpu: Threshold) -> Vec<Figure> {
     let each = |metric| counted.all(metric) / counted.all(SENDS);
+    // The median of the rounds would hide an election in a few of them.
+    crate::report::at_most(&format!("{work}: elections"), "", 0.0, counted.elections());
     vec![
         Figure::new(work, "CPU a send", "µs", cost.cpu_us).with_threshold(cpu),
         Figure::new(work, "entries a send", "", each(ENTRIES)),
         Figure::new(work, "syncs a send", "", each(SYNCS)),
         Figure::new(work, "wake-ups a send", "", cost.wake_ups),
-        Figure::new(work, "elections", "", counted.elections()),
     ]
 }
 

@@ -12,6 +12,7 @@ async function row(figure: string, run: (device: number) => Promise<network.Outc
   console.log(JSON.stringify({ figure, value: Math.max(...rounds), unit: "s", rounds, connections }));
 }
 
+Server.isMeasured = true;
 const server = await Server.start(network.FLAGS);
 await network.fill(server, "waiting", 1_000);
 await row("list and SENT at 64 kbit/s", () => network.onPhone(server, "waiting", 64, network.firstScreen));

@@ -26,6 +26,7 @@ const OPEN = `new Promise((resolve) => {
 if (!Number.isInteger(MESSAGES) || MESSAGES < 1)
   throw new Error("the argument is the number of messages, such as 100000");
 const limits = ["limits.sends_per_second=1000000", "limits.sends_burst=1000000"];
+Server.isMeasured = true;
 const server = await Server.start(["--dev", ...limits.flatMap((setting) => ["--set", setting])]);
 const browsers = new Browsers();
 try {

@@ -15,6 +15,7 @@ use crate::{
     link::Transport,
     loads::checked::{self, percentile_ms},
     node::{self, Node},
+    report::at_most,
     turns::Figure,
 };
 
@@ -42,6 +43,8 @@ pub(crate) async fn rolling(nodes: &mut [Node]) -> Result<Vec<Figure>> {
     ensure!(report.total() == 0 && report.unknown == 0, "{report}");
     eprintln!("{} sends, none lost, none there twice", waits.len());
     let work = format!("rolling restart at {SENDS_PER_SECOND}/s");
+    let longest = percentile_ms(&waits, .., 100);
+    at_most(&format!("{work}: longest wait"), "ms", 3_000.0, longest);
     let wait = |what, percent| Figure::new(&work, what, "ms", percentile_ms(&waits, .., percent));
     Ok(vec![
         wait("wait for SENT, p99", 99),
@@ -90,6 +93,7 @@ pub(crate) async fn back(nodes: &mut [Node], transport: Transport) -> Result<Vec
     }
     let work = format!("a node with {DEVICES} {transport:?} devices is killed");
     let seconds = died.elapsed().as_secs_f64();
+    at_most(&format!("{work}: all are back"), "s", 5.0, seconds);
     Ok(vec![Figure::new(&work, "all are back", "s", seconds)])
 }
 

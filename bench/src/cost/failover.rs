@@ -19,7 +19,7 @@ use crate::{
     link::{Link, Transport},
     message, meter,
     node::{self, Node},
-    report::median,
+    report::{at_most, median},
     rows::target,
     turns::Figure,
 };
@@ -54,6 +54,7 @@ pub(crate) async fn run(nodes: &mut [Node], fault: Fault, times: u16) -> Result<
         Fault::Stop => "three nodes, SIGSTOP",
     };
     let longest = waits.iter().copied().fold(0.0, f64::max);
+    at_most(&format!("{work}: longest wait"), "ms", 3_000.0, longest);
     Ok(vec![
         Figure::new(work, "until SENT in every shard", "ms", median(&waits)),
         Figure::new(work, "the longest such wait", "ms", longest),

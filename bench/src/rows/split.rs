@@ -106,7 +106,9 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         let to = To::Name(format!("{name}-partner"));
         probes.spawn(count_errors(Device::new(link), to, stop.subscribe()));
     }
-    let stages = follow(plan, &admin, target).await?;
+    let mut stages = Vec::new();
+    // The figures of the finished stages are printed even if a later one stalls.
+    let followed = follow(plan, &admin, target, &mut stages).await;
     stop.send_replace(true);
     let errors = probes.join_all().await.into_iter().sum::<Result<u32>>()?;
     let disconnects: u32 = load
@@ -128,7 +130,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     ] {
         at_most(name, "", 0.0, count as f64);
     }
-    Ok(())
+    followed
 }
 
 /// Sends one message at a time until it is stopped, and returns how many were refused.
@@ -177,11 +179,11 @@ fn stage_name(status: &SplitStatus) -> Option<String> {
     Some(format!("{} to {shards} shards, {stage}", shards / 2))
 }
 
-async fn follow(plan: &Plan, admin: &Admin, target: u32) -> Result<Vec<Stage>> {
+async fn follow(plan: &Plan, admin: &Admin, target: u32, stages: &mut Vec<Stage>) -> Result<()> {
     let idle = Instant::now() + WARM_UP;
     sleep(WARM_UP + Duration::from_secs(plan.idle_seconds)).await;
     let requested = Instant::now();
-    let mut stages = vec![("before the split".to_owned(), idle..requested)];
+    stages.push(("before the split".to_owned(), idle..requested));
     let mut status = request(admin, target, false).await?;
     let (mut began, mut changed) = (requested, requested);
     while let Some(name) = stage_name(&status) {
@@ -198,7 +200,7 @@ async fn follow(plan: &Plan, admin: &Admin, target: u32) -> Result<Vec<Stage>> {
         }
     }
     ensure!(status.shards == target, "{status}");
-    Ok(stages)
+    Ok(())
 }
 
 fn print(stage: &Stage, waits: &[Timing]) {

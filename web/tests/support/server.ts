@@ -25,12 +25,14 @@ process.on("exit", () => {
   for (const child of processes) child.kill("SIGKILL");
   for (const directory of directories) rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
 });
-process.on("SIGTERM", () => process.exit(1));
+for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
 
 export class Server {
+  /** A benchmark sets this, so that its servers have a real disk and production's thresholds. */
+  static isMeasured = false;
   /** What the process has printed on standard output. */
   banner = "";
-  readonly #directory = temporaryDirectory(scratchRoot());
+  readonly #directory = temporaryDirectory(Server.isMeasured ? tmpdir() : scratchRoot());
   readonly #clients: ChatClient[] = [];
   #process: ChildProcess | undefined;
 
@@ -65,7 +67,7 @@ export class Server {
     const flags = ["--data", data, "--listen", this.address, "--admin-listen", this.adminAddress];
     if (this.flags.includes("--dev")) settings.push(`api.listen=${this.apiAddress}`);
     const child = spawn(CHATD, [...flags, ...settings.flatMap((setting) => ["--set", setting]), ...this.flags], {
-      env: { ...process.env, CHAT_TESTS_GRACE_MS: "5000" },
+      env: { ...process.env, CHAT_TESTS_GRACE_MS: Server.isMeasured ? "0" : "5000" },
     });
     processes.add((this.#process = child));
     let log = "";
