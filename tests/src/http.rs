@@ -47,6 +47,15 @@ pub fn get(address: SocketAddr, path: &str, headers: &str) -> io::Result<(u16, S
     Ok((response.status, response.text()))
 }
 
+/// Like [`get`], within the timeout of the operator's probes.
+///
+/// # Errors
+/// As for [`request`].
+pub fn probe(address: SocketAddr, path: &str) -> io::Result<(u16, String)> {
+    let response = request_within(Duration::from_secs(2), address, "GET", path, "", b"")?;
+    Ok((response.status, response.text()))
+}
+
 /// Makes one request. Each line of `headers` ends with CRLF, and `Host` is added if it is missing.
 ///
 /// # Errors

@@ -20,7 +20,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Below it are ports of services, the peer ports that the fixtures of clusters have stored, and the ports that
 /// the tests of release 0.1.5 reserve under other names.
-const LOWEST: u16 = 15_000;
+const LOWEST: u16 = 15_100;
 /// Where Linux begins to number outgoing connections if it was told nothing else.
 const OUTGOING: u16 = 32_768;
 

@@ -8,7 +8,7 @@ from pathlib import Path
 HOST = "127.0.0.1"
 TMPFS = "/dev/shm"
 MIN_FREE_BYTES = 4 << 30
-LOWEST_PORT = 15_000
+LOWEST_PORT = 15_100
 FIRST_OUTGOING_PORT = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
 
 _untried = iter(range(LOWEST_PORT, FIRST_OUTGOING_PORT))

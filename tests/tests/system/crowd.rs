@@ -6,7 +6,10 @@ use std::{
     process::{Child, ChildStdin, Command, Stdio},
 };
 
-use chat_tests::node::{Node, Options};
+use chat_tests::{
+    node::{Node, Options},
+    wait,
+};
 use serde::Deserialize;
 
 /// What a node allows by default.
@@ -117,7 +120,9 @@ fn twenty_thousand_connections_where_ten_thousand_are_allowed_leave_the_allowed_
     // When one crowd has left, others come in.
     let [first, _second] = crowds;
     drop(first);
-    node.until(|| node.metric("chatd_connections").expect("metrics") <= entered[1].welcomed as f64);
+    wait::until("the first crowd has left", || {
+        node.metric("chatd_connections").expect("metrics") <= entered[1].welcomed as f64
+    });
     let mut others = Crowd::start(&node, "127.0.0.4", 100);
     assert_eq!(others.entered().welcomed, 100);
 }

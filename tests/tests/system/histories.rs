@@ -20,6 +20,8 @@ async fn judge(judge: &Judge) -> anyhow::Result<()> {
     let mut nodes = cluster::start(folder.path(), 3, &options)?;
     let history = record(&mut nodes).await?;
     drop(nodes);
+    // A rejected history is kept, so it goes to the disk.
+    let folder = tempfile::tempdir()?;
     let path = folder.path().join("history.json");
     if !judge.accepts(&history, &path)? {
         anyhow::bail!(

@@ -1,7 +1,6 @@
 //! Tests that the limits of users and apps apply across the cluster, whichever nodes their devices use.
 
 use std::{
-    sync::atomic::{AtomicU32, Ordering},
     thread,
     time::{Duration, Instant},
 };
@@ -26,9 +25,7 @@ fn start(folder: &tempfile::TempDir, limits: &str) -> anyhow::Result<Vec<Node>> 
 
 /// Sends a message as often as it takes, and waits as it is told. What it was told.
 fn retry_until_accepted(socket: &mut Socket) -> anyhow::Result<Vec<Error>> {
-    static IDS: AtomicU32 = AtomicU32::new(0);
-    let id = IDS.fetch_add(1, Ordering::Relaxed);
-    let send = frames::text(id, "bob", "hello").body.context("a SEND")?;
+    let send = frames::text(2, "bob", "hello").body.context("a SEND")?;
     let (began, mut refusals) = (Instant::now(), Vec::new());
     loop {
         match socket.ask(2, send.clone()) {

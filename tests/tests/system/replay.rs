@@ -32,6 +32,8 @@ fn settings(options: plan::Options) -> Settings {
         // wait long for their commit, so that a kill takes many of them with it.
         node: node::Options {
             environment: vec![("CHATD_SHARDS_ACK_FLUSH_MS".into(), "2000".into())],
+            // A kill must be able to hit a sync, which takes no time on tmpfs.
+            small_storage: false,
             ..node::Options::default()
         },
         talk: false,

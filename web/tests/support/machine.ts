@@ -8,7 +8,7 @@ import { tmpdir } from "node:os";
 
 const TMPFS = "/dev/shm";
 const MIN_FREE_BYTES = 4 * 2 ** 30;
-const LOWEST_PORT = 15_000;
+const LOWEST_PORT = 15_100;
 
 let nextPort = LOWEST_PORT;
 

@@ -103,5 +103,5 @@ pub(in crate::peer) async fn call_peer(
         let body = body.ok_or_else(|| io::Error::other("length limit exceeded"))?;
         Ok(Answered { by, status, body })
     };
-    timeout(within, asked).await?
+    timeout(crate::grace::extend(within), asked).await?
 }

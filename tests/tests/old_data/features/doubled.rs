@@ -56,12 +56,16 @@ fn wait_ready(runs: &mut [Run]) -> Result<()> {
     (runs.iter_mut()).try_for_each(|run| run.node.wait_ready(TIMEOUT))
 }
 
-fn open(build: &Build, release: &str, members: &Members) -> Result<Vec<Run>> {
+fn open(build: &Build, release: &str, members: &Members, settings: &[&str]) -> Result<Vec<Run>> {
     let mut runs = prepare(build, members)?;
     for (index, run) in runs.iter().enumerate() {
         unpack(release, &format!("doubled-{index}"), run.node.data());
     }
-    launch(&mut runs, members, &[Run::NO_WEBHOOKS])?;
+    launch(
+        &mut runs,
+        members,
+        &[settings, &[Run::NO_WEBHOOKS]].concat(),
+    )?;
     wait_ready(&mut runs)?;
     Ok(runs)
 }
@@ -83,11 +87,22 @@ fn a_doubled_cluster_finishes_trimming_and_answers_as_the_release_did() -> Resul
     for release in RELEASES {
         let recording: Recording = read_json(release, "doubled");
         let members = Members::new(2, 3)?;
-        let mut runs = open(&Build::current()?, release, &members)?;
+        let mut runs = open(&Build::current()?, release, &members, &[])?;
         runs[0].chatctl("--timeout 60 cluster split --shards 8 --yes")?;
         recording.cluster.assert_repeated_by(&runs[0])?;
         runs[0].chatctl("audit --replicas")?;
         assert_accepts_writes(&mut runs[0], APP)?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_doubled_cluster_answers_as_the_release_did_from_untrimmed_segments() -> Result<()> {
+    for release in RELEASES {
+        let recording: Recording = read_json(release, "doubled");
+        let members = Members::new(2, 3)?;
+        let runs = open(&Build::current()?, release, &members, &[SLOWEST_MERGES])?;
+        recording.cluster.assert_repeated_by(&runs[0])?;
     }
     Ok(())
 }
@@ -147,7 +162,7 @@ fn write_fixtures() -> Result<()> {
         )?;
     }
     let recording = Recording {
-        cluster: write::record(&open(build, release, &members)?[0], &[APP], "")?,
+        cluster: write::record(&open(build, release, &members, &[])?[0], &[APP], "")?,
         restored: write::record(&restore(build, release)?, &[APP], "")?,
     };
     keep(&folder, "doubled", &recording)

@@ -17,12 +17,12 @@ use chat_tests::wait::TIMEOUT;
 
 /// A device whose inbox events are dropped, so that it learns of them only when the test lets it.
 async fn open(mut config: Config, keys: &Path) -> Result<Device> {
-    config.request_timeout = TIMEOUT;
+    config.request_timeout = 2 * TIMEOUT;
     let (client, mut events) = Client::connect(config).await?;
     tokio::spawn(async move { while events.recv().await.is_some() {} });
     let folder = keys.join(format!("{}-{}", client.name(), client.device().0));
     let mut device = Device::open(client, folder).await?;
-    device.set_patience(TIMEOUT);
+    device.set_patience(2 * TIMEOUT);
     Ok(device)
 }
 

@@ -12,7 +12,7 @@ use chat_client::{
     ids::{ConversationId, UserId},
 };
 use chat_tests::{
-    chatter::Chatter,
+    chatter::{Chatter, Participants},
     members::{Members, admin, advises, eventually, settled},
     node::{Node, all_ready},
     port::own_port,
@@ -78,7 +78,11 @@ async fn three_nodes_double_twice_under_load_and_earlier_work_goes_on() -> Resul
         earlier.push((name, key, sent["id"].clone(), next_page, root.msg_id));
     }
 
-    let mut chatter = Chatter::begin(&nodes).await?;
+    let participants = Participants {
+        has_groups: true,
+        ..Participants::on(&nodes)?
+    };
+    let mut chatter = Chatter::begin_with(participants).await?;
     chatter.await_progress().await?;
     may_split(&nodes[0], 12).await?;
     chatctl(&members, &nodes[0], "--shards 12 --yes", 0, "has 12 shards")?;

@@ -124,7 +124,7 @@ fn readiness_failures(
         let (during, mut failures) = (scope.spawn(during), Vec::new());
         while !during.is_finished() {
             for port in ports {
-                let (status, why) = http::get(*port, "/readyz", "")?;
+                let (status, why) = http::probe(*port, "/readyz")?;
                 failures.extend((status != 200).then_some(why));
             }
             std::thread::sleep(Duration::from_millis(5));

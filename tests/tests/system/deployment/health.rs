@@ -9,7 +9,7 @@ use crate::deployment::with_settings;
 fn the_client_port_is_ready_only_with_a_quorum_and_gives_no_reason() -> Result<()> {
     let mut nodes = cluster::three(&with_settings(&["edge.web=false"]))?;
     let address = nodes[0].address();
-    let get = |path| http::get(address, path, "");
+    let get = |path| http::probe(address, path);
     assert_eq!(get("/readyz?clients")?, (200, "ready\n".into()));
     nodes.truncate(1);
     nodes[0].wait_until(TIMEOUT, |_| {

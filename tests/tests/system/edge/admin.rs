@@ -136,7 +136,7 @@ fn off_loopback_it_needs_a_token_and_then_demands_it() {
     let file = folder.path().join("token");
     fs::write(&file, "a-token-of-operators\n").unwrap();
     let node = dev(&[&format!("admin.token_file={}", file.display())]);
-    assert_eq!(node.get("/readyz").unwrap().0, 200);
+    assert_eq!(get(node.admin(), "/readyz", "").0, 200);
     for path in ["/metrics", "/v1/cluster"] {
         assert_eq!(get(node.admin(), path, "").0, 401, "{path}");
         let wrong = "Authorization: Bearer a-token-of-operator\r\n";

@@ -45,7 +45,7 @@ fn doctor(node: &Node) -> anyhow::Result<(Option<i32>, String)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn flipped_bytes_on_a_follower_and_a_leader_and_missing_or_fenced_files_are_repaired()
 -> anyhow::Result<()> {
-    let mut nodes = cluster::three(&Options::with_file(SMALL_WAL))?;
+    let mut nodes = cluster::three(&Options::with_file(SMALL_WAL).with_fixed_leaders())?;
     let (alice, _events) = nodes[0].connect("alice").await?;
     load(&alice, &PEOPLE, 8).await?;
     wait_for_all(&nodes, "flushed")?;
