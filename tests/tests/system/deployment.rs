@@ -1,6 +1,7 @@
 //! What a deployment relies on, tested with the real binaries: the configuration check, tokens,
 //! JSON logs, small volumes, memory limits, proxies and reconnects behind one address.
 
+mod auto_configure;
 mod check_config;
 mod clock;
 mod health;

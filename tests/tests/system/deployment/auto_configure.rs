@@ -1,0 +1,31 @@
+//! `chatd --auto-configure`. `e2e/container.sh` tests it in the image.
+
+use std::{fs, process::Command};
+
+use anyhow::Result;
+use chat_tests::{
+    node::{Node, Options, binary},
+    programs::{exits, output},
+};
+
+#[test]
+fn the_generated_keys_survive_a_restart_and_pass_the_configuration_check() -> Result<()> {
+    let options = Options {
+        dev: false,
+        arguments: vec!["--auto-configure".into()],
+        ..Options::default()
+    };
+    let mut node = Node::start_with(options.set(&["api.listen=127.0.0.1:0"]))?;
+    let files = ["signing-key.pem", "admin-token", "tls/key.pem"].map(|it| node.data().join(it));
+    let keys = || files.iter().map(fs::read).collect::<Result<Vec<_>, _>>();
+    let first = keys()?;
+    node.kill();
+    node.restart()?;
+    assert!(keys()? == first, "a key has changed");
+
+    let mut check = Command::new(binary("chatd")?);
+    check.args(["--auto-configure", "--check-config", "--data"]);
+    exits(output(check.arg(node.data()))?, 0, &[])?;
+    fs::write(&files[0], "not a key")?;
+    exits(output(&mut check)?, 2, &["signing"])
+}
