@@ -19,7 +19,7 @@ use crate::{
     loads::{full, group, paced, pairs},
     meter::{self, ENTRIES, Metered, SENDS, SYNCS},
     node::{self, Node},
-    report::{Better, round},
+    report::{Better, at_most, round},
     service::Chat,
     stored,
     turns::{self, Figure, Series, Spread},
@@ -235,7 +235,7 @@ fn place(nodes: &[Node]) -> &'static str {
 fn per_send_figures(work: &str, cost: Cost, counted: &Metered, cpu: Threshold) -> Vec<Figure> {
     let each = |metric| counted.all(metric) / counted.all(SENDS);
     // The median of the rounds would hide an election in a few of them.
-    crate::report::at_most(&format!("{work}: elections"), "", 0.0, counted.elections());
+    at_most(&format!("{work}: elections"), "", 0.0, counted.elections());
     vec![
         Figure::new(work, "CPU a send", "µs", cost.cpu_us).with_threshold(cpu),
         Figure::new(work, "entries a send", "", each(ENTRIES)),

@@ -17,7 +17,7 @@ use crate::{
 /// Sends `count` texts of `len` bytes, many in flight, and waits for all answers.
 ///
 /// # Errors
-/// If one is refused.
+/// If the connection fails.
 pub(crate) async fn send_texts(
     target: &Target,
     from: &str,
