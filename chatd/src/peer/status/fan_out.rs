@@ -37,9 +37,9 @@ pub(crate) async fn peer_statuses(membership: &Membership, shards: &Shards) -> P
         .filter(|(node, _)| *node != membership.node());
     let asked = others.map(|(node, member)| async move {
         let reported = if linked.contains(node) {
-            let reported =
-                timeout(grace::extend(WITHIN), get(membership, member, "/summary")).await;
-            reported.unwrap_or_else(|_| Err(format!("it does not answer within {WITHIN:?}")))
+            let within = grace::extend(WITHIN);
+            let reported = timeout(within, get(membership, member, "/summary")).await;
+            reported.unwrap_or_else(|_| Err(format!("it does not answer within {within:?}")))
         } else {
             Err(why_unlinked(membership, member).await)
         };

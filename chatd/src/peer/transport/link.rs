@@ -437,7 +437,7 @@ impl Links {
                 self.exchange_handshake(node, member, address, stream, has_answered)
                     .await
             };
-            match timeout(CONNECT_TIMEOUT, connected).await {
+            match timeout(crate::grace::extend(CONNECT_TIMEOUT), connected).await {
                 Ok(Ok(established)) => return Ok(established),
                 Ok(Err(error)) => last = in_words(error),
                 Err(_) => {
