@@ -94,7 +94,8 @@ impl Device {
                     Incoming::Event(event) => self.receive(&event),
                     Incoming::Gap { oldest, head } => bail!("a gap: {oldest} of {head}"),
                     Incoming::Closed(error) => return Err(error.into()),
-                    Incoming::Disconnected { .. } => {
+                    Incoming::Disconnected { reason, .. } => {
+                        eprintln!("person {} was disconnected: {reason}", self.person);
                         lock(&self.sends).disruptions[self.person as usize].disconnects += 1;
                     }
                     _ => {}

@@ -41,7 +41,9 @@ async fn may_split(node: &Node, shards: u32) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_double_twice_under_load_and_earlier_work_goes_on() -> Result<()> {
-    let members = Members::new(3, 3)?;
+    let mut members = Members::new(3, 3)?;
+    // The return of a node would make the others redirect clients, which must stay connected here.
+    members.options = members.options.set(&["edge.rebalance_per_second=0"]);
     let mut nodes = members.bootstrap(3).await?;
     let backend = Api {
         address: (Ipv4Addr::LOCALHOST, own_port()?).into(),
