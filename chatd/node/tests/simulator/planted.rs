@@ -209,6 +209,6 @@ fn each_planted_bug_is_found() {
     let missed: Vec<_> = missed.into_iter().flatten().collect();
     assert!(
         missed.is_empty(),
-        "not found: {missed:?}. Run `cargo xtask sim --plant NAME --record`, and add its seed to seeds.rs."
+        "not found: {missed:?}. Run `cargo xtask sim --plant NAME --record`, and copy its seed from planted.txt to seeds.rs."
     );
 }

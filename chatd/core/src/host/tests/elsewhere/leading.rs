@@ -1,7 +1,10 @@
 //! Tests the leader of a replicated shard: ReadIndex and leadership transfer.
 
 use super::*;
-use crate::fixtures::{monotonic, simulated::requests::short_read};
+use crate::{
+    fixtures::{monotonic, simulated::requests::short_read},
+    store::HardState,
+};
 
 /// Such a leader would refuse writes that others can take, or give messages a wrong time.
 #[test]
@@ -152,11 +155,21 @@ fn a_leader_sends_a_heartbeat_every_300_ms() {
 
 #[test]
 fn a_sixteenth_of_the_shards_goes_back_at_a_time_and_at_least_one() {
-    for (ranges, at_once) in [(1, 1), (32, 3)] {
+    // They are elected in the second second. Unless that is in term 1, they then lead for ten.
+    for (ranges, term, quiet_ms, at_once) in [(1, 1, 11_000, 1), (32, 1, 11_000, 3), (1, 0, 900, 1)]
+    {
         let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(ranges)));
         let (mut host, now) = (Host::new(settings), Now::default());
         for shard in (0..=ranges).map(ShardId) {
-            let store = MemoryStore::with_voters(&[2, 1, 3].map(ReplicaId));
+            let mut store = MemoryStore::with_voters(&[2, 1, 3].map(ReplicaId));
+            store.persist(
+                &[],
+                Some(HardState {
+                    term,
+                    ..HardState::default()
+                }),
+            );
+            let store = store.restarted();
             host.add_shard(shard, ReplicaId(1), store, now).unwrap();
         }
         let mut leads = OneOfThree {
@@ -165,8 +178,7 @@ fn a_sixteenth_of_the_shards_goes_back_at_a_time_and_at_least_one() {
             is_cut_off: false,
             told: Vec::new(),
         };
-        // They are elected in the second second, and lead for ten before they give back.
-        for (ms, transfers) in [(11_000, 0), (1_500, at_once)] {
+        for (ms, transfers) in [(quiet_ms, 0), (1_500, at_once)] {
             leads.run(ms);
             let begun: u64 = leads.host.status().iter().map(|it| it.transfers).sum();
             assert_eq!(begun, transfers);
