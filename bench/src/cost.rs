@@ -5,6 +5,7 @@ mod clients;
 mod failover;
 
 use std::{
+    num::NonZeroUsize,
     path::{Path, PathBuf},
     time::Instant,
 };
@@ -42,8 +43,8 @@ pub(crate) struct Plan {
     #[arg(long, value_name = "ROW,...", value_delimiter = ',')]
     only: Vec<Row>,
     /// Rounds of each program; the median counts.
-    #[arg(long, default_value_t = 7)]
-    rounds: usize,
+    #[arg(long, default_value = "7")]
+    rounds: NonZeroUsize,
     /// Seconds that are measured in a round, after one of warm-up.
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
@@ -125,12 +126,15 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     // A cluster takes longer to settle than a row to run: its rows share one, the lightest first.
     for rows in rows.chunk_by(|a, b| a.is_of_three() && b.is_of_three()) {
         let (mut all, started) = (Vec::new(), Instant::now());
-        for side in turns::order(sides.len(), plan.rounds) {
+        for side in turns::order(sides.len(), plan.rounds.get()) {
             let (program, settings) = &sides[side];
+            let name = ["after", "before"][side];
+            // The bounds that a turn prints do not name their program.
+            eprintln!("{rows:?}, {name}");
             match turn(plan, rows, *program, settings).await {
                 Ok(figures) => Series::add(&mut all, side, figures),
                 Err(error) => {
-                    eprintln!("{rows:?}, {}: {error:#}", ["after", "before"][side]);
+                    eprintln!("{rows:?}, {name}: {error:#}");
                     failed += 1;
                 }
             }

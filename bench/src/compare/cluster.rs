@@ -100,7 +100,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
             for (tls, name) in [(false, "NATS"), (true, "NATS with TLS")] {
                 for &streams in stream_counts {
                     let round = round_of_nats(&programs, tls, streams, &load, plan.seconds)?;
-                    let system = format!("{name}, {streams} streams");
+                    let system = format!("{name}, streams={streams}");
                     Series::add(&mut all, 0, row.figures(&system, &round));
                 }
             }

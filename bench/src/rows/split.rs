@@ -109,8 +109,11 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let mut stages = Vec::new();
     // The figures of the finished stages are printed even if a later one stalls.
     let followed = follow(plan, &admin, target, &mut stages).await;
+    if let Err(error) = &followed {
+        eprintln!("{error:#}");
+    }
     stop.send_replace(true);
-    let errors = probes.join_all().await.into_iter().sum::<Result<u32>>()?;
+    let errors = probes.join_all().await.into_iter().sum::<Result<u32>>();
     let disconnects: u32 = load
         .take_disruptions()
         .iter()
@@ -125,7 +128,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         ("messages lost", report.lost),
         ("other violations", report.total() - report.lost),
         ("sends without an answer", report.unknown as u64),
-        ("ERROR frames of raw sessions", errors.into()),
+        ("ERROR frames of raw sessions", errors?.into()),
         ("connections lost", disconnects.into()),
     ] {
         at_most(name, "", 0.0, count as f64);
