@@ -110,6 +110,11 @@ pub(crate) fn run(part: Part, arguments: Arguments) -> Result<ExitCode> {
     Ok(suite.conclude())
 }
 
+/// Builds `system` and `old_data` as `cargo xtask test` does. A failed build has no programs.
+pub(crate) fn build_light_process_tests() -> Result<Programs> {
+    Build::Unoptimised.process_tests(&Suite::new(vec![Part::Light], Vec::new())?)
+}
+
 /// Separates the jobs with timeouts from the others.
 fn split(jobs: Vec<Job>) -> (Vec<Job>, Vec<Job>) {
     jobs.into_iter().partition(|job| job.has_timeouts)

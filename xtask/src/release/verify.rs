@@ -2,19 +2,14 @@
 
 use std::{
     fs::{self, File},
-    path::{Path, PathBuf},
-    process::{Command, Stdio},
+    path::Path,
+    process::Command,
 };
 
 use anyhow::{Context as _, Result, ensure};
 use flate2::read::GzDecoder;
-use serde_json::Value;
 
-use crate::{
-    package::tour,
-    root,
-    steps::{cargo, must_pass},
-};
+use crate::{package::tour, root, steps::must_pass, tests};
 
 /// Test programs of the crate in `tests/`, each with the prefix of the tests to run.
 const TESTS: [(&str, &str); 2] = [("old_data", ""), ("system", "cluster::")];
@@ -26,10 +21,13 @@ pub(super) fn run(archive: &Path, name: &str) -> Result<()> {
     tar::Archive::new(GzDecoder::new(File::open(archive)?)).unpack(home.path())?;
     fs::rename(home.path().join(name), &programs)?;
     tour::run(home.path())?;
+    let built = tests::build_light_process_tests()?;
     for (name, prefix) in TESTS {
+        let source = format!("tests/tests/{name}/main.rs");
+        let test = built.get(&source).context("the tests cannot be built")?;
         // A test program starts the chatd and the chatctl that are beside it.
         let program = programs.join(name);
-        fs::copy(build(name)?, &program)?;
+        fs::copy(&test.executable, &program)?;
         let list = String::from_utf8(Command::new(&program).arg("--list").output()?.stdout)?;
         let tests = list.lines().filter_map(|it| it.strip_suffix(": test"));
         let tests: Vec<_> = tests.filter(|it| it.starts_with(prefix)).collect();
@@ -43,25 +41,4 @@ pub(super) fn run(archive: &Path, name: &str) -> Result<()> {
         must_pass(name, &mut command)?;
     }
     Ok(())
-}
-
-/// Builds a test program with the dev profile, and returns its path.
-fn build(name: &str) -> Result<PathBuf> {
-    let mut build = cargo(&[
-        "test",
-        "--locked",
-        "--workspace",
-        "--no-run",
-        "--test",
-        name,
-    ]);
-    build.arg("--message-format=json-render-diagnostics");
-    let output = build.stderr(Stdio::inherit()).output()?;
-    ensure!(output.status.success(), "cannot build the tests {name}");
-    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
-    messages
-        .map_while(Result::ok)
-        .filter(|it| it["target"]["name"] == name)
-        .find_map(|it| it["executable"].as_str().map(PathBuf::from))
-        .with_context(|| format!("cargo has built no program {name}"))
 }

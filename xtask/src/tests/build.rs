@@ -27,8 +27,8 @@ pub(super) enum Build {
 /// The test programs of a build, by the path of their source.
 pub(super) type Programs = BTreeMap<String, Program>;
 
-pub(super) struct Program {
-    pub(super) executable: PathBuf,
+pub(crate) struct Program {
+    pub(crate) executable: PathBuf,
     pub(super) crate_folder: PathBuf,
 }
 
@@ -60,6 +60,7 @@ impl Build {
 
     fn job(self, name: &str, arguments: &str) -> Job {
         let options = match self {
+            // The excluded packages have no light test, and many dependencies of their own.
             Self::Unoptimised => {
                 "--config=xtask/unoptimised.toml --exclude=bench --exclude=chat-app --exclude=chat-e2e \
                 --exclude=chat-ffi --exclude=xtask"
