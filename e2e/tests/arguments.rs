@@ -1,7 +1,4 @@
 //! Checks the arguments of the scenario runner, without a cluster.
-//!
-//! Cargo builds the program of a package only for its integration tests, so `cargo xtask test`
-//! also depends on this file for the program that runs its scenarios.
 
 use std::process::Command;
 

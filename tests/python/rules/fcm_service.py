@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from chat.connection import PATIENCE_S
 from rules.case import World
-from rules.node import HOST
+from rules.machine import HOST
 
 DEAD_TOKEN = "uninstalled"
 

@@ -7,7 +7,7 @@ from typing import Any
 from chat.session import Refused, Session
 from rules.backend import server_api
 from rules.case import World, rule
-from rules.node import HOST
+from rules.machine import HOST
 from rules.permissions import configuration, texts
 from rules.steps import event_with_id, eventually, op, outcome
 

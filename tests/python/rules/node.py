@@ -21,7 +21,7 @@ class Node:
     def __init__(self, chatd, settings):
         self.chatd = chatd
         self.settings = settings
-        self.folder = tempfile.TemporaryDirectory(prefix="chat-rules-", dir=scratch_root())
+        self.folder = tempfile.TemporaryDirectory(prefix="chat-tests-", dir=scratch_root())
         self.data = Path(self.folder.name) / "data"
         self.log = Path(self.folder.name) / "log"
         self.port = self.admin_port = 0

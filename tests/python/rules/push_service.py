@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from rules.case import World
-from rules.node import HOST
+from rules.machine import HOST
 
 
 class PushService:

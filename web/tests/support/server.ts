@@ -14,7 +14,7 @@ export const CHATD = process.env.CHATD ?? resolve(WEB, "../target/debug/chatd");
 
 /** A directory that is removed when the process ends. */
 export function temporaryDirectory(parent = tmpdir()): string {
-  const directory = mkdtempSync(join(parent, "chatd-web-"));
+  const directory = mkdtempSync(join(parent, "chat-tests-"));
   directories.push(directory);
   return directory;
 }
