@@ -236,13 +236,14 @@ impl Driver {
                 Err(end) => return Poll::Ready(end),
             }
             progress |= self.take_commands(cx);
+            // If it were read later, a close from another thread could overtake the last marks and ACK.
+            let closing = self.is_closing();
             progress |= self.collect();
             let leave = self.time(transport).map(End::Leave);
             if let Some(end) = self.deliver().or(leave) {
                 return Poll::Ready(end);
             }
             self.poll_renewal(cx);
-            let closing = self.is_closing();
             match self.write(cx, transport) {
                 Ok(all) => {
                     if closing && all {

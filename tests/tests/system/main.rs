@@ -31,6 +31,7 @@ mod apps;
 mod bootstrap;
 mod chatctl;
 mod client_example;
+mod closing;
 mod cluster;
 mod crowd;
 mod dataset;
