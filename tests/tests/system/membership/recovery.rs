@@ -81,6 +81,11 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     send_text(&carol, "bob", "lost").await?;
     carol.close().await;
     change_the_topology_twice(&members, &old[0]).await?;
+    let revision = admin(&old[0]).split_status().await?.topology_revision;
+    eventually(&old[1], "the new topology", async |admin| {
+        Ok((admin.split_status().await?.topology_revision >= revision).then_some(()))
+    })
+    .await?;
     old.iter_mut().for_each(Node::kill);
 
     let mut second = Node::prepare(members.member(5))?;
