@@ -137,7 +137,7 @@ pub(crate) fn start(disk: &SimulatedDisk, plant: Option<Plant>) -> Result<Machin
     }
     let files = SegmentFiles::planted(
         Arc::clone(&storage),
-        BlockCache::new(64 << 10),
+        BlockCache::new(4 << 20),
         MapLimits::default(),
         plant,
     )?;

@@ -19,6 +19,8 @@ pub(crate) enum Part {
 }
 
 const SYSTEM: &str = "tests/tests/system/main.rs";
+const SIMULATOR: &str = "chatd/node/tests/simulator/main.rs";
+const OLD_DATA: &str = "tests/tests/old_data/main.rs";
 const CORE: &str = "chatd/core/src/lib.rs";
 /// This program does not use libtest, and selects its cases itself.
 const PROTOCOL_RULES: &str = "tests/tests/protocol_rules.rs";
@@ -29,7 +31,7 @@ const PARTS: &[(&str, &str, Part)] = &[
     ("chatctl/src/main.rs", "", Light),
     ("chatctl/tests/cli/main.rs", "", Light),
     ("client/app/src/lib.rs", "", Heavy),
-    ("tests/tests/old_data/main.rs", "", Light),
+    (OLD_DATA, "", Light),
     ("tests/tests/tidy/main.rs", "", Light),
     (CORE, "host::tests::", Heavy),
     (CORE, "replica::tests::what_is_committed", Heavy),
@@ -40,6 +42,8 @@ const PARTS: &[(&str, &str, Part)] = &[
     (SYSTEM, "client_example::", Light),
     (SYSTEM, "cluster::clients_", Light),
     (SYSTEM, "apps::media::clouds::azure_", Long),
+    (SYSTEM, "apps::ranking::corpus::", Long),
+    (SIMULATOR, "planted::each_planted_bug", Long),
 ];
 
 /// Folders of the crates whose tests run on virtual time, and can therefore run at a low priority.
@@ -55,7 +59,11 @@ const WITHOUT_CLOCK: &[&str] = &[
 ];
 
 /// The tests of these programs mostly wait, so several share a core.
-const TESTS_PER_CORE: &[(&str, usize)] = &[(SYSTEM, 3), ("client/app/tests/app/main.rs", 2)];
+const TESTS_PER_CORE: &[(&str, usize)] = &[
+    (SYSTEM, 3),
+    (OLD_DATA, 3),
+    ("client/app/tests/app/main.rs", 2),
+];
 
 /// Fails if the build lacks a program that [`PARTS`] names for these parts.
 pub(super) fn check_built(parts: &[Part], is_built: impl Fn(&str) -> bool) -> Result<()> {
