@@ -137,6 +137,7 @@ pub(crate) fn start(disk: &SimulatedDisk, plant: Option<Plant>) -> Result<Machin
     }
     let files = SegmentFiles::planted(
         Arc::clone(&storage),
+        // A much smaller cache refuses data blocks, and each row would be decompressed again.
         BlockCache::new(4 << 20),
         MapLimits::default(),
         plant,

@@ -155,7 +155,7 @@ fn a_leader_sends_a_heartbeat_every_300_ms() {
 
 #[test]
 fn a_sixteenth_of_the_shards_goes_back_at_a_time_and_at_least_one() {
-    // They are elected in the second second. Unless that is in term 1, they then lead for ten.
+    // They are elected in the second second. If they have a stored term, they then lead for ten.
     for (ranges, term, quiet_ms, at_once) in [(1, 1, 11_000, 1), (32, 1, 11_000, 3), (1, 0, 900, 1)]
     {
         let settings = HostSettings::new(NodeId(1), 1, Arc::new(ShardMap::even(ranges)));
