@@ -236,7 +236,7 @@ impl Driver {
                 Err(end) => return Poll::Ready(end),
             }
             progress |= self.take_commands(cx);
-            // If it were read later, a close from another thread could overtake the last marks and ACK.
+            // The flag is read before `collect`, so that a close from another thread cannot overtake the last marks and ACK.
             let closing = self.is_closing();
             progress |= self.collect();
             let leave = self.time(transport).map(End::Leave);

@@ -1,43 +1,75 @@
 //! Tests what the Rust client still writes when it closes.
 
 use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
+    sync::Arc,
+    task::{Context, Wake, Waker},
 };
 
 use anyhow::{Context as _, Result};
-use chat_client::{Content, Incoming, Target, ids::ConversationId};
+use chat_client::{Client, Config, Content, Events, Incoming, Target, Token, ids::ConversationId};
 use chat_tests::{node::Node, wait::TIMEOUT};
-use futures_util::future::try_join_all;
+use futures_util::FutureExt as _;
 use tokio::time::timeout;
 
-/// A mark wakes the connection's task, and each reader closes at another moment of that task's pass.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_mark_right_before_the_close_arrives() -> Result<()> {
-    let node = Node::start()?;
-    let (alice, mut events) = node.connect("alice").await?;
-    let readers = try_join_all((0..60).map(async |number| {
-        let name = format!("reader-{number}");
-        let reader = node.connect(&name).await?;
-        let sent = alice.send(Target::name(&name), Content::text("hi")).await?;
-        anyhow::Ok((reader, sent.await?.msg_id))
-    }));
-    let mut unseen = BTreeSet::new();
-    for (number, ((reader, _events), message)) in (0..).zip(readers.await?) {
-        unseen.insert(reader.user().0);
-        reader.mark(ConversationId(alice.user().0), message);
-        let close_at = Instant::now() + Duration::from_micros(3 * number);
-        while Instant::now() < close_at {}
-        reader.close().await;
+/// A waker that calls a function inside the task that wakes it.
+struct OnWake<F>(F);
+
+impl<F: Fn()> Wake for OnWake<F> {
+    fn wake(self: Arc<Self>) {
+        self.0();
     }
-    while !unseen.is_empty() {
-        let incoming = timeout(TIMEOUT, events.recv()).await.ok().flatten();
-        let incoming = incoming.with_context(|| format!("{} marks are lost", unseen.len()))?;
-        if let Incoming::Receipt(receipt) = incoming
-            && receipt.seen_up_to > 0
-        {
-            unseen.remove(&receipt.user);
+}
+
+async fn find<T>(events: &mut Events, select: impl Fn(Incoming) -> Option<T>) -> Option<T> {
+    loop {
+        if let Some(found) = select(timeout(TIMEOUT, events.recv()).await.ok()??) {
+            return Some(found);
         }
     }
-    Ok(())
+}
+
+/// The connection's task reports SENT after it has collected marks and before it writes. The test
+/// closes at that moment, as another thread can.
+#[tokio::test]
+async fn a_mark_and_an_ack_right_before_the_close_arrive() -> Result<()> {
+    let node = Node::start()?;
+    let (alice, mut alice_events) = node.connect("alice").await?;
+    let mut config = Config::new(node.websocket().parse()?, Token::dev("bob"), 1);
+    config.auto_ack = false;
+    let (bob, mut bob_events) = Client::connect(config).await?;
+    let mut receive = async || {
+        alice.send(Target::name("bob"), Content::text("hi")).await?;
+        let event = find(&mut bob_events, |incoming| match incoming {
+            Incoming::Event(event) => Some(event),
+            _ => None,
+        });
+        event.await.context("the message does not arrive")
+    };
+    let seen = receive().await?;
+    let delivered = receive().await?;
+
+    // The runtime has one thread, so SENT cannot arrive before the waker is registered.
+    let mut pending = bob.send(Target::name("carol"), Content::text("hi")).await?;
+    let conversation = ConversationId(alice.user().0);
+    let reader = bob.clone();
+    let waker = Waker::from(Arc::new(OnWake(move || {
+        reader.mark(conversation, seen.msg_id);
+        reader.ack(delivered.inbox_seq);
+        reader.close().now_or_never();
+    })));
+    let mut context = Context::from_waker(&waker);
+    assert!(pending.poll_unpin(&mut context).is_pending());
+
+    let closed = find(&mut bob_events, |incoming| {
+        matches!(incoming, Incoming::Closed { .. }).then_some(())
+    });
+    closed.await.context("the client does not close")?;
+    let expected = (bob.user().0, seen.msg_id, delivered.msg_id);
+    let receipt = find(&mut alice_events, |incoming| match incoming {
+        Incoming::Receipt(it) => {
+            ((it.user, it.seen_up_to, it.delivered_up_to) == expected).then_some(())
+        }
+        _ => None,
+    });
+    receipt.await.context("the mark or the ACK is lost")
 }
