@@ -109,6 +109,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let mut stages = Vec::new();
     // The figures of the finished stages are printed even if a later one stalls.
     let followed = follow(plan, &admin, target, &mut stages).await;
+    // A failed check below would otherwise hide this cause.
     if let Err(error) = &followed {
         eprintln!("{error:#}");
     }
@@ -128,11 +129,11 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
         ("messages lost", report.lost),
         ("other violations", report.total() - report.lost),
         ("sends without an answer", report.unknown as u64),
-        ("ERROR frames of raw sessions", errors?.into()),
         ("connections lost", disconnects.into()),
     ] {
         at_most(name, "", 0.0, count as f64);
     }
+    at_most("ERROR frames of raw sessions", "", 0.0, errors?.into());
     followed
 }
 
