@@ -1,9 +1,9 @@
 //! Injects panics, so that tests can observe how a node handles a bug.
 //!
 //! The environment variable `CHATD_PLANTED_PANIC` selects the place: `thread:NAME` when that thread
-//! waits for work, `apply:SHARD:POSITION` when that entry is applied, and `user:NAME` when that user
-//! of the app `default` sends a frame after HELLO. Only builds with debug assertions read the
-//! variable.
+//! waits for work, `apply:SHARD:POSITION` when that entry or a later one is applied, and `user:NAME`
+//! when that user of the app `default` sends a frame after HELLO. Only builds with debug assertions
+//! read the variable.
 
 use std::fmt::Display;
 
@@ -29,11 +29,15 @@ pub(crate) fn thread(role: impl Display) {
     let _ = role;
 }
 
-/// The injection point at which a log entry is applied.
+/// The injection point at which log entries are applied. A replay applies several as one batch, and
+/// passes only the last position.
 #[inline]
 pub(crate) fn apply(shard: ShardId, position: u64) {
     #[cfg(debug_assertions)]
-    if planted("apply").is_some_and(|at| at == format!("{}:{position}", shard.0)) {
+    if let Some((planted_shard, first)) = planted("apply").and_then(|it| it.split_once(':'))
+        && planted_shard.parse() == Ok(shard.0)
+        && first.parse().is_ok_and(|first: u64| position >= first)
+    {
         panic!("planted in an entry");
     }
     #[cfg(not(debug_assertions))]

@@ -63,9 +63,8 @@ fn a_panic_in_any_thread_exits_the_node_with_a_reason() {
 
 #[tokio::test]
 async fn a_shard_that_panics_twice_at_a_position_stays_down_there_and_the_others_serve() {
-    let position = 12;
     let (bob, carol) = names();
-    let planted = format!("apply:{}:{position}", shard_of(&bob));
+    let planted = format!("apply:{}:12", shard_of(&bob));
     let mut node = Node::start_with(panicking(&planted)).unwrap();
     let mut alice = Client::hello(&node, &carol).await;
     let mut acknowledged = 0;
@@ -87,10 +86,13 @@ async fn a_shard_that_panics_twice_at_a_position_stays_down_there_and_the_others
     // The entry is in the log: the next start comes to it again.
     let (code, output) = stderr_of(panicking(&planted).with_data(node.data()));
     assert_eq!(code, PANICKED, "{output}");
+    // The replay's batch can end at a later entry.
+    let (_, place) = output.rsplit_once(", position ").unwrap();
+    let (position, _) = place.split_once(')').unwrap();
 
     node.launch().unwrap();
     node.wait_listening();
-    let down = format!("panicked twice at position {position}");
+    let down = format!("panicked twice at position {position},");
     node.until(|| {
         let (status, text) = node.get("/readyz").unwrap();
         status == 503 && text.contains(&down) && !text.contains("do not serve yet")
