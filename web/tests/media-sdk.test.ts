@@ -3,14 +3,46 @@
 import assert from "node:assert/strict";
 import type { ServerResponse } from "node:http";
 import { after, afterEach, test } from "node:test";
+import { WebSocket } from "ws";
 import { download, upload } from "../sdk/media.js";
-import { ErrorCode } from "../sdk/node.js";
+import { ErrorCode, type ChatOptions } from "../sdk/node.js";
 import { app, cache, server, stall } from "./support/cdn.js";
 import { png } from "./support/png.js";
 import { until } from "./support/waiting.js";
 
 afterEach(() => stall(undefined));
 after(() => server.stop());
+
+// This test counts the timers of the whole process, so it runs before any other client exists.
+test("closing a client ends the requests and the pauses of its transfers", { timeout: 30_000 }, async (t) => {
+  const timers = (): number => process.getActiveResourcesInfo().filter((it) => it === "Timeout").length;
+  const before = timers();
+  /** An orderly close has a timer of its own until the server answers. */
+  class Abrupt extends WebSocket {
+    override close(): void {
+      this.terminate();
+    }
+  }
+  const eve = await server.user("eve", { WebSocket: Abrupt as unknown as ChatOptions["WebSocket"] });
+  const media = await upload(eve, new Blob(["x"]));
+  const open = new Set<ServerResponse>();
+  stall(open);
+  // The part of one upload goes to the cache and stalls. The part of the other fails, so that upload pauses.
+  const realFetch = fetch;
+  let failures = 0;
+  t.mock.method(globalThis, "fetch", (url: string, init: RequestInit) => {
+    if (init.method !== "PUT") return realFetch(url, init);
+    return (init.body as Blob).size === 1 ? realFetch(cache, init) : Promise.reject(new Error(String(++failures)));
+  });
+  const transfers = [download(eve, media), upload(eve, new Blob(["x"])), upload(eve, new Blob(["xx"]))];
+  const ended = transfers.map((it) => assert.rejects(it, { code: ErrorCode.CLOSED }));
+  await until("two requests stall and one upload pauses", () => open.size === 2 && failures >= 3);
+  await eve.close();
+  await until("the requests are closed", () => open.size === 0);
+  assert.ok(timers() <= before, "a timer is left");
+  await Promise.all(ended);
+  await assert.rejects(download(eve, media), { code: ErrorCode.CLOSED });
+});
 
 test("a download also works if the server only redirects, and a file is never taken for a signed URL", async (t) => {
   const cy = await server.user("cy");
@@ -42,28 +74,4 @@ test("the names that other systems write are accepted, and a file can be an avat
   }
   const avatarUrl = (await upload(dan, new Blob([png()], { type: "image/png" }))).url;
   assert.equal((await dan.setProfile({ avatarUrl })).avatarUrl, avatarUrl);
-});
-
-test("closing a client ends the requests and the pauses of its transfers", { timeout: 30_000 }, async (t) => {
-  const timers = (): number => process.getActiveResourcesInfo().filter((it) => it === "Timeout").length;
-  const before = timers();
-  const eve = await server.user("eve");
-  const media = await upload(eve, new Blob(["x"]));
-  const open = new Set<ServerResponse>();
-  stall(open);
-  // The part of one upload goes to the cache and stalls. The part of the other fails, so that upload pauses.
-  const realFetch = fetch;
-  let failures = 0;
-  t.mock.method(globalThis, "fetch", (url: string, init: RequestInit) => {
-    if (init.method !== "PUT") return realFetch(url, init);
-    return (init.body as Blob).size === 1 ? realFetch(cache, init) : Promise.reject(new Error(String(++failures)));
-  });
-  const transfers = [download(eve, media), upload(eve, new Blob(["x"])), upload(eve, new Blob(["xx"]))];
-  const ended = transfers.map((it) => assert.rejects(it, { code: ErrorCode.CLOSED }));
-  await until("two requests stall and one upload pauses", () => open.size === 2 && failures >= 3);
-  await eve.close();
-  await until("the requests are closed", () => open.size === 0);
-  assert.ok(timers() <= before, "a timer is left");
-  await Promise.all(ended);
-  await assert.rejects(download(eve, media), { code: ErrorCode.CLOSED });
 });
