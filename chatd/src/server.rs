@@ -35,7 +35,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail};
-use chat_admin::{LastPanic, ShardReport};
+use chat_admin::LastPanic;
 use chatd_core::session::{AppRateLimiter, SessionSettings};
 use logstore::segment::MapLimits;
 use tokio_rustls::TlsAcceptor;
@@ -624,8 +624,7 @@ async fn follow_recovery(admin: Arc<Admin>, crash_reporter: Arc<CrashReporter>) 
         let Some(status) = admin.status().await else {
             return;
         };
-        let settled =
-            |shard: &ShardReport| shard.serves || shard.stopped.is_some() || shard.led_by.is_some();
+        let settled = |shard| crash_report::has_started(shard, &status.node);
         if status.silent_threads == 0 && status.shards.iter().all(settled) {
             crash_reporter.settle();
             if status.ready {

@@ -26,6 +26,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+use chat_admin::ShardReport;
 use chat_node::startup::Panicked;
 
 use crate::watchdog::Ended;
@@ -144,6 +145,11 @@ impl CrashReport {
     }
 }
 
+/// Whether the start-up of this replica on `node` is over. A sole voter leads before it has replayed its log.
+pub(super) fn has_started(shard: &ShardReport, node: &str) -> bool {
+    shard.is_served(node) || shard.stopped.is_some()
+}
+
 fn checksum(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex()[..16].to_owned()
 }
@@ -217,6 +223,7 @@ impl CrashReporter {
         let (done, written) = mpsc::sync_channel(1);
         let words = Arc::clone(self);
         let noted = ended.clone();
+        let within = crate::grace::extend(END_WITHIN);
         // If no thread can be spawned, no report is written.
         let writes = std::thread::Builder::new()
             .name("last-words".into())
@@ -226,10 +233,10 @@ impl CrashReporter {
                     return;
                 }
                 // This thread exits the process if the other one hangs while logging.
-                std::thread::sleep(END_WITHIN);
+                std::thread::sleep(within);
                 std::process::exit(i32::from(EXIT_CODE));
             });
-        let noted = writes.is_ok() && written.recv_timeout(END_WITHIN).is_ok();
+        let noted = writes.is_ok() && written.recv_timeout(within).is_ok();
         tracing::error!(
             exit_code = EXIT_CODE,
             noted,

@@ -55,6 +55,18 @@ fn a_shard_that_panics_at_every_start_stays_down_though_its_position_moves_on() 
 }
 
 #[test]
+fn a_leader_that_still_replays_its_log_has_not_started() {
+    let mut shard = ShardReport {
+        led_by: Some("leader".into()),
+        ..ShardReport::default()
+    };
+    assert!(!has_started(&shard, "leader"));
+    assert!(has_started(&shard, "follower"));
+    shard.serves = true;
+    assert!(has_started(&shard, "leader"));
+}
+
+#[test]
 fn two_shards_that_panic_in_turns_both_stay_down() {
     let mut note = CrashReport::default();
     for (shard, position) in [(3, 10), (5, 90), (3, 10), (5, 90)] {

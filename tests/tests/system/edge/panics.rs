@@ -89,6 +89,7 @@ async fn a_shard_that_panics_twice_at_a_position_stays_down_there_and_the_others
     // The replay's batch can end at a later entry.
     let (_, place) = output.rsplit_once(", position ").unwrap();
     let (position, _) = place.split_once(')').unwrap();
+    assert!(position.parse::<u64>().unwrap() >= 12, "{output}");
 
     node.launch().unwrap();
     node.wait_listening();
