@@ -410,7 +410,7 @@ pub(super) fn node_config(
             outbox_bytes: settings.cluster.outbox_bytes,
             known_users_only: settings.cluster.known_users_only,
             ack_flush_ms: own.ack_flush_ms,
-            election_grace_ticks: crate::grace::ms() / chatd_core::host::TICK_MS,
+            grace_ms: crate::grace::ms(),
             outbox_resend_ms: own.outbox_resend_ms,
             presence_coalesce_ms: own.presence_coalesce_ms,
             slow_consumer_ms: own.slow_consumer_ms,

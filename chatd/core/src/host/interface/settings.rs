@@ -36,8 +36,8 @@ pub struct HostSettings {
     pub known_users_only: bool,
     /// ACKs and MARKs of a shard go into its log at most this often.
     pub ack_flush_ms: u64,
-    /// How much longer than the election timeout a leader and its followers wait for each other.
-    pub election_grace_ticks: u64,
+    /// The time that a test node adds to the election timeout, and to a read's wait for sent copies.
+    pub grace_ms: u64,
     /// The time without progress after which outbox entries and marks are resent.
     pub outbox_resend_ms: u64,
     /// How long confirmations from destinations are batched, unless many accumulate. Each is a command,
@@ -100,7 +100,7 @@ impl HostSettings {
             outbox_bytes: 64 * 1024 * 1024,
             known_users_only: false,
             ack_flush_ms: 200,
-            election_grace_ticks: 0,
+            grace_ms: 0,
             outbox_resend_ms: 1_000,
             confirm_ms: 500,
             presence_coalesce_ms: 1_000,

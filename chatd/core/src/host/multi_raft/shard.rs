@@ -300,7 +300,7 @@ impl<S: ShardStore> Shard<S> {
             return false;
         }
         shared.panic_context.enter(self.shard_position());
-        let grace_ticks = shared.settings.election_grace_ticks;
+        let grace_ticks = shared.settings.grace_ms / crate::host::TICK_MS;
         (0..ticks).for_each(|_| self.state.replica.tick_with_grace(grace_ticks));
         self.report_lagging_followers(shared);
         self.state.replica.has_ready()

@@ -1,6 +1,7 @@
 //! Orders a read behind the writes that were acknowledged before it: the read waits for its
 //! user's sent copies, and then for ReadIndex.
 
+use super::sent_copies::HELD_MS;
 use crate::{
     host::{
         leader::Leading, rate_limit::fair_queue::Admitted, refusals::too_many_reads, shared::Shared,
@@ -14,7 +15,8 @@ use crate::{
 impl<S: ShardStore> Leading<'_, S> {
     /// Starts a read, or holds it until the sent copies of its user are applied.
     pub(in crate::host) fn begin_read(&mut self, shared: &mut Shared, read: Request) {
-        match self.leader.reads.sent_copies.hold(shared.now.mono_ms, read) {
+        let until_ms = shared.now.mono_ms + HELD_MS + shared.settings.grace_ms;
+        match self.leader.reads.sent_copies.hold(until_ms, read) {
             Some(read) => self.read_as_leader(shared, read),
             None => self.leader.proposals.hurry(shared.now.mono_ms),
         }

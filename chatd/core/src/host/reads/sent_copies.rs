@@ -45,7 +45,7 @@ impl SentCopies {
     }
 
     /// Keeps a read that has to wait, and gives any other back.
-    pub(in crate::host) fn hold(&mut self, now_ms: u64, read: Request) -> Option<Request> {
+    pub(in crate::host) fn hold(&mut self, until_ms: u64, read: Request) -> Option<Request> {
         if let Request::Read { user, .. }
         | Request::ReadPart {
             user,
@@ -57,7 +57,7 @@ impl SentCopies {
         {
             self.held.push_back(Held {
                 behind: self.applied + last as u64 + 1,
-                until_ms: now_ms + HELD_MS,
+                until_ms,
                 read,
             });
             return None;
@@ -87,7 +87,7 @@ mod tests {
 
     fn is_held(copies: &mut SentCopies, user: u64) -> bool {
         let read = short_read(nth(user), 1, UserId(user));
-        copies.hold(0, read).is_none()
+        copies.hold(HELD_MS, read).is_none()
     }
 
     #[test]

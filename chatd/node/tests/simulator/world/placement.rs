@@ -163,7 +163,7 @@ fn followers_replace_a_silent_leader_only_after_the_grace_period() {
     scenario.silent_ms = 60_000;
     let mut world = World::new(scenario, None);
     for node in &mut world.nodes {
-        node.config.host.election_grace_ticks = 5_000 / chatd_core::host::TICK_MS;
+        node.config.host.grace_ms = 5_000;
     }
     let preferred = world.placed[usize::from(SHARD.0)][0];
     let is_replaced_after = |world: &mut World, ms| {
