@@ -207,16 +207,21 @@ pub fn quiesce<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> anyhow::Result<
     })
 }
 
-/// The place of the node that leads a shard, as whoever runs sees it.
+/// The index of the node that leads a shard, as the first running node sees it. It waits for an election to end.
 ///
 /// # Errors
 /// If nobody runs, or nobody leads it.
 pub fn leads(nodes: &[Node], shard: u16) -> anyhow::Result<usize> {
     let asked = nodes.iter().find(|node| node.runs());
-    let shards = details(asked.context("no node runs")?)?.shards;
-    let found = shards.into_iter().find(|found| found.shard == shard);
-    let leader = found.and_then(|found| found.led_by);
-    let leader = leader.with_context(|| format!("nobody leads shard {shard}"))?;
+    let asked = asked.context("no node runs")?;
+    let leader = poll(TIMEOUT, || {
+        let found = details(asked)?
+            .shards
+            .into_iter()
+            .find(|it| it.shard == shard);
+        let leader = found.and_then(|it| it.led_by);
+        leader.with_context(|| format!("nobody leads shard {shard}"))
+    })?;
     for (at, node) in nodes.iter().enumerate() {
         if node.number()? == leader {
             return Ok(at);

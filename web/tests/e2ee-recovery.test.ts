@@ -287,9 +287,9 @@ test("a restore outlasts the request timeout and the leading tab, and updates th
   const request = (name: string, _: unknown, work: () => Promise<void>): Promise<void> =>
     (held[name] ??= new Mutex()).run(work);
   Object.defineProperty(globalThis, "navigator", { value: { locks: { request } }, configurable: true });
-  const options = { storage: { ...memoryStorage(), sharedName: "hal" }, requestTimeoutMs: 3_000 };
-  const tab = (): Promise<ChatClient> => device(server, "hal", options);
-  const [leader, watcher, caller] = [await tab(), await tab(), await tab()];
+  const storage = { ...memoryStorage(), sharedName: "hal" };
+  const tab = (requestTimeoutMs?: number): Promise<ChatClient> => device(server, "hal", { storage, requestTimeoutMs });
+  const [leader, watcher, caller] = [await tab(), await tab(), await tab(3_000)];
   const list = watcher.conversations();
   await reads(watcher, id, [LOCKED]);
   const { fetch } = globalThis;

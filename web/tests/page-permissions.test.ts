@@ -19,7 +19,8 @@ test("in slow mode, an eleventh file and a voice note wait in the composer", { s
   await button(jo, "Send").click();
   await jo.getByText("you can send again").waitFor();
   await button(jo, "Record a voice note").click();
-  await jo.locator(".composer").getByText("0:01").waitFor();
+  const recording = jo.getByRole("group", { name: "Recording" });
+  await recording.getByText(/0:(?!00)\d\d/).waitFor();
   await button(jo, "Send the voice note").click();
   await eventually(
     () =>

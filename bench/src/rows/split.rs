@@ -109,7 +109,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<()> {
     let mut stages = Vec::new();
     // The figures of the finished stages are printed even if a later one stalls.
     let followed = follow(plan, &admin, target, &mut stages).await;
-    // A failed check below would otherwise hide this cause.
+    // An error below would otherwise hide this cause.
     if let Err(error) = &followed {
         eprintln!("{error:#}");
     }

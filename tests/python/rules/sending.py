@@ -480,7 +480,8 @@ async def sends_and_group_changes_beyond_the_rate_are_told_when_to_come_again(wo
     alice = await world.session("alice")
     limits = alice.welcome.limits
     assert (limits.sendsBurst, limits.sendsPerSecond) == (3, 1)
-    asked = [alice.message({"user": alice.user}, f"{at}") for at in range(3)]
+    # The long text overdraws the bucket for 3 s, which outlasts a slow commit.
+    asked = [alice.message({"user": alice.user}, text) for text in ("0", "1", "x" * 32_768)]
     asked = [{"send": message} for message in asked]
     asked += [{"groupCreate": {"opId": alice.new_id(), "name": "g"}} for _ in range(3)]
     answers = [await alice.start(**body) for body in asked]

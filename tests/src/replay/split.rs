@@ -76,10 +76,8 @@ impl Doublings {
             status.stage == kill_at || (has_doubled && status.stage != SplitStage::Splitting);
         if self.has_killed && !status.is_running() {
             *self = Self::with(&self.left[1..], stage);
-        } else if !self.has_killed
-            && is_due
-            && let Ok(leader) = block_in_place(|| cluster::leads(nodes, 0))
-        {
+        } else if !self.has_killed && is_due {
+            let leader = block_in_place(|| cluster::leads(nodes, 0))?;
             println!("SIGKILL for the leader of shard 0");
             nodes[leader].kill();
             block_in_place(|| nodes[leader].restart())?;

@@ -6,10 +6,11 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use chat_client::{Client, Config, Content, Events, Incoming, Target, Token, ids::ConversationId};
-use chat_tests::{node::Node, wait::TIMEOUT};
+use chat_client::{Client, Config, Content, Incoming, Target, Token, ids::ConversationId};
+use chat_tests::node::Node;
 use futures_util::FutureExt as _;
-use tokio::time::timeout;
+
+use crate::messages::next;
 
 /// A waker that calls a function inside the task that wakes it.
 struct OnWake<F>(F);
@@ -17,14 +18,6 @@ struct OnWake<F>(F);
 impl<F: Fn()> Wake for OnWake<F> {
     fn wake(self: Arc<Self>) {
         self.0();
-    }
-}
-
-async fn find<T>(events: &mut Events, select: impl Fn(Incoming) -> Option<T>) -> Option<T> {
-    loop {
-        if let Some(found) = select(timeout(TIMEOUT, events.recv()).await.ok()??) {
-            return Some(found);
-        }
     }
 }
 
@@ -39,11 +32,7 @@ async fn a_mark_and_an_ack_right_before_the_close_arrive() -> Result<()> {
     let (bob, mut bob_events) = Client::connect(config).await?;
     let mut receive = async || {
         alice.send(Target::name("bob"), Content::text("hi")).await?;
-        let event = find(&mut bob_events, |incoming| match incoming {
-            Incoming::Event(event) => Some(event),
-            _ => None,
-        });
-        event.await.context("the message does not arrive")
+        next(&mut bob_events, variant!(Incoming::Event)).await
     };
     let seen = receive().await?;
     let delivered = receive().await?;
@@ -60,12 +49,12 @@ async fn a_mark_and_an_ack_right_before_the_close_arrive() -> Result<()> {
     let mut context = Context::from_waker(&waker);
     assert!(pending.poll_unpin(&mut context).is_pending());
 
-    let closed = find(&mut bob_events, |incoming| {
+    let closed = next(&mut bob_events, |incoming| {
         matches!(incoming, Incoming::Closed { .. }).then_some(())
     });
     closed.await.context("the client does not close")?;
     let expected = (bob.user().0, seen.msg_id, delivered.msg_id);
-    let receipt = find(&mut alice_events, |incoming| match incoming {
+    let receipt = next(&mut alice_events, |incoming| match incoming {
         Incoming::Receipt(it) => {
             ((it.user, it.seen_up_to, it.delivered_up_to) == expected).then_some(())
         }

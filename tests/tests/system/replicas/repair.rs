@@ -48,10 +48,15 @@ async fn flipped_bytes_on_a_follower_and_a_leader_and_missing_or_fenced_files_ar
     let mut nodes = cluster::three(&Options::with_file(SMALL_WAL).with_fixed_leaders())?;
     let (alice, _events) = nodes[0].connect("alice").await?;
     load(&alice, &PEOPLE, 8).await?;
-    wait_for_all(&nodes, "flushed")?;
+    let flushed_shard = |(shard, at): (u64, u64)| (shard > 0 && at > 0).then_some(shard);
+    nodes[0].wait_until(TIMEOUT, |node| {
+        let flushed = positions(node, "flushed")?.into_iter();
+        Ok(flushed.filter_map(flushed_shard).count() >= 2)
+    })?;
+    let flushed = wait_for_all(&nodes, "flushed")?;
 
     // Two shards, so that the two repairs do not depend on each other.
-    let mut shards = newest_segments(&nodes[0])?.into_keys();
+    let mut shards = flushed.into_iter().filter_map(flushed_shard);
     let mut victims = Vec::new();
     for is_leader in [false, true] {
         let shard = shards.next().context("too few shards have flushed")?;

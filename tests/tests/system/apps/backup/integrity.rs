@@ -169,7 +169,8 @@ async fn a_backup_waits_for_the_repair_of_a_segment() -> Result<()> {
     let mut members = Members::new(1, 3)?;
     let manual = Manual::new(&members);
     members.options = with_settings(members.options.clone(), &manual.folder_settings())
-        .set(&["scrub.bytes_per_second=0", "audit.events_per_second=1"]);
+        .set(&["scrub.bytes_per_second=0", "audit.events_per_second=1"])
+        .with_fixed_leaders();
     let nodes = members.bootstrap(3).await?;
     let load = Load::begin(&nodes).await?;
     load.advances().await?;
