@@ -1,8 +1,9 @@
 //! Lets a test node tolerate a busy machine.
 //!
 //! The environment variable `CHAT_TESTS_GRACE_MS` is added to the election timeout, to the timeouts
-//! between peers, to the queueing delay at which load is shed, and to the waits for a sent copy and
-//! for the crash report. Only builds with debug assertions read it.
+//! between peers, to the queueing delay at which load is shed, to the latency at which a webhook
+//! or push receiver counts as slow, and to the waits for a sent copy and for the crash report. Only
+//! builds with debug assertions read it.
 
 use std::{sync::LazyLock, time::Duration};
 

@@ -35,7 +35,7 @@ use crate::watchdog::Ended;
 pub(crate) const EXIT_CODE: u8 = 70;
 /// The file name of the crash report in the data directory.
 pub(crate) const FILE: &str = "PANIC";
-/// The time allowed for writing the report, and again for the log line.
+/// The time allowed for writing the report, and again for the log line. A test node adds its grace time.
 pub(crate) const END_WITHIN: Duration = Duration::from_millis(400);
 /// The size of the file, which fits the largest possible report.
 const NOTE_BYTES: usize = 16_384;
@@ -146,6 +146,7 @@ impl CrashReport {
 }
 
 /// Whether the start-up of this replica on `node` is over. A sole voter leads before it has replayed its log.
+/// A follower counts as started once it knows its leader.
 pub(super) fn has_started(shard: &ShardReport, node: &str) -> bool {
     shard.is_served(node) || shard.stopped.is_some()
 }

@@ -26,10 +26,10 @@ pub(super) enum Load {
 
 impl Load {
     /// `status` is `None` without a response.
-    pub(super) const fn of(status: Option<u16>, took_ms: u64) -> Self {
+    pub(super) fn of(status: Option<u16>, took_ms: u64) -> Self {
         match status {
             None | Some(408 | 429 | 502..=504) => Self::Refusing,
-            Some(_) if took_ms >= SLOW_MS => Self::Slow,
+            Some(_) if took_ms >= SLOW_MS + crate::grace::ms() => Self::Slow,
             Some(_) => Self::Fine,
         }
     }
