@@ -207,7 +207,7 @@ pub fn quiesce<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> anyhow::Result<
     })
 }
 
-/// The index of the node that leads a shard, as the first running node sees it. It waits for an election to end.
+/// The index of the node that leads a shard, as the first running node sees it. It waits until that node names one.
 ///
 /// # Errors
 /// If nobody runs, or nobody leads it.

@@ -12,7 +12,7 @@ use crate::{message::PartRead, request::Request};
 
 /// The most reads that a shard holds. Further reads are served without waiting.
 const MAX_HELD: usize = 256;
-/// The longest time that a read is held.
+/// The longest time that a read is held. A test node adds its grace time.
 pub(in crate::host) const HELD_MS: u64 = 200;
 
 #[derive(Debug)]
