@@ -78,7 +78,7 @@ pub(super) async fn set_placement(State(admin): State<Arc<Admin>>, body: Bytes) 
         let (shard, nodes) = (placement.shard.into(), node_ids(&placement.desired)?);
         change.desired.push(Desired { shard, nodes });
     }
-    commit(&admin, Checks::default(), |_, _| change).await
+    commit(&admin, Checks::default(), |_, _| change.clone()).await
 }
 
 /// Plans a balanced placement with few moves, and starts them. The request is idempotent.
@@ -160,7 +160,7 @@ pub(super) async fn cancel_decommission(
         stay: vec![node_id(&node)?],
         ..TopologyChange::default()
     };
-    commit(&admin, Checks::default(), |_, _| change).await
+    commit(&admin, Checks::default(), |_, _| change.clone()).await
 }
 
 /// Removes a member that no placement names. Its ID can never join again.
@@ -174,7 +174,7 @@ pub(super) async fn cancel_decommission(
 )]
 pub(super) async fn remove(State(admin): State<Arc<Admin>>, Path(node): Path<String>) -> Changed {
     let change = TopologyChange::remove(node_id(&node)?);
-    commit(&admin, Checks::default(), |_, _| change).await
+    commit(&admin, Checks::default(), |_, _| change.clone()).await
 }
 
 /// Returns the unfinished moves and their progress.
@@ -206,28 +206,36 @@ struct Checks {
 }
 
 /// Computes a change from the committed topology and the shards' sizes, checks it, and commits it.
+/// A stale change is computed again, until the port's request timeout. One with a revision from the
+/// client then fails its check.
 async fn commit(
     admin: &Admin,
     checks: Checks,
-    change: impl FnOnce(&Topology, &[u64]) -> TopologyChange,
+    change: impl Fn(&Topology, &[u64]) -> TopologyChange,
 ) -> Changed {
     let handle = admin.topology()?;
-    // An empty change returns the committed topology, which the cache may not have yet.
-    let (before, survey) = tokio::join!(handle.change(TopologyChange::default()), survey(admin));
-    let (before, survey) = (before?, survey?);
-    let change = change(&before, &survey.shard_bytes(&before));
-    let mut after = Arc::new(before.apply(&change)?);
-    survey.check_targets(&before, &after, checks.min_free_percent)?;
-    survey.check_quorums(&before, &after)?;
-    if !checks.dry_run && after != before {
-        after = handle.change(change).await?;
+    loop {
+        // An empty change returns the committed topology, which the cache may not have yet.
+        let (before, survey) =
+            tokio::join!(handle.change(TopologyChange::default()), survey(admin));
+        let (before, survey) = (before?, survey?);
+        let change = change(&before, &survey.shard_bytes(&before));
+        let mut after = Arc::new(before.apply(&change)?);
+        survey.check_targets(&before, &after, checks.min_free_percent)?;
+        survey.check_quorums(&before, &after)?;
+        if !checks.dry_run && after != before {
+            let Some(committed) = handle.change_unless_stale(change).await? else {
+                continue;
+            };
+            after = committed;
+        }
+        return Ok(Json(PlacementChange {
+            applied: !checks.dry_run,
+            node: None,
+            placement: view(&after),
+            bytes_left: survey.moves(&after).bytes_left,
+        }));
     }
-    Ok(Json(PlacementChange {
-        applied: !checks.dry_run,
-        node: None,
-        placement: view(&after),
-        bytes_left: survey.moves(&after).bytes_left,
-    }))
 }
 
 async fn survey(admin: &Admin) -> Result<Survey, ApiError> {

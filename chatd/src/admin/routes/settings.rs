@@ -91,17 +91,22 @@ async fn apply(admin: &Admin, request: ClusterSettings) -> Result<Json<ClusterSe
     // The move limits go first, because only they can still be refused.
     if request.moves_per_node.is_some() || request.move_bytes_per_second.is_some() {
         let handle = admin.topology()?;
-        let topology = handle.change(TopologyChange::default()).await?;
-        let old = topology.move_limits();
-        let change = TopologyChange {
-            expected_revision: Some(topology.placement_revision),
-            limits: Some(MoveLimits {
-                moves_per_node: request.moves_per_node.unwrap_or(old.moves_per_node),
-                bytes_per_second: (request.move_bytes_per_second).unwrap_or(old.bytes_per_second),
-            }),
-            ..TopologyChange::default()
-        };
-        handle.change(change).await?;
+        loop {
+            let topology = handle.change(TopologyChange::default()).await?;
+            let old = topology.move_limits();
+            let change = TopologyChange {
+                expected_revision: Some(topology.placement_revision),
+                limits: Some(MoveLimits {
+                    moves_per_node: request.moves_per_node.unwrap_or(old.moves_per_node),
+                    bytes_per_second: (request.move_bytes_per_second)
+                        .unwrap_or(old.bytes_per_second),
+                }),
+                ..TopologyChange::default()
+            };
+            if handle.change_unless_stale(change).await?.is_some() {
+                break;
+            }
+        }
     }
     let change = SettingsChange {
         group_members: request.group_members,

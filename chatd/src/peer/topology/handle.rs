@@ -131,6 +131,17 @@ impl TopologyHandle {
         Ok(topology)
     }
 
+    /// Like [`Self::change`], but returns `None` if the placement is no longer at the expected revision.
+    pub(crate) async fn change_unless_stale(
+        &self,
+        change: TopologyChange,
+    ) -> Result<Option<Arc<Topology>>, ChangeError> {
+        match self.change(change).await {
+            Err(ChangeError::Refused(Refusal::Stale(_))) => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
     async fn at_leader(&self, request: &Request) -> Reply {
         let (membership, shards) = (self.0.membership(), self.0.shards());
         let Some(leader) = shards.peers().leader_elsewhere(SYSTEM) else {

@@ -104,3 +104,61 @@ async fn a_changed_setting_is_enforced_by_every_shard() -> Result<()> {
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_changes_that_name_no_revision_all_apply() -> Result<()> {
+    let members = Members::new(2, 4)?;
+    let mut nodes = members.bootstrap(3).await?;
+    nodes.push(members.add(&nodes[0], 3).await?);
+    let (api, spare) = (admin(&nodes[0]), nodes[3].number()?);
+    let leave = DecommissionRequest::default();
+    for round in 5..10 {
+        let count = ClusterSettings {
+            moves_per_node: Some(round),
+            ..ClusterSettings::default()
+        };
+        let rate = ClusterSettings {
+            move_bytes_per_second: Some(u64::from(round) << 20),
+            ..ClusterSettings::default()
+        };
+        tokio::try_join!(
+            api.set_settings(&count),
+            api.set_settings(&rate),
+            api.decommission(&spare, &leave),
+        )?;
+        let now = api.settings().await?;
+        ensure!(now.moves_per_node == count.moves_per_node);
+        ensure!(now.move_bytes_per_second == rate.move_bytes_per_second);
+        let placement = api.placement().await?;
+        ensure!(placement.member(&spare).is_some_and(|it| it.leaving));
+        api.cancel_decommission(&spare).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn of_concurrent_changes_that_conflict_only_one_applies() -> Result<()> {
+    let members = Members::new(2, 4)?;
+    let mut nodes = members.bootstrap(3).await?;
+    nodes.push(members.add(&nodes[0], 3).await?);
+    let (api, before) = (admin(&nodes[0]), settled(&nodes[0]).await?);
+    let rotate = async |by| {
+        let mut shard = before.shards[1].clone();
+        shard.desired.rotate_left(by);
+        let (revision, shards) = (before.revision, vec![shard]);
+        api.set_placement(&PlacementRequest { revision, shards })
+            .await
+    };
+    let (first, second) = tokio::join!(rotate(1), rotate(2));
+    ensure!(first.is_ok() != second.is_ok(), "{first:?}, {second:?}");
+    is_refused(first.and(second), 409, "read it again")?;
+
+    let ids = [nodes[2].number()?, nodes[3].number()?];
+    let leave = DecommissionRequest::default();
+    let (first, second) = tokio::join!(
+        api.decommission(&ids[0], &leave),
+        api.decommission(&ids[1], &leave)
+    );
+    ensure!(first.is_ok() != second.is_ok(), "{first:?}, {second:?}");
+    is_refused(first.and(second), 409, "add a node first")
+}
