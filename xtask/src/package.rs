@@ -6,6 +6,7 @@
 pub(crate) mod tour;
 
 use std::{
+    env,
     fs::{self, File},
     path::{Path, PathBuf},
     process::{Command, ExitCode},
@@ -18,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     root,
-    steps::{cargo, must_pass, target},
+    steps::{cargo, must_pass, stdout, target},
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -53,7 +54,11 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode> {
     let outside = tempfile::tempdir().context("cannot create a temporary directory")?;
     let mut package = shared(&["package", "--workspace", "--allow-dirty"]);
-    package.args(arguments.no_verify.then_some("--no-verify"));
+    if arguments.no_verify {
+        package.arg("--no-verify");
+    } else {
+        remove_stale_packages()?;
+    }
     must_pass("package", &mut package)?;
 
     let (sources, home) = (
@@ -104,6 +109,38 @@ fn shared(arguments: &[&str]) -> Command {
     command.env("CARGO_PROFILE_DEV_SPLIT_DEBUGINFO", "off");
     command.env("CARGO_INCREMENTAL", "0");
     command
+}
+
+/// Cargo's trial builds take the workspace's libraries from a local registry. Cargo assumes that a version
+/// in a registry never changes, so it would reuse the sources and builds of an earlier run. The sources of
+/// other checkouts are removed too, so two checkouts must not run this at once.
+fn remove_stale_packages() -> Result<()> {
+    let home = (env::var_os("CARGO_HOME").map(PathBuf::from))
+        .or_else(|| Some(env::home_dir()?.join(".cargo")))
+        .context("neither CARGO_HOME nor HOME is set")?;
+    let members = stdout(&mut cargo(&["metadata", "--no-deps", "--format-version=1"]))?;
+    let members: serde_json::Value = serde_json::from_str(&members)?;
+    let members = members["packages"]
+        .as_array()
+        .context("cargo metadata lists no packages")?;
+    for registry in fs::read_dir(home.join("registry/src"))
+        .into_iter()
+        .flatten()
+    {
+        let registry = registry?;
+        // The folder is named HOST-HASH, and a local registry has no host.
+        if !registry.file_name().to_string_lossy().starts_with('-') {
+            continue;
+        }
+        for name in members.iter().filter_map(|it| it["name"].as_str()) {
+            let source = registry.path().join(format!("{name}-{VERSION}"));
+            if source.exists() {
+                fs::remove_dir_all(&source)
+                    .with_context(|| format!("cannot remove {}", source.display()))?;
+            }
+        }
+    }
+    must_pass("clean", &mut shared(&["clean", "--workspace"]))
 }
 
 fn install(arguments: &Arguments, home: &Path) -> Command {

@@ -62,6 +62,16 @@ pub(crate) fn must_pass(name: &str, command: &mut Command) -> anyhow::Result<()>
     Ok(())
 }
 
+/// The trimmed standard output of a command that must succeed.
+pub(crate) fn stdout(command: &mut Command) -> anyhow::Result<String> {
+    let output = command
+        .output()
+        .with_context(|| format!("cannot run {command:?}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(output.status.success(), "{command:?} failed: {errors}");
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
 pub(crate) fn exit_code(succeeded: bool) -> ExitCode {
     if succeeded {
         ExitCode::SUCCESS

@@ -10,11 +10,14 @@ use std::{
     process::{Command, ExitCode},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::oci::Files;
-use crate::{root, steps::cargo};
+use crate::{
+    root,
+    steps::{cargo, stdout},
+};
 
 /// How the names of licence files begin, in upper case.
 const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTICE"];
@@ -256,15 +259,6 @@ fn rustc_prints(what: &str) -> Result<String> {
             .args(["--print", what])
             .current_dir(root()),
     )
-}
-
-fn stdout(command: &mut Command) -> Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("cannot run {command:?}"))?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?} failed: {errors}");
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
 #[cfg(test)]
