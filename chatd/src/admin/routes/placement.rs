@@ -206,8 +206,8 @@ struct Checks {
 }
 
 /// Computes a change from the committed topology and the shards' sizes, checks it, and commits it.
-/// A stale change is computed again, until the port's request timeout. One with a revision from the
-/// client then fails its check.
+/// A stale change is computed again, until the port's request timeout. If the client named the
+/// revision, the next attempt refuses the change as stale.
 async fn commit(
     admin: &Admin,
     checks: Checks,
