@@ -226,7 +226,7 @@ pub enum ToSession {
     Replaced,
     /// The session ends with this error.
     Close(Refusal),
-    /// The reply to a [`Request::Service`], unless that is DONE. No client's session gets one.
+    /// The reply to a `Request::Service`, unless that is DONE. No client's session gets one.
     Service(Box<Reply>),
 }
 

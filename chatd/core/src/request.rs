@@ -113,8 +113,8 @@ impl ToShard {
 /// What a session asks of a shard.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// Begins the session at its user's shard. Answered by [`ToSession::Attached`]
-    /// or [`ToSession::Close`].
+    /// Begins the session at its user's shard. Answered by `ToSession::Attached`
+    /// or `ToSession::Close`.
     Attach(Attach),
     /// The session is over.
     Detach {
@@ -124,7 +124,7 @@ pub enum Request {
         user: UserId,
     },
     /// A message: at the receiver's shard, or the group's home. Answered by
-    /// [`ToSession::Sent`] or [`ToSession::Refused`].
+    /// `ToSession::Sent` or `ToSession::Refused`.
     Send {
         /// The return address.
         origin: Origin,
@@ -143,7 +143,7 @@ pub enum Request {
         body: Bytes,
     },
     /// An edit, a deletion or a reaction, at the shard that `operations::request::route` names. Answered by
-    /// [`ToSession::Sent`] or [`ToSession::Refused`].
+    /// `ToSession::Sent` or `ToSession::Refused`.
     Operation {
         /// The return address.
         origin: Origin,
@@ -168,7 +168,7 @@ pub enum Request {
         /// The sealed message, if the reporter supplies it. Otherwise the leader adds its own copy.
         body: Bytes,
     },
-    /// An imported message, at the receiver's shard or the group's home. Answered by [`ToSession::Sent`].
+    /// An imported message, at the receiver's shard or the group's home. Answered by `ToSession::Sent`.
     Import {
         /// The return address.
         origin: Origin,
@@ -213,7 +213,7 @@ pub enum Request {
         /// How many more.
         events: u32,
     },
-    /// Reads at the user's shard, answered by a PAGE in [`ToSession::Answer`].
+    /// Reads at the user's shard, answered by a PAGE in `ToSession::Answer`.
     Read {
         /// The return address.
         origin: Origin,
@@ -242,7 +242,7 @@ pub enum Request {
         /// The command for the log.
         account: Box<accounts::command::Account>,
     },
-    /// One shard's share of a read, answered by [`ToSession::Part`].
+    /// One shard's share of a read, answered by `ToSession::Part`.
     ReadPart {
         /// The return address.
         origin: Origin,
@@ -254,7 +254,7 @@ pub enum Request {
         read: PartRead,
     },
     /// HISTORY of a channel by `group_seq`, at the user's shard. Answered from the tail cache, or
-    /// by [`Part::AskHome`].
+    /// by `Part::AskHome`.
     ReadTail {
         /// The return address.
         origin: Origin,

@@ -1,8 +1,8 @@
 //! The cluster's topology: its members, and where each shard's replicas should be and are.
 //!
 //! Shard 0 owns the topology, and every node caches it. An administrator changes the members and
-//! the desired placement with a [`TopologyChange`]. Each shard's leader then moves its replicas
-//! towards the desired placement, and reports every step with a [`Report`].
+//! the desired placement with a `TopologyChange`. Each shard's leader then moves its replicas
+//! towards the desired placement, and reports every step with a `Report`.
 
 pub mod change;
 mod moves;

@@ -27,7 +27,7 @@ pub struct Pending {
     pub frees_space: bool,
     /// The plan's place among the plans of its shard.
     pub number: u64,
-    /// See [`crate::command::Merge::rewrite_through`].
+    /// See `Merge::rewrite_through`.
     pub rewrite_through: u64,
     /// Whether the output has segment format 2.
     pub is_format_2: bool,

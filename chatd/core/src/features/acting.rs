@@ -34,7 +34,7 @@ pub struct Actor<'a> {
 }
 
 impl<'a> Actor<'a> {
-    /// The user with this name, which has passed [`check_name`]. `level` is that of the node.
+    /// The user with this name, which has passed `check_name`. `level` is that of the node.
     #[must_use]
     pub fn new(app: &str, name: &str, limits: &'a Limits, map: &'a ShardMap, level: Level) -> Self {
         let identity = Identity::of(app, name);

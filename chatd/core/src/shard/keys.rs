@@ -63,7 +63,7 @@ pub fn event(inbox: InboxKey, inbox_seq: u64) -> Key {
     Key::new(inbox.0, EVENT, &inbox_seq.to_be_bytes())
 }
 
-/// Where a message of a conversation stands: `family` is [`INCOMING`] or [`OWN`].
+/// Where a message of a conversation stands: `family` is `INCOMING` or `OWN`.
 #[must_use]
 pub fn posting(inbox: InboxKey, family: u8, conversation: ConversationId, msg_id: MsgId) -> Key {
     let order = msg_id.0.cast_unsigned();

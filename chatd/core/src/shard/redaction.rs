@@ -165,7 +165,7 @@ pub fn redact(key: &Key, header: &[u8], rows: &dyn RowSource) -> Option<Row> {
 }
 
 /// The id of the message or operation of which a row may hold a text or a digest. A purge round rewrites only
-/// the runs that have a subject in its [ranges](crate::rows::removed). An erasure makes it
+/// the runs that have a subject in its ranges. An erasure makes it
 /// check all runs, so rows that hold only names have no subject.
 #[must_use]
 pub fn subject(key: &Key, header: &[u8]) -> Option<u64> {

@@ -42,7 +42,7 @@ pub struct GroupOp {
     /// Digest of the decoded fields.
     #[prost(fixed64, tag = "9")]
     pub digest: u64,
-    /// The same as [`Send::exceeded_limit`]. Such an operation names no members.
+    /// The same as `Send::exceeded_limit`. Such an operation names no members.
     #[prost(uint32, tag = "10")]
     pub exceeded_limit: u32,
     /// For an addition, the users whom the body omits because they were already members when it was
