@@ -102,6 +102,8 @@ pub enum Feature {
     Lookups,
     /// Users act on the messages of their own inbox, and reports keep those messages with their files.
     OwnCopies,
+    /// Shard 0 records whether a restored cluster is a copy, and when its backups were verified.
+    Ownership,
     /// Mutes, permissions and the hook cover every text that others can read.
     PublicTexts,
     /// Uploaded files.
@@ -192,6 +194,7 @@ impl Feature {
             | Self::OwnCopies
             | Self::Previews
             | Self::PublicTexts => Level(5),
+            Self::Ownership => Level(6),
         }
     }
 

@@ -26,7 +26,7 @@ impl Admin {
         self.call("GET", "/v1/backup-status", "").await
     }
 
-    /// Like [`Self::backup_status`], with the number of media files that the newest backup lacks.
+    /// Like [`Self::backup_status`], with the cluster's role, the last verification and what the newest backup lacks.
     ///
     /// # Errors
     /// [`AdminError`], with HTTP 503 while shard 0 has no leader.
@@ -66,6 +66,14 @@ impl Admin {
     /// [`AdminError`], with HTTP 409 if the cluster is not finalized.
     pub async fn forget_earlier_backups(&self) -> Result<BackupStatus, AdminError> {
         self.call("DELETE", "/v1/earlier-backups", "").await
+    }
+
+    /// Declares that a restored cluster replaces its source. It becomes the owner when the source's lease has expired.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 503 while shard 0 has no leader.
+    pub async fn promote(&self) -> Result<BackupReport, AdminError> {
+        self.call("POST", "/v1/promote", "{}").await
     }
 }
 

@@ -107,6 +107,54 @@ pub struct BackupReport {
     /// The media files that the backup of `last_success` lacks, because the media storage has lost
     /// them and no earlier backup has a copy.
     pub missing_media_files: u64,
+    /// What the cluster may do to the locations and receivers that it was restored with.
+    pub role: ClusterRole,
+    /// The ID of the backup that the cluster was restored from.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_backup: Option<String>,
+    /// Why the cluster may not write to `backup.url`, for example because it is a copy of the owner.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_only: Option<String>,
+    /// The IDs of the clusters that have backups in `backup.url`, other than this one and its ancestors.
+    pub other_clusters: Vec<String>,
+    /// The newest complete verification of the newest backup at that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verification: Option<BackupVerification>,
+    /// The value of `backup.verify_interval_s`. It is 0 if the cluster verifies only on request.
+    pub verify_interval_s: u64,
+}
+
+/// What a cluster may do to the backups, media files and receivers of the cluster that it was restored from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ClusterRole {
+    /// The cluster was never restored, or it has replaced its source.
+    #[default]
+    Owner,
+    /// The cluster changes nothing of its source, and sends nothing to the source's receivers.
+    Copy,
+    /// The cluster acts as a copy, and becomes the owner when the lease of its source has expired.
+    Successor,
+    /// The source holds no lease, so it may still run. The cluster deletes no media file until it is promoted.
+    Unconfirmed,
+    /// The node sent a role that this version does not know.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The result of reading a whole backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackupVerification {
+    /// The ID of the backup.
+    pub backup: String,
+    /// When the verification ended, in ms since 1970.
+    pub ended_ms: u64,
+    /// What is damaged, or why the backup could not be read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }
 
 /// A complete backup.
