@@ -15,7 +15,7 @@ image: {}
 #    - name: registry
 
 # Without a count, a new cluster gets 4 shards and an existing one keeps its number. Raising it by a power of
-# two, up to 1024, splits the shards. Neither it nor the replication factor can decrease.
+# two, up to 1024, splits the shards. A lower count or replication factor is ignored.
 shards: {}
 #  count: 4
 #  replicationFactor: 3
@@ -121,6 +121,7 @@ backup: {}
 #    credentialsSecretRef:
 #      name: s3-keys
 #  schedule: "0 2 * * *"
+#  verifyInterval: 1d
 #  retention:
 #    count: 14
 #    daily: 30
@@ -128,7 +129,7 @@ backup: {}
 #    name: backup-keys
 #    key: keys
 
-# The backup that the first install restores.
+# The backup that an install on empty volumes restores. See docs/kubernetes/restore.md.
 bootstrap: {}
 #  source:
 #    url: s3://example-chat/backups
@@ -136,6 +137,8 @@ bootstrap: {}
 #    credentialsSecretRef:
 #      name: s3-keys
 #  backup: latest
+#  optional: true
+#  mode: Auto
 
 # Settings of chatd, as in docs/reference/configuration.md.
 settings: {}

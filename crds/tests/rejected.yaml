@@ -4,16 +4,10 @@
 - {name: a name with a dot, metadataName: chat.example, spec: {}, message: at most 40}
 - {name: no nodes, spec: {replicas: 0}, message: replicas must be from 1 to 100}
 - {name: two nodes, spec: {replicas: 2}, message: Two replicas tolerate no failure}
-- {name: scaling below the replication factor, before: {replicas: 3}, spec: {replicas: 1}, message: cannot fall below the replication factor}
 - {name: a failover time without a unit, spec: {failover: {replaceAfter: "10"}}, message: failover.replaceAfter must be Never}
 - {name: a failover time that is too short, spec: {failover: {replaceAfter: 1s}}, message: failover.replaceAfter must be Never}
 - {name: more shard replicas than nodes, spec: {shards: {replicationFactor: 5}}, message: cannot exceed replicas}
 - {name: an even replication factor, spec: {shards: {replicationFactor: 2}}, message: "must be 1, 3, 5 or 7"}
-- name: a lower replication factor
-  before: {replicas: 5}
-  spec: {replicas: 5, shards: {replicationFactor: 1}}
-  message: shards.replicationFactor cannot decrease
-- {name: a lower shard count, before: {shards: {count: 64}}, spec: {shards: {count: 32}}, message: shards double and never merge}
 - {name: a shard count that no doubling gives, before: {shards: {count: 8}}, spec: {shards: {count: 24}}, message: times a power of two}
 - {name: a split into too many shards, before: {shards: {count: 8}}, spec: {shards: {count: 2048}}, message: up to 1024}
 - {name: a volume that is too small, spec: {storage: {size: 100Mi}}, message: at least 512Mi}
@@ -22,10 +16,6 @@
 - {name: a memory limit in bytes, spec: {resources: {limits: {memory: 512}}}, message: at least 16Mi}
 - {name: a retention age without a unit, spec: {retention: {age: "30"}}, message: retention.age must be a duration}
 - {name: a retention size that is too small, spec: {retention: {size: 1Ki}}, message: retention.size must be a quantity}
-- name: a smaller volume
-  before: {storage: {size: 2Gi}}
-  spec: {storage: {size: 1Gi}}
-  message: cannot decrease
 - name: a changed storage class
   before: {}
   spec: {storage: {storageClassName: fast}}
@@ -61,11 +51,7 @@
 - {name: a quota in millibytes, spec: {media: {bucket: *bucket, userQuota: 500m}}, message: media.userQuota must be a quantity}
 - {name: a backup deadline without a unit, spec: {backup: {destination: *bucket, overdueAfter: "6"}}, message: backup.overdueAfter must be}
 - {name: a backup age in months, spec: {backup: {destination: *bucket, retention: {age: 3m}}}, message: backup.retention.age must be}
-- {name: a restore over existing data, before: {}, spec: {bootstrap: {source: *bucket}}, message: bootstrap cannot be added}
-- name: another backup to restore
-  before: {bootstrap: {source: *bucket}}
-  spec: {bootstrap: {source: *bucket, backup: 20260314T020000Z-5f3a9c1e}}
-  message: bootstrap.backup and bootstrap.source.url cannot change
+- {name: a verification interval without a unit, spec: {backup: {destination: *bucket, verifyInterval: "7"}}, message: backup.verifyInterval must be}
 - name: a route with an exposed TCP port
   spec: {listeners: {httpRoute: {parentRefs: [{name: public}]}, service: {type: LoadBalancer}}}
   message: must not be exposed

@@ -5,16 +5,21 @@
 
 use std::slice;
 
-use kube::{Client, Resource as _, api::DynamicObject, api::PostParams, core::Request};
+use k8s_openapi::api::core::v1::LimitRange;
+use kube::{
+    Api, Client, Resource as _,
+    api::{DynamicObject, ListParams, PostParams},
+    core::Request,
+};
 use serde_json::{Value, json};
 
 use crate::{
     build::{config, pods},
     cluster::{Cluster, claim_name},
     member::Member,
-    object::{Kind, REVISION},
+    object::{Kind, POD_NAME_LABEL, REVISION},
     observed::{Checked, Observed},
-    quota,
+    quantity, quota,
 };
 
 /// Records the refusals in `observed`. A cluster whose pods all run its spec causes no request.
@@ -24,10 +29,15 @@ pub(crate) async fn observe(
     observed: &mut Observed,
 ) -> kube::Result<()> {
     let dry_run = DryRun { client, cluster };
+    let is_new_spec =
+        observed.template_annotation(cluster, REVISION) != Some(&pods::revision(cluster));
+    if is_new_spec && !cluster.spec.resources.limits.contains_key("memory") {
+        observed.default_memory_limit_bytes = default_memory_limit(client, cluster).await?;
+    }
     if observed.checked(cluster) != Checked::All {
         dry_run.check_pods(observed).await?;
     }
-    if observed.template_annotation(cluster, REVISION) != Some(&pods::revision(cluster)) {
+    if is_new_spec {
         dry_run.new_spec(observed).await?;
     }
     let Some(set) = observed.get(Kind::StatefulSet, &cluster.name) else {
@@ -43,6 +53,27 @@ pub(crate) async fn observe(
     Ok(())
 }
 
+/// Kubernetes applies any one of several defaults, so the lowest counts. A dry run would show the
+/// limit too, but not under a quota without room for another node.
+async fn default_memory_limit(client: &Client, cluster: &Cluster) -> kube::Result<Option<u64>> {
+    let api: Api<LimitRange> = Api::namespaced(client.clone(), &cluster.namespace);
+    let ranges = match api.list(&ListParams::default()).await {
+        // A role that was written for an earlier operator lacks this kind.
+        Err(kube::Error::Api(status)) if status.code == 403 => return Ok(None),
+        answer => answer?,
+    };
+    let limits = ranges
+        .into_iter()
+        .filter_map(|it| it.spec)
+        .flat_map(|it| it.limits);
+    let defaults = limits
+        .filter(|it| it.type_ == "Container")
+        .filter_map(|it| it.default);
+    Ok(defaults
+        .filter_map(|it| quantity::bytes(&it.get("memory")?.0))
+        .min())
+}
+
 struct DryRun<'a> {
     client: &'a Client,
     cluster: &'a Cluster,
@@ -53,7 +84,14 @@ impl DryRun<'_> {
     async fn check_pods(&self, observed: &mut Observed) -> kube::Result<()> {
         let cluster = self.cluster;
         let name = format!("{}-check", cluster.name);
-        for pod in pods::check_pods(cluster, &name, &config::config_map(cluster).name, 0) {
+        let config_map = config::config_map(cluster).name;
+        for pod in pods::check_pods(
+            cluster,
+            &name,
+            &config_map,
+            0,
+            observed.default_memory_limit_bytes,
+        ) {
             match self.create(Kind::Pod, &pod.manifest).await? {
                 Some(refusal) => observed.check_refusals.push(refusal),
                 None => break,
@@ -128,7 +166,7 @@ impl DryRun<'_> {
         metadata["ownerReferences"] = json!([
             {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": cluster.name, "uid": uid, "controller": true},
         ]);
-        metadata["labels"]["statefulset.kubernetes.io/pod-name"] = name.into();
+        metadata["labels"][POD_NAME_LABEL] = name.into();
         metadata["labels"]["apps.kubernetes.io/pod-index"] = json!(name.rsplit('-').next());
         pod["spec"]["hostname"] = name.into();
         pod["spec"]["subdomain"] = set["spec"]["serviceName"].clone();

@@ -136,6 +136,11 @@ impl Applier<'_> {
                     .await;
                 answer.map_err(|cause| self.node_failure(contact, cause))
             }
+            Action::Promote => {
+                let contact = self.observed.contact;
+                let answer = self.nodes.promote(&self.target(contact)?).await;
+                answer.map_err(|cause| self.node_failure(contact, cause))
+            }
             Action::Bootstrap(request) => {
                 let answer = self.nodes.bootstrap(&self.target(0)?, request).await;
                 answer.map_err(|cause| self.node_failure(0, cause))

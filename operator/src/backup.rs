@@ -19,7 +19,7 @@ use k8s_openapi::{
 use crate::{
     build::buckets::destination_hash,
     cluster::Cluster,
-    crd::{Backup, BackupStatus, CompletedBackup, FailedBackup},
+    crd::{Backup, BackupStatus, CompletedBackup, FailedBackup, VerifiedBackup},
     object::BACKUP_DESTINATION,
     observed::Observed,
     validate::{Finding, Verdict, shorten},
@@ -87,9 +87,11 @@ fn request_label(requested_at: &str) -> String {
 
 /// The backup to start now, if any.
 pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupRequest> {
-    let (spec, jobs) = (cluster.spec.backup.as_ref()?, observed.backups.as_ref()?);
+    let spec = cluster.spec.backup.as_ref()?;
+    let report = observed.backups.as_ref()?;
+    let jobs = &report.status;
     let is_busy = (jobs.job.iter()).any(|it| it.state == BackupJobState::Running);
-    if is_busy || blocker(cluster, observed).is_some() {
+    if is_busy || report.read_only.is_some() || blocker(cluster, observed).is_some() {
         return None;
     }
     let recorded = cluster.status.backup.as_ref();
@@ -163,9 +165,15 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<BackupSta
     let mut status = cluster.status.backup.clone().unwrap_or_default();
     let next = Schedule::of(spec).and_then(|it| it.after(observed.now));
     status.next_scheduled_at = next.map(Time);
-    let Some(jobs) = &observed.backups else {
+    let Some(report) = &observed.backups else {
         return Some(status);
     };
+    status.last_verification = report.verification.as_ref().map(|it| VerifiedBackup {
+        id: it.backup.clone(),
+        ended_at: Time(time_of(it.ended_ms)),
+        error: it.error.as_deref().map(shorten),
+    });
+    let jobs = &report.status;
     status.last_success = jobs.last_success.as_ref().map(|job| CompletedBackup {
         id: job.backup.clone(),
         started_at: Time(time_of(job.started_ms)),
@@ -195,12 +203,32 @@ pub(crate) fn health(cluster: &Cluster, observed: &Observed) -> Option<Verdict> 
     if let Some(problem) = problem(cluster) {
         return Some((Some(false), problem));
     }
+    if let Some(cause) = observed
+        .backups
+        .as_ref()
+        .and_then(|it| it.read_only.as_ref())
+    {
+        let message = format!(
+            "The cluster takes no backups in spec.backup.destination: {}.",
+            cause.trim_end_matches('.')
+        );
+        return Some((Some(false), Finding::new("DestinationReadOnly", message)));
+    }
     if let Some(failure) = status.last_failure {
         let message = format!(
             "The backup of {} failed: {}",
             failure.started_at.0, failure.message
         );
         return Some((Some(false), Finding::new("BackupFailed", message)));
+    }
+    if let Some(VerifiedBackup {
+        id,
+        error: Some(error),
+        ..
+    }) = status.last_verification
+    {
+        let message = format!("The backup {id} failed its verification: {error}");
+        return Some((Some(false), Finding::new("VerificationFailed", message)));
     }
     let blocker = blocker(cluster, observed);
     let Some(success) = status.last_success else {
@@ -221,4 +249,22 @@ pub(crate) fn health(cluster: &Cluster, observed: &Observed) -> Option<Verdict> 
         }
         None => (Some(true), Finding::new("BackupSucceeded", newest)),
     })
+}
+
+/// The condition `ForeignBackups`, or `None` if no node has answered.
+pub(crate) fn foreign(observed: &Observed) -> Option<Verdict> {
+    let others = &observed.backups.as_ref()?.other_clusters;
+    let finding = if others.is_empty() {
+        Finding::new(
+            "NoneFound",
+            "The nodes have found no backups of an unrelated cluster.",
+        )
+    } else {
+        let message = format!(
+            "spec.backup.destination holds backups of other clusters, whose data this cluster lacks: {}. If it was meant to have that data, restore one of them by its ID under another name or namespace. Otherwise give each cluster its own prefix.",
+            others.join(", ")
+        );
+        Finding::new("OtherClusterFound", message)
+    };
+    Some((Some(!others.is_empty()), finding))
 }

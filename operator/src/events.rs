@@ -32,6 +32,10 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
             "BackupStarted",
             format!("The operator started a backup ({}).", request.label),
         ),
+        Action::Promote => (
+            "Promoted",
+            "The cluster is to replace its source.".to_owned(),
+        ),
         Action::Finalize => (
             "Finalized",
             "The operator finalized the upgrade. Older versions can no longer run.".to_owned(),
@@ -57,19 +61,7 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
             kind: Kind::PersistentVolumeClaim,
             name,
             ..
-        } => {
-            let pod = cluster.pod_name(cluster.claim_ordinal(name)?);
-            if observed.node_at(&pod).is_some() {
-                let note = format!(
-                    "Pod {pod} has been down for longer than spec.failover.replaceAfter, so the operator deleted its claim {name}."
-                );
-                return Some(event(EventType::Warning, "MemberFailed", note));
-            }
-            (
-                "VolumeDeleted",
-                format!("The operator deleted the claim {name}, which no member uses."),
-            )
-        }
+        } => return for_deleted_claim(cluster, observed, name),
         Action::ForceDeletePod { name, .. } => (
             "PodDeleted",
             format!("The operator deleted pod {name} without waiting for its Kubernetes node."),
@@ -116,6 +108,18 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
         _ => return None,
     };
     Some(event(EventType::Normal, reason, note))
+}
+
+fn for_deleted_claim(cluster: &Cluster, observed: &Observed, name: &str) -> Option<Event> {
+    let pod = cluster.pod_name(cluster.claim_ordinal(name)?);
+    if observed.node_at(&pod).is_some() {
+        let note = format!(
+            "Pod {pod} has been down for longer than spec.failover.replaceAfter, so the operator deleted its claim {name}."
+        );
+        return Some(event(EventType::Warning, "MemberFailed", note));
+    }
+    let note = format!("The operator deleted the claim {name}, which no member uses.");
+    Some(event(EventType::Normal, "VolumeDeleted", note))
 }
 
 fn for_membership(cluster: &Cluster, observed: &Observed, change: &MembershipChange) -> Event {
@@ -187,16 +191,21 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
             continue;
         }
         let type_ = match (&*condition.type_, &*condition.status, &*condition.reason) {
-            ("Ready" | "BackupHealthy", "True", _) | ("Progressing", _, "Complete" | "Paused") => {
-                EventType::Normal
-            }
+            ("Ready" | "BackupHealthy", "True", _)
+            | ("Copy", ..)
+            | ("Progressing", _, "Complete" | "Paused") => EventType::Normal,
             ("Ready", ..) if was_ready => EventType::Warning,
             (
                 "Progressing" | "SpecValid" | "BackupHealthy" | "MediaHealthy" | "QuorumSpread",
                 "False",
                 _,
             )
-            | ("ReplacementBlocked" | "RetentionPaused" | "TooFewShards", "True", _)
+            | (
+                "ReplacementBlocked" | "RetentionPaused" | "TooFewShards" | "FieldsIgnored"
+                | "ForeignBackups",
+                "True",
+                _,
+            )
             | (_, _, "CertificateExpired" | "VolumeLost") => EventType::Warning,
             _ => continue,
         };

@@ -24,6 +24,8 @@ pub(crate) struct Member {
     pub(crate) admin_error: Option<String>,
     /// The zone of the pod's Kubernetes node.
     pub(crate) zone: Option<String>,
+    /// Whether the pod's Kubernetes node is cordoned, as it is during a drain.
+    pub(crate) is_host_cordoned: bool,
     /// Why Kubernetes would refuse the next pod of this name. It is asked only while the pod is
     /// missing or may be deleted.
     pub(crate) refusal: Option<String>,
@@ -33,7 +35,7 @@ pub(crate) struct Member {
     pub(crate) unhealthy_since: Option<Timestamp>,
     /// The node's recent failure to use the media bucket.
     pub(crate) media_error: Option<String>,
-    /// Whether the node may stop. It is asked only while a pod is due to be deleted.
+    /// Whether the node may stop. It is asked only while a pod is due to be deleted or evicted.
     pub(crate) can_stop: Option<CanStop>,
     /// The leaving nodes that hold no replica according to this node. It is asked only when the
     /// first node has reported one.

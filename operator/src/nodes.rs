@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chat_admin::{
-    AddNodeRequest, BackupRequest, BackupStatus, BootstrapRequest, CanStop, DecommissionRequest,
+    AddNodeRequest, BackupReport, BackupRequest, BootstrapRequest, CanStop, DecommissionRequest,
     DrainRequest, FinalizeRequest, Health, Overview, Placement, RebalanceRequest, Refusals,
     RetentionChange, RetentionRequest, RetentionStatus, SplitRequest, SplitStatus, Status,
 };
@@ -90,8 +90,10 @@ pub trait Nodes: Send + Sync {
         node: &'a Target,
         request: &'a RetentionRequest,
     ) -> Reply<'a, RetentionChange>;
-    /// Asks for the cluster's newest backup jobs.
-    fn backup_status<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupStatus>;
+    /// Asks for the cluster's newest backup jobs and its role.
+    fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport>;
+    /// Declares that the cluster replaces the one that it was restored from.
+    fn promote<'a>(&'a self, node: &'a Target) -> Reply<'a, ()>;
     /// Starts a backup, which the cluster completes by itself.
     fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()>;
     /// Bootstraps a cluster of the named nodes.
@@ -137,6 +139,15 @@ async fn within<T>(
 }
 
 impl Nodes for HttpNodes {
+    fn promote<'a>(&'a self, node: &'a Target) -> Reply<'a, ()> {
+        async {
+            within(BACKUP_TIMEOUT, admin(node).promote())
+                .await
+                .map(drop)
+        }
+        .boxed()
+    }
+
     fn refusals<'a>(&'a self, node: &'a Target) -> Reply<'a, Refusals> {
         async { within(REQUEST_TIMEOUT, admin(node).refusals()).await }.boxed()
     }
@@ -238,8 +249,8 @@ impl Nodes for HttpNodes {
         async { within(REQUEST_TIMEOUT, admin(node).set_retention(request)).await }.boxed()
     }
 
-    fn backup_status<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupStatus> {
-        async { within(REQUEST_TIMEOUT, admin(node).backup_status()).await }.boxed()
+    fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport> {
+        async { within(REQUEST_TIMEOUT, admin(node).backup_report()).await }.boxed()
     }
 
     fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()> {

@@ -14,6 +14,7 @@ pub(crate) const NAME_LABEL: &str = "app.kubernetes.io/name";
 pub(crate) const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 pub(crate) const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
+pub(crate) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
 /// On pods: a hash of the spec fields whose change needs a restart.
 pub(crate) const REVISION: &str = "chat.dev/revision";
@@ -25,7 +26,7 @@ pub(crate) const CHECKED_SIZE: &str = "chat.dev/checked-size";
 pub(crate) const CONFIG: &str = "chat.dev/config";
 /// On pods: a hash of the backup destination that they were created with.
 pub(crate) const BACKUP_DESTINATION: &str = "chat.dev/backup-destination";
-/// On pods: the backup that `spec.bootstrap` names.
+/// On pods: the backup that `spec.bootstrap` names. On a claim: the same, until its node has restored it.
 pub(crate) const RESTORES: &str = "chat.dev/restores";
 /// On a pod: when the operator began to drain it. A drain without it is a person's, and stays.
 pub(crate) const DRAIN_STARTED: &str = "chat.dev/drain-started";

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chat_admin::Phase;
-use futures_util::future::{join_all, join4, try_join_all};
+use chat_admin::{Overview, Phase};
+use futures_util::future::{join_all, join5, try_join_all};
 use k8s_openapi::{
     api::core::v1::{Event, Node, Pod},
     jiff::{SignedDuration, Timestamp},
@@ -16,12 +16,13 @@ use kube::{Api, Client, ResourceExt as _, api::ListParams};
 use crate::{
     admission,
     build::apps,
-    cluster::{CONFIG_CHECK, Cluster, claim_name, split_image},
+    cluster::{CONFIG_CHECK, Cluster, claim_name},
+    irreversible,
     member::{Member, is_being_created},
     membership::is_emptied,
     nodes::{MembershipChange, Nodes, Refusal, Target},
     object::{self, Kind},
-    observed::{Observed, belongs_to, is_bound, is_too_small},
+    observed::{Observed, is_bound, is_too_small},
     retention, shards,
 };
 
@@ -30,8 +31,8 @@ const RECENT_MEDIA_ERROR_MS: u64 = 15 * 60 * 1000;
 /// A warning about a younger pod is often transient, as when its volume is still attached elsewhere.
 const WARNING_DELAY: SignedDuration = SignedDuration::from_secs(30);
 
-/// The cluster also gets its number of shards here. A resource without a status gets its default image
-/// from the objects that it adopts.
+/// The cluster also gets its number of shards here, and its spec gets the values that cannot go back.
+/// A resource without a status gets its default image from the objects that it adopts.
 pub(crate) async fn observe(
     client: &Client,
     nodes: &dyn Nodes,
@@ -43,15 +44,18 @@ pub(crate) async fn observe(
         ..Observed::default()
     };
     read_objects(client, cluster, &mut observed).await?;
+    // A restore from manifests drops the status. The operator's current default must not replace the
+    // image then, because that would upgrade the cluster unasked.
     if cluster.status.default_image.is_none()
-        && let Some(image) = running_image(cluster, &observed)
+        && let Some(image) = observed.running_image(cluster)
     {
         cluster.default_image = image;
     }
     cluster.shards = shards::setting(cluster, &observed);
+    observed.overrides = irreversible::keep(cluster, &observed);
     let cluster = &*cluster;
     admission::observe(client, cluster, &mut observed).await?;
-    read_zones(client, cluster, &mut observed.members).await?;
+    read_hosts(client, cluster, &mut observed.members).await?;
     for member in &mut observed.members {
         if let Some(pod) = &member.pod {
             member.warning = read_warning(client, pod, now).await;
@@ -102,25 +106,6 @@ async fn dry_run(
 ) -> Option<Refusal> {
     let target = target(cluster, observed, &observed.members[observed.contact])?;
     nodes.change_membership(&target, change).await.ok()?.err()
-}
-
-/// A restore from manifests drops the status. The operator's current default must not replace the
-/// image then, because that would upgrade the cluster unasked.
-fn running_image(cluster: &Cluster, observed: &Observed) -> Option<String> {
-    let set = observed.get(Kind::StatefulSet, &cluster.name);
-    let set = set.filter(|it| belongs_to(it, cluster));
-    let template = set.map(|it| &it.data["spec"]["template"]["spec"]["containers"][0]);
-    let pods = observed
-        .members
-        .iter()
-        .filter_map(|it| it.pod.as_ref()?.spec.as_ref());
-    let container = pods
-        .flat_map(|it| &it.containers)
-        .find(|it| it.name == "chatd");
-    let image = template
-        .and_then(|it| it["image"].as_str())
-        .or_else(|| container?.image.as_deref())?;
-    split_image(image).map(|_| image.to_owned())
 }
 
 /// The objects that are read by name: the cluster's own, and the Secrets that the spec refers to.
@@ -230,10 +215,11 @@ pub(crate) fn target(cluster: &Cluster, observed: &Observed, member: &Member) ->
 async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed) {
     let reach = |member| target(cluster, observed, member);
     let targets: Vec<_> = observed.members.iter().map(reach).collect();
-    let is_rolling = observed
-        .members
-        .iter()
-        .any(|it| observed.is_outdated(cluster, it) || observed.is_claim_deleted(&it.name));
+    let may_stop_a_pod = observed.members.iter().any(|it| {
+        it.is_host_cordoned
+            || observed.is_outdated(cluster, it)
+            || observed.is_claim_deleted(&it.name)
+    });
     let mut reachable: Vec<(&mut Member, Target)> = observed
         .members
         .iter_mut()
@@ -254,19 +240,21 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
         let ordinal = cluster.ordinal(&member.name);
         let ordinal = ordinal.expect("members are named after the pods");
         let retention = retention::observe(nodes, cluster, ordinal, target);
-        let (overview, placement, split, retention) = join4(
+        let (overview, placement, split, backups, retention) = join5(
             nodes.overview(target),
             nodes.placement(target),
             nodes.split_status(target),
+            nodes.backup_report(target),
             retention,
         )
         .await;
         observed.split = split.ok();
         (observed.overview, observed.retention) = (overview.ok(), retention);
         (observed.contact, observed.placement) = (ordinal, placement.ok());
-        if cluster.spec.backup.is_some() {
-            observed.backups = nodes.backup_status(target).await.ok();
-        }
+        observed.backups = backups.ok();
+    }
+    for (member, _) in &mut reachable {
+        note_full_disk(member, observed.overview.as_ref());
     }
 
     if observed
@@ -293,7 +281,7 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
     }
 
     // This question comes last, so that its answer is the freshest when a pod is deleted.
-    if is_rolling {
+    if may_stop_a_pod {
         let answers = join_all(reachable.iter().map(|(_, target)| nodes.can_stop(target))).await;
         for ((member, _), answer) in reachable.iter_mut().zip(answers) {
             member.can_stop = answer.ok();
@@ -301,15 +289,31 @@ async fn ask_nodes(nodes: &dyn Nodes, cluster: &Cluster, observed: &mut Observed
     }
 }
 
-/// Reads the zones of the pods. A Kubernetes node that has been deleted has none.
-async fn read_zones(
+/// A node with a full disk reports itself ready, because it still serves reads. It counts towards
+/// no quorum though, and only the overview shows that.
+fn note_full_disk(member: &mut Member, overview: Option<&Overview>) {
+    if let Some(status) = &mut member.status
+        && let Some(seen) = overview.and_then(|it| it.member(&status.node))
+        && let Some(problem) = seen
+            .problems
+            .iter()
+            .flatten()
+            .find(|it| it.contains("disk is full"))
+    {
+        status.ready = false;
+        status.problems.insert(0, problem.clone());
+    }
+}
+
+/// Reads the Kubernetes nodes of the pods. One that has been deleted has no zone.
+async fn read_hosts(
     client: &Client,
     cluster: &Cluster,
     members: &mut [Member],
 ) -> kube::Result<()> {
     let nodes: Api<Node> = Api::all(client.clone());
     let hosts: BTreeSet<_> = members.iter().filter_map(Member::host).collect();
-    let found = try_join_all(hosts.into_iter().map(|it| nodes.get_metadata_opt(it))).await?;
+    let found = try_join_all(hosts.into_iter().map(|it| nodes.get_opt(it))).await?;
     let found: BTreeMap<_, _> = found
         .into_iter()
         .flatten()
@@ -317,6 +321,7 @@ async fn read_zones(
         .collect();
     for member in members {
         let node = member.host().and_then(|host| found.get(host));
+        member.is_host_cordoned = node.and_then(|it| it.spec.as_ref()?.unschedulable) == Some(true);
         let zone = node.and_then(|it| object::label(&it.metadata, &cluster.spec.topology.zone_key));
         member.zone = zone.filter(|zone| !zone.is_empty()).map(str::to_owned);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chat_admin::{
-    BackupStatus, Overview, Phase, Placement, RetentionChange, RetentionStatus, SplitStatus,
+    BackupReport, Overview, Phase, Placement, RetentionChange, RetentionStatus, SplitStatus,
 };
 use k8s_openapi::{
     api::{
@@ -17,10 +17,11 @@ use kube::api::DynamicObject;
 
 use crate::{
     build::pods,
-    cluster::{Cluster, claim_name},
+    cluster::{Cluster, claim_name, split_image},
+    crd::RestoreMode,
     member::Member,
     nodes::Refusal,
-    object::{self, CHECKED, CHECKED_SIZE, CLUSTER_ID, Kind, RESTARTED_AT, REVISION},
+    object::{self, CHECKED, CHECKED_SIZE, CLUSTER_ID, Kind, RESTARTED_AT, RESTORES, REVISION},
 };
 
 /// What one node said about retention.
@@ -44,12 +45,24 @@ pub(crate) enum Checked {
     All,
 }
 
+/// How the spec that the operator follows differs from the one in the resource.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Overrides {
+    /// One sentence for each field that is ignored.
+    pub(crate) notes: Vec<String>,
+    /// The image in the resource, if it is too old for the data.
+    pub(crate) refused_image: Option<String>,
+    /// `bootstrap.mode` in the resource. It still counts when the pods no longer get `bootstrap`.
+    pub(crate) declared_mode: Option<RestoreMode>,
+}
+
 /// The entries of a Secret that are text.
 pub(crate) type SecretData = BTreeMap<String, String>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observed {
     pub(crate) now: Timestamp,
+    pub(crate) overrides: Overrides,
     /// The objects under the names that the cluster uses, whoever created them.
     pub(crate) objects: BTreeMap<(Kind, String), DynamicObject>,
     /// One entry for each replica of the live StatefulSet, by ordinal. It is never empty.
@@ -63,6 +76,8 @@ pub(crate) struct Observed {
     pub(crate) check_refusals: Vec<String>,
     /// Why Kubernetes would refuse a pod of the spec, while the StatefulSet has another template.
     pub(crate) template_refusal: Option<String>,
+    /// The limit that a LimitRange gives such a pod, if the spec sets none.
+    pub(crate) default_memory_limit_bytes: Option<u64>,
     /// The claims with the cluster's labels, including those of an earlier resource of this name.
     pub(crate) claims: Vec<PersistentVolumeClaim>,
     /// They are read only while a claim is missing, unbound or too small.
@@ -74,8 +89,8 @@ pub(crate) struct Observed {
     pub(crate) contact: usize,
     /// The members and the placement of the shards, as that node knows them.
     pub(crate) placement: Option<Placement>,
-    /// The backup jobs, as that node knows them. It is asked only if the spec has `backup`.
-    pub(crate) backups: Option<BackupStatus>,
+    /// The backup jobs and the role of the cluster, as that node knows them.
+    pub(crate) backups: Option<BackupReport>,
     /// Why a dry run of the decommission or rebalance that is due was refused.
     pub(crate) refusal: Option<Refusal>,
     /// The running or the last split. A node that is too old to split reports none.
@@ -118,6 +133,13 @@ impl Observed {
             .is_some_and(|it| it.metadata.deletion_timestamp.is_some())
     }
 
+    /// The backup that the node of some claim has yet to restore.
+    pub(crate) fn unfinished_restore(&self) -> Option<&str> {
+        self.claims
+            .iter()
+            .find_map(|it| object::annotation(&it.metadata, RESTORES))
+    }
+
     pub(crate) fn running_split(&self) -> Option<&SplitStatus> {
         self.split.as_ref().filter(|it| it.is_running())
     }
@@ -132,6 +154,24 @@ impl Observed {
     pub(crate) fn template_annotation(&self, cluster: &Cluster, key: &str) -> Option<&str> {
         let set = self.get(Kind::StatefulSet, &cluster.name)?;
         set.data["spec"]["template"]["metadata"]["annotations"][key].as_str()
+    }
+
+    /// The image of the live StatefulSet, or else of a pod.
+    pub(crate) fn running_image(&self, cluster: &Cluster) -> Option<String> {
+        let set = self.get(Kind::StatefulSet, &cluster.name);
+        let set = set.filter(|it| belongs_to(it, cluster));
+        let template = set.map(|it| &it.data["spec"]["template"]["spec"]["containers"][0]);
+        let pods = self
+            .members
+            .iter()
+            .filter_map(|it| it.pod.as_ref()?.spec.as_ref());
+        let container = pods
+            .flat_map(|it| &it.containers)
+            .find(|it| it.name == "chatd");
+        let image = template
+            .and_then(|it| it["image"].as_str())
+            .or_else(|| container?.image.as_deref())?;
+        split_image(image).map(|_| image.to_owned())
     }
 
     /// What the template or a pod shows to have passed `chatd --check-config`.
@@ -150,7 +190,9 @@ impl Observed {
             .collect();
         if sizes.is_empty() {
             Checked::Nothing
-        } else if size.is_none() || sizes.contains(&size.as_deref()) {
+        } else if self.default_memory_limit_bytes.is_none()
+            && (size.is_none() || sizes.contains(&size.as_deref()))
+        {
             Checked::All
         } else {
             Checked::AllButSize

@@ -2,6 +2,7 @@
 
 mod action;
 mod bootstrap;
+mod budget;
 mod check;
 mod exposure;
 mod finalize;
@@ -19,6 +20,7 @@ use serde_json::json;
 
 pub(crate) use self::{
     action::{Action, Operation, Progress, Step},
+    budget::Budget,
     replace::blocker as replacement_blocker,
 };
 use crate::{
@@ -47,8 +49,7 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
         return Step::idle(Progress::Paused);
     }
     let network = network::objects(cluster, observed);
-    let budget = |is_open| pods::disruption_budget(cluster, is_open);
-    let named = [budget(false)];
+    let named = [Budget::AnyPod.object(cluster)];
     let named = credentials.iter().chain(&network).chain(&named);
     // A resource that cannot adopt what it finds must not change it, and above all not own it.
     let conflict = validate::name_conflict(cluster, observed, named);
@@ -75,10 +76,9 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
         actions.extend(roll::cancel_drains(observed, step.draining));
     }
     // The budget closes before a drain begins, so that an eviction cannot stop a second node.
-    let is_open = observed.replication_factor(cluster) == 1
-        || (step.draining.is_none() && is_stable(cluster, observed));
-    let is_open = is_open && validate::terminating_claim(observed).is_none();
-    actions.push(Action::Apply(budget(is_open)));
+    actions.push(Action::Apply(
+        Budget::of(cluster, observed, &step).object(cluster),
+    ));
     actions.extend(network.iter().cloned().map(Action::Apply));
     // This precedes the step, which may restart the member that is asked.
     let retention = observed.retention.filter(|it| it.pending.is_some());
@@ -87,6 +87,7 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     actions.extend(remove_unused(cluster, observed, &network));
     // A refused backup holds up no step, and the member that is asked must not be about to stop.
     if step.draining != Some(observed.contact) {
+        actions.extend(crate::restore::is_promotion_due(observed).then_some(Action::Promote));
         actions.extend(crate::backup::due(cluster, observed).map(Action::StartBackup));
     }
     // A quota may refuse this indefinitely, which must not hold up anything else.
@@ -189,20 +190,6 @@ fn operation(cluster: &Cluster, observed: &Observed) -> Step {
     growth.filter(|_| rest.actions.is_empty()).unwrap_or(rest)
 }
 
-/// Whether the cluster can lose a node now, and no restart is due.
-fn is_stable(cluster: &Cluster, observed: &Observed) -> bool {
-    let is_settled =
-        |it: &Member| it.is_healthy() && !it.is_draining() && !observed.is_outdated(cluster, it);
-    let health = observed.overview.as_ref().and_then(|it| it.health);
-    let is_moving = observed
-        .placement
-        .as_ref()
-        .is_some_and(|it| !it.moves.is_empty());
-    observed.members.iter().all(is_settled)
-        && !is_moving
-        && health == Some(chat_admin::Health::Healthy)
-}
-
 fn write_credentials(observed: &Observed, credentials: &[Object]) -> Vec<Action> {
     let write = |wanted: &Object| {
         let Some(live) = observed.get(wanted.kind, &wanted.name) else {
@@ -300,8 +287,8 @@ pub(crate) fn spec_problem(
         _ => validate::blocker(cluster, observed)
             .or_else(|| validate::too_few_replicas(cluster, observed))
             .or_else(|| validate::refused_expansion(cluster, observed))
-            .or_else(|| crate::shards::problem(cluster, observed))
             .or_else(|| crate::retention::problem(cluster, observed))
-            .or_else(|| crate::backup::problem(cluster)),
+            .or_else(|| crate::backup::problem(cluster))
+            .or_else(|| crate::shards::problem(cluster, observed)),
     }
 }

@@ -24,6 +24,7 @@ use crate::{
     object::{Kind, OPERATOR},
     observe::observe,
     plan::{Action, Progress, plan},
+    restore,
     status::status,
     validate::Finding,
 };
@@ -142,10 +143,14 @@ impl Reconciler {
             Ok(()) => (step.progress.clone(), None),
             Err(ApplyError::Stale) => return Ok(Some(POLL_WHILE_WORKING)),
             // Nodes refuse a bootstrap or an admission until DNS shows them to each other, so this is no failure.
-            Err(error @ ApplyError::Node { .. }) => (
-                Progress::Working(Finding::new("RetryingNodeRequest", error.to_string())),
-                None,
-            ),
+            Err(error @ ApplyError::Node { .. }) => {
+                let message = error.to_string();
+                let retrying = Progress::Working(Finding::new("RetryingNodeRequest", &message));
+                (
+                    restore::failure(&message).map_or(retrying, Progress::Blocked),
+                    None,
+                )
+            }
             Err(error) => {
                 let message = error.to_string();
                 (failed(&message), Some(message))

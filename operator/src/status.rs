@@ -1,6 +1,7 @@
 //! Computes the status of a cluster from what was observed and planned. It does no I/O.
 
 mod membership;
+mod release;
 mod spread;
 
 use chat_admin::{Health, Phase};
@@ -10,11 +11,12 @@ use crate::{
     backup,
     cluster::Cluster,
     crd::{ChatClusterStatus, ShardCounts},
+    irreversible::{self, DOWNGRADE_REFUSED},
     member::Member,
     object::REVISION,
     observed::{Observed, requested_size},
-    plan::{Operation, Progress, Step, spec_problem},
-    quantity, retention,
+    plan::{Budget, Operation, Progress, Step, spec_problem},
+    quantity, restore, retention,
     validate::{self, Finding, Verdict, shorten},
 };
 
@@ -86,6 +88,10 @@ pub(crate) fn status(
         target_version: version,
         feature_level: observed.feature_level(cluster),
         default_image: Some(cluster.default_image.clone()),
+        refused_image: match &step.progress {
+            Progress::Working(it) if it.reason == DOWNGRADE_REFUSED => Some(cluster.image()),
+            _ => observed.overrides.refused_image.clone(),
+        },
         storage_size: sizes
             .max_by_key(|size| quantity::bytes(size))
             .map(str::to_owned),
@@ -96,6 +102,7 @@ pub(crate) fn status(
             .map(|it| membership::member(cluster, observed, it))
             .collect(),
         backup: backup::status(cluster, observed),
+        restore: restore::status(cluster, observed),
         conditions: conditions(cluster, observed, step, outcome, progress, shards),
     }
 }
@@ -137,6 +144,7 @@ fn conditions(
             "UpgradeBlocked",
             blocked(progress, cluster_id.is_some() && is_rollout),
         ),
+        ("FieldsIgnored", irreversible::verdict(observed)),
         ("FinalizePending", finalize_pending(observed)),
         (
             "SpecValid",
@@ -178,27 +186,40 @@ fn conditions(
         .chain(backup)
         .chain(media)
         .map(|(name, verdict)| condition(cluster, observed, name, verdict))
-        .chain(lasting_conditions(cluster, observed))
+        .chain(release::conditions(cluster, observed, progress))
+        .chain(lasting_conditions(cluster, observed, step))
         .collect()
 }
 
 /// These keep their last verdict while it is unknown, as when a pod restarts or shards move.
-fn lasting_conditions(cluster: &Cluster, observed: &Observed) -> impl Iterator<Item = Condition> {
+fn lasting_conditions(
+    cluster: &Cluster,
+    observed: &Observed,
+    step: &Step,
+) -> impl Iterator<Item = Condition> {
+    let budget = (step.progress != Progress::Paused).then(|| Budget::of(cluster, observed, step));
     let verdicts = [
         ("QuorumSpread", spread::verdict(cluster, observed)),
         ("RetentionPaused", retention::pause(cluster, observed)),
         ("TooFewShards", crate::shards::too_few(cluster, observed)),
+        ("EvictionBlocked", budget.map(Budget::verdict)),
+        ("Copy", restore::copy(observed)),
     ];
-    verdicts.into_iter().filter_map(move |(name, verdict)| {
-        if let Some(verdict) = verdict {
-            return Some(condition(cluster, observed, name, verdict));
-        }
-        let mut previous = cluster.status.conditions.iter();
-        Some(Condition {
-            observed_generation: cluster.generation,
-            ..previous.find(|it| it.type_ == name)?.clone()
+    let foreign =
+        (cluster.spec.backup.as_ref()).map(|_| ("ForeignBackups", backup::foreign(observed)));
+    verdicts
+        .into_iter()
+        .chain(foreign)
+        .filter_map(move |(name, verdict)| {
+            if let Some(verdict) = verdict {
+                return Some(condition(cluster, observed, name, verdict));
+            }
+            let mut previous = cluster.status.conditions.iter();
+            Some(Condition {
+                observed_generation: cluster.generation,
+                ..previous.find(|it| it.type_ == name)?.clone()
+            })
         })
-    })
 }
 
 fn media(observed: &Observed) -> Verdict {

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use chat_admin::Phase;
 use k8s_openapi::api::{core::v1::PersistentVolumeClaim, storage::v1::StorageClass};
 use kube::ResourceExt as _;
 
@@ -11,7 +10,7 @@ use crate::{
     cluster::{Cluster, claim_name},
     crd::{PodPart, TlsMode},
     layout::{Layout, doubles_to},
-    object::{Kind, Object, RESTORES, annotation},
+    object::{INSTANCE_LABEL, Kind, MANAGED_BY_LABEL, OPERATOR, Object, annotation},
     observed::{Observed, belongs_to, is_bound, is_too_small},
 };
 
@@ -60,7 +59,8 @@ pub(crate) fn name_conflict<'a>(
             .is_some_and(|live| !belongs_to(live, cluster))
     })?;
     let message = format!(
-        "The {kind:?} {name} exists and does not belong to this ChatCluster. Delete it, or give the ChatCluster another name."
+        "The {kind:?} {name} exists and does not belong to this ChatCluster. Rename that object, or choose another name for a new cluster. If it is a saved copy of this cluster's own, give it the labels {MANAGED_BY_LABEL}={OPERATOR} and {INSTANCE_LABEL}={}.",
+        cluster.name
     );
     Some(Finding::new("NameConflict", message))
 }
@@ -121,12 +121,13 @@ fn too_little_memory(cluster: &Cluster) -> Option<Finding> {
 
 /// Nodes need the source of a restore until all of them have downloaded their shards.
 fn abandoned_restore(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    let backup = observed.template_annotation(cluster, RESTORES)?;
-    let is_unfinished = cluster.status.current_version.is_none()
-        && !observed.members.iter().all(|it| it.is_in(Phase::Running));
-    (cluster.spec.bootstrap.is_none() && is_unfinished).then(|| {
+    let backup = observed.unfinished_restore()?;
+    let is_running =
+        observed.cluster_id(cluster).is_some() && cluster.status.current_version.is_none();
+    let is_named = cluster.spec.bootstrap.iter().any(|it| it.backup == backup);
+    (is_running && !is_named).then(|| {
         let message = format!(
-            "spec.bootstrap was removed before the backup {backup} was restored, so the pods keep their configuration. Wait for the restore, or delete the ChatCluster and its claims."
+            "The restore of the backup {backup} is unfinished, and spec.bootstrap no longer names it, so the operator changes no pod. Put spec.bootstrap back until the cluster is ready. To restore another backup, use another name or namespace."
         );
         Finding::new("RestoreUnfinished", message)
     })
@@ -176,7 +177,7 @@ pub(crate) fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<F
             return None;
         }
         let message = format!(
-            "The claim {} holds data of a cluster with {layout}, but this resource has {wanted}. Create the resource again with the original values and at least {} replicas, or use another name.",
+            "The claim {} holds data of a cluster with {layout}, but this resource has {wanted}. Set the original values and at least {} replicas, or use another name.",
             claim.name_any(),
             layout.replication_factor
         );
@@ -184,7 +185,7 @@ pub(crate) fn foreign_layout(cluster: &Cluster, observed: &Observed) -> Option<F
     })
 }
 
-/// The API server refuses this too, unless the status did not yet show a higher factor.
+/// This lasts until the status shows the higher factor, which then takes the place of `spec.replicas`.
 pub(crate) fn too_few_replicas(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let (replicas, factor) = (cluster.spec.replicas, observed.replication_factor(cluster));
     (replicas < factor).then(|| {
@@ -219,8 +220,14 @@ fn missing_storage_class(cluster: &Cluster, observed: &Observed) -> Option<Findi
         None => "Kubernetes has no default storage class. Mark one as the default".to_owned(),
     };
     let names: Vec<_> = classes.iter().map(kube::ResourceExt::name_any).collect();
+    // Deleting a resource that has claims may delete its data.
+    let alternative = if observed.claims.is_empty() {
+        ", or create the ChatCluster again with an existing class in spec.storage.storageClassName"
+    } else {
+        ""
+    };
     let message = format!(
-        "{problem}, or create the ChatCluster again with an existing class in spec.storage.storageClassName. Existing classes: [{}].",
+        "{problem}{alternative}. Existing classes: [{}].",
         names.join(", ")
     );
     Some(Finding::new("StorageClassNotFound", message))

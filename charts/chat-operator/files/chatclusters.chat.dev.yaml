@@ -276,13 +276,38 @@ spec:
                     maxLength: 128
                     nullable: true
                     type: string
+                  verifyInterval:
+                    description: How often the nodes read the newest backup and check every checksum, such as `7d`, or `Never`. The default is one day. It needs chatd 0.1.6, and a change starts a rolling restart.
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: backup.verifyInterval must be Never, or a duration with the units m (minutes), h or d, such as 7d.
+                      rule: self.matches('^(Never|([1-9][0-9]{0,4}(m|h|d))+)$')
                 required:
                 - destination
                 type: object
               bootstrap:
-                description: Restores a backup instead of starting empty. It can be set only at creation, and can be removed once the cluster is ready.
+                description: Restores a backup instead of starting empty. It restores nothing over volumes that hold data, so it can stay in the spec.
                 nullable: true
                 properties:
+                  acceptLoss:
+                    description: What the restore may leave out if it is damaged. Set it after a restore has failed and named the damage. It needs chatd 0.1.6.
+                    nullable: true
+                    properties:
+                      erasures:
+                        default: false
+                        description: Goes on without damaged records of erasures. Users who were erased after the backup can return, and must be erased again.
+                        type: boolean
+                      shards:
+                        description: The numbers of the shards whose data may be lost.
+                        items:
+                          format: int32
+                          maximum: 4095.0
+                          minimum: 0.0
+                          type: integer
+                        type: array
+                    type: object
                   backup:
                     default: latest
                     description: The ID of the backup, or `latest`.
@@ -305,6 +330,18 @@ spec:
                     - key
                     - name
                     type: object
+                  mode:
+                    default: Auto
+                    description: A `Copy` changes none of its source's backups and media files, and sends nothing to its webhooks and devices. A `Replacement` takes them over once the source has stopped. `Auto` makes a copy if the source still runs. A later change to `Replacement` promotes a copy, which cannot be undone. `Copy` and `Replacement` need chatd 0.1.6.
+                    enum:
+                    - Auto
+                    - Copy
+                    - Replacement
+                    type: string
+                  optional:
+                    default: false
+                    description: Starts an empty cluster if `source` holds no backup, so that one spec serves the first install and a disaster. An unreachable source never counts as empty, and the mode `Copy` always needs a backup. It needs chatd 0.1.6.
+                    type: boolean
                   source:
                     description: The `backup.destination` of the cluster that made the backup. An unset endpoint, region, CA or Secret is taken from this cluster's `backup.destination`.
                     properties:
@@ -399,9 +436,6 @@ spec:
                 required:
                 - source
                 type: object
-                x-kubernetes-validations:
-                - message: bootstrap.backup and bootstrap.source.url cannot change. To restore another backup, create a new ChatCluster.
-                  rule: self.backup == oldSelf.backup && self.source.url == oldSelf.source.url
               failover:
                 default:
                   replaceAfter: Never
@@ -1749,7 +1783,7 @@ spec:
                 type: string
               replicas:
                 default: 3
-                description: The number of chatd nodes, from 1 to 100 and at least the replication factor. A change moves shards to new pods, or empties and removes the pods with the highest ordinals. `kubectl scale` and a HorizontalPodAutoscaler can set it.
+                description: The number of chatd nodes, from 1 to 100. The cluster keeps at least as many as its replication factor. A change moves shards to new pods, or empties and removes the pods with the highest ordinals. `kubectl scale` and a HorizontalPodAutoscaler can set it.
                 format: int32
                 type: integer
                 x-kubernetes-validations:
@@ -1914,14 +1948,14 @@ spec:
                 description: How inboxes are partitioned and replicated.
                 properties:
                   count:
-                    description: The number of shards. Each shard is one Raft group. When it is unset, a new cluster gets 4 and an existing one keeps its number. Raising it by a power of two, up to 1024, splits the shards without a restart. A split cannot be undone.
+                    description: The number of shards. Each shard is one Raft group. When it is unset, a new cluster gets 4 and an existing one keeps its number. Raising it by a power of two, up to 1024, splits the shards without a restart. A split cannot be undone, so a lower count is ignored.
                     format: int32
                     maximum: 4095.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   replicationFactor:
-                    description: 'The number of replicas of each shard: 1, 3, 5 or 7. The default is 3, or 1 for a single node. It can increase but not decrease.'
+                    description: 'The number of replicas of each shard: 1, 3, 5 or 7. The default is 3, or 1 for a single node. It can increase, and a decrease is ignored.'
                     format: int32
                     nullable: true
                     type: integer
@@ -1960,7 +1994,7 @@ spec:
                     type: object
                   size:
                     default: 10Gi
-                    description: The size of each volume, at least `512Mi`. It can grow if the storage class allows volume expansion.
+                    description: The size of each volume, at least `512Mi`. It can grow if the storage class allows volume expansion. A size below that of the claims is ignored.
                     maxLength: 32
                     type: string
                     x-kubernetes-validations:
@@ -1973,7 +2007,7 @@ spec:
                     type: string
                 type: object
                 x-kubernetes-validations:
-                - message: storage.storageClassName cannot change after creation. Restore the previous value, or create a new ChatCluster.
+                - message: storage.storageClassName cannot change after creation. Restore the previous value, or restore a backup into a ChatCluster of another name.
                   rule: has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
               tls:
                 default:
@@ -2127,11 +2161,9 @@ spec:
               rule: '!has(self.shards.replicationFactor) || self.shards.replicationFactor <= self.replicas'
             - message: Two replicas tolerate no failure. Use 1 for a single node, or at least 3.
               rule: self.replicas != 2 || has(self.shards.replicationFactor)
-            - message: shards.replicationFactor cannot decrease. Restore the previous value.
-              rule: '(has(self.shards.replicationFactor) ? self.shards.replicationFactor : 3) >= (has(oldSelf.shards.replicationFactor) ? oldSelf.shards.replicationFactor : (oldSelf.replicas < 3 ? 1 : 3))'
-            - message: bootstrap cannot be added to an existing cluster, because a restore needs empty volumes. Create a new ChatCluster.
-              rule: '!has(self.bootstrap) || has(oldSelf.bootstrap)'
           status:
+            default:
+              observedGeneration: -1
             description: The state of the cluster as the operator last observed it.
             nullable: true
             properties:
@@ -2174,6 +2206,25 @@ spec:
                     - sizeBytes
                     - startedAt
                     type: object
+                  lastVerification:
+                    description: The newest verification.
+                    nullable: true
+                    properties:
+                      endedAt:
+                        description: When the verification ended.
+                        format: date-time
+                        type: string
+                      error:
+                        description: What is damaged or unreadable. It is absent if the backup is intact.
+                        nullable: true
+                        type: string
+                      id:
+                        description: The ID of the backup.
+                        type: string
+                    required:
+                    - endedAt
+                    - id
+                    type: object
                   nextScheduledAt:
                     description: The next time of the schedule.
                     format: date-time
@@ -2193,7 +2244,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+                description: The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, and `MediaHealthy` with `spec.media`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -2290,7 +2341,7 @@ spec:
                   type: object
                 type: array
               observedGeneration:
-                description: The generation of the spec that this status describes.
+                description: The generation of the spec that this status describes, or -1 until the operator has seen the resource.
                 format: int64
                 nullable: true
                 type: integer
@@ -2322,16 +2373,34 @@ spec:
                 format: int32
                 nullable: true
                 type: integer
+              refusedImage:
+                description: The image of the spec, if it is too old for `featureLevel`. The pods keep their image then.
+                nullable: true
+                type: string
               replicas:
                 description: The number of pods that exist. It differs from `spec.replicas` while the cluster scales.
                 format: int32
                 nullable: true
                 type: integer
               replicationFactor:
-                description: The number of replicas that each shard is placed with. `spec.replicas` cannot fall below it.
+                description: The number of replicas that each shard is placed with. The cluster keeps at least this many pods.
                 format: int32
                 nullable: true
                 type: integer
+              restore:
+                description: The backup that the cluster was restored from. It is absent unless chatd 0.1.6 or later has restored one.
+                nullable: true
+                properties:
+                  backup:
+                    description: The ID of the backup that was restored.
+                    type: string
+                  role:
+                    description: '`Owner`, `Copy`, `Successor` or `Unconfirmed`. The condition `Copy` explains it.'
+                    type: string
+                required:
+                - backup
+                - role
+                type: object
               selector:
                 description: The label selector of the pods, for a HorizontalPodAutoscaler.
                 nullable: true
@@ -2373,7 +2442,7 @@ spec:
                 nullable: true
                 type: string
               targetVersion:
-                description: The image tag that the spec asks for.
+                description: The image tag that the pods are to run.
                 nullable: true
                 type: string
               updatedReplicas:
@@ -2389,12 +2458,8 @@ spec:
         x-kubernetes-validations:
         - message: 'Use a name of at most 40 lower-case letters, digits and hyphens that starts with a letter: it becomes part of DNS names.'
           rule: size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: spec.storage.size cannot decrease, because volumes cannot shrink. Keep or raise the size.
-          rule: '!quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) || (has(oldSelf.status) && has(oldSelf.status.storageSize) && !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.status.storageSize)))'
-        - message: spec.shards.count can only change to the current number of shards times a power of two, up to 1024, because shards double and never merge. status.shardCount has the current number.
-          rule: '!has(self.spec.shards.count) || (has(oldSelf.spec.shards.count) && self.spec.shards.count == oldSelf.spec.shards.count) || [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024].exists(factor, (factor == 1 || self.spec.shards.count <= 1024) && self.spec.shards.count == factor * (has(oldSelf.status) && has(oldSelf.status.shardCount) ? oldSelf.status.shardCount : (has(oldSelf.spec.shards.count) ? oldSelf.spec.shards.count : self.spec.shards.count)))'
-        - message: spec.replicas cannot fall below the replication factor, because each replica of a shard needs its own pod. Keep at least as many pods as status.replicationFactor, which is 3 by default.
-          rule: 'self.spec.replicas >= oldSelf.spec.replicas || self.spec.replicas >= (has(oldSelf.status) && has(oldSelf.status.replicationFactor) ? oldSelf.status.replicationFactor : (has(self.spec.shards.replicationFactor) ? 1 : 3))'
+        - message: spec.shards.count can only rise to the current number of shards times a power of two, up to 1024, because shards double. status.shardCount has the current number.
+          rule: '!has(self.spec.shards.count) || (has(oldSelf.spec.shards.count) && self.spec.shards.count == oldSelf.spec.shards.count) || [has(oldSelf.status) && has(oldSelf.status.shardCount) ? oldSelf.status.shardCount : (has(oldSelf.spec.shards.count) ? oldSelf.spec.shards.count : self.spec.shards.count)].all(current, self.spec.shards.count <= current || (self.spec.shards.count <= 1024 && [2, 4, 8, 16, 32, 64, 128, 256, 512, 1024].exists(factor, self.spec.shards.count == factor * current)))'
     served: true
     storage: true
     subresources:

@@ -28,6 +28,10 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list, watch, create, patch, delete]
+  # It checks that the default memory limit of the namespace is enough for a node.
+  - apiGroups: [""]
+    resources: [limitranges]
+    verbs: [list]
   # It marks, expands and adopts claims, and deletes those of replaced and removed members.
   # It creates one only in a dry run, to learn why the StatefulSet cannot.
   - apiGroups: [""]

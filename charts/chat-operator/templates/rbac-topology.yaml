@@ -8,6 +8,7 @@ metadata:
     {{- include "chat-operator.labels" (list . nil) | nindent 4 }}
 rules:
   # The operator reads the zone label of each pod's node, to place replicas and to report their spread.
+  # A cordoned node tells it which pod a drain waits for.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]

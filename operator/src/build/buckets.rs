@@ -1,11 +1,13 @@
 //! The settings and key files of the buckets for media files, backups and a restore.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::key_file::KeyFile;
 use crate::{
     cluster::Cluster,
-    crd::{BackupRetention, Bucket, BucketCredentials, SecretKey},
+    crd::{BackupRetention, Bootstrap, Bucket, BucketCredentials, RestoreMode, SecretKey},
     object::hash,
     quantity,
 };
@@ -86,6 +88,19 @@ fn keep_last(retention: &BackupRetention) -> Option<i32> {
     retention.hourly.or(retention.daily).and(retention.count)
 }
 
+/// The CRD admits only a duration and `Never`, which becomes 0.
+fn verify_interval_s(cluster: &Cluster) -> Option<u64> {
+    let text = cluster.spec.backup.as_ref()?.verify_interval.as_ref()?;
+    Some(chat_input::quantity::duration(text, Duration::from_secs(1)).unwrap_or(0))
+}
+
+fn accepted_loss(bootstrap: &Bootstrap) -> Option<String> {
+    let loss = bootstrap.accept_loss.as_ref()?;
+    let mut parts: Vec<_> = loss.shards.iter().map(i32::to_string).collect();
+    parts.extend(loss.erasures.then(|| "erasures".to_owned()));
+    (!parts.is_empty()).then(|| parts.join(","))
+}
+
 /// The settings by dotted key, without the key files. The schedule and age of backups are
 /// no settings, so their change restarts no pod.
 pub(super) fn settings(cluster: &Cluster) -> Value {
@@ -101,8 +116,20 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
         "backup.keep_last": retention.map(keep_last),
         "backup.keep_hourly": retention.map(|it| it.hourly),
         "backup.keep_daily": retention.map(|it| it.daily),
-        "restore.backup": cluster.spec.bootstrap.as_ref().map(|it| &it.backup),
+        "backup.verify_interval_s": verify_interval_s(cluster),
     });
+    if let Some(bootstrap) = &cluster.spec.bootstrap {
+        // A copy that started empty would be an ordinary cluster in the buckets of its source.
+        let is_optional = bootstrap.optional && bootstrap.mode != RestoreMode::Copy;
+        settings["restore.backup"] = json!(bootstrap.backup);
+        settings["restore.optional"] = json!(is_optional.then_some(true));
+        settings["restore.accept_loss"] = json!(accepted_loss(bootstrap));
+        settings["restore.mode"] = match bootstrap.mode {
+            RestoreMode::Auto => Value::Null,
+            RestoreMode::Copy => "copy".into(),
+            RestoreMode::Replacement => "replacement".into(),
+        };
+    }
     for (section, _, bucket) in buckets(cluster) {
         settings[format!("{section}.url")] = json!(bucket.url);
         settings[format!("{section}.{}_endpoint", provider(bucket))] = json!(bucket.endpoint);

@@ -80,6 +80,7 @@ const MANAGED: &[(&str, Option<&str>)] = &[
     ("backup.keep_daily", Some("backup.retention.daily")),
     ("backup.keep_last", Some("backup.retention.count")),
     ("backup.max_age_s", Some("backup.retention.age")),
+    ("backup.verify_interval_s", Some("backup.verifyInterval")),
     ("restore.", Some("bootstrap")),
     ("cluster.host", None),
     ("cluster.join", None),

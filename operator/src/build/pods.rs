@@ -1,4 +1,4 @@
-//! The StatefulSet, its disruption budget, and the pod that checks a configuration.
+//! The StatefulSet, and the pod that checks a configuration.
 
 use kube::api::DynamicObject;
 use serde_json::{Value, json};
@@ -135,6 +135,7 @@ pub(crate) fn check_pods(
     name: &str,
     config_map: &str,
     level: i64,
+    default_limit_bytes: Option<u64>,
 ) -> [Object; 3] {
     // A version that knows neither flag names the first one in its error.
     let required = (level > 0).then(|| format!("{REQUIRE_LEVEL}={level}"));
@@ -163,6 +164,7 @@ pub(crate) fn check_pods(
     }
     let limit_bytes = cluster.memory_limit_bytes();
     let limit = limit_bytes.and(cluster.spec.resources.limits.get("memory"));
+    let limit_bytes = limit_bytes.or(default_limit_bytes);
     let request_bytes = limit_bytes.unwrap_or(u64::MAX).min(CHECK_REQUEST_BYTES);
     let small = |limit: Value| {
         json!({
@@ -192,17 +194,6 @@ fn node_resources(cluster: &Cluster) -> Value {
     } else {
         json!(cluster.spec.resources)
     }
-}
-
-/// A pod is Ready before its replicas have caught up, so readiness alone would allow a second
-/// eviction too early. The operator therefore opens the budget only while the cluster is healthy.
-pub(crate) fn disruption_budget(cluster: &Cluster, allows_eviction: bool) -> Object {
-    let manifest = json!({"spec": {
-        "maxUnavailable": u8::from(allows_eviction),
-        "unhealthyPodEvictionPolicy": "AlwaysAllow",
-        "selector": {"matchLabels": cluster.pod_labels(NODE)},
-    }});
-    cluster.object(Kind::PodDisruptionBudget, &cluster.name, manifest)
 }
 
 fn pod_metadata(cluster: &Cluster, component: &str, config_map: &str) -> Value {

@@ -142,6 +142,13 @@ pub struct Backup {
         "message": "backup.overdueAfter must be a duration with the units m (minutes), h or d, such as 6h."
     }]))]
     pub overdue_after: String,
+    /// How often the nodes read the newest backup and check every checksum, such as `7d`, or `Never`. The default is one day. It needs chatd 0.1.6, and a change starts a rolling restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
+        "rule": "self.matches('^(Never|([1-9][0-9]{0,4}(m|h|d))+)$')",
+        "message": "backup.verifyInterval must be Never, or a duration with the units m (minutes), h or d, such as 7d."
+    }]))]
+    pub verify_interval: Option<String>,
 }
 
 fn six_hours() -> String {
@@ -175,10 +182,6 @@ pub struct BackupRetention {
 
 /// The backup from which a new cluster starts.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
-#[schemars(extend("x-kubernetes-validations" = [{
-    "rule": "self.backup == oldSelf.backup && self.source.url == oldSelf.source.url",
-    "message": "bootstrap.backup and bootstrap.source.url cannot change. To restore another backup, create a new ChatCluster."
-}]))]
 #[serde(rename_all = "camelCase")]
 pub struct Bootstrap {
     /// The `backup.destination` of the cluster that made the backup. An unset endpoint, region, CA or Secret is taken from this cluster's `backup.destination`.
@@ -190,10 +193,55 @@ pub struct Bootstrap {
     #[serde(default = "latest")]
     #[schemars(regex(pattern = r"^[A-Za-z0-9-]+$"), length(max = 64))]
     pub backup: String,
+    /// Starts an empty cluster if `source` holds no backup, so that one spec serves the first install and a disaster. An unreachable source never counts as empty, and the mode `Copy` always needs a backup. It needs chatd 0.1.6.
+    #[serde(default)]
+    pub optional: bool,
+    /// A `Copy` changes none of its source's backups and media files, and sends nothing to its webhooks and devices. A `Replacement` takes them over once the source has stopped. `Auto` makes a copy if the source still runs. A later change to `Replacement` promotes a copy, which cannot be undone. `Copy` and `Replacement` need chatd 0.1.6.
+    #[serde(default)]
+    pub mode: RestoreMode,
+    /// What the restore may leave out if it is damaged. Set it after a restore has failed and named the damage. It needs chatd 0.1.6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accept_loss: Option<AcceptedLoss>,
 }
 
+/// The value of `bootstrap.backup` that names the newest backup.
+pub(crate) const LATEST: &str = "latest";
+
 fn latest() -> String {
-    "latest".into()
+    LATEST.into()
+}
+
+/// How a restored cluster relates to the one that made the backup.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
+pub enum RestoreMode {
+    /// The cluster is a copy if its source still runs.
+    #[default]
+    Auto,
+    /// The cluster changes nothing of its source.
+    Copy,
+    /// The cluster takes over from its source.
+    Replacement,
+}
+
+/// The damaged parts of a backup that a restore leaves out.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(default)]
+pub struct AcceptedLoss {
+    /// The numbers of the shards whose data may be lost.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(inner(range(min = 0, max = 4095)))]
+    pub shards: Vec<i32>,
+    /// Goes on without damaged records of erasures. Users who were erased after the backup can return, and must be erased again.
+    pub erasures: bool,
+}
+
+/// The origin of a restored cluster.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+pub struct RestoreStatus {
+    /// The ID of the backup that was restored.
+    pub backup: String,
+    /// `Owner`, `Copy`, `Successor` or `Unconfirmed`. The condition `Copy` explains it.
+    pub role: String,
 }
 
 /// The backups of the cluster, including those that `chatctl` has started.
@@ -206,6 +254,9 @@ pub struct BackupStatus {
     /// The newest failure. It is absent once a later backup has succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_failure: Option<FailedBackup>,
+    /// The newest verification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_verification: Option<VerifiedBackup>,
     /// The ID of the backup that is being created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running: Option<String>,
@@ -237,4 +288,17 @@ pub struct FailedBackup {
     pub started_at: Time,
     /// Why it failed.
     pub message: String,
+}
+
+/// The result of reading a whole backup.
+#[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VerifiedBackup {
+    /// The ID of the backup.
+    pub id: String,
+    /// When the verification ended.
+    pub ended_at: Time,
+    /// What is damaged or unreadable. It is absent if the backup is intact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
 }

@@ -38,12 +38,8 @@ use super::{
     printcolumn(name = "Message", type_ = "string", json_path = ".status.conditions[?(@.type==\"Progressing\")].message", priority = "1"),
     validation = Rule::new("size(self.metadata.name) <= 40 && self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .message("Use a name of at most 40 lower-case letters, digits and hyphens that starts with a letter: it becomes part of DNS names."),
-    validation = Rule::new(SIZE_NEVER_SHRINKS)
-        .message("spec.storage.size cannot decrease, because volumes cannot shrink. Keep or raise the size."),
     validation = Rule::new(SHARDS_ONLY_DOUBLE)
-        .message("spec.shards.count can only change to the current number of shards times a power of two, up to 1024, because shards double and never merge. status.shardCount has the current number."),
-    validation = Rule::new(KEEPS_REPLICATION_FACTOR)
-        .message("spec.replicas cannot fall below the replication factor, because each replica of a shard needs its own pod. Keep at least as many pods as status.replicationFactor, which is 3 by default.")
+        .message("spec.shards.count can only rise to the current number of shards times a power of two, up to 1024, because shards double. status.shardCount has the current number.")
 )]
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [
@@ -54,14 +50,6 @@ use super::{
     {
         "rule": "self.replicas != 2 || has(self.shards.replicationFactor)",
         "message": "Two replicas tolerate no failure. Use 1 for a single node, or at least 3."
-    },
-    {
-        "rule": "(has(self.shards.replicationFactor) ? self.shards.replicationFactor : 3) >= (has(oldSelf.shards.replicationFactor) ? oldSelf.shards.replicationFactor : (oldSelf.replicas < 3 ? 1 : 3))",
-        "message": "shards.replicationFactor cannot decrease. Restore the previous value."
-    },
-    {
-        "rule": "!has(self.bootstrap) || has(oldSelf.bootstrap)",
-        "message": "bootstrap cannot be added to an existing cluster, because a restore needs empty volumes. Create a new ChatCluster."
     }
 ]))]
 pub struct ChatClusterSpec {
@@ -71,7 +59,7 @@ pub struct ChatClusterSpec {
     pub version: Option<String>,
     /// Where the chatd image comes from.
     pub image: Image,
-    /// The number of chatd nodes, from 1 to 100 and at least the replication factor. A change moves shards to new pods, or empties and removes the pods with the highest ordinals. `kubectl scale` and a HorizontalPodAutoscaler can set it.
+    /// The number of chatd nodes, from 1 to 100. The cluster keeps at least as many as its replication factor. A change moves shards to new pods, or empties and removes the pods with the highest ordinals. `kubectl scale` and a HorizontalPodAutoscaler can set it.
     #[schemars(extend("x-kubernetes-validations" = [{
         "rule": "self >= 1 && self <= 100",
         "message": "replicas must be from 1 to 100. Use at least 3 to survive the loss of one node."
@@ -114,7 +102,7 @@ pub struct ChatClusterSpec {
     /// Turns on online backups, on a schedule or on request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<Backup>,
-    /// Restores a backup instead of starting empty. It can be set only at creation, and can be removed once the cluster is ready.
+    /// Restores a backup instead of starting empty. It restores nothing over volumes that hold data, so it can stay in the spec.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<Bootstrap>,
     /// Settings of chatd, by section as in its configuration file. The operator checks them before it restarts a pod, and refuses those that it manages itself.
@@ -132,25 +120,14 @@ pub struct ChatClusterSpec {
     pub pod_template: PodTemplate,
 }
 
-/// A size that no claim has received yet can be taken back, so that a refused expansion is not permanent.
-const SIZE_NEVER_SHRINKS: &str = "!quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.spec.storage.size)) || \
-    (has(oldSelf.status) && has(oldSelf.status.storageSize) && \
-    !quantity(self.spec.storage.size).isLessThan(quantity(oldSelf.status.storageSize)))";
-
-/// The status has the factor that the shards really use, so the growth of a single node can be taken
-/// back until its shards are replicated.
-const KEEPS_REPLICATION_FACTOR: &str = "self.spec.replicas >= oldSelf.spec.replicas || \
-    self.spec.replicas >= (has(oldSelf.status) && has(oldSelf.status.replicationFactor) ? \
-    oldSelf.status.replicationFactor : (has(self.spec.shards.replicationFactor) ? 1 : 3))";
-
-/// The status has the real number, which a restore or `chatctl` may have set. A count that no split has
-/// reached yet can therefore be taken back.
+/// The status has the real number, which a restore or `chatctl` may have set. A lower count is
+/// accepted, because its refusal would fail the whole rollback of a release.
 const SHARDS_ONLY_DOUBLE: &str = "!has(self.spec.shards.count) || \
     (has(oldSelf.spec.shards.count) && self.spec.shards.count == oldSelf.spec.shards.count) || \
-    [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024].exists(factor, \
-    (factor == 1 || self.spec.shards.count <= 1024) && self.spec.shards.count == factor * \
-    (has(oldSelf.status) && has(oldSelf.status.shardCount) ? oldSelf.status.shardCount : \
-    (has(oldSelf.spec.shards.count) ? oldSelf.spec.shards.count : self.spec.shards.count)))";
+    [has(oldSelf.status) && has(oldSelf.status.shardCount) ? oldSelf.status.shardCount : \
+    (has(oldSelf.spec.shards.count) ? oldSelf.spec.shards.count : self.spec.shards.count)].all(current, \
+    self.spec.shards.count <= current || (self.spec.shards.count <= 1024 && \
+    [2, 4, 8, 16, 32, 64, 128, 256, 512, 1024].exists(factor, self.spec.shards.count == factor * current)))";
 
 fn any_object(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
     schemars::json_schema!({"type": "object", "x-kubernetes-preserve-unknown-fields": true})
@@ -211,12 +188,12 @@ pub enum ReconcileMode {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Shards {
-    /// The number of shards. Each shard is one Raft group. When it is unset, a new cluster gets 4 and an existing one keeps its number. Raising it by a power of two, up to 1024, splits the shards without a restart. A split cannot be undone.
+    /// The number of shards. Each shard is one Raft group. When it is unset, a new cluster gets 4 and an existing one keeps its number. Raising it by a power of two, up to 1024, splits the shards without a restart. A split cannot be undone, so a lower count is ignored.
     // A default in the CRD would also reach an existing resource whose manifest is applied again.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 4095))]
     pub count: Option<i32>,
-    /// The number of replicas of each shard: 1, 3, 5 or 7. The default is 3, or 1 for a single node. It can increase but not decrease.
+    /// The number of replicas of each shard: 1, 3, 5 or 7. The default is 3, or 1 for a single node. It can increase, and a decrease is ignored.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kubernetes-validations" = [{
         "rule": "self in [1, 3, 5, 7]",
@@ -230,10 +207,10 @@ pub struct Shards {
 #[serde(default, rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [{
     "rule": "has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)",
-    "message": "storage.storageClassName cannot change after creation. Restore the previous value, or create a new ChatCluster."
+    "message": "storage.storageClassName cannot change after creation. Restore the previous value, or restore a backup into a ChatCluster of another name."
 }]))]
 pub struct Storage {
-    /// The size of each volume, at least `512Mi`. It can grow if the storage class allows volume expansion.
+    /// The size of each volume, at least `512Mi`. It can grow if the storage class allows volume expansion. A size below that of the claims is ignored.
     #[schemars(length(max = 32), extend("x-kubernetes-validations" = [{
         "rule": "isQuantity(self) && !quantity(self).isLessThan(quantity('512Mi'))",
         "message": "storage.size must be a quantity of at least 512Mi, such as 10Gi."

@@ -5,13 +5,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::buckets::BackupStatus;
+use super::buckets::{BackupStatus, RestoreStatus};
 
 /// The state of the cluster as the operator last observed it.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
+// Helm and Flux take a resource without a status to be ready.
+#[schemars(extend("default" = {"observedGeneration": -1}))]
 pub struct ChatClusterStatus {
-    /// The generation of the spec that this status describes.
+    /// The generation of the spec that this status describes, or -1 until the operator has seen the resource.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
     /// The identifier that the cluster received at bootstrap. The operator never bootstraps again while it is set.
@@ -26,7 +28,7 @@ pub struct ChatClusterStatus {
     /// The number of shards that the cluster has, without the system shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shard_count: Option<i32>,
-    /// The number of replicas that each shard is placed with. `spec.replicas` cannot fall below it.
+    /// The number of replicas that each shard is placed with. The cluster keeps at least this many pods.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<i32>,
     /// The number of pods that accept clients.
@@ -38,7 +40,7 @@ pub struct ChatClusterStatus {
     /// The image tag that all pods ran when the last rollout completed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub current_version: Option<String>,
-    /// The image tag that the spec asks for.
+    /// The image tag that the pods are to run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_version: Option<String>,
     /// The feature level of the cluster's data: 0 before the first finalization. The operator refuses an image that does not support it.
@@ -47,6 +49,9 @@ pub struct ChatClusterStatus {
     /// The operator's default image at the time of creation. It applies where the spec names no repository or version, so an operator upgrade restarts no pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub default_image: Option<String>,
+    /// The image of the spec, if it is too old for `featureLevel`. The pods keep their image then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refused_image: Option<String>,
     /// The largest size that a claim of the cluster requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64))]
@@ -63,7 +68,10 @@ pub struct ChatClusterStatus {
     /// The state of the backups. It is absent without `spec.backup`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// The conditions `Ready`, `Progressing`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `BackupHealthy` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+    /// The backup that the cluster was restored from. It is absent unless chatd 0.1.6 or later has restored one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreStatus>,
+    /// The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, and `MediaHealthy` with `spec.media`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -1,6 +1,9 @@
 //! The Ed25519 key that signs client tokens when no identity provider is configured.
 
-use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::{
+    digest::{SHA256, digest},
+    signature::Ed25519KeyPair,
+};
 use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use rcgen::{KeyPair, PKCS_ED25519};
 use serde_json::{Value, json};
@@ -15,18 +18,26 @@ pub(super) fn load_or_create(data: &mut SecretData) -> Result<Value, rcgen::Erro
     let stored = data
         .get(KEY_ENTRY)
         .and_then(|pem| KeyPair::from_pem(pem).ok());
-    let key = if let Some(key) = stored.filter(|key| key.is_compatible(&PKCS_ED25519)) {
-        key
-    } else {
-        let key = KeyPair::generate_for(&PKCS_ED25519)?;
-        data.insert(KEY_ENTRY.into(), key.serialize_pem());
-        key
+    let stored = stored.filter(|key| key.is_compatible(&PKCS_ED25519));
+    let key = match &stored {
+        Some(key) => as_version_1(key)?,
+        None => as_version_1(&KeyPair::generate_for(&PKCS_ED25519)?)?,
     };
+    if stored.is_none_or(|it| it.serialized_der() != key.serialized_der()) {
+        data.insert(KEY_ENTRY.into(), key.serialize_pem());
+    }
     let x = BASE64_URL_SAFE_NO_PAD.encode(key.public_key_raw());
     // `chatctl token` derives the same key ID, the thumbprint of RFC 7638.
     let canonical = format!(r#"{{"crv":"Ed25519","kty":"OKP","x":"{x}"}}"#);
     let kid = BASE64_URL_SAFE_NO_PAD.encode(digest(&SHA256, canonical.as_bytes()));
     Ok(json!({"kty": "OKP", "crv": "Ed25519", "alg": "EdDSA", "use": "sig", "kid": kid, "x": x}))
+}
+
+/// The same key in version 1 of PKCS#8. OpenSSL 3.0 and the libraries that use it refuse version 2.
+fn as_version_1(key: &KeyPair) -> Result<KeyPair, rcgen::Error> {
+    let pair = Ed25519KeyPair::from_pkcs8(key.serialized_der()).ok();
+    let document = pair.and_then(|it| it.to_pkcs8v1().ok());
+    KeyPair::try_from(document.ok_or(rcgen::Error::CouldNotParseKeyPair)?.as_ref())
 }
 
 /// The key set to publish. Earlier keys stay in it, so a lost Secret logs nobody out.

@@ -47,6 +47,8 @@ pub(crate) enum Action {
     /// Applies `spec.retention` through this member.
     SetRetention(usize),
     StartBackup(BackupRequest),
+    /// Declares that the cluster replaces the one that it was restored from.
+    Promote,
     Bootstrap(BootstrapRequest),
     /// Raises the feature level. The cluster completes that by itself once one node has accepted it.
     Finalize,

@@ -42,7 +42,7 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
         (Some(id), None) => Step::blocked(
             "VolumesLost",
             format!(
-                "All volumes are empty, but cluster {id} ran under this name, so the operator does not bootstrap. Restore the volumes. To start again without the data, delete the ChatCluster and its claims and create it again."
+                "All volumes are empty, but cluster {id} ran under this name, so the operator does not bootstrap. A disk that is not mounted looks the same, so keep the claims and check their volumes. If the data is gone, restore a backup under another name or namespace."
             ),
         ),
         (Some(_), Some(_)) => {
@@ -65,13 +65,19 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
 
 /// The download of a backup takes as long as it needs, so a slow start is no failure here.
 pub(super) fn restoring(cluster: &Cluster, observed: &Observed) -> Option<Step> {
-    let backup = &cluster.spec.bootstrap.as_ref()?.backup;
+    let bootstrap = cluster.spec.bootstrap.as_ref()?;
+    let condition = if bootstrap.optional {
+        ", if there is one"
+    } else {
+        ""
+    };
     let members = &observed.members;
     let starting = members.iter().find(|it| it.is_in(Phase::Starting))?;
     let is_restoring =
         cluster.status.current_version.is_none() && members.iter().all(|it| it.failure().is_none());
     let message = format!(
-        "The nodes are restoring the backup {backup}. {}",
+        "The nodes are restoring the backup {}{condition}. {}",
+        bootstrap.backup,
         starting.describe()
     );
     is_restoring.then(|| Step::working("Restoring", message))

@@ -11,6 +11,7 @@ use super::action::{Action, Progress, Step};
 use crate::{
     build::pods,
     cluster::Cluster,
+    irreversible::DOWNGRADE_REFUSED,
     member::{
         INVALID_CONFIG, POD_REFUSED, container, has_waiting_container, pod_failure, sidecar_failure,
     },
@@ -50,7 +51,13 @@ fn run_pod(
     }
     // A corrected Secret or scheduling constraint gives a new name, and so a new attempt.
     let level = observed.feature_level(cluster).unwrap_or(0);
-    let attempt = hash(&json!([pods::revision(cluster), credentials, level]));
+    let default_limit = observed.default_memory_limit_bytes;
+    let attempt = hash(&json!([
+        pods::revision(cluster),
+        credentials,
+        level,
+        default_limit
+    ]));
     let name = format!("{}-check-{attempt}", cluster.name);
     let checking = Step::working(
         "CheckingConfiguration",
@@ -62,7 +69,8 @@ fn run_pod(
         .find(|pod| pod.name_any() == name)
     else {
         let mut refusals = observed.check_refusals.clone();
-        let mut variants = pods::check_pods(cluster, &name, config_map, level).into_iter();
+        let mut variants =
+            pods::check_pods(cluster, &name, config_map, level, default_limit).into_iter();
         let Some(admitted) = variants.nth(refusals.len()) else {
             // A full quota must not prevent the change of size that would relieve it.
             if checked == Checked::AllButSize {
@@ -108,13 +116,7 @@ fn run_pod(
                 .as_ref()
                 .is_some_and(|it| it.contains(pods::REQUIRE_LEVEL)) =>
         {
-            Finding::new(
-                "DowngradeRefused",
-                format!(
-                    "The cluster is finalized at feature level {level}, and the image {} is too old to open its data. Restore the previous spec.version, or choose a newer one.",
-                    cluster.image()
-                ),
-            )
+            return Some(refuse_downgrade(cluster, observed, level));
         }
         (Some(exit), _) if exit.exit_code == INVALID_CONFIG => {
             let output = exit.message.as_deref().unwrap_or_default();
@@ -140,6 +142,23 @@ fn run_pod(
         (_, None) => return Some(checking),
     };
     Some(Step::idle(Progress::Invalid(finding)))
+}
+
+/// The status records the image, and the next reconciliation goes on with the one that the pods have.
+fn refuse_downgrade(cluster: &Cluster, observed: &Observed, level: i64) -> Step {
+    let image = cluster.image();
+    let message = format!(
+        "The cluster is finalized at feature level {level}, and the image {image} is too old to open its data. Choose a newer spec.version."
+    );
+    let finding = Finding::new(DOWNGRADE_REFUSED, message);
+    if observed
+        .running_image(cluster)
+        .is_some_and(|it| it != image)
+    {
+        Step::idle(Progress::Working(finding))
+    } else {
+        Step::idle(Progress::Invalid(finding))
+    }
 }
 
 /// Deletes the check pods.

@@ -2,7 +2,7 @@
 
 use super::{
     action::{Action, Progress, Step},
-    is_stable,
+    budget::is_stable,
 };
 use crate::{cluster::Cluster, crd::FinalizeMode, observed::Observed};
 

@@ -303,7 +303,7 @@ fn wait_for_size(cluster: &Cluster, observed: &Observed) -> Option<Step> {
             )
         } else {
             let message = format!(
-                "The claim {claim} holds the data of a node that is no member, so pod {pod} cannot start on it. Delete the claim if you do not need that data."
+                "The claim {claim} holds the data of a node that is no member, so pod {pod} cannot start on it. It may be the only copy, so set persistentVolumeReclaimPolicy: Retain on its PersistentVolume before you delete the claim."
             );
             Step::blocked("VolumeInUse", message)
         };

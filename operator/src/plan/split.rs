@@ -6,7 +6,8 @@ use k8s_openapi::jiff::SignedDuration;
 
 use super::{
     action::{Action, Operation, Step},
-    bootstrap, is_stable,
+    bootstrap,
+    budget::is_stable,
     roll::wait_for,
     scale::WAITING_FOR_POD,
 };

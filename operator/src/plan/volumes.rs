@@ -1,5 +1,6 @@
 //! Keeps the claims of a cluster marked, owned and sized as the spec says.
 
+use chat_admin::Phase;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -8,7 +9,11 @@ use super::action::Action;
 use crate::{
     cluster::{Cluster, claim_name},
     layout::Layout,
-    object::{AWAITS_SHARDS, CLUSTER_ID, Kind, LAYOUT, NEVER_PRUNE, NODE_ID, REMOVED, annotation},
+    member::Member,
+    object::{
+        AWAITS_SHARDS, CLUSTER_ID, Kind, LAYOUT, NEVER_PRUNE, NODE_ID, REMOVED, RESTORES,
+        annotation,
+    },
     observed::{Observed, is_too_small},
     validate::can_expand,
 };
@@ -38,10 +43,16 @@ fn annotations(
     let has = |key| annotation(&claim.metadata, key).is_some();
     let missing = NEVER_PRUNE.into_iter().filter(|(key, _)| !has(key));
     let mut annotations: Vec<_> = missing.map(|(key, it)| (key, Some(it.into()))).collect();
-    let status = observed
-        .members
-        .get(ordinal)
-        .and_then(|it| it.status.as_ref());
+    let member = observed.members.get(ordinal);
+    if cluster.status.current_version.is_some() || member.is_some_and(Member::is_healthy) {
+        annotations.push((RESTORES, None));
+    } else if let Some(member) = member.filter(|it| it.is_in(Phase::AwaitingBootstrap))
+        && observed.cluster_id(cluster).is_none()
+    {
+        // This precedes the bootstrap, so a reinstall can tell half of a backup from a cluster's data.
+        annotations.push((RESTORES, member.annotation(RESTORES).map(str::to_owned)));
+    }
+    let status = member.and_then(|it| it.status.as_ref());
     if let Some(status) = status.filter(|it| it.cluster.is_some()) {
         annotations.push((CLUSTER_ID, status.cluster.clone()));
         annotations.push((NODE_ID, Some(status.node.clone())));

@@ -24,9 +24,10 @@ pub(super) fn verdict(cluster: &Cluster, observed: &Observed) -> Option<Verdict>
     let pods: BTreeMap<_, _> = pods.collect();
     let found = |reason, kind, domain_of| {
         let (domain, shard, names) = crowded(placement, &pods, domain_of)?;
-        let (all, last) = (names.join(", "), names.last()?);
+        let all = names.join(", ");
+        // This message also stays while another pod is down, so it must not advise deleting a claim.
         let message = format!(
-            "Pods {all} run in the {kind} {domain}, so its loss would stop shard {shard} and all others with replicas on those pods. Provide another {kind} and move one of them. If its volume cannot move, run kubectl delete pvc data-{last} --wait=false while the cluster is healthy."
+            "Pods {all} run in the {kind} {domain}, so its loss would stop shard {shard} and all others with replicas on those pods. Provide another {kind} and move one of them, as docs/kubernetes/scaling.md describes."
         );
         Some((Some(false), Finding::new(reason, message)))
     };

@@ -1,8 +1,10 @@
 //! Objects that other tools restore or might prune.
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use rcgen::{KeyPair, PKCS_ED25519};
 use serde_json::json;
 
-use crate::rig::Rig;
+use crate::{fake::text, rig::Rig};
 
 #[tokio::test]
 async fn a_restored_namespace_is_adopted_without_a_restart_or_an_upgrade() {
@@ -62,5 +64,28 @@ async fn claims_and_keys_are_protected_from_pruning_also_in_an_existing_cluster(
         assert_eq!(annotations[chosen], "ServerSideDiff=true", "{name}");
         assert_eq!(annotations["kustomize.toolkit.fluxcd.io/prune"], "disabled");
     }
+    assert!(rig.restarts().is_empty());
+}
+
+#[tokio::test]
+async fn new_and_existing_signing_keys_have_the_encoding_that_openssl_reads() {
+    let public_key = |rig: &Rig| {
+        let secret = rig.get("secrets", "chat-signing-key");
+        let pem = BASE64_STANDARD
+            .decode(text(&secret["data"]["key.pem"]))
+            .unwrap();
+        let pem = String::from_utf8(pem).unwrap();
+        // Every Ed25519 key in version 1 of PKCS#8 begins like this.
+        assert!(pem.contains("\nMC4CAQAwBQYDK2VwBCIEI"), "{pem}");
+        KeyPair::from_pem(&pem).unwrap().public_key_raw().to_vec()
+    };
+    let mut rig = Rig::running().await;
+    public_key(&rig);
+    let earlier = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+    assert!(earlier.serialized_der().len() > 48, "it is in version 2");
+    let data = json!({"key.pem": BASE64_STANDARD.encode(earlier.serialize_pem())});
+    rig.patch("secrets", "chat-signing-key", &json!({"data": data}));
+    rig.settle().await;
+    assert_eq!(public_key(&rig), earlier.public_key_raw());
     assert!(rig.restarts().is_empty());
 }

@@ -1,6 +1,6 @@
 //! The buckets of a cluster: the backup schedule, the restore of a backup, and media files.
 
-use chat_admin::BackupJobState;
+use chat_admin::{BackupJobState, BackupVerification};
 use serde_json::{Value, json};
 
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
     rig::{Rig, named},
 };
 
-fn bucket(prefix: &str) -> Value {
+pub(crate) fn bucket(prefix: &str) -> Value {
     json!({
         "url": format!("s3://chat/{prefix}"),
         "endpoint": "https://s3.example.com",
@@ -18,7 +18,7 @@ fn bucket(prefix: &str) -> Value {
 }
 
 /// The rig's clock starts at 2027-01-15T08:00:00Z.
-async fn with_keys(spec: Value) -> Rig {
+pub(crate) async fn with_keys(spec: Value) -> Rig {
     let mut world = World::new();
     let keys = json!({"AWS_ACCESS_KEY_ID": "aWQ=", "AWS_SECRET_ACCESS_KEY": "a2V5", "ca": "Y2E="});
     world.put(&named("secrets", "s3"), json!({"data": keys}));
@@ -277,4 +277,37 @@ async fn each_provider_gets_only_its_own_settings() {
         }
         assert_eq!(found, *expected);
     }
+}
+
+#[tokio::test]
+async fn a_failed_verification_is_reported_until_one_succeeds() {
+    let mut rig = daily(json!({"verifyInterval": "7d"})).await;
+    assert_eq!(config(&rig)["backup"]["verify_interval_s"], 7 * 86_400);
+    let mut verification = BackupVerification::default();
+    verification.backup = "b1".into();
+    verification.error = Some("a segment of shard 2 is damaged".into());
+    rig.world().backup_report.verification = Some(verification.clone());
+    end_backup(&mut rig, None).await;
+    rig.assert_condition("BackupHealthy", "False VerificationFailed", "shard 2");
+    assert!(rig.has_event("VerificationFailed", "b1"));
+
+    verification.error = None;
+    rig.world().backup_report.verification = Some(verification);
+    rig.change(json!({"backup": {"verifyInterval": "Never"}}))
+        .await;
+    assert_eq!(rig.condition("BackupHealthy"), "True BackupSucceeded");
+    assert_eq!(rig.status()["backup"]["lastVerification"]["id"], "b1");
+    assert_eq!(config(&rig)["backup"]["verify_interval_s"], 0);
+}
+
+#[tokio::test]
+async fn the_backups_of_another_cluster_are_reported() {
+    let mut rig = daily(json!({})).await;
+    assert_eq!(rig.condition("ForeignBackups"), "False NoneFound");
+    rig.world().backup_report.other_clusters = vec!["00c0ffee".into()];
+    rig.settle().await;
+    rig.assert_condition("ForeignBackups", "True OtherClusterFound", "00c0ffee");
+    assert!(rig.has_event("OtherClusterFound", "00c0ffee"));
+    rig.change(json!({"backup": null})).await;
+    assert_eq!(rig.condition("ForeignBackups"), " ");
 }

@@ -145,3 +145,15 @@ async fn a_volume_that_cannot_grow_is_reported_and_blocks_nothing() {
     assert_eq!(rig.status()["storageSize"], "10Gi");
     assert_eq!(rig.images(), ["chatd:2"; 3]);
 }
+
+#[tokio::test]
+async fn a_cluster_with_data_is_not_advised_to_start_again_for_a_storage_class() {
+    let mut rig = Rig::running().await;
+    rig.world().remove(&key("storageclasses", "", "standard"));
+    rig.change(json!({"replicas": 4})).await;
+    rig.assert_condition(
+        "SpecValid",
+        "False StorageClassNotFound",
+        "Mark one as the default. Existing",
+    );
+}

@@ -69,6 +69,10 @@ pub(crate) struct World {
     pub(crate) lacks_retention: bool,
     /// The newest backup jobs of the cluster.
     pub(crate) backups: chat_admin::BackupStatus,
+    /// What the cluster reports besides those jobs.
+    pub(crate) backup_report: chat_admin::BackupReport,
+    /// Why the nodes refuse a bootstrap.
+    pub(crate) bootstrap_refusal: Option<&'static str>,
     /// The requests that have started a backup.
     pub(crate) backup_requests: Vec<chat_admin::BackupRequest>,
     /// Bootstrapped nodes are still downloading a backup.

@@ -72,3 +72,9 @@ fn every_rule_has_a_case_that_the_real_api_server_rejects() {
         );
     }
 }
+
+#[test]
+fn a_resource_that_no_operator_has_seen_does_not_look_ready() {
+    let (_, status) = schemas().into_iter().find(|it| it.0 == ".status").unwrap();
+    assert_eq!(status["default"]["observedGeneration"], -1);
+}

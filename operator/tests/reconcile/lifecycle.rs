@@ -174,7 +174,7 @@ async fn nothing_is_bootstrapped_over_claims_that_held_a_cluster() {
     rig.delete_cluster().await;
     rig.world().volumes.clear();
     rig.change(json!({})).await;
-    rig.assert_condition("Ready", "False VolumesLost", "Restore the volumes");
+    rig.assert_condition("Ready", "False VolumesLost", "keep the claims");
     assert_eq!(rig.world().bootstraps.len(), 1);
 }
 

@@ -91,3 +91,17 @@ async fn the_first_check_pod_is_told_the_limit_of_a_node() {
         assert_eq!(told["value"], bytes);
     }
 }
+
+#[tokio::test]
+async fn the_default_limit_of_a_limit_range_is_checked_too() {
+    let range = |memory| json!({"spec": {"limits": [{"type": "Container", "default": {"memory": memory}}]}});
+    let mut rig = Rig::with(limit("256Mi")).await;
+    rig.put("limitranges", "team", range("128Mi"));
+    rig.change(json!({"resources": {"limits": null, "requests": {"memory": "64Mi"}}}))
+        .await;
+    rig.assert_condition("SpecValid", "False InvalidSettings", "needs 200 MiB");
+    assert!(rig.restarts().is_empty());
+    rig.put("limitranges", "team", range("256Mi"));
+    rig.settle().await;
+    assert_eq!(rig.restarts().len(), 3);
+}

@@ -21,7 +21,7 @@ async fn a_quorum_on_one_node_or_in_one_zone_is_reported_until_the_advice_is_fol
     rig.after_minutes(10).await;
     let pods = "Pods chat-1, chat-2 run in the Kubernetes node n2";
     rig.assert_condition("QuorumSpread", "False NodeHoldsQuorum", pods);
-    assert!(rig.has_event("NodeHoldsQuorum", "kubectl delete pvc data-chat-2"));
+    assert!(rig.has_event("NodeHoldsQuorum", "move one of them"));
 
     // The verdict stays while a pod is away.
     rig.remove("pods", "chat-2");

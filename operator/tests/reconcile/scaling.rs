@@ -62,8 +62,8 @@ async fn a_single_node_grows_into_three_replicas_without_a_restart_and_cannot_sh
     assert!(rig.restarts().is_empty());
 
     rig.change(json!({"replicas": 1})).await;
-    rig.assert_condition("SpecValid", "False TooFewReplicas", "at least 3");
-    assert_eq!(rig.condition("ScalingBlocked"), "True TooFewReplicas");
+    rig.assert_condition("FieldsIgnored", "True Irreversible", "spec.replicas is 1");
+    assert_eq!(rig.condition("Progressing"), "False Complete");
     assert_eq!((rig.replicas(), rig.names("pods").len()), (vec![65; 3], 3));
 }
 

@@ -63,11 +63,7 @@ async fn a_downgrade_after_finalization_is_refused_and_touches_no_pod() {
     rig.turn().await;
     rig.world().finalize();
     rig.settle().await;
-    rig.assert_condition(
-        "UpgradeBlocked",
-        "True DowngradeRefused",
-        "chatd:old is too old",
-    );
+    rig.assert_condition("FieldsIgnored", "True Irreversible", "chatd:old is too old");
     assert_eq!(rig.restarts(), restarts);
 
     // The status keeps the level while no node can report it.

@@ -1,8 +1,8 @@
 //! A model of chatd's admin API. A node's ID is the UID of its claim.
 
 use chat_admin::{
-    BackupJob, BackupJobState, BackupRequest, BackupStatus, BootstrapRequest, CanStop, ClusterNode,
-    Health, Overview, Phase, Placement, RaftGroup, Refusals, Replica, ReplicaState,
+    BackupJob, BackupJobState, BackupReport, BackupRequest, BootstrapRequest, CanStop, ClusterNode,
+    ClusterRole, Health, Overview, Phase, Placement, RaftGroup, Refusals, Replica, ReplicaState,
     RetentionChange, RetentionRequest, RetentionStatus, ShardPlacement, SplitStatus, Status,
 };
 use chat_operator::nodes::{MembershipChange, Nodes, Refusal, Reply, Target};
@@ -35,6 +35,8 @@ pub(crate) enum Fault {
     KeepsLeaderships,
     /// A segment is corrupt, so the node votes and serves but is not ready.
     Corrupt,
+    /// The node is ready, but counts towards no quorum.
+    DiskFull,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -110,6 +112,18 @@ impl World {
         })
     }
 
+    fn fellow_voters_can_write(&self, process: &Process) -> bool {
+        let shards = self
+            .node_placement(process)
+            .into_iter()
+            .flat_map(|it| &it.shards);
+        let own = shards.filter(|it| it.voters.contains(&process.volume));
+        let can_write =
+            |it: &Process| it.has_caught_up() && !it.draining && it.fault != Some(Fault::DiskFull);
+        own.flat_map(|it| &it.voters)
+            .all(|id| *id == process.volume || self.process_of(id).is_some_and(can_write))
+    }
+
     /// Records the deletion of a pod, and whether a real cluster would have suffered.
     pub(super) fn judge_deletion(&mut self, pod: &Value) {
         let Some(process) = self.processes.remove(text(&pod["status"]["podIP"])) else {
@@ -127,7 +141,8 @@ impl World {
                 ),
                 (process.leaders > 0, "it led shards"),
                 (
-                    budget["spec"]["maxUnavailable"] != 0,
+                    budget["spec"]["maxUnavailable"] != 0
+                        || !budget["spec"]["selector"]["matchExpressions"].is_null(),
                     "evictions were allowed",
                 ),
             ];
@@ -152,7 +167,9 @@ impl World {
             cluster,
             level: self.volumes[&process.volume].level,
             supported_level: process.supported_level,
-            ready: process.has_caught_up() && process.fault != Some(Fault::Corrupt),
+            ready: process.has_caught_up()
+                && !self.is_restoring
+                && process.fault != Some(Fault::Corrupt),
             replicas: own.map_or(0, |it| it.replicas),
             draining: process.draining,
             leaders: process.leaders,
@@ -201,6 +218,9 @@ impl World {
             address: it.address.clone(),
             answers: self.process_of(&it.node).is_some(),
             replicas: it.replicas,
+            problems: (self.process_of(&it.node))
+                .filter(|it| it.fault == Some(Fault::DiskFull))
+                .map(|_| vec!["its disk is full".to_owned()]),
             ..ClusterNode::default()
         });
         Overview {
@@ -335,7 +355,7 @@ impl Nodes for Fake {
         self.ask(node, None, |world, process| CanStop {
             safe: !world.refuses_to_stop
                 && world.members(process).len() > 1
-                && world.others_are_healthy(process),
+                && world.fellow_voters_can_write(process),
             reasons: vec!["A shard would lose its quorum.".into()],
         })
     }
@@ -381,8 +401,18 @@ impl Nodes for Fake {
         )
     }
 
-    fn backup_status<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupStatus> {
-        self.ask(node, None, |world, _| world.backups.clone())
+    fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport> {
+        self.ask(node, None, |world, _| {
+            let mut report = world.backup_report.clone();
+            report.status = world.backups.clone();
+            report
+        })
+    }
+
+    fn promote<'a>(&'a self, node: &'a Target) -> Reply<'a, ()> {
+        self.ask(node, Some("promote"), |world, _| {
+            world.backup_report.role = ClusterRole::Successor;
+        })
     }
 
     fn start_backup<'a>(&'a self, node: &'a Target, request: &'a BackupRequest) -> Reply<'a, ()> {
@@ -421,6 +451,9 @@ impl Nodes for Fake {
     }
 
     fn bootstrap<'a>(&'a self, node: &'a Target, request: &'a BootstrapRequest) -> Reply<'a, ()> {
+        if let Some(refusal) = self.world().bootstrap_refusal {
+            return Box::pin(std::future::ready(Err(refusal.to_owned())));
+        }
         self.ask(node, Some("bootstrap"), |world, _| world.bootstrap(request))
     }
 }

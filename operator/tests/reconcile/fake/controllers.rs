@@ -47,8 +47,10 @@ impl World {
     fn collect_garbage(&mut self) {
         let uids: BTreeSet<_> = self
             .objects
-            .values()
-            .map(|it| text(&it["metadata"]["uid"]))
+            .iter()
+            // An event has the UID of the object that was created before it.
+            .filter(|(key, _)| key.0 != "events")
+            .map(|(_, it)| text(&it["metadata"]["uid"]))
             .collect();
         let is_garbage = |key: &Key, metadata: &Value| {
             let owner = metadata["ownerReferences"][0]["uid"].as_str();
