@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
-use crate::kube::{Kube, Pod, condition, eventually, text};
+use crate::kube::{Kube, Pod, condition, eventually, output, text};
 
 #[derive(Clone)]
 pub(crate) struct Chat {
@@ -33,6 +33,15 @@ impl Chat {
             "metadata": {"name": self.name},
             "spec": spec,
         }))
+    }
+
+    /// Installs or upgrades the Helm release with these values and flags.
+    pub(crate) fn release(&self, values: &Value, flags: &str) -> Result<()> {
+        let line = format!(
+            "helm upgrade --install {} charts/chat-cluster --values - {flags}",
+            self.name
+        );
+        output(&mut self.kube.shell(&line), &values.to_string()).map(drop)
     }
 
     /// Merges fields into the spec. Null removes a field.
@@ -139,6 +148,19 @@ impl Chat {
     pub(crate) fn chatctl(&self, line: &str) -> Result<String> {
         self.kube
             .kubectl(&format!("exec {}-0 -- chatctl {line}", self.name))
+    }
+
+    /// Runs chatctl as a user in the first pod, where only the volume is writable. The signing key
+    /// passes through OpenSSL, as it would in an application's backend.
+    pub(crate) fn as_user(&self, user: &str, line: &str) -> Result<String> {
+        let name = &self.name;
+        let commands = format!(
+            r#"token=$(kubectl get secret {name}-signing-key --output='jsonpath={{.data.key\.pem}}' | base64 -d |
+                 openssl pkey | kubectl exec --stdin {name}-0 -- chatctl token --key-file - {user})
+               kubectl exec {name}-0 -- chatctl --server wss://localhost:7443 --ca-file /etc/chatd/tls/ca.crt \
+                 --state /var/lib/chatd/{user} --token "$token" {line}"#
+        );
+        output(&mut self.kube.shell(&commands), "")
     }
 
     pub(crate) fn rollout_restart(&self) -> Result<()> {

@@ -10,6 +10,7 @@ mod membership;
 mod namespaces;
 mod quick_start;
 mod recovery;
+mod releases;
 mod replay;
 mod rolls;
 
@@ -50,6 +51,7 @@ pub(crate) const ALL: &[Scenario] = &[
     scenario("operator-upgrade", rolls::operator_upgrade, "An operator with another default image restarts no pod."),
     scenario("killed-pod", faults::killed_pod, "A pod is killed with SIGKILL."),
     scenario("drain", faults::drain, "kubectl drain evicts one pod, and the budget protects the others."),
+    scenario("safe-evictions", faults::safe_evictions, "A refused scale-out blocks no eviction, and a node with two of five pods is drained."),
     scenario("power-cut", faults::power_cut, "A node loses power and comes back."),
     scenario("partition", faults::partition, "A node is partitioned from the network."),
     scenario("apiserver-outage", faults::apiserver_outage, "The API server is down for a minute."),
@@ -72,6 +74,9 @@ pub(crate) const ALL: &[Scenario] = &[
     scenario("roll-under-load", figures::roll_under_load, "Measures the longest wait of 1,000 clients in a roll."),
     scenario("replay", replay::run, "Real conversations are replayed while pods are rolled and killed."),
     scenario("backup-restore", backup::run, "Encrypted backups to S3 during and after the replay are restored after the namespace is deleted."),
+    scenario("rollback", releases::rollback, "Helm sees releases fail, and rolls back past a split and larger volumes."),
+    scenario("rehearsal", releases::rehearsal, "A restored copy adds no backup to those of its source until it is promoted."),
+    scenario("lost-namespace", releases::lost_namespace, "One set of values serves the first install, kept volumes and a lost namespace."),
     scenario("operator-memory", figures::operator_memory, "Measures the operator's memory with 200 ChatClusters."),
 ];
 

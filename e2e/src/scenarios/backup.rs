@@ -24,8 +24,9 @@ use crate::{
     load::histories::Histories,
 };
 
-const BACKUP_PAGE: &str = "docs/kubernetes/backup.md";
-const MEDIA_PAGE: &str = "docs/kubernetes/media.md";
+pub(super) const RESTORE_PAGE: &str = "docs/kubernetes/restore.md";
+pub(super) const BACKUP_PAGE: &str = "docs/kubernetes/backup.md";
+pub(super) const MEDIA_PAGE: &str = "docs/kubernetes/media.md";
 const BACKUP_KEY: &str = "a-key-that-encrypts-only-the-backups-of-this-test";
 const REPLAY_SECONDS: u32 = 90;
 
@@ -68,14 +69,15 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     clients.finish()?;
 
     bucket.server.stop();
-    chat.patch(&json!({"backup": {"requestedAt": "while the bucket is down"}}))?;
+    let request = json!({"backup": {"requestedAt": "while the bucket is down"}});
+    chat.release(&request, "--reuse-values")?;
     chat.wait_for("BackupHealthy", false, "unreachable")?;
     bucket.server.restart()?;
     back_up(&chat)?;
     delete_namespace(&chat)?;
 
     let mut spec = replay::spec();
-    spec["bootstrap"] = example(BACKUP_PAGE, "bootstrap", &bucket)?;
+    spec["bootstrap"] = example(RESTORE_PAGE, "bootstrap", &bucket)?;
     spec["bootstrap"]["encryptionKeysSecretRef"] = keys;
     let mut single = spec.clone();
     single["replicas"] = 1.into();
@@ -99,7 +101,7 @@ fn block(page: &str, words: &str) -> Result<String> {
 }
 
 /// The value that a page shows for a field of the spec.
-fn example(page: &str, field: &str, bucket: &Bucket) -> Result<Value> {
+pub(super) fn example(page: &str, field: &str, bucket: &Bucket) -> Result<Value> {
     let yaml = block(page, &format!("yaml\n{field}:"))?;
     let yaml = yaml.replace("https://s3.example.com", &bucket.endpoint);
     Ok(serde_yaml::from_str::<Value>(&yaml)?[field].take())
@@ -118,22 +120,22 @@ fn run_commands(kube: &Kube, words: &str) -> Result<()> {
     Ok(())
 }
 
-fn create(harness: &mut Harness, spec: &Value) -> Result<Chat> {
+pub(super) fn create(harness: &mut Harness, spec: &Value) -> Result<Chat> {
     let chat = Chat::new(&harness.namespace()?, "chat");
     run_commands(&chat.kube, "create secret")?;
     let keys = format!("create secret generic backup-keys --from-literal=keys={BACKUP_KEY}");
     chat.kube.kubectl(&keys)?;
-    chat.apply(spec)?;
+    chat.release(spec, "")?;
     Ok(chat)
 }
 
 /// Requests a backup, and returns its ID.
-fn back_up(chat: &Chat) -> Result<String> {
+pub(super) fn back_up(chat: &Chat) -> Result<String> {
     run_commands(&chat.kube, "requestedAt")?;
     Ok(text(&chat.get()?["status"]["backup"]["lastSuccess"]["id"]).to_owned())
 }
 
-fn delete_namespace(chat: &Chat) -> Result<()> {
+pub(super) fn delete_namespace(chat: &Chat) -> Result<()> {
     let (name, timeout) = (&chat.kube.namespace, TIMEOUT.as_secs());
     let line = format!("delete namespace {name} --timeout={timeout}s");
     chat.kube.kubectl(&line).map(drop)

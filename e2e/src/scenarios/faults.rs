@@ -8,7 +8,7 @@ use serde_json::json;
 use super::needs_local;
 use crate::{
     chat::Chat,
-    harness::Harness,
+    harness::{Harness, three_pods},
     kube::{Pod, condition, eventually},
 };
 
@@ -45,6 +45,55 @@ pub(super) fn drain(harness: &mut Harness) -> Result<()> {
         kube.kubectl(&format!("uncordon {first} {second}"))
             .map(drop)
     })
+}
+
+pub(super) fn safe_evictions(harness: &mut Harness) -> Result<()> {
+    needs_local(harness, "drains nodes")?;
+    let chat = harness.cluster(&three_pods())?;
+    let kube = &chat.kube;
+    let selector = chat.pod_selector();
+    let drain = |node: &str, flags: &str| {
+        kube.kubectl(&format!(
+            "drain {node} --pod-selector={selector},scenario=safe-evictions {flags}"
+        ))
+    };
+    // The selector of a drain spans all namespaces, and other clusters have the same name.
+    let label_pods = || {
+        kube.kubectl(&format!(
+            "label pods --selector={selector} scenario=safe-evictions"
+        ))
+    };
+    kube.kubectl("create quota three --hard=pods=3")?;
+    chat.scale(5)?;
+    chat.wait_for("ScalingBlocked", true, "exceeded quota")?;
+    label_pods()?;
+    drain(&chat.pods()?[0].node, "--dry-run=server --timeout=60s")?;
+
+    kube.kubectl("delete quota three")?;
+    let pods = chat.wait_healthy()?;
+    label_pods()?;
+    let clients = harness.clients(&chat)?;
+    let shares_node = |pod: &&Pod| pods.iter().filter(|it| it.node == pod.node).count() > 1;
+    let crowded = &pods
+        .iter()
+        .find(shares_node)
+        .context("no node has two pods")?
+        .node;
+    let alone = &pods
+        .iter()
+        .find(|it| !shares_node(it))
+        .context("no node has one pod")?
+        .node;
+    drain(crowded, "--timeout=300s")?;
+    ensure!(
+        drain(alone, "--timeout=20s").is_err(),
+        "a second zone was drained"
+    );
+    chat.wait_for("EvictionBlocked", true, "no quorum would remain")?;
+    clients.progress()?;
+    kube.kubectl(&format!("uncordon {alone} {crowded}"))?;
+    chat.wait_healthy()?;
+    clients.finish().map(drop)
 }
 
 pub(super) fn power_cut(harness: &mut Harness) -> Result<()> {

@@ -50,11 +50,11 @@ pub(super) fn split(harness: &mut Harness) -> Result<()> {
     // Without a count in the spec, the API server compares with the status.
     chat.patch(&json!({"shards": null}))?;
     let refusal = chat
-        .patch(&spec(5, 16))
+        .patch(&spec(5, 48))
         .err()
-        .context("a lower count was accepted")?;
+        .context("a count that no doubling gives was accepted")?;
     let refusal = format!("{refusal:#}");
-    ensure!(refusal.contains("never merge"), "{refusal}");
+    ensure!(refusal.contains("power of two"), "{refusal}");
     chat.wait_healthy()?;
     clients.finish()?;
     chat.expect_untouched(&pods)
@@ -219,14 +219,13 @@ impl Run<'_> {
 
     fn grow(&self) -> Result<()> {
         self.scale(3)?;
-        let refusal = self
-            .chat
-            .scale(1)
-            .err()
-            .context("a scale-in to one pod was accepted")?;
-        let refusal = format!("{refusal:#}");
-        ensure!(refusal.contains("replication factor"), "{refusal}");
-        Ok(())
+        let pods = self.chat.pods()?;
+        self.chat.scale(1)?;
+        self.chat
+            .wait_for("FieldsIgnored", true, "replication factor")?;
+        self.chat.scale(3)?;
+        self.chat.wait_healthy()?;
+        self.chat.expect_untouched(&pods)
     }
 
     fn reverse_scale_in(&self) -> Result<()> {

@@ -15,9 +15,11 @@ const PAGE: &str = "docs/kubernetes/recovery.md";
 const MESSAGE: &str = "written-before-the-loss";
 
 pub(super) fn run(harness: &mut Harness) -> Result<()> {
-    let chat = harness.cluster(&three_pods())?;
+    harness.ensure_operator()?;
+    let chat = Chat::new(&harness.namespace()?, "chat");
+    chat.release(&three_pods(), "--wait")?;
     let kube = &chat.kube;
-    as_user(&chat, "alice", &format!("send bob {MESSAGE}"))?;
+    chat.as_user("alice", &format!("send bob {MESSAGE}"))?;
     harness.clients(&chat)?.finish()?;
     // The survivor has caught up once the cluster is healthy.
     chat.wait_healthy()?;
@@ -52,19 +54,8 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     chat.kill_and_recover(&pods[1])?;
     clients.finish()?;
     eventually("the message from before the loss", || {
-        let history = as_user(&chat, "bob", "history alice")?;
+        let history = chat.as_user("bob", "history alice")?;
         ensure!(history.contains(MESSAGE), "{history}");
         Ok(())
     })
-}
-
-/// Runs chatctl as a user in the first pod, where only the volume is writable.
-fn as_user(chat: &Chat, user: &str, line: &str) -> Result<String> {
-    let commands = format!(
-        r#"token=$(kubectl get secret chat-signing-key --output='jsonpath={{.data.key\.pem}}' | base64 -d |
-             kubectl exec --stdin chat-0 -- chatctl token --key-file - {user})
-           kubectl exec chat-0 -- chatctl --server wss://localhost:7443 --ca-file /etc/chatd/tls/ca.crt \
-             --state /var/lib/chatd/{user} --token "$token" {line}"#
-    );
-    output(&mut chat.kube.shell(&commands), "")
 }
