@@ -20,6 +20,7 @@ pub(crate) mod plan;
 mod progress;
 pub(crate) mod repository;
 pub(crate) mod runner;
+mod schedule;
 pub(crate) mod selection;
 mod upload;
 mod vanished;

@@ -23,6 +23,7 @@ mod mailboxes;
 mod media;
 mod metrics;
 mod overload;
+mod ownership;
 mod peer;
 mod planted;
 mod private_dir;

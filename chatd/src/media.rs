@@ -44,6 +44,7 @@ use crate::{
     caller::{Caller, unexpected},
     metrics::Metrics,
     overload::monitor::memory_budget_bytes,
+    ownership::Ownership,
     settings::Settings,
 };
 
@@ -63,6 +64,7 @@ fn max_transfers(budget_bytes: u64) -> usize {
 /// The media service of one node.
 pub(crate) struct Media {
     caller: Caller,
+    ownership: Arc<Ownership>,
     metrics: Arc<Metrics>,
     /// It is `None` if the node stores no files.
     store: Option<Store>,
@@ -87,6 +89,7 @@ impl Media {
         settings: &Settings,
         is_cluster: bool,
         caller: Caller,
+        ownership: &Arc<Ownership>,
         metrics: &Arc<Metrics>,
     ) -> Result<Arc<Self>> {
         let (own, store) = (&settings.media, Store::open(settings, is_cluster)?);
@@ -95,6 +98,7 @@ impl Media {
         }
         Ok(Arc::new(Self {
             caller,
+            ownership: Arc::clone(ownership),
             metrics: Arc::clone(metrics),
             store,
             public_url: base_url("media.public_url", own.public_url.as_deref())?,
@@ -127,6 +131,25 @@ impl Media {
             )
         };
         self.store.as_ref().ok_or_else(off)
+    }
+
+    /// Refuses an upload of a copy into its source's store.
+    async fn check_writable(&self) -> Result<(), Refusal> {
+        let is_read_only = self
+            .ownership
+            .is_read_only(self.ownership.media.as_ref(), &self.caller)
+            .await;
+        if is_read_only.map_err(|error| self.owner_unknown(error))? {
+            let copy = "this server is a copy of another one, and cannot store files without a media.url of its own";
+            return Err(Refusal::new(Code::NotAllowed, copy));
+        }
+        Ok(())
+    }
+
+    fn owner_unknown(&self, error: anyhow::Error) -> Refusal {
+        error
+            .downcast()
+            .unwrap_or_else(|error| self.failed(StoreError::Unreachable(format!("{error:#}"))))
     }
 
     /// Makes a call at a user's shard.

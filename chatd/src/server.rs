@@ -23,6 +23,7 @@ mod memory;
 mod process;
 pub mod recovery;
 mod restore;
+mod role;
 mod snapshot;
 mod volume;
 
@@ -71,6 +72,7 @@ use crate::{
     media::Media,
     metrics::Metrics,
     overload,
+    ownership::Ownership,
     peer::{ClusterConfig, Membership, NodeParts},
     private_dir::PrivateDir,
     settings::Settings,
@@ -203,6 +205,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         admission: Arc::clone(&admission),
         authenticator: Arc::clone(&authenticator),
         metrics: Arc::clone(&metrics),
+        ownership: Arc::new(Ownership::open(settings)?),
         drain: Drain::new(Arc::clone(&sessions), Arc::clone(&admission), drain_timeout),
         gauges: admin_port::gauge_sources(settings, certificate.clone())?,
         limits: settings.protocol_limits(),
@@ -284,13 +287,14 @@ async fn open_shards(
     let record = entered.as_ref().and_then(|it| it.membership.record());
     tokio::select! {
         biased;
-        downloaded = restore::download(settings, data, record.as_deref()) => downloaded?,
+        downloaded = restore::download(settings, data, record.as_deref(), &admin.parts.ownership) => downloaded?,
         _ = stop.next() => return Ok(None),
     }
     let Parts {
         sessions,
         metrics,
         watchdog,
+        ownership,
         ..
     } = &admin.parts;
     let parts = NodeParts {
@@ -306,9 +310,10 @@ async fn open_shards(
     ));
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
     let erased = async {
-        restore::finish(settings, data, &caller).await?;
+        restore::finish(settings, data, ownership, &caller).await?;
         recovery::repeat_erasures(data, record.as_deref(), &caller).await;
-        snapshot::apply_erasures(admin.backups.get(), data, &caller).await
+        snapshot::apply_erasures(settings, data, &caller).await?;
+        snapshot::decide_role(data, ownership, &caller).await
     };
     let finished = tokio::select! {
         biased;
@@ -319,8 +324,26 @@ async fn open_shards(
         tokio::task::spawn_blocking(move || join.stop()).await?;
         return finished.map(|_| None);
     }
+    let role = role::follow(
+        settings.clone(),
+        Arc::clone(ownership),
+        caller.clone(),
+        Arc::clone(metrics),
+    );
+    tokio::spawn(watchdog.task("role", Box::pin(role)));
+    let leases = Arc::clone(ownership).run(
+        caller.clone(),
+        admin.backups.get().cloned(),
+        Arc::clone(metrics),
+    );
+    tokio::spawn(watchdog.task("leases", Box::pin(leases)));
     if let Some(destination) = admin.backups.get().cloned() {
-        let follow = erasure_list::follow(destination, caller.clone());
+        let follow = erasure_list::follow(
+            destination,
+            Arc::clone(ownership),
+            caller.clone(),
+            Arc::clone(metrics),
+        );
         tokio::spawn(watchdog.task("erasure list", follow));
     }
     let (path, membership, paused) = (
@@ -332,7 +355,7 @@ async fn open_shards(
         async move { snapshot::pause_retention(&path, membership.as_deref(), &paused).await },
     );
     let (destination, has_peers) = (admin.backups.get().cloned(), record.is_some());
-    backup::runner::start(destination, caller, has_peers, metrics, watchdog)?;
+    backup::runner::start(destination, caller, has_peers, ownership, metrics, watchdog)?;
     admin.opened(shards.clone(), topology);
     Ok(Some((shards, join)))
 }
@@ -522,7 +545,13 @@ fn shared(
 ) -> Result<Arc<Shared>> {
     let (sessions, metrics) = (&admin.parts.sessions, &admin.parts.metrics);
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
-    let media = Media::open(settings, is_cluster, caller, metrics)?;
+    let media = Media::open(
+        settings,
+        is_cluster,
+        caller,
+        &admin.parts.ownership,
+        metrics,
+    )?;
     tokio::spawn((admin.parts.watchdog).task("media sweep", Arc::clone(&media).sweep()));
     let (web_push, hooks) = (apps.web_push(settings), apps.hooks(settings, metrics));
     // The key is new at every start, so an old resume token costs its client one round trip.

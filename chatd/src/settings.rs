@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf};
 pub use check::Mode;
 pub use reference::reference;
 pub use table::Settings;
-pub use value::LogFormat;
+pub use value::{LogFormat, Loss, RestoreMode};
 
 use table::{Row, TABLE};
 use value::Raw;

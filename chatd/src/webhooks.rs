@@ -35,7 +35,7 @@ use delivery::Delivery;
 use futures_util::future::join_all;
 use tokio::{task::JoinHandle, time::sleep};
 
-use crate::caller::Caller;
+use crate::{caller::Caller, ownership::Ownership};
 
 pub(crate) use attempt::Webhooks;
 pub(crate) use notifier::Notifier;
@@ -57,7 +57,8 @@ pub(crate) struct Dispatcher {
     notifier: Notifier,
     order: order::Order,
     hooks: Arc<hook::Hooks>,
-    /// The endpoints by id, as last read from shard 0.
+    ownership: Arc<Ownership>,
+    /// The endpoints that this cluster may call by id, as last read from shard 0.
     targets: ArcSwap<BTreeMap<u64, Arc<Target>>>,
 }
 
@@ -67,6 +68,7 @@ impl Dispatcher {
         webhooks: Webhooks,
         notifier: Notifier,
         hooks: Arc<hook::Hooks>,
+        ownership: Arc<Ownership>,
     ) -> Arc<Self> {
         let targets = ArcSwap::default();
         Arc::new(Self {
@@ -75,6 +77,7 @@ impl Dispatcher {
             notifier,
             order: order::Order::default(),
             hooks,
+            ownership,
             targets,
         })
     }
@@ -85,10 +88,16 @@ impl Dispatcher {
         loop {
             sleep(REFRESH).await;
             lanes.retain(|_, lane| !lane.is_finished());
+            let Ok(standing) = self.ownership.standing(&self.caller).await else {
+                continue;
+            };
             let targets = self.targets.load_full();
             for shard in self.led_shards() {
                 let push = || tokio::spawn(Arc::clone(&self).notify(shard));
-                lanes.entry((shard, PUSH_QUEUE)).or_insert_with(push);
+                // The devices of a copy are its source's.
+                if !standing.provenance.role().acts_as_copy() {
+                    lanes.entry((shard, PUSH_QUEUE)).or_insert_with(push);
+                }
                 for queue in targets.keys().copied() {
                     let lane = || tokio::spawn(Delivery::run(Arc::clone(&self), shard, queue));
                     lanes.entry((shard, queue)).or_insert_with(lane);
@@ -101,10 +110,12 @@ impl Dispatcher {
     pub(crate) async fn follow_endpoints(self: Arc<Self>) {
         loop {
             sleep(REFRESH).await;
-            if let Ok(Reply::Endpoints { endpoints, .. }) =
+            if let Ok(Reply::Endpoints { mut endpoints, .. }) =
                 self.caller.call(SYSTEM, Call::Peek(Query::Endpoints)).await
+                && let Ok(standing) = self.ownership.standing(&self.caller).await
             {
-                self.hooks.follow(&endpoints);
+                self.hooks.follow(&endpoints, &standing);
+                endpoints.retain(|it| standing.may_call(&it.url));
                 let known = self.targets.load_full();
                 let targets = endpoints
                     .into_iter()

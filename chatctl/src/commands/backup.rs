@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use chat_admin::{Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest};
+use chat_admin::{
+    Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, ClusterRole,
+};
 use chat_client::admin::{Admin, AdminError};
 use clap::{Args, Subcommand};
 use tokio::time::{Instant, sleep};
@@ -42,7 +44,7 @@ pub(crate) enum Options {
     },
     /// List the backups, oldest first.
     List,
-    /// Show the newest job, and the last good backup.
+    /// Show the newest job, the last good backup and its verification, and whether the cluster is a copy.
     Status,
     /// Read a whole backup and check every checksum.
     Verify {
@@ -146,6 +148,56 @@ pub(super) fn missing_media(report: &BackupReport) -> Option<String> {
     ))
 }
 
+/// What the cluster's role and the other clusters in its locations mean, each with what to do about it.
+pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static str)> {
+    let mut notes = Vec::new();
+    let role = match report.role {
+        ClusterRole::Copy => Some((
+            "this cluster is a copy, so it changes nothing of its source and sends no webhooks or pushes to its receivers",
+            "if it is to replace its source, run `chatctl cluster promote`",
+        )),
+        ClusterRole::Successor => Some((
+            "this cluster acts as a copy until its source's lease has expired",
+            "if the source has stopped, read the log of the leader of shard 0",
+        )),
+        ClusterRole::Unconfirmed => Some((
+            "the source of this cluster may still use its media files, so deleted files stay and their erasures wait",
+            "if the source is gone or has another media storage, run `chatctl cluster promote`",
+        )),
+        _ => None,
+    };
+    notes.extend(role.map(|(text, remedy)| (text.to_owned(), remedy)));
+    let ids = |clusters: &[String]| output::clean(&clusters.join(", "));
+    if !report.shared_with.is_empty() {
+        notes.push((
+            format!("a related cluster ({}) also writes to backup.url or media.url, so nothing that it may need is deleted", ids(&report.shared_with)),
+            "stop the one that your users do not use, or give it locations of its own",
+        ));
+    }
+    if !report.other_clusters.is_empty() {
+        notes.push((
+            format!("backup.url holds the backups of another cluster ({}), whose data this one does not have", ids(&report.other_clusters)),
+            "if you need that data, restore it by an ID from `chatctl backup list`; otherwise give each cluster its own backup.url",
+        ));
+    }
+    notes
+}
+
+/// A sentence about the last verification of the newest backup.
+pub(super) fn verification(report: &BackupReport) -> String {
+    let Some(last) = &report.verification else {
+        return "the backups have not been verified yet".to_owned();
+    };
+    let (id, time) = (output::clean(&last.backup), output::time(last.ended_ms));
+    match &last.error {
+        Some(error) => format!(
+            "backup {id} failed its verification at {time}: {}",
+            output::clean(error)
+        ),
+        None => format!("backup {id} was verified at {time}"),
+    }
+}
+
 /// Shows a progress bar until the job ends. The node may be silent for as long as `--timeout`.
 async fn follow(global: &Global, admin: &Admin, mut job: BackupJob) -> Result<BackupJob, Failure> {
     let unknown = |why: String| {
@@ -226,6 +278,18 @@ async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
     }
     if let Some(text) = missing_media(&report) {
         output::say(&format!("{text}; {LIST_MISSING}"));
+    }
+    if let Some(id) = &report.restored_backup {
+        output::say(&format!(
+            "this cluster was restored from backup {}",
+            output::clean(id)
+        ));
+    }
+    for (text, remedy) in ownership_notes(&report) {
+        output::say(&format!("{text}: {remedy}"));
+    }
+    if report.status.last_success.is_some() {
+        output::say(&verification(&report));
     }
     let status = report.status;
     let attempt = status

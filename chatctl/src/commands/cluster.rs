@@ -6,6 +6,7 @@ mod maintenance;
 mod members;
 mod moves;
 mod overview;
+mod promote;
 mod retention;
 mod settings;
 mod split;
@@ -69,6 +70,9 @@ pub(crate) enum Options {
     /// Enable the new data formats after every node is upgraded. Older versions cannot run
     /// afterwards. Exits with 6 if the shards take longer than --timeout.
     Finalize(finalize::Options),
+    /// Let a restored cluster replace its source. It takes over the source's backups, media files and
+    /// receivers once the source has stopped. Exits with 6 if that takes longer than --timeout.
+    Promote(promote::Options),
 }
 
 pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure> {
@@ -87,6 +91,7 @@ pub(crate) async fn run(global: &Global, options: Options) -> Result<(), Failure
         Options::Retention(options) => retention::run(global, options).await,
         Options::CanStop => maintenance::can_stop(global).await,
         Options::Drain(options) => maintenance::drain(global, &options).await,
+        Options::Promote(options) => promote::run(global, options).await,
         Options::Undrain => maintenance::undrain(global).await,
         Options::Finalize(options) => finalize::run(global, options).await,
     }

@@ -17,7 +17,7 @@ pub mod subscription;
 pub mod veto;
 
 use attach::Attach;
-use backup::{BackupJob, BackupProgress, Cut, EndBackupJob};
+use backup::{BackupJob, BackupProgress, BackupUpdate, Cut, EndBackupJob};
 use bytes::BytesMut;
 use chat_proto::ids::ConversationId;
 use compaction::{Expire, Flush, LowWaterMark, Merge};
@@ -203,6 +203,8 @@ commands! {
     63 EndBackupJob, Always => shard::backup::end,
     /// A step of erasing a user, or of purging deleted data from the disks.
     64 Erase, WithSettings => erasure::apply::apply,
+    /// Records a restore, a change of the cluster's role or a verification, in shard 0.
+    65 BackupUpdate, Always => shard::backup::update,
     /// Claims the push tokens of subscriptions that were stored before feature level 4.
     70 ClaimTokens, WithSettings => queues::apply::tokens::claim_stored,
     /// Changes what the users of an app may do, at the shard that the app hashes to.

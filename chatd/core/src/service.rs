@@ -7,7 +7,7 @@ use chat_proto::ids::{GroupId, MsgId, UserId};
 
 use crate::{
     command::{
-        backup::{BackupJob, BackupProgress, Backups, EndBackupJob},
+        backup::{BackupJob, BackupProgress, BackupUpdate, Backups, EndBackupJob},
         settings::Settings,
     },
     features::{
@@ -48,6 +48,8 @@ pub enum Call {
     BackupProgress(BackupProgress),
     /// At shard 0. The reply is [`Reply::Backups`].
     EndBackupJob(EndBackupJob),
+    /// At shard 0. The reply is [`Reply::Done`].
+    BackupUpdate(BackupUpdate),
     /// At shard 0. The reply is [`Reply::Endpoints`] with the stored endpoint, if any.
     Webhook(WebhookChange),
     /// At shard 0. The reply is [`Reply::Models`] with the app's model afterwards, if it has one.
@@ -102,6 +104,7 @@ impl Call {
                 only_destination: Some(_),
                 ..
             }) => Feature::Privacy,
+            Self::BackupUpdate(_) => Feature::Ownership,
             Self::Policy(_) | Self::Read(Query::Policy { .. }) => Feature::Permissions,
             Self::Resolve(_) | Self::Read(Query::Reports { .. }) => Feature::Moderation,
             Self::Backfill(_) | Self::Read(Query::Directory { .. } | Query::Unlisted) => {

@@ -8,7 +8,11 @@
 use std::sync::Arc;
 
 use chat_proto::ids::ShardId;
-use chatd_core::{command::settings::Bootstrap, shard::restore, store::Unreadable};
+use chatd_core::{
+    command::settings::Bootstrap,
+    shard::restore,
+    store::{Unreadable, Write},
+};
 use logstore::{
     engine::{self, Append, Log},
     flush::FlushError,
@@ -109,6 +113,15 @@ impl Empty {
         let shard = self.0;
         Ok(Receiving { shard, arrival })
     }
+
+    /// Makes it a replica of `cluster` without any data. All replicas must get the same arguments.
+    pub fn accept_loss(
+        self,
+        cluster: &Bootstrap,
+        backup_ms: u64,
+    ) -> Result<Received, RestoreError> {
+        Received::after(self.0, restore::writes_of_lost_shard(cluster, backup_ms))
+    }
 }
 
 impl Receiving {
@@ -122,6 +135,12 @@ impl Receiving {
         self.arrival.write(wanted, bytes)
     }
 
+    /// Discards what has arrived.
+    #[must_use]
+    pub fn abandon(self) -> Empty {
+        Empty(self.shard)
+    }
+
     /// Makes the replica one of `cluster`. All replicas must get the same arguments.
     pub fn finish(
         self,
@@ -133,8 +152,15 @@ impl Receiving {
         // The record below replaces this one. Admitting keeps the files when the shard is dropped.
         drop(shard.admit(&arrived)?);
         drop(shard.replace(arrived));
-        let position = shard.flushed() + 1;
         let writes = restore::writes(&Rows::new(shard.rows()), cluster, pauses_retention)?;
+        Received::after(shard, writes)
+    }
+}
+
+impl Received {
+    /// Flushes the last rows of a replica.
+    fn after(mut shard: Shard, writes: Vec<Write>) -> Result<Self, RestoreError> {
+        let position = shard.flushed() + 1;
         shard.apply(position, writes);
         assert!(shard.freeze(position + 1), "nothing else is frozen");
         let flushed = shard.flush_job().expect("it was frozen").run()?;
@@ -151,6 +177,6 @@ impl Receiving {
             term,
             ..HardState::default()
         };
-        Ok(Received([Append::HardState { key, state }, installed]))
+        Ok(Self([Append::HardState { key, state }, installed]))
     }
 }

@@ -84,6 +84,7 @@ pub(crate) fn router(admin: Arc<Admin>, access: Access) -> Router {
         .routes(routes!(placement::moves, placement::cancel_moves))
         .routes(routes!(backups::list_backups, backups::create_backup))
         .routes(routes!(backups::backup_status))
+        .routes(routes!(backups::promote))
         .routes(routes!(backups::verify_backup))
         .routes(routes!(backups::delete_backup))
         .routes(routes!(backups::forget_earlier_backups))

@@ -48,6 +48,7 @@ pub(crate) struct Parts {
     pub admission: Arc<Admission>,
     pub authenticator: Arc<Authenticator>,
     pub metrics: Arc<Metrics>,
+    pub ownership: Arc<crate::ownership::Ownership>,
     pub drain: Drain,
     pub gauges: Sources,
     /// The limits in this node's configuration.

@@ -55,7 +55,7 @@ fn blocked(error: anyhow::Error, id: &str) -> anyhow::Error {
     if error.is::<BackupKeyError>() {
         return error;
     }
-    anyhow!("{error:#}; delete backup {id} to free the space")
+    anyhow!("{error:#}; if you need nothing of it, delete backup {id} to free the space")
 }
 
 impl<'a> Cleanup<'a> {
@@ -208,7 +208,7 @@ impl<'a> Cleanup<'a> {
                 tracing::warn!(
                     folder,
                     cause,
-                    "the folder of an earlier cluster may hold erased data: delete all of its backups, or if it has none, remove its subfolders `segments`, `media` and `lists`"
+                    "the folder of an earlier cluster may hold erased data: once that cluster is gone and this one has a verified backup, delete all of its backups, or if it has none, remove its subfolders `segments`, `media` and `lists`"
                 );
                 return Ok(None);
             }

@@ -7,7 +7,10 @@ use chat_objects::{Location, Objects, StoreOptions};
 use chatd_core::shard::keys;
 
 use super::{encryption::Keys, repository::Repository};
-use crate::{media::store::Place, settings::Settings};
+use crate::{
+    media::store::Place,
+    settings::{Loss, Settings},
+};
 
 /// Where a node writes backups, with its pace and the default policy of expiry.
 #[derive(Clone)]
@@ -20,6 +23,7 @@ pub(crate) struct Destination {
     pub(super) keep_daily: u32,
     pub(super) keys_file: Option<PathBuf>,
     pub(crate) max_age_s: u64,
+    pub(crate) verify_interval_s: u64,
     /// The media files, if backups include them.
     pub(super) media: Option<Place>,
 }
@@ -32,6 +36,8 @@ pub(crate) struct Source {
     keys_file: Option<PathBuf>,
     /// An ID, or `latest`.
     pub(crate) backup: String,
+    pub(crate) is_optional: bool,
+    pub(crate) accepted_loss: Vec<Loss>,
 }
 
 fn options(settings: &Settings) -> StoreOptions {
@@ -78,6 +84,7 @@ impl Destination {
             keep_daily: backup.keep_daily,
             keys_file: backup.encryption_keys_file.clone(),
             max_age_s: backup.max_age_s,
+            verify_interval_s: backup.verify_interval_s,
             media: if backup.media {
                 Place::configured(settings, false)?
             } else {
@@ -86,11 +93,14 @@ impl Destination {
         }))
     }
 
+    pub(crate) fn objects(&self) -> Result<Objects> {
+        Objects::open(&self.location, &self.options).context("backup.url")
+    }
+
     /// Reads the keys. It sends no request.
     pub(crate) fn open(&self) -> Result<Repository> {
-        let objects = Objects::open(&self.location, &self.options);
         Ok(Repository::new(
-            objects.context("backup.url")?,
+            self.objects()?,
             Keys::read(self.keys_file.as_deref())?,
         ))
     }
@@ -142,17 +152,22 @@ impl Source {
                 ..StoreOptions::default()
             },
             backup: restore.backup,
+            is_optional: restore.optional,
+            accepted_loss: restore.accept_loss,
             keys_file: restore
                 .encryption_keys_file
                 .or_else(|| settings.backup.encryption_keys_file.clone()),
         }))
     }
 
+    pub(crate) fn objects(&self) -> Result<Objects> {
+        open_existing(&self.location, &self.options).context("restore.url")
+    }
+
     /// Reads the keys. It sends no request.
     pub(crate) fn open(&self) -> Result<Repository> {
-        let objects = open_existing(&self.location, &self.options).context("restore.url")?;
         Ok(Repository::new(
-            objects,
+            self.objects()?,
             Keys::read(self.keys_file.as_deref())?,
         ))
     }

@@ -1,14 +1,14 @@
 //! Downloads the shards of a backup into a data directory.
 
-use std::{fs, path::Path, sync::Arc};
+use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use chat_node::{
-    restore::{Empty, Receiving, Restore},
+    restore::{Empty, Received, Restore},
     startup::Config,
 };
 use chatd_core::command::settings::Bootstrap;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use logstore::snapshot::ArrivalError;
 use tokio::{sync::Mutex, task::spawn_blocking};
 
@@ -17,11 +17,12 @@ use super::{
     destination::Source,
     encryption::BackupKeyError,
     layout::without_secrets,
-    manifest::{Manifest, rfc3339},
+    manifest::{LATEST, Manifest, rfc3339},
     progress::Progress,
-    repository::{REQUESTS, Repository},
+    repository::{REQUESTS, Repository, Unusable},
+    selection::NoSuchBackup,
 };
-use crate::media::store::Place;
+use crate::{media::store::Place, settings::Loss};
 
 /// The shards that are downloaded at once. Each holds one piece in memory.
 const SHARDS_AT_ONCE: usize = 6;
@@ -39,7 +40,7 @@ pub(crate) struct Download {
 impl Download {
     /// Finds the backup with this ID, or the latest one.
     pub(crate) async fn find(source: &Source, id: &str) -> Result<Self> {
-        let repository = source.open()?;
+        let repository = source.open()?.for_restore(&source.accepted_loss);
         let found = repository.find(id).await?;
         Ok(Self {
             repository,
@@ -49,14 +50,62 @@ impl Download {
     }
 
     /// Finds the backup that the settings name, and checks that none of its segments is missing and
-    /// that its erasures can be read.
-    pub(crate) async fn choose(source: &Source) -> Result<Self> {
-        let found = Self::find(source, &source.backup).await?;
-        let lists = stream::iter(found.manifest.lists(Kind::Segments));
-        let checks = lists.map(|list| found.repository.check_complete(list));
-        checks.buffered(REQUESTS).try_collect::<()>().await?;
-        found.repository.erasures(found.cluster).await?;
-        Ok(found)
+    /// that its erasures can be read. Returns `None` if the restore is optional and no backup exists.
+    pub(crate) async fn choose(source: &Source) -> Result<Option<Self>> {
+        let found = match Self::find(source, &source.backup).await {
+            Err(error)
+                if error.is::<NoSuchBackup>() && source.is_optional && source.backup == LATEST =>
+            {
+                tracing::info!(%error, "the restore is optional, so the cluster starts empty");
+                return Ok(None);
+            }
+            found => found?,
+        };
+        let (mut lists, repository) = (found.manifest.lists(Kind::Segments), &found.repository);
+        lists.retain(|it| !repository.accepts(Loss::Shard(it.shard)));
+        let checks = stream::iter(lists)
+            .map(|list| async move { (list.shard, repository.check_complete(list).await) });
+        found.all_shards(checks.buffered(REQUESTS)).await?;
+        repository.erasures(found.cluster).await?;
+        Ok(Some(found))
+    }
+
+    /// Goes on after a damaged shard, so that one error names all that a restore would have to do without.
+    async fn all_shards(
+        &self,
+        mut results: impl Stream<Item = (u16, Result<()>)> + Unpin,
+    ) -> Result<()> {
+        let mut damaged = BTreeMap::new();
+        while let Some((shard, result)) = results.next().await {
+            match result.with_context(|| format!("shard {shard}")) {
+                Err(error) if shard != 0 && error.is::<Unusable>() => {
+                    drop(damaged.insert(shard, error))
+                }
+                result => result?,
+            }
+        }
+        let shards: Vec<_> = damaged.keys().map(u16::to_string).collect();
+        if let Some(first) = damaged.values().next() {
+            self.check_not_vanished().await?;
+            bail!(
+                "{first:#}. Restore another backup, or lose the data of the damaged shards: add {} to `restore.accept_loss`",
+                shards.join(",")
+            );
+        }
+        Ok(())
+    }
+
+    /// A share that is no longer mounted must not look like damage.
+    async fn check_not_vanished(&self) -> Result<()> {
+        let found = self
+            .repository
+            .read(self.cluster, self.manifest.id.clone())
+            .await?;
+        ensure!(
+            found.is_some(),
+            "the backup has vanished meanwhile: check that the storage is mounted"
+        );
+        Ok(())
     }
 
     /// Restores this node's replicas as replicas of `cluster`. Those that are complete are skipped.
@@ -87,32 +136,33 @@ impl Download {
         for replica in missing {
             let (restore, cluster) = (Arc::clone(&restore), Arc::clone(&cluster));
             shards.push(async move {
-                let shard = replica.shard();
-                let received = async {
-                    let receiving = self.shard(replica, progress).await?;
-                    let finish = move || receiving.finish(&cluster, pauses_retention);
-                    anyhow::Ok(spawn_blocking(finish).await??)
+                let shard = replica.shard().0;
+                let restored = async {
+                    let received = self
+                        .shard(replica, cluster, pauses_retention, progress)
+                        .await?;
+                    spawn_blocking(move || restore.blocking_lock().commit(&received)).await??;
+                    tracing::debug!(shard, "a shard is restored");
+                    Ok(())
                 };
-                let received = received.await.with_context(|| format!("shard {shard}"))?;
-                spawn_blocking(move || restore.blocking_lock().commit(&received)).await??;
-                tracing::debug!(shard = shard.0, "a shard is restored");
-                anyhow::Ok(())
+                (shard, restored.await)
             });
         }
-        let shards = stream::iter(shards).buffer_unordered(SHARDS_AT_ONCE);
-        shards.try_collect().await
+        self.all_shards(stream::iter(shards).buffer_unordered(SHARDS_AT_ONCE))
+            .await
     }
 
-    /// Copies the backup's media files, if it has any, into this node's media storage.
+    pub(crate) fn has_media(&self) -> bool {
+        !self.manifest.lists(Kind::Media).is_empty()
+    }
+
+    /// Copies the backup's media files into this node's media storage.
     pub(crate) async fn media(
         &self,
         config: Config,
         place: Option<Place>,
         data: &Path,
     ) -> Result<()> {
-        if self.manifest.lists(Kind::Media).is_empty() {
-            return Ok(());
-        }
         let Some(place) = place else {
             tracing::warn!("the backup's media files are not restored, because media is off here");
             return Ok(());
@@ -133,38 +183,70 @@ impl Download {
         if missing == 0 {
             return Ok(fs::remove_file(path)?);
         }
-        let found = self.repository.read(self.cluster, self.manifest.id.clone());
-        found
-            .await?
-            .context("the backup has vanished meanwhile: check that the storage is mounted")?;
+        self.check_not_vanished().await?;
         tracing::warn!(missing, list = %path.display(), "media files are missing or corrupt in the backup, and were not restored");
         Ok(list.sync_all()?)
     }
 
     /// A segment has checksums of its own, which are verified after its last piece.
-    async fn shard(&self, replica: Empty, progress: &Progress) -> Result<Receiving> {
-        let list = self.manifest.list(Kind::Segments, replica.shard().0);
+    async fn shard(
+        &self,
+        replica: Empty,
+        cluster: Arc<Bootstrap>,
+        pauses_retention: bool,
+        progress: &Progress,
+    ) -> Result<Received> {
+        let (repository, shard) = (&self.repository, replica.shard().0);
         let list = self
-            .repository
-            .segments(&list.context("the backup lacks it")?)
-            .await?;
-        let pieces = self
             .manifest
-            .layout
-            .segment_pieces(replica.shard().0, list.segments());
+            .list(Kind::Segments, shard)
+            .context("the backup lacks it")?;
+        let list = match repository.segments(&list).await {
+            Ok(list) => list,
+            Err(error) => return self.or_empty(error, replica, cluster).await,
+        };
+        let pieces = self.manifest.layout.segment_pieces(shard, list.segments());
         let mut receiving = replica.receive(list)?;
         for piece in &pieces {
-            let content = self.repository.segment_piece(piece).await?;
-            let written = spawn_blocking(move || receiving.write(&content).map(|()| receiving));
-            receiving = written.await?.map_err(|error| match error {
-                ArrivalError::Damaged { part, reason, .. } => {
-                    let how = format!("part of a corrupt segment ({part}: {reason})");
-                    self.repository.unusable(&piece.path, &how)
+            let content = match repository.segment_piece(piece).await {
+                Ok(content) => content,
+                Err(error) => return self.or_empty(error, receiving.abandon(), cluster).await,
+            };
+            let written;
+            (written, receiving) =
+                spawn_blocking(move || (receiving.write(&content), receiving)).await?;
+            if let Err(ArrivalError::Damaged { part, reason, .. }) = &written {
+                // All replicas must agree on a loss, so a fault of this node's disk or link must not count as one.
+                for piece in pieces.iter().filter(|it| it.at.segment == piece.at.segment) {
+                    if let Err(error) = repository.intact_piece(piece).await {
+                        let error = error.context(format!("a corrupt segment ({part}: {reason})"));
+                        return self.or_empty(error, receiving.abandon(), cluster).await;
+                    }
                 }
-                error => error.into(),
-            })?;
+            }
+            written?;
             progress.advance(piece.bytes);
         }
-        Ok(receiving)
+        Ok(spawn_blocking(move || receiving.finish(&cluster, pauses_retention)).await??)
+    }
+
+    /// Returns the error, unless it is damage to a shard whose loss is accepted.
+    async fn or_empty(
+        &self,
+        error: anyhow::Error,
+        replica: Empty,
+        cluster: Arc<Bootstrap>,
+    ) -> Result<Received> {
+        let (shard, created_ms) = (replica.shard().0, self.manifest.created_ms);
+        if !error.is::<Unusable>() || !self.repository.accepts(Loss::Shard(shard)) {
+            return Err(error);
+        }
+        self.check_not_vanished().await?;
+        tracing::warn!(
+            shard,
+            error = format!("{error:#}"),
+            "the restore accepts the loss of a shard, which starts empty"
+        );
+        Ok(spawn_blocking(move || replica.accept_loss(&cluster, created_ms)).await??)
     }
 }

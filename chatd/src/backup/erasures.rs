@@ -4,11 +4,17 @@
 //! only after another has stored all of its erasures, so neither a deposed leader nor a cluster that
 //! went back in time can shorten the list. A corrupt one is replaced from the cluster's own records. An
 //! object also names the ancestors of its cluster, because their backups hold the same users.
+//!
+//! An empty object in `<cluster>/erasure-count/` is named by their number, so a restore notices those that are lost or
+//! were never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Context as _, Result};
-use chatd_core::{command::backup::Backups, level::Feature};
+use anyhow::{Context as _, Result, ensure};
+use chatd_core::{
+    command::backup::Backups,
+    level::{Feature, Level},
+};
 use futures_util::future::{join_all, try_join_all};
 use object_store::path::Path;
 use serde::{Deserialize, Serialize};
@@ -16,9 +22,9 @@ use serde::{Deserialize, Serialize};
 use super::{
     encryption::{BackupKeyError, Envelope, Key},
     layout,
-    repository::{REQUESTS, Repository},
+    repository::{REQUESTS, Repository, Unusable},
 };
-use crate::{caller::Caller, erasure::Listed};
+use crate::{caller::Caller, erasure::Listed, settings::Loss};
 
 /// An object with this many erasures is not combined with others.
 const FULL_BATCH: usize = 2_048;
@@ -109,6 +115,10 @@ fn folder(cluster: u64) -> Path {
     layout::folder(cluster, "erasures")
 }
 
+fn count_folder(cluster: u64) -> Path {
+    layout::folder(cluster, "erasure-count")
+}
+
 impl Batch {
     fn new(of: &Backups, erasures: &[Listed]) -> Self {
         Self {
@@ -168,10 +178,53 @@ impl Repository {
         Ok(())
     }
 
+    /// Records how many erasures a cluster has, and removes the record of an earlier number.
+    pub(crate) async fn count_erasures(
+        &self,
+        cluster: u64,
+        count: usize,
+        earlier: usize,
+    ) -> Result<()> {
+        let path = |count: usize| count_folder(cluster).join(count.to_string());
+        self.put_or_keep(&path(count), Vec::new().into(), |_| true)
+            .await?;
+        if earlier > 0 {
+            // Only the highest number counts, so a locked one may stay.
+            drop(self.delete(&path(earlier)).await);
+        }
+        Ok(())
+    }
+
+    async fn erasure_count(&self, cluster: u64) -> Result<usize> {
+        let all = self
+            .objects
+            .sizes(&count_folder(cluster), |it| it.parse::<usize>().is_ok())
+            .await?;
+        Ok(all
+            .keys()
+            .filter_map(|it| it.filename()?.parse().ok())
+            .max()
+            .unwrap_or(0))
+    }
+
     /// Stores those of a cluster's erasures that its folder lacks, replaces corrupt objects, and returns
-    /// what the folder held. It adds nothing while a key is missing, because the present one may be a
-    /// mistake, and every restore would then need it.
+    /// what the folder held. It only counts them while a key is missing, because the present one may
+    /// be a mistake, and every restore would then need it.
     pub(crate) async fn complete_erasures(
+        &self,
+        caller: &Caller,
+        of: &Backups,
+        all: &[Listed],
+    ) -> Result<Stored> {
+        let stored = self.add_missing_erasures(caller, of, all).await?;
+        let counted = self.erasure_count(of.cluster).await?;
+        if counted < all.len() {
+            self.count_erasures(of.cluster, all.len(), counted).await?;
+        }
+        Ok(stored)
+    }
+
+    async fn add_missing_erasures(
         &self,
         caller: &Caller,
         of: &Backups,
@@ -358,17 +411,59 @@ impl Repository {
         Ok(keys)
     }
 
+    /// Fails if fewer erasures are readable than their cluster has counted.
+    fn check_count(&self, stored: &Stored, count: usize) -> Result<()> {
+        self.check_erasures(stored)?;
+        let found = stored
+            .erasures()
+            .map(|it| it.id)
+            .collect::<BTreeSet<_>>()
+            .len();
+        let (folder, location) = (&stored.folder, self.location());
+        ensure!(
+            found >= count,
+            Unusable(format!(
+                "the folder {folder} in {location} has only {found} of {count} erasures"
+            ))
+        );
+        Ok(())
+    }
+
+    /// Without an intact list of erasures, only a backup can show that a cluster is no descendant.
+    async fn may_descend(&self, cluster: u64, stored: &Stored, origin: u64) -> Result<bool> {
+        if let Some(ancestors) = &stored.ancestors {
+            return Ok(ancestors.contains(&origin));
+        }
+        let manifest = self
+            .read_if_any(self.ids(&[cluster]).await?.pop())
+            .await?
+            .and_then(|it| it.manifest.ok());
+        Ok(manifest.is_none_or(|it| {
+            !Level(it.level).has(Feature::Privacy) || it.ancestors.contains(&origin)
+        }))
+    }
+
     /// The erasures of `origin`, and of the clusters that were restored from it. They may repeat.
     pub(crate) async fn erasures(&self, origin: u64) -> Result<Vec<Listed>> {
         let mut all = Vec::new();
         for cluster in self.clusters().await? {
+            // The count is written after its erasures, so it is read before them.
+            let count = self.erasure_count(cluster).await?;
             let stored = self.stored_erasures(cluster).await?;
-            // A cluster without an intact object may be a descendant.
-            let may_descend = (stored.ancestors.as_ref()).is_none_or(|it| it.contains(&origin));
-            if cluster == origin || may_descend {
-                self.check_erasures(&stored)?;
-                all.extend(stored.erasures().cloned());
+            if cluster != origin && !self.may_descend(cluster, &stored, origin).await? {
+                continue;
             }
+            match self.check_count(&stored, count) {
+                Err(error) if self.accepts(Loss::Erasures) => tracing::warn!(
+                    error = format!("{error:#}"),
+                    "the restore accepts the loss of erasures, so erased users may return: repeat the erasures since the backup"
+                ),
+                Err(error) if self.accepted_loss.is_some() => return Err(error.context(
+                    "erased users could return (to go on, add `erasures` to `restore.accept_loss`, and repeat those erasures)",
+                )),
+                checked => checked?,
+            }
+            all.extend(stored.erasures().cloned());
         }
         Ok(all)
     }

@@ -1,13 +1,28 @@
 //! The calls by which any node reads and changes the backup jobs in shard 0.
 
+use std::time::Duration;
+
 use chat_proto::error::Refusal;
 use chatd_core::{
-    command::backup::{BackupJob, BackupProgress, Backups, EndBackupJob, ShardProgress},
+    command::backup::{
+        BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, EndBackupJob, ShardProgress,
+    },
+    level::Feature,
     placement::map::{SYSTEM, ShardMap},
     service::{Call, Query, Reply},
 };
 
 use crate::caller::{Caller, unexpected};
+
+/// How often a node looks for a job, and for the next step of one.
+pub(super) const POLL: Duration = Duration::from_millis(200);
+
+/// Waits until this node leads shard 0, or no longer does.
+pub(super) async fn until_leads(caller: &Caller, leads: bool) {
+    while caller.shards.leads(SYSTEM).await != leads {
+        tokio::time::sleep(POLL).await;
+    }
+}
 
 /// Whether an error comes from a shard, and not from the destination or the disk.
 pub(crate) fn is_refusal(error: &anyhow::Error) -> bool {
@@ -71,4 +86,11 @@ pub(super) async fn report(
 /// Ends a job, unless it has ended before.
 pub(crate) async fn end(caller: &Caller, end: EndBackupJob) -> Result<Backups, Refusal> {
     call(caller, Call::EndBackupJob(end)).await
+}
+
+/// Records a restore, a change of the role or a verification.
+pub(crate) async fn update(caller: &Caller, step: BackupStep) -> Result<(), Refusal> {
+    caller.check_feature(Feature::Ownership)?;
+    let update = Call::BackupUpdate(BackupUpdate { step: Some(step) });
+    caller.call(SYSTEM, update).await.map(drop)
 }

@@ -45,6 +45,9 @@ pub(crate) struct Manifest {
     /// The clusters from which its cluster descends by restores. Older versions do not record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) ancestors: Vec<u64>,
+    /// Whether its cluster was a copy, whose receivers are another cluster's.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_of_copy: bool,
     /// By shard, the system shard first.
     pub(crate) shards: Vec<ShardEntry>,
     /// How often the shards have doubled. That needs feature level 5, so a version without this field refuses the backup.
@@ -217,6 +220,7 @@ mod tests {
             version: "9.0.0".into(),
             level,
             ancestors: vec![3],
+            is_of_copy: true,
             media: None,
             shard_media: [(1, shard.clone())].into(),
             checked_ms: 1,

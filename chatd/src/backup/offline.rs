@@ -14,7 +14,7 @@ use super::{
 };
 use crate::settings::Settings;
 
-/// The missing media files that a verification names.
+/// The missing or damaged media files that a verification names.
 const NAMED_FILES: usize = 10_000;
 
 fn open(settings: &Settings) -> Result<Repository> {
@@ -68,10 +68,12 @@ pub async fn verify_backup(settings: &Settings, id: Option<&str>) -> Result<Stri
     let found = repository.find(id).await?;
     let (id, cluster, manifest) = (found.id, found.cluster, found.manifest?);
     let progress = Progress::new(&id, manifest.bytes());
-    let mut verification = Verification::begin(&repository, &manifest, NAMED_FILES).await?;
+    let mut verification = Verification::begin(&repository, cluster, Some(NAMED_FILES)).await?;
+    verification.select(manifest.all_lists());
     while let Some(bytes) = verification.next().await? {
         progress.advance(bytes);
     }
+    verification.finish().await?;
     let size = HumanBytes(manifest.bytes());
     Ok(format!(
         "backup {id} of cluster {cluster:016x} is intact: {size} were read"

@@ -100,7 +100,9 @@ impl Plan {
             earlier = Some((previous.layout.clone(), previous.shard_count()));
             if previous.layout == layout && !is_cheap && repository.size(&marker).await?.is_none() {
                 let backups = repository.ids(&[cluster]).await?.len() as u64;
+                let damaged_ms = jobs.verified.as_ref().map_or(0, |it| it.damaged_ms);
                 base = Some(previous)
+                    .filter(|it| it.checked_ms >= damaged_ms)
                     .filter(|it| !is_check_due(it.checked_ms, job.started_ms, backups));
             }
         }

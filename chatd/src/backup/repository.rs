@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
 use chat_objects::{ErrorKind, Location, Objects, StoreError};
 use chat_proto::ids::MAX_SHARD;
@@ -19,6 +19,7 @@ use super::{
     },
     manifest::{self, Manifest, Summary},
 };
+use crate::settings::Loss;
 
 /// The requests for small objects that are in flight at once.
 pub(super) const REQUESTS: usize = 8;
@@ -31,6 +32,10 @@ pub(crate) struct Repository {
     pub(super) objects: Objects,
     pub(super) keys: Keys,
     store: Arc<dyn ObjectStore>,
+    /// Other running clusters, in whose folders nothing is deleted.
+    pub(super) shared_with: Vec<u64>,
+    /// It is set for a restore, which only reads.
+    pub(super) accepted_loss: Option<Vec<Loss>>,
 }
 
 /// A manifest that was found in a location.
@@ -68,7 +73,22 @@ impl Repository {
             objects,
             keys,
             store,
+            shared_with: Vec::new(),
+            accepted_loss: None,
         }
+    }
+
+    pub(crate) fn for_restore(self, accepted_loss: &[Loss]) -> Self {
+        Self {
+            accepted_loss: Some(accepted_loss.to_vec()),
+            ..self
+        }
+    }
+
+    pub(super) fn accepts(&self, loss: Loss) -> bool {
+        self.accepted_loss
+            .as_ref()
+            .is_some_and(|it| it.contains(&loss))
     }
 
     fn explain(&self, error: &object_store::Error) -> anyhow::Error {
@@ -158,6 +178,13 @@ impl Repository {
     }
 
     pub(super) async fn delete(&self, path: &Path) -> Result<()> {
+        if let Some(other) = self
+            .shared_with
+            .iter()
+            .find(|it| path.prefix_matches(&folder(**it, "")))
+        {
+            bail!("cluster {other:016x} still renews its lease here, and may need the object");
+        }
         match self.store.delete(path).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.explain(&error)),
@@ -197,12 +224,11 @@ impl Repository {
         if let Some(content) = piece.decode(self.piece(piece).await?) {
             return Ok(content);
         }
-        let how = match self
-            .put(&corruption_marker(&piece.path), Bytes::new())
-            .await
-        {
-            Ok(()) => "corrupt (its checksum is wrong)",
-            Err(_) => "corrupt (its checksum is wrong; it cannot be marked, so remove it)",
+        let marker = corruption_marker(&piece.path);
+        let how = if self.accepted_loss.is_some() || self.put(&marker, Bytes::new()).await.is_ok() {
+            "corrupt (its checksum is wrong)"
+        } else {
+            "corrupt (its checksum is wrong, and it cannot be marked for the next backup)"
         };
         Err(self.unusable(&piece.path, how))
     }
@@ -253,7 +279,7 @@ impl Repository {
     }
 
     /// The cluster and the ID of each backup of these clusters.
-    pub(super) async fn ids(&self, clusters: &[u64]) -> Result<Vec<(u64, String)>> {
+    pub(crate) async fn ids(&self, clusters: &[u64]) -> Result<Vec<(u64, String)>> {
         let mut ids = Vec::new();
         for cluster in clusters {
             let is_manifest = |name: &str| name.strip_suffix(".json").is_some_and(manifest::is_id);

@@ -24,12 +24,13 @@ use super::{
     encryption::BackupKeyError,
     erasures::Stored,
     expiry::Policy,
-    jobs::{self, is_refusal},
+    jobs::{self, POLL, is_refusal},
     layout,
     layout::without_secrets,
     manifest::{Manifest, ShardEntry},
     plan::Plan,
     repository::{REQUESTS, Repository},
+    schedule::Schedule,
     upload::{Pace, Upload, media::MediaUpload},
     verify,
 };
@@ -37,12 +38,11 @@ use crate::{
     caller::Caller,
     erasure,
     metrics::{Metrics, memory::Charge},
+    ownership::{Ownership, READ_ONLY},
     watchdog::Watchdog,
 };
 
-/// How often a node looks for a job, and for the next step of one.
-const POLL: Duration = Duration::from_millis(200);
-/// The same for a node without a destination, which only reports that.
+/// How often a node without a destination looks for a job, which it then fails.
 const IDLE_POLL: Duration = Duration::from_secs(5);
 /// A backup fails after this time without progress, because it delays retention.
 const STALL: Duration = Duration::from_secs(600);
@@ -59,6 +59,7 @@ struct Runner {
     /// Whether other nodes exist, from which a segment can be repaired.
     has_peers: bool,
     destination: Destination,
+    ownership: Arc<Ownership>,
     metrics: Arc<Metrics>,
 }
 
@@ -67,6 +68,7 @@ pub(crate) fn start(
     destination: Option<Destination>,
     caller: Caller,
     has_peers: bool,
+    ownership: &Arc<Ownership>,
     metrics: &Arc<Metrics>,
     watchdog: &Arc<Watchdog>,
 ) -> Result<()> {
@@ -78,9 +80,18 @@ pub(crate) fn start(
         caller,
         has_peers,
         destination,
+        ownership: Arc::clone(ownership),
         metrics: Arc::clone(metrics),
     };
-    let task = watchdog.task("backups", runner.run());
+    let task = watchdog.task("backups", async move {
+        let schedule = Schedule {
+            caller: &runner.caller,
+            destination: &runner.destination,
+            ownership: &runner.ownership,
+            metrics: &runner.metrics,
+        };
+        tokio::join!(runner.run(), schedule.run());
+    });
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     let runtime = runtime.enable_all().thread_name("backup-io").build()?;
     let thread = std::thread::Builder::new().name("backup".into());
@@ -136,10 +147,11 @@ async fn read_back(upload: &Upload<'_>, shard: ShardProgress) -> Result<(ShardEn
 }
 
 impl Runner {
-    async fn run(self) {
+    async fn run(&self) {
         loop {
             if let Some(jobs) = &self.look().await
                 && let Some(job) = jobs.running()
+                && self.ownership.refresh(&self.caller).await.is_ok()
             {
                 tokio::select! {
                     result = Box::pin(self.work(jobs, job)) => self.end(job, result).await,
@@ -189,11 +201,23 @@ impl Runner {
         }
     }
 
+    /// Opens the destination for writing.
+    async fn open(&self) -> Result<Repository> {
+        let mut repository = self.destination.open()?;
+        let access = self
+            .ownership
+            .access(self.ownership.backups.as_ref(), &self.caller)
+            .await?;
+        ensure!(!access.is_read_only, READ_ONLY);
+        repository.shared_with = access.shared_with;
+        Ok(repository)
+    }
+
     /// Returns when this node has completed the job or failed. The value is
     /// [`EndBackupJob::oldest_backup_ms`].
     async fn work(&self, jobs: &Backups, job: &BackupJob) -> Result<Option<u64>> {
         let _charge = Charge::new(self.metrics.memory.part("backups"), JOB_MEMORY_BYTES);
-        let repository = &self.destination.open()?;
+        let repository = &self.open().await?;
         match job.kind() {
             JobKind::Create => self.create(repository, jobs, job).await,
             JobKind::Verify => self.coordinate(|| self.verify(repository, job)).await,
@@ -264,20 +288,14 @@ impl Runner {
         F: Future<Output = Result<Option<u64>>>,
     {
         loop {
-            self.until_leads(true).await;
+            jobs::until_leads(&self.caller, true).await;
             tokio::select! {
                 result = Box::pin(lead()) => match result {
                     Err(error) if is_refusal(&error) => sleep(POLL).await,
                     result => return result,
                 },
-                () = self.until_leads(false) => {}
+                () = jobs::until_leads(&self.caller, false) => {}
             }
-        }
-    }
-
-    async fn until_leads(&self, leads: bool) {
-        while self.caller.shards.leads(SYSTEM).await != leads {
-            sleep(POLL).await;
         }
     }
 
@@ -398,6 +416,13 @@ impl Runner {
             version: env!("CARGO_PKG_VERSION").into(),
             level,
             ancestors: jobs.ancestors.clone(),
+            is_of_copy: self
+                .ownership
+                .standing(&self.caller)
+                .await?
+                .provenance
+                .role()
+                .acts_as_copy(),
             shards,
             doublings: map.doublings(),
             media,

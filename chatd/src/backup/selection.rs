@@ -65,7 +65,7 @@ impl Repository {
         Ok(found)
     }
 
-    async fn read_if_any(&self, backup: Option<(u64, String)>) -> Result<Option<Found>> {
+    pub(super) async fn read_if_any(&self, backup: Option<(u64, String)>) -> Result<Option<Found>> {
         match backup {
             Some((cluster, id)) => self.read(cluster, id).await,
             None => Ok(None),

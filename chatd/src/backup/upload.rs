@@ -87,7 +87,7 @@ impl Upload<'_> {
             return Ok(());
         }
         let jobs = jobs::read(self.caller).await?;
-        let mut open = Vec::new();
+        let (mut open, mut reported) = (Vec::new(), Instant::now());
         for cut in cuts {
             let shard = u32::from(cut.shard.0);
             let known = jobs.shards.binary_search_by_key(&shard, |it| it.shard);
@@ -101,11 +101,16 @@ impl Upload<'_> {
                 );
             };
             let list = snapshot.list();
+            let bytes: u64 = list.segments().iter().map(|it| it.file_bytes).sum();
             let progress = ShardProgress {
                 shard,
-                total_bytes: list.segments().iter().map(|it| it.file_bytes).sum(),
+                total_bytes: bytes + self.expected_media_bytes(cut.shard, &snapshot).await?,
                 ..known
             };
+            if reported.elapsed() >= REPORT_INTERVAL {
+                jobs::report(self.caller, self.number, vec![progress.clone()]).await?;
+                reported = Instant::now();
+            }
             open.push((cut.shard, snapshot, progress));
         }
         if open.is_empty() {
@@ -129,6 +134,19 @@ impl Upload<'_> {
         };
         let open = stream::iter(open).map(Ok);
         open.try_for_each_concurrent(SHARDS_AT_ONCE, upload).await
+    }
+
+    /// Finding a shard's files reads all of its users, so the base's total stands in until the shard has its turn.
+    async fn expected_media_bytes(&self, shard: ShardId, snapshot: &Snapshot) -> Result<u64> {
+        Ok(match (&self.media, &self.plan.base) {
+            (None, _) => 0,
+            (_, Some(base)) => base.shard_media.get(&shard.0).map_or(0, |it| it.bytes),
+            (_, None) => media_files(shard, snapshot)
+                .await?
+                .iter()
+                .map(File::stored_bytes)
+                .sum(),
+        })
     }
 
     /// Uploads a shard, and returns its final progress.
@@ -165,14 +183,9 @@ impl Upload<'_> {
             }
         }
         if let Some(storage) = &self.media {
-            let source = snapshot.clone();
-            let rows = spawn_blocking(move || OpenCut::media_files(&source)).await?;
-            let rows = rows.with_context(|| format!("shard {shard} cannot be read"))?;
-            if !rows.is_empty() {
-                let files = rows
-                    .into_iter()
-                    .map(|(it, bytes)| File::new(it.to_string(), bytes))
-                    .collect();
+            progress.total_bytes = progress.done_bytes;
+            let files = media_files(shard, snapshot).await?;
+            if !files.is_empty() {
                 let media = MediaUpload::begin(self, storage, shard.0).await?;
                 progress.media_list = media.run(files, &mut progress).await?;
             }
@@ -197,6 +210,16 @@ impl Upload<'_> {
         }
         Ok(list.name)
     }
+}
+
+async fn media_files(shard: ShardId, snapshot: &Snapshot) -> Result<Vec<File>> {
+    let source = snapshot.clone();
+    let rows = spawn_blocking(move || OpenCut::media_files(&source)).await?;
+    let rows = rows.with_context(|| format!("shard {shard} cannot be read"))?;
+    Ok(rows
+        .into_iter()
+        .map(|(it, bytes)| File::new(it.to_string(), bytes))
+        .collect())
 }
 
 /// Reads a piece from the disk and encodes it.

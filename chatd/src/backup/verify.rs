@@ -1,121 +1,185 @@
 //! Verifies a backup: reads every object that a restore reads, and checks its checksum.
 
+use std::fmt;
+
 use anyhow::{Result, bail};
-use chatd_core::command::backup::{BackupJob, ShardProgress};
+use chatd_core::{
+    command::backup::{BackupJob, BackupStep, ShardProgress, Verified},
+    level::Feature,
+};
 use tokio::time::Instant;
 
 use super::{
     contents::{Kind, List},
     jobs,
     layout::{self, Piece},
-    manifest::Manifest,
     repository::{Repository, Unusable},
     upload::{Pace, REPORT_INTERVAL},
 };
 use crate::caller::Caller;
 
-/// The missing media files that a job's error names.
+/// The media files of each kind that a node's error names.
 const NAMED_FILES: usize = 8;
+/// A node's error is logged, and the second half of an address is its secret.
+const PUBLIC_CHARS: usize = 32;
 
-/// The verification of one backup. It goes on after a corrupt piece, so that all of them get marked.
-pub(super) struct Verification<'a> {
-    repository: &'a Repository,
-    cluster: u64,
-    unread_lists: std::vec::IntoIter<List>,
-    unread: std::vec::IntoIter<Piece>,
-    first_fault: Option<anyhow::Error>,
-    faults: u64,
-    /// The number of media files that the backup lists as missing, and the first addresses.
-    missing_files: u64,
+/// The number of some media files, and the first addresses.
+#[derive(Clone, Default)]
+struct Files {
+    count: u64,
     addresses: Vec<String>,
     max_addresses: usize,
     /// The characters of each address that are shown.
     address_chars: usize,
 }
 
+impl Files {
+    fn add(&mut self, mut address: String) {
+        self.count += 1;
+        address.truncate(self.address_chars);
+        self.addresses
+            .extend((self.addresses.len() < self.max_addresses).then_some(address));
+    }
+}
+
+impl fmt::Display for Files {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (count, named) = (self.count, self.addresses.len());
+        write!(
+            f,
+            "{count}. The addresses of the first {named} begin with: {}",
+            self.addresses.join(" ")
+        )
+    }
+}
+
+/// The verification of a backup. It goes on after a corrupt piece, so that all of them get marked.
+#[derive(Clone)]
+pub(super) struct Verification<'a> {
+    repository: &'a Repository,
+    cluster: u64,
+    unread_lists: std::vec::IntoIter<List>,
+    /// A piece of a media file has that file's address.
+    unread: std::vec::IntoIter<(Piece, Option<String>)>,
+    first_fault: Option<String>,
+    pub(super) faults: u64,
+    /// Those that the backup lists as missing.
+    missing: Files,
+    /// Those that have an unusable piece, and the last of them.
+    damaged: Files,
+    last_damaged: Option<String>,
+}
+
 impl<'a> Verification<'a> {
+    /// Checks the erasures. Without `whole_addresses`, the error names a few media files, and no secret.
     pub(super) async fn begin(
         repository: &'a Repository,
-        manifest: &Manifest,
-        max_addresses: usize,
+        cluster: u64,
+        whole_addresses: Option<usize>,
     ) -> Result<Self> {
-        let cluster = manifest.layout.cluster;
+        let files = Files {
+            max_addresses: whole_addresses.unwrap_or(NAMED_FILES),
+            address_chars: whole_addresses.map_or(PUBLIC_CHARS, |_| usize::MAX),
+            ..Files::default()
+        };
         let mut verification = Self {
             repository,
             cluster,
-            unread_lists: manifest.all_lists().into_iter(),
+            unread_lists: Vec::new().into_iter(),
             unread: Vec::new().into_iter(),
             first_fault: None,
             faults: 0,
-            missing_files: 0,
-            addresses: Vec::new(),
-            max_addresses,
-            address_chars: usize::MAX,
+            missing: files.clone(),
+            damaged: files,
+            last_damaged: None,
         };
         verification.count_fault(repository.erasures(cluster).await)?;
         Ok(verification)
     }
 
-    /// Records an unusable object, which then reads as empty. Other errors end the verification.
-    fn count_fault<T: Default>(&mut self, read: Result<T>) -> Result<T> {
+    /// Sets the lists that [`Self::next`] goes through.
+    pub(super) fn select(&mut self, lists: Vec<List>) {
+        self.unread_lists = lists.into_iter();
+    }
+
+    /// Records an unusable object, which then reads as `None`. Other errors end the verification.
+    fn count_fault<T>(&mut self, read: Result<T>) -> Result<Option<T>> {
         match read {
             Err(error) if error.is::<Unusable>() => {
                 self.faults += 1;
-                self.first_fault.get_or_insert(error);
-                Ok(T::default())
+                self.first_fault.get_or_insert(format!("{error:#}"));
+                Ok(None)
             }
-            read => read,
+            read => read.map(Some),
         }
     }
 
-    /// Checks the next piece and returns its size, or returns `None` if the backup is intact.
+    /// Checks the next piece and returns its size, or returns `None` after the last one.
     pub(super) async fn next(&mut self) -> Result<Option<u64>> {
         loop {
-            if let Some(piece) = self.unread.next() {
-                self.count_fault(self.repository.intact_piece(&piece).await)?;
+            if let Some((piece, file)) = self.unread.next() {
+                let content = self.count_fault(self.repository.intact_piece(&piece).await)?;
+                if let (None, Some(address)) = (content, file)
+                    && self.last_damaged.replace(address.clone()).as_ref() != Some(&address)
+                {
+                    self.damaged.add(address);
+                }
                 return Ok(Some(piece.bytes));
             }
             let Some(list) = self.unread_lists.next() else {
-                return self.finish().await.map(|()| None);
+                return Ok(None);
             };
             let pieces = self.pieces(&list).await;
-            self.unread = self.count_fault(pieces)?.into_iter();
+            self.unread = self.count_fault(pieces)?.unwrap_or_default().into_iter();
         }
     }
 
-    async fn pieces(&mut self, list: &List) -> Result<Vec<Piece>> {
+    async fn pieces(&mut self, list: &List) -> Result<Vec<(Piece, Option<String>)>> {
         if list.kind == Kind::Segments {
-            return self.repository.pieces(list).await;
+            return Ok(self
+                .repository
+                .pieces(list)
+                .await?
+                .into_iter()
+                .map(|it| (it, None))
+                .collect());
         }
         let mut pieces = Vec::new();
-        for mut file in self.repository.files(list).await? {
-            pieces.extend(list.layout.file_pieces(list.shard, &file));
-            self.missing_files += u64::from(file.is_missing);
-            if file.is_missing && self.addresses.len() < self.max_addresses {
-                file.address.truncate(self.address_chars);
-                self.addresses.push(file.address);
+        for file in self.repository.files(list).await? {
+            let of_file = list.layout.file_pieces(list.shard, &file).into_iter();
+            pieces.extend(of_file.map(|it| (it, Some(file.address.clone()))));
+            if file.is_missing {
+                self.missing.add(file.address);
             }
         }
         Ok(pieces)
     }
 
-    async fn finish(&mut self) -> Result<()> {
-        if let Some(first) = self.first_fault.take() {
+    /// Describes the unusable objects.
+    pub(super) fn damage(&self) -> Option<String> {
+        let mut text = self.first_fault.clone()?;
+        if self.faults > 1 {
+            text = format!("{} objects are unusable: {text}", self.faults);
+        }
+        if self.damaged.count > 0 {
+            text = format!("{text}. Damaged media files: {}", self.damaged);
+        }
+        Some(text)
+    }
+
+    /// Fails unless a restore would get everything.
+    pub(super) async fn finish(self) -> Result<()> {
+        if let Some(damage) = self.damage() {
             if let Err(error) = self.request_full_check().await {
                 tracing::warn!(%error, "the damage cannot be marked for the next backup");
             }
-            return Err(match self.faults {
-                1 => first,
-                count => first.context(format!("{count} objects are unusable")),
-            });
+            bail!(damage);
         }
-        if self.missing_files > 0 {
+        if self.missing.count > 0 {
             bail!(
                 "media files are missing, because the media storage lost them before a backup could \
-                 copy them. All else can be restored. Missing files: {}. The addresses of the first {} begin with: {}",
-                self.missing_files,
-                self.addresses.len(),
-                self.addresses.join(" ")
+                 copy them. All else can be restored. Missing files: {}",
+                self.missing
             );
         }
         Ok(())
@@ -142,9 +206,8 @@ pub(super) async fn run(
 ) -> Result<()> {
     let found = repository.find(&job.backup).await?;
     let manifest = found.manifest?;
-    let mut verification = Verification::begin(repository, &manifest, NAMED_FILES).await?;
-    // The error is logged, and the second half of an address is its secret.
-    verification.address_chars = 32;
+    let mut verification = Verification::begin(repository, found.cluster, None).await?;
+    verification.select(manifest.all_lists());
     let mut progress = ShardProgress {
         total_bytes: manifest.bytes(),
         ..ShardProgress::default()
@@ -158,5 +221,24 @@ pub(super) async fn run(
             reported = Instant::now();
         }
     }
-    Ok(jobs::report(caller, job.number, vec![progress]).await?)
+    jobs::report(caller, job.number, vec![progress]).await?;
+    let newest = repository
+        .ordered_ids(&[jobs::read(caller).await?.cluster])
+        .await?
+        .pop();
+    if newest.is_some_and(|it| it.1 == found.id) && caller.check_feature(Feature::Ownership).is_ok()
+    {
+        record(caller, found.id, verification.damage()).await?;
+    }
+    verification.finish().await
+}
+
+/// Stores the result of a verification of the cluster's newest backup.
+pub(super) async fn record(caller: &Caller, backup: String, error: Option<String>) -> Result<()> {
+    let verified = Verified {
+        backup,
+        error,
+        ..Verified::default()
+    };
+    Ok(jobs::update(caller, BackupStep::Verified(verified)).await?)
 }

@@ -191,6 +191,9 @@ impl Media {
                 .header(header::ACCESS_CONTROL_ALLOW_HEADERS, "*");
             return build(allowed, Body::empty());
         }
+        if method == Method::PUT {
+            self.check_writable().await?;
+        }
         let (folder, (kind, rest)) = match (self.store()?, resource.split_once('/')) {
             (store, None) if is_read => {
                 let accept = request.headers().get(header::ACCEPT);
@@ -308,10 +311,16 @@ impl Media {
             .header(header::CONTENT_DISPOSITION, headers.content_disposition)
             .header(header::CACHE_CONTROL, headers.cache_control)
             .header(header::ETAG, format!("\"{:x}\"", file.id));
-        let chunks = folder
-            .read(file.address(), range)
-            .await
-            .map_err(|error| self.failed(error))?;
+        let chunks = match folder.read(file.address(), range).await {
+            // A deletion changes the row first.
+            Err(StoreError::Gone) if self.stored(address).await.is_ok() => {
+                self.metrics.media.store_errors.inc();
+                let lost =
+                    "the file was not deleted, but it is missing from the server's media storage";
+                return Err(Refusal::new(Code::NotFound, lost));
+            }
+            read => read.map_err(|error| self.failed(error))?,
+        };
         let progress = Arc::clone(progress);
         let counted = chunks.inspect_ok(move |chunk| {
             progress.fetch_add(chunk.len(), Ordering::Relaxed);

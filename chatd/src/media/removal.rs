@@ -4,12 +4,13 @@
 use std::{sync::Arc, time::Duration};
 
 use chat_proto::{
-    error::Refusal,
+    error::{Code, Refusal},
     frame,
     ids::{ShardId, UserId},
     media::Address,
 };
 use chatd_core::{
+    command::backup::Role,
     features::media::{
         command::{MediaFile, MediaState, MediaStep},
         message::{MediaQuery, PAGE_FILES},
@@ -25,14 +26,45 @@ use crate::caller::unexpected;
 /// The longest pause between two searches for files that are due.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Who else may need the bytes of this cluster's files.
+#[derive(PartialEq)]
+enum OtherUser {
+    None,
+    /// The cluster is a copy, and the bytes are its source's.
+    Source,
+    /// The bytes are removed once the other cluster is known to be gone.
+    Relative,
+}
+
 impl Media {
+    async fn other_user(&self) -> Result<OtherUser, Refusal> {
+        let Some(location) = &self.ownership.media else {
+            return Ok(OtherUser::None);
+        };
+        let standing = self.ownership.standing(&self.caller).await?;
+        let access = location
+            .access(&standing)
+            .await
+            .map_err(|error| self.owner_unknown(error))?;
+        Ok(match (standing.provenance.role(), access.is_read_only) {
+            (Role::Copy, true) => OtherUser::Source,
+            (role, false) if role != Role::Unconfirmed && access.shared_with.is_empty() => {
+                OtherUser::None
+            }
+            _ => OtherUser::Relative,
+        })
+    }
+
     /// Commits `Delete` or `Expire`, and then removes the bytes and the row. The file is unreachable from
-    /// the commit on, and the sweep repeats the rest if it fails.
+    /// the commit on, and the sweep repeats the rest if it fails, or if another cluster may need the bytes.
     pub(super) async fn remove(&self, file: &MediaFile, step: MediaStep) -> Result<bool, Refusal> {
         let row = self.commit(file, step).await?;
         let Some(file) = row.filter(|row| row.state() == MediaState::Deleting) else {
             return Ok(false);
         };
+        if self.other_user().await? != OtherUser::None {
+            return Ok(false);
+        }
         self.store()?
             .remove(&file)
             .await
@@ -75,6 +107,9 @@ impl Media {
                 return Err(unexpected());
             };
             let due = rows.files;
+            if due.is_empty() || self.other_user().await? != OtherUser::None {
+                return Ok(());
+            }
             // One file that cannot be removed must not hold back the rest of its page.
             let mut failure = Ok(());
             for file in &due {
@@ -119,7 +154,27 @@ impl Media {
     pub(crate) async fn delete_all(&self, user: UserId) -> Result<(), Refusal> {
         let hide = |file| async move { self.commit(&file, MediaStep::Delete(())).await };
         self.for_each_row(user, hide).await?;
-        let remove = |file| async move { self.remove(&file, MediaStep::Delete(())).await };
+        let remove = |file| async move {
+            let Some(file) = hide(file)
+                .await?
+                .filter(|it| it.state() == MediaState::Deleting)
+            else {
+                return Ok(None);
+            };
+            match self.other_user().await? {
+                OtherUser::None => self
+                    .store()?
+                    .remove(&file)
+                    .await
+                    .map_err(|error| self.failed(error))?,
+                OtherUser::Source => {}
+                OtherUser::Relative => {
+                    let kept = "the user's files stay, because another cluster may use them: see `chatctl doctor`";
+                    return Err(Refusal::new(Code::StorageUnavailable, kept));
+                }
+            }
+            self.commit(&file, MediaStep::Forget(())).await
+        };
         self.for_each_row(user, remove).await
     }
 

@@ -67,6 +67,9 @@ impl Media {
     }
 
     async fn answer(&self, user: u64, body: Body) -> Result<Body, Refusal> {
+        if matches!(body, Body::MediaCreate(_) | Body::MediaFinish(_)) {
+            self.check_writable().await?;
+        }
         match body {
             Body::MediaCreate(create) => self.create(user, create).await.map(Body::MediaUpload),
             Body::MediaFinish(finish) => self.finish(user, finish.id).await.map(Body::MediaUpload),

@@ -206,6 +206,7 @@ impl Apps {
             webhooks,
             notifier,
             Arc::clone(&shared.hooks),
+            Arc::clone(&admin.parts.ownership),
         );
         tokio::spawn(watchdog.task(
             "webhook endpoints",

@@ -1,7 +1,7 @@
 //! Keeps the list of erasures beside the backups, and applies it again after the cluster has gone back
 //! in time, by the restore of a backup or of a disk snapshot.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use chatd_core::{level::Feature, placement::map::SYSTEM};
@@ -11,6 +11,8 @@ use crate::{
     backup::{destination::Destination, jobs, repository::Repository},
     caller::Caller,
     erasure::{self, Listed},
+    metrics::Metrics,
+    ownership::Ownership,
 };
 
 /// How often the leader of shard 0 looks for new erasures.
@@ -18,24 +20,55 @@ const POLL: Duration = Duration::from_millis(500);
 /// The pause after the destination has failed.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Uploads each new erasure, whenever this node leads shard 0.
-pub(super) async fn follow(destination: Destination, caller: Caller) {
-    let mut next_id = None;
+/// How far the destination has the cluster's erasures.
+#[derive(Clone, Copy, Default)]
+struct Cursor {
+    next_id: u64,
+    count: usize,
+}
+
+impl Cursor {
+    fn after(self, stored: &[Listed]) -> Self {
+        Self {
+            next_id: stored.last().map_or(self.next_id, |last| last.id + 1),
+            count: self.count + stored.len(),
+        }
+    }
+}
+
+/// Uploads each new erasure, whenever this node leads shard 0 and the cluster may write to the destination.
+pub(super) async fn follow(
+    destination: Destination,
+    ownership: Arc<Ownership>,
+    caller: Caller,
+    metrics: Arc<Metrics>,
+) {
+    let (mut cursor, failing) = (None, &metrics.backups.erasures_failing);
     loop {
         sleep(POLL).await;
-        if !caller.shards.leads(SYSTEM).await || caller.check_feature(Feature::Erasure).is_err() {
-            next_id = None;
-            continue;
-        }
-        let stored = match next_id {
-            None => synchronize(&destination, &caller).await,
-            Some(id) => upload(&destination, &caller, id).await,
+        let stored = async {
+            if !caller.shards.leads(SYSTEM).await
+                || caller.check_feature(Feature::Erasure).is_err()
+                || ownership
+                    .is_read_only(ownership.backups.as_ref(), &caller)
+                    .await?
+            {
+                return Ok(None);
+            }
+            match cursor {
+                None => synchronize(&destination, &caller).await.map(Some),
+                Some(cursor) => upload(&destination, &caller, cursor).await.map(Some),
+            }
         };
-        match stored {
-            Ok(id) => next_id = Some(id),
+        match stored.await {
+            Ok(advanced) => {
+                cursor = advanced;
+                failing.set(0);
+            }
             // Shard 0 cannot answer now.
             Err(error) if jobs::is_refusal(&error) => {}
             Err(error) => {
+                failing.set(1);
                 let error = format!("{error:#}");
                 tracing::warn!(
                     error,
@@ -48,8 +81,8 @@ pub(super) async fn follow(destination: Destination, caller: Caller) {
 }
 
 /// A new leader stores the erasures that the destination lacks, and applies those that the cluster
-/// has forgotten. It returns the id from which erasures are new.
-async fn synchronize(destination: &Destination, caller: &Caller) -> Result<u64> {
+/// has forgotten.
+async fn synchronize(destination: &Destination, caller: &Caller) -> Result<Cursor> {
     let (known, jobs) = (erasure::list(caller, 0).await?, jobs::read(caller).await?);
     let repository = destination.open()?;
     let stored = repository.complete_erasures(caller, &jobs, &known).await?;
@@ -68,20 +101,24 @@ async fn synchronize(destination: &Destination, caller: &Caller) -> Result<u64> 
     repository.check_erasures(&stored)?;
     let digest = destination.digest();
     repository.check_not_vanished(&jobs, digest).await?;
-    Ok(known.last().map_or(0, |last| last.id + 1))
+    Ok(Cursor::default().after(&known))
 }
 
-async fn upload(destination: &Destination, caller: &Caller, next_id: u64) -> Result<u64> {
-    let new = erasure::list(caller, next_id).await?;
-    let Some(last) = new.last() else {
-        return Ok(next_id);
-    };
+async fn upload(destination: &Destination, caller: &Caller, cursor: Cursor) -> Result<Cursor> {
+    let new = erasure::list(caller, cursor.next_id).await?;
+    if new.is_empty() {
+        return Ok(cursor);
+    }
     let jobs = jobs::read(caller).await?;
     let (repository, digest) = (destination.open()?, destination.digest());
     repository.add_erasures(caller, &jobs, &new).await?;
+    let advanced = cursor.after(&new);
+    repository
+        .count_erasures(jobs.cluster, advanced.count, cursor.count)
+        .await?;
     // The erasures are stored again until the share is back.
     repository.check_not_vanished(&jobs, digest).await?;
-    Ok(last.id + 1)
+    Ok(advanced)
 }
 
 fn in_order(mut list: Vec<Listed>) -> Vec<Listed> {

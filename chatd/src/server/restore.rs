@@ -4,21 +4,25 @@
 //! resumes an interrupted restore, and keeps a node with half of a backup from serving. In a cluster
 //! the bootstrap chooses the backup, and nodes that are added later get their data from the members.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use chat_proto::ids::mix64;
 use chatd_core::{
-    command::settings::Bootstrap,
+    command::{
+        backup::{Provenance, Role},
+        settings::Bootstrap,
+    },
     level::{Feature, Level},
 };
 use serde::{Deserialize, Serialize};
 
-use super::{cluster, data::Data, erasure_list};
+use super::{cluster, data::Data, erasure_list, role};
 use crate::{
     backup::{destination::Source, download::Download, manifest::LATEST},
     caller::Caller,
     media::store::Place,
+    ownership::{Ownership, Standing, lease::Holder},
     peer::ClusterConfig,
-    settings::Settings,
+    settings::{RestoreMode, Settings},
 };
 
 const FILE: &str = "RESTORE";
@@ -71,7 +75,7 @@ impl Progress {
     }
 }
 
-/// Refuses a restore over existing data. It changes no directory that has any.
+/// Refuses a restore over existing data, unless it is optional. It changes no directory that has any.
 pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
     let Some(source) = Source::of(settings)? else {
         return Ok(());
@@ -93,11 +97,13 @@ pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
             return joining.write(data, Stage::Joining);
         }
     };
-    bail!(
-        "{} already holds {holds}, and a restore never replaces existing data: start with an empty \
-         data directory, or remove `restore.url`",
+    ensure!(
+        source.is_optional,
+        "{} already holds {holds}, and a restore never replaces existing data: remove `restore.url` to \
+         keep using it, or restore into another, empty data directory",
         data.path().display()
-    )
+    );
+    Ok(())
 }
 
 fn source(settings: &Settings, backup: &str) -> Result<Source> {
@@ -111,6 +117,7 @@ pub(super) async fn download(
     settings: &Settings,
     data: &Data,
     record: Option<&ClusterConfig>,
+    ownership: &Ownership,
 ) -> Result<()> {
     let begun = Progress::read(data)?.filter(|it| it.stage != Stage::Joining);
     let stage = Stage::Downloading;
@@ -124,9 +131,11 @@ pub(super) async fn download(
             let cluster = record.cluster;
             (Progress::new(stage, backup, cluster), None)
         }
-        (None, None, Some(source)) => {
+        (None, None, Some(source)) if !cluster::has_log(data) => {
             let chosen = Download::choose(&source).await;
-            let chosen = chosen.context("the backup cannot be restored")?;
+            let Some(chosen) = chosen.context("the backup cannot be restored")? else {
+                return Ok(());
+            };
             let (backup, cluster) = (chosen.manifest.id.clone(), rand::random());
             (Progress::new(stage, backup, cluster), Some(chosen))
         }
@@ -149,18 +158,75 @@ pub(super) async fn download(
         if !pauses_retention {
             tracing::warn!("retention is not paused, because a node runs an older version");
         }
-        download
-            .run(config.clone(), cluster, pauses_retention)
-            .await?;
-        download
-            .media(config, Place::of(&settings, record.is_some())?, data.path())
-            .await?;
+        let holder = Holder {
+            cluster: progress.cluster,
+            generation: cluster.generation,
+            ancestors: [&download.manifest.ancestors[..], &[download.cluster]].concat(),
+        };
+        let shards = download.run(config.clone(), cluster, pauses_retention);
+        let ((), standing) = tokio::try_join!(shards, decide_role(&download, holder, ownership))?;
+        if download.has_media() && may_restore_media(ownership, &standing).await? {
+            let place = Place::of(&settings, record.is_some())?;
+            download.media(config, place, data.path()).await?;
+        }
         anyhow::Ok(download.cluster)
     };
     let downloaded = downloaded.await;
     let failed = || format!("backup {} cannot be restored", progress.backup);
     progress.origin = downloaded.with_context(failed)?;
     progress.write(data, Stage::Erasing)
+}
+
+/// Decides whether the new cluster is a copy. An interrupted restore keeps its first decision.
+async fn decide_role(
+    download: &Download,
+    holder: Holder,
+    ownership: &Ownership,
+) -> Result<Standing> {
+    let (manifest, source) = (&download.manifest, download.cluster);
+    let inherited = if manifest.is_of_copy {
+        Role::Copy
+    } else {
+        Role::Owner
+    };
+    let role = match ownership
+        .uncommitted()
+        .filter(|_| ownership.mode == RestoreMode::Auto)
+    {
+        Some(earlier) => earlier.role(),
+        None => ownership.decide(&holder, source, inherited).await?,
+    };
+    let provenance = Provenance {
+        generation: holder.generation,
+        role: role.into(),
+        source,
+        backup: Some(manifest.id.clone()),
+        source_has_leases: Level(manifest.level).has(Feature::Ownership),
+        receivers: Vec::new(),
+    };
+    ownership.store(provenance.clone())?;
+    Ok(Standing {
+        holder,
+        provenance,
+        is_finalized: true,
+    })
+}
+
+/// A successor adds the missing files to its source's storage, because that may be what was lost.
+async fn may_restore_media(ownership: &Ownership, standing: &Standing) -> Result<bool> {
+    let Some(media) = &ownership.media else {
+        return Ok(true);
+    };
+    if !media.access(standing).await?.is_read_only {
+        // Without the lease, the other nodes would take the restored files for those of a source that may still run.
+        drop(media.renew(standing).await);
+    } else if standing.provenance.role() == Role::Copy {
+        tracing::warn!(
+            "the backup's media files are not restored, because this is a copy and `media.url` belongs to another cluster"
+        );
+        return Ok(false);
+    }
+    Ok(true)
 }
 
 fn standalone(cluster: u64, shards: u16) -> Bootstrap {
@@ -173,13 +239,18 @@ fn standalone(cluster: u64, shards: u16) -> Bootstrap {
     }
 }
 
-/// Applies the later erasures once the shards run, and before any client is served.
-pub(super) async fn finish(settings: &Settings, data: &Data, caller: &Caller) -> Result<()> {
+/// Applies the later erasures and records the role once the shards run, and before any client is served.
+pub(super) async fn finish(
+    settings: &Settings,
+    data: &Data,
+    ownership: &Ownership,
+    caller: &Caller,
+) -> Result<()> {
     let Some(mut progress) = Progress::read(data)?.filter(|it| it.stage == Stage::Erasing) else {
         return Ok(());
     };
     let source = source(settings, &progress.backup)?;
-    let repository = source.open()?;
+    let repository = source.open()?.for_restore(&source.accepted_loss);
     // After a restart, a share that is not mounted would look like a source without erasures.
     ensure!(
         repository.clusters().await?.contains(&progress.origin),
@@ -189,6 +260,9 @@ pub(super) async fn finish(settings: &Settings, data: &Data, caller: &Caller) ->
         progress.backup
     );
     erasure_list::reapply(&repository, progress.origin, caller).await?;
+    if let Some(decision) = ownership.uncommitted() {
+        role::record(decision, ownership, caller).await?;
+    }
     tracing::info!(
         backup = progress.backup,
         "the restore is complete; `chatctl cluster retention --resume` lets retention delete again"

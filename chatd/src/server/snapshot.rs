@@ -1,7 +1,7 @@
 //! Does for a node that starts from a disk snapshot what the restore of a backup does: applies later
-//! erasures, and pauses retention.
+//! erasures, decides the cluster's role, and pauses retention.
 //!
-//! The shards remove the marker of `chatctl inspect --restored` before either is done, so each has an
+//! The shards remove the marker of `chatctl inspect --restored` before any of that is done, so each has an
 //! empty file of its own that lasts until then.
 
 use std::{fs, path::Path, time::Duration};
@@ -11,17 +11,20 @@ use chatd_core::{command::settings::SettingsChange, level::Feature, placement::m
 use logstore::{loss, storage::disk::Disk};
 use tokio::time::sleep;
 
-use super::{data::Data, erasure_list};
+use super::{data::Data, erasure_list, role};
 use crate::{
     backup::{destination::Destination, jobs},
     caller::Caller,
     clock,
+    ownership::Ownership,
     peer::{self, Membership},
+    settings::Settings,
     shards::Shards,
 };
 
 pub(super) const ERASURES_DUE: &str = "ERASURES_DUE";
 const PAUSE_DUE: &str = "PAUSE_DUE";
+const ROLE_DUE: &str = "ROLE_DUE";
 /// The pause after shard 0 has not answered.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -30,6 +33,7 @@ pub(super) fn note(data: &Data) -> Result<()> {
     if loss::pending(&Disk::new(data.path())?)?.contains(&SYSTEM.0) {
         data.folder().replace(ERASURES_DUE, &[])?;
         data.folder().replace(PAUSE_DUE, &[])?;
+        data.folder().replace(ROLE_DUE, &[])?;
     }
     Ok(())
 }
@@ -69,7 +73,7 @@ pub(super) async fn pause_retention(data: &Path, membership: Option<&Membership>
 
 /// Applies the erasures that followed a disk snapshot, before any client is served.
 pub(super) async fn apply_erasures(
-    destination: Option<&Destination>,
+    settings: &Settings,
     data: &Data,
     caller: &Caller,
 ) -> Result<()> {
@@ -77,7 +81,7 @@ pub(super) async fn apply_erasures(
         return Ok(());
     }
     let has_erasure = caller.check_feature(Feature::Erasure).is_ok();
-    if let Some(destination) = destination.filter(|_| has_erasure) {
+    if let Some(destination) = Destination::of(settings)?.filter(|_| has_erasure) {
         let jobs = loop {
             match jobs::read(caller).await {
                 Ok(jobs) => break jobs,
@@ -86,7 +90,9 @@ pub(super) async fn apply_erasures(
             sleep(RETRY).await;
         };
         let applied = async {
-            let repository = destination.open()?;
+            let repository = destination
+                .open()?
+                .for_restore(&settings.restore.accept_loss);
             // A share that is not mounted looks like a destination without erasures.
             let has_backups = jobs.last_success.is_some() && jobs.oldest_backup_ms != 0;
             ensure!(
@@ -109,4 +115,14 @@ pub(super) async fn apply_erasures(
     }
     let path = data.path().join(ERASURES_DUE);
     fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))
+}
+
+/// Decides whether the cluster is a copy if that is due, before any client is served.
+pub(super) async fn decide_role(data: &Data, ownership: &Ownership, caller: &Caller) -> Result<()> {
+    let path = data.path().join(ROLE_DUE);
+    if path.try_exists()? {
+        role::after_snapshot(ownership, caller).await?;
+        fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))?;
+    }
+    Ok(())
 }

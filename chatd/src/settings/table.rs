@@ -8,7 +8,7 @@ use crate::edge::auth::Signer;
 
 use super::{
     Given, Origin, Problem,
-    value::{Bound, LogFormat, Raw, Value},
+    value::{Bound, LogFormat, Loss, Raw, RestoreMode, Value},
 };
 
 /// The description of one setting, for the reference and for error messages.
@@ -553,6 +553,11 @@ settings! {{
         keep_daily: u32 = "0", "", range(0, 1_000_000);
         /// The age at which a backup is deleted after a new one. 0 is no limit.
         max_age_s: u64 = "0", "s", range(0, 3_153_600_000);
+        /// The time between two verifications of the newest backup. 0 turns them off. It needs feature level 6.
+        verify_interval_s: u64 = "86400", "s", range(0, 31_536_000);
+        /// The duration of the cluster's lease in `backup.url` and `media.url`. A restore waits up to this long
+        /// to learn whether the cluster still runs.
+        lease_s: u64 = "20", "s", range(1, 3_600);
     }
 
     /// The backup from which a new cluster starts. It is ignored once the restore is complete, and
@@ -562,6 +567,14 @@ settings! {{
         url: Option<String> = "", "", words("a path, or an s3://, az:// or gs:// URL");
         /// The ID of the backup, or `latest` for the newest one there, if no other cluster backs up there.
         backup: String = "latest", "", words("a backup's ID, or latest");
+        /// Whether the restored cluster is a copy of its source or replaces it. With `auto`, it is a copy if the
+        /// source still renews its lease. This also applies to disk snapshots.
+        mode: RestoreMode = "auto", "", words("auto, copy or replacement");
+        /// Whether the node starts without a restore if it has data, or if `restore.url` holds no backup.
+        optional: bool = "false", "", words("true or false");
+        /// What the restore may do without if it is damaged. Such a shard starts empty, and the users of
+        /// lost erasures return.
+        accept_loss: Vec<Loss> = "", "", words("a list of shards from 1 on, and the word erasures");
         /// The address of the S3 service. Unset: `backup.s3_endpoint`.
         s3_endpoint: Option<String> = "", "", words("an http:// or https:// address");
         /// The bucket's region. Unset: `backup.s3_region`.

@@ -186,6 +186,46 @@ impl<T: Value> Value for Vec<T> {
     }
 }
 
+/// What a restored cluster is to its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreMode {
+    /// The source's lease decides.
+    Auto,
+    /// It changes nothing of its source.
+    Copy,
+    /// It takes over when the source's lease has expired.
+    Replacement,
+}
+
+impl Value for RestoreMode {
+    fn read(raw: &Raw, _: Bound) -> Option<Self> {
+        match raw.text()?.to_ascii_lowercase().as_str() {
+            "auto" => Some(Self::Auto),
+            "copy" => Some(Self::Copy),
+            "replacement" => Some(Self::Replacement),
+            _ => None,
+        }
+    }
+}
+
+/// A part of a backup that a restore can do without.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// Any shard but the system shard.
+    Shard(u16),
+    /// The stored erasures that cannot be read.
+    Erasures,
+}
+
+impl Value for Loss {
+    fn read(raw: &Raw, _: Bound) -> Option<Self> {
+        match raw.text()?.to_ascii_lowercase().as_str() {
+            "erasures" => Some(Self::Erasures),
+            number => number.parse().ok().filter(|it| *it != 0).map(Self::Shard),
+        }
+    }
+}
+
 /// How logs are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {

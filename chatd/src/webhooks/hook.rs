@@ -36,6 +36,7 @@ use crate::{
     app_json::Content,
     mailboxes::Sessions,
     metrics::{Metrics, Reason},
+    ownership::Standing,
 };
 
 /// The most calls that one node has in flight to one app's hook. Further messages wait within their timeout.
@@ -57,6 +58,8 @@ pub(crate) struct Hooks {
 
 struct Hook {
     endpoint: Endpoint,
+    /// It is false in a copy for its source's hook. Shards still require a verdict, so every message is allowed.
+    is_called: bool,
     calls: Semaphore,
     is_failing: AtomicBool,
 }
@@ -95,18 +98,20 @@ impl Hooks {
     }
 
     /// Takes the hooks from the endpoints of the cluster. One that has not changed keeps its state.
-    pub(super) fn follow(&self, endpoints: &[Endpoint]) {
+    pub(super) fn follow(&self, endpoints: &[Endpoint], standing: &Standing) {
         let known = self.hooks.load();
         let hooks = endpoints
             .iter()
             .filter(|it| it.events & EventKind::BeforeSend.bit() != 0);
         let hooks = hooks.map(|endpoint| {
+            let is_called = standing.may_call(&endpoint.url);
             let same = known
                 .get(&endpoint.app)
-                .filter(|it| it.endpoint == *endpoint);
+                .filter(|it| it.endpoint == *endpoint && it.is_called == is_called);
             let new = || {
                 Arc::new(Hook {
                     endpoint: endpoint.clone(),
+                    is_called,
                     calls: Semaphore::new(MAX_CALLS),
                     is_failing: AtomicBool::new(false),
                 })
@@ -134,7 +139,7 @@ impl Hooks {
         let hook = self.hooks.load().get(&question.sender.app).cloned();
         let (hooks, sessions) = (Arc::clone(self), Arc::clone(sessions));
         tokio::spawn(async move {
-            let verdict = Box::new(match hook {
+            let verdict = Box::new(match hook.filter(|it| it.is_called) {
                 Some(hook) => hooks.decide(&hook, &question).await,
                 None => Verdict::Allow,
             });

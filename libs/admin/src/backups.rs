@@ -117,6 +117,8 @@ pub struct BackupReport {
     pub read_only: Option<String>,
     /// The IDs of the clusters that have backups in `backup.url`, other than this one and its ancestors.
     pub other_clusters: Vec<String>,
+    /// The IDs of related clusters that also write to `backup.url` or `media.url`. Nothing that they may need is deleted.
+    pub shared_with: Vec<String>,
     /// The newest complete verification of the newest backup at that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verification: Option<BackupVerification>,
@@ -152,7 +154,7 @@ pub struct BackupVerification {
     pub backup: String,
     /// When the verification ended, in ms since 1970.
     pub ended_ms: u64,
-    /// What is damaged, or why the backup could not be read.
+    /// What is damaged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

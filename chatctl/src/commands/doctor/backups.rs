@@ -1,11 +1,12 @@
-//! Reports a backup, verification or deletion that has failed, lost media files, and paused retention.
+//! Reports a backup, verification or deletion that has failed, lost media files, a restored cluster's role, and
+//! paused retention.
 
 use chat_admin::{BackupJob, BackupJobKind, BackupJobState, Overview};
 use chat_client::admin::Admin;
 
 use super::{Report, Verdict};
 use crate::{
-    commands::backup::{LIST_MISSING, missing_media, needs_key},
+    commands::backup::{LIST_MISSING, missing_media, needs_key, ownership_notes, verification},
     output,
 };
 
@@ -33,6 +34,20 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
     if let Some(text) = missing_media(&backups) {
         let remedy = format!("{LIST_MISSING}, then put the files back or delete them");
         report.bad(CHECK, text, &remedy);
+    }
+    for (text, remedy) in ownership_notes(&backups) {
+        report.add("ownership", Verdict::Odd, text, remedy);
+    }
+    let repair =
+        format!("{REMOVE_CAUSE}, then run `chatctl backup create` and `chatctl backup verify`");
+    let damaged = backups
+        .verification
+        .as_ref()
+        .filter(|it| it.error.is_some());
+    if damaged.is_some() {
+        report.bad(CHECK, verification(&backups), &repair);
+    } else if backups.status.last_success.is_some() {
+        report.good(CHECK, verification(&backups));
     }
     let status = backups.status;
     let has_failed = |job: &BackupJob| job.state == BackupJobState::Failed;
@@ -63,12 +78,10 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
             format!("backup {backup} was not verified: {error}"),
             "add the key on every node, then run `chatctl backup verify`",
         ),
-        BackupJobKind::Verify => report.bad(
+        BackupJobKind::Verify if damaged.is_none_or(|it| it.backup != backup) => report.bad(
             CHECK,
             format!("backup {backup} failed its verification: {error}"),
-            &format!(
-                "{REMOVE_CAUSE}, then run `chatctl backup create` and `chatctl backup verify`"
-            ),
+            &repair,
         ),
         BackupJobKind::Delete => report.add(
             CHECK,

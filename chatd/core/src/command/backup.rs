@@ -142,6 +142,99 @@ pub struct EndBackupJob {
     pub only_destination: Option<u64>,
 }
 
+/// What a restored cluster may do to its source's locations and receivers. See `chat_admin::ClusterRole`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+#[repr(i32)]
+pub enum Role {
+    /// It has replaced its source, or has none.
+    Owner = 0,
+    /// It changes nothing of its source.
+    Copy = 1,
+    /// It acts as a copy until its source's lease has expired.
+    Successor = 2,
+    /// Its source may still run, so it deletes no media file.
+    Unconfirmed = 3,
+}
+
+impl Role {
+    /// Whether the cluster leaves its source's locations and receivers alone.
+    #[must_use]
+    pub const fn acts_as_copy(self) -> bool {
+        matches!(self, Self::Copy | Self::Successor)
+    }
+}
+
+/// The newest restore of a cluster, from a backup or from disk snapshots.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Provenance {
+    /// The generation that the restore began.
+    #[prost(uint32, tag = "1")]
+    pub generation: u32,
+    /// The cluster's role since then.
+    #[prost(enumeration = "Role", tag = "2")]
+    pub role: i32,
+    /// The ID of the source. After a restore from snapshots it is the cluster's own.
+    #[prost(fixed64, tag = "3")]
+    pub source: u64,
+    /// The ID of the backup, if one was restored.
+    #[prost(string, optional, tag = "4")]
+    pub backup: Option<String>,
+    /// Whether the source had feature level 6, and so has a lease in each of its locations.
+    #[prost(bool, tag = "5")]
+    pub source_has_leases: bool,
+    /// The digests of the URLs of the source's webhooks.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub receivers: Vec<u64>,
+}
+
+/// The newest complete verification of the newest backup.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Verified {
+    /// The ID of the backup.
+    #[prost(string, tag = "1")]
+    pub backup: String,
+    /// What is damaged.
+    #[prost(string, optional, tag = "2")]
+    pub error: Option<String>,
+    /// When it ended, in ms since 1970. It is 0 until one has.
+    #[prost(uint64, tag = "3")]
+    pub ended_ms: u64,
+    /// When any verification last found damage.
+    #[prost(uint64, tag = "4")]
+    pub damaged_ms: u64,
+    /// The scheduled verification that is under way has found all lower shards intact.
+    #[prost(uint32, tag = "5")]
+    pub next_shard: u32,
+}
+
+/// Changes what shard 0 records beside the jobs, from feature level 6 on.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct BackupUpdate {
+    /// The change.
+    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5")]
+    pub step: Option<BackupStep>,
+}
+
+/// The kinds of [`BackupUpdate`].
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub enum BackupStep {
+    /// Every restored node proposes this, and the first one of a generation counts.
+    #[prost(message, tag = "1")]
+    Restored(Provenance),
+    /// An operator declares that the cluster replaces its source.
+    #[prost(message, tag = "2")]
+    Promote(()),
+    /// The source's lease has expired, so a successor becomes the owner.
+    #[prost(message, tag = "3")]
+    TakeOver(()),
+    /// Sets [`Verified::next_shard`].
+    #[prost(uint32, tag = "4")]
+    VerifiedBelow(u32),
+    /// A verification has ended. Only `backup` and `error` are read.
+    #[prost(message, tag = "5")]
+    Verified(Verified),
+}
+
 /// The jobs of a cluster.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Backups {
@@ -172,6 +265,12 @@ pub struct Backups {
     /// Like `oldest_backup_ms`, for the destinations that the cluster no longer looks at.
     #[prost(uint64, tag = "9")]
     pub elsewhere_ms: u64,
+    /// Only the reply to a query has it, if the cluster was restored.
+    #[prost(message, optional, tag = "10")]
+    pub provenance: Option<Provenance>,
+    /// Only the reply to a query has it.
+    #[prost(message, optional, tag = "11")]
+    pub verified: Option<Verified>,
 }
 
 impl Backups {

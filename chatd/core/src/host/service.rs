@@ -34,6 +34,7 @@ impl<S: ShardStore> Leading<'_, S> {
             Call::BeginBackupJob(job) => (*job).into(),
             Call::BackupProgress(report) => report.into(),
             Call::EndBackupJob(end) => end.into(),
+            Call::BackupUpdate(update) => update.into(),
             Call::Webhook(change) => change.into(),
             Call::Media(change) => change.into(),
             Call::Ranking(change) => change.into(),

@@ -2,7 +2,7 @@
 
 use crate::{
     codec::{codec_enum, codec_protobuf},
-    command::backup::{BackupJob, BackupProgress, Backups, EndBackupJob},
+    command::backup::{BackupJob, BackupProgress, BackupUpdate, Backups, EndBackupJob},
     features::{
         directory, erasure, import, media, moderation, permissions,
         queues::{
@@ -24,6 +24,7 @@ codec_enum!(Call {
     214 = BeginBackupJob(job),
     215 = BackupProgress(report),
     216 = EndBackupJob(end),
+    217 = BackupUpdate(update),
     2 = Webhook(change),
     208 = Ranking(change),
     209 = Sample(policies),
@@ -115,6 +116,7 @@ codec_protobuf!(
     queues::command::ApiKeyChange,
     BackupJob,
     BackupProgress,
+    BackupUpdate,
     Backups,
     EndBackupJob,
     queues::command::Endpoint,

@@ -17,7 +17,10 @@ use super::{
 };
 use crate::{
     command::{
-        backup::{BackupJob, BackupProgress, Backups, Cut, EndBackupJob, JobKind, ShardProgress},
+        backup::{
+            BackupJob, BackupProgress, BackupStep, BackupUpdate, Backups, Cut, EndBackupJob,
+            JobKind, Provenance, Role, ShardProgress, Verified,
+        },
         compaction::Merge,
         settings::Settings,
     },
@@ -35,6 +38,8 @@ const MAX_ERROR_BYTES: usize = 900;
 // The first bytes of sub-keys in the settings family.
 const CUT: u8 = 0x20;
 const JOBS: u8 = 0x21;
+const PROVENANCE: u8 = 0x22;
+const VERIFIED: u8 = 0x23;
 
 /// A shard's newest cut.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -65,6 +70,14 @@ pub(super) fn cut_key() -> Key {
 
 pub(super) fn jobs_key() -> Key {
     Key::new(keys::SHARD.0, family::SETTINGS, &[JOBS])
+}
+
+fn provenance_key() -> Key {
+    Key::new(keys::SHARD.0, family::SETTINGS, &[PROVENANCE])
+}
+
+pub(super) fn verified_key() -> Key {
+    Key::new(keys::SHARD.0, family::SETTINGS, &[VERIFIED])
 }
 
 pub(super) fn all_progress() -> Range {
@@ -210,10 +223,7 @@ pub(crate) fn end(shard: &View<'_>, end: &EndBackupJob, changes: &mut Changes) -
     if let Some(mut job) = jobs.running().filter(|it| it.number == end.number).cloned() {
         let shards = sum_progress(&mut job, &shard.range(&all_progress())?)?;
         job.ended_ms = Some(shard.context.ts_ms);
-        job.error = end.error.as_deref().map(|error| {
-            let kept = error.floor_char_boundary(MAX_ERROR_BYTES);
-            error[..kept].to_owned()
-        });
+        job.error = end.error.as_deref().map(shortened);
         // A shard reports its size before it uploads anything.
         if shards.is_empty() && jobs.oldest_backup_ms == job.started_ms {
             jobs.oldest_backup_ms = 0;
@@ -230,6 +240,54 @@ pub(crate) fn end(shard: &View<'_>, end: &EndBackupJob, changes: &mut Changes) -
         changes.put(jobs_key(), &jobs);
     }
     answer(jobs, changes);
+    Ok(())
+}
+
+fn shortened(error: &str) -> String {
+    error[..error.floor_char_boundary(MAX_ERROR_BYTES)].to_owned()
+}
+
+/// Records a restore, a change of the role or a verification. Each step may be repeated.
+pub(crate) fn update(
+    shard: &View<'_>,
+    update: &BackupUpdate,
+    changes: &mut Changes,
+) -> Stepped<()> {
+    let old: Provenance = shard.load(&provenance_key())?.unwrap_or_default();
+    let mut verified: Verified = shard.load(&verified_key())?.unwrap_or_default();
+    let with_role = |role: Role| Provenance {
+        role: role.into(),
+        ..old.clone()
+    };
+    match (&update.step, old.role()) {
+        (Some(BackupStep::Restored(new)), _) if new.generation != old.generation => {
+            changes.put(provenance_key(), new);
+        }
+        (Some(BackupStep::Promote(())), Role::Copy) => {
+            changes.put(provenance_key(), &with_role(Role::Successor));
+        }
+        (Some(BackupStep::Promote(())), Role::Unconfirmed)
+        | (Some(BackupStep::TakeOver(())), Role::Successor) => {
+            changes.put(provenance_key(), &with_role(Role::Owner));
+        }
+        (Some(BackupStep::VerifiedBelow(next_shard)), _) => {
+            verified.next_shard = *next_shard;
+            changes.put(verified_key(), &verified);
+        }
+        (Some(BackupStep::Verified(new)), _) => {
+            let ended_ms = shard.context.ts_ms;
+            let row = Verified {
+                backup: new.backup.clone(),
+                error: new.error.as_deref().map(shortened),
+                ended_ms,
+                damaged_ms: new.error.as_ref().map_or(verified.damaged_ms, |_| ended_ms),
+                next_shard: 0,
+            };
+            changes.put(verified_key(), &row);
+        }
+        _ => {}
+    }
+    changes.reply(Reply::Done);
     Ok(())
 }
 
@@ -268,6 +326,8 @@ pub fn state(store: &impl ReadRows) -> Result<Backups, Unreadable> {
     let id = settings::cluster(store)?.unwrap_or_default().cluster_id;
     Ok(Backups {
         cluster: keys::word(&id, 8),
+        provenance: store.load(&provenance_key())?,
+        verified: store.load(&verified_key())?,
         ..store.load(&jobs_key())?.unwrap_or_default()
     })
 }

@@ -56,6 +56,9 @@ pub fn writes(
     if settings::cluster(store)?.is_some() {
         settings::put_bootstrap(cluster, &mut changes);
         let old = backup::state(store)?;
+        if old.verified.is_some() {
+            changes.delete(backup::verified_key());
+        }
         let forgotten = (old.ancestors.len() + 1).saturating_sub(MAX_ANCESTORS);
         let ancestors = old.ancestors.into_iter().chain([old.cluster]);
         let jobs = Backups {
@@ -70,4 +73,18 @@ pub fn writes(
     }
     let by_key = changes.writes.into_iter().map(|write| (write.key, write));
     Ok(by_key.collect::<BTreeMap<_, _>>().into_values().collect())
+}
+
+/// The only rows of a shard whose loss is accepted. It gets its settings from shard 0, and its new incarnation makes
+/// the other shards report how much of its lost outboxes they have applied.
+#[must_use]
+pub fn writes_of_lost_shard(cluster: &Bootstrap, backup_ms: u64) -> Vec<Write> {
+    let mut changes = Changes::default();
+    let incarnation = keys::Incarnation {
+        incarnation: cluster.generation.into(),
+        earlier: 1,
+        since_ms: backup_ms + 1,
+    };
+    changes.put(keys::incarnation(), &incarnation);
+    changes.writes.into_iter().collect()
 }

@@ -1,4 +1,4 @@
-//! `/v1/backups` and `/v1/backup-status`: starts and shows backup jobs, at any node.
+//! `/v1/backups`, `/v1/backup-status` and `/v1/promote`: starts and shows backup jobs and the cluster's role, at any node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,11 +10,11 @@ use axum::{
 };
 use chat_admin::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, BackupStatus,
-    Backups, ErrorCode,
+    BackupVerification, Backups, ClusterRole, ErrorCode,
 };
 use chat_proto::error::{Code, Refusal};
 use chatd_core::{
-    command::backup::{self, EndBackupJob, JobKind},
+    command::backup::{self, BackupStep, EndBackupJob, JobKind, Role},
     level::Feature,
 };
 
@@ -31,10 +31,13 @@ use crate::{
     },
     caller::Caller,
     clock,
+    ownership::READ_ONLY,
 };
 
 /// The time for reading the destination. It stays below the timeout of the port.
 const TIMEOUT: Duration = Duration::from_secs(8);
+/// The status does not depend on the destination, so it waits only this long for it.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Lists the backups in the destination.
 #[utoipa::path(get, path = "/v1/backups", responses(
@@ -84,7 +87,7 @@ pub(super) async fn create_backup(
     begin(&admin, job).await
 }
 
-/// Returns the newest job, the newest attempt to back up, and the newest success.
+/// Returns the newest job, attempt and success, the last verification, and the cluster's role.
 #[utoipa::path(get, path = "/v1/backup-status", responses(
     (status = OK, description = "The jobs.", body = BackupReport),
     (status = CONFLICT, description = "The cluster is not finalized.", body = String),
@@ -93,8 +96,38 @@ pub(super) async fn create_backup(
 pub(super) async fn backup_status(
     State(admin): State<Arc<Admin>>,
 ) -> Result<Json<BackupReport>, ApiError> {
-    let jobs = jobs::read(&caller(&admin)?).await.map_err(refused)?;
-    let mut report = BackupReport::default();
+    let (caller, ownership) = (caller(&admin)?, &admin.parts.ownership);
+    let standing = ownership.refresh(&caller).await.map_err(refused)?;
+    let jobs = jobs::read(&caller).await.map_err(refused)?;
+    let (mut report, neighbours) = (BackupReport::default(), ownership.neighbours.load_full());
+    report.role = match standing.provenance.role() {
+        Role::Owner => ClusterRole::Owner,
+        Role::Copy => ClusterRole::Copy,
+        Role::Successor => ClusterRole::Successor,
+        Role::Unconfirmed => ClusterRole::Unconfirmed,
+    };
+    report
+        .restored_backup
+        .clone_from(&standing.provenance.backup);
+    let is_read_only = tokio::time::timeout(
+        STATUS_TIMEOUT,
+        ownership.is_read_only(ownership.backups.as_ref(), &caller),
+    )
+    .await;
+    report.read_only = matches!(is_read_only, Ok(Ok(true))).then(|| READ_ONLY.to_owned());
+    let hex = |cluster: &u64| format!("{cluster:016x}");
+    report.other_clusters = neighbours.with_backups.iter().map(hex).collect();
+    report.shared_with = neighbours.shared_with.iter().map(hex).collect();
+    report.verify_interval_s = admin
+        .backups
+        .get()
+        .filter(|_| standing.is_finalized)
+        .map_or(0, |it| it.verify_interval_s);
+    report.verification = jobs.verified.filter(|it| it.ended_ms != 0).map(|it| {
+        let mut shown = BackupVerification::default();
+        (shown.backup, shown.ended_ms, shown.error) = (it.backup, it.ended_ms, it.error);
+        shown
+    });
     report.missing_media_files = jobs.last_success.as_ref().map_or(0, |it| it.missing_files);
     report.status = BackupStatus {
         job: jobs.job.map(shown_job),
@@ -102,6 +135,35 @@ pub(super) async fn backup_status(
         last_success: jobs.last_success.map(shown_job),
     };
     Ok(Json(report))
+}
+
+/// Declares that a restored cluster replaces its source. A copy takes over when the source's lease has expired.
+#[utoipa::path(post, path = "/v1/promote", responses(
+    (status = OK, description = "The role and the jobs.", body = BackupReport),
+    (status = CONFLICT, description = "The cluster is not finalized.", body = String),
+    (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
+))]
+pub(super) async fn promote(
+    State(admin): State<Arc<Admin>>,
+) -> Result<Json<BackupReport>, ApiError> {
+    let caller = caller(&admin)?;
+    let standing = admin
+        .parts
+        .ownership
+        .refresh(&caller)
+        .await
+        .map_err(refused)?;
+    if standing.provenance.role() != Role::Owner {
+        if !standing.is_finalized {
+            return Err(conflict(
+                "a promotion needs feature level 6: run `chatctl cluster finalize`".into(),
+            ));
+        }
+        jobs::update(&caller, BackupStep::Promote(()))
+            .await
+            .map_err(refused)?;
+    }
+    backup_status(State(admin)).await
 }
 
 /// Starts to verify a backup, and returns at once.
@@ -225,7 +287,11 @@ fn job(kind: JobKind, backup: String) -> backup::BackupJob {
 }
 
 async fn begin(admin: &Admin, mut job: backup::BackupJob) -> Result<Json<BackupJob>, ApiError> {
-    let caller = caller(admin)?;
+    let (caller, ownership) = (caller(admin)?, &admin.parts.ownership);
+    ownership.refresh(&caller).await.map_err(refused)?;
+    if read(ownership.is_read_only(ownership.backups.as_ref(), &caller)).await? {
+        return Err(conflict(READ_ONLY.into()));
+    }
     if caller.check_feature(Feature::Privacy).is_ok() {
         job.destination = destination(admin)?.digest();
     }

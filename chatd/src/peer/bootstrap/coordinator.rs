@@ -249,7 +249,7 @@ impl Membership {
             let text = format!("the backup cannot be restored: {error:#}");
             refused(StatusCode::BAD_REQUEST, text)
         })?;
-        Ok(Some(chosen.manifest))
+        Ok(chosen.map(|it| it.manifest))
     }
 
     fn new_record(&self, chosen: &[NodeInfo], backup: Option<Manifest>) -> ClusterConfig {

@@ -2,6 +2,8 @@
 //! and commands come from `docs/operations/backup.md`.
 
 mod bucket;
+mod copies;
+mod damage;
 mod encryption;
 mod erasures;
 mod fixture;
@@ -13,12 +15,15 @@ mod media;
 mod retention;
 mod split;
 
-use std::{fs, net::Ipv4Addr};
+use std::{
+    fs, io,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_admin::{BackupJobState, BackupRequest};
 use chat_tests::{
-    disk::files_below,
     members::{Members, admin, eventually, settled},
     node::{Node, Options, all_ready},
     port::own_port,
@@ -33,6 +38,15 @@ use self::{
 use super::backend::Api;
 
 const KEY: &str = "an-encryption-key-for-the-tests-only";
+/// For a source that is stopped before its restore, which waits this long.
+const SHORT_LEASE: &str = "backup.lease_s=1";
+
+/// The files below a folder, without the leases, which change all the time.
+fn files_below(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = chat_tests::disk::files_below(folder)?;
+    files.retain(|it| !it.starts_with(folder.join("owners")));
+    Ok(files)
+}
 
 /// Starts a node with a server API.
 fn with_api(options: Options) -> Result<(Node, Api)> {
@@ -155,7 +169,7 @@ async fn backups_on_s3_outlive_its_failures_and_restore_one_node_into_three() ->
     let old = Members::new(3, 1)?;
     let manual = Manual::new(&old);
     let (settings, secret) = manual.s3_settings(&s3)?;
-    let node = Node::start_with(with_settings(old.standalone(), &settings))?;
+    let mut node = Node::start_with(with_settings(old.standalone(), &settings))?;
     let load = Load::begin(std::slice::from_ref(&node)).await?;
     let acknowledged = load.advances().await?;
     manual.run(&node, "chatctl backup create")?;
@@ -172,6 +186,7 @@ async fn backups_on_s3_outlive_its_failures_and_restore_one_node_into_three() ->
     fs::write(&secret, s3.secret_key())?;
     let output = manual.run(&node, "chatctl backup verify; chatctl backup status")?;
     ensure_contains!(output, "is intact", "was not created");
+    node.kill();
 
     members.options = with_settings(members.options.clone(), &restore);
     let waiting = (0..3).map(|index| members.waiting(index));
@@ -193,7 +208,7 @@ async fn backups_on_s3_outlive_its_failures_and_restore_one_node_into_three() ->
         "chatctl backup create --keep-last 1; chatctl audit --replicas",
     )?;
     ensure!(
-        admin(&node).backups().await?.backups.len() == 2,
+        admin(&nodes[0]).backups().await?.backups.len() == 2,
         "the old cluster's backup stays: {output}"
     );
 
@@ -205,6 +220,7 @@ async fn backups_on_s3_outlive_its_failures_and_restore_one_node_into_three() ->
     added.kill();
     added.restart()?;
     load::is_restored(&added, &acknowledged).await?;
+    node.restart()?;
     manual.fails(&node, "chatctl backup create", 1, "unreachable")?;
     ensure!(admin(&node).readiness().await?.ready);
     Ok(())

@@ -116,3 +116,31 @@ fn backups_in_an_earlier_destination_count_until_an_operator_forgets_them() {
     assert_eq!(forget(&mut world, 10), (0, 0));
     assert_eq!(back_up(&mut world, 5, 10), 0);
 }
+
+#[test]
+fn the_first_node_of_a_restore_decides_the_role_and_only_a_promoted_copy_takes_over() {
+    let mut world = World::new(1);
+    let restored = |generation, role: Role| {
+        BackupStep::Restored(Provenance {
+            generation,
+            role: role.into(),
+            ..Provenance::default()
+        })
+    };
+    for (step, role) in [
+        (restored(7, Role::Copy), Role::Copy),
+        (restored(7, Role::Owner), Role::Copy),
+        (BackupStep::TakeOver(()), Role::Copy),
+        (BackupStep::Promote(()), Role::Successor),
+        (BackupStep::Promote(()), Role::Successor),
+        (BackupStep::TakeOver(()), Role::Owner),
+        (restored(7, Role::Copy), Role::Owner),
+        (BackupStep::Promote(()), Role::Owner),
+        (restored(3, Role::Unconfirmed), Role::Unconfirmed),
+        (BackupStep::Promote(()), Role::Owner),
+    ] {
+        apply(&mut world, BackupUpdate { step: Some(step) });
+        let provenance = state(&world.stores[&SHARD]).unwrap().provenance;
+        assert_eq!(provenance.unwrap().role(), role);
+    }
+}

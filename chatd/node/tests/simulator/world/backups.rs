@@ -4,7 +4,8 @@
 //! so that some shards cut long after the others. Each shard is copied from its leader at a random
 //! time. Every backup is restored, and must satisfy the outbox inequality for every pair of shards.
 //! The restored node then runs until its outboxes are empty. At the end of the run, each of its
-//! messages must be in exactly the inboxes that have it in the cluster.
+//! messages must be in exactly the inboxes that have it in the cluster. A second restore loses one shard,
+//! and its outboxes must empty too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -250,13 +251,30 @@ impl World {
         }
         if attempt.shards.len() > usize::from(self.map.count()) {
             attempt.is_ending = true;
-            let holders = self.restore(&attempt.shards);
+            let holders = self.restore(&attempt.shards, None);
+            if self.backups.restored.is_empty() {
+                let lost = ShardId(1 + (self.scenario.seed / 7) as u16 % self.map.count());
+                // The schedule of a seed does not depend on this restore.
+                let chance = self.backups.chance.clone();
+                for (msg_id, inboxes) in self.restore(&attempt.shards, Some(lost)) {
+                    let count = |all: &[u64], inbox| all.iter().filter(|it| **it == inbox).count();
+                    let is_doubled = |it: &u64| {
+                        count(&inboxes, *it)
+                            > holders.get(&msg_id).map_or(0, |all| count(all, *it)).max(1)
+                    };
+                    assert!(
+                        !inboxes.iter().any(is_doubled),
+                        "backup: the loss of a shard doubles a message, {msg_id}"
+                    );
+                }
+                self.backups.chance = chance;
+            }
             self.backups.restored.push((attempt.owed, holders));
         }
     }
 
     /// Restores a backup into a standalone node, and runs that until its outboxes are empty.
-    fn restore(&mut self, shards: &BTreeMap<ShardId, Files>) -> Holders {
+    fn restore(&mut self, shards: &BTreeMap<ShardId, Files>, lost: Option<ShardId>) -> Holders {
         trace::heading("a backup is restored");
         let disk = SimulatedDisk::new();
         let durable = Durable::new(0, disk.clone());
@@ -278,6 +296,11 @@ impl World {
         for most in [1, usize::MAX] {
             let (mut restore, missing) = Restore::open(&config).unwrap();
             for replica in missing.into_iter().take(most) {
+                if lost == Some(replica.shard()) {
+                    let empty = replica.accept_loss(&cluster, self.now.unix_ms);
+                    restore.commit(&empty.unwrap()).unwrap();
+                    continue;
+                }
                 let (list, files) = &shards[&replica.shard()];
                 let mut receiving = replica.receive(list.clone()).unwrap();
                 files.iter().for_each(|file| receiving.write(file).unwrap());
@@ -299,8 +322,10 @@ impl World {
             "backup: a restored shard is down"
         );
         let rows: Vec<_> = shards.keys().map(|shard| node.rows(*shard)).collect();
-        self.happened
-            .times(Event::InFlightAtCut, check_outboxes(&rows));
+        if lost.is_none() {
+            self.happened
+                .times(Event::InFlightAtCut, check_outboxes(&rows));
+        }
         self.drain(&mut node);
         for shard in shards.keys() {
             let store = node.worker(*shard).unwrap().host().store(*shard).unwrap();

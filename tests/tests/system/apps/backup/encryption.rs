@@ -4,14 +4,13 @@ use std::fs;
 
 use anyhow::{Context as _, Result, ensure};
 use chat_tests::{
-    disk::files_below,
     members::{Members, admin, advises},
     node::Node,
     wait::until,
 };
 
 use super::{
-    KEY as NEW_KEY, erase,
+    KEY as NEW_KEY, erase, files_below,
     integrity::corrupt,
     last_success,
     manual::{Manual, with_settings},
@@ -29,7 +28,9 @@ async fn encryption_covers_everything_and_its_key_can_be_replaced() -> Result<()
     upload(&manual, &node, "ann", "note.txt", b"secret")?;
     erase(&api, "cat");
     manual.run(&node, "chatctl backup create")?;
-    let plain = files_below(manual.folder())?;
+    let mut plain = files_below(manual.folder())?;
+    // The count is an empty object.
+    plain.retain(|it| !it.ends_with("erasure-count/1"));
     // From here on, each key must take over the only copy.
     let lost = files_below(&node.data().join("media/files"))?.remove(0);
     fs::remove_file(&lost)?;

@@ -14,7 +14,7 @@ use chat_tests::{
 };
 use serde_json::{Value, json};
 
-use super::{files_below, integrity::corrupt};
+use super::{SHORT_LEASE, files_below, integrity::corrupt};
 use crate::apps::backend::{Api, message, one_node, text};
 
 /// The messages that bob has with a user, as one text.
@@ -43,7 +43,7 @@ fn a_disk_snapshot_revives_nobody_and_a_corrupt_list_is_reported_and_written_aga
     let folder = scratch::folder().unwrap();
     let (folder, destination) = (folder.path(), folder.path().join("destination"));
     let backup = format!("backup.url={}", destination.display());
-    let (mut node, api) = one_node(folder, &[&backup]);
+    let (mut node, api) = one_node(folder, &[SHORT_LEASE, &backup]);
     api.post("/messages", message("ann", "bob", "from-ann"));
     let id = api.put("/users/ann", json!({}))["id"].clone();
     until("bob has the message", || {
@@ -103,7 +103,7 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
     let (folder, destination) = (folder.path(), folder.path().join("destination"));
     let [backup, restore] =
         ["backup", "restore"].map(|it| format!("{it}.url={}", destination.display()));
-    let (mut node, mut api) = one_node(folder, &[&backup]);
+    let (mut node, mut api) = one_node(folder, &[SHORT_LEASE, &backup]);
     let people = ["ann", "cat", "dan"];
     let ids = people.map(|name| {
         api.post("/messages", message(name, "bob", &format!("from-{name}")));
@@ -111,7 +111,7 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
     });
     api.chatctl(&node, &["backup", "create"]);
 
-    let (unrelated, its_api) = one_node(folder, &[&backup]);
+    let (unrelated, its_api) = one_node(folder, &[SHORT_LEASE, &backup]);
     its_api.put("/users/dan", json!({}));
     its_api.chatctl(&unrelated, &["user", "erase", "dan", "--messages", "--yes"]);
     until("the erasure of an unrelated cluster is stored", || {
@@ -127,7 +127,7 @@ fn a_restore_erases_again_whom_the_cluster_or_its_successor_erased_after_the_bac
             list.is_some()
         });
         node.kill();
-        (node, api) = one_node(folder, &[&backup, &restore]);
+        (node, api) = one_node(folder, &[SHORT_LEASE, &backup, &restore]);
         for (at, (name, id)) in people.iter().zip(&ids).enumerate() {
             let is_there = conversation(&api, id).contains(&format!("from-{name}"));
             assert_eq!(is_there, at >= erased, "{name} after {erased} erasures");
@@ -158,7 +158,7 @@ fn a_receipt_waits_for_the_objects_that_an_ancestor_has_not_removed() {
     let (folder, destination) = (folder.path(), folder.path().join("destination"));
     let [backup, restore] =
         ["backup", "restore"].map(|it| format!("{it}.url={}", destination.display()));
-    let (mut old, api) = one_node(folder, &[&backup, "erase.deadline_s=4"]);
+    let (mut old, api) = one_node(folder, &[SHORT_LEASE, &backup, "erase.deadline_s=4"]);
     api.put("/users/ann", json!({}));
     api.chatctl(&old, &["backup", "create"]);
     let erasure = api.post("/users/ann/erasures", json!({}));
@@ -172,7 +172,7 @@ fn a_receipt_waits_for_the_objects_that_an_ancestor_has_not_removed() {
     let left = piece.unwrap().with_extension("99");
     fs::write(&left, "a piece of the expired backup").unwrap();
 
-    let (new, api) = one_node(folder, &[&backup, &restore]);
+    let (new, api) = one_node(folder, &[SHORT_LEASE, &backup, &restore]);
     api.chatctl(&new, &["backup", "create"]);
     assert_eq!(stage(&api), "purged");
     fs::remove_file(left).unwrap();

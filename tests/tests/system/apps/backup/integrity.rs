@@ -9,13 +9,12 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use chat_tests::{
-    disk::files_below,
     members::{Members, advises},
     node::Node,
 };
 
 use super::{
-    last_success,
+    files_below, last_success,
     load::{self, Load},
     manual::{Manual, with_settings},
     refuses_to_start,
@@ -73,7 +72,7 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
     let restored = Node::start_with(manual.restoring(&members))?;
     load::is_restored(&restored, &acknowledged).await?;
 
-    fs::remove_dir_all(manual.folder())?;
+    fs::rename(manual.folder(), members.folder().join("unmounted"))?;
     let accept = format!(
         "chatctl backup delete {}",
         last_success(&node).await?.backup
@@ -131,9 +130,10 @@ async fn a_backup_replaces_corrupt_objects_ignores_other_files_and_misses_its_fo
 async fn latest_follows_a_restored_cluster_and_never_chooses_between_two() -> Result<()> {
     let members = Members::new(1, 1)?;
     let manual = Manual::new(&members);
-    let old = Node::start_with(manual.backing_up(&members))?;
+    let mut old = Node::start_with(manual.backing_up(&members))?;
     manual.run(&old, "chatctl backup create")?;
     let first = last_success(&old).await?.backup;
+    old.kill();
     let settings = manual.folder_settings();
     let new = Node::start_with(with_settings(manual.restoring(&members), &settings))?;
     ensure_contains!(new.log(), "restoring a backup", &first, "created");
@@ -147,6 +147,7 @@ async fn latest_follows_a_restored_cluster_and_never_chooses_between_two() -> Re
     let second = last_success(&new).await?.backup;
     let output = manual.run(&new, &manual.commands(OFFLINE))?;
     ensure_contains!(output, &format!("backup {second} of"));
+    old.restart()?;
     ensure_contains!(manual.run(&old, "chatctl backup verify")?, &first);
 
     // Both clusters go on, so neither has replaced the other.
@@ -158,6 +159,7 @@ async fn latest_follows_a_restored_cluster_and_never_chooses_between_two() -> Re
     // A manifest without ancestors, as an older version writes it, replaces no other cluster's.
     let other = Node::start_with(manual.backing_up(&members))?;
     manual.run(&other, "chatctl backup create")?;
+    advises(&other, &["holds the backups of another cluster"])?;
     let newest = last_success(&other).await?.backup;
     let choice = format!("`restore.backup`. The newest are {newest}");
     manual.fails(&other, &manual.commands(OFFLINE), 5, &choice)?;

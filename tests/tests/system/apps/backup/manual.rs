@@ -14,7 +14,13 @@ use chat_tests::{
     s3::S3Server,
 };
 
-const PAGES: [&str; 4] = ["backup", "backup-encryption", "backup-media", "restore"];
+const PAGES: [&str; 5] = [
+    "backup",
+    "rehearsal",
+    "backup-encryption",
+    "backup-media",
+    "restore",
+];
 /// The folder that the pages name.
 const FOLDER: &str = "/mnt/backups/chatd";
 const KEYS_FILE: &str = "/etc/chatd/backup-keys";
@@ -56,6 +62,8 @@ impl Manual {
         let folder = self.folder.to_string_lossy();
         blocks
             .iter()
+            // A restore waits for the lease of its source.
+            .map(|it| it.replace("backup:\n", "backup:\n  lease_s: 1\n"))
             .map(|it| it.replace(FOLDER, &folder))
             .map(|it| it.replace(KEYS_FILE, &self.keys_file().to_string_lossy()))
             .collect()

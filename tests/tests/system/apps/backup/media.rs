@@ -5,7 +5,6 @@ use std::{collections::BTreeSet, fs};
 use anyhow::{Context as _, Result, ensure};
 use chat_objects::object_store::{Attribute, ObjectStoreExt as _, path::Path};
 use chat_tests::{
-    disk::files_below,
     members::{Members, admin, advises},
     node::Node,
     s3::S3Server,
@@ -14,6 +13,7 @@ use chat_tests::{
 };
 
 use super::{
+    files_below,
     integrity::corrupt,
     last_success,
     manual::{Manual, with_settings},
@@ -64,6 +64,11 @@ async fn media_files_are_copied_once_verified_restored_and_expired() -> Result<(
     };
     corrupt(&pieces()?[0])?;
     manual.fails(&node, "chatctl backup verify", 5, "is corrupt")?;
+    let address = name(&pieces()?[0])[..32].to_owned();
+    advises(
+        &node,
+        &["Damaged media files: 1.", &format!("begin with: {address}")],
+    )?;
     manual.run(&node, "chatctl backup create")?;
     let restored = Node::start_with(manual.restoring(&members))?;
     ensure!(files(&restored)? == [b"Lunch is at noon.".to_vec(), large]);
@@ -214,6 +219,7 @@ async fn a_restored_bucket_has_the_headers_and_no_file_of_a_user_who_was_erased_
                 s3.secret_key_file().display()
             ),
             "backup.media=true".into(),
+            super::SHORT_LEASE.into(),
         ];
         one_node(folder.path(), &settings.each_ref().map(String::as_str))
     };

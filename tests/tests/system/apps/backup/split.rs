@@ -4,13 +4,12 @@ use std::fs;
 
 use anyhow::{Result, ensure};
 use chat_tests::{
-    disk::files_below,
     members::{Members, split},
     node::Node,
 };
 
 use super::{
-    last_success,
+    files_below, last_success,
     load::{self, Load},
     manual::{Manual, with_settings},
     media::{files, upload},

@@ -111,7 +111,7 @@ impl Store {
             .list(None)
             .map_ok(|it| it.location.to_string());
         let mut paths: Vec<_> = listed.try_collect().await?;
-        paths.retain(|path| path != "signing.key");
+        paths.retain(|path| path != "signing.key" && !path.starts_with("owners/"));
         Ok(paths)
     }
 }

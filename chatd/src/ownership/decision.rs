@@ -1,0 +1,102 @@
+//! Decides the role of a cluster that is being restored, by watching whether its source still renews its leases.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use chatd_core::command::backup::Role;
+use futures_util::future::{OptionFuture, join3};
+use tokio::time::sleep;
+
+use super::{
+    Ownership,
+    lease::{Holder, Kind},
+    location::{Location, Seen},
+};
+use crate::settings::RestoreMode;
+
+const POLL: Duration = Duration::from_millis(250);
+
+/// Returns the leases as soon as one that excludes the restored cluster is renewed, or all of those have expired.
+async fn watch(location: &Location, restored: &Holder) -> Result<Vec<Seen>> {
+    let mut is_logged = false;
+    loop {
+        let all = location.leases(restored).await?;
+        let open = all
+            .iter()
+            .filter(|it| it.excludes(restored))
+            .max_by_key(|it| it.was_renewed);
+        let Some(open) = open.filter(|it| !it.was_renewed) else {
+            return Ok(all);
+        };
+        if !std::mem::replace(&mut is_logged, true) {
+            let (setting, lease_s) = (location.setting, open.lease.duration_s);
+            tracing::info!(
+                setting,
+                lease_s,
+                "the restore waits to see whether its source still renews its lease"
+            );
+        }
+        sleep(POLL.max(open.lease.duration() / 20)).await;
+    }
+}
+
+impl Ownership {
+    /// The role of a cluster that comes from `source`, whose own role was `inherited`. It fails if the location of
+    /// the backup cannot be read. Any other location may be lost with the source.
+    pub(crate) async fn decide(
+        &self,
+        restored: &Holder,
+        source: u64,
+        inherited: Role,
+    ) -> Result<Role> {
+        match self.mode {
+            RestoreMode::Copy => return Ok(Role::Copy),
+            RestoreMode::Auto if inherited.acts_as_copy() => return Ok(inherited),
+            _ => {}
+        }
+        let (needed, other) = if source == restored.cluster {
+            (self.backups.as_ref(), None)
+        } else {
+            (self.source.as_ref(), self.backups.as_ref())
+        };
+        let may_share_files = match &self.media {
+            Some(media) => media.has_data(restored).await.unwrap_or(true),
+            None => false,
+        };
+        let [needed, other, media] = [needed, other, self.media.as_ref()]
+            .map(|it| OptionFuture::from(it.map(|it| watch(it, restored))));
+        let (needed, other, media) = Box::pin(join3(needed, other, media)).await;
+        let needed = needed
+            .transpose()
+            .context("the lease of the source cannot be read")?;
+        let [other, media] = [other, media].map(|it| it.and_then(Result::ok).unwrap_or_default());
+        let all = || needed.iter().flatten().chain(&other).chain(&media);
+        let is_owner = |it: &&Seen| it.lease.kind == Kind::Owner;
+        let has_known_owner = all()
+            .filter(is_owner)
+            .any(|it| it.lease.holder.cluster == source)
+            || media
+                .iter()
+                .filter(is_owner)
+                .any(|it| restored.is_related(&it.lease.holder));
+        Ok(match (self.mode, all().any(|it| it.excludes(restored))) {
+            (RestoreMode::Replacement, true) => Role::Successor,
+            (_, true) => Role::Copy,
+            (RestoreMode::Auto, false) if may_share_files && !has_known_owner => Role::Unconfirmed,
+            (_, false) => Role::Owner,
+        })
+    }
+
+    /// Whether a successor may take over.
+    pub(crate) async fn has_source_stopped(&self, successor: &Holder) -> Result<bool> {
+        let mut has_stopped = true;
+        for location in self.source.iter().chain(self.own_locations()) {
+            has_stopped &= !location
+                .leases(successor)
+                .await?
+                .iter()
+                .any(|it| it.excludes(successor));
+        }
+        Ok(has_stopped)
+    }
+}

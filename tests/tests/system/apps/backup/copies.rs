@@ -1,0 +1,359 @@
+//! Tests that a restored cluster cannot harm its source, and that it replaces a source that has stopped.
+
+use std::{collections::BTreeMap, fs, path::PathBuf};
+
+use anyhow::{Context as _, Result, ensure};
+use chat_admin::ClusterRole;
+use chat_tests::{
+    members::{Members, admin, advises},
+    node::{Node, Options},
+    programs::copy_directory,
+    wait::until,
+};
+use serde_json::json;
+
+use super::{
+    SHORT_LEASE,
+    bucket::Bucket,
+    erase, files_below, last_success,
+    manual::{Manual, with_settings},
+    media::upload,
+    with_api,
+};
+use crate::apps::backend::{Api, Endpoint, message};
+
+/// A source on a busy machine renews this lease in time.
+const LEASE: &str = "backup.lease_s=8";
+
+/// A node with one file each of ann and bob, and a backup.
+struct Source {
+    members: Members,
+    manual: Manual,
+    options: Options,
+    node: Node,
+    api: Api,
+}
+
+impl Source {
+    fn start(lease: &str) -> Result<Self> {
+        let members = Members::new(1, 3)?;
+        let manual = Manual::new(&members);
+        let media = format!("media.url={}", members.folder().join("media").display());
+        let options = manual
+            .backing_up(&members)
+            .set(&[&media, "backup.media=true", lease]);
+        let (node, api) = with_api(options.clone())?;
+        for user in ["ann", "bob"] {
+            upload(&manual, &node, user, "note.txt", user.as_bytes())?;
+        }
+        manual.run(&node, "chatctl backup create")?;
+        let source = Self {
+            members,
+            manual,
+            options,
+            node,
+            api,
+        };
+        until("the leases are written", || {
+            source.leases().is_ok_and(|it| it.len() == 2)
+        });
+        Ok(source)
+    }
+
+    /// The source's own settings, with those of a restore.
+    fn restoring(&self, heading: &str) -> Options {
+        with_settings(self.options.clone(), &self.manual.settings(heading))
+    }
+
+    fn locations(&self) -> [PathBuf; 2] {
+        [
+            self.manual.folder().into(),
+            self.members.folder().join("media"),
+        ]
+    }
+
+    fn leases(&self) -> Result<Vec<PathBuf>> {
+        let [backups, media] = self.locations().map(|it| files_below(&it.join("owners")));
+        let mut leases = [backups?, media?].concat();
+        leases.retain(|it| !it.to_string_lossy().contains('#'));
+        Ok(leases)
+    }
+
+    /// Everything in its locations. Of the leases, only the names count.
+    fn objects(&self) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+        let mut all: BTreeMap<_, _> = self
+            .leases()?
+            .into_iter()
+            .map(|it| (it, Vec::new()))
+            .collect();
+        for location in self.locations() {
+            for path in files_below(&location)? {
+                all.insert(path.clone(), fs::read(path)?);
+            }
+        }
+        Ok(all)
+    }
+
+    fn files(&self) -> usize {
+        files_below(&self.members.folder().join("media/files"))
+            .unwrap()
+            .len()
+    }
+}
+
+async fn role(node: &Node) -> Result<ClusterRole> {
+    Ok(admin(node).backup_report().await?.role)
+}
+
+fn until_removed(api: &Api) {
+    until("the erasures are carried out", || {
+        api.all("/erasures")
+            .iter()
+            .all(|it| it["stage"] == "removed")
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_replaces_it()
+-> Result<()> {
+    let mut source = Source::start(LEASE)?;
+    let (manual, receiver, own) = (&source.manual, Endpoint::start(200), Endpoint::start(200));
+    let events = ["message.created", "message.before_send", "push.needed"];
+    source.api.put(
+        "/webhooks/all",
+        json!({"url": receiver.url, "events": events}),
+    );
+    manual.run(
+        &source.node,
+        "chatctl --as cat push subscribe fcm a1b2; chatctl backup create",
+    )?;
+    let backup = last_success(&source.node).await?.backup;
+    let (bob, _events) = source.node.connect("bob").await?;
+    let file = bob.media_list(0).await?.files.pop().context("no file")?;
+    manual.run(
+        &source.node,
+        &format!("chatctl --as bob media delete {}", file.id),
+    )?;
+    let before = source.objects()?;
+
+    let (mut copy, api) = with_api(source.restoring("Restore"))?;
+    copy.kill();
+    copy.restart()?;
+    ensure_contains!(
+        manual.run(&copy, "chatctl backup status")?,
+        "is a copy",
+        &backup
+    );
+    let download = format!(
+        "chatctl --as bob media download http://{}{} lost.txt",
+        copy.address(),
+        &file.url[file.url.find("/v1/").context("a path")?..]
+    );
+    manual.fails(
+        &copy,
+        &format!("cd {}; {download}", copy.folder().display()),
+        1,
+        "was not deleted",
+    )?;
+    for job in ["create".to_owned(), format!("delete {backup}")] {
+        manual.fails(&copy, &format!("chatctl backup {job}"), 1, "is a copy")?;
+    }
+    let refused = upload(manual, &copy, "bob", "new.txt", b"new").unwrap_err();
+    ensure_contains!(refused.to_string(), "is a copy");
+    erase(&api, "ann");
+    until_removed(&api);
+    api.put(
+        "/webhooks/own",
+        json!({"url": own.url, "events": ["message.created", "push.needed"]}),
+    );
+    manual.run(&copy, "chatctl --as dan send cat hello")?;
+    own.wait_for("the copy's own webhook", |_| true);
+
+    // A promotion waits for the source. By its timeout the notification is due.
+    manual.fails(
+        &copy,
+        "chatctl cluster promote --yes --timeout 7",
+        6,
+        "has not replaced",
+    )?;
+    ensure!(role(&copy).await? == ClusterRole::Successor);
+    ensure!(source.objects()? == before);
+    ensure!((receiver.received().len(), own.received().len()) == (0, 1));
+
+    erase(&source.api, "bob");
+    manual.run(&source.node, "chatctl backup verify")?;
+    source.node.kill();
+    manual.run(&copy, &manual.commands("Promote a copy"))?;
+    ensure!(
+        api.all("/erasures").len() == 2,
+        "the source's later erasure applies"
+    );
+    manual.run(&copy, "chatctl backup create")?;
+    upload(manual, &copy, "cat", "new.txt", b"new")?;
+    receiver.wait_for("the notification", |it| it.json()["type"] == "push.needed");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disaster_recovery_takes_over_by_itself_and_deletes_nothing_while_its_source_is_back()
+-> Result<()> {
+    let mut source = Source::start(LEASE)?;
+    let backup = last_success(&source.node).await?.backup;
+    source.node.kill();
+    let (new, api) = with_api(source.restoring("Restore").set(&[SHORT_LEASE]))?;
+    source.manual.run(&new, "chatctl backup create")?;
+    erase(&api, "ann");
+    until_removed(&api);
+    ensure!(source.files() == 1);
+
+    source.node.restart()?;
+    advises(&new, &["also writes to"])?;
+    let delete = format!("chatctl backup delete {backup}");
+    source
+        .manual
+        .fails(&new, &delete, 1, "still renews its lease")?;
+    erase(&api, "bob");
+    new.wait_for_log("another cluster may use them")?;
+    ensure!(source.files() == 1);
+    source.node.kill();
+    until_removed(&api);
+    ensure!(source.files() == 0);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_source_without_leases_only_the_deletion_of_files_waits_for_a_promotion()
+-> Result<()> {
+    let mut source = Source::start(LEASE)?;
+    source.node.kill();
+    source.leases()?.iter().try_for_each(fs::remove_file)?;
+    let (manual, before) = (&source.manual, source.objects()?);
+    let (copy, api) = with_api(source.restoring("Rehearse a restore"))?;
+    erase(&api, "ann");
+    until_removed(&api);
+    manual.fails(&copy, "chatctl backup create", 1, "is a copy")?;
+    ensure!(source.objects()? == before);
+
+    let (new, api) = with_api(source.restoring("Restore"))?;
+    manual.run(&new, "chatctl backup create")?;
+    upload(manual, &new, "cat", "new.txt", b"new")?;
+    erase(&api, "ann");
+    new.wait_for_log("another cluster may use them")?;
+    advises(
+        &new,
+        &["may still use its media files", "chatctl cluster promote"],
+    )?;
+    ensure!(source.files() == 3);
+    manual.run(&new, &manual.commands("Promote a copy"))?;
+    until_removed(&api);
+    ensure!(source.files() == 2);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_three_nodes_uses_locations_of_its_own_and_its_backups_restore_as_copies()
+-> Result<()> {
+    let mut source = Source::start(SHORT_LEASE)?;
+    let [backups, media] = ["own-backups", "own-media"].map(|it| source.members.folder().join(it));
+    let own = [
+        format!("backup.url={}", backups.display()),
+        format!("media.url={}", media.display()),
+    ];
+    let (manual, alone) = (&source.manual, source.members.standalone());
+    source.members.options = with_settings(
+        source.members.options.clone(),
+        &manual.settings("Rehearse a restore"),
+    )
+    .set(&[&own[0], &own[1]]);
+    let nodes = source.members.bootstrap(3).await?;
+    for node in &nodes {
+        ensure!(role(node).await? == ClusterRole::Copy);
+        upload(manual, node, "cat", "new.txt", node.number()?.as_bytes())?;
+    }
+    ensure!(files_below(&media.join("files"))?.len() == 5);
+    manual.run(&nodes[1], "chatctl backup create")?;
+    drop(nodes);
+    let second = Node::start_with(alone.set(&[&format!("restore.url={}", backups.display())]))?;
+    ensure!(role(&second).await? == ClusterRole::Copy);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_snapshot_that_starts_beside_its_source_is_a_copy() -> Result<()> {
+    let mut source = Source::start(LEASE)?;
+    let snapshot = source.members.folder().join("snapshot");
+    source.node.kill();
+    copy_directory(source.node.data(), &snapshot)?;
+    source.node.restart()?;
+    let (mark, before) = (source.manual.commands("Disk snapshots"), source.objects()?);
+    source.manual.run(
+        &source.node,
+        &mark.replace("/var/lib/chatd", &snapshot.to_string_lossy()),
+    )?;
+    let (copy, api) = with_api(Options {
+        data: Some(snapshot),
+        ..source.options.clone()
+    })?;
+    erase(&api, "ann");
+    until_removed(&api);
+    source
+        .manual
+        .fails(&copy, "chatctl backup create", 1, "is a copy")?;
+    ensure!(source.objects()? == before && source.api.all("/erasures").is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_is_renewed_in_a_bucket_that_refuses_overwrites() -> Result<()> {
+    let (members, bucket) = (Members::new(1, 1)?, Bucket::default());
+    let settings = bucket.serve(&members.token_file())?;
+    let options = members
+        .standalone()
+        .set(&settings.each_ref().map(String::as_str))
+        .set(&[LEASE]);
+    bucket.state().is_locked = true;
+    let mut source = Node::start_with(options.clone())?;
+    Manual::new(&members).run(&source, "chatctl backup create")?;
+    until("the lease is written", || bucket.keys("owners/").len() == 1);
+    let copy = Node::start_with(options.set(&["restore.url=s3://bucket"]))?;
+    ensure!(role(&copy).await? == ClusterRole::Copy);
+
+    let old = bucket.keys("owners/")[0].replace("owners/", "renewals/") + "/7/4200000";
+    bucket.state().objects.insert(old.clone(), Vec::new());
+    bucket.state().is_locked = false;
+    source.kill();
+    source.restart()?;
+    until("the old renewal is deleted", || {
+        bucket.keys(&old).is_empty()
+    });
+    ensure!(!bucket.keys("renewals/").is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_settings_file_serves_the_first_start_a_restart_and_a_lost_disk() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let manual = Manual::new(&members);
+    let options = with_settings(
+        members.standalone(),
+        &manual.settings("Restore if a backup exists"),
+    );
+    super::refuses_to_start(options.clone(), "that it is mounted")?;
+    fs::create_dir(manual.folder())?;
+    let (mut node, api) = with_api(options)?;
+    api.post("/messages", message("ann", "bob", "backed up"));
+    manual.run(&node, "chatctl backup create")?;
+    api.post("/messages", message("ann", "cat", "later"));
+    for (is_lost, conversations) in [(false, 2), (true, 1)] {
+        node.kill();
+        if is_lost {
+            fs::remove_dir_all(node.data())?;
+        }
+        node.restart()?;
+        until("ann has her conversations", || {
+            api.all("/users/ann/conversations").len() == conversations
+        });
+    }
+    ensure!(role(&node).await? == ClusterRole::Owner);
+    Ok(())
+}
