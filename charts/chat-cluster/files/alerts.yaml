@@ -103,6 +103,46 @@ rules:
     annotations:
       summary: Media files are lost.
       description: The newest backup of {{ $labels.namespace }}/{{ $labels.chat_cluster }} lacks {{ $value }} media files.
+  - alert: ChatdBackupDamaged
+    expr: max by (namespace, chat_cluster) (chatd_backup_verification_failed{SELECTOR}) == 1
+    for: 15m
+    labels:
+      severity: critical
+    annotations:
+      summary: The newest verified backup is damaged.
+      description: A backup of {{ $labels.namespace }}/{{ $labels.chat_cluster }} has missing or corrupt objects, and no later one has passed a verification.
+  - alert: ChatdBackupStorageCorruptsData
+    expr: time() - (max by (namespace, chat_cluster) (chatd_backup_last_damage_timestamp_seconds{SELECTOR}) > 0) < 86400
+    for: 1m
+    labels:
+      severity: warning
+    annotations:
+      summary: The backup storage has lost or changed an object.
+      description: A verification of {{ $labels.namespace }}/{{ $labels.chat_cluster }} has found damage within the last day.
+  - alert: ChatdBackupDestinationFailing
+    expr: max by (namespace, chat_cluster) (chatd_backup_erasures_failing{SELECTOR}) == 1 or max by (namespace, chat_cluster) (chatd_backup_verification_blocked{SELECTOR}) == 1
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: A cluster cannot store erasures or verify its backups.
+      description: The cluster {{ $labels.namespace }}/{{ $labels.chat_cluster }} cannot use its backup destination, so a restore could bring back erased users.
+  - alert: ChatdRestoreAwaitsPromotion
+    expr: max by (namespace, chat_cluster) (chatd_restore_awaits_promotion{SELECTOR}) == 1
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: A restored cluster has not replaced its source.
+      description: The cluster {{ $labels.namespace }}/{{ $labels.chat_cluster }} holds back backups, uploads, notifications or deletions of files.
+  - alert: ChatdLocationShared
+    expr: max by (namespace, chat_cluster) (chatd_restore_shares_location{SELECTOR}) == 1
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: Two related clusters write to one bucket.
+      description: The cluster {{ $labels.namespace }}/{{ $labels.chat_cluster }} shares a bucket with its source or a restored cluster, so deletions wait.
   - alert: ChatdRetentionPaused
     expr: max by (namespace, chat_cluster) (chatd_retention_paused{SELECTOR}) == 1
     for: 1h

@@ -45,6 +45,11 @@ tests:
       - {series: 'chatd_delivery_seconds_bucket{namespace="team",chat_cluster="blue",le="+Inf"}', values: 0+100x30}
       - {series: 'chatd_backup_missing_media_files{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 2+0x30}
       - {series: 'chatd_clock_ahead_ms{namespace="team",chat_cluster="blue",pod="blue-0"}', values: -900+0x30}
+      - {series: 'chatd_backup_verification_failed{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
+      - {series: 'chatd_backup_last_damage_timestamp_seconds{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
+      - {series: 'chatd_backup_erasures_failing{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
+      - {series: 'chatd_restore_awaits_promotion{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
+      - {series: 'chatd_restore_shares_location{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing",namespace="team",chat_cluster="blue"})
         eval_time: 20m
@@ -63,6 +68,11 @@ tests:
           - {labels: '{alertname="ChatdDeliverySlow"}', value: 1}
           - {labels: '{alertname="ChatdClockSkew"}', value: 1}
           - {labels: '{alertname="ChatdBackupLacksMedia"}', value: 1}
+          - {labels: '{alertname="ChatdBackupDamaged"}', value: 1}
+          - {labels: '{alertname="ChatdBackupStorageCorruptsData"}', value: 1}
+          - {labels: '{alertname="ChatdBackupDestinationFailing"}', value: 1}
+          - {labels: '{alertname="ChatdRestoreAwaitsPromotion"}', value: 1}
+          - {labels: '{alertname="ChatdLocationShared"}', value: 1}
     alert_rule_test:
       - alertname: ChatdShardsWithoutLeader
         eval_time: 2m
