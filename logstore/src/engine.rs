@@ -189,15 +189,30 @@ pub fn lacks_manifest(storage: &dyn Storage) -> bool {
     (manifest::SLOTS.iter()).all(|slot| storage.open(slot).is_err_and(is_absent))
 }
 
-/// The highest shard that the manifest names, which is known before [`open`] has read the WAL.
+/// The highest shard of a directory, without an [`open`]. Until the manifest names a replica, it reads the
+/// first file of the WAL.
 #[must_use]
 pub fn highest_shard(storage: &dyn Storage) -> Option<u16> {
-    let highest = |slot| match slot {
-        manifest::Slot::Valid(it) => it.replicas.all.keys().map(|key| key.shard).max(),
-        _ => None,
-    };
     let slots = manifest::read(storage).ok()?;
-    slots.into_iter().filter_map(highest).max()
+    let checkpoints = slots.iter().filter_map(|slot| match slot {
+        manifest::Slot::Valid(it) => Some(it),
+        _ => None,
+    });
+    let named = checkpoints.clone().flat_map(|it| it.replicas.all.keys());
+    named.map(|key| key.shard).max().or_else(|| {
+        let newest = checkpoints.max_by_key(|it| it.generation)?;
+        let wanted = wal::scan::Wanted {
+            log_id: newest.log_id,
+            first_lsn: newest.first_lsn,
+            keeps_entries: false,
+            check_lengths: true,
+            check_bodies: true,
+        };
+        let file = wal::scan::scan(storage, newest.first_file, wanted).ok()?;
+        let headers = file.records.iter().map(|it| &it.header);
+        let created = headers.filter(|it| it.kind == wal::frame::kind::REPLICA_CREATED);
+        created.map(|it| it.shard).max()
+    })
 }
 
 fn recovered(key: ReplicaKey, state: &ReplicaState, log: LogIndex) -> Recovered {
