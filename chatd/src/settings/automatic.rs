@@ -16,7 +16,10 @@ pub fn complete(sources: &Sources) -> Option<Sources> {
     let mut problems = Vec::new();
     let given = Given::read(sources, &mut problems);
     let settings = Settings::build(&given, &mut problems);
-    if !problems.is_empty() || settings.has_login() || !settings.cluster.join.is_empty() {
+    // A new member must not generate keys of its own, but a node that grows into a cluster keeps them.
+    let is_new_member =
+        !settings.cluster.join.is_empty() && !settings.data.join(SIGNING_KEY).exists();
+    if !problems.is_empty() || settings.has_login() || is_new_member {
         return None;
     }
     let in_data = |name: &str| settings.data.join(name).display().to_string();
@@ -64,6 +67,18 @@ mod tests {
         ] {
             assert!(complete(&with_variable(name, value)).is_none(), "{name}");
         }
+    }
+
+    #[test]
+    fn a_node_that_grows_into_a_cluster_keeps_its_settings() {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::write(data.path().join(super::SIGNING_KEY), "").unwrap();
+        let mut sources = with_variable("CHATD_DATA", data.path().to_str().unwrap());
+        let standalone = complete(&sources).unwrap().flags;
+        sources
+            .environment
+            .push(("CHATD_CLUSTER_JOIN".into(), "chatd:7445".into()));
+        assert_eq!(complete(&sources).unwrap().flags, standalone);
     }
 
     #[test]
