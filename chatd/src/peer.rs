@@ -21,6 +21,7 @@ pub(crate) use finalization::{DirectoryLevel, check_members};
 pub(crate) use settings_change::{ClusterSettings, change_settings};
 pub(crate) use status::{
     fan_out::{PeerStatuses, note_partitions, peer_statuses, with_links},
+    footprints::{Footprints, footprints},
     purge::purge_nodes,
     replica_segments::copies,
 };

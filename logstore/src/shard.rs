@@ -7,6 +7,7 @@
 //! order. [`Shard::freeze`] is called when a flush entry is applied, so all replicas freeze at the same
 //! position.
 
+mod division;
 mod merging;
 mod repair;
 mod retired;

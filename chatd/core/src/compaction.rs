@@ -7,6 +7,7 @@
 mod layout;
 mod retention;
 mod rewrites;
+mod shares;
 mod steps;
 mod tiers;
 
@@ -16,6 +17,8 @@ pub(crate) use retention::CACHED_MS;
 pub use retention::Retention;
 pub use rewrites::DryRun;
 pub(crate) use rewrites::Findings;
+pub(crate) use shares::SizeReports;
+pub use shares::{ShardSize, SizeReport, Sizes};
 pub(crate) use steps::Step;
 pub use tiers::Limits;
 

@@ -84,6 +84,8 @@ pub enum Feature {
     Directory,
     /// Doubling the shards.
     Doubling,
+    /// Finalization rewrites the runs in which feature level 4 may have left replicas with different rows.
+    Convergence,
     /// Edits, deletions and reactions.
     Edits,
     /// End-to-end encryption.
@@ -138,8 +140,12 @@ pub enum Feature {
     ServerApi,
     /// Bodies without a salt and a commitment.
     ShortBodies,
+    /// A split checks the nodes' capacity before each doubling, and throttles writes behind a backlog.
+    SplitChecks,
     /// Threads.
     Threads,
+    /// The retention size applies to the total of all shards.
+    TotalRetention,
     /// Push-to-talk.
     Voice,
     /// A session vouches for the `after` of its messages.
@@ -194,7 +200,9 @@ impl Feature {
             | Self::OwnCopies
             | Self::Previews
             | Self::PublicTexts => Level(5),
-            Self::Ownership => Level(6),
+            Self::Convergence | Self::Ownership | Self::SplitChecks | Self::TotalRetention => {
+                Level(6)
+            }
         }
     }
 

@@ -128,14 +128,16 @@ pub struct NoFrame;
 impl ToNode {
     /// The oldest protocol that carries this message. A link with an older one drops it.
     #[must_use]
+    pub fn protocol(&self) -> u32 {
+        let of_epoch = if self.epoch() > 1 { 9 } else { 0 };
+        self.protocol_of_kind().max(of_epoch)
+    }
+
     #[deny(
         clippy::wildcard_enum_match_arm,
         reason = "every new kind has to name its protocol"
     )]
-    pub fn protocol(&self) -> u32 {
-        if self.epoch() > 1 {
-            return 9;
-        }
+    fn protocol_of_kind(&self) -> u32 {
         match self {
             Self::Request(to) => to.request.describe().peer_protocol(),
             Self::Shard(message) => match message.payload {
@@ -161,6 +163,10 @@ impl ToNode {
                 | ShardPayload::SplitOrder(_)
                 | ShardPayload::SplitReport(_)
                 | ShardPayload::ReplicaReady { .. } => 9,
+                ShardPayload::ReplicaCapacity(_)
+                | ShardPayload::SplitThrottle
+                | ShardPayload::Size(_)
+                | ShardPayload::Share(..) => 10,
             },
             Self::Session(_, message) => match message {
                 ToSession::Attached(_)

@@ -4,6 +4,7 @@
 //! the desired placement with a `TopologyChange`. Each shard's leader then moves its replicas
 //! towards the desired placement, and reports every step with a `Report`.
 
+pub mod capacity;
 pub mod change;
 mod moves;
 pub mod placement;

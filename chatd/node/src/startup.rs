@@ -38,7 +38,7 @@ use crate::{
     rows::Rows,
     segments::ReceiveLimits,
     wal_space::{self, LogTooSmall, SharedWalSpace},
-    worker::{ReplicaSet, Unopened, Worker},
+    worker::{ReplicaSet, Unopened, Volume, Worker},
 };
 
 /// The configuration from which a node is opened.
@@ -78,6 +78,13 @@ pub struct Config {
 }
 
 impl Config {
+    fn volume(&self) -> Volume {
+        Volume {
+            storage: Arc::clone(&self.storage),
+            reserve_bytes: self.engine.resume_free_bytes,
+        }
+    }
+
     /// Whether this node starts out with a replica of the shard.
     fn has_copy(&self, shard: u16) -> bool {
         let voters = self.initial_voters.as_ref();
@@ -255,6 +262,7 @@ pub fn open(config: &Config, now: Now, hooks: Hooks) -> Result<Node, OpenError> 
             Arc::clone(&limits),
             count,
             replicas,
+            config.volume(),
         )
     };
     let mut workers: Vec<_> = (0..count).map(worker).collect();

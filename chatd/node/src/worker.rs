@@ -43,6 +43,7 @@ pub use cuts::OpenCut;
 pub use merge_queue::{MERGES_IN_FLIGHT, SegmentWrites, StorageUse};
 pub use replica_set::ReplicaChange;
 pub(crate) use replica_set::{ReplicaSet, Unopened};
+pub(crate) use split_state::Volume;
 pub use state::{FromWorker, Worker};
 
 /// The most commits that a worker has in flight. Later records merge into one waiting commit. The shards

@@ -1,14 +1,19 @@
 //! Decides from the status of all members whether a split may begin, and describes one that has begun.
 
+use std::collections::BTreeMap;
+
 use axum::http::StatusCode;
 use chat_admin::{
     Cause, ErrorCode, Finding, Health, Retention, SplitSpace, SplitStage, SplitStatus,
     advised_shards,
 };
-use chatd_core::topology::{Member, Topology, split::Stage};
+use chatd_core::{
+    level::{Feature, Level},
+    topology::{Member, Topology, capacity::Footprint, split::Stage},
+};
 
 use super::{error::ApiError, overview::groups};
-use crate::peer::PeerStatuses;
+use crate::peer::{Footprints, PeerStatuses};
 
 pub(super) fn view(topology: &Topology) -> SplitStatus {
     let (split, mut status) = (topology.split_progress(), SplitStatus::default());
@@ -27,15 +32,36 @@ pub(super) fn view(topology: &Topology) -> SplitStatus {
     status
 }
 
+/// The footprint of each replica of a data shard. One that was not measured counts as copied whole.
+pub(super) fn complete(statuses: &PeerStatuses, mut footprints: Footprints) -> Footprints {
+    for (node, summary) in statuses {
+        let own = footprints.entry(node.clone()).or_default();
+        for (shard, replica) in summary.iter().flat_map(|it| &it.replicas) {
+            own.entry(*shard).or_insert(Footprint {
+                stored_bytes: replica.bytes,
+                unflushed_bytes: 0,
+                copied_bytes: replica.bytes,
+            });
+        }
+        own.remove(&0);
+    }
+    footprints
+}
+
+fn doublings(topology: &Topology, target: u32) -> u32 {
+    (target / u32::from(topology.map().count())).ilog2()
+}
+
 /// Returns each member's disk space, unless the cluster is unhealthy or a member cannot hold `target` shards.
 pub(super) fn check(
     topology: &Topology,
     statuses: &PeerStatuses,
+    footprints: &Footprints,
     target: u32,
 ) -> Result<Vec<SplitSpace>, ApiError> {
     let members = topology.members.iter();
     let spaces = members
-        .map(|it| check_member(it, statuses, target, topology.split_progress().stage()))
+        .map(|it| check_member(it, topology, statuses, footprints, target))
         .collect::<Result<Vec<_>, _>>()?;
     let problem = spaces.iter().find_map(|space| {
         let summary = statuses.get(&space.node)?.as_ref().ok()?;
@@ -63,16 +89,44 @@ pub(super) fn check(
     Ok(spaces)
 }
 
-/// Refuses a number of shards for which the retention size would be below its minimum.
-pub(super) fn check_retention(size_bytes: u64, target: u32) -> Result<(), ApiError> {
-    let minimum = u64::from(target) * Retention::MIN_SHARD_BYTES;
-    if size_bytes == 0 || size_bytes >= minimum {
-        return Ok(());
+/// The most that one replica of all shards stores after a split.
+pub(super) fn bytes_after(topology: &Topology, footprints: &Footprints, target: u32) -> u64 {
+    let doublings = doublings(topology, target);
+    let mut largest = BTreeMap::new();
+    for (shard, footprint) in footprints.values().flatten() {
+        let bytes = largest.entry(shard).or_default();
+        *bytes = footprint.bytes_after(doublings).max(*bytes);
     }
-    let text = format!(
-        "{target} shards need a retention size of at least {} KiB: raise it, or choose fewer shards",
-        minimum >> 10
-    );
+    largest.values().sum()
+}
+
+/// Refuses a split after which the retention size could delete messages, or would be below its minimum.
+pub(super) fn check_retention(
+    level: Level,
+    size_bytes: u64,
+    bytes_after: u64,
+    target: u32,
+) -> Result<(), ApiError> {
+    let minimum = u64::from(target) * Retention::MIN_SHARD_BYTES;
+    let text = if size_bytes == 0 {
+        return Ok(());
+    } else if !level.has(Feature::TotalRetention) {
+        "at this feature level each shard has an even share of the retention size, so a split could delete \
+         messages: upgrade all nodes, then run `chatctl cluster finalize`".to_owned()
+    } else if size_bytes >= minimum.max(bytes_after) {
+        return Ok(());
+    } else if minimum >= bytes_after {
+        format!(
+            "{target} shards need a retention size of at least {} KiB: raise it, or choose fewer shards",
+            minimum >> 10
+        )
+    } else {
+        format!(
+            "{target} shards may store up to {} MiB, because each keeps its own copy of a group's messages, and \
+             retention would then delete the oldest ones: raise the retention size above that, or choose fewer shards",
+            bytes_after.div_ceil(1 << 20)
+        )
+    };
     Err(ApiError::new(
         StatusCode::CONFLICT,
         ErrorCode::Conflict,
@@ -82,9 +136,10 @@ pub(super) fn check_retention(size_bytes: u64, target: u32) -> Result<(), ApiErr
 
 fn check_member(
     member: &Member,
+    topology: &Topology,
     statuses: &PeerStatuses,
+    footprints: &Footprints,
     target: u32,
-    stage: Stage,
 ) -> Result<SplitSpace, ApiError> {
     let mut space = SplitSpace::default();
     space.node = format!("{:016x}", member.id());
@@ -116,13 +171,15 @@ fn check_member(
             text,
         ));
     }
-    // A linked segment stays until the parent and the child have both rewritten it.
+    let replicas = footprints[&space.node].values();
+    let doublings = doublings(topology, target);
     space.needed_bytes =
-        summary.replicas.values().map(|it| it.bytes).sum::<u64>() + limits.reserve_bytes;
+        replicas.map(|it| it.needed_bytes(doublings)).sum::<u64>() + limits.reserve_bytes;
+    space.needed_memory_bytes = limits.memory_bytes.get(&target).map_or(0, |it| *it);
     space.free_bytes = summary.disk_free_bytes;
     if space.free_bytes < space.needed_bytes {
         // Until then, the sum counts a linked segment twice.
-        if matches!(stage, Stage::Splitting | Stage::Trimming) {
+        if matches!(topology.split_stage(), Stage::Splitting | Stage::Trimming) {
             let text = format!(
                 "{name} may lack the disk space for {target} shards: wait until trimming ends, and try again"
             );
@@ -133,8 +190,8 @@ fn check_member(
             ));
         }
         let text = format!(
-            "{name} has {} MiB free, and needs {} MiB for a second copy of its segments and its reserve: \
-             enlarge its volume or lower the retention limits",
+            "{name} has {} MiB free, and needs {} MiB for the segments of {target} shards and its reserve: \
+             enlarge its volume, or split to fewer shards first",
             space.free_bytes >> 20,
             space.needed_bytes.div_ceil(1 << 20)
         );
@@ -164,7 +221,8 @@ pub(super) fn finding(topology: &Topology) -> Option<Finding> {
         }
         _ => {
             let advice = "it continues by itself while all nodes run and have free disk space. Trimming \
-                          rewrites every segment, at the pace of `compaction.bytes_per_second`";
+                          rewrites every segment, at the pace of `compaction.bytes_per_second`. If a node \
+                          lacks the space for that, enlarge its volume or lower the retention limits";
             (Cause::SplitWaits, advice)
         }
     };
@@ -216,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_split_needs_leaders_and_space_for_a_second_copy_and_the_reserve() {
+    fn a_split_needs_leaders_and_space_for_both_halves_and_the_reserve() {
         let checked = |free_mib: u64, leader: Option<&str>| {
             let replica = ReplicaSummary {
                 leader: leader.map(Into::into),
@@ -229,22 +287,31 @@ mod tests {
                 ..Summary::default()
             };
             summary.split_limits.get_or_insert_default().reserve_bytes = 2 << 20;
-            check(&one_shard(), &[(NODE.to_owned(), Ok(summary))].into(), 2)
-                .map_err(|it| format!("{it:?}"))
+            let statuses = [(NODE.to_owned(), Ok(summary))].into();
+            check(
+                &one_shard(),
+                &statuses,
+                &complete(&statuses, Footprints::new()),
+                2,
+            )
+            .map_err(|it| format!("{it:?}"))
         };
-        assert_eq!(checked(8, Some(NODE)).unwrap()[0].needed_bytes, 8 << 20);
+        assert_eq!(checked(9, Some(NODE)).unwrap()[0].needed_bytes >> 20, 8);
         assert!(
-            checked(7, Some(NODE))
+            checked(8, Some(NODE))
                 .unwrap_err()
-                .contains("7 MiB free, and needs 8 MiB")
+                .contains("8 MiB free, and needs 9 MiB")
         );
-        assert!(checked(8, None).unwrap_err().contains("not healthy"));
+        assert!(checked(9, None).unwrap_err().contains("not healthy"));
     }
 
     #[test]
-    fn a_split_keeps_the_minimum_retention_size_of_each_shard() {
-        assert!(check_retention(0, 8).is_ok() && check_retention(1 << 20, 4).is_ok());
-        assert!(check_retention(1 << 20, 8).is_err());
+    fn a_split_needs_a_retention_size_that_keeps_everything() {
+        let allows = |level, size_mib: u64, after_mib: u64, target| {
+            check_retention(Level(level), size_mib << 20, after_mib << 20, target).is_ok()
+        };
+        assert!(allows(5, 0, 9, 8) && allows(6, 1, 1, 4));
+        assert!(!allows(6, 1, 1, 8) && !allows(6, 1, 2, 4) && !allows(5, 9, 1, 4));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 mod clock_skew;
 pub(super) mod failure_detector;
 pub(super) mod fan_out;
+pub(super) mod footprints;
 pub(super) mod heartbeat;
 mod partial_partition;
 pub(super) mod purge;

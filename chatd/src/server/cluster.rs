@@ -1,6 +1,9 @@
 //! Starts a node's shards and peer connections. The node is standalone, is a member of a cluster, or
 //! awaits bootstrap.
 
+mod growth;
+mod split_limits;
+
 use std::{net::SocketAddr, sync::Arc};
 
 use anyhow::{Context as _, Result, bail};
@@ -10,14 +13,13 @@ use chat_node::{
 };
 use chatd_core::{
     host::HostSettings,
-    level::{Feature, Level},
+    level::Level,
     placement::map::{SYSTEM, ShardMap},
-    topology::split::MAX_SPLIT_SHARDS,
 };
 use logstore::{
     loss,
     segment::{Compression, SegmentOptions},
-    storage::{Storage, disk::Disk},
+    storage::disk::Disk,
 };
 use tokio::net::TcpListener;
 
@@ -32,7 +34,7 @@ use crate::{
     },
     private_dir::PrivateDir,
     settings::Settings,
-    shards::{self, Join, Shards, SplitLimits},
+    shards::{self, Join, Shards},
     watchdog::{Role, Watchdog},
 };
 
@@ -60,7 +62,7 @@ pub(super) async fn enter(
     }
     let was_standalone = record.is_none() && data.path().join(LOG).exists();
     if was_standalone {
-        check_growth(data)?;
+        growth::check(settings, data).await?;
     }
     // A directory whose node ID is not a member's must not vote.
     let own = record
@@ -139,23 +141,6 @@ pub(super) async fn enter(
         membership,
         peer_listener,
     }))
-}
-
-/// Checks that a directory with a WAL and without a cluster configuration may become a cluster.
-fn check_growth(data: &Data) -> Result<()> {
-    let path = data.path().display();
-    if cluster_config::has_voted(data.folder())? {
-        bail!(
-            "{path} holds the data of a cluster's member, but not its file CLUSTER: put that back"
-        );
-    }
-    if !data.level.load()?.get().has(Feature::Membership) {
-        bail!(
-            "{path} holds the data of a standalone node that is not finalized, and `cluster.join` is \
-             set: start the node without that setting, and run `chatctl cluster finalize` first"
-        );
-    }
-    Ok(())
 }
 
 /// Whether the storage engine has used the data directory.
@@ -240,7 +225,7 @@ pub(super) async fn start(
     let (Some(entered), Some(record)) = (entered, record) else {
         return Ok((shards, join, None));
     };
-    let limits = split_limits(settings, shards.map().count())?;
+    let limits = split_limits::of(settings, shards.map().count())?;
     entered.membership.split_limits.get_or_init(|| limits);
     // The marker must be durable before any peer can receive a vote.
     cluster_config::note_votes(data.folder())?;
@@ -300,7 +285,7 @@ async fn start_shards(
         .await?
         .map_err(|error| super::memory::explain(error.into()))
         .with_context(|| format!("the data directory {} cannot be used", path.display()))?;
-    // The manifest names the shards only from its first checkpoint on.
+    // A corrupt WAL can hide the number of shards until it is recovered.
     super::memory::check(settings, shards.map().len().try_into()?, None)?;
     Ok((shards, join))
 }
@@ -312,47 +297,6 @@ pub(super) fn shard_count(settings: &Settings, record: Option<&ClusterConfig>) -
     }
     let stored = logstore::engine::highest_shard(&Disk::new(settings.data.as_path())?);
     Ok(stored.unwrap_or(settings.cluster.shards))
-}
-
-/// The limits of a node that starts with so many shards. Its WAL keeps its sizes until the next start.
-fn split_limits(settings: &Settings, shards: u16) -> Result<SplitLimits> {
-    let log = volume::log_options(settings, shards)?;
-    let no_links = "its volume has no hard links, so writes would pause while all segments are \
-                    copied: move the data directory to a file system such as ext4 or XFS";
-    let no_merges = "`compaction.bytes_per_second` is 0, which pauses trimming: raise it";
-    let has_links = has_hard_links(&Disk::new(settings.data.as_path())?);
-    let counts = std::iter::successors(Some(2 * shards), |it| Some(2 * it));
-    let refusals = counts
-        .take_while(|it| *it <= MAX_SPLIT_SHARDS)
-        .filter_map(|count| {
-            let cause = if !has_links {
-                no_links.to_owned()
-            } else if settings.compaction.bytes_per_second == 0 {
-                no_merges.to_owned()
-            } else if let Err(error) = super::memory::check(settings, count, None) {
-                error.to_string()
-            } else {
-                let error = volume::fits(settings, &log, count).err()?;
-                format!("{error}; if its volume cannot hold that, enlarge it")
-            };
-            Some((u32::from(count), cause))
-        });
-    Ok(SplitLimits {
-        reserve_bytes: log.resume_free_bytes,
-        refusals: refusals.collect(),
-    })
-}
-
-/// Tries a link among the segments, where the next start removes one that a crash has left.
-fn has_hard_links(disk: &Disk) -> bool {
-    let probe = "segments/link-probe";
-    match disk.link("CLUSTER", probe) {
-        Ok(()) => {
-            drop(disk.remove(probe));
-            true
-        }
-        Err(error) => error.kind() != std::io::ErrorKind::Unsupported,
-    }
 }
 
 /// The configuration of the storage engine and the shards. Without a record, the node is standalone.
@@ -386,6 +330,7 @@ pub(super) fn node_config(
         resume_free_bytes = engine.resume_free_bytes,
         "opening the write-ahead log"
     );
+    let max_shards = split_limits::max_shards(settings, &engine, shards);
     Ok(startup::Config {
         storage: Arc::new(storage),
         engine,
@@ -419,6 +364,7 @@ pub(super) fn node_config(
             max_memory_bytes: sizes.max_unflushed_bytes,
             max_recovery_bytes: sizes.recovery_bytes,
             cache_slots: sizes.cache_slots,
+            max_shards,
             compaction: volume::compaction_limits(settings)?,
             expiry_needs_revision: snapshot::expiry_needs_revision(data),
             user_devices: settings.limits.user_devices,

@@ -22,6 +22,8 @@ const DEFAULT_MAP_COUNT: usize = 65_530;
 /// The smallest memory limit is the first of these, and the second for each shard.
 const BASE_BYTES: u64 = 96 * MIB;
 const SHARD_BYTES: u64 = 160 << 10;
+/// A split cannot be undone, so it asks for what a shard takes under load. That makes 1 GiB with 1,024 shards.
+const LOADED_SHARD_BYTES: u64 = 928 << 10;
 /// With less than this for each shard, flushes write tiny segments.
 const MEMTABLE_BYTES_PER_SHARD: u64 = 256 << 10;
 /// With more than this, a start replays more, and merges save little.
@@ -143,12 +145,30 @@ pub(super) fn webhook_requests(settings: &Settings) -> usize {
 
 /// Refuses a memory limit in which a node with so many shards cannot work. The default is that of this process.
 pub(super) fn check(settings: &Settings, shards: u16, limit: Option<u64>) -> Result<()> {
+    let needed = fixed_bytes(settings) + u64::from(shards) * SHARD_BYTES;
+    require(settings, shards, needed, limit)
+}
+
+/// The memory limit that a split to so many shards needs.
+pub(super) fn split_bytes(settings: &Settings, shards: u16) -> u64 {
+    fixed_bytes(settings) + u64::from(shards) * LOADED_SHARD_BYTES
+}
+
+/// Refuses a split for which this process has too little memory.
+pub(super) fn check_split(settings: &Settings, shards: u16) -> Result<()> {
+    require(settings, shards, split_bytes(settings, shards), None)
+}
+
+fn fixed_bytes(settings: &Settings) -> u64 {
     let caches = [settings.log.cache_bytes, settings.log.row_cache_bytes];
     let caches = caches.iter().flatten().sum::<usize>() as u64;
-    let needed = BASE_BYTES + u64::from(shards) * SHARD_BYTES + caches + caches / 2;
+    BASE_BYTES + caches + caches / 2
+}
+
+fn require(settings: &Settings, shards: u16, needed: u64, limit: Option<u64>) -> Result<()> {
     let (limit, with) = (
         limit.unwrap_or(Memory::of(settings).limit),
-        if caches > 0 {
+        if fixed_bytes(settings) > BASE_BYTES {
             " and these values of `log.cache_bytes` and `log.row_cache_bytes`"
         } else {
             ""

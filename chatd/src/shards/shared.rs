@@ -26,7 +26,7 @@ use chatd_core::{
     message::{ShardMessage, ToSession},
     peer::ToNode,
     shard::walk::{WalkPage, WalkRequest},
-    topology::{Topology, change::TopologyChange},
+    topology::{Topology, capacity::Footprint, change::TopologyChange},
 };
 use crossbeam_channel::{Sender, TrySendError, bounded};
 use tokio::sync::{Notify, watch};
@@ -59,6 +59,8 @@ pub(super) enum ToThread {
     Leads(ShardId, Sender<bool>),
     /// The runs and pending merges of these replicas.
     Layouts(Vec<ShardId>, Sender<Vec<(ShardId, Layout)>>),
+    /// What these replicas would take in a split.
+    Footprints(Vec<ShardId>, Sender<Vec<(ShardId, Footprint)>>),
     /// What each replica stores.
     StorageUse(Sender<Vec<StorageUse>>),
     /// A purge round, which the thread passes to the WAL thread.

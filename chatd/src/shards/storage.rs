@@ -1,7 +1,8 @@
 //! Reports what the replicas on this node store.
 
 use chat_proto::ids::ShardId;
-use chatd_core::{compaction::Layout, placement::map::SYSTEM};
+use chatd_core::{compaction::Layout, placement::map::SYSTEM, topology::capacity::Footprint};
+use crossbeam_channel::Sender;
 
 use super::{Shards, shared::ToThread};
 
@@ -13,18 +14,31 @@ impl Shards {
     /// answer in time. It waits for those threads, so call it off the event loop.
     #[must_use]
     pub fn storage(&self) -> Option<Vec<(ShardId, Layout)>> {
-        let (map, mut layouts) = (self.map(), Vec::new());
+        self.ask_replicas(ToThread::Layouts)
+    }
+
+    /// The same for their footprints.
+    pub(crate) fn footprints(&self) -> Option<Vec<(ShardId, Footprint)>> {
+        self.ask_replicas(ToThread::Footprints)
+    }
+
+    fn ask_replicas<T>(
+        &self,
+        question: impl Fn(Vec<ShardId>, Sender<Vec<T>>) -> ToThread,
+    ) -> Option<Vec<T>> {
+        let map = self.map();
+        let mut answers = Vec::new();
         for thread in 0..self.threads() {
             let shards = [SYSTEM].into_iter().chain(map.shards());
             let shards = Vec::from_iter(shards.filter(|it| self.shared.thread_of(*it) == thread));
             for page in shards.chunks(LAYOUTS_PER_REQUEST) {
-                let request = |answer| ToThread::Layouts(page.to_vec(), answer);
-                layouts.extend(self.shared.ask(thread, request)?);
+                let request = |answer| question(page.to_vec(), answer);
+                answers.extend(self.shared.ask(thread, request)?);
                 // The thread would otherwise take the next request before it steps its shards.
                 std::thread::sleep(std::time::Duration::from_millis(1));
             }
         }
-        Some(layouts)
+        Some(answers)
     }
 
     /// Updates the storage gauges. It waits as [`Shards::storage`] does.

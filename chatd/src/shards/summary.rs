@@ -67,6 +67,9 @@ pub(crate) struct SplitLimits {
     pub reserve_bytes: u64,
     /// The cause and the remedy, for each number of shards that doubling reaches and the node cannot run.
     pub refusals: BTreeMap<u32, String>,
+    /// The memory limit that the node needs for each such number. It is sent from feature level 6 on.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub memory_bytes: BTreeMap<u32, u64>,
 }
 
 /// The replication fields of [`chat_admin::ShardReport`].

@@ -208,6 +208,10 @@ impl Thread {
                 let layout = |shard| Some((shard, self.worker.layout(shard)?));
                 drop(answer.try_send(shards.into_iter().filter_map(layout).collect()));
             }
+            ToThread::Footprints(shards, answer) => {
+                let of = |shard| Some((shard, self.worker.footprint(shard)?));
+                drop(answer.try_send(shards.into_iter().filter_map(of).collect()));
+            }
             ToThread::StorageUse(answer) => drop(answer.try_send(self.worker.storage_use())),
             ToThread::PurgeWal(round) => {
                 self.shared.send_to_log(&self.log, ToLog::Purge(round));

@@ -26,8 +26,7 @@ pub struct RetentionStatus {
     pub retention: Retention,
     /// Whether the cluster is finalized, which retention needs.
     pub finalized: bool,
-    /// The size of the segments of one replica of all shards. A node that holds only some shards
-    /// extrapolates from those.
+    /// The size of the segments of one replica of all shards.
     pub stored_bytes: u64,
 }
 

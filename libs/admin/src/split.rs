@@ -117,7 +117,7 @@ pub struct SplitChange {
     pub status: SplitStatus,
 }
 
-/// The disk space that a split takes on one member.
+/// The disk space and the memory that a split takes on one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(default)]
 #[non_exhaustive]
@@ -126,10 +126,12 @@ pub struct SplitSpace {
     pub node: String,
     /// The peer address, as `host:port`.
     pub address: String,
-    /// The free space that it needs until trimming ends: a second copy of its segments, and a reserve.
+    /// The free space that it needs at most for its present data, with a reserve.
     pub needed_bytes: u64,
     /// The free space that it has.
     pub free_bytes: u64,
+    /// The memory limit that it needs and has, or 0 below feature level 6.
+    pub needed_memory_bytes: u64,
 }
 
 /// The number of shards to split to, if a cluster has too few for each of its nodes to lead one.

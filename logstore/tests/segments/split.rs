@@ -278,3 +278,29 @@ fn retired_runs_can_be_unlinked_file_by_file() {
     }
     assert_eq!(retired.file_bytes(), 0);
 }
+
+#[test]
+fn shared_bodies_and_the_rows_of_inbox_0_are_indivisible_and_other_rows_are_not() {
+    let indivisible_percent = |inboxes: &[u64]| {
+        let compression = logstore::segment::Compression::None;
+        let mut rig = Rig::new(SegmentOptions {
+            compression,
+            ..SegmentOptions::default()
+        });
+        for round in 1..=100_u64 {
+            let row = |inbox: &u64| {
+                (
+                    Key::append(*inbox, 32, round),
+                    vec![1],
+                    Some(round.to_be_bytes().repeat(500)),
+                )
+            };
+            rig.put(inboxes.iter().map(row).collect(), &[]);
+        }
+        rig.freeze_and_flush();
+        100 * rig.shard.indivisible_bytes().unwrap() / rig.shard.runs()[0].bytes
+    };
+    assert!(indivisible_percent(&[7]) < 5);
+    assert!(indivisible_percent(&[7, 8]) > 95);
+    assert_eq!(indivisible_percent(&[0]), 100);
+}

@@ -77,7 +77,7 @@ pub(super) async fn run(global: &Global, options: Options) -> Result<(), Failure
         return show(global, &plan);
     }
     if !plan.nodes.is_empty() {
-        output::remark(&describe(&plan));
+        output::remark(&describe(&plan, if options.yes { "will" } else { "would" }));
         confirm(options.yes, "a split", WARNING)?;
     }
     let mut change = admin
@@ -112,12 +112,12 @@ async fn cancel(admin: &Admin) -> Result<SplitChange, AdminError> {
     admin.split(&SplitRequest::new(shards, false)).await
 }
 
-fn describe(plan: &SplitChange) -> String {
+fn describe(plan: &SplitChange, verb: &str) -> String {
     let SplitStatus { shards, target, .. } = plan.status;
     match plan.doublings {
         0 => format!("the cluster already has {shards} shards"),
-        1 => format!("the {shards} shards would double once, to {target}"),
-        times => format!("the {shards} shards would double {times} times, to {target}"),
+        1 => format!("the {shards} shards {verb} double once, to {target}"),
+        times => format!("the {shards} shards {verb} double {times} times, to {target}"),
     }
 }
 
@@ -133,13 +133,23 @@ fn show(global: &Global, change: &SplitChange) -> Result<(), Failure> {
                     output::clean(&it.address),
                     needed,
                     free,
+                    match it.needed_memory_bytes {
+                        0 => "-".to_owned(),
+                        bytes => output::bytes(bytes),
+                    },
                 ]
             };
             if !change.nodes.is_empty() {
-                let titles = ["NODE", "ADDRESS", "DISK NEEDED", "DISK FREE"];
+                let titles = [
+                    "NODE",
+                    "ADDRESS",
+                    "DISK NEEDED",
+                    "DISK FREE",
+                    "MEMORY NEEDED",
+                ];
                 output::table(&titles, change.nodes.iter().map(row).collect());
             }
-            output::say(&describe(change));
+            output::say(&describe(change, "would"));
         }
     }
     Ok(())
@@ -152,13 +162,15 @@ async fn wait(
     mut status: SplitStatus,
 ) -> Result<SplitStatus, Failure> {
     let bar = output::bar(global.output, 1, "starting the split");
+    // The reason for a wait is too long to share a line with the bar.
+    if let Ok(style) = indicatif::ProgressStyle::with_template("{msg}\n{wide_bar} {pos}/{len}") {
+        bar.set_style(style);
+    }
     let mut advanced = Instant::now();
     while status.is_running() {
         bar.set_length(status.total.max(1).into());
         bar.set_position(status.done.into());
-        let mut brief = status.clone();
-        brief.reason = None;
-        bar.set_message(brief.to_string());
+        bar.set_message(output::clean(&status.to_string()));
         sleep(POLL_INTERVAL).await;
         match admin.split_status().await {
             // A node that has not stored the request yet still reports the state before it.

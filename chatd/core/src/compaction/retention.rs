@@ -4,7 +4,10 @@ use std::ops::Range;
 
 use chat_proto::limits::ID_AHEAD_MS;
 
-use super::layout::{Layout, bytes};
+use super::{
+    layout::{Layout, bytes},
+    shares::ShardSize,
+};
 use crate::command::{
     compaction::Expire,
     settings::{RETENTION_PAUSED, Settings},
@@ -25,7 +28,10 @@ pub(crate) const CACHED_MS: u64 = 2_000;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     age_ms: Option<u64>,
+    /// An even share of the size limit, which the shard may always keep.
     bytes: Option<u64>,
+    /// What it may keep because other shards store less than their even share.
+    share_bytes: u64,
     /// Nothing expires. The limits still bound the runs, so that those can expire on time later.
     is_paused: bool,
 }
@@ -38,6 +44,7 @@ impl Retention {
         let [age_ms, cluster_bytes] = [age_ms, cluster_bytes].map(|it| it & !RETENTION_PAUSED);
         Self {
             is_paused,
+            share_bytes: 0,
             age_ms: (age_ms > 0).then_some(age_ms),
             bytes: (cluster_bytes > 0).then(|| cluster_bytes / u64::from(shards.max(1))),
         }
@@ -49,6 +56,15 @@ impl Retention {
             settings.retention_bytes,
             settings.shards,
         )
+    }
+
+    /// The same limits for a shard with this [share](super::Sizes::share_bytes) of the size limit.
+    #[must_use]
+    pub const fn with_share(self, share_bytes: u64) -> Self {
+        Self {
+            share_bytes,
+            ..self
+        }
     }
 
     pub(crate) const fn paused_if(self, is_paused: bool) -> Self {
@@ -71,8 +87,12 @@ impl Retention {
         }
     }
 
-    pub(super) fn max_run_bytes(self) -> u64 {
-        self.bytes.map_or(u64::MAX, |bytes| bytes / RUNS_PER_LIMIT)
+    /// The largest run behind so many newer bytes. A share can fall to the even one at any time, and the run
+    /// that then expires is still small beside what stays.
+    pub(super) fn max_run_bytes(self, newer_bytes: u64) -> u64 {
+        self.bytes.map_or(u64::MAX, |bytes| {
+            bytes.max(newer_bytes.min(self.share_bytes)) / RUNS_PER_LIMIT
+        })
     }
 
     pub(super) fn max_span_ms(self) -> u64 {
@@ -81,6 +101,20 @@ impl Retention {
 }
 
 impl Layout {
+    /// What counts towards the size limit.
+    #[must_use]
+    pub fn size(&self) -> ShardSize {
+        ShardSize {
+            bytes: self.state_bytes() + bytes(&self.planned[self.visible()]),
+            is_untrimmed: self.trimmed_epoch().is_none(),
+        }
+    }
+
+    /// The size of what has survived the purges of expired runs.
+    fn state_bytes(&self) -> u64 {
+        bytes(&self.planned[..self.count_through(self.progress.purged_through)])
+    }
+
     /// The size of the runs that `retention` would expire now.
     #[must_use]
     pub fn expiring_bytes(&self, retention: Retention, now_ms: u64) -> u64 {
@@ -139,7 +173,7 @@ impl Layout {
         let shards = if self.trimmed_epoch().is_some() { 1 } else { 2 };
         let by_size = retention
             .bytes
-            .map(|limit| self.end_by_size(limit.saturating_mul(shards)));
+            .map(|limit| self.end_by_size(limit.saturating_mul(shards).max(retention.share_bytes)));
         start..by_age.max(by_size).unwrap_or(start)
     }
 
@@ -159,10 +193,8 @@ impl Layout {
 
     fn end_by_size(&self, limit: u64) -> usize {
         let mut end = self.visible().start;
-        let purged = self.count_through(self.progress.purged_through);
-        let state_bytes = bytes(&self.planned[..purged]);
         let kept = limit
-            .saturating_sub(state_bytes)
+            .saturating_sub(self.state_bytes())
             .max(limit / MIN_MESSAGE_SHARE);
         let mut total = bytes(&self.planned[end..]);
         // Each Expire causes a flush. Without some headroom that flush would exceed the limit

@@ -59,7 +59,7 @@ impl Layout {
         store: &impl ShardStore,
         findings: Findings,
     ) -> Result<(Self, Option<DryRun>), Unreadable> {
-        if !self.erasure.has_unplanned_rewrites() {
+        if !self.erasure.has_unplanned_rewrites() || removed::is_full_round(store)? {
             return Ok((self, None));
         }
         if let Some(ids) = removed::of_round(store)? {

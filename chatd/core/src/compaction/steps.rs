@@ -134,27 +134,24 @@ impl Layout {
     /// A merge on either side of the retention floor. Only stored runs qualify, because the size
     /// of a pending output is an estimate.
     fn ordinary_merge(&self, limits: Limits, retention: Retention) -> Option<Range<usize>> {
-        let choose = |side: Range<usize>, limits: Limits, max_span_ms: u64| {
+        let mut bytes_from = vec![0; self.planned.len() + 1];
+        for (at, run) in self.planned.iter().enumerate().rev() {
+            bytes_from[at] = bytes_from[at + 1] + run.bytes;
+        }
+        let choose = |side: Range<usize>, retention: Retention| {
             let absolute = |it: Range<usize>| side.start + it.start..side.start + it.end;
             let allows = |window: Range<usize>| {
                 let window = absolute(window);
                 let mut runs = self.planned[window.clone()].iter();
-                runs.all(|run| self.is_stored(run.id) && run.id.position > self.hold.through)
+                let newer_bytes = bytes_from[window.end];
+                bytes_from[window.start] - newer_bytes <= retention.max_run_bytes(newer_bytes)
+                    && runs.all(|run| self.is_stored(run.id) && run.id.position > self.hold.through)
                     && !self.enlarges_last_rewrite(&self.planned[window.clone()])
-                    && self.span_ms(window) <= max_span_ms
+                    && self.span_ms(window) <= retention.max_span_ms()
             };
             tiers::choose(&self.planned[side.clone()], limits, allows).map(absolute)
         };
         let purged = self.count_through(self.progress.purged_through);
-        let above_retention_limit = Limits {
-            max_run_bytes: limits.max_run_bytes.min(retention.max_run_bytes()),
-            ..limits
-        };
-        choose(
-            self.visible(),
-            above_retention_limit,
-            retention.max_span_ms(),
-        )
-        .or_else(|| choose(0..purged, limits, u64::MAX))
+        choose(self.visible(), retention).or_else(|| choose(0..purged, Retention::default()))
     }
 }

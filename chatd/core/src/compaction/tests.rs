@@ -351,3 +351,18 @@ fn the_size_limit_counts_twice_until_the_runs_are_trimmed() {
     layout.trimming.planned_through = 4;
     assert_eq!(layout.expiring_bytes(retention, HOUR_MS), 2 * MIB);
 }
+
+#[test]
+fn no_share_deletes_what_the_even_one_keeps() {
+    let even = Retention::new(0, 32 * MIB, 4);
+    let expiring = |mib| layout(&[1; 24]).expiring_bytes(even.with_share(mib * MIB), HOUR_MS) / MIB;
+    assert_eq!([0, 4, 8, 16, 24].map(expiring), [17, 17, 17, 10, 0]);
+}
+
+#[test]
+fn a_shard_above_its_even_share_merges_only_runs_that_are_small_beside_the_newer_ones() {
+    let retention = Retention::new(0, 512 * MIB, 64).with_share(u64::MAX);
+    let step = |runs| layout(&vec![1; runs]).next_step(Limits::default(), retention, 0, 0);
+    assert_eq!(step(35), None);
+    assert!(matches!(step(36), Some(Step::Merge(it)) if it.inputs[0].position == 1));
+}

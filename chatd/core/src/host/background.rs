@@ -19,6 +19,7 @@ impl<S: ShardStore> Leading<'_, S> {
             self.on_time(shared)?;
             self.plan_compaction(shared)?;
         }
+        self.report_size(shared);
         self.advance_move(shared)?;
         self.advance_split(shared)?;
         self.propose(shared);

@@ -23,10 +23,11 @@ use super::{
     rate_limit::user_rate_limiter::UserRateLimiter,
     reads::ReadState,
     shared::Shared,
-    storage::{flushes::NextFlush, planner::Planner, wal_space::MAX_WAIT_MS},
+    storage::{flushes::NextFlush, planner::Planner, share::Share, wal_space::MAX_WAIT_MS},
 };
 use crate::{
     command::settings::Settings,
+    compaction::SizeReports,
     delivery::Delivery,
     features::leader::Features,
     host::split::state::SplitState,
@@ -55,6 +56,9 @@ pub(crate) struct Leader {
     pub(super) flush: NextFlush,
     pub(super) cut: CutState,
     pub(super) planner: Planner,
+    pub(super) share: Share,
+    /// On shard 0, what the other shards store.
+    pub(super) sizes: SizeReports,
     pub(super) wal_full: WalStall,
     pub(super) moves: Moves,
     pub(super) split: SplitState,
@@ -108,6 +112,7 @@ impl Leader {
             self.outbox.due_ms(),
             self.features.due_ms(),
             self.planner.due_ms(),
+            self.share.due_ms(),
             self.moves.due_ms(),
             self.split.due_ms,
         ]

@@ -203,6 +203,13 @@ impl<S: ShardStore> Leading<'_, S> {
                 .split
                 .coordinator()
                 .replica_reported(shared.now.mono_ms, from, attempt, replica),
+            ShardPayload::ReplicaCapacity(capacity) => {
+                let coordinator = self.leader.split.coordinator();
+                coordinator.capacity_reported(shared.now.mono_ms, from, capacity);
+            }
+            ShardPayload::SplitThrottle => self.throttle_for_split(shared),
+            ShardPayload::Size(report) => self.size_reported(shared, from, report),
+            ShardPayload::Share(report, bytes) => self.take_share(shared, &report, bytes),
             ShardPayload::FlushWanted => self.leader.flush.want(&self.state.flushes),
             ShardPayload::Outbox(items) => {
                 let arrived = self.outbox_arrives(shared, from, items);

@@ -29,6 +29,11 @@ impl<S: ShardStore> Leading<'_, S> {
             let early = "this shard has not applied the finalization yet: try again";
             return shared.refuse(origin, Refusal::new(Code::Unavailable, early));
         }
+        if let Call::BeginBackupJob(job) = &*call
+            && let Some(refusal) = self.backup_refusal(shared, job)
+        {
+            return shared.refuse(origin, refusal);
+        }
         let command: Command = match *call {
             Call::ApiKey(change) => change.into(),
             Call::BeginBackupJob(job) => (*job).into(),

@@ -2,8 +2,10 @@
 //! orders. A lost message does no harm: leaders repeat their reports, and an outdated report is answered with the
 //! current order.
 
+mod admission;
 mod control;
 mod coordinator;
+mod precedence;
 pub(super) mod state;
 
 use self::coordinator::MAX_PAUSE_MS;
@@ -195,6 +197,11 @@ impl<S: ShardStore> Leading<'_, S> {
         let next = coordinator.advance(now_ms, topology, split::obstacle(store)?);
         for (shard, order) in coordinator.take_orders() {
             shared.send_to_shard(SYSTEM, shard, ShardPayload::SplitOrder(order));
+        }
+        if coordinator.precedence.take_request() && self.state.level().has(Feature::SplitChecks) {
+            for shard in topology.map().shards() {
+                shared.send_to_shard(SYSTEM, shard, ShardPayload::SplitThrottle);
+            }
         }
         if let Some(next) = next {
             let step = SplitStep {

@@ -15,7 +15,8 @@ use crate::{
         settings::Settings,
         split::{SplitOrder, SplitReport},
     },
-    topology::placement::Placement,
+    compaction::SizeReport,
+    topology::{capacity::Capacity, placement::Placement},
 };
 
 /// A message from one shard's leader to another's, or to itself. It may be lost, because outboxes and
@@ -111,6 +112,14 @@ pub enum ShardPayload {
         /// The replica's id.
         replica: u64,
     },
+    /// The same before a doubling, with what the replica needs for it and what its node has.
+    ReplicaCapacity(Capacity),
+    /// The coordinator of a split asks a leader to keep its outboxes short for a moment.
+    SplitThrottle,
+    /// A leader tells shard 0 what its shard stores.
+    Size(SizeReport),
+    /// Shard 0 answers that report with the bytes that the shard may keep.
+    Share(SizeReport, u64),
 }
 
 impl ShardPayload {

@@ -21,6 +21,7 @@ use crate::{
         settings::Settings,
         split::{SplitOrder, SplitReport},
     },
+    compaction::SizeReport,
     features::{accounts, blocks, groups, messages, operations},
     level::Level,
     message::{
@@ -29,7 +30,7 @@ use crate::{
         restriction::Restriction,
     },
     request::ToShard,
-    topology::placement::Placement,
+    topology::{capacity::Capacity, placement::Placement},
 };
 
 /// The number of [`ToNode::Replica`] below.
@@ -175,6 +176,10 @@ codec_enum!(ShardPayload {
     150 = SplitOrder(order),
     151 = SplitReport(report),
     152 = ReplicaReady { attempt, replica },
+    153 = ReplicaCapacity(capacity),
+    154 = SplitThrottle,
+    160 = Size(report),
+    161 = Share(report, bytes),
 });
 
 codec_enum!(Encoding {
@@ -195,6 +200,8 @@ codec_protobuf!(
     Placement,
     SplitOrder,
     SplitReport,
+    Capacity,
+    SizeReport,
     frame::Sent,
     frame::Receipt,
     frame::Presence,

@@ -49,6 +49,12 @@ pub(crate) struct Removed {
     /// What the last round purges.
     #[prost(message, repeated, tag = "2")]
     pub(crate) round: Vec<Ids>,
+    /// The next round rewrites every run, even one that is clean on the leader.
+    #[prost(bool, tag = "3")]
+    pub(crate) awaits_full_round: bool,
+    /// The same for the last round.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_full_round: bool,
 }
 
 pub(crate) fn key() -> Key {
@@ -61,6 +67,13 @@ pub(crate) fn of_round(rows: &impl Values) -> Result<Option<Vec<RangeInclusive<u
     let round = round.filter(|round| !round.iter().any(Ids::is_all));
     let unsigned = |ids: Ids| ids.first.cast_unsigned()..=ids.last.cast_unsigned();
     Ok(round.map(|round| round.into_iter().map(unsigned).collect()))
+}
+
+/// Whether the current round skips no run.
+pub(crate) fn is_full_round(rows: &impl Values) -> Result<bool, Unreadable> {
+    Ok(rows
+        .load::<Removed>(&key())?
+        .is_some_and(|it| it.is_full_round))
 }
 
 /// Sorts the ranges, and joins those that overlap. Above the limit it also joins the closest ones.
@@ -119,7 +132,7 @@ mod tests {
             prop_assert!(waiting.is_sorted_by(|a, b| a.last < b.first));
             waiting.push(Ids { first: 0, last: i64::MAX, deletions: u64::MAX });
             let round = waiting.clone();
-            let bytes = Removed { waiting, round }.encoded_len();
+            let bytes = Removed { waiting, round, awaits_full_round: true, is_full_round: true }.encoded_len();
             prop_assert!(bytes <= keys::MAX_VALUE_BYTES);
         }
     }

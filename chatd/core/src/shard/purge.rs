@@ -9,9 +9,10 @@ use crate::{
     },
     shard::{
         changes::Changes,
-        keys::Values as _,
+        keys::{self, Values as _},
         view::{Stepped, View},
     },
+    topology::placement::Placement,
 };
 
 /// Changes the row. A shard without it has not recorded which messages its earlier deletions concerned.
@@ -38,6 +39,7 @@ fn update_row(
         Removed {
             waiting: Vec::from_iter((state.deleted_ms != 0).then_some(all)),
             round: vec![all],
+            ..Removed::default()
         }
     });
     change(&mut removed);
@@ -73,7 +75,9 @@ pub(crate) fn begin_round(
     update_row(shard, state, changes, |removed| {
         if !state.rewrites_next_flush && !state.has_unplanned_rewrites() {
             removed.round.clear();
+            removed.is_full_round = false;
         }
+        removed.is_full_round |= std::mem::take(&mut removed.awaits_full_round);
         removed.round.extend(&removed.waiting);
         join(&mut removed.round);
         // A count from before a loss of data can be too high, and covers nothing.
@@ -94,6 +98,18 @@ pub(crate) fn schedule_texts(
     state.count_deletion(shard.context.ts_ms);
     changes.put(state_key(), &state);
     Ok(())
+}
+
+/// Has the next round rewrite every run of a replicated shard with erasures. At feature level 4, a hiding copied the
+/// counts of reactions, which only some replicas may have rewritten by then. A rewrite makes those rows equal.
+pub(super) fn schedule_full_round(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+    let state = erasure::load_state(shard)?;
+    let placement: Option<Placement> = shard.load(&keys::placement())?;
+    if !state.has_erasures || placement.is_some_and(|it| it.voters.len() == 1) {
+        return Ok(());
+    }
+    schedule_texts(shard, [ALL_IDS], changes)?;
+    update_row(shard, &state, changes, |it| it.awaits_full_round = true)
 }
 
 /// Has reads look for deleted groups from now on, and the next round purge the texts up to an id.

@@ -101,6 +101,11 @@ pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) 
                 // the names of erased users.
                 purge::schedule_texts(shard, [ALL_IDS], changes)?;
             }
+            if had_edits.is_some_and(|it| it.has(Feature::Privacy) && !it.has(Feature::Convergence))
+                && merged.level().has(Feature::Convergence)
+            {
+                purge::schedule_full_round(shard, changes)?;
+            }
             if merged.level().has(Feature::PublicTexts)
                 && shard
                     .settings()

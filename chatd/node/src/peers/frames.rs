@@ -70,6 +70,8 @@ impl Class {
                     ShardPayload::SplitOrder(_)
                         | ShardPayload::SplitReport(_)
                         | ShardPayload::ReplicaReady { .. }
+                        | ShardPayload::ReplicaCapacity(_)
+                        | ShardPayload::SplitThrottle
                 ) =>
             {
                 Self::Control

@@ -1,13 +1,30 @@
 //! Tracks the parents and children of a worker during a doubling.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use chat_proto::ids::ShardId;
+use logstore::storage::Storage;
 
 use crate::message::Fork;
 
 /// How long an empty child waits for its local parent before it lets its leader send a snapshot.
 const EXPECT_MS: u64 = 3_000;
+
+/// The disk that a doubling must not fill.
+pub(crate) struct Volume {
+    pub(crate) storage: Arc<dyn Storage>,
+    /// The free space that merges do not use.
+    pub(crate) reserve_bytes: u64,
+}
+
+impl Volume {
+    pub(super) fn usable_bytes(&self) -> u64 {
+        self.storage
+            .free_bytes()
+            .unwrap_or(0)
+            .saturating_sub(self.reserve_bytes)
+    }
+}
 
 /// A child to which its parent has offered its segments.
 pub(super) struct Child {

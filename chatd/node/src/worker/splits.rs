@@ -3,15 +3,20 @@
 //! A child installs hard links as it would a snapshot. Its parent applies Split only after that is durable, so it
 //! repeats the offer after a crash. A child that has any state ignores the offer.
 
-use chat_proto::ids::ShardId;
+use chat_proto::ids::{ReplicaId, ShardId};
 use chatd_core::{
     host::ENTRY_COST,
+    level::Feature,
     message::{Now, ShardMessage, ShardPayload},
     placement::map::SYSTEM,
     recovery::Recovery,
     shard::{settings, trimming},
     store::ShardStore,
-    topology::{Topology, split::Stage},
+    topology::{
+        Topology,
+        capacity::{Capacity, Footprint},
+        split::Stage,
+    },
 };
 use logstore::engine::Append;
 
@@ -191,9 +196,26 @@ impl Worker {
             || self.host.store(shard).is_some_and(began_with_map)
     }
 
+    /// What a replica holds, or `None` if it is not here or cannot be read.
+    #[must_use]
+    pub fn footprint(&self, shard: ShardId) -> Option<Footprint> {
+        let own = self.host.store(shard)?.shard();
+        // The bodies of unflushed rows are in the log, and any of them may be shared.
+        let log_bytes = own.log().bytes_after(own.flushed());
+        Some(Footprint {
+            stored_bytes: own.segments().map(|it| it.file_bytes).sum(),
+            unflushed_bytes: own.unflushed_row_bytes() + log_bytes,
+            copied_bytes: own.indivisible_bytes().ok()? + log_bytes,
+        })
+    }
+
     /// Tells the coordinator which replicas are ready for a doubling, or have finished trimming.
     fn report_replicas(&self, topology: &Topology, out: &mut Vec<FromWorker>) {
         let (map, split) = (topology.map(), topology.split_progress());
+        let settings = self.host.settings();
+        let is_checked =
+            split.stage() == Stage::Preparing && settings.level.get().has(Feature::SplitChecks);
+        let free_bytes = is_checked.then(|| self.volume.usable_bytes());
         for from in self.replicas.shards_in(1..=2 * map.count()) {
             let trimmed = self
                 .host
@@ -211,11 +233,20 @@ impl Worker {
                 Stage::Trimming => trimmed,
                 Stage::Splitting | Stage::Ended => None,
             };
-            if let Some(replica) = ready {
-                let payload = ShardPayload::ReplicaReady {
-                    attempt: split.attempt,
-                    replica: replica.0,
-                };
+            let attempt = split.attempt;
+            let payload = ready.and_then(|ReplicaId(replica)| {
+                Some(match free_bytes.filter(|_| from.0 <= map.count()) {
+                    Some(free_bytes) => ShardPayload::ReplicaCapacity(Capacity {
+                        attempt,
+                        replica,
+                        needed_bytes: self.footprint(from)?.needed_bytes(1),
+                        free_bytes,
+                        max_shards: settings.max_shards.into(),
+                    }),
+                    None => ShardPayload::ReplicaReady { attempt, replica },
+                })
+            });
+            if let Some(payload) = payload {
                 out.push(FromWorker::Shard(Box::new(ShardMessage {
                     from,
                     to: SYSTEM,

@@ -17,7 +17,7 @@ use logstore::{replicas::ReplicaKey, snapshot::Arrived};
 use super::{
     merge_queue::{Merges, SegmentWrites},
     replica_set::{ReplicaChange, ReplicaSet},
-    split_state::Splits,
+    split_state::{Splits, Volume},
 };
 use crate::{
     generation_bump::GenerationBump,
@@ -99,6 +99,7 @@ pub struct Worker {
     pub(super) throttled: BTreeMap<ShardId, u64>,
     pub(super) merges: Merges,
     pub(super) splits: Splits,
+    pub(super) volume: Volume,
     pub(super) segment_writes: SegmentWrites,
     pub(super) repairs: Repairs,
     /// Received snapshots that are not yet recorded in the WAL.
@@ -124,6 +125,7 @@ impl Worker {
         limits: Arc<ReceiveLimits>,
         workers: usize,
         replicas: ReplicaSet,
+        volume: Volume,
     ) -> Self {
         Self {
             kept_bytes: (wal_space.capacity() / KEPT_PART)
@@ -142,6 +144,7 @@ impl Worker {
             throttled: BTreeMap::new(),
             merges: Merges::default(),
             splits: Splits::default(),
+            volume,
             segment_writes: SegmentWrites::default(),
             repairs: Repairs::default(),
             arrived: BTreeMap::new(),

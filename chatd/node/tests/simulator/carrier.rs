@@ -29,6 +29,8 @@ pub(crate) enum Carrier {
     DropsFlushRequests,
     /// What was applied of an outbox is never confirmed to its source.
     DropsConfirmations,
+    /// In a run with doublings, it is confirmed so many milliseconds late.
+    DelaysConfirmations(u64),
     /// The coordinator of a doubling never hears that a shard is sealed.
     DropsSealReports,
     /// What sessions ask is handed over twice when there is time.
@@ -90,7 +92,10 @@ impl Carrier {
             payload,
         };
         match (self, &mut message.payload) {
-            (Self::DropsConfirmations, ShardPayload::OutboxApplied(_))
+            (
+                Self::DropsConfirmations | Self::DelaysConfirmations(_),
+                ShardPayload::OutboxApplied(_),
+            )
             | (Self::DropsFlushRequests, ShardPayload::FlushWanted) => Vec::new(),
             (Self::DropsSealReports, ShardPayload::SplitReport(it))
                 if it.order.phase() == Phase::Seal && it.is_done =>

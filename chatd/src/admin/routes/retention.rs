@@ -1,14 +1,15 @@
 //! `/v1/retention`: reads and changes the retention limits of the cluster, at any node.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{
     ErrorCode, Retention, RetentionChange, RetentionPause, RetentionRequest, RetentionStatus,
 };
+use chat_proto::ids::ShardId;
 use chatd_core::{
     command::settings::{RETENTION_PAUSED, SettingsChange},
-    compaction,
+    compaction::{self, Layout, ShardSize, Sizes},
     level::Feature,
     placement::map::SYSTEM,
     topology::split::Stage,
@@ -169,24 +170,71 @@ async fn commit(admin: &Admin, change: SettingsChange) -> Result<(Retention, boo
     Ok((limits, (age_ms | bytes) & RETENTION_PAUSED != 0))
 }
 
-/// The bytes that the cluster stores and those that `limits` delete now, by the local replicas.
+/// The bytes that the cluster stores and those that `limits` delete now.
 async fn estimate(admin: &Admin, limits: Retention) -> Result<(u64, u64), ApiError> {
     let shards = admin.shards()?.clone();
-    let count = u32::try_from(shards.map().len()).expect("a map has at most 4,095 shards");
+    let count = shards.map().count();
     let layouts = tokio::task::spawn_blocking(move || shards.storage()).await;
     let mut layouts = layouts.ok().flatten().ok_or_else(|| {
         let text = "a shard thread did not report its segments in time: try again";
         ApiError::unavailable(ErrorCode::Unavailable, text)
     })?;
     layouts.retain(|(shard, _)| *shard != SYSTEM);
-    let limits = compaction::Retention::new(limits.age_ms, limits.size_bytes, count);
-    let now_ms = clock::now().unix_ms;
-    let total = |bytes: &dyn Fn(&compaction::Layout) -> u64| {
-        let here: u64 = layouts.iter().map(|(_, layout)| bytes(layout)).sum();
-        here.saturating_mul(count.into()) / layouts.len().max(1) as u64
+    let remote = remote_sizes(admin, &layouts, count).await;
+    let local = layouts
+        .iter()
+        .map(|(shard, layout)| (*shard, layout.size()));
+    let sizes = Sizes::new(count, local.chain(remote.clone()));
+    let share_bytes = |shard| match limits.size_bytes {
+        0 => u64::MAX,
+        limit if admin.parts.level.get().has(Feature::TotalRetention) => {
+            sizes.share_bytes(shard, limit)
+        }
+        limit => limit / u64::from(count),
     };
-    Ok((
-        total(&compaction::Layout::stored_bytes),
-        total(&|layout| layout.expiring_bytes(limits, now_ms)),
-    ))
+    let now_ms = clock::now().unix_ms;
+    let expiring_here = |size_bytes| -> u64 {
+        let limits = compaction::Retention::new(limits.age_ms, size_bytes, count.into());
+        let all = layouts.iter();
+        all.map(|(shard, it)| it.expiring_bytes(limits.with_share(share_bytes(*shard)), now_ms))
+            .sum()
+    };
+    let mut stored: u64 = layouts.iter().map(|(_, it)| it.stored_bytes()).sum();
+    let mut deleted = expiring_here(limits.size_bytes);
+    // Only the sizes of the other shards are known, so their messages count as having the same ages.
+    let old_permille = (1_000 * expiring_here(0)).div_ceil(stored.max(1));
+    for (shard, ShardSize { bytes, .. }) in remote {
+        let share = share_bytes(shard);
+        let excess = if bytes > share {
+            bytes - share / 8 * 7
+        } else {
+            0
+        };
+        stored += bytes;
+        deleted += excess.max(bytes * old_permille / 1_000);
+    }
+    Ok((stored, deleted))
+}
+
+/// The sizes of the data shards that have no replica here, as far as other nodes report them.
+async fn remote_sizes(
+    admin: &Admin,
+    local: &[(ShardId, Layout)],
+    count: u16,
+) -> BTreeMap<ShardId, ShardSize> {
+    let mut sizes: BTreeMap<_, _> = (1..=count)
+        .map(|it| (ShardId(it), ShardSize::default()))
+        .collect();
+    for (shard, _) in local {
+        sizes.remove(shard);
+    }
+    if !sizes.is_empty() {
+        let summaries = admin.peer_statuses().await.into_values().flatten();
+        for (shard, replica) in summaries.flat_map(|it| it.replicas) {
+            sizes
+                .entry(ShardId(shard))
+                .and_modify(|it| it.bytes = replica.bytes.max(it.bytes));
+        }
+    }
+    sizes
 }

@@ -15,10 +15,10 @@ use super::body::{invalid, parse};
 use crate::{
     admin::{
         error::ApiError,
-        split::{check, check_retention, view},
+        split::{bytes_after, check, check_retention, complete, view},
         state::Admin,
     },
-    peer::TopologyHandle,
+    peer::{self, Footprints, TopologyHandle},
 };
 
 /// How long a cluster may seem unfit before a split is refused.
@@ -75,8 +75,14 @@ pub(super) async fn split(
     };
     if shards > accepted {
         let settings = admin.change_settings(SettingsChange::default()).await?;
-        check_retention(settings.retention_bytes & !RETENTION_PAUSED, shards)?;
-        answer.nodes = check_patiently(&admin, &before, shards).await?;
+        let footprints;
+        (answer.nodes, footprints) = check_patiently(&admin, &before, shards).await?;
+        check_retention(
+            admin.parts.level.get(),
+            settings.retention_bytes & !RETENTION_PAUSED,
+            bytes_after(&before, &footprints, shards),
+            shards,
+        )?;
     }
     let change = TopologyChange {
         split_to: Some(shards),
@@ -96,12 +102,16 @@ async fn check_patiently(
     admin: &Admin,
     topology: &Topology,
     shards: u32,
-) -> Result<Vec<SplitSpace>, ApiError> {
+) -> Result<(Vec<SplitSpace>, Footprints), ApiError> {
+    let membership = admin.membership().ok_or_else(|| admin.not_running())?;
+    let measured = peer::footprints(membership, admin.shards()?).await;
     let began = Instant::now();
     loop {
-        let result = check(topology, &admin.all_statuses().await?, shards);
+        let statuses = admin.all_statuses().await?;
+        let footprints = complete(&statuses, measured.clone());
+        let result = check(topology, &statuses, &footprints, shards);
         if result.is_ok() || began.elapsed() >= CHECK_PATIENCE {
-            return result;
+            return Ok((result?, footprints));
         }
         sleep(CHECK_PATIENCE / 8).await;
     }

@@ -72,6 +72,11 @@ pub(crate) fn with_links(
     if shards.peers().level().has(Feature::Doubling) {
         summary.split_limits = membership.split_limits.get().cloned();
     }
+    if let Some(limits) = &mut summary.split_limits
+        && !shards.peers().level().has(Feature::SplitChecks)
+    {
+        limits.memory_bytes.clear();
+    }
     let linked = shards.peers().linked();
     let members = membership.members().into_iter();
     for (_, member) in members.filter(|(node, _)| !linked.contains(node)) {

@@ -49,7 +49,7 @@ use crate::{
         },
         finalization::DirectoryLevel,
         settings_change,
-        status::{fan_out, replica_segments},
+        status::{fan_out, footprints, replica_segments},
         topology::{address, former_members, handle},
     },
     watchdog::Watchdog,
@@ -264,6 +264,7 @@ impl PeerListener {
     async fn answer(&self, stream: TlsStream<TcpStream>) -> Result<()> {
         let of_shards: Router = Router::new()
             .route("/shards/{shard}/segments", get(segments))
+            .route("/footprints", get(own_footprints))
             .route("/purges/{round}", post(purge))
             .route("/removal", put(hear_removal))
             .route("/summary", get(summary))
@@ -331,6 +332,13 @@ async fn segments(State(links): State<Option<Arc<Links>>>, Path(shard): Path<u16
         Ok(held) => Json(held).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
     }
+}
+
+async fn own_footprints(State(links): State<Option<Arc<Links>>>) -> Json<footprints::Answer> {
+    Json(match links {
+        Some(links) => footprints::here(links.shards()).await,
+        None => footprints::Answer::new(),
+    })
 }
 
 async fn purge(State(links): State<Option<Arc<Links>>>, Path(round): Path<u64>) -> Response {

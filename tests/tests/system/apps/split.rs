@@ -6,10 +6,11 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use chat_admin::SplitRequest;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use chat_admin::{RetentionRequest, SplitRequest};
 use chat_client::{
     Content, HistoryFrom, Message, Target,
-    ids::{ConversationId, UserId},
+    ids::{ConversationId, GroupId, UserId},
 };
 use chat_tests::{
     chatter::{Chatter, Participants},
@@ -211,5 +212,60 @@ async fn a_refusal_names_its_cause_and_changes_nothing() -> Result<()> {
     all_ready(std::slice::from_mut(&mut node))?;
     chatctl(&members, &node, "--yes", 1, "pauses trimming")?;
     ensure!(admin(&node).placement().await?.revision == before);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_dry_run_counts_the_copies_of_group_messages_for_the_disk_and_for_retention()
+-> Result<()> {
+    const RESERVE_BYTES: u64 = 1 << 20;
+    let mut members = Members::new(1, 3)?;
+    let reserve = format!("log.resume_free_bytes={RESERVE_BYTES}");
+    members.options = members.options.set(&[
+        "shards.flush_bytes=262144",
+        "limits.sends_burst=100000",
+        &reserve,
+    ]);
+    let nodes = members.bootstrap(3).await?;
+    let (ann, mut events) = nodes[0].connect("ann").await?;
+    tokio::spawn(async move { while events.recv().await.is_some() {} });
+    let names = Vec::from_iter((0..40).map(|it| format!("user-{it}")));
+    let group = ann.group_create("team", names).await?.group;
+    let mut noise = vec![0; 24_000];
+    for _ in 0..40 {
+        rand::fill(&mut noise[..]);
+        ann.send(
+            Target::Group(GroupId(group)),
+            Content::text(STANDARD.encode(&noise)),
+        )
+        .await?
+        .await?;
+    }
+    let admin = admin(&nodes[0]);
+    may_split(&nodes[0], 8).await?;
+    let plan = admin.split(&SplitRequest::new(8, true)).await?;
+    let before = admin.retention().await?.stored_bytes;
+    for (size, code, part) in [
+        ("6Mi", 1, "raise the retention size"),
+        ("48Mi", 0, "will double 3 times"),
+    ] {
+        let request = RetentionRequest {
+            size: Some(size.into()),
+            confirm: true,
+            ..RetentionRequest::default()
+        };
+        admin.set_retention(&request).await?;
+        chatctl(&members, &nodes[0], "--shards 8 --yes", code, part)?;
+    }
+    let after = admin.retention().await?.stored_bytes;
+    ensure!(after > 6 << 20, "the shards store {after} bytes");
+    // The last doubling holds the segments of four shards beside those of eight.
+    let peak = after + after / 2 - before;
+    for node in plan.nodes {
+        ensure!(
+            node.needed_bytes >= peak + RESERVE_BYTES && node.needed_memory_bytes > 0,
+            "{peak}: {node:?}"
+        );
+    }
     Ok(())
 }

@@ -1,7 +1,10 @@
 //! Tests the growth of a standalone node into a cluster.
 
+use std::{fs, net::TcpListener};
+
 use anyhow::{Result, ensure};
 use chat_admin::RebalanceRequest;
+use chat_client::media::Upload;
 use chat_tests::{
     chatter::Chatter,
     members::{Members, admin, eventually, settled},
@@ -41,7 +44,7 @@ async fn a_standalone_node_grows_into_three_with_its_messages() -> Result<()> {
     let mut new = nodes.remove(0);
     let old = new.number()?;
     new.kill();
-    std::fs::remove_dir_all(new.data())?;
+    fs::remove_dir_all(new.data())?;
     new.launch()?;
     eventually(&nodes[0], "the replacement", async |_| {
         Ok(Some(members.admit(&nodes[0], 0, Some(&old)).await?))
@@ -72,4 +75,56 @@ async fn a_standalone_node_refuses_to_start_beside_another_cluster_and_keeps_its
     node.restart()?;
     ensure!(admin(&node).status().await?.cluster.is_none());
     Ok(())
+}
+
+fn refuses_to_start(node: &mut Node, settings: &[&str], cause: &str) -> Result<()> {
+    node.launch_with(settings)?;
+    ensure!(!node.wait_exit(TIMEOUT)?.success());
+    ensure_contains!(node.log(), cause);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_node_forms_no_cluster_while_a_peer_fails_its_handshake() -> Result<()> {
+    let members = Members::new(1, 2)?;
+    let peer = TcpListener::bind(members.address(1))?;
+    std::thread::spawn(move || peer.incoming().for_each(drop));
+    let mut node = Node::start_with(members.standalone())?;
+    node.kill();
+    *node.options_mut() = members.member(0);
+    refuses_to_start(&mut node, &[], "may belong to another cluster")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standalone_node_becomes_a_cluster_only_with_its_files() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let mut node = Node::start_with(members.standalone())?;
+    let (ann, _events) = node.connect("ann").await?;
+    let file = ann.upload(Upload::bytes("kept", "text/plain")).await?;
+    node.kill();
+    *node.options_mut() = members.member(0);
+    refuses_to_start(&mut node, &[], "set `media.url`")?;
+    let shared = members.folder().join("media");
+    fs::create_dir_all(shared.join("files"))?;
+    let url = format!("media.url={}", shared.display());
+    refuses_to_start(&mut node, &[&url], "lacks the uploaded file")?;
+    for entry in fs::read_dir(node.data().join("media/files"))? {
+        let entry = entry?;
+        fs::copy(entry.path(), shared.join("files").join(entry.file_name()))?;
+    }
+    node.launch_with(&[&url])?;
+    node.wait_ready(TIMEOUT)?;
+    ensure!(admin(&node).status().await?.cluster.is_some());
+    ensure!(ann.download(&file).await? == "kept");
+    Ok(())
+}
+
+#[test]
+fn an_unused_number_of_shards_does_not_stop_a_node_without_a_checkpoint() -> Result<()> {
+    let members = Members::new(4, 1)?;
+    let mut node = Node::start_with(members.standalone())?;
+    node.kill();
+    // The WAL of this node is too small for so many shards.
+    node.launch_with(&["cluster.shards=1024"])?;
+    node.wait_ready(TIMEOUT)
 }

@@ -63,6 +63,8 @@ pub struct HostSettings {
     pub cache_slots: usize,
     /// The memory that the node's hosts use.
     pub memory: Arc<MemoryUse>,
+    /// The most shards to which the node's memory and settings allow a split.
+    pub max_shards: u16,
     /// The size and pace of merges.
     pub compaction: compaction::Limits,
     /// A shard expires nothing while the revision of its settings is below this one. A node that starts
@@ -112,6 +114,7 @@ impl HostSettings {
             max_memory_bytes: u64::MAX,
             max_recovery_bytes: u64::MAX,
             cache_slots: 4096,
+            max_shards: u16::MAX,
             memory: Arc::default(),
             compaction: compaction::Limits::default(),
             expiry_needs_revision: 0,

@@ -69,6 +69,11 @@ impl<S: ShardStore> Leading<'_, S> {
         if !throttle.is_open(now_ms) && !matches!(waiter, Waiter::Attach(_)) {
             return shared.refuse_waiter(waiter, throttle.refusal(now_ms));
         }
+        if let Some(refusal) = self.backlog_refusal(shared)
+            && !matches!(waiter, Waiter::Attach(_))
+        {
+            return shared.refuse_waiter(waiter, refusal);
+        }
         if shared.is_memory_full && !matches!(waiter, Waiter::Attach(_)) {
             let low = "the server is low on memory: try again";
             return shared.refuse_waiter(waiter, Refusal::new(Code::Overloaded, low));

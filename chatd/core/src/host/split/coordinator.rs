@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::ids::ShardId;
 
+use super::precedence::Precedence;
 use crate::{
     command::split::{Phase, SplitOrder, SplitReport},
     plant::is_planted,
     topology::{
         Member, Topology,
+        capacity::Capacity,
         split::{SplitProgress, Stage},
     },
 };
@@ -40,6 +42,9 @@ pub(in crate::host) struct Coordinator {
     /// The last report of each shard, and the attempt for which each replica was ready, with their times.
     shards: BTreeMap<ShardId, (SplitReport, u64)>,
     replicas: BTreeMap<(ShardId, u64), (u64, u64)>,
+    /// The last capacity that was reported for each replica. Nodes report none below feature level 6.
+    capacities: BTreeMap<(ShardId, u64), Capacity>,
+    pub(super) precedence: Precedence,
     /// Since when the attempt has waited, or the writes have been paused.
     since_ms: u64,
     /// The attempts whose pauses were aborted.
@@ -91,6 +96,16 @@ impl Coordinator {
         self.replicas.insert((shard, replica), (attempt, now_ms));
     }
 
+    pub(in crate::host) fn capacity_reported(
+        &mut self,
+        now_ms: u64,
+        shard: ShardId,
+        capacity: Capacity,
+    ) {
+        self.replica_reported(now_ms, shard, capacity.attempt, capacity.replica);
+        self.capacities.insert((shard, capacity.replica), capacity);
+    }
+
     pub(super) fn take_orders(&mut self) -> impl Iterator<Item = (ShardId, SplitOrder)> {
         std::mem::take(&mut self.outdated)
             .into_iter()
@@ -114,7 +129,12 @@ impl Coordinator {
             };
             self.outdated.extend(map.shards());
             self.replicas.retain(|_, (of, _)| *of >= attempt);
+            self.capacities.retain(|_, it| it.attempt >= attempt);
+            self.precedence.begin_attempt();
             (self.since_ms, self.next_progress_ms) = (now_ms, now_ms + PROGRESS_INTERVAL_MS);
+        }
+        if obstacle.is_some() {
+            self.precedence.backup_runs(now_ms);
         }
         // A shard knows a later attempt if this leader is deposed, or if shard 0 has lost data.
         let reported = self
@@ -192,7 +212,11 @@ impl Coordinator {
         if let Some(work) = other_work(topology, obstacle) {
             (tally.missing, self.since_ms) = (Some(work), now_ms);
         }
-        if tally.missing.is_some() && self.order.phase() == Phase::Flush {
+        tally.missing = tally.missing.or_else(|| self.shortage(topology));
+        if tally.missing.is_none() {
+            self.precedence
+                .waits_for_shards(now_ms, !self.aborted.is_empty());
+        } else if self.order.phase() == Phase::Flush {
             self.give_order(topology, Phase::Serve);
         }
         self.count_shards(now_ms, topology, &mut tally);
@@ -271,6 +295,33 @@ impl Coordinator {
             _ => {}
         }
         None
+    }
+
+    /// What a node lacks for the next doubling.
+    fn shortage(&self, topology: &Topology) -> Option<String> {
+        let mut nodes: BTreeMap<u64, Capacity> = BTreeMap::new();
+        for (shard, placed) in topology.numbered_shards() {
+            for voter in &placed.reported.voters {
+                if let Some(own) = self.capacities.get(&(ShardId(shard), voter.replica)) {
+                    let sum = nodes.entry(voter.node);
+                    sum.and_modify(|it| it.needed_bytes += own.needed_bytes)
+                        .or_insert(*own);
+                }
+            }
+        }
+        let doubled = 2 * u32::from(topology.map().count());
+        nodes.into_iter().find_map(|(node, it)| {
+            let lack = if it.max_shards < doubled {
+                format!("cannot run {doubled} shards: raise its memory limit, its WAL's size or `compaction.bytes_per_second`")
+            } else if it.free_bytes < it.needed_bytes {
+                let mib = (it.needed_bytes - it.free_bytes).div_ceil(1 << 20);
+                format!("lacks {mib} MiB of disk space for {doubled} shards: enlarge its volume")
+            } else {
+                return None;
+            };
+            let name = topology.member(node).map_or("removed", Member::name);
+            Some(format!("node {node:016x} ({name}) {lack}"))
+        })
     }
 
     /// Counts the shards that have carried out the order.

@@ -1,13 +1,17 @@
 //! The leader's part of compaction and retention: it proposes the next step whenever the runs or
 //! the limits have changed, and on a timer while an age limit is set.
 
+use chat_proto::ids::ShardId;
+
 use crate::{
-    command::{Command, split::DivideQueues},
-    compaction::{CACHED_MS, Layout, Retention, Step},
+    command::{Command, settings::RETENTION_PAUSED, split::DivideQueues},
+    compaction::{CACHED_MS, Layout, Retention, SizeReport, Step},
     host::{
         interface::Effect, leader::Leading, multi_raft::replica_state::ReplicaState, shared::Shared,
     },
     level::Feature,
+    message::ShardPayload,
+    placement::map::SYSTEM,
     shard::compaction,
     store::{ShardStore, Unreadable},
 };
@@ -32,6 +36,35 @@ impl<S: ShardStore> ReplicaState<S> {
 }
 
 impl<S: ShardStore> Leading<'_, S> {
+    pub(in crate::host) fn report_size(&mut self, shared: &mut Shared) {
+        if let Some(report) = self.leader.share.take_due_report(shared.now.mono_ms) {
+            shared.send_to_shard(self.state.id, SYSTEM, ShardPayload::Size(report));
+        }
+    }
+
+    /// Shard 0 answers a shard's size with its share.
+    pub(in crate::host) fn size_reported(
+        &mut self,
+        shared: &mut Shared,
+        from: ShardId,
+        report: SizeReport,
+    ) {
+        let map = &shared.settings.map;
+        if report.epoch == map.epoch {
+            let bytes = self
+                .leader
+                .sizes
+                .answer(shared.now.mono_ms, map.count(), from, report);
+            shared.send_to_shard(SYSTEM, from, ShardPayload::Share(report, bytes));
+        }
+    }
+
+    pub(in crate::host) fn take_share(&mut self, shared: &Shared, report: &SizeReport, bytes: u64) {
+        if self.leader.share.answered(report, bytes) {
+            self.leader.planner.retry_at(shared.now.mono_ms);
+        }
+    }
+
     /// Proposes the next step of compaction or retention, if one is due.
     pub(in crate::host) fn plan_compaction(
         &mut self,
@@ -49,7 +82,13 @@ impl<S: ShardStore> Leading<'_, S> {
         let awaits_pause = settings.revision < shared.settings.expiry_needs_revision;
         let (retention, now) = (Retention::of(settings).paused_if(awaits_pause), shared.now);
         let planner = &mut self.leader.planner;
-        if !planner.begin_check(now.mono_ms, self.state.layout_version, retention) {
+        let limit_bytes = settings.retention_bytes & !RETENTION_PAUSED;
+        let has_share = limit_bytes > 0
+            && self.state.id != SYSTEM
+            && settings.level().has(Feature::TotalRetention);
+        // Finalization changes the rule, which needs a check as a new limit does.
+        let rule = retention.with_share(if has_share { limit_bytes } else { 0 });
+        if !planner.begin_check(now.mono_ms, self.state.layout_version, rule) {
             return Ok(());
         }
         if shared.layouts_read >= LAYOUTS_PER_POLL {
@@ -69,6 +108,12 @@ impl<S: ShardStore> Leading<'_, S> {
         shared
             .effects
             .extend(dry_run.map(|request| Effect::DryRun { shard, request }));
+        let report = has_share.then(|| SizeReport {
+            epoch: settings.epoch,
+            limit_bytes,
+            size: layout.size(),
+        });
+        let retention = retention.with_share(self.leader.share.measured(report).unwrap_or(0));
         if layout.expiring_bytes(retention, steady_ms) > 0 {
             // The runs may still be too young to expire.
             planner.retry_at(now.mono_ms + CACHED_MS);

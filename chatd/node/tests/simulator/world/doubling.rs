@@ -2,17 +2,18 @@
 //!
 //! A doubling begins only in a healthy cluster. While it waits for that, the random faults therefore have lulls.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use chatd_core::{
     command::split::{Phase, SplitOrder},
-    message::ShardPayload,
+    message::{ShardMessage, ShardPayload},
     topology::{Topology, change::TopologyChange, split::Stage},
 };
 
 use super::*;
 
 mod checks;
+mod limits;
 mod scripts;
 
 /// How often the administrator repeats a request.
@@ -59,6 +60,8 @@ pub(super) struct Splitter {
     seen: BTreeSet<(u64, Step)>,
     /// The times of the coming faults, each with the node that took the step.
     strikes: BTreeSet<(u64, usize)>,
+    /// The confirmations that the carrier delays, each with its time and its node.
+    delayed: VecDeque<(u64, usize, Box<ShardMessage>)>,
 }
 
 impl Splitter {
@@ -75,6 +78,7 @@ impl Splitter {
             coordinator: 0,
             seen: BTreeSet::new(),
             strikes: BTreeSet::new(),
+            delayed: VecDeque::new(),
         }
     }
 
@@ -171,6 +175,9 @@ impl World {
                 self.strike_step(at);
             }
         }
+        while let Some((_, at, message)) = self.splitter.delayed.pop_front_if(|it| it.0 <= now_ms) {
+            self.send_to_shard(at, message, false);
+        }
         if now_ms >= self.splitter.next_attempt_ms {
             self.splitter.next_attempt_ms = now_ms + ATTEMPT_INTERVAL_MS;
             self.ask_for_split();
@@ -239,6 +246,15 @@ impl World {
                 Outward::Shard(message) => {
                     if let ShardPayload::SplitOrder(order) = message.payload {
                         self.observe_order(at, order);
+                    }
+                    if let (Carrier::DelaysConfirmations(ms), ShardPayload::OutboxApplied(_)) =
+                        (self.carrier, &message.payload)
+                    {
+                        self.splitter.delayed.push_back((
+                            self.now.mono_ms + ms,
+                            at,
+                            message.clone(),
+                        ));
                     }
                 }
                 Outward::Peer(_, shard, _)

@@ -102,21 +102,26 @@ impl World {
         }
     }
 
-    /// A replica that still stores what retention should have deleted.
-    fn over_the_limit(&self, age_ms: u64, bytes: u64) -> Option<String> {
+    /// Complains if replicas still store what retention should have deleted.
+    pub(super) fn over_the_limit(&self, age_ms: u64, bytes: u64) -> Option<String> {
         // A flush that a fast clock has dated stays until that date has passed.
         let expires_all = age_ms > 0 && !self.scenario.has(Fault::FarClockJump);
-        let is_over = |node: &Process, shard| {
-            let Some(store) = node.store(shard) else {
-                return true;
-            };
-            let with_messages = store.segments().filter(|meta| meta.postings > 0);
-            let stored: u64 = with_messages.map(|meta| meta.file_bytes).sum();
-            (expires_all && stored > 0) || (bytes > 0 && stored > 2 * BYTES_PER_SHARD)
+        let stored = |node: &Process, shard| {
+            let with_messages = node
+                .store(shard)?
+                .segments()
+                .filter(|meta| meta.postings > 0);
+            Some(with_messages.map(|meta| meta.file_bytes).sum())
         };
-        let mut shards = (1..=self.map.count()).map(ShardId);
-        let shard = shards.find(|it| self.whole_copies(*it).any(|node| is_over(node, *it)))?;
-        Some(format!("retention: shard {shard} stays over its limit"))
+        let largest = self.map.shards().filter_map(|shard| {
+            self.whole_copies(shard)
+                .map(|node| stored(node, shard).unwrap_or(u64::MAX))
+                .max()
+        });
+        let total = largest.fold(0, u64::saturating_add);
+        let is_over =
+            total == u64::MAX || (expires_all && total > 0) || (bytes > 0 && total > bytes);
+        is_over.then(|| format!("retention: the shards stay over the limit, with {total} bytes"))
     }
 }
 

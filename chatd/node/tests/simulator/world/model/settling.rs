@@ -77,7 +77,7 @@ impl World {
     }
 
     /// The index up to which retention has expired a shard's log.
-    pub(super) fn floor_of(&self, shard: ShardId) -> Option<u64> {
+    pub(in crate::world) fn floor_of(&self, shard: ShardId) -> Option<u64> {
         let store = self
             .current_leader(shard)
             .and_then(|it| it.worker(shard)?.host().store(shard));

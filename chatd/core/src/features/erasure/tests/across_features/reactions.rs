@@ -138,11 +138,12 @@ fn a_queued_reaction_to_a_direct_message_goes_with_that_message() {
     assert_eq!(kept, [false, false]);
 }
 
-#[test]
-fn hiding_a_message_of_the_earlier_history_writes_the_same_row_before_and_after_a_rewrite() {
+/// The overlay after a user has hidden a message with an erased user's reaction, before and after the rewrite for
+/// that erasure. `then` gets the shards and that user.
+fn hidden_overlays(level: u32, then: impl Fn(&Shards, UserId)) -> [Bytes; 2] {
     let [alice, bob, carol] = people();
-    let rows = [false, true].map(|is_rewritten| {
-        let shards = Shards::at(5);
+    [false, true].map(|is_rewritten| {
+        let shards = Shards::at(level);
         let group = rejoining::share_history(&shards, &alice, &[&carol]);
         let target = shards.post(&alice, group, "text");
         shards.world().op(&alice, group, Kind::Added, &[&bob]);
@@ -154,11 +155,29 @@ fn hiding_a_message_of_the_earlier_history_writes_the_same_row_before_and_after_
             shards.purge();
         }
         shards.act(&bob, group.0, target, Verb::Hide, "").unwrap();
+        then(&shards, bob.user());
         let log = Log::Inbox(bob.user().key());
         let key = Target::new(log, group.into(), MsgId(target)).key();
         shards.world().row(&key, bob.user().key()).unwrap().header
+    })
+}
+
+#[test]
+fn hiding_a_message_of_the_earlier_history_writes_the_same_row_before_and_after_a_rewrite() {
+    let [before, after] = hidden_overlays(5, |_, _| {});
+    assert_eq!(before, after);
+}
+
+#[test]
+fn the_rows_that_differ_at_level_4_are_equal_after_the_first_round_of_level_6() {
+    let [before, after] = hidden_overlays(4, |_, _| {});
+    assert_ne!(before, after);
+    let [before, after] = hidden_overlays(4, |shards, user| {
+        shards.finalize_at(6);
+        shards.purge();
+        assert!(removed::is_full_round(shards.world().store_of(user)).unwrap());
     });
-    assert_eq!(rows[0], rows[1]);
+    assert_eq!(before, after);
 }
 
 #[test]

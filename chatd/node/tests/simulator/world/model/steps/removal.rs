@@ -12,9 +12,9 @@ use chatd_core::{
 use super::{super::reference::Account, *};
 use crate::world::driven::sleep;
 
-/// The size limit of each shard. The shards of the app `default` exceed it, and the others rarely do.
+/// The size limit for each shard of the cluster.
 const BYTES_PER_SHARD: u64 = 16 << 10;
-/// So many random letters exceed that limit, also when they are compressed.
+/// So many random letters take the limit of two shards.
 const BALLAST_BYTES: usize = 32 << 10;
 const AGE_MS: u64 = 1_000;
 /// A channel's new messages are served for this long, even if they expire.
@@ -195,7 +195,7 @@ impl Play<'_> {
         })
     }
 
-    /// A user of a third app takes one shard over the size limit.
+    /// A user of a third app adds ballast to one shard.
     async fn fill_shard(&mut self, shard: ShardId) {
         let cluster = self.cluster;
         let is_there = |name: &String| cluster.home(UserId::of("ballast", name).key()) == shard;
@@ -235,7 +235,9 @@ impl Play<'_> {
             "a size limit applies for a while, which shard {full} exceeds"
         ));
         self.model.has_expired = true;
-        self.fill_shard(full).await;
+        for _ in 0..cluster.shards().len().div_ceil(2) {
+            self.fill_shard(full).await;
+        }
         self.set_retention(0, BYTES_PER_SHARD * cluster.shards().len() as u64)
             .await;
         let position = Some(self.positions[&self.model.step][&full]);

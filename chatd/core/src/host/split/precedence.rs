@@ -1,0 +1,83 @@
+//! Decides when a split goes before writes and backups, which could otherwise delay it without end. Both give
+//! way only for a bounded time, because the split may be waiting for something else.
+
+use crate::topology::split::Stage;
+
+/// A backlog gets this long to clear by itself.
+const THROTTLE_AFTER_MS: u64 = 5_000;
+/// One attempt throttles the writes for at most this long.
+const MAX_THROTTLE_MS: u64 = 60_000;
+/// The coordinator repeats its request at this interval, and a leader follows each one for the time below.
+const THROTTLE_INTERVAL_MS: u64 = 500;
+pub(super) const THROTTLE_LEASE_MS: u64 = 2_000;
+/// The time after a backup job in which the next one waits for a doubling, and for the plans of trimming.
+const PREPARING_GAP_MS: u64 = 90_000;
+const TRIMMING_GAP_MS: u64 = 5_000;
+
+/// What the coordinator has been waiting for.
+#[derive(Debug, Default)]
+pub(super) struct Precedence {
+    /// When a backup job was last seen running.
+    backup_seen_ms: Option<u64>,
+    throttle_from_ms: Option<u64>,
+    next_request_ms: u64,
+    is_request_due: bool,
+}
+
+impl Precedence {
+    pub(super) const fn backup_runs(&mut self, now_ms: u64) {
+        self.backup_seen_ms = Some(now_ms);
+        self.begin_attempt();
+    }
+
+    pub(super) fn delays_backups(&self, now_ms: u64, stage: Stage) -> bool {
+        let gap_ms = match stage {
+            Stage::Ended => return false,
+            Stage::Preparing => PREPARING_GAP_MS,
+            Stage::Splitting | Stage::Trimming => TRIMMING_GAP_MS,
+        };
+        self.backup_seen_ms.is_some_and(|ms| now_ms < ms + gap_ms)
+    }
+
+    pub(super) const fn begin_attempt(&mut self) {
+        self.throttle_from_ms = None;
+    }
+
+    /// All replicas are ready, so only the load delays the pause. An aborted pause has shown that already.
+    pub(super) fn waits_for_shards(&mut self, now_ms: u64, has_aborted: bool) {
+        let delay_ms = if has_aborted { 0 } else { THROTTLE_AFTER_MS };
+        let from_ms = *self.throttle_from_ms.get_or_insert(now_ms + delay_ms);
+        if (from_ms.max(self.next_request_ms)..from_ms + MAX_THROTTLE_MS).contains(&now_ms) {
+            self.next_request_ms = now_ms + THROTTLE_INTERVAL_MS;
+            self.is_request_due = true;
+        }
+    }
+
+    /// Whether the shards are to be asked to throttle their writes now.
+    pub(super) fn take_request(&mut self) -> bool {
+        std::mem::take(&mut self.is_request_due)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_and_backups_give_way_only_for_a_bounded_time() {
+        let mut precedence = Precedence::default();
+        assert!(!precedence.delays_backups(0, Stage::Preparing));
+        precedence.backup_runs(0);
+        let states = [0, 5_000, 65_000, 90_000].map(|now_ms| {
+            precedence.waits_for_shards(now_ms, false);
+            (
+                precedence.take_request(),
+                precedence.delays_backups(now_ms, Stage::Preparing),
+            )
+        });
+        assert_eq!(
+            states,
+            [(false, true), (true, true), (false, true), (false, false)]
+        );
+    }
+}
