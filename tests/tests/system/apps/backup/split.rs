@@ -62,7 +62,8 @@ async fn backups_from_before_and_after_a_doubling_are_restored_and_deleted() -> 
     ensure!(restored == users.map(str::as_bytes), "{restored:?}");
     load::is_restored(&node, &after).await?;
     node.kill();
-    *node.options_mut() = members.member(0).set(&["backup.media=false"]);
+    let own_files = format!("media.url={}", node.data().join("media").display());
+    *node.options_mut() = members.member(0).set(&[&own_files]);
     node.restart()?;
     load::is_restored(&node, &after).await?;
     drop(node);
