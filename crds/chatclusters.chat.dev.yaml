@@ -300,11 +300,11 @@ spec:
                         description: Goes on without damaged records of erasures. Users who were erased after the backup can return, and must be erased again.
                         type: boolean
                       shards:
-                        description: The numbers of the shards whose data may be lost.
+                        description: The numbers of the shards that start empty if they are damaged.
                         items:
                           format: int32
                           maximum: 4095.0
-                          minimum: 0.0
+                          minimum: 1.0
                           type: integer
                         type: array
                     type: object

@@ -227,9 +227,9 @@ pub enum RestoreMode {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 #[serde(default)]
 pub struct AcceptedLoss {
-    /// The numbers of the shards whose data may be lost.
+    /// The numbers of the shards that start empty if they are damaged.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schemars(inner(range(min = 0, max = 4095)))]
+    #[schemars(inner(range(min = 1, max = 4095)))]
     pub shards: Vec<i32>,
     /// Goes on without damaged records of erasures. Users who were erased after the backup can return, and must be erased again.
     pub erasures: bool,
