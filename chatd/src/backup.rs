@@ -14,7 +14,7 @@ mod expiry;
 pub(crate) mod jobs;
 mod layout;
 pub(crate) mod manifest;
-mod media;
+pub(crate) mod media;
 pub(crate) mod offline;
 pub(crate) mod plan;
 mod progress;

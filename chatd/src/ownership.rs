@@ -51,6 +51,7 @@ pub(crate) struct Standing {
     pub provenance: Provenance,
     /// Whether the cluster can no longer run a version without leases.
     pub is_finalized: bool,
+    pub has_backups: bool,
 }
 
 impl Standing {
@@ -158,6 +159,7 @@ impl Ownership {
             },
             provenance: uncommitted.or(jobs.provenance).unwrap_or_default(),
             is_finalized,
+            has_backups: jobs.last_success.is_some() && jobs.oldest_backup_ms != 0,
         });
         self.standing.store(Some(Arc::clone(&standing)));
         Ok(standing)

@@ -19,6 +19,7 @@ pub(crate) mod data;
 pub mod dev_cluster;
 mod erasure_list;
 pub mod keys;
+mod lost_shards;
 mod memory;
 mod process;
 pub mod recovery;
@@ -313,7 +314,7 @@ async fn open_shards(
         restore::finish(settings, data, ownership, &caller).await?;
         recovery::repeat_erasures(data, record.as_deref(), &caller).await;
         snapshot::apply_erasures(settings, data, &caller).await?;
-        snapshot::decide_role(data, ownership, &caller).await
+        snapshot::decide_role(settings, data, ownership, &caller).await
     };
     let finished = tokio::select! {
         biased;

@@ -161,7 +161,7 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
             "if the source has stopped, read the log of the leader of shard 0",
         )),
         ClusterRole::Unconfirmed => Some((
-            "the source of this cluster may still use its media files, so deleted files stay and their erasures wait",
+            "the source of this cluster may still use its media files, so deleted files stay and their erasures wait; backups and webhooks are not held back",
             "if the source is gone or has another media storage, run `chatctl cluster promote`",
         )),
         _ => None,
@@ -194,7 +194,15 @@ pub(super) fn verification(report: &BackupReport) -> String {
             "backup {id} failed its verification at {time}: {}",
             output::clean(error)
         ),
-        None => format!("backup {id} was verified at {time}"),
+        None => {
+            let damage = last
+                .last_damage_ms
+                .map(|it| format!("; backups from before {} may be damaged", output::time(it)));
+            format!(
+                "backup {id} was verified at {time}{}",
+                damage.unwrap_or_default()
+            )
+        }
     }
 }
 
@@ -283,6 +291,12 @@ async fn status(global: &Global, admin: &Admin) -> Result<(), Failure> {
         output::say(&format!(
             "this cluster was restored from backup {}",
             output::clean(id)
+        ));
+    }
+    if !report.accepted_loss.is_empty() {
+        let parts = output::clean(&report.accepted_loss.join(","));
+        output::say(&format!(
+            "the restore may have lost what restore.accept_loss named: {parts}"
         ));
     }
     for (text, remedy) in ownership_notes(&report) {

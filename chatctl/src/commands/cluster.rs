@@ -71,7 +71,7 @@ pub(crate) enum Options {
     /// afterwards. Exits with 6 if the shards take longer than --timeout.
     Finalize(finalize::Options),
     /// Let a restored cluster replace its source. It takes over the source's backups, media files and
-    /// receivers once the source has stopped. Exits with 6 if that takes longer than --timeout.
+    /// receivers once the source's lease has expired, and stays a copy if that takes longer than --timeout.
     Promote(promote::Options),
 }
 

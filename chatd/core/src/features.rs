@@ -470,6 +470,9 @@ pub(crate) fn query(store: &impl ReadRows, query: Query, now_ms: u64) -> Result<
             erasure::read::query(store, query).map(|found| Reply::Erasure(Box::new(found)))
         }
         Query::Models => ranking::read::models(store),
+        Query::NextPolicy { from } => {
+            Ok(policy::next_policy(store, from)?.map_or(Reply::Done, Reply::Policy))
+        }
         Query::Policy { app } => policy::load_policy(store, app).map(Reply::Policy),
         Query::Reports { app, from, limit } => {
             moderation::read::reports(store, app, from, limit as usize).map(Reply::Reports)

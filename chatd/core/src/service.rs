@@ -104,7 +104,7 @@ impl Call {
                 only_destination: Some(_),
                 ..
             }) => Feature::Privacy,
-            Self::BackupUpdate(_) => Feature::Ownership,
+            Self::BackupUpdate(_) | Self::Read(Query::NextPolicy { .. }) => Feature::Ownership,
             Self::Policy(_) | Self::Read(Query::Policy { .. }) => Feature::Permissions,
             Self::Resolve(_) | Self::Read(Query::Reports { .. }) => Feature::Moderation,
             Self::Backfill(_) | Self::Read(Query::Directory { .. } | Query::Unlisted) => {
@@ -149,6 +149,11 @@ pub enum Query {
     Policy {
         /// The hash of the app.
         app: u64,
+    },
+    /// The policy of the next app that has one. The reply is [`Reply::Done`] after the last.
+    NextPolicy {
+        /// The lowest hash of an app.
+        from: u64,
     },
     /// The unresolved reports of an app, by rising id.
     Reports {

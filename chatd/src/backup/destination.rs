@@ -6,10 +6,10 @@ use anyhow::{Context as _, Result};
 use chat_objects::{Location, Objects, StoreOptions};
 use chatd_core::shard::keys;
 
-use super::{encryption::Keys, repository::Repository};
+use super::{encryption::Keys, manifest::LATEST, repository::Repository};
 use crate::{
     media::store::Place,
-    settings::{Loss, Settings},
+    settings::{Loss, RestoreMode, Settings},
 };
 
 /// Where a node writes backups, with its pace and the default policy of expiry.
@@ -37,6 +37,8 @@ pub(crate) struct Source {
     /// An ID, or `latest`.
     pub(crate) backup: String,
     pub(crate) is_optional: bool,
+    /// Whether a location without backups is no error. A copy needs a backup, or else it would start as an owner.
+    pub(super) may_start_empty: bool,
     pub(crate) accepted_loss: Vec<Loss>,
 }
 
@@ -105,6 +107,11 @@ impl Destination {
         ))
     }
 
+    /// Like [`Self::open`], for the objects that are never encrypted.
+    pub(crate) fn open_without_keys(&self) -> Result<Repository> {
+        Ok(Repository::new(self.objects()?, Keys::default()))
+    }
+
     /// Like [`Self::open`], but refuses a missing folder.
     pub(super) fn open_existing(&self) -> Result<Repository> {
         let objects = open_existing(&self.location, &self.options).context("backup.url")?;
@@ -151,6 +158,9 @@ impl Source {
                 gcs_endpoint: restore.gcs_endpoint.or(of_backups.gcs_endpoint),
                 ..StoreOptions::default()
             },
+            may_start_empty: restore.optional
+                && restore.backup == LATEST
+                && restore.mode != RestoreMode::Copy,
             backup: restore.backup,
             is_optional: restore.optional,
             accepted_loss: restore.accept_loss,

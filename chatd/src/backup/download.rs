@@ -7,7 +7,7 @@ use chat_node::{
     restore::{Empty, Received, Restore},
     startup::Config,
 };
-use chatd_core::command::settings::Bootstrap;
+use chatd_core::command::{backup::Provenance, settings::Bootstrap};
 use futures_util::{Stream, StreamExt as _, stream};
 use logstore::snapshot::ArrivalError;
 use tokio::{sync::Mutex, task::spawn_blocking};
@@ -16,13 +16,14 @@ use super::{
     contents::Kind,
     destination::Source,
     encryption::BackupKeyError,
-    layout::without_secrets,
-    manifest::{LATEST, Manifest, rfc3339},
+    layout::{shard_folder, without_secrets},
+    manifest::{Manifest, rfc3339},
+    media::rows::Rows,
     progress::Progress,
     repository::{REQUESTS, Repository, Unusable},
     selection::NoSuchBackup,
 };
-use crate::{media::store::Place, settings::Loss};
+use crate::{media::store::Place, ownership::lease, settings::Loss};
 
 /// The shards that are downloaded at once. Each holds one piece in memory.
 const SHARDS_AT_ONCE: usize = 6;
@@ -37,6 +38,20 @@ pub(crate) struct Download {
     pub(crate) manifest: Manifest,
 }
 
+/// Whether a location without a manifest has segments, or the lease of a cluster that has backups.
+async fn has_lost_backups(repository: &Repository) -> Result<bool> {
+    for cluster in repository.clusters().await? {
+        if !repository
+            .piece_sizes(&shard_folder(cluster, "segments", 0))
+            .await?
+            .is_empty()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(lease::any_has_backups(&repository.objects).await?)
+}
+
 impl Download {
     /// Finds the backup with this ID, or the latest one.
     pub(crate) async fn find(source: &Source, id: &str) -> Result<Self> {
@@ -49,13 +64,35 @@ impl Download {
         })
     }
 
+    /// Finds the backup that a cluster was restored from, or the source's newest one if that has expired.
+    pub(crate) async fn find_again(
+        repository: Repository,
+        of: &Provenance,
+    ) -> Result<Option<Self>> {
+        let all = repository.ordered_ids(&[of.source]).await?;
+        let chosen = all
+            .iter()
+            .find(|it| Some(&it.1) == of.backup.as_ref())
+            .or(all.last());
+        let Some(found) = repository.read_if_any(chosen.cloned()).await? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            repository,
+            cluster: found.cluster,
+            manifest: found.manifest?,
+        }))
+    }
+
     /// Finds the backup that the settings name, and checks that none of its segments is missing and
     /// that its erasures can be read. Returns `None` if the restore is optional and no backup exists.
     pub(crate) async fn choose(source: &Source) -> Result<Option<Self>> {
         let found = match Self::find(source, &source.backup).await {
-            Err(error)
-                if error.is::<NoSuchBackup>() && source.is_optional && source.backup == LATEST =>
-            {
+            Err(error) if error.is::<NoSuchBackup>() && source.may_start_empty => {
+                ensure!(
+                    !has_lost_backups(&source.open()?).await?,
+                    "{error}, but a cluster has backed up there: check that the storage is mounted and complete. To start empty all the same, remove `restore.url`"
+                );
                 tracing::info!(%error, "the restore is optional, so the cluster starts empty");
                 return Ok(None);
             }
@@ -159,7 +196,7 @@ impl Download {
     /// Copies the backup's media files into this node's media storage.
     pub(crate) async fn media(
         &self,
-        config: Config,
+        rows: Rows<'_>,
         place: Option<Place>,
         data: &Path,
     ) -> Result<()> {
@@ -172,7 +209,7 @@ impl Download {
         let mut list = list.with_context(|| format!("{} cannot be created", path.display()))?;
         let restored = self
             .repository
-            .restore_media(&self.manifest, config, &storage, &mut list);
+            .restore_media(&self.manifest, rows, &storage, &mut list);
         let missing = match restored.await.context("the media files") {
             // The exit code depends on the type of a key's error.
             Err(error) if !error.is::<BackupKeyError>() => {

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     encryption::{BackupKeyError, Envelope, Key},
     layout,
+    manifest::time_of_id,
     repository::{REQUESTS, Repository, Unusable},
 };
 use crate::{caller::Caller, erasure::Listed, settings::Loss};
@@ -217,11 +218,21 @@ impl Repository {
         all: &[Listed],
     ) -> Result<Stored> {
         let stored = self.add_missing_erasures(caller, of, all).await?;
-        let counted = self.erasure_count(of.cluster).await?;
-        if counted < all.len() {
-            self.count_erasures(of.cluster, all.len(), counted).await?;
-        }
+        self.correct_erasure_count(of, all.len()).await?;
         Ok(stored)
+    }
+
+    /// Raises the stored count. It falls only after a restore from snapshots has accepted the loss of erasures.
+    pub(crate) async fn correct_erasure_count(&self, of: &Backups, count: usize) -> Result<()> {
+        let stored = self.erasure_count(of.cluster).await?;
+        let may_fall = of
+            .provenance
+            .as_ref()
+            .is_some_and(|it| it.accepts_erasures && it.source == of.cluster);
+        if stored < count || stored > count && may_fall {
+            self.count_erasures(of.cluster, count, stored).await?;
+        }
+        Ok(())
     }
 
     async fn add_missing_erasures(
@@ -443,6 +454,21 @@ impl Repository {
         }))
     }
 
+    /// Whether `origin` has made a backup after the last backup and erasure of a descendant. That was then a
+    /// rehearsal beside a source that was down or had no lease.
+    async fn was_abandoned(&self, cluster: u64, stored: &Stored, origin: u64) -> Result<bool> {
+        let newest = self
+            .ids(&[origin, cluster])
+            .await?
+            .into_iter()
+            .max_by_key(|it| time_of_id(&it.1));
+        let since_ms = newest
+            .filter(|it| it.0 == origin)
+            .and_then(|it| time_of_id(&it.1));
+        Ok(stored.ancestors.is_some()
+            && since_ms.is_some_and(|ms| stored.erasures().all(|it| it.user_since(ms).is_none())))
+    }
+
     /// The erasures of `origin`, and of the clusters that were restored from it. They may repeat.
     pub(crate) async fn erasures(&self, origin: u64) -> Result<Vec<Listed>> {
         let mut all = Vec::new();
@@ -462,6 +488,12 @@ impl Repository {
                     "erased users could return (to go on, add `erasures` to `restore.accept_loss`, and repeat those erasures)",
                 )),
                 checked => checked?,
+            }
+            if cluster != origin && self.was_abandoned(cluster, &stored, origin).await? {
+                if self.accepted_loss.is_some() {
+                    tracing::warn!(folder = %stored.folder, "the restore leaves out the erasures of a restored cluster that its source has outlived: repeat them unless it was a rehearsal");
+                }
+                continue;
             }
             all.extend(stored.erasures().cloned());
         }

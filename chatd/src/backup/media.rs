@@ -4,7 +4,7 @@
 //! the HTTP headers that a bucket keeps beside the file, as JSON that is padded with spaces.
 
 mod restore;
-mod rows;
+pub(crate) mod rows;
 
 use std::collections::BTreeMap;
 

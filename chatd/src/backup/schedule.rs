@@ -28,6 +28,8 @@ use crate::{caller::Caller, clock, erasure, metrics::Metrics, ownership::Ownersh
 const POLL: Duration = Duration::from_secs(1);
 /// The time between a cluster's first backup and its verification, and the pause after the destination has failed.
 const DELAY: Duration = Duration::from_secs(600);
+/// The longest time until a damaged backup is verified and repaired again.
+const AFTER_DAMAGE: Duration = Duration::from_secs(3_600);
 /// How often the progress is recorded.
 const CHECKPOINT: Duration = Duration::from_secs(60);
 
@@ -75,6 +77,7 @@ impl Schedule<'_> {
             }
             let is_due = match jobs.verified {
                 Some(last) => {
+                    let interval = last.error.map_or(interval, |_| interval.min(AFTER_DAMAGE));
                     Duration::from_millis(clock::now().unix_ms.abs_diff(last.ended_ms)) >= interval
                 }
                 None => {

@@ -28,8 +28,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Who else may need the bytes of this cluster's files.
 #[derive(PartialEq)]
-enum OtherUser {
-    None,
+enum SharedWith {
+    Nobody,
     /// The cluster is a copy, and the bytes are its source's.
     Source,
     /// The bytes are removed once the other cluster is known to be gone.
@@ -37,9 +37,9 @@ enum OtherUser {
 }
 
 impl Media {
-    async fn other_user(&self) -> Result<OtherUser, Refusal> {
+    async fn shared_with(&self) -> Result<SharedWith, Refusal> {
         let Some(location) = &self.ownership.media else {
-            return Ok(OtherUser::None);
+            return Ok(SharedWith::Nobody);
         };
         let standing = self.ownership.standing(&self.caller).await?;
         let access = location
@@ -47,11 +47,11 @@ impl Media {
             .await
             .map_err(|error| self.owner_unknown(error))?;
         Ok(match (standing.provenance.role(), access.is_read_only) {
-            (Role::Copy, true) => OtherUser::Source,
+            (Role::Copy, true) => SharedWith::Source,
             (role, false) if role != Role::Unconfirmed && access.shared_with.is_empty() => {
-                OtherUser::None
+                SharedWith::Nobody
             }
-            _ => OtherUser::Relative,
+            _ => SharedWith::Relative,
         })
     }
 
@@ -62,7 +62,7 @@ impl Media {
         let Some(file) = row.filter(|row| row.state() == MediaState::Deleting) else {
             return Ok(false);
         };
-        if self.other_user().await? != OtherUser::None {
+        if self.shared_with().await? != SharedWith::Nobody {
             return Ok(false);
         }
         self.store()?
@@ -107,7 +107,7 @@ impl Media {
                 return Err(unexpected());
             };
             let due = rows.files;
-            if due.is_empty() || self.other_user().await? != OtherUser::None {
+            if due.is_empty() || self.shared_with().await? != SharedWith::Nobody {
                 return Ok(());
             }
             // One file that cannot be removed must not hold back the rest of its page.
@@ -161,14 +161,14 @@ impl Media {
             else {
                 return Ok(None);
             };
-            match self.other_user().await? {
-                OtherUser::None => self
+            match self.shared_with().await? {
+                SharedWith::Nobody => self
                     .store()?
                     .remove(&file)
                     .await
                     .map_err(|error| self.failed(error))?,
-                OtherUser::Source => {}
-                OtherUser::Relative => {
+                SharedWith::Source => {}
+                SharedWith::Relative => {
                     let kept = "the user's files stay, because another cluster may use them: see `chatctl doctor`";
                     return Err(Refusal::new(Code::StorageUnavailable, kept));
                 }

@@ -8,7 +8,7 @@ use futures_util::future::{OptionFuture, join3};
 use tokio::time::sleep;
 
 use super::{
-    Ownership,
+    Ownership, Standing,
     lease::{Holder, Kind},
     location::{Location, Seen},
 };
@@ -16,14 +16,18 @@ use crate::settings::RestoreMode;
 
 const POLL: Duration = Duration::from_millis(250);
 
-/// Returns the leases as soon as one that excludes the restored cluster is renewed, or all of those have expired.
-async fn watch(location: &Location, restored: &Holder) -> Result<Vec<Seen>> {
+/// Returns the leases as soon as one that matters is renewed, or all of those have expired.
+async fn watch(
+    location: &Location,
+    restored: &Holder,
+    matters: fn(&Seen, &Holder) -> bool,
+) -> Result<Vec<Seen>> {
     let mut is_logged = false;
     loop {
         let all = location.leases(restored).await?;
         let open = all
             .iter()
-            .filter(|it| it.excludes(restored))
+            .filter(|it| matters(it, restored))
             .max_by_key(|it| it.was_renewed);
         let Some(open) = open.filter(|it| !it.was_renewed) else {
             return Ok(all);
@@ -33,7 +37,7 @@ async fn watch(location: &Location, restored: &Holder) -> Result<Vec<Seen>> {
             tracing::info!(
                 setting,
                 lease_s,
-                "the restore waits to see whether its source still renews its lease"
+                "the restore waits to see whether a related cluster still renews its lease"
             );
         }
         sleep(POLL.max(open.lease.duration() / 20)).await;
@@ -51,7 +55,11 @@ impl Ownership {
     ) -> Result<Role> {
         match self.mode {
             RestoreMode::Copy => return Ok(Role::Copy),
-            RestoreMode::Auto if inherited.acts_as_copy() => return Ok(inherited),
+            RestoreMode::Auto
+                if inherited.acts_as_copy() && !self.was_promoted(source, restored).await? =>
+            {
+                return Ok(inherited);
+            }
             _ => {}
         }
         let (needed, other) = if source == restored.cluster {
@@ -64,7 +72,7 @@ impl Ownership {
             None => false,
         };
         let [needed, other, media] = [needed, other, self.media.as_ref()]
-            .map(|it| OptionFuture::from(it.map(|it| watch(it, restored))));
+            .map(|it| OptionFuture::from(it.map(|it| watch(it, restored, Seen::excludes))));
         let (needed, other, media) = Box::pin(join3(needed, other, media)).await;
         let needed = needed
             .transpose()
@@ -87,13 +95,42 @@ impl Ownership {
         })
     }
 
+    /// Whether the copy that has made the backup became an owner afterwards.
+    async fn was_promoted(&self, source: u64, restored: &Holder) -> Result<bool> {
+        let Some(location) = self.source.as_ref().filter(|_| source != restored.cluster) else {
+            return Ok(false);
+        };
+        Ok(location
+            .leases(restored)
+            .await?
+            .iter()
+            .any(|it| it.lease.kind == Kind::Owner && it.lease.holder.cluster == source))
+    }
+
+    /// A successor adds the missing files even to its source's storage, because that may be what was lost.
+    pub(crate) async fn may_restore_media(&self, restored: &Standing) -> Result<bool> {
+        let Some(media) = &self.media else {
+            return Ok(true);
+        };
+        // An earlier rehearsal may just have left the location.
+        let is_of_copy = |it: &Seen, own: &Holder| {
+            it.is_of_relative(own) && it.lease.kind == Kind::Copy && !it.is_expired
+        };
+        watch(media, &restored.holder, is_of_copy).await?;
+        if media.access(restored).await?.is_read_only {
+            return Ok(restored.provenance.role() != Role::Copy);
+        }
+        // Without the lease, the other nodes would take the restored files for those of a source that may still run.
+        drop(media.renew(restored).await);
+        Ok(true)
+    }
+
     /// Whether a successor may take over.
     pub(crate) async fn has_source_stopped(&self, successor: &Holder) -> Result<bool> {
         let mut has_stopped = true;
         for location in self.source.iter().chain(self.own_locations()) {
             has_stopped &= !location
-                .leases(successor)
-                .await?
+                .leases(successor).await.context("the lease of the source cannot be read (if its location is gone, remove the setting)")?
                 .iter()
                 .any(|it| it.excludes(successor));
         }

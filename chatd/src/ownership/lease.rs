@@ -18,7 +18,7 @@ const SKEW_MS: u64 = 300_000;
 const MAX_DURATION_S: u64 = 3_600;
 
 /// One running instance of a cluster. A restore from disk snapshots keeps the ID, and changes the generation.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Holder {
     pub cluster: u64,
     pub generation: u32,
@@ -47,10 +47,11 @@ impl Holder {
 pub(super) enum Kind {
     /// When the lease has expired, nobody uses the holder's files.
     Owner,
-    /// The holder, or its source, may go on with a version that has no leases.
-    Unconfirmed,
     /// The holder is a copy, and the location is not its source's.
     Copy,
+    /// The holder, or its source, may go on with a version that has no leases.
+    #[serde(other)]
+    Unconfirmed,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -59,6 +60,15 @@ pub(super) struct Lease {
     pub kind: Kind,
     pub duration_s: u64,
     pub renewed_ms: u64,
+    pub has_backups: bool,
+}
+
+/// Whether any holder has made backups. A share that is not mounted gets leases, but lacks those backups.
+pub(crate) async fn any_has_backups(objects: &Objects) -> Result<bool, StoreError> {
+    Ok(Lease::read_all(objects, &Holder::default())
+        .await?
+        .values()
+        .any(|it| it.has_backups))
 }
 
 fn is_number(name: &str) -> bool {
@@ -73,7 +83,12 @@ impl Lease {
             generation,
             ..
         } = self.holder;
-        format!("{cluster:016x}-{generation:08x}-{:?}", self.kind).to_lowercase()
+        let kind = match self.kind {
+            Kind::Owner => "owner",
+            Kind::Unconfirmed => "unconfirmed",
+            Kind::Copy => "copy",
+        };
+        format!("{cluster:016x}-{generation:08x}-{kind}")
     }
 
     fn renewals(&self) -> Path {

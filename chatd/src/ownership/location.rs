@@ -93,6 +93,7 @@ impl Location {
             holder: of.holder.clone(),
             kind: of.kind(),
             duration_s: self.lease_s,
+            has_backups: of.has_backups,
             renewed_ms: clock::now().unix_ms,
         }
     }
@@ -108,7 +109,13 @@ impl Location {
     /// Reads the leases. One has expired if it has not changed for its duration, which needs no common clock.
     pub(super) async fn leases(&self, reader: &Holder) -> Result<Vec<Seen>> {
         let (mut seen, asked) = (self.seen.lock().await, Instant::now());
-        let leases = self.checked(Lease::read_all(&*self.objects()?, reader).await)?;
+        let leases = match Lease::read_all(&*self.objects()?, reader).await {
+            // A policy may allow only the folders of the data. Nobody holds a lease then.
+            Err(error) if error.kind == ErrorKind::Credentials && seen.is_empty() => {
+                BTreeMap::new()
+            }
+            read => self.checked(read)?,
+        };
         let mut earlier = std::mem::take(&mut *seen);
         for (name, lease) in leases {
             let (since, was_renewed) = match earlier.remove(&name) {
@@ -167,22 +174,16 @@ impl Location {
     async fn look(&self, of: &Standing) -> Result<Access> {
         let (own, is_copy) = (&of.holder, of.kind() == Kind::Copy);
         let has_data = is_copy && self.has_data(own).await?;
-        let is_denied = |error: &anyhow::Error| {
-            error
-                .downcast_ref::<StoreError>()
-                .is_some_and(|it| it.kind == ErrorKind::Credentials)
-        };
-        let all = match self.leases(own).await {
-            // A policy that allows only the folders of the data must not stop an owner.
-            Err(error) if !is_copy && is_denied(&error) => Vec::new(),
-            all => all?,
-        };
-        let relatives = || all.iter().filter(|it| it.is_of_relative(own));
-        let shared_with: Vec<_> = relatives()
-            .filter(|it| !it.is_expired)
+        let all = self.leases(own).await?;
+        let shared_with: Vec<_> = all
+            .iter()
+            .filter(|it| it.is_of_relative(own) && !it.is_expired)
             .map(|it| it.lease.holder.cluster)
             .collect();
-        let mut is_read_only = is_copy && relatives().any(|it| it.lease.kind != Kind::Copy);
+        let mut is_read_only = is_copy
+            && all
+                .iter()
+                .any(|it| it.lease.kind != Kind::Copy && own.is_related(&it.lease.holder));
         if is_copy && !is_read_only && !all.iter().any(|it| own.is(&it.lease.holder)) {
             let source_would_show = of.provenance.source_has_leases && !all.is_empty();
             is_read_only = !shared_with.is_empty() || has_data && !source_would_show;

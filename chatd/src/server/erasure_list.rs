@@ -69,6 +69,7 @@ pub(super) async fn follow(
             Err(error) if jobs::is_refusal(&error) => {}
             Err(error) => {
                 failing.set(1);
+                drop(count(&destination, &ownership, &caller).await);
                 let error = format!("{error:#}");
                 tracing::warn!(
                     error,
@@ -78,6 +79,21 @@ pub(super) async fn follow(
             }
         }
     }
+}
+
+/// The count needs no key, and keeps a restore from overlooking the erasures that cannot be stored.
+async fn count(destination: &Destination, ownership: &Ownership, caller: &Caller) -> Result<()> {
+    if ownership
+        .is_read_only(ownership.backups.as_ref(), caller)
+        .await?
+    {
+        return Ok(());
+    }
+    let (known, jobs) = (erasure::list(caller, 0).await?, jobs::read(caller).await?);
+    destination
+        .open_without_keys()?
+        .correct_erasure_count(&jobs, known.len())
+        .await
 }
 
 /// A new leader stores the erasures that the destination lacks, and applies those that the cluster

@@ -15,14 +15,14 @@ use chatd_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{cluster, data::Data, erasure_list, role};
+use super::{cluster, data::Data, erasure_list, lost_shards, role};
 use crate::{
-    backup::{destination::Source, download::Download, manifest::LATEST},
+    backup::{destination::Source, download::Download, manifest::LATEST, media::rows::Rows},
     caller::Caller,
     media::store::Place,
     ownership::{Ownership, Standing, lease::Holder},
     peer::ClusterConfig,
-    settings::{RestoreMode, Settings},
+    settings::{Loss, RestoreMode, Settings},
 };
 
 const FILE: &str = "RESTORE";
@@ -83,6 +83,7 @@ pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
     let (progress, record) = (Progress::read(data)?, ClusterConfig::read(data.folder())?);
     let is_member = record.is_some();
     let begun = progress.clone().filter(|it| it.stage != Stage::Joining);
+    let is_unfinished = begun.as_ref().is_some_and(|it| it.stage != Stage::Done);
     let restored = begun
         .map(|it| it.backup)
         .or(record.and_then(|it| it.restores));
@@ -98,7 +99,7 @@ pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
         }
     };
     ensure!(
-        source.is_optional,
+        source.is_optional && !is_unfinished,
         "{} already holds {holds}, and a restore never replaces existing data: remove `restore.url` to \
          keep using it, or restore into another, empty data directory",
         data.path().display()
@@ -148,6 +149,15 @@ pub(super) async fn download(
             None => Download::find(&source(settings, &progress.backup)?, &progress.backup).await?,
         };
         data.level.raise(Level(download.manifest.level)).await?;
+        if settings
+            .restore
+            .accept_loss
+            .iter()
+            .any(|it| *it != Loss::Erasures)
+        {
+            // Lower levels cannot list the permissions that a lost shard needs.
+            data.level.raise(Feature::Ownership.since()).await?;
+        }
         let mut settings = settings.clone();
         settings.cluster.shards = download.manifest.shard_count();
         let alone = || standalone(progress.cluster, settings.cluster.shards);
@@ -164,10 +174,19 @@ pub(super) async fn download(
             ancestors: [&download.manifest.ancestors[..], &[download.cluster]].concat(),
         };
         let shards = download.run(config.clone(), cluster, pauses_retention);
-        let ((), standing) = tokio::try_join!(shards, decide_role(&download, holder, ownership))?;
-        if download.has_media() && may_restore_media(ownership, &standing).await? {
+        let ((), mut standing) =
+            tokio::try_join!(shards, decide_role(&download, holder, ownership))?;
+        if download.has_media() && ownership.may_restore_media(&standing).await? {
             let place = Place::of(&settings, record.is_some())?;
-            download.media(config, place, data.path()).await?;
+            download
+                .media(Rows::restored(config), place, data.path())
+                .await?;
+        } else if download.has_media() {
+            tracing::warn!(
+                "this is a copy and `media.url` belongs to another cluster, so only a promotion restores the media files"
+            );
+            standing.provenance.lacks_media = true;
+            ownership.store(standing.provenance)?;
         }
         anyhow::Ok(download.cluster)
     };
@@ -177,7 +196,7 @@ pub(super) async fn download(
     progress.write(data, Stage::Erasing)
 }
 
-/// Decides whether the new cluster is a copy. An interrupted restore keeps its first decision.
+/// Decides whether the new cluster is a copy. If it was one before an interruption, it stays one.
 async fn decide_role(
     download: &Download,
     holder: Holder,
@@ -189,12 +208,9 @@ async fn decide_role(
     } else {
         Role::Owner
     };
-    let role = match ownership
-        .uncommitted()
-        .filter(|_| ownership.mode == RestoreMode::Auto)
-    {
-        Some(earlier) => earlier.role(),
-        None => ownership.decide(&holder, source, inherited).await?,
+    let role = match ownership.uncommitted().map(|it| it.role()) {
+        Some(Role::Copy) if ownership.mode == RestoreMode::Auto => Role::Copy,
+        _ => ownership.decide(&holder, source, inherited).await?,
     };
     let provenance = Provenance {
         generation: holder.generation,
@@ -202,31 +218,15 @@ async fn decide_role(
         source,
         backup: Some(manifest.id.clone()),
         source_has_leases: Level(manifest.level).has(Feature::Ownership),
-        receivers: Vec::new(),
+        ..Provenance::default()
     };
     ownership.store(provenance.clone())?;
     Ok(Standing {
         holder,
         provenance,
         is_finalized: true,
+        has_backups: false,
     })
-}
-
-/// A successor adds the missing files to its source's storage, because that may be what was lost.
-async fn may_restore_media(ownership: &Ownership, standing: &Standing) -> Result<bool> {
-    let Some(media) = &ownership.media else {
-        return Ok(true);
-    };
-    if !media.access(standing).await?.is_read_only {
-        // Without the lease, the other nodes would take the restored files for those of a source that may still run.
-        drop(media.renew(standing).await);
-    } else if standing.provenance.role() == Role::Copy {
-        tracing::warn!(
-            "the backup's media files are not restored, because this is a copy and `media.url` belongs to another cluster"
-        );
-        return Ok(false);
-    }
-    Ok(true)
 }
 
 fn standalone(cluster: u64, shards: u16) -> Bootstrap {
@@ -260,9 +260,10 @@ pub(super) async fn finish(
         progress.backup
     );
     erasure_list::reapply(&repository, progress.origin, caller).await?;
-    if let Some(decision) = ownership.uncommitted() {
-        role::record(decision, ownership, caller).await?;
+    while lost_shards::copy_permissions(&source.accepted_loss, caller).await != Ok(true) {
+        tokio::time::sleep(role::POLL).await;
     }
+    role::after_backup(settings, ownership, caller).await?;
     tracing::info!(
         backup = progress.backup,
         "the restore is complete; `chatctl cluster retention --resume` lets retention delete again"

@@ -16,17 +16,23 @@ use super::erasure_list;
 use crate::{
     backup::{
         destination::{Destination, Source},
+        download::Download,
         jobs,
+        media::rows::Rows,
     },
     caller::{Caller, unexpected},
+    media::store::Place,
     metrics::Metrics,
-    ownership::{Ownership, Standing, receiver_digest},
-    settings::{RestoreMode, Settings},
+    ownership::{Ownership, Standing, lease::Holder, receiver_digest},
+    settings::{Loss, RestoreMode, Settings},
 };
 
-const POLL: Duration = Duration::from_millis(500);
+pub(super) const POLL: Duration = Duration::from_millis(500);
 /// The pause after a location has failed.
 const RETRY: Duration = Duration::from_secs(10);
+
+/// The row in shard 0 has room for so many beside the receivers.
+const MAX_RECORDED_SHARDS: usize = 1_024;
 
 async fn until_answered<T, F: Future<Output = Result<T, Refusal>>>(call: impl Fn() -> F) -> T {
     loop {
@@ -38,9 +44,10 @@ async fn until_answered<T, F: Future<Output = Result<T, Refusal>>>(call: impl Fn
     }
 }
 
-/// Adds the source's receivers to a decision, and proposes it to shard 0.
-pub(super) async fn record(
+/// Adds the source's receivers and the accepted loss to a decision, and proposes it to shard 0.
+async fn record(
     mut decision: Provenance,
+    settings: &Settings,
     ownership: &Ownership,
     caller: &Caller,
 ) -> Result<()> {
@@ -52,13 +59,47 @@ pub(super) async fn record(
         .iter()
         .map(|it| receiver_digest(&it.url))
         .collect();
+    let accepted = &settings.restore.accept_loss;
+    let shards = (1..=caller.map().count()).filter(|it| accepted.contains(&Loss::Shard(*it)));
+    decision.accepted_shards = shards.take(MAX_RECORDED_SHARDS).map(u32::from).collect();
+    decision.accepts_erasures = accepted.contains(&Loss::Erasures);
     ownership.store(decision)?;
     until_answered(|| ownership.refresh(caller)).await;
     Ok(())
 }
 
+/// Records the role that the download has decided, unless the source has come back since.
+pub(super) async fn after_backup(
+    settings: &Settings,
+    ownership: &Ownership,
+    caller: &Caller,
+) -> Result<()> {
+    let Some(mut decision) = ownership.uncommitted() else {
+        return Ok(());
+    };
+    if !decision.role().acts_as_copy() {
+        let jobs = until_answered(|| jobs::read(caller)).await;
+        let holder = Holder {
+            cluster: jobs.cluster,
+            generation: decision.generation,
+            ancestors: jobs.ancestors,
+        };
+        let role = ownership
+            .decide(&holder, decision.source, Role::Owner)
+            .await?;
+        if role.acts_as_copy() {
+            decision.set_role(role);
+        }
+    }
+    record(decision, settings, ownership, caller).await
+}
+
 /// Decides and records the role of a cluster that starts from disk snapshots.
-pub(super) async fn after_snapshot(ownership: &Ownership, caller: &Caller) -> Result<()> {
+pub(super) async fn after_snapshot(
+    settings: &Settings,
+    ownership: &Ownership,
+    caller: &Caller,
+) -> Result<()> {
     let has_no_lease =
         ownership.mode == RestoreMode::Auto && ownership.own_locations().next().is_none();
     // A cluster that was never finalized has no backups, files or receivers.
@@ -74,10 +115,12 @@ pub(super) async fn after_snapshot(ownership: &Ownership, caller: &Caller) -> Re
         .decide(holder, holder.cluster, decision.role())
         .await?;
     if !decision.role().acts_as_copy() {
+        decision.lacks_media = false;
         (decision.source, decision.source_has_leases) = (holder.cluster, standing.is_finalized);
     }
     (decision.generation, decision.role) = (holder.generation, role.into());
-    record(decision, ownership, caller).await
+    decision.has_source_stopped = false;
+    record(decision, settings, ownership, caller).await
 }
 
 /// Logs each change of the role, and lets a successor take over.
@@ -132,24 +175,47 @@ fn log(role: Role) {
     }
 }
 
-/// The source has run since the restore, so its later erasures are applied first.
+/// The source has run since the restore, so its later erasures are applied first. A promoted copy also
+/// restores the media files that it had to leave out.
 async fn take_over(
     settings: &Settings,
     ownership: &Ownership,
     standing: &Standing,
     caller: &Caller,
 ) -> Result<()> {
-    if !caller.shards.leads(SYSTEM).await || !ownership.has_source_stopped(&standing.holder).await?
-    {
+    let Standing {
+        holder, provenance, ..
+    } = standing;
+    if !caller.shards.leads(SYSTEM).await {
+        return Ok(());
+    }
+    if !provenance.has_source_stopped && !ownership.has_source_stopped(holder).await? {
+        sleep(Duration::from_secs(settings.backup.lease_s) / 8).await;
         return Ok(());
     }
     let (source, destination) = (Source::of(settings)?, Destination::of(settings)?);
+    let mut lacks_media = provenance.lacks_media;
     for repository in [source.map(|it| it.open()), destination.map(|it| it.open())]
         .into_iter()
         .flatten()
     {
         let repository = repository?.for_restore(&settings.restore.accept_loss);
-        erasure_list::reapply(&repository, standing.provenance.source, caller).await?;
+        erasure_list::reapply(&repository, provenance.source, caller).await?;
+        if lacks_media && let Some(download) = Download::find_again(repository, provenance).await? {
+            download
+                .media(
+                    Rows::Running(caller),
+                    Place::of(settings, false)?,
+                    &settings.data,
+                )
+                .await?;
+            lacks_media = false;
+        }
+    }
+    if lacks_media {
+        tracing::warn!(
+            "no media file is restored, because neither `restore.url` nor `backup.url` has a backup of the source"
+        );
     }
     Ok(jobs::update(caller, BackupStep::TakeOver(())).await?)
 }

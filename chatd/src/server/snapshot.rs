@@ -118,10 +118,15 @@ pub(super) async fn apply_erasures(
 }
 
 /// Decides whether the cluster is a copy if that is due, before any client is served.
-pub(super) async fn decide_role(data: &Data, ownership: &Ownership, caller: &Caller) -> Result<()> {
+pub(super) async fn decide_role(
+    settings: &Settings,
+    data: &Data,
+    ownership: &Ownership,
+    caller: &Caller,
+) -> Result<()> {
     let path = data.path().join(ROLE_DUE);
     if path.try_exists()? {
-        role::after_snapshot(ownership, caller).await?;
+        role::after_snapshot(settings, ownership, caller).await?;
         fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))?;
     }
     Ok(())

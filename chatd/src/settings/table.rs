@@ -574,7 +574,7 @@ settings! {{
         optional: bool = "false", "", words("true or false");
         /// What the restore may do without if it is damaged. Such a shard starts empty, and the users of
         /// lost erasures return.
-        accept_loss: Vec<Loss> = "", "", words("a list of shards from 1 on, and the word erasures");
+        accept_loss: Vec<Loss> = "", "", words("a list of shards from 1 on and the word erasures, such as 2,3");
         /// The address of the S3 service. Unset: `backup.s3_endpoint`.
         s3_endpoint: Option<String> = "", "", words("an http:// or https:// address");
         /// The bucket's region. Unset: `backup.s3_region`.

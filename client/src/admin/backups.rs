@@ -75,6 +75,15 @@ impl Admin {
     pub async fn promote(&self) -> Result<BackupReport, AdminError> {
         self.call("POST", "/v1/promote", "{}").await
     }
+
+    /// Like [`Self::promote`], but a copy stays one until the node has seen the source's lease expire.
+    ///
+    /// # Errors
+    /// [`AdminError`], with HTTP 502 if the lease cannot be read.
+    pub async fn promote_if_stopped(&self) -> Result<BackupReport, AdminError> {
+        self.call("POST", "/v1/promote", r#"{"if_stopped": true}"#)
+            .await
+    }
 }
 
 /// Percent-encodes everything that a backup's ID cannot contain.

@@ -112,6 +112,8 @@ pub struct BackupReport {
     /// The ID of the backup that the cluster was restored from.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored_backup: Option<String>,
+    /// What that restore was allowed to lose: the numbers of shards, and `erasures`.
+    pub accepted_loss: Vec<String>,
     /// Why the cluster may not write to `backup.url`, for example because it is a copy of the owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only: Option<String>,
@@ -145,6 +147,15 @@ pub enum ClusterRole {
     Unknown,
 }
 
+/// The request to let a restored cluster replace its source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PromoteRequest {
+    /// Whether a copy stays one until this node has seen the source's lease expire. Repeat the request until then.
+    pub if_stopped: bool,
+}
+
 /// The result of reading a whole backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(default)]
@@ -154,6 +165,9 @@ pub struct BackupVerification {
     pub backup: String,
     /// When the verification ended, in ms since 1970.
     pub ended_ms: u64,
+    /// When this or an earlier verification last found damage, in ms since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_damage_ms: Option<u64>,
     /// What is damaged.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

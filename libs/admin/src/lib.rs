@@ -28,7 +28,7 @@ mod status;
 pub use api_keys::{API_SCOPES, ApiKey, ApiKeyRequest, ApiKeys};
 pub use backups::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, BackupStatus,
-    BackupVerification, Backups, ClusterRole,
+    BackupVerification, Backups, ClusterRole, PromoteRequest,
 };
 pub use bootstrap::{
     BootstrapMember, BootstrapParameters, BootstrapRequest, BootstrapResponse, DiscoveredNode,

@@ -9,12 +9,12 @@ use tokio::time::{Instant, sleep};
 use super::retention::confirm;
 use crate::{
     commands::status::admin,
-    failure::{Failure, UNKNOWN},
+    failure::{FAILED, Failure, UNKNOWN},
     options::{Format, Global},
     output,
 };
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Args, Debug)]
 pub(crate) struct Options {
@@ -26,21 +26,30 @@ pub(crate) struct Options {
 pub(super) async fn run(global: &Global, Options { yes }: Options) -> Result<(), Failure> {
     let admin = admin(global).await?;
     let warning = "This cluster will delete its source's media files and call its receivers, so the source must never run again.";
-    confirm(yes, "a promotion", warning)?;
+    confirm(yes, "a promotion, which cannot be undone,", warning)?;
     let deadline = Instant::now() + Duration::from_secs(global.timeout);
-    let mut report = admin.promote().await?;
-    while report.role != ClusterRole::Owner {
-        if Instant::now() >= deadline {
-            return Err(Failure::new(UNKNOWN, "the cluster has not replaced its source yet").hint(
-                "it does so by itself once the source has stopped and its lease has expired: see `chatctl backup status`",
-            ));
+    let report = loop {
+        let report = admin.promote_if_stopped().await?;
+        match report.role {
+            ClusterRole::Owner => break report,
+            _ if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            ClusterRole::Copy => {
+                let live = "nothing was changed, because the source's lease has not expired";
+                return Err(Failure::new(FAILED, live).hint("stop the source, and repeat the command with a --timeout above its backup.lease_s"));
+            }
+            _ => {
+                return Err(
+                    Failure::new(UNKNOWN, "the cluster has not replaced its source yet")
+                        .hint("it goes on by itself: see `chatctl backup status`"),
+                );
+            }
         }
-        sleep(POLL_INTERVAL).await;
-        report = admin.backup_report().await?;
-    }
+    };
     match global.output {
         Format::Json => output::json(&output::value(&report)?),
-        Format::Table => output::say("this cluster owns its backups, media files and receivers"),
+        Format::Table => output::say(
+            "this cluster owns its backups, media files and receivers; remove `restore.mode` from its settings",
+        ),
     }
     Ok(())
 }

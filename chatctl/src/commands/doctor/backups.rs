@@ -46,6 +46,11 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
         .filter(|it| it.error.is_some());
     if damaged.is_some() {
         report.bad(CHECK, verification(&backups), &repair);
+    } else if backups.status.last_success.is_some()
+        && backups.verification.is_none()
+        && backups.verify_interval_s == 0
+    {
+        report.add(CHECK, Verdict::Odd, "the backups are not verified on a schedule", "finalize the cluster and set backup.verify_interval_s, or run `chatctl backup verify` regularly");
     } else if backups.status.last_success.is_some() {
         report.good(CHECK, verification(&backups));
     }

@@ -185,6 +185,18 @@ pub struct Provenance {
     /// The digests of the URLs of the source's webhooks.
     #[prost(fixed64, repeated, tag = "6")]
     pub receivers: Vec<u64>,
+    /// Whether the restore has left out the media files, because their storage is the source's.
+    #[prost(bool, tag = "7")]
+    pub lacks_media: bool,
+    /// Whether the promotion has seen the source's lease expire.
+    #[prost(bool, tag = "8")]
+    pub has_source_stopped: bool,
+    /// The first shards that `restore.accept_loss` has named.
+    #[prost(uint32, repeated, tag = "9")]
+    pub accepted_shards: Vec<u32>,
+    /// Whether it has named the erasures.
+    #[prost(bool, tag = "10")]
+    pub accepts_erasures: bool,
 }
 
 /// The newest complete verification of the newest backup.
@@ -221,9 +233,9 @@ pub enum BackupStep {
     /// Every restored node proposes this, and the first one of a generation counts.
     #[prost(message, tag = "1")]
     Restored(Provenance),
-    /// An operator declares that the cluster replaces its source.
-    #[prost(message, tag = "2")]
-    Promote(()),
+    /// An operator declares that the cluster replaces its source. The value is [`Provenance::has_source_stopped`].
+    #[prost(bool, tag = "2")]
+    Promote(bool),
     /// The source's lease has expired, so a successor becomes the owner.
     #[prost(message, tag = "3")]
     TakeOver(()),

@@ -52,6 +52,7 @@ codec_enum!(Query {
     208 = Models,
     240 = UnclaimedTokens,
     241 = Policy { app },
+    217 = NextPolicy { from },
     246 = Settings,
     245 = Badge { user },
     243 = Directory { app, list, below, limit },

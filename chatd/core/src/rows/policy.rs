@@ -8,7 +8,7 @@ use chat_proto::{
 use crate::{
     rows::family,
     shard::keys::{self, Values},
-    store::{Key, Unreadable},
+    store::{Key, Range, ReadRows, Unreadable},
 };
 
 /// Something that users may do unless their app's policy denies it. The number is stored.
@@ -87,6 +87,19 @@ pub(crate) fn policy_key(app: u64) -> Key {
 pub(crate) fn load_policy(rows: &impl Values, app: u64) -> Result<Policy, Unreadable> {
     let stored = rows.load(&policy_key(app))?.unwrap_or_default();
     Ok(Policy { app, ..stored })
+}
+
+/// The stored policy with the lowest hash from `from` on.
+pub(crate) fn next_policy(store: &impl ReadRows, from: u64) -> Result<Option<Policy>, Unreadable> {
+    let range = Range {
+        from: policy_key(from),
+        ..keys::all(keys::SHARD, family::APP_POLICY, &[], 1)
+    };
+    store
+        .range(&range)?
+        .first()
+        .map(|(key, row)| keys::decode(key, row))
+        .transpose()
 }
 
 /// When a member last sent a message in slow mode.

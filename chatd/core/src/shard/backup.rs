@@ -263,10 +263,12 @@ pub(crate) fn update(
         (Some(BackupStep::Restored(new)), _) if new.generation != old.generation => {
             changes.put(provenance_key(), new);
         }
-        (Some(BackupStep::Promote(())), Role::Copy) => {
-            changes.put(provenance_key(), &with_role(Role::Successor));
+        (Some(BackupStep::Promote(has_source_stopped)), Role::Copy) => {
+            let mut successor = with_role(Role::Successor);
+            successor.has_source_stopped = *has_source_stopped;
+            changes.put(provenance_key(), &successor);
         }
-        (Some(BackupStep::Promote(())), Role::Unconfirmed)
+        (Some(BackupStep::Promote(_)), Role::Unconfirmed)
         | (Some(BackupStep::TakeOver(())), Role::Successor) => {
             changes.put(provenance_key(), &with_role(Role::Owner));
         }

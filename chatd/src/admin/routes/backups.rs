@@ -10,7 +10,7 @@ use axum::{
 };
 use chat_admin::{
     Backup, BackupJob, BackupJobKind, BackupJobState, BackupReport, BackupRequest, BackupStatus,
-    BackupVerification, Backups, ClusterRole, ErrorCode,
+    BackupVerification, Backups, ClusterRole, ErrorCode, PromoteRequest,
 };
 use chat_proto::error::{Code, Refusal};
 use chatd_core::{
@@ -67,7 +67,7 @@ pub(super) async fn create_backup(
     State(admin): State<Arc<Admin>>,
     body: Bytes,
 ) -> Result<Json<BackupJob>, ApiError> {
-    let request = parse(&body).map_err(|error| {
+    let request: BackupRequest = parse(&body).map_err(|error| {
         let text =
             format!(r#"the body must be like {{"label": "nightly-1", "keep_last": 7}}: {error}"#);
         ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, text)
@@ -109,6 +109,18 @@ pub(super) async fn backup_status(
     report
         .restored_backup
         .clone_from(&standing.provenance.backup);
+    report.accepted_loss = standing
+        .provenance
+        .accepted_shards
+        .iter()
+        .map(u32::to_string)
+        .collect();
+    report.accepted_loss.extend(
+        standing
+            .provenance
+            .accepts_erasures
+            .then(|| "erasures".to_owned()),
+    );
     let is_read_only = tokio::time::timeout(
         STATUS_TIMEOUT,
         ownership.is_read_only(ownership.backups.as_ref(), &caller),
@@ -126,6 +138,7 @@ pub(super) async fn backup_status(
     report.verification = jobs.verified.filter(|it| it.ended_ms != 0).map(|it| {
         let mut shown = BackupVerification::default();
         (shown.backup, shown.ended_ms, shown.error) = (it.backup, it.ended_ms, it.error);
+        shown.last_damage_ms = Some(it.damaged_ms).filter(|it| *it != 0);
         shown
     });
     report.missing_media_files = jobs.last_success.as_ref().map_or(0, |it| it.missing_files);
@@ -138,14 +151,21 @@ pub(super) async fn backup_status(
 }
 
 /// Declares that a restored cluster replaces its source. A copy takes over when the source's lease has expired.
-#[utoipa::path(post, path = "/v1/promote", responses(
+#[utoipa::path(post, path = "/v1/promote", request_body = PromoteRequest, responses(
+    (status = BAD_REQUEST, description = "The body is not valid.", body = String),
+    (status = BAD_GATEWAY, description = "The source's lease cannot be read.", body = String),
     (status = OK, description = "The role and the jobs.", body = BackupReport),
     (status = CONFLICT, description = "The cluster is not finalized.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
 ))]
 pub(super) async fn promote(
     State(admin): State<Arc<Admin>>,
+    body: Bytes,
 ) -> Result<Json<BackupReport>, ApiError> {
+    let request: PromoteRequest = parse(&body).map_err(|error| {
+        let text = format!(r#"the body must be like {{"if_stopped": true}}: {error}"#);
+        ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, text)
+    })?;
     let caller = caller(&admin)?;
     let standing = admin
         .parts
@@ -159,9 +179,12 @@ pub(super) async fn promote(
                 "a promotion needs feature level 6: run `chatctl cluster finalize`".into(),
             ));
         }
-        jobs::update(&caller, BackupStep::Promote(()))
-            .await
-            .map_err(refused)?;
+        let checks = request.if_stopped && standing.provenance.role().acts_as_copy();
+        if !checks || read(admin.parts.ownership.has_source_stopped(&standing.holder)).await? {
+            jobs::update(&caller, BackupStep::Promote(checks))
+                .await
+                .map_err(refused)?;
+        }
     }
     backup_status(State(admin)).await
 }
@@ -270,10 +293,10 @@ pub(super) async fn forget_earlier_backups(
     Ok(Json(backup_status(State(admin)).await?.0.status))
 }
 
-fn parse(body: &[u8]) -> Result<BackupRequest, String> {
+fn parse<T: Default + serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, String> {
     let text = chat_input::text::decode(body).map_err(|error| error.to_string())?;
     if text.trim().is_empty() {
-        return Ok(BackupRequest::default());
+        return Ok(T::default());
     }
     serde_json::from_str(&text).map_err(|error| error.to_string())
 }

@@ -3,7 +3,6 @@
 use std::{collections::BTreeSet, io::Write};
 
 use anyhow::Result;
-use chat_node::startup::Config;
 use chat_objects::Objects;
 use chat_proto::{ids::UserId, media::Address};
 use chatd_core::{placement::map::ShardMap, topology::split::MAX_SPLIT_SHARDS};
@@ -12,7 +11,11 @@ use object_store::{Attributes, Error::NotFound, ObjectStoreExt as _, WriteMultip
 use rand::seq::SliceRandom as _;
 use tokio::task::spawn_blocking;
 
-use super::{Budget, decode_headers, rows::RestoredRows, storage_path};
+use super::{
+    Budget, decode_headers,
+    rows::{Rows, has_row},
+    storage_path,
+};
 use crate::backup::{
     contents::{Kind, List},
     layout::{File, HEADER_BYTES, PIECE_BYTES},
@@ -27,7 +30,7 @@ impl Repository {
     pub(in crate::backup) async fn restore_media(
         &self,
         of: &Manifest,
-        node: Config,
+        rows: Rows<'_>,
         storage: &Objects,
         missing: &mut impl Write,
     ) -> Result<u64> {
@@ -40,16 +43,23 @@ impl Repository {
         let (progress, budget) = (Progress::new(&of.id, bytes), &Budget::new());
         // Every node does this before it serves. In different orders they share the work.
         lists.shuffle(&mut rand::rng());
-        let mut rows = RestoredRows::new(node);
+        let (mut restored, caller) = match rows {
+            Rows::Restored(rows) => (Some(rows), None),
+            Rows::Running(caller) => (None, Some(caller)),
+        };
         let map = &ShardMap::new(of.shard_count(), of.doublings);
         for list in &lists {
             let mut files = match self.files(list).await {
                 Err(error) if error.is::<Unusable>() => {
+                    let Some(mut rows) = restored.take() else {
+                        tracing::warn!(%error, "the media files of a shard cannot be restored");
+                        continue;
+                    };
                     tracing::warn!(%error, "the restore finds the media files in the shards instead");
                     let list = list.clone();
                     let read = move || rows.take_files(&list).map(|files| (files, rows));
                     let (files, rest) = spawn_blocking(read).await??;
-                    rows = rest;
+                    restored = Some(rest);
                     files
                 }
                 files => files?,
@@ -66,6 +76,12 @@ impl Repository {
             let copies = stream::iter(files).map(|file| async move {
                 // A later backup may have a file that this one lists as missing.
                 let file = File::new(file.address, file.bytes);
+                // A running cluster may have deleted the file since.
+                if let Some(caller) = caller
+                    && !has_row(caller, &file).await?
+                {
+                    return Ok((true, file));
+                }
                 let _memory = budget.reserve(file.stored_bytes()).await;
                 anyhow::Ok((self.restore_file(list, map, &file, storage).await?, file))
             });

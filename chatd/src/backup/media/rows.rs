@@ -1,4 +1,4 @@
-//! Finds media files in the rows of the restored replicas, when a backup has lost its list of them.
+//! Finds media files in the cluster's rows, for example when a backup has lost its list of them.
 //!
 //! A node reads only its own replicas. The nodes share the media storage, and together hold every shard.
 
@@ -6,6 +6,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use chat_node::{startup::Config, worker::OpenCut};
+use chat_proto::{ids::UserId, media::Address};
+use chatd_core::{
+    features::media::{command::MediaState, message::MediaQuery},
+    service::{Call, Query, Reply},
+};
 use logstore::{
     cache::BlockCache,
     engine::{self, Recovered},
@@ -13,25 +18,49 @@ use logstore::{
     shard::Shard,
 };
 
-use crate::backup::{contents::List, layout::File};
+use crate::{
+    backup::{contents::List, layout::File},
+    caller::{Caller, unexpected},
+};
 
 const CACHE_BYTES: usize = 4 << 20;
 
+/// Where a restore reads the rows.
+pub(crate) enum Rows<'a> {
+    Restored(Box<RestoredRows>),
+    Running(&'a Caller),
+}
+
+impl Rows<'_> {
+    pub(crate) fn restored(config: Config) -> Self {
+        Self::Restored(Box::new(RestoredRows {
+            config,
+            replicas: None,
+        }))
+    }
+}
+
+/// Whether the cluster lists the file as stored at this moment.
+pub(in crate::backup) async fn has_row(caller: &Caller, file: &File) -> Result<bool> {
+    let address @ Address { user, id, .. } = file.address.parse()?;
+    let read = Call::Read(Query::Media(MediaQuery::File { user, id }));
+    let Reply::Media(rows) = caller.call_home(UserId(user).key(), read).await? else {
+        return Err(unexpected().into());
+    };
+    Ok(rows
+        .files
+        .iter()
+        .any(|it| it.address() == address && it.state() == MediaState::Stored))
+}
+
 /// The replicas of a node that has not started yet.
-pub(super) struct RestoredRows {
+pub(crate) struct RestoredRows {
     config: Config,
     /// Those that are still unread. It is `None` until a list is lost.
     replicas: Option<BTreeMap<u16, Recovered>>,
 }
 
 impl RestoredRows {
-    pub(super) const fn new(config: Config) -> Self {
-        Self {
-            config,
-            replicas: None,
-        }
-    }
-
     /// The files of this node's replicas that belong in a list. It reads the disk.
     pub(super) fn take_files(&mut self, list: &List) -> Result<Vec<File>> {
         let config = &self.config;

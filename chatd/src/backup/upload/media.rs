@@ -5,32 +5,22 @@
 
 use anyhow::{Context as _, Result, ensure};
 use chat_objects::Objects;
-use chat_proto::{
-    ids::{MAX_SHARD, ShardId, UserId},
-    media::Address,
-};
-use chatd_core::{
-    command::backup::ShardProgress,
-    features::media::{command::MediaState, message::MediaQuery},
-    service::{Call, Query, Reply},
-};
+use chat_proto::ids::{MAX_SHARD, ShardId};
+use chatd_core::command::backup::ShardProgress;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::{Error::NotFound, GetOptions, ObjectStoreExt as _};
 use tokio::time::Instant;
 
 use super::{REPORT_INTERVAL, Upload};
-use crate::{
-    backup::{
-        contents::Kind,
-        encryption::TRAILER_BYTES,
-        jobs,
-        layout::{self, File, HEADER_BYTES, Piece},
-        manifest::ShardEntry,
-        media::{Budget, FILES, encode_headers, storage_path},
-        plan::Present,
-        repository::{REQUESTS, Unusable},
-    },
-    caller::unexpected,
+use crate::backup::{
+    contents::Kind,
+    encryption::TRAILER_BYTES,
+    jobs,
+    layout::{self, File, HEADER_BYTES, Piece},
+    manifest::ShardEntry,
+    media::{Budget, FILES, encode_headers, rows::has_row, storage_path},
+    plan::Present,
+    repository::{REQUESTS, Unusable},
 };
 
 /// The copying of the files of one shard.
@@ -89,7 +79,8 @@ impl<'a> MediaUpload<'a> {
             };
             for file in earlier {
                 let path = storage_path(&file);
-                if all.get(&path) != Some(&file.bytes) && self.has_row(&file).await? {
+                if all.get(&path) != Some(&file.bytes) && has_row(self.upload.caller, &file).await?
+                {
                     all.insert(path, file.bytes);
                 }
             }
@@ -139,7 +130,7 @@ impl<'a> MediaUpload<'a> {
             } else {
                 progress.total_bytes -= file.stored_bytes();
                 // A file that its user has deleted since the cut is not a loss.
-                if self.has_row(&file).await? {
+                if has_row(self.upload.caller, &file).await? {
                     if let Some(error) = &self.upload.plan.missing_key {
                         return Err(error.clone()).context(format!(
                             "the media file {} is lost, and the previous backup may have its last copy (if its key is lost \
@@ -171,20 +162,6 @@ impl<'a> MediaUpload<'a> {
         self.upload
             .put_list(Kind::Media, self.shard, encoded, &self.present)
             .await
-    }
-
-    /// Whether the cluster lists the file as stored at this moment.
-    async fn has_row(&self, file: &File) -> Result<bool> {
-        let (caller, address) = (self.upload.caller, file.address.parse()?);
-        let Address { user, id, .. } = address;
-        let read = Call::Read(Query::Media(MediaQuery::File { user, id }));
-        let Reply::Media(rows) = caller.call_home(UserId(user).key(), read).await? else {
-            return Err(unexpected().into());
-        };
-        Ok(rows
-            .files
-            .iter()
-            .any(|it| it.address() == address && it.state() == MediaState::Stored))
     }
 
     /// Returns the bytes that were uploaded, or `None` if the file exists nowhere.

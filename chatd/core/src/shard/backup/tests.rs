@@ -131,13 +131,13 @@ fn the_first_node_of_a_restore_decides_the_role_and_only_a_promoted_copy_takes_o
         (restored(7, Role::Copy), Role::Copy),
         (restored(7, Role::Owner), Role::Copy),
         (BackupStep::TakeOver(()), Role::Copy),
-        (BackupStep::Promote(()), Role::Successor),
-        (BackupStep::Promote(()), Role::Successor),
+        (BackupStep::Promote(false), Role::Successor),
+        (BackupStep::Promote(false), Role::Successor),
         (BackupStep::TakeOver(()), Role::Owner),
         (restored(7, Role::Copy), Role::Owner),
-        (BackupStep::Promote(()), Role::Owner),
+        (BackupStep::Promote(false), Role::Owner),
         (restored(3, Role::Unconfirmed), Role::Unconfirmed),
-        (BackupStep::Promote(()), Role::Owner),
+        (BackupStep::Promote(false), Role::Owner),
     ] {
         apply(&mut world, BackupUpdate { step: Some(step) });
         let provenance = state(&world.stores[&SHARD]).unwrap().provenance;

@@ -123,6 +123,8 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
         "/webhooks/all",
         json!({"url": receiver.url, "events": events}),
     );
+    upload(manual, &source.node, "cat", "note.txt", b"cat")?;
+    upload(manual, &source.node, "dan", "note.txt", b"dan")?;
     manual.run(
         &source.node,
         "chatctl --as cat push subscribe fcm a1b2; chatctl backup create",
@@ -160,6 +162,9 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
     }
     let refused = upload(manual, &copy, "bob", "new.txt", b"new").unwrap_err();
     ensure_contains!(refused.to_string(), "is a copy");
+    let (dan, _events) = copy.connect("dan").await?;
+    let id = dan.media_list(0).await?.files[0].id;
+    manual.run(&copy, &format!("chatctl --as dan media delete {id}"))?;
     erase(&api, "ann");
     until_removed(&api);
     api.put(
@@ -169,21 +174,23 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
     manual.run(&copy, "chatctl --as dan send cat hello")?;
     own.wait_for("the copy's own webhook", |_| true);
 
-    // A promotion waits for the source. By its timeout the notification is due.
+    // A promotion is refused while the source runs. By its timeout the notification is due.
     manual.fails(
         &copy,
         "chatctl cluster promote --yes --timeout 7",
-        6,
-        "has not replaced",
+        1,
+        "nothing was changed",
     )?;
-    ensure!(role(&copy).await? == ClusterRole::Successor);
+    ensure!(role(&copy).await? == ClusterRole::Copy);
     ensure!(source.objects()? == before);
     ensure!((receiver.received().len(), own.received().len()) == (0, 1));
 
     erase(&source.api, "bob");
     manual.run(&source.node, "chatctl backup verify")?;
     source.node.kill();
+    fs::remove_dir_all(source.members.folder().join("media/files"))?;
     manual.run(&copy, &manual.commands("Promote a copy"))?;
+    ensure!(source.files() == 1, "only the file of cat is restored");
     ensure!(
         api.all("/erasures").len() == 2,
         "the source's later erasure applies"
@@ -340,7 +347,13 @@ async fn one_settings_file_serves_the_first_start_a_restart_and_a_lost_disk() ->
     );
     super::refuses_to_start(options.clone(), "that it is mounted")?;
     fs::create_dir(manual.folder())?;
-    let (mut node, api) = with_api(options)?;
+    for setting in [
+        "restore.mode=copy",
+        "restore.backup=20200101T000000Z-00000000",
+    ] {
+        super::refuses_to_start(options.clone().set(&[setting]), "holds no backup")?;
+    }
+    let (mut node, api) = with_api(options.clone())?;
     api.post("/messages", message("ann", "bob", "backed up"));
     manual.run(&node, "chatctl backup create")?;
     api.post("/messages", message("ann", "cat", "later"));
@@ -355,5 +368,53 @@ async fn one_settings_file_serves_the_first_start_a_restart_and_a_lost_disk() ->
         });
     }
     ensure!(role(&node).await? == ClusterRole::Owner);
+
+    // The lease reappears below a share that is no longer mounted.
+    manual.run(&node, "chatctl backup create")?;
+    fs::rename(manual.folder(), members.folder().join("unmounted"))?;
+    until("the lease is renewed", || {
+        let leases = files_below(&manual.folder().join("owners")).unwrap_or_default();
+        leases
+            .iter()
+            .any(|it| fs::read_to_string(it).is_ok_and(|it| it.contains("true")))
+    });
+    super::refuses_to_start(options, "a cluster has backed up there")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replacement_waits_for_its_source() -> Result<()> {
+    let mut source = Source::start(LEASE)?;
+    let new = Node::start_with(
+        source
+            .restoring("Restore")
+            .set(&["restore.mode=replacement"]),
+    )?;
+    ensure!(role(&new).await? == ClusterRole::Successor);
+    source.node.kill();
+    new.wait_for_log("has replaced its source")?;
+    source.manual.run(&new, "chatctl backup create").map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_erasures_of_a_rehearsal_during_an_outage_do_not_reach_a_later_restore() -> Result<()> {
+    let mut source = Source::start(SHORT_LEASE)?;
+    source.node.kill();
+    let (rehearsal, api) = with_api(source.restoring("Restore"))?;
+    erase(&api, "cat");
+    source.manual.run(&rehearsal, "chatctl backup create")?;
+    drop(rehearsal);
+    source.node.restart()?;
+    // The ID of a backup has whole seconds.
+    source
+        .manual
+        .run(&source.node, "sleep 1; chatctl backup create")?;
+    let backup = format!(
+        "restore.backup={}",
+        last_success(&source.node).await?.backup
+    );
+    source.node.kill();
+    let (new, api) = with_api(source.restoring("Restore").set(&[&backup]))?;
+    ensure!(api.all("/erasures").is_empty());
+    ensure_contains!(new.log(), "leaves out the erasures");
     Ok(())
 }

@@ -86,6 +86,11 @@ async fn a_restore_loses_only_the_shards_that_are_named_and_damaged() -> Result<
         }
     };
     send_all(&api, 1);
+    let permissions = api.ok(
+        "PATCH",
+        "/permissions",
+        serde_json::json!({"create_groups": false}),
+    );
     manual.run(&old, "chatctl backup create")?;
     drop(old);
     for shard in ["0002", "0003"] {
@@ -94,11 +99,30 @@ async fn a_restore_loses_only_the_shards_that_are_named_and_damaged() -> Result<
     let mut restoring = manual.restoring(&members);
     restoring.data = Some(members.folder().join("restored"));
     refuses_to_start(restoring.clone(), "add 2,3 to `restore.accept_loss`")?;
+    let other = [
+        "restore.optional=true",
+        "restore.backup=20200101T000000Z-00000000",
+    ];
+    refuses_to_start(restoring.clone().set(&other), "already holds a restore")?;
+    // An object that cannot be read now is no loss.
+    let (list, aside) = (
+        objects(&manual, "/lists/0002/").remove(0),
+        members.folder().join("aside"),
+    );
+    fs::rename(&list, &aside)?;
+    std::os::unix::fs::symlink(&list, &list)?;
+    refuses_to_start(
+        restoring.clone().set(&["restore.accept_loss=2,3"]),
+        "symbolic links",
+    )?;
+    fs::rename(&aside, &list)?;
     refuses_to_start(
         restoring.clone().set(&["restore.accept_loss=2"]),
         "add 3 to",
     )?;
     let (new, api) = with_api(restoring.set(&["restore.accept_loss=2, 3"]))?;
+    ensure!(api.get("/permissions") == permissions);
+    ensure_contains!(manual.run(&new, "chatctl backup status")?, "named: 2,3");
     send_all(&api, 2);
     let counts = || {
         users
@@ -148,9 +172,9 @@ async fn a_restore_stops_at_an_erasure_that_is_lost_or_was_never_stored() -> Res
     refuses_to_start(restoring.clone(), "has only 0 of 1 erasures")?;
     fs::rename(&aside, &list)?;
 
-    // Without the key of the first erasure, the node does not store the second.
-    fs::write(manual.keys_file(), format!("{KEY}-wrong"))?;
+    // Without a key, the node cannot store the second erasure.
     node.restart()?;
+    fs::remove_file(manual.keys_file())?;
     erase(&api, "bob");
     until("the erasure is counted", || {
         !objects(&manual, "/erasure-count/2").is_empty()
