@@ -265,10 +265,7 @@ impl Bucket {
 
     pub(super) async fn download_url(&self, file: &MediaFile) -> Result<String, StoreError> {
         let path = self.path(file);
-        let url = client(&self.public)
-            .signed_url(Method::GET, &path, self.lifetime)
-            .await;
-        let url = url.map_err(|error| self.explain(&error))?;
+        let url = self.public.download_url(&path, self.lifetime).await?;
         Ok(match &*self.cdn_url {
             "" => url.into(),
             cdn_url => format!("{cdn_url}{}", &url[Position::BeforePath..]),

@@ -2,13 +2,16 @@
 
 use std::{path::Path, sync::Arc};
 
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use object_store::azure::{AzureAccessKey, AzureCredential, MicrosoftAzureBuilder};
 
 use crate::{
     OpenError,
     cloud::Cloud,
     credentials::{Keys, Source},
+    expiring::Expiring,
     options::{StoreOptions, Variables, checked_endpoint, given},
+    sas::SasSigner,
     transport::{RETRY, Transport},
 };
 
@@ -35,25 +38,40 @@ pub(crate) fn open(
         .with_retry(RETRY)
         .with_http_connector(transport);
     let builder = match options.azure_key_file.clone() {
-        Some(path) => builder.with_credentials(Arc::new(Keys::new(move || read_key(&path))?)),
+        Some(path) => builder.with_credentials(Arc::new(Keys::new(move || {
+            let key = read_key(&path, |text| AzureAccessKey::try_new(text).ok())?;
+            Ok(AzureCredential::AccessKey(key))
+        })?)),
         None => with_workload_identity(builder, variables)?,
     };
+    // The library does not reveal the bytes of its key.
+    let account_key = options
+        .azure_key_file
+        .clone()
+        .map(|path| Keys::new(move || read_key(&path, |text| BASE64_STANDARD.decode(text).ok())));
+    let signer = SasSigner {
+        endpoint: endpoint.clone(),
+        account: account.clone(),
+        container: container.into(),
+        account_key: account_key.transpose()?,
+        delegation_key: Expiring::new(),
+    };
     Ok(Cloud::Azure {
+        signer: Arc::new(signer),
         client: builder.build()?,
         url: format!("{endpoint}/{container}"),
         account,
     })
 }
 
-fn read_key(path: &Path) -> Result<AzureCredential, OpenError> {
+fn read_key<T>(path: &Path, decode: fn(&str) -> Option<T>) -> Result<T, OpenError> {
     let what = "Azure key file";
     let text = Source::File(path.into()).read("Azure key", what)?;
-    let key = AzureAccessKey::try_new(&text).map_err(|_| OpenError::File {
+    decode(&text).ok_or_else(|| OpenError::File {
         what,
         path: path.into(),
         reason: "it must hold the account key in Base64, not a connection string or a SAS".into(),
-    })?;
-    Ok(AzureCredential::AccessKey(key))
+    })
 }
 
 /// Without credentials the library asks the instance metadata service, so this refuses first.

@@ -1,6 +1,6 @@
 //! Gives the clients of the three services one interface, and authorizes the requests that they lack.
 
-use std::{error::Error, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use chat_net::http::header;
 use object_store::{
@@ -16,10 +16,10 @@ use object_store::{
 };
 use url::Url;
 
+use crate::{error::Failure, sas::SasSigner};
+
 /// The lifetime of the URLs that a node presigns for itself.
 const OWN_URL_LIFETIME: Duration = Duration::from_secs(900);
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 /// What the client of every service can do.
 pub trait BucketClient: ObjectStore + MultipartStore + PaginatedListStore + Signer {}
@@ -34,6 +34,7 @@ pub(crate) enum Cloud {
         client: MicrosoftAzure,
         url: String,
         account: String,
+        signer: Arc<SasSigner>,
     },
     Gcs {
         client: GoogleCloudStorage,

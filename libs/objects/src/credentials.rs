@@ -118,47 +118,17 @@ impl<T> fmt::Debug for Keys<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        fs,
-        io::{BufRead as _, BufReader, Read as _, Write as _},
-        net::TcpListener,
-        thread::{self, JoinHandle},
-    };
+    use std::fs;
 
     use object_store::azure::AzureCredential;
 
     use super::*;
     use crate::{
         cloud::Cloud,
+        mock::serve_once,
         options::{StoreOptions, Variables},
         transport::Transport,
     };
-
-    /// Answers one request on loopback. Returns its URL, and a thread that ends with the request.
-    fn serve_once(body: &'static str) -> (String, JoinHandle<String>) {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let url = format!("http://{}/", listener.local_addr().unwrap());
-        let server = thread::spawn(move || {
-            let (mut stream, mut head) =
-                (BufReader::new(listener.accept().unwrap().0), String::new());
-            while stream.read_line(&mut head).unwrap() > 2 {}
-            let length = head
-                .lines()
-                .find_map(|it| it.strip_prefix("content-length: "));
-            let length = length.map_or(0, |it| it.parse().unwrap());
-            (&mut stream)
-                .take(length)
-                .read_to_string(&mut head)
-                .unwrap();
-            let answer = format!(
-                "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}",
-                body.len()
-            );
-            stream.get_mut().write_all(answer.as_bytes()).unwrap();
-            head
-        });
-        (url, server)
-    }
 
     #[tokio::test]
     async fn the_token_of_a_pod_is_exchanged_for_the_keys_of_its_role() {

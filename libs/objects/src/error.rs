@@ -6,6 +6,16 @@ use object_store::client::HttpError;
 
 use crate::{Location, Service};
 
+/// The failure of a request that this crate sends without the library.
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+
+pub(crate) fn generic(source: Failure) -> object_store::Error {
+    object_store::Error::Generic {
+        store: "bucket",
+        source,
+    }
+}
+
 /// Why a location cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

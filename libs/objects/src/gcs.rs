@@ -1,5 +1,8 @@
 //! Builds the client of Google Cloud Storage, with a service account's key or with workload identity.
 
+mod federation;
+pub(crate) mod soft_delete;
+
 use std::{fmt::Debug, path::Path, sync::Arc};
 
 use async_trait::async_trait;
@@ -30,11 +33,14 @@ pub(crate) fn open(
         .with_bucket_name(bucket)
         .with_base_url(&endpoint)
         .with_retry(RETRY)
-        .with_http_connector(transport);
+        .with_http_connector(transport.clone());
     let inherited = variables
         .first(&["GOOGLE_APPLICATION_CREDENTIALS"])
         .map(Into::into);
-    if let Some(path) = options.gcs_key_file.clone().or(inherited) {
+    let file = options.gcs_key_file.clone().or(inherited);
+    if let Some(path) = file.as_deref().filter(|it| federation::is_described_by(it)) {
+        builder = federation::with_credentials(builder, path.into(), transport)?;
+    } else if let Some(path) = file {
         let template = builder.clone();
         let keys = Arc::new(Keys::new(move || with_key(template.clone(), &path))?);
         builder = builder
@@ -65,7 +71,7 @@ fn with_key(
     };
     let text = chat_input::text::read(path).map_err(|error| refuse(error.to_string()))?;
     let expected = "it must be the JSON key of a service account, with client_email, private_key_id \
-                    and a valid private_key";
+                    and a valid private_key, or a credential configuration of the type external_account";
     builder
         .with_service_account_key(text)
         .build()

@@ -8,14 +8,18 @@ mod checksum;
 mod cloud;
 mod credentials;
 mod error;
+mod expiring;
 mod gcs;
 mod listing;
 mod location;
+#[cfg(test)]
+mod mock;
 mod options;
 mod s3;
+mod sas;
 mod transport;
 
-use std::{fmt, fs, sync::Arc};
+use std::{fmt, fs, sync::Arc, time::Duration};
 
 pub use object_store;
 use object_store::{
@@ -25,15 +29,18 @@ use object_store::{
     local::LocalFileSystem,
     path::Path,
     prefix::PrefixStore,
+    signer::Method,
 };
+use url::Url;
 
 pub use crate::{
     cloud::BucketClient,
     error::{ErrorKind, OpenError, StoreError},
+    gcs::soft_delete::SoftDeleted,
     location::{Location, LocationError, Service},
     options::StoreOptions,
 };
-use crate::{cloud::Cloud, options::Variables, transport::Transport};
+use crate::{cloud::Cloud, error::generic, options::Variables, transport::Transport};
 
 /// The objects below one [`Location`]. Clones share their connections.
 #[derive(Clone)]
@@ -115,6 +122,25 @@ impl Objects {
         }
     }
 
+    /// A signed URL from which anybody can read a [`Self::full_path`].
+    ///
+    /// # Errors
+    /// If the credentials cannot sign.
+    ///
+    /// # Panics
+    /// If the location is a folder.
+    pub async fn download_url(&self, key: &Path, lifetime: Duration) -> Result<Url, StoreError> {
+        let (cloud, transport) = self.cloud.as_deref().expect("the location is a bucket");
+        let url = match cloud {
+            Cloud::Azure { client, signer, .. } => signer
+                .download_url(client, transport, key, lifetime)
+                .await
+                .map_err(generic),
+            _ => cloud.client().signed_url(Method::GET, key, lifetime).await,
+        };
+        url.map_err(|error| self.explain(&error))
+    }
+
     /// Sends a request that the library has no method for to a [`Self::full_path`], and returns the
     /// response's body. It adds no checksum and does not retry.
     ///
@@ -142,10 +168,7 @@ impl Objects {
                 status.as_u16(),
                 &String::from_utf8_lossy(&body),
             )),
-            Err(source) => Err(self.explain(&object_store::Error::Generic {
-                store: "bucket",
-                source,
-            })),
+            Err(source) => Err(self.explain(&generic(source))),
         }
     }
 

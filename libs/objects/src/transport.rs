@@ -20,7 +20,10 @@ use object_store::{
     },
 };
 
-use crate::{OpenError, error::element};
+use crate::{
+    OpenError,
+    error::{Failure, element},
+};
 
 pub(crate) const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
@@ -38,7 +41,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 const COPY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Amazon S3 closes a connection after about 20 idle seconds.
 const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-const ERROR_BODY_BYTES: usize = 64 << 10;
+const SHORT_BODY_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
@@ -57,6 +60,22 @@ impl Transport {
             pool: Client::new(tls, Some(CONNECT_TIMEOUT), Some(POOL_IDLE_TIMEOUT), None),
             stall_timeout: STALL_TIMEOUT,
         })
+    }
+
+    /// Returns the text of a short, successful response. A refusal is worded like those of the library, so
+    /// that [`crate::StoreError`] classifies it.
+    pub(crate) async fn text(&self, request: HttpRequest) -> Result<String, Failure> {
+        let (head, body) = self.call(request).await?.into_parts();
+        let bytes = Limited::new(body, SHORT_BODY_BYTES)
+            .collect()
+            .await?
+            .to_bytes();
+        let text = String::from_utf8_lossy(&bytes).into_owned();
+        if head.status.is_success() {
+            Ok(text)
+        } else {
+            Err(format!("status code: {}: {text}", head.status).into())
+        }
     }
 }
 
@@ -124,7 +143,7 @@ impl HttpService for Transport {
 
 /// Reduces an error response, whose other elements can repeat the signed request and its session token.
 async fn code_and_message(body: HttpResponseBody) -> String {
-    let collected = Limited::new(body, ERROR_BODY_BYTES).collect().await;
+    let collected = Limited::new(body, SHORT_BODY_BYTES).collect().await;
     let bytes = collected.map(|it| it.to_bytes()).unwrap_or_default();
     let xml = String::from_utf8_lossy(&bytes);
     // The services that issue tokens and signatures for Azure and Google answer in JSON.
