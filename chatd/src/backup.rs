@@ -22,6 +22,7 @@ pub(crate) mod repository;
 pub(crate) mod runner;
 mod schedule;
 pub(crate) mod selection;
+pub(crate) mod soft_delete;
 mod upload;
 mod vanished;
 mod verify;

@@ -17,7 +17,10 @@ use super::{
     error::Error,
     input::{self, Context, Page, PageQuery},
 };
-use crate::{app_json::Id, clock, erasure::SERVER_NAME, logging::audit::Detail};
+use crate::{
+    app_json::Id, backup::soft_delete::Restorable, clock, erasure::SERVER_NAME,
+    logging::audit::Detail,
+};
 
 /// What to erase beside the user's own data.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -176,5 +179,43 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
             waiting_for,
         }
     };
-    Ok(own.map(receipt).collect())
+    let mut receipts: Vec<_> = own.map(receipt).collect();
+    if receipts.iter().any(|it| it.stage == Stage::Complete) {
+        let restorable = context.api.soft_delete.survey(&backups).await;
+        if let Err(error) = &restorable {
+            let error = format!("{error:#}");
+            tracing::warn!(
+                error,
+                "soft-deleted objects cannot be listed, so no erasure is reported as complete"
+            );
+        }
+        for receipt in receipts.iter_mut().filter(|it| it.stage == Stage::Complete) {
+            if let Some(cause) = soft_delete_wait(receipt, restorable.as_ref().ok()) {
+                receipt.stage = Stage::Purged;
+                receipt.waiting_for.push(cause.into());
+            }
+        }
+    }
+    Ok(receipts)
+}
+
+/// Why a bucket may still restore the data of an erasure that is otherwise complete.
+fn soft_delete_wait(receipt: &Receipt, restorable: Option<&Restorable>) -> Option<&'static str> {
+    let Some(restorable) = restorable else {
+        return Some(
+            "a listing of the bucket's soft-deleted objects: the node's log says why it fails",
+        );
+    };
+    let purged_ms = receipt.purged_ms?;
+    let files_deleted_ms = receipt.removed_ms.unwrap_or(purged_ms);
+    if restorable
+        .oldest_backup_ms
+        .is_some_and(|it| it <= purged_ms)
+    {
+        Some("the end of the bucket's soft delete period for the deleted backups")
+    } else if clock::now().unix_ms < files_deleted_ms + restorable.media_retention_ms? {
+        Some("the end of the bucket's soft delete period for the deleted media files")
+    } else {
+        None
+    }
 }

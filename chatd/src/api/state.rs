@@ -13,6 +13,7 @@ use crate::{caller::Caller, edge::auth::issuer::Issuer, metrics::Metrics};
 pub(crate) struct Api {
     pub caller: Caller,
     pub eraser: crate::erasure::Eraser,
+    pub soft_delete: crate::backup::soft_delete::SoftDelete,
     pub limits: Limits,
     pub issuer: Option<Arc<Issuer>>,
     /// Which URLs webhooks may have.

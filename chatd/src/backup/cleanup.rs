@@ -213,6 +213,9 @@ impl<'a> Cleanup<'a> {
                 return Ok(None);
             }
         }
+        if oldest_ms.is_some_and(|it| it != self.jobs.oldest_backup_ms) {
+            self.repository.mark_deletion(self.jobs).await?;
+        }
         Ok(oldest_ms)
     }
 

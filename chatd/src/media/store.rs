@@ -18,7 +18,7 @@ use crate::settings::Settings;
 /// The storage that the `media` settings name.
 #[derive(Clone)]
 pub(crate) struct Place {
-    location: Location,
+    pub(crate) location: Location,
     options: StoreOptions,
 }
 

@@ -247,6 +247,7 @@ impl Apps {
             memory: api::MemoryPools::new(api_bytes),
             caller,
             eraser,
+            soft_delete: crate::backup::soft_delete::SoftDelete::of(settings)?,
             limits: settings.protocol_limits(),
             issuer: admin.parts.authenticator.issuer(),
             policy,

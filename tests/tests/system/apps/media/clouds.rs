@@ -1,6 +1,7 @@
 //! Tests media and backups on Azure, on Google Cloud Storage, and on S3 with Object Lock and SSE-KMS.
 
 use std::{
+    collections::BTreeSet,
     fs,
     io::{BufRead as _, BufReader},
     process::{Command, Stdio},
@@ -19,13 +20,14 @@ use chat_tests::{
     skip::skipped,
 };
 use hyper::Request;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{
     cases,
     fixture::{Cloud, PART_BYTES, Store, connect, create, http, pattern, signed_url},
-    gateway::{self, Rules},
+    gateway::{self, Rules, SoftDeleted},
 };
+use crate::apps::backend::{one_node, text};
 
 const AZURE_KEY: &str = "bWFkZS11cC1rZXk=";
 
@@ -70,6 +72,58 @@ async fn media_and_backups_work(cloud: &Cloud, is_relayed: bool) -> Result<()> {
     ensure_contains!(served.header("content-disposition"), "film.mp4");
     let part = create(&ann, &new, 1, 4).await?.parts.remove(0).url;
     ensure!(part.contains("/v1/media/") == is_relayed, "{part}");
+    Ok(())
+}
+
+fn an_erasure_waits_for_soft_delete(google: &Cloud, deleted: &SoftDeleted) -> Result<()> {
+    let folder = scratch::folder()?;
+    let settings = [
+        google.settings("media", "uploads"),
+        google.settings("backup", "copies"),
+    ]
+    .concat();
+    let settings = settings
+        .iter()
+        .map(String::as_str)
+        .chain(["erase.deadline_s=4"]);
+    let (node, api) = one_node(folder.path(), &settings.collect::<Vec<_>>());
+    let file = folder.path().join("file.txt");
+    fs::write(&file, "text")?;
+    *deleted.lock().unwrap() = Some(BTreeSet::new());
+    api.chatctl(
+        &node,
+        &["--as", "ann", "media", "upload", &file.to_string_lossy()],
+    );
+    let back_up = || {
+        let job = api.chatctl(&node, &["-o", "json", "backup", "create"]);
+        text(&serde_json::from_str::<Value>(&job).unwrap()["backup"]).to_owned()
+    };
+    let older = back_up();
+    api.chatctl(&node, &["user", "erase", "ann", "--yes", "--wait"]);
+    let newer = back_up();
+    api.chatctl(&node, &["backup", "delete", &older]);
+    let receipt = || api.get("/erasures")["items"][0].to_string();
+    let expire = |prefix: &str| {
+        deleted
+            .lock()
+            .unwrap()
+            .as_mut()
+            .unwrap()
+            .retain(|it| !it.contains(prefix))
+    };
+    ensure_contains!(receipt(), r#""purged""#, "period for the deleted backups");
+    expire("/copies/");
+    ensure_contains!(
+        receipt(),
+        r#""purged""#,
+        "period for the deleted media files"
+    );
+    expire("/uploads/");
+    // A backup that began after the purge delays nothing.
+    api.chatctl(&node, &["backup", "delete", &newer]);
+    ensure_contains!(receipt(), "complete");
+    *deleted.lock().unwrap() = None;
+    ensure_contains!(receipt(), "complete");
     Ok(())
 }
 
@@ -184,8 +238,10 @@ async fn google_and_a_locked_bucket_with_kms_store_media_and_backups() -> Result
         fs::write(&key_file, format!("\u{feff}{json:#}\r\n"))?;
         anyhow::Ok(key.public_key_raw().to_vec())
     };
+    let deleted = SoftDeleted::default();
+    let rules = Rules::Google(new_key()?, deleted.clone());
     let options = StoreOptions {
-        gcs_endpoint: Some(gateway::start(server.endpoint(), Rules::Google(new_key()?)).await?),
+        gcs_endpoint: Some(gateway::start(server.endpoint(), rules).await?),
         gcs_key_file: Some(key_file.path().into()),
         ..StoreOptions::default()
     };
@@ -196,6 +252,7 @@ async fn google_and_a_locked_bucket_with_kms_store_media_and_backups() -> Result
     media_and_backups_work(&google, false)
         .await
         .context("Google")?;
+    an_erasure_waits_for_soft_delete(&google, &deleted)?;
     new_key()?;
     check_fails(&google, ErrorKind::Credentials).await
 }

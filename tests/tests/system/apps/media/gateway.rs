@@ -2,7 +2,10 @@
 //!
 //! Google's XML API has the requests of S3 with other credentials, and fake-gcs-server lacks its uploads.
 
-use std::sync::Arc;
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
 
 use anyhow::{Context as _, Result, ensure};
 use aws_lc_rs::{
@@ -17,6 +20,7 @@ use chat_tests::s3::{ACCESS_KEY, SECRET_KEY};
 use http_body_util::{BodyExt as _, Full};
 use hyper::{http::request::Parts, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use serde_json::json;
 use tokio::net::TcpListener;
 
 pub(super) const KMS_KEY: &str = "arn:aws:kms:us-east-1:1:key/made-up";
@@ -27,8 +31,11 @@ pub(super) enum Rules {
     /// Uploads need a signed checksum, and new objects need [`KMS_KEY`].
     LockAndKms,
     /// Requests need a token or a URL that this RSA public key verifies.
-    Google(Vec<u8>),
+    Google(Vec<u8>, SoftDeleted),
 }
+
+/// The paths of the deleted objects, with the bucket. It is `None` while soft delete is off.
+pub(super) type SoftDeleted = Arc<Mutex<Option<BTreeSet<String>>>>;
 
 /// Serves until the runtime ends, and returns the endpoint.
 pub(super) async fn start(origin: String, rules: Rules) -> Result<String> {
@@ -60,7 +67,7 @@ async fn forward(
     let mut body = body.collect().await?.to_bytes();
     let (status, verdict) = match rules {
         Rules::LockAndKms => (400, check_lock_and_kms(&head)),
-        Rules::Google(key) => (403, check_google(&head, key)),
+        Rules::Google(key, _) => (403, check_google(&head, key)),
     };
     if let Err(error) = verdict {
         let text = format!("<Error><Message>{error}</Message></Error>");
@@ -73,6 +80,14 @@ async fn forward(
         .replace("%2F", "/")
         .replace("%2D", "-")
         .replace("%2E", ".");
+    if let Rules::Google(_, deleted) = rules {
+        let mut deleted = deleted.lock().unwrap();
+        if path == "/storage/v1/b/chat/o" && query(&head).any(|it| it == "softDeleted=true") {
+            return list_soft_deleted(&head, deleted.as_ref());
+        } else if let Some(deleted) = deleted.as_mut().filter(|_| head.method == Method::DELETE) {
+            deleted.insert(path.clone());
+        }
+    }
     let url = format!("{origin}{path}?{}", pairs.collect::<Vec<_>>().join("&"));
     head.uri = url.parse()?;
     if head.method == Method::POST {
@@ -86,7 +101,7 @@ async fn forward(
         .headers
         .remove("x-amz-server-side-encryption")
         .is_some();
-    if had_kms || head.method == Method::POST || matches!(rules, Rules::Google(_)) {
+    if had_kms || head.method == Method::POST || matches!(rules, Rules::Google(..)) {
         head = signed_anew(head, body.clone())?;
     }
     let lists_parts = head.method == Method::GET && url.contains("uploadId=");
@@ -101,6 +116,37 @@ async fn forward(
         head.headers.remove("content-length");
     }
     Ok(Response::from_parts(head, body.into()))
+}
+
+/// Answers as the JSON API does, whose first page may be empty.
+fn list_soft_deleted(
+    head: &Parts,
+    deleted: Option<&BTreeSet<String>>,
+) -> Result<Response<Full<Bytes>>> {
+    let prefix = query(head).find_map(|it| it.strip_prefix("prefix="));
+    let prefix = prefix.unwrap_or_default().replace("%2F", "/");
+    let (status, body) = match deleted {
+        None => (
+            400,
+            json!({"error": {"message": "Soft delete policy is required to list soft-deleted versions"}}),
+        ),
+        Some(_) if !query(head).any(|it| it == "pageToken=next") => {
+            (200, json!({"nextPageToken": "next"}))
+        }
+        Some(deleted) => {
+            let names = deleted.iter().filter_map(|it| it.strip_prefix("/chat/"));
+            let item = |name| json!({"name": name, "softDeleteTime": "2026-01-01T00:00:00.123Z", "hardDeleteTime": "2026-01-08T00:00:00.123Z"});
+            let items: Vec<_> = names
+                .filter(|it| it.starts_with(&prefix))
+                .map(item)
+                .take(1)
+                .collect();
+            (200, json!({"items": items}))
+        }
+    };
+    Ok(Response::builder()
+        .status(status)
+        .body(body.to_string().into())?)
 }
 
 fn signed_anew(mut head: Parts, body: Bytes) -> Result<Parts> {
