@@ -102,15 +102,19 @@ impl TopologySync {
     pub(super) async fn adopt(&self, topology: Arc<Topology>) {
         let own = self.membership.topology();
         let mut members = topology.members.iter();
+        let node = self.membership.node().0;
+        // Two recovered disks have removed each other, whatever their revisions are.
+        let removes_this_node = topology.is_removed(node) && !own.is_removed(node);
         // Otherwise a forced recovery of a removed node's stale disk would remove the running members.
-        if topology.revision > own.revision
+        if (topology.revision > own.revision || removes_this_node)
             && let Some(removed) = members.find(|it| own.is_removed(it.id()))
         {
             return self.warned_of_second_cluster.call_once(|| {
                 tracing::error!(
                     node = format!("{:016x}", removed.id()),
                     "a removed node runs as a second cluster after --force-new-cluster, and is \
-                    ignored: stop it, and keep clients away from it"
+                    ignored. Both clusters accept writes: stop the one that clients should not use, and \
+                    keep its data directory"
                 );
             });
         }

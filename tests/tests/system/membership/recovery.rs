@@ -125,6 +125,7 @@ async fn one_disk_continues_alone_fences_the_others_and_grows_to_three() -> Resu
     exits(offline(&second, confirm)?, 0, &["Done"])?;
     second.launch()?;
     survivor.wait_for_log("runs as a second cluster")?;
+    second.wait_for_log("runs as a second cluster")?;
     second.kill();
 
     let mut new = [members.waiting(1).await?, members.waiting(4).await?];
