@@ -117,7 +117,7 @@ impl Device {
         let saved = match chat_input::text::read(&path) {
             Ok(text) => serde_json::from_str(&text).map_err(|error| {
                 Failure::new(FAILED, format!("{}: {error}", path.display()))
-                    .hint("remove the file: the device then starts without a cursor")
+                    .hint("repair the file, or move it aside: chatctl then starts as a new device, without the cursor and the unsent messages of this one")
             })?,
             Err(error) if error.kind() == ErrorKind::NotFound => Saved {
                 device: draw(),

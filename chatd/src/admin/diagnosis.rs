@@ -77,8 +77,9 @@ fn finding(cause: Cause, node: &str, found: String, advice: impl Into<String>) -
 fn fenced(node: &str, address: &str) -> Finding {
     let found = format!("{address} is fenced, because its data directory is stale");
     let advice = format!(
-        "stop that node, and put back its latest data directory. Otherwise start it with an empty \
-         one, and run `chatctl cluster replace {node}` against another member"
+        "stop that node, and put back its latest data directory. Otherwise, if the other nodes have \
+         a quorum, move the directory aside, start the node, and run `chatctl cluster replace {node}` \
+         against another member. Keep the directory until the cluster is healthy"
     );
     finding(Cause::Fenced, node, found, advice)
 }
@@ -146,7 +147,7 @@ fn local(node: &str, name: &str, summary: &Summary, is_replicated: bool) -> Vec<
     }
     if summary.disk_full {
         let advice = "grow the volume or delete other files from it, but none from the data \
-            directory; writes resume at `log.resume_free_bytes`";
+            directory or the folders of media and backups; writes resume at `log.resume_free_bytes`";
         add(Cause::DiskFull, "its disk is full".into(), advice);
     }
     if let Some(report) = &summary.corrupt_segment {

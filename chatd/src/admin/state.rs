@@ -35,7 +35,8 @@ const FRESH_FOR: Duration = Duration::from_millis(100);
 
 /// Why a removed node does not serve.
 const REMOVED: &str = "this node was removed from its cluster or replaced, and serves no clients: stop \
-    it, or start it with an empty data directory and add it with `chatctl cluster add`";
+    it, or start it with a new data directory and add it with `chatctl cluster add`. Keep the old directory \
+    until the cluster is healthy and lacks no messages or files";
 
 /// The parts that exist from the start of the process.
 pub(crate) struct Parts {

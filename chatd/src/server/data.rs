@@ -62,8 +62,9 @@ pub(crate) enum DataError {
     },
     /// The node ID cannot be parsed.
     #[error(
-        "{path} does not hold a node ID: restore it from a backup, or remove it to let the node \
-         generate a new ID"
+        "{path} does not hold a node ID: write the node's ID into it, which earlier logs and \
+         `chatctl cluster nodes` show. Only a standalone node can go on with a new ID, which it \
+         generates if the file is missing"
     )]
     Identity {
         /// The file NODE of the data directory.

@@ -114,7 +114,7 @@ impl<'a> Archive<'a> {
             (Some(key), _) => return Ok(key),
             (_, Some(_)) => {
                 return Err(ChatError::invalid(
-                    "the user already has a recovery key: restore with it, or delete its archive first",
+                    "the user already has a recovery key: restore with it, or delete its archive first, which loses the encrypted messages that no device has",
                 ));
             }
             _ => {}

@@ -60,7 +60,8 @@ fn private(path: &Path) -> io::Result<File> {
 }
 
 fn corrupt() -> io::Error {
-    let why = "the file is corrupt: remove it, and the device is added to its groups anew";
+    let why = "the file is corrupt: copy its folder, which may hold the only readable copy of messages. Then \
+               remove the file, and the device is added to its groups anew";
     io::Error::new(ErrorKind::InvalidData, why)
 }
 

@@ -214,7 +214,9 @@ pub(super) async fn decommission(
             return Err(Failure::new(FAILED, output::clean(&text)));
         }
         admin.remove_node(node).await.map_err(failure)?;
-        let text = format!("node {node} is removed: stop it and delete its data directory");
+        let text = format!(
+            "node {node} is removed: stop it. Delete its data directory once `chatctl cluster status` is healthy, unless media.url or backup.url is inside it"
+        );
         output::remark(&output::clean(&text));
     }
     Ok(())

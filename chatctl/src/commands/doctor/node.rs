@@ -86,7 +86,7 @@ fn unready_advice(
         !node.down.is_empty() || node.shards.iter().any(|shard| shard.stopped.is_some())
     };
     if phase == Some(Phase::Removed) {
-        "stop the node; to use the machine again, empty its data directory, start it, and run `chatctl cluster add` against a member"
+        "stop the node, and keep its data directory until the cluster is healthy and lacks no messages or files; to use the machine again, start it with a new data directory, and run `chatctl cluster add` against a member"
     } else if overview.is_some_and(causes::is_left_out) {
         causes::LEFT_OUT
     } else if code == Some(ErrorCode::AwaitingBootstrap) || overview.is_some_and(|it| it.joining) {
@@ -144,7 +144,7 @@ fn own_checks(cluster: &Overview, report: &mut Report) {
         report.bad(
             "node's log",
             failed.clone(),
-            "a write or sync failed: replace the disk; a restart recovers what was acknowledged",
+            "a write or sync failed: stop the node, and copy its data directory to a sound disk; a restart recovers what was acknowledged",
         );
     }
     if let Some(version) = Some(&node.version).filter(|version| !version.is_empty()) {

@@ -525,7 +525,7 @@ async fn create(
     let is_wider =
         body["permissions"]["open"] != true && (has_others || state["permissions"]["open"] == true);
     if is_wider && group.replace && !terms.is_complete() {
-        let wider = "the group exists and gives more access than its source: upgrade the server, or delete the group and use --id-prefix";
+        let wider = "the group exists and gives more access than its source: upgrade the server, or import into a new group with --id-prefix";
         return Err(Failure::new(FAILED, wider));
     }
     Ok(is_wider && !group.replace)

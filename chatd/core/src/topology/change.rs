@@ -270,8 +270,8 @@ impl Topology {
         let id = node.node;
         if self.is_removed(id) {
             return Err(Refusal::Conflict(format!(
-                "node {id:016x} was removed from the cluster and cannot return: empty its data \
-                 directory, so that it starts as a new node"
+                "node {id:016x} was removed from the cluster and cannot return: move its data \
+                 directory aside, so that it starts as a new node"
             )));
         }
         let Err(at) = self.members.binary_search_by_key(&id, Member::id) else {

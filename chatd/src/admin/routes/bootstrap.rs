@@ -31,8 +31,8 @@ pub(super) async fn bootstrap(
 ) -> Response {
     let Some(membership) = admin.membership() else {
         // Until its shards run, a node without a membership may still get one.
-        let text =
-            "this node is standalone: start it with cluster.join and an empty data directory";
+        let text = "this node is standalone and needs no bootstrap: restart it with cluster.join and a peer \
+             certificate, which keeps its data, and then run `chatctl cluster add`";
         let standalone = ApiError::new(StatusCode::CONFLICT, ErrorCode::Standalone, text);
         return admin.shards().err().unwrap_or(standalone).into_response();
     };

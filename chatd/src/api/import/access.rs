@@ -295,7 +295,7 @@ impl GroupImport<'_> {
 }
 
 fn refuse_wider_group() -> Error {
-    let wider = "the group is in use or is newer than its source, and gives more access than the source: import the newest export, change the group yourself, or delete it and use another id";
+    let wider = "the group is in use or is newer than its source, and gives more access than the source: import the newest export, change the group yourself, or use another id";
     Refusal::new(Code::Conflict, wider).into()
 }
 

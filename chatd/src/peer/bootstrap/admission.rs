@@ -109,7 +109,7 @@ async fn locate(membership: &Membership, address: &str) -> Result<NodeInfo, Refu
         .chain([address.clone()]);
     let why = names.find_map(|name| discovery.trouble(&name));
     let text = format!(
-        "no node answers at {address} ({}): start it with an empty data directory, cluster.join and \
+        "no node answers at {address} ({}): check the address, or start a new node there with cluster.join and \
          a certificate of the cluster's peer.ca",
         why.as_deref().unwrap_or("the name has no address")
     );
@@ -121,8 +121,8 @@ fn check_cluster(record: &ClusterConfig, node_info: &NodeInfo) -> Result<(), Ref
     match &node_info.cluster {
         Some(cluster) if *cluster == record.number() => Ok(()),
         Some(cluster) => Err(Refusal::Conflict(format!(
-            "the node at {address} belongs to cluster {cluster}: only a node with an empty data \
-             directory can join"
+            "the node at {address} belongs to cluster {cluster}: check the address, because only a \
+             new node can join. To move this one, decommission it there first"
         ))),
         None if node_info.wishes.name != record.name => Err(Refusal::Conflict(format!(
             "the node at {address} has the cluster.name {:?}, and this cluster is called {:?}: start \

@@ -99,8 +99,9 @@ impl Answer {
                  its own certificate and data directory"
             }
             Self::Removed => {
-                "it was removed from the cluster: stop it, or start it with an empty data directory \
-                 and add it with `chatctl cluster add`"
+                "it was removed from the cluster: stop it, or start it with a new data directory \
+                 and add it with `chatctl cluster add`. Keep the old directory until the cluster is \
+                 healthy and lacks no messages or files"
             }
         })
     }
