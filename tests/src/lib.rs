@@ -8,6 +8,7 @@ pub mod checker;
 pub mod cluster;
 pub mod dataset;
 pub mod disk;
+pub mod features;
 pub mod frames;
 pub mod history;
 pub mod http;

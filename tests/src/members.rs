@@ -23,8 +23,8 @@ use crate::{
     wait::{TIMEOUT, poll, poll_async},
 };
 
-/// It is as long as the names on Kubernetes.
-const DOMAIN: &str = "chat-production-nodes.messaging-platform-production.svc.cluster.local";
+/// The domain of the shared certificate. It is as long as the names on Kubernetes.
+pub const DOMAIN: &str = "chat-production-nodes.messaging-platform-production.svc.cluster.local";
 
 /// The certificates, token and peer ports of a cluster. A node is named by its index in the ports.
 pub struct Members {

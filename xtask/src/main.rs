@@ -11,6 +11,7 @@ mod fixtures;
 mod generate;
 mod histories;
 mod image;
+mod lifecycle;
 mod membership;
 mod memory;
 mod mls;
@@ -65,6 +66,8 @@ enum Command {
     Upgrade(upgrade::Arguments),
     /// Bootstraps thirty nodes, then scales a cluster and replaces its members while nodes crash.
     Membership(membership::Arguments),
+    /// Runs the manual's procedures in random orders on real nodes, and checks that none loses data.
+    Lifecycle(lifecycle::Arguments),
     /// Races 1,000 MLS commits on three nodes while leaders are killed, and fails on a fork.
     Mls,
     /// Tests the Kotlin SDK. It needs JDK 17 and Maven.
@@ -118,6 +121,7 @@ fn main() -> ExitCode {
         Command::ApiFuzz(arguments) => api_fuzz::run(&arguments),
         Command::Upgrade(arguments) => upgrade::run(&arguments),
         Command::Membership(arguments) => membership::run(&arguments),
+        Command::Lifecycle(arguments) => lifecycle::run(&arguments),
         Command::Mls => mls::run(),
         Command::Offline(arguments) => offline::run(&arguments),
         Command::Kotlin => bindings::run("kotlin"),

@@ -13,6 +13,7 @@ mod disk_search;
 mod encryption;
 mod erasure;
 mod import;
+mod lifecycle;
 mod manual;
 mod media;
 mod moderation;

@@ -58,6 +58,7 @@ pub(super) fn long() -> Result<Vec<Job>> {
         "xtask kotlin",
         "xtask semver",
         "xtask upgrade",
+        "xtask lifecycle --seeds 5",
         &format!("xtask sim --from {seed} --seeds 50"),
         &format!("xtask sim --from {} --seeds 50", seed + 1_000_000),
         &format!("xtask sim --model --from {seed} --seeds 20"),

@@ -41,6 +41,7 @@ const PARTS: &[(&str, &str, Part)] = &[
     (SYSTEM, "chatctl::", Light),
     (SYSTEM, "client_example::", Light),
     (SYSTEM, "cluster::clients_", Light),
+    (SYSTEM, "apps::lifecycle::", Heavy),
     (SYSTEM, "apps::media::clouds::azure_", Long),
     (SYSTEM, "apps::ranking::corpus::", Long),
     (SIMULATOR, "planted::each_planted_bug", Long),

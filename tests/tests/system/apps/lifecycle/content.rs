@@ -1,0 +1,312 @@
+//! Stores the users' data, and compares it with what they can read later.
+//!
+//! | App | Content |
+//! | --- | --- |
+//! | `features0`, `features1` | Every feature. The second app is filled after retention has deleted messages. |
+//! | `busy` | One channel with most of the bytes, so one shard is much larger than the others. |
+//! | `guests` | The users who are erased, one after each procedure. |
+//! | `live` | New files and messages, with a webhook that works. |
+
+use std::{collections::BTreeMap, fs};
+
+use anyhow::{Context as _, Result, ensure};
+use chat_tests::{
+    cluster,
+    features::{FEATURES, IMPORT, QUERIES, lines},
+    wait::{TIMEOUT, poll},
+};
+use rand::{
+    SeedableRng as _,
+    distr::{Alphanumeric, SampleString as _},
+    rngs::StdRng,
+};
+use serde_json::{Value, json};
+
+use super::site::{Access, Site};
+use crate::apps::backend::{Endpoint, text};
+
+const POSTS: usize = 300;
+const POST_CHARACTERS: usize = 4_000;
+/// A random letter or digit has more than 5.9 bits, so no compression stores a post in less.
+const MIN_POST_BYTES: usize = POST_CHARACTERS * 59 / 80;
+/// The queries with these words show messages, which retention may delete.
+const EXPIRING: [&str; 8] = [
+    "export",
+    "unread",
+    "conversations",
+    "thread",
+    "history",
+    "pins",
+    "search",
+    "dead-letters",
+];
+
+/// A user who will be erased.
+pub(super) struct Guest {
+    pub(super) name: String,
+    /// The text of the user's profile, message and file.
+    pub(super) secret: String,
+    file_url: String,
+}
+
+/// What the users must be able to read.
+pub(super) struct Content {
+    /// The output of each query.
+    answers: BTreeMap<String, Vec<Value>>,
+    /// The content of each file, by its URL.
+    files: BTreeMap<String, String>,
+    channel: String,
+    /// The texts in the channel, oldest first.
+    posts: Vec<String>,
+    guests: Vec<Guest>,
+    pub(super) erased: Vec<Guest>,
+    /// The API key of the app `busy`, as `api-key create` prints it.
+    pub(super) api_key: Value,
+    receiver: Endpoint,
+    uploads: usize,
+    /// The number of posts depends on timing, so they must not draw from the generator of the procedures.
+    texts: StdRng,
+}
+
+/// Removes what a read or another node changes.
+fn normalize(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|name, _| !["last_seen_ms", "online"].contains(&name.as_str()));
+            fields.values_mut().for_each(normalize);
+        }
+        Value::Array(items) => items.iter_mut().for_each(normalize),
+        Value::String(text) => drop(text.drain(..text.find("/v1/media/").unwrap_or(0))),
+        _ => {}
+    }
+}
+
+fn answer(access: &Access<'_>, query: &str) -> Result<Vec<Value>> {
+    let mut output = access.run(query)?;
+    output.iter_mut().for_each(normalize);
+    // An export orders the devices by their last use.
+    output.sort_by_key(|it| (it["type"] == "device").then(|| it["id"].to_string()));
+    Ok(output)
+}
+
+pub(super) fn create_api_key(site: &Site) -> Result<Value> {
+    Ok(site
+        .run("api-key create --app busy --name backend --scope all")?
+        .remove(0))
+}
+
+impl Content {
+    pub(super) fn fill(site: &Site, random: &mut StdRng, guests: usize) -> Result<Self> {
+        let channel =
+            json!({"name": "news", "owner": "alice", "members": ["bob"], "channel": true});
+        let mut content = Self {
+            answers: BTreeMap::new(),
+            files: BTreeMap::new(),
+            channel: text(&site.run(&format!("POST /busy/groups {channel}"))?[0]["id"]).into(),
+            posts: Vec::new(),
+            guests: Vec::new(),
+            erased: Vec::new(),
+            api_key: create_api_key(site)?,
+            receiver: Endpoint::start(200),
+            uploads: 0,
+            texts: StdRng::from_rng(random),
+        };
+        site.run(&format!(
+            "webhook set live {} --app live",
+            content.receiver.url
+        ))?;
+        content.post(site, POSTS)?;
+        for number in 0..guests {
+            let name = format!("guest{number}");
+            let secret = Alphanumeric.sample_string(random, 24);
+            site.run(&format!("--as {name}@guests profile set --custom {secret}"))?;
+            site.run(&format!("--as {name}@guests send host {secret}"))?;
+            let file_url = content.upload(&site.access(), &format!("{name}@guests"), &secret)?;
+            content.guests.push(Guest {
+                name,
+                secret,
+                file_url,
+            });
+        }
+        content.use_every_feature(site, "features0")?;
+        Ok(content)
+    }
+
+    fn upload(&mut self, access: &Access<'_>, user: &str, content: &str) -> Result<String> {
+        fs::write(access.site.path("file.txt"), content)?;
+        let url =
+            text(&access.run(&format!("--as {user} media upload file.txt"))?[0]["url"]).to_owned();
+        self.files.insert(url.clone(), content.into());
+        self.uploads += 1;
+        Ok(url)
+    }
+
+    /// Fills an app, and records its answers.
+    pub(super) fn use_every_feature(&mut self, site: &Site, app: &str) -> Result<()> {
+        let failing = Endpoint::start(500);
+        fs::write(site.path("route.txt"), app)?;
+        fs::write(site.path("history.jsonl"), IMPORT)?;
+        site.run(&format!("--as bob@{app} group create book-club dave"))?;
+        let mut id = String::new();
+        for command in lines(FEATURES, app) {
+            let command = command.replace("ID", &id).replace("HOOK", &failing.url);
+            // A command fails until the previous one has reached the shard of its user.
+            let output = poll(TIMEOUT, || site.run(&command))?;
+            if command.contains(" send ") {
+                id = text(&output[0]["msgId"]).into();
+            }
+        }
+        poll(TIMEOUT, || {
+            let endpoint = site.run(&format!("GET /{app}/webhooks/dead"))?.remove(0);
+            ensure!(
+                endpoint["queue"]["pending"] == 0
+                    && endpoint["queue"]["dead_letters"].as_u64() >= Some(2),
+                "{endpoint}"
+            );
+            Ok(())
+        })?;
+        cluster::quiesce(site.nodes.values())?;
+        let files = site.run(&format!("--as alice@{app} media list"))?;
+        self.files.insert(text(&files[0]["url"]).into(), app.into());
+        for query in lines(QUERIES, app) {
+            self.answers
+                .insert(query.clone(), answer(&site.access(), &query)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn post(&mut self, site: &Site, count: usize) -> Result<()> {
+        for _ in 0..count {
+            let post = Alphanumeric.sample_string(&mut self.texts, POST_CHARACTERS);
+            let message =
+                json!({"from": "alice", "to": {"group": self.channel}, "content": {"text": post}});
+            site.run(&format!("POST /busy/messages {message}"))?;
+            self.posts.push(post);
+        }
+        Ok(())
+    }
+
+    fn read_posts(&self, access: &Access<'_>) -> Result<Vec<String>> {
+        let history = format!(
+            "GET /busy/users/bob/conversations/{}/messages",
+            self.channel
+        );
+        let mut posts = Vec::new();
+        let mut next = Some(String::new());
+        while let Some(cursor) = next {
+            let page = access.request(
+                text(&self.api_key["key"]),
+                &format!("{history}?cursor={cursor}"),
+            )?;
+            let events = page["items"].as_array().context("a page")?.iter();
+            posts.extend(events.filter_map(|it| it["content"]["text"].as_str().map(String::from)));
+            next = page["next_cursor"].as_str().map(String::from);
+        }
+        posts.reverse();
+        Ok(posts)
+    }
+
+    /// Requests the erasure of the next guest, and returns the id of its receipt.
+    pub(super) fn erase_guest(&mut self, site: &Site) -> Result<String> {
+        let guest = self.guests.pop().context("no guest is left")?;
+        let receipt = site.run(&format!(
+            "user erase {} --app guests --messages --yes",
+            guest.name
+        ))?;
+        self.files.remove(&guest.file_url);
+        self.erased.push(guest);
+        Ok(text(&receipt[0]["id"]).into())
+    }
+
+    /// Checks that an upload succeeds, and that a message reaches the webhook.
+    pub(super) fn check_new_writes(&mut self, access: &Access<'_>) -> Result<()> {
+        let word = format!("upload-{}.", self.uploads);
+        self.upload(access, &format!("user{}@live", self.uploads), &word)?;
+        access.run(&format!("--as alice@live send bob {word}"))?;
+        poll(TIMEOUT, || {
+            self.has_webhook_with(&word)
+                .then_some(())
+                .context("the webhook has not arrived")
+        })
+    }
+
+    pub(super) fn has_webhook_with(&self, word: &str) -> bool {
+        self.receiver
+            .received()
+            .iter()
+            .any(|it| it.json().to_string().contains(word))
+    }
+
+    /// Checks that retention has deleted only the oldest posts, and no more than it announced. The messages
+    /// that are left must stay from now on.
+    pub(super) fn accept_expiry(
+        &mut self,
+        access: &Access<'_>,
+        announced_bytes: u64,
+    ) -> Result<()> {
+        let left = self.read_posts(access)?;
+        ensure!(
+            self.posts.ends_with(&left),
+            "retention has kept older posts than it deleted"
+        );
+        let lost = self.posts.len() - left.len();
+        println!(
+            "{lost} of {} posts have expired, after a dry run with {announced_bytes} bytes",
+            self.posts.len()
+        );
+        ensure!(
+            (lost * MIN_POST_BYTES) as u64 <= announced_bytes,
+            "the dry run has announced less"
+        );
+        self.posts = left;
+        for (query, expected) in &mut self.answers {
+            if EXPIRING.iter().any(|word| query.contains(word)) {
+                *expected = answer(access, query)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads everything, and fails at the first difference.
+    pub(super) fn check(&self, access: &Access<'_>) -> Result<()> {
+        let posts = self.read_posts(access)?;
+        ensure!(
+            posts == self.posts,
+            "the channel has changed: it has {} of {} posts",
+            posts.len(),
+            self.posts.len()
+        );
+        for (url, content) in &self.files {
+            ensure!(
+                access.download(url)?.as_ref() == Some(content),
+                "the file {content:?} is lost"
+            );
+        }
+        for (query, expected) in &self.answers {
+            let found = answer(access, query)?;
+            for at in 0..expected.len().max(found.len()) {
+                let [was, is] = [expected, &found].map(|it| it.get(at).unwrap_or(&Value::Null));
+                ensure!(
+                    was == is,
+                    "line {at} of `{query}` has changed\nfrom {was}\n  to {is}"
+                );
+            }
+        }
+        let profile = |guest: &Guest| access.run(&format!("GET /guests/users/{}", guest.name));
+        for guest in &self.guests {
+            ensure!(
+                profile(guest)?[0]["custom"] == guest.secret,
+                "{} has changed",
+                guest.name
+            );
+        }
+        let inbox = Value::from(access.run("user export host --app guests")?).to_string();
+        for guest in &self.erased {
+            let is_gone = profile(guest).is_err_and(|it| it.to_string().contains("NOT_FOUND"))
+                && !inbox.contains(&guest.secret)
+                && access.download(&guest.file_url)?.is_none();
+            ensure!(is_gone, "{} is back after an erasure", guest.name);
+        }
+        Ok(())
+    }
+}
