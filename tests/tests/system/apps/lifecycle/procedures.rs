@@ -18,8 +18,8 @@ use rand::{
 use super::{Life, content::create_api_key, site::REHEARSAL_SLOT};
 use crate::apps::backend::text;
 
-/// The most shards that a split reaches.
-const MAX_SHARDS: u16 = 8;
+/// The shards after the split, which takes one or two doublings.
+const MAX_SHARDS: u16 = 4;
 
 impl Life {
     pub(super) fn grow(&mut self) -> Result<()> {
@@ -67,7 +67,7 @@ impl Life {
     }
 
     pub(super) fn split(&mut self) -> Result<()> {
-        self.site.shards = MAX_SHARDS >> self.random.random_range(0..2);
+        self.site.shards = MAX_SHARDS;
         self.site.run_after_dry_run(&format!(
             "cluster split --shards {} --yes",
             self.site.shards

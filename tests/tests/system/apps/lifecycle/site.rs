@@ -40,19 +40,20 @@ impl Site {
     /// Starts a standalone node.
     pub(super) fn start(random: &mut StdRng) -> Result<Self> {
         let has_media_url = random.random_bool(0.6);
+        let shards = if random.random_bool(0.25) { 1 } else { 2 };
         let apis = (0..=REHEARSAL_SLOT).map(|_| Ok(([127, 0, 0, 1], own_port()?).into()));
         let mut site = Self {
             nodes: BTreeMap::new(),
             entry: 0,
-            members: Members::new(2, REHEARSAL_SLOT)?,
-            shards: 2,
+            members: Members::new(shards, REHEARSAL_SLOT)?,
+            shards,
             has_media_url,
             backs_up_media: !has_media_url || random.random(),
             is_restored: false,
             apis: apis.collect::<Result<_>>()?,
         };
         println!(
-            "media.url: {has_media_url}, backup.media: {}",
+            "shards: {shards}, media.url: {has_media_url}, backup.media: {}",
             site.backs_up_media
         );
         for folder in ["media", "backups", "state"] {
@@ -99,6 +100,8 @@ impl Site {
             "backup.lease_s=5",
             "erase.deadline_s=4",
             "shards.flush_bytes=131072",
+            "scrub.bytes_per_second=0",
+            "audit.events_per_second=1",
             "limits.sends_burst=1000000",
             "api.requests_per_second=0",
         ])
