@@ -84,8 +84,9 @@ fn normalize(value: &mut Value) {
 fn answer(access: &Access<'_>, query: &str) -> Result<Vec<Value>> {
     let mut output = access.run(query)?;
     output.iter_mut().for_each(normalize);
-    // An export orders the devices by their last use.
-    output.sort_by_key(|it| (it["type"] == "device").then(|| it["id"].to_string()));
+    // An export orders the devices by their last use, and dead letters are listed shard by shard.
+    let is_unordered = |it: &Value| it["type"] == "device" || query.contains("dead-letters");
+    output.sort_by_key(|it| is_unordered(it).then(|| it["id"].to_string()));
     Ok(output)
 }
 
