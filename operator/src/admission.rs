@@ -31,7 +31,12 @@ pub(crate) async fn observe(
     let dry_run = DryRun { client, cluster };
     let is_new_spec =
         observed.template_annotation(cluster, REVISION) != Some(&pods::revision(cluster));
-    if is_new_spec && !cluster.spec.resources.limits.contains_key("memory") {
+    // A LimitRange may have been added since the pods were created.
+    let is_restart_due = observed.members.iter().all(|it| {
+        observed.is_outdated(cluster, it)
+            && it.annotation(REVISION) == observed.template_annotation(cluster, REVISION)
+    });
+    if (is_new_spec || is_restart_due) && !cluster.spec.resources.limits.contains_key("memory") {
         observed.default_memory_limit_bytes = default_memory_limit(client, cluster).await?;
     }
     if observed.checked(cluster) != Checked::All {

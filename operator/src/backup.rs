@@ -100,11 +100,21 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupReques
         .filter(|text| Some(*text) != handled)
         .map(|text| request_label(text))
         .filter(|label| jobs.last_attempt.iter().all(|it| it.label != *label));
-    let scheduled = || scheduled_label(&Schedule::of(spec)?, jobs, observed.now);
+    let schedule = Schedule::of(spec).filter(|_| !may_lack_its_data(observed));
+    let scheduled = || scheduled_label(&schedule?, jobs, observed.now);
     Some(BackupRequest {
         label: requested.or_else(scheduled)?,
         keep_last: Some(spec.retention.count.map_or(0, i32::unsigned_abs)),
         max_age_s: Some(spec.retention.age.as_deref().and_then(seconds).unwrap_or(0)),
+    })
+}
+
+/// Whether the cluster started empty beside the backups of another. Its first backup would make `latest` ambiguous.
+fn may_lack_its_data(observed: &Observed) -> bool {
+    observed.backups.iter().any(|it| {
+        !it.other_clusters.is_empty()
+            && it.restored_backup.is_none()
+            && it.status.last_attempt.is_none()
     })
 }
 
@@ -213,6 +223,10 @@ pub(crate) fn health(cluster: &Cluster, observed: &Observed) -> Option<Verdict> 
             cause.trim_end_matches('.')
         );
         return Some((Some(false), Finding::new("DestinationReadOnly", message)));
+    }
+    if may_lack_its_data(observed) {
+        let message = "No backup is scheduled, because spec.backup.destination holds the backups of another cluster, which this one has not restored. Restore them under another name or namespace, choose another prefix, or request the first backup with spec.backup.requestedAt.";
+        return Some((Some(false), Finding::new("DestinationInUse", message)));
     }
     if let Some(failure) = status.last_failure {
         let message = format!(

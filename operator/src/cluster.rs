@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
 use crate::{
@@ -51,6 +52,13 @@ impl Cluster {
     pub(crate) fn version(&self) -> &str {
         let default = split_image(&self.default_image).unwrap_or_default().1;
         self.spec.version.as_deref().unwrap_or(default)
+    }
+
+    /// Whether the tag names a release before 0.1.6, which refuses `restore.optional` and `restore.mode`.
+    pub(crate) fn predates_roles(&self) -> bool {
+        let patch = self.version().trim_start_matches('v').strip_prefix("0.1.");
+        let patch = patch.and_then(|it| it.split(['-', '@']).next()?.parse::<u32>().ok());
+        patch.is_some_and(|it| it < 6)
     }
 
     pub(crate) fn image(&self) -> String {
@@ -218,6 +226,16 @@ impl Cluster {
         self.spec.storage.reclaim.on_delete == ReclaimPolicy::Delete
     }
 
+    /// Whether an existing claim or key is deleted with the resource. An adopted one waits for a
+    /// release to succeed, because Helm and Flux uninstall one that has failed.
+    pub(crate) fn owns_existing(&self, live: &ObjectMeta) -> bool {
+        let mut owners = live.owner_references.iter().flatten();
+        let mut conditions = self.status.conditions.iter();
+        self.owns_data()
+            && (owners.any(|it| it.uid == self.uid)
+                || conditions.any(|it| it.type_ == "Stalled" && it.reason == "Complete"))
+    }
+
     /// Completes a manifest of an object that is deleted with the resource. Null fields are left out.
     pub(crate) fn object(&self, kind: Kind, name: &str, mut manifest: Value) -> Object {
         let resource = kind.resource();
@@ -236,16 +254,6 @@ impl Cluster {
             name: name.to_owned(),
             manifest,
         }
-    }
-
-    /// Completes a manifest of an object that shares the fate of the volumes.
-    pub(crate) fn data_object(&self, kind: Kind, name: &str, manifest: Value) -> Object {
-        let mut object = self.object(kind, name, manifest);
-        object.manifest["metadata"]["annotations"] = object::NEVER_PRUNE.into_iter().collect();
-        if !self.owns_data() {
-            object.manifest["metadata"]["ownerReferences"] = json!([]);
-        }
-        object
     }
 }
 

@@ -196,7 +196,8 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
             | ("Progressing", _, "Complete" | "Paused") => EventType::Normal,
             ("Ready", ..) if was_ready => EventType::Warning,
             (
-                "Progressing" | "SpecValid" | "BackupHealthy" | "MediaHealthy" | "QuorumSpread",
+                "Progressing" | "SpecValid" | "BackupHealthy" | "MediaHealthy" | "QuorumSpread"
+                | "RestoreReady",
                 "False",
                 _,
             )

@@ -7,7 +7,7 @@ use crate::{
     build::pods,
     cluster::{Cluster, split_image},
     crd::{Bootstrap, LATEST, RestoreMode},
-    object::{CHECKED, CLUSTER_ID, REMOVED, annotation},
+    object::{CHECKED, CLUSTER_ID, REMOVED, RESTORE_OPTIONS, RESTORED_BY, annotation},
     observed::{Observed, Overrides, requested_size},
     quantity, restore,
     validate::{Finding, Verdict},
@@ -19,10 +19,10 @@ pub(crate) const DOWNGRADE_REFUSED: &str = "DowngradeRefused";
 /// Adjusts `cluster.spec`. The nodes have not been asked yet, so the status and the claims decide.
 pub(crate) fn keep(cluster: &mut Cluster, observed: &Observed) -> Overrides {
     let refused_image = (cluster.status.refused_image.clone()).filter(|it| *it == cluster.image());
-    let declared_mode = cluster.spec.bootstrap.as_ref().map(|it| it.mode);
+    let bootstrap = cluster.spec.bootstrap.clone();
     let notes = [
         shard_count(cluster),
-        promotion(cluster),
+        declared_copy(cluster, observed),
         keep_replication(cluster, observed),
         keep_volume_size(cluster, observed),
         (refused_image.as_ref()).and_then(|it| keep_image(cluster, observed, it)),
@@ -32,7 +32,7 @@ pub(crate) fn keep(cluster: &mut Cluster, observed: &Observed) -> Overrides {
     Overrides {
         notes: notes.into_iter().flatten().collect(),
         refused_image,
-        declared_mode,
+        bootstrap,
     }
 }
 
@@ -58,11 +58,24 @@ fn shard_count(cluster: &Cluster) -> Option<String> {
     ))
 }
 
-fn promotion(cluster: &Cluster) -> Option<String> {
-    let role = &cluster.status.restore.as_ref()?.role;
-    (cluster.spec.bootstrap.as_ref()?.mode == RestoreMode::Copy && role != "Copy").then(|| {
-        format!("spec.bootstrap.mode is Copy, but the cluster keeps the role {role}, because only a restore makes a copy.")
-    })
+fn declared_copy(cluster: &Cluster, observed: &Observed) -> Option<String> {
+    if cluster.spec.bootstrap.as_ref()?.mode != RestoreMode::Copy {
+        return None;
+    }
+    let role = restore::recorded_role(observed)?;
+    if role != restore::COPY {
+        return Some(format!(
+            "spec.bootstrap.mode is Copy, but the cluster keeps the role {role}, because only a restore makes a copy."
+        ));
+    }
+    let mut restorers = observed
+        .claims
+        .iter()
+        .filter_map(|it| annotation(&it.metadata, RESTORED_BY));
+    let note = "spec.bootstrap has restored nothing, because the claims hold an earlier copy. To rehearse again, uninstall this copy and delete its claims first.";
+    restorers
+        .any(|it| it != cluster.uid)
+        .then(|| note.to_owned())
 }
 
 fn keep_replication(cluster: &mut Cluster, observed: &Observed) -> Option<String> {
@@ -116,35 +129,49 @@ fn keep_image(cluster: &mut Cluster, observed: &Observed, refused: &str) -> Opti
     ))
 }
 
-/// Takes `bootstrap` out of the spec of a cluster that has its data, over which chatd would refuse
-/// to start. Pods that have it already keep it until their settings change, which saves a restart.
+/// Keeps chatd from refusing `bootstrap` over existing data. An owner loses it, and for any other
+/// role it becomes optional, because a promotion reads the lease, erasures and files of the source.
 fn keep_data(cluster: &mut Cluster, observed: &Observed) -> Option<String> {
-    let bootstrap = cluster
-        .spec
-        .bootstrap
-        .clone()
-        .filter(|_| restore::has_data(cluster, observed))?;
-    // The mode matters to a pod only when a restore starts, so a promotion restarts none.
-    let members = observed.members.iter().map(|it| it.annotation(CHECKED));
-    let keys = [observed.template_annotation(cluster, CHECKED)]
-        .into_iter()
-        .chain(members);
-    for key in keys.flatten() {
-        for mode in [
-            RestoreMode::Auto,
-            RestoreMode::Copy,
-            RestoreMode::Replacement,
-        ] {
-            cluster.spec.bootstrap = Some(Bootstrap {
-                mode,
-                ..bootstrap.clone()
-            });
-            if pods::check_key(cluster) == key {
-                return None;
-            }
+    let bootstrap = cluster.spec.bootstrap.clone()?;
+    let with = |mode, optional| {
+        Some(Bootstrap {
+            mode,
+            optional,
+            ..bootstrap.clone()
+        })
+    };
+    let is_copy = bootstrap.mode == RestoreMode::Copy;
+    if !restore::has_data(cluster, observed) {
+        // A copy that started without a restore would be an ordinary cluster in the buckets of its source.
+        cluster.spec.bootstrap = with(bootstrap.mode, bootstrap.optional && !is_copy);
+        return None;
+    }
+    let needs_source =
+        restore::recorded_role(observed) != Some(restore::OWNER) && !cluster.predates_roles();
+    // Pods keep what they have until their settings change, so a promotion restarts none.
+    let keys = [CHECKED, RESTORE_OPTIONS];
+    let template = keys.map(|key| observed.template_annotation(cluster, key));
+    let members = observed
+        .members
+        .iter()
+        .map(|it| keys.map(|key| it.annotation(key)));
+    for [checked, options] in [template].into_iter().chain(members) {
+        let (mode, optional) = options
+            .and_then(|it| serde_json::from_str(it).ok())
+            .unwrap_or_default();
+        // A node alerts until it is told that it is meant to be a copy.
+        let must_be_told = needs_source && is_copy && mode != RestoreMode::Copy;
+        cluster.spec.bootstrap = with(mode, optional);
+        if !must_be_told && checked == Some(&pods::check_key(cluster)) {
+            return ignored_backup(cluster, &bootstrap)
+                .filter(|_| cluster.status.restore.is_some());
         }
     }
-    cluster.spec.bootstrap = None;
+    cluster.spec.bootstrap = with(bootstrap.mode, true).filter(|_| needs_source);
+    ignored_backup(cluster, &bootstrap)
+}
+
+fn ignored_backup(cluster: &Cluster, bootstrap: &Bootstrap) -> Option<String> {
     let backup = &bootstrap.backup;
     let is_satisfied = match &cluster.status.restore {
         Some(restored) => backup == LATEST || *backup == restored.backup,

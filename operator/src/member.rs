@@ -47,6 +47,10 @@ impl Member {
         annotation(&self.pod.as_ref()?.metadata, key)
     }
 
+    pub(crate) fn uid(&self) -> Option<&str> {
+        self.pod.as_ref()?.metadata.uid.as_deref()
+    }
+
     /// The pod's IP address, while its container runs.
     pub(crate) fn address(&self) -> Option<&str> {
         let pod = self.pod.as_ref()?;

@@ -15,6 +15,8 @@ pub(crate) const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 pub(crate) const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
 pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 pub(crate) const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
+/// The UID of a pod, by which the disruption budget leaves out that pod and not its successor.
+pub(crate) const POD_UID_LABEL: &str = "chat.dev/pod-uid";
 
 /// On pods: a hash of the spec fields whose change needs a restart.
 pub(crate) const REVISION: &str = "chat.dev/revision";
@@ -28,6 +30,12 @@ pub(crate) const CONFIG: &str = "chat.dev/config";
 pub(crate) const BACKUP_DESTINATION: &str = "chat.dev/backup-destination";
 /// On pods: the backup that `spec.bootstrap` names. On a claim: the same, until its node has restored it.
 pub(crate) const RESTORES: &str = "chat.dev/restores";
+/// On pods: `mode` and `optional` of their restore as a JSON array, unless both have their defaults.
+pub(crate) const RESTORE_OPTIONS: &str = "chat.dev/restore-options";
+/// On claims: the UID of the ChatCluster that restored a backup onto the volume.
+pub(crate) const RESTORED_BY: &str = "chat.dev/restored-by";
+/// On claims: the role that the cluster last reported, such as `Owner` or `Copy`.
+pub(crate) const ROLE: &str = "chat.dev/role";
 /// On a pod: when the operator began to drain it. A drain without it is a person's, and stays.
 pub(crate) const DRAIN_STARTED: &str = "chat.dev/drain-started";
 /// On pods: a hash of the mounted credentials. A change makes the kubelet refresh them at once.

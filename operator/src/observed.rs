@@ -18,10 +18,13 @@ use kube::api::DynamicObject;
 use crate::{
     build::pods,
     cluster::{Cluster, claim_name, split_image},
-    crd::RestoreMode,
+    crd::Bootstrap,
     member::Member,
     nodes::Refusal,
-    object::{self, CHECKED, CHECKED_SIZE, CLUSTER_ID, Kind, RESTARTED_AT, RESTORES, REVISION},
+    object::{
+        self, CHECKED, CHECKED_SIZE, CLUSTER_ID, Kind, RESTARTED_AT, RESTORE_OPTIONS, RESTORED_BY,
+        RESTORES, REVISION, ROLE,
+    },
 };
 
 /// What one node said about retention.
@@ -52,8 +55,8 @@ pub(crate) struct Overrides {
     pub(crate) notes: Vec<String>,
     /// The image in the resource, if it is too old for the data.
     pub(crate) refused_image: Option<String>,
-    /// `bootstrap.mode` in the resource. It still counts when the pods no longer get `bootstrap`.
-    pub(crate) declared_mode: Option<RestoreMode>,
+    /// `bootstrap` in the resource. It still counts when the pods no longer get it.
+    pub(crate) bootstrap: Option<Bootstrap>,
 }
 
 /// The entries of a Secret that are text.
@@ -133,11 +136,35 @@ impl Observed {
             .is_some_and(|it| it.metadata.deletion_timestamp.is_some())
     }
 
-    /// The backup that the node of some claim has yet to restore.
-    pub(crate) fn unfinished_restore(&self) -> Option<&str> {
-        self.claims
+    /// The backup that some node has yet to restore.
+    pub(crate) fn unfinished_restore(&self, cluster: &Cluster) -> Option<&str> {
+        let marked = self
+            .claims
             .iter()
-            .find_map(|it| object::annotation(&it.metadata, RESTORES))
+            .find_map(|it| object::annotation(&it.metadata, RESTORES));
+        marked.or_else(|| {
+            self.members
+                .iter()
+                .find_map(|it| self.unmarked_restore(cluster, it))
+        })
+    }
+
+    /// The backup of a restore that the operator of 0.1.5 began, which marked only the pod template.
+    pub(crate) fn unmarked_restore(&self, cluster: &Cluster, member: &Member) -> Option<&str> {
+        let backup = self.template_annotation(cluster, RESTORES)?;
+        let is_earlier = self.template_annotation(cluster, RESTORE_OPTIONS).is_none();
+        let has = |key| self.claim_annotation(&member.name, key).is_some();
+        // That operator also told nodes to restore over their data, which they refuse.
+        let is_refused = self
+            .members
+            .iter()
+            .filter_map(Member::failure)
+            .any(|it| it.contains("already holds"));
+        let is_running = cluster.status.current_version.is_none()
+            && !is_refused
+            && !has(RESTORED_BY)
+            && !has(ROLE);
+        (is_running && is_earlier).then_some(backup)
     }
 
     pub(crate) fn running_split(&self) -> Option<&SplitStatus> {
@@ -154,6 +181,12 @@ impl Observed {
     pub(crate) fn template_annotation(&self, cluster: &Cluster, key: &str) -> Option<&str> {
         let set = self.get(Kind::StatefulSet, &cluster.name)?;
         set.data["spec"]["template"]["metadata"]["annotations"][key].as_str()
+    }
+
+    /// A hash of the revision and the size of the live StatefulSet.
+    pub(crate) fn rollout(&self, cluster: &Cluster) -> String {
+        let template = [REVISION, RESTARTED_AT].map(|it| self.template_annotation(cluster, it));
+        object::hash(&serde_json::json!([template, self.live_size(cluster)]))
     }
 
     /// The image of the live StatefulSet, or else of a pod.
@@ -179,7 +212,9 @@ impl Observed {
         let (key, size) = (pods::check_key(cluster), pods::size_key(cluster));
         let template = |name| self.template_annotation(cluster, name);
         // An earlier operator recorded no size, and its upgrade must hold up no cluster.
-        if template(REVISION) == Some(&pods::revision(cluster)) {
+        if template(REVISION) == Some(&pods::revision(cluster))
+            && self.default_memory_limit_bytes.is_none()
+        {
             return Checked::All;
         }
         let members = self.members.iter();

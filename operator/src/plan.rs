@@ -29,7 +29,7 @@ use crate::{
     crd::ReconcileMode,
     member::Member,
     object::{CONFIG, CREDENTIALS, Kind, Object, REVISION, annotation, hash},
-    observed::{Observed, belongs_to},
+    observed::{Checked, Observed, belongs_to},
     validate::{self, Finding},
 };
 
@@ -46,15 +46,17 @@ const OPTIONAL_KINDS: [Kind; 5] = [
 /// order, and the first failure ends the reconciliation, unless [`Action::is_exposure`] holds.
 pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object]) -> Step {
     if cluster.spec.reconcile == ReconcileMode::Paused {
-        return Step::idle(Progress::Paused);
+        return Step::idle(Progress::Paused).with(budget::end_exemption(cluster, observed));
     }
     let network = network::objects(cluster, observed);
     let named = [Budget::AnyPod.object(cluster)];
     let named = credentials.iter().chain(&network).chain(&named);
     // A resource that cannot adopt what it finds must not change it, and above all not own it.
     let conflict = validate::name_conflict(cluster, observed, named);
-    if let Some(conflict) = conflict.or_else(|| validate::foreign_layout(cluster, observed)) {
-        return Step::idle(Progress::Invalid(conflict));
+    let conflict = conflict.or_else(|| validate::foreign_layout(cluster, observed));
+    if let Some(conflict) = conflict.or_else(|| crate::restore::not_a_copy(cluster, observed)) {
+        return Step::idle(Progress::Invalid(conflict))
+            .with(budget::end_exemption(cluster, observed));
     }
 
     let mut actions = write_credentials(observed, credentials);
@@ -76,9 +78,7 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
         actions.extend(roll::cancel_drains(observed, step.draining));
     }
     // The budget closes before a drain begins, so that an eviction cannot stop a second node.
-    actions.push(Action::Apply(
-        Budget::of(cluster, observed, &step).object(cluster),
-    ));
+    actions.extend(Budget::of(cluster, observed, &step).actions(cluster));
     actions.extend(network.iter().cloned().map(Action::Apply));
     // This precedes the step, which may restart the member that is asked.
     let retention = observed.retention.filter(|it| it.pending.is_some());
@@ -166,7 +166,10 @@ fn workload(cluster: &Cluster, observed: &Observed, credentials_digest: &str) ->
                     ..step
                 };
             }
-            actions.extend(check::remove_pods(observed));
+            // Only the check pod records the result for a restart with the same spec.
+            if observed.checked(cluster) == Checked::All {
+                actions.extend(check::remove_pods(observed));
+            }
             operation(cluster, observed)
         });
     actions.extend(step.actions);

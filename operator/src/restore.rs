@@ -1,19 +1,60 @@
 //! Follows the restore of a backup, and the role that the cluster has afterwards. It does no I/O.
 
+mod readiness;
+
 use chat_admin::ClusterRole;
 
+pub(crate) use self::readiness::verdict as readiness;
 use crate::{
     cluster::Cluster,
     crd::{RestoreMode, RestoreStatus},
     layout::Layout,
+    object::{ROLE, annotation},
     observed::Observed,
     validate::{Finding, Verdict},
 };
 
-/// Whether the cluster has run, and no node still needs the source of a restore.
+pub(crate) const OWNER: &str = "Owner";
+pub(crate) const COPY: &str = "Copy";
+
+/// The name of a role in the status and on the claims.
+pub(crate) const fn role_name(role: ClusterRole) -> &'static str {
+    match role {
+        ClusterRole::Owner => OWNER,
+        ClusterRole::Copy => COPY,
+        ClusterRole::Successor => "Successor",
+        ClusterRole::Unconfirmed => "Unconfirmed",
+        _ => "Unknown",
+    }
+}
+
+/// The role on the claims. If they differ, a promotion is being recorded, so `Copy` is out of date.
+pub(crate) fn recorded_role(observed: &Observed) -> Option<&str> {
+    let roles = observed
+        .claims
+        .iter()
+        .filter_map(|it| annotation(&it.metadata, ROLE));
+    roles.min_by_key(|it| *it == COPY)
+}
+
+/// Whether the cluster has run, and no node still has to download a backup.
 pub(crate) fn has_data(cluster: &Cluster, observed: &Observed) -> bool {
     let has_run = observed.claims.iter().any(|it| Layout::of(it).is_some());
-    cluster.status.current_version.is_some() || (has_run && observed.unfinished_restore().is_none())
+    cluster.status.current_version.is_some()
+        || (has_run && observed.unfinished_restore(cluster).is_none())
+}
+
+fn declared_mode(observed: &Observed) -> Option<RestoreMode> {
+    Some(observed.overrides.bootstrap.as_ref()?.mode)
+}
+
+/// Refuses a new resource that is declared a copy, but would run as whatever its volumes hold.
+pub(crate) fn not_a_copy(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let is_refused = declared_mode(observed) == Some(RestoreMode::Copy)
+        && cluster.status.cluster_id.is_none()
+        && recorded_role(observed).map_or_else(|| has_data(cluster, observed), |it| it != COPY);
+    let message = "spec.bootstrap.mode is Copy, but the existing claims hold a cluster that is not recorded as a copy. It could change the backups and media files of its source, so the operator starts no pod. Rehearse under another name or namespace. If these claims hold the cluster that serves your users, remove spec.bootstrap.mode.";
+    is_refused.then(|| Finding::new("VolumesMismatch", message))
 }
 
 /// Explains a refused bootstrap, if its `cause` lies in the backup.
@@ -21,6 +62,8 @@ pub(crate) fn failure(cause: &str) -> Option<Finding> {
     let (_, cause) = cause.split_once("cannot be restored: ")?;
     let advice = if cause.trim_end().ends_with("holds no backup") {
         " To start empty while there is none, set spec.bootstrap.optional."
+    } else if cause.contains("but a cluster has backed up there") {
+        " On Kubernetes, that means removing spec.bootstrap."
     } else {
         ""
     };
@@ -31,7 +74,7 @@ pub(crate) fn failure(cause: &str) -> Option<Finding> {
 
 pub(crate) fn is_promotion_due(observed: &Observed) -> bool {
     let role = observed.backups.as_ref().map(|it| it.role);
-    observed.overrides.declared_mode == Some(RestoreMode::Replacement)
+    declared_mode(observed) == Some(RestoreMode::Replacement)
         && matches!(role, Some(ClusterRole::Copy | ClusterRole::Unconfirmed))
 }
 
@@ -42,7 +85,7 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<RestoreSt
     };
     Some(RestoreStatus {
         backup: report.restored_backup.clone()?,
-        role: format!("{:?}", report.role),
+        role: role_name(report.role).to_owned(),
     })
 }
 

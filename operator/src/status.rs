@@ -86,6 +86,7 @@ pub(crate) fn status(
             cluster.status.current_version.clone()
         },
         target_version: version,
+        completed_rollout: completed_rollout(cluster, observed, step),
         feature_level: observed.feature_level(cluster),
         default_image: Some(cluster.default_image.clone()),
         refused_image: match &step.progress {
@@ -105,6 +106,14 @@ pub(crate) fn status(
         restore: restore::status(cluster, observed),
         conditions: conditions(cluster, observed, step, outcome, progress, shards),
     }
+}
+
+/// The record outlasts a pause and a refused spec, but no operation.
+fn completed_rollout(cluster: &Cluster, observed: &Observed, step: &Step) -> Option<String> {
+    let rollout = observed.rollout(cluster);
+    let is_unchanged =
+        step.operation.is_none() && cluster.status.completed_rollout.as_ref() == Some(&rollout);
+    (step.progress == Progress::Complete || is_unchanged).then_some(rollout)
 }
 
 fn conditions(
@@ -185,6 +194,7 @@ fn conditions(
         .into_iter()
         .chain(backup)
         .chain(media)
+        .chain(restore::readiness(cluster, observed).map(|it| ("RestoreReady", it)))
         .map(|(name, verdict)| condition(cluster, observed, name, verdict))
         .chain(release::conditions(cluster, observed, progress))
         .chain(lasting_conditions(cluster, observed, step))
@@ -197,7 +207,11 @@ fn lasting_conditions(
     observed: &Observed,
     step: &Step,
 ) -> impl Iterator<Item = Condition> {
-    let budget = (step.progress != Progress::Paused).then(|| Budget::of(cluster, observed, step));
+    let budget = if step.progress == Progress::Paused {
+        Budget::unattended(cluster, observed)
+    } else {
+        Some(Budget::of(cluster, observed, step))
+    };
     let verdicts = [
         ("QuorumSpread", spread::verdict(cluster, observed)),
         ("RetentionPaused", retention::pause(cluster, observed)),

@@ -121,7 +121,7 @@ fn too_little_memory(cluster: &Cluster) -> Option<Finding> {
 
 /// Nodes need the source of a restore until all of them have downloaded their shards.
 fn abandoned_restore(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    let backup = observed.unfinished_restore()?;
+    let backup = observed.unfinished_restore(cluster)?;
     let is_running =
         observed.cluster_id(cluster).is_some() && cluster.status.current_version.is_none();
     let is_named = cluster.spec.bootstrap.iter().any(|it| it.backup == backup);
@@ -133,7 +133,7 @@ fn abandoned_restore(cluster: &Cluster, observed: &Observed) -> Option<Finding> 
     })
 }
 
-fn missing_secret(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+pub(crate) fn missing_secret(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
     let files = apps::key_files(cluster);
     let given = files
         .iter()
@@ -247,7 +247,10 @@ pub(crate) fn can_expand(claim: &PersistentVolumeClaim, observed: &Observed) -> 
 
 /// A volume that should grow and cannot. This problem blocks nothing else.
 pub(crate) fn refused_expansion(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
-    let mut claims = observed.claims.iter();
+    let mut claims = observed
+        .staying(cluster)
+        .iter()
+        .filter_map(|it| observed.claim_of(&it.name));
     let claim =
         claims.find(|it| is_bound(it) && is_too_small(it, cluster) && !can_expand(it, observed))?;
     let message = format!(

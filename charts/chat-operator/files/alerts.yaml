@@ -66,13 +66,31 @@ rules:
       summary: The shards of a ChatCluster have been moving for a long time.
       description: The ShardsBalanced condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 6 hours.
   - alert: ChatClusterBackupUnhealthy
-    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="BackupHealthy"}) == 0
+    expr: >-
+      max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="BackupHealthy"}) == 0
+      unless on (cluster_namespace, cluster) chat_operator_cluster_condition{SELECTOR,type="Copy"} == 1
     for: 1h
     labels:
       severity: warning
     annotations:
       summary: The backups of a ChatCluster fail or are overdue.
       description: The BackupHealthy condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has not been True for 1 hour.
+  - alert: ChatClusterForeignBackups
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="ForeignBackups"}) == 1
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: The destination of a ChatCluster holds the backups of another cluster.
+      description: The ForeignBackups condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has been True for 15 minutes.
+  - alert: ChatClusterRestoreNotReady
+    expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="RestoreReady"}) == 0
+    for: 15m
+    labels:
+      severity: warning
+    annotations:
+      summary: The spec of a ChatCluster may not restore its newest backup.
+      description: The RestoreReady condition of {{ $labels.cluster_namespace }}/{{ $labels.cluster }} has been False for 15 minutes.
   - alert: ChatClusterQuorumNotSpread
     expr: max by (cluster_namespace, cluster) (chat_operator_cluster_condition{SELECTOR,type="QuorumSpread"}) == 0
     for: 15m

@@ -2243,8 +2243,12 @@ spec:
                 description: The identifier that the cluster received at bootstrap. The operator never bootstraps again while it is set.
                 nullable: true
                 type: string
+              completedRollout:
+                description: A hash of the pod template and the number of pods, once their rollout has completed. While it is set, a failed pod stalls no release.
+                nullable: true
+                type: string
               conditions:
-                description: The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+                description: The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, `RestoreReady` for an owner that also has `spec.bootstrap`, and `MediaHealthy` with `spec.media`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:

@@ -69,6 +69,7 @@ pub(super) fn delete_and_adopt(harness: &mut Harness) -> Result<()> {
 
         let mut smaller = spec.clone();
         smaller["replicas"] = 1.into();
+        smaller["storage"]["reclaim"]["onDelete"] = "Delete".into();
         chat.apply(&smaller)?;
         chat.wait_for("SpecValid", false, "replicas")?;
         ensure!(chat.pods()?.is_empty(), "a pod started on the old volumes");

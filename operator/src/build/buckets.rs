@@ -119,10 +119,8 @@ pub(super) fn settings(cluster: &Cluster) -> Value {
         "backup.verify_interval_s": verify_interval_s(cluster),
     });
     if let Some(bootstrap) = &cluster.spec.bootstrap {
-        // A copy that started empty would be an ordinary cluster in the buckets of its source.
-        let is_optional = bootstrap.optional && bootstrap.mode != RestoreMode::Copy;
         settings["restore.backup"] = json!(bootstrap.backup);
-        settings["restore.optional"] = json!(is_optional.then_some(true));
+        settings["restore.optional"] = json!(bootstrap.optional.then_some(true));
         settings["restore.accept_loss"] = json!(accepted_loss(bootstrap));
         settings["restore.mode"] = match bootstrap.mode {
             RestoreMode::Auto => Value::Null,

@@ -6,9 +6,10 @@ use serde_json::{Value, json};
 use super::{apps, buckets, config};
 use crate::{
     cluster::{ADMIN_PORT, API_PORT, CLIENT_PORT, CONFIG_CHECK, Cluster, NODE, PEER_PORT},
-    crd::{PodPart, Resources, SecretKey},
+    crd::{PodPart, Resources, RestoreMode, SecretKey},
     object::{
-        BACKUP_DESTINATION, CHECKED, CHECKED_SIZE, CONFIG, Kind, Object, RESTORES, REVISION, hash,
+        BACKUP_DESTINATION, CHECKED, CHECKED_SIZE, CONFIG, Kind, Object, RESTORE_OPTIONS, RESTORES,
+        REVISION, hash,
     },
 };
 
@@ -106,6 +107,13 @@ pub(crate) fn stateful_set(
     metadata["annotations"][CHECKED_SIZE] = json!(size_key(cluster));
     metadata["annotations"][BACKUP_DESTINATION] = json!(buckets::destination_hash(cluster));
     metadata["annotations"][RESTORES] = json!(cluster.spec.bootstrap.as_ref().map(|it| &it.backup));
+    let options = cluster
+        .spec
+        .bootstrap
+        .as_ref()
+        .map(|it| (it.mode, it.optional));
+    let options = options.filter(|it| *it != (RestoreMode::Auto, false));
+    metadata["annotations"][RESTORE_OPTIONS] = json!(options.map(|it| json!(it).to_string()));
     let manifest = json!({"spec": {
         "serviceName": cluster.nodes_service(),
         "replicas": size,

@@ -43,6 +43,9 @@ pub struct ChatClusterStatus {
     /// The image tag that the pods are to run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub target_version: Option<String>,
+    /// A hash of the pod template and the number of pods, once their rollout has completed. While it is set, a failed pod stalls no release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub completed_rollout: Option<String>,
     /// The feature level of the cluster's data: 0 before the first finalization. The operator refuses an image that does not support it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub feature_level: Option<i64>,
@@ -71,7 +74,7 @@ pub struct ChatClusterStatus {
     /// The backup that the cluster was restored from. It is absent unless chatd 0.1.6 or later has restored one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreStatus>,
-    /// The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, and `MediaHealthy` with `spec.media`.
+    /// The conditions `Ready`, `Progressing`, `Reconciling`, `Stalled`, `FieldsIgnored`, `EvictionBlocked`, `Degraded`, `QuorumHealthy`, `ShardsBalanced`, `ScalingBlocked`, `ReplacementBlocked`, `UpgradeBlocked`, `FinalizePending`, `SpecValid`, `TLSReady` and `Paused`. `QuorumSpread` exists if shards have several replicas, `RetentionPaused` and `TooFewShards` once a node has answered, `Copy` after a restore, `BackupHealthy` and `ForeignBackups` with `spec.backup`, `RestoreReady` for an owner that also has `spec.bootstrap`, and `MediaHealthy` with `spec.media`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,

@@ -45,6 +45,11 @@ pub(super) fn plan(cluster: &Cluster, observed: &Observed) -> Step {
                 "All volumes are empty, but cluster {id} ran under this name, so the operator does not bootstrap. A disk that is not mounted looks the same, so keep the claims and check their volumes. If the data is gone, restore a backup under another name or namespace."
             ),
         ),
+        (Some(_), Some(_))
+            if cluster.status.completed_rollout == Some(observed.rollout(cluster)) =>
+        {
+            Step::idle(Progress::Complete)
+        }
         (Some(_), Some(_)) => {
             let mut conditions = cluster.status.conditions.iter();
             let last = conditions.find(|it| {

@@ -7,28 +7,37 @@
 use chat_admin::Health;
 use serde_json::json;
 
-use super::action::Step;
+use super::action::{Action, Step};
 use crate::{
     cluster::{Cluster, NODE},
     member::Member,
-    object::{CLUSTER_ID, Kind, Object, POD_NAME_LABEL},
-    observed::Observed,
+    object::{CLUSTER_ID, Kind, Object, POD_UID_LABEL, label},
+    observed::{Observed, belongs_to},
     validate::{self, Finding, Verdict},
 };
 
-/// The evictions that are allowed. Kubernetes may always evict a pod that is not ready.
-pub(crate) enum Budget {
+/// The evictions that are allowed. Except with `Only`, that includes every pod that is not ready.
+pub(crate) enum Budget<'a> {
     /// Any one pod may go.
     AnyPod,
     /// One of this many members may go. The other pods have never joined.
     AnyMember(usize),
-    /// Only the pod with this name may go.
-    Only(String),
+    /// Only this pod may go. The next pod of its name is protected again, even without the operator.
+    Only(&'a Member),
     Closed(Finding),
 }
 
-impl Budget {
-    pub(crate) fn of(cluster: &Cluster, observed: &Observed, step: &Step) -> Self {
+impl<'a> Budget<'a> {
+    /// The budget that ends an exemption, which is safe only while the operator keeps checking it.
+    pub(crate) fn unattended(cluster: &Cluster, observed: &Observed) -> Option<Self> {
+        let live = observed.get(Kind::PodDisruptionBudget, &cluster.name)?;
+        let exempts = live.data["spec"]["selector"]["matchExpressions"].is_array();
+        let message = "Evictions wait until the operator manages the cluster again.";
+        (exempts && belongs_to(live, cluster))
+            .then(|| Self::Closed(Finding::new("Paused", message)))
+    }
+
+    pub(crate) fn of(cluster: &Cluster, observed: &'a Observed, step: &Step) -> Self {
         if let Some(claim) = validate::terminating_claim(observed) {
             return Self::Closed(claim);
         }
@@ -55,9 +64,25 @@ impl Budget {
             return Self::AnyMember(members.len());
         }
         match spare_pod(cluster, observed) {
-            Some(member) => Self::Only(member.name.clone()),
+            Some(member) => Self::Only(member),
             None => Self::Closed(obstacle(&members)),
         }
+    }
+
+    pub(super) fn actions(&self, cluster: &Cluster) -> Vec<Action> {
+        let mut actions = vec![Action::Apply(self.object(cluster))];
+        if let Self::Only(member) = self
+            && let Some(pod) = &member.pod
+            && label(&pod.metadata, POD_UID_LABEL) != member.uid()
+        {
+            let uid = member.uid();
+            actions.push(Action::Patch {
+                kind: Kind::Pod,
+                name: member.name.clone(),
+                patch: json!({"metadata": {"uid": uid, "labels": {POD_UID_LABEL: uid}}}),
+            });
+        }
+        actions
     }
 
     pub(super) fn object(&self, cluster: &Cluster) -> Object {
@@ -70,8 +95,10 @@ impl Budget {
         spec["unhealthyPodEvictionPolicy"] = "AlwaysAllow".into();
         spec["selector"]["matchLabels"] = cluster.pod_labels(NODE);
         if let Self::Only(pod) = self {
+            // A pod that stops being ready may still vote, and the exemption counts on that.
+            spec["unhealthyPodEvictionPolicy"] = "IfHealthyBudget".into();
             spec["selector"]["matchExpressions"] =
-                json!([{"key": POD_NAME_LABEL, "operator": "NotIn", "values": [pod]}]);
+                json!([{"key": POD_UID_LABEL, "operator": "NotIn", "values": [pod.uid()]}]);
         }
         cluster.object(
             Kind::PodDisruptionBudget,
@@ -84,11 +111,15 @@ impl Budget {
     pub(crate) fn verdict(self) -> Verdict {
         let message = match self {
             Self::Closed(why) => return (Some(true), why),
-            Self::Only(pod) => format!("Kubernetes may evict pod {pod}, and no other."),
+            Self::Only(pod) => format!("Kubernetes may evict pod {}, and no other.", pod.name),
             Self::AnyPod | Self::AnyMember(_) => "Kubernetes may evict one pod.".to_owned(),
         };
         (Some(false), Finding::new("NotBlocked", message))
     }
+}
+
+pub(super) fn end_exemption(cluster: &Cluster, observed: &Observed) -> Option<Action> {
+    Budget::unattended(cluster, observed).map(|it| Action::Apply(it.object(cluster)))
 }
 
 /// Whether the cluster can lose a node now, and no restart is due.
@@ -133,10 +164,16 @@ fn spare_pod<'a>(cluster: &Cluster, observed: &'a Observed) -> Option<&'a Member
     if live["maxUnavailable"] != 0 || observed.members.iter().any(is_stopping) {
         return None;
     }
+    // A pod that runs but is not ready may vote too, and the live budget does not protect it.
+    let is_unprotected =
+        |it: &Member| it.address().is_some() && !it.is_terminating() && !it.accepts_clients();
+    if observed.members.iter().any(is_unprotected) {
+        return None;
+    }
     observed.members.iter().find(|it| {
         it.is_host_cordoned
             && it.can_stop.as_ref().is_some_and(|it| it.safe)
-            && left_out.is_none_or(|pod| pod == it.name)
+            && left_out.is_none_or(|uid| Some(uid) == it.uid())
     })
 }
 

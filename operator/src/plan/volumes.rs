@@ -11,10 +11,11 @@ use crate::{
     layout::Layout,
     member::Member,
     object::{
-        AWAITS_SHARDS, CLUSTER_ID, Kind, LAYOUT, NEVER_PRUNE, NODE_ID, REMOVED, RESTORES,
-        annotation,
+        AWAITS_SHARDS, CLUSTER_ID, Kind, LAYOUT, NEVER_PRUNE, NODE_ID, REMOVED, RESTORED_BY,
+        RESTORES, ROLE, annotation,
     },
     observed::{Observed, is_too_small},
+    restore,
     validate::can_expand,
 };
 
@@ -50,7 +51,18 @@ fn annotations(
         && observed.cluster_id(cluster).is_none()
     {
         // This precedes the bootstrap, so a reinstall can tell half of a backup from a cluster's data.
-        annotations.push((RESTORES, member.annotation(RESTORES).map(str::to_owned)));
+        let backup = member.annotation(RESTORES);
+        annotations.push((RESTORES, backup.map(str::to_owned)));
+        annotations.push((RESTORED_BY, backup.map(|_| cluster.uid.clone())));
+    } else if let Some(member) = member.filter(|it| it.is_in(Phase::Starting))
+        && let Some(backup) = observed.unmarked_restore(cluster, member)
+    {
+        annotations.push((RESTORES, Some(backup.to_owned())));
+    }
+    if let Some(report) = &observed.backups
+        && (has(ROLE) || member.is_some_and(Member::is_healthy))
+    {
+        annotations.push((ROLE, Some(restore::role_name(report.role).to_owned())));
     }
     let status = member.and_then(|it| it.status.as_ref());
     if let Some(status) = status.filter(|it| it.cluster.is_some()) {
@@ -102,12 +114,18 @@ fn patch(
     // The claims belong to the ChatCluster and not to the StatefulSet, whose deletion by hand must
     // not delete data.
     let owners = claim.owner_references();
-    if owners.iter().any(|it| it.uid == cluster.uid) != cluster.owns_data() {
+    let is_empty = annotation(&claim.metadata, CLUSTER_ID).is_none()
+        && observed
+            .members
+            .get(ordinal)
+            .is_some_and(|it| it.is_in(Phase::AwaitingBootstrap));
+    let is_owned = (is_empty && cluster.owns_data()) || cluster.owns_existing(&claim.metadata);
+    if owners.iter().any(|it| it.uid == cluster.uid) != is_owned {
         let others = owners
             .iter()
             .filter(|it| it.uid != cluster.uid)
             .map(|it| json!(it));
-        let own = cluster.owns_data().then(|| cluster.owner_reference());
+        let own = is_owned.then(|| cluster.owner_reference());
         patch["metadata"]["ownerReferences"] = others.chain(own).collect();
     }
     if patch.is_null() {

@@ -89,3 +89,22 @@ async fn new_and_existing_signing_keys_have_the_encoding_that_openssl_reads() {
     assert_eq!(public_key(&rig), earlier.public_key_raw());
     assert!(rig.restarts().is_empty());
 }
+
+#[tokio::test]
+async fn the_uninstall_of_a_failed_release_deletes_nothing_that_it_adopted() {
+    let mut rig = Rig::running().await;
+    rig.delete_cluster().await;
+    for (spec, kept) in [
+        (
+            json!({"settings": {"edge": {"no_such_setting": 1}}}),
+            (3, 2),
+        ),
+        (json!({"retention": {"age": "1s"}}), (3, 2)),
+        (json!({}), (0, 0)),
+    ] {
+        rig.set(&json!({"storage": {"reclaim": {"onDelete": "Delete"}}}));
+        rig.change(spec).await;
+        rig.delete_cluster().await;
+        assert_eq!(rig.claims_and_secrets(), kept);
+    }
+}

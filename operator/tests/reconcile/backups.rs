@@ -311,3 +311,16 @@ async fn the_backups_of_another_cluster_are_reported() {
     rig.change(json!({"backup": null})).await;
     assert_eq!(rig.condition("ForeignBackups"), " ");
 }
+
+#[tokio::test]
+async fn beside_the_backups_of_another_cluster_the_schedule_waits_for_a_request() {
+    let mut rig = daily(json!({"schedule": null})).await;
+    rig.world().backup_report.other_clusters = vec!["00c0ffee".into()];
+    rig.change(json!({"backup": {"schedule": "@daily"}})).await;
+    assert!(labels(&rig).is_empty());
+    rig.assert_condition("BackupHealthy", "False DestinationInUse", "requestedAt");
+    rig.change(json!({"backup": {"requestedAt": "now"}})).await;
+    end_backup(&mut rig, None).await;
+    rig.after_minutes(24 * 60).await;
+    assert_eq!(labels(&rig).len(), 2);
+}

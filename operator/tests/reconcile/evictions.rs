@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
-    fake::{chatd::Fault, key},
+    fake::{chatd::Fault, key, text},
     rig::Rig,
 };
 
@@ -14,7 +14,14 @@ fn budget(rig: &Rig) -> Value {
 /// The pods that a closed budget leaves out.
 fn left_out(rig: &Rig) -> Value {
     assert_eq!(rig.max_unavailable(), 0);
-    budget(rig)["selector"]["matchExpressions"][0]["values"].clone()
+    let term = budget(rig)["selector"]["matchExpressions"][0].clone();
+    let mut pods = rig.names("pods");
+    pods.retain(|pod| {
+        let mut labels = rig.get("pods", pod)["metadata"]["labels"].take();
+        labels["statefulset.kubernetes.io/pod-name"] = json!(pod);
+        labels.get(text(&term["key"])) == Some(&term["values"][0])
+    });
+    json!((!pods.is_empty()).then_some(pods))
 }
 
 fn set_cordoned(rig: &Rig, node: &str, is_cordoned: bool) {
@@ -52,8 +59,8 @@ async fn a_full_disk_degrades_the_cluster_and_its_pod_restarts_first() {
     assert_eq!(rig.restarts(), ["chat-0", "chat-1", "chat-2"]);
 }
 
-#[tokio::test]
-async fn a_drain_gets_a_second_pod_only_if_every_shard_keeps_its_quorum() {
+/// A drain has evicted chat-0, and may now evict chat-3.
+async fn half_drained() -> Rig {
     let mut rig = Rig::with(json!({"replicas": 5})).await;
     // Each shard has one replica on each Kubernetes node, and n0 runs chat-0 and chat-3.
     let groups = [[0, 1, 2], [3, 4, 2]].map(|it| it.map(|pod| rig.node(&format!("chat-{pod}"))));
@@ -74,6 +81,39 @@ async fn a_drain_gets_a_second_pod_only_if_every_shard_keeps_its_quorum() {
     assert!(left_out(&rig).is_null(), "the budget closes first");
     rig.settle().await;
     assert_eq!(left_out(&rig), json!(["chat-3"]));
+    rig
+}
+
+#[tokio::test]
+async fn no_pod_is_exempt_while_another_votes_but_is_not_ready() {
+    let mut rig = half_drained().await;
+    let policy = budget(&rig)["unhealthyPodEvictionPolicy"].take();
+    rig.set_fault("chat-4", Some(Fault::AdminPortHangs));
+    rig.settle().await;
+    assert!(left_out(&rig).is_null());
+    assert_eq!(policy, "IfHealthyBudget");
+}
+
+#[tokio::test]
+async fn a_pause_ends_an_exemption() {
+    let mut rig = half_drained().await;
+    rig.change(json!({"reconcile": "Paused"})).await;
+    assert!(left_out(&rig).is_null());
+    assert_eq!(rig.condition("EvictionBlocked"), "True Paused");
+}
+
+#[tokio::test]
+async fn an_exemption_ends_with_its_pod_while_the_operator_is_down() {
+    let rig = half_drained().await;
+    rig.remove("pods", "chat-3");
+    rig.world().tick();
+    assert_eq!(rig.names("pods").len(), 5);
+    assert!(left_out(&rig).is_null());
+}
+
+#[tokio::test]
+async fn a_drain_gets_a_second_pod_only_if_every_shard_keeps_its_quorum() {
+    let mut rig = half_drained().await;
 
     // chat-4 could go instead of chat-3, but never together with it.
     set_cordoned(&rig, "n0", false);

@@ -77,6 +77,8 @@ pub(crate) struct World {
     pub(crate) backup_requests: Vec<chat_admin::BackupRequest>,
     /// Bootstrapped nodes are still downloading a backup.
     pub(crate) is_restoring: bool,
+    /// The pods that have finished that download.
+    pub(crate) downloaded: BTreeSet<String>,
     /// An admission policy, which returns why it refuses a new pod or claim.
     pub(crate) policy: Option<fn(&Value) -> Option<&'static str>>,
     /// The quota on the memory limits of all pods, in MiB.

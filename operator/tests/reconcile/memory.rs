@@ -4,6 +4,10 @@ use serde_json::{Value, json};
 
 use crate::{fake::variable, rig::Rig};
 
+fn range(memory: &str) -> Value {
+    json!({"spec": {"limits": [{"type": "Container", "default": {"memory": memory}}]}})
+}
+
 fn limit(memory: &str) -> Value {
     json!({"resources": {"limits": {"memory": memory}}})
 }
@@ -94,7 +98,6 @@ async fn the_first_check_pod_is_told_the_limit_of_a_node() {
 
 #[tokio::test]
 async fn the_default_limit_of_a_limit_range_is_checked_too() {
-    let range = |memory| json!({"spec": {"limits": [{"type": "Container", "default": {"memory": memory}}]}});
     let mut rig = Rig::with(limit("256Mi")).await;
     rig.put("limitranges", "team", range("128Mi"));
     rig.change(json!({"resources": {"limits": null, "requests": {"memory": "64Mi"}}}))
@@ -104,4 +107,19 @@ async fn the_default_limit_of_a_limit_range_is_checked_too() {
     rig.put("limitranges", "team", range("256Mi"));
     rig.settle().await;
     assert_eq!(rig.restarts().len(), 3);
+}
+
+#[tokio::test]
+async fn a_limit_range_that_was_added_later_is_checked_before_a_restart() {
+    let mut rig = Rig::running().await;
+    rig.put("limitranges", "team", range("128Mi"));
+    let annotations = json!({"kubectl.kubernetes.io/restartedAt": "now"});
+    let restart = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+    rig.patch("statefulsets", "chat", &restart);
+    rig.settle().await;
+    rig.assert_condition("SpecValid", "False InvalidSettings", "needs 200 MiB");
+    assert!(rig.restarts().is_empty());
+    rig.put("limitranges", "team", range("256Mi"));
+    rig.settle().await;
+    assert_eq!((rig.restarts().len(), rig.names("pods").len()), (3, 3));
 }

@@ -104,3 +104,43 @@ async fn the_first_revision_applies_again_and_a_condition_names_what_stays() {
     assert_eq!(rig.condition("FieldsIgnored"), "False NothingIgnored");
     assert_eq!(rig.restarts(), restarts);
 }
+
+#[tokio::test]
+async fn a_claim_that_a_scale_in_retained_need_not_grow() {
+    let mut rig = Rig::with(json!({"replicas": 5})).await;
+    rig.change(json!({"replicas": 3, "storage": {"reclaim": {"onScaleIn": "Retain"}}}))
+        .await;
+    rig.change(json!({"storage": {"size": "20Gi"}})).await;
+    assert_eq!(rig.claims_and_secrets().0, 5);
+    assert_eq!(state(&rig), "Current");
+}
+
+#[tokio::test]
+async fn a_claim_that_was_enlarged_by_hand_makes_no_other_grow() {
+    let mut rig = Rig::running().await;
+    let larger = json!({"spec": {"resources": {"requests": {"storage": "50Gi"}}}});
+    rig.patch("persistentvolumeclaims", "data-chat-1", &larger);
+    rig.settle().await;
+    let claim = rig.get("persistentvolumeclaims", "data-chat-0");
+    assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "10Gi");
+}
+
+#[tokio::test]
+async fn a_release_that_changes_no_pod_succeeds_while_one_is_down() {
+    let mut rig = Rig::with_failover().await;
+    rig.kill_node_of("chat-2");
+    rig.settle().await;
+    for (spec, expected) in [
+        (json!({"failover": {"replaceAfter": "10h"}}), "Current"),
+        (
+            json!({"settings": {"edge": {"no_such_setting": 1}}}),
+            "Failed",
+        ),
+        (json!({"settings": null}), "Current"),
+        (json!({"reconcile": "Paused"}), "Current"),
+        (json!({"reconcile": null}), "Current"),
+        (json!({"version": "2"}), "InProgress"),
+    ] {
+        assert_eq!(release(&mut rig, spec.clone()).await, expected, "{spec}");
+    }
+}

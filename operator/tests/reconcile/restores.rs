@@ -139,3 +139,153 @@ async fn a_copy_takes_no_backup_until_the_spec_promotes_it() {
     assert_eq!(rig.world().backup_requests.len(), 1);
     assert!(rig.restarts().is_empty());
 }
+
+async fn copy(mode: &str) -> Rig {
+    let mut rig = not_started().await;
+    rig.world().backup_report.role = ClusterRole::Copy;
+    rig.world().backup_report.restored_backup = Some("b7".into());
+    rig.change(bootstrap(json!({"mode": mode}))).await;
+    rig
+}
+
+fn connections(count: u32) -> Value {
+    json!({"settings": {"edge": {"max_connections": count}}})
+}
+
+/// Leaves the claims as the operator of 0.1.5 marked them.
+fn remove_new_marks(rig: &Rig) {
+    let marks =
+        json!({"chat.dev/restores": null, "chat.dev/restored-by": null, "chat.dev/role": null});
+    for claim in rig.names("persistentvolumeclaims") {
+        rig.patch(
+            "persistentvolumeclaims",
+            &claim,
+            &json!({"metadata": {"annotations": marks}}),
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_keeps_its_source_until_it_is_the_owner() {
+    let assert_source = |rig: &Rig| {
+        assert_eq!(config(rig)["restore"]["url"], "s3://chat/backups");
+        assert_eq!(config(rig)["restore"]["optional"], true);
+        assert_eq!(rig.restarts().len(), 3);
+    };
+    let mut rig = copy("Auto").await;
+    rig.change(connections(100)).await;
+    assert_source(&rig);
+    rig.delete_cluster().await;
+    remove_new_marks(&rig);
+    rig.change(bootstrap(json!({"mode": "Replacement"}))).await;
+    assert_source(&rig);
+    rig.world().backup_report.role = ClusterRole::Owner;
+    rig.settle().await;
+    assert_source(&rig);
+    rig.change(connections(200)).await;
+    assert!(config(&rig)["restore"].is_null());
+
+    rig.delete_cluster().await;
+    remove_new_marks(&rig);
+    rig.set(&json!({"version": "0.1.5"}));
+    rig.change(bootstrap(json!({}))).await;
+    assert!(config(&rig)["restore"].is_null());
+}
+
+#[tokio::test]
+async fn the_pods_of_a_copy_learn_that_it_was_declared_one() {
+    let mut rig = copy("Auto").await;
+    for spec in [bootstrap(json!({"mode": "Copy"})), connections(100)] {
+        rig.change(spec).await;
+        assert_eq!(config(&rig)["restore"]["mode"], "copy");
+        assert_eq!(rig.condition("FieldsIgnored"), "False NothingIgnored");
+    }
+}
+
+#[tokio::test]
+async fn a_second_rehearsal_on_the_same_claims_says_that_it_restored_nothing() {
+    let mut rig = copy("Copy").await;
+    rig.delete_cluster().await;
+    rig.change(bootstrap(json!({"mode": "Copy"}))).await;
+    rig.assert_condition("FieldsIgnored", "True Irreversible", "restored nothing");
+    assert_eq!(rig.condition("Ready"), "True Serving");
+}
+
+#[tokio::test]
+async fn a_declared_copy_starts_on_no_claims_but_those_of_a_copy() {
+    let mut rig = with_keys(json!({})).await;
+    for is_role_recorded in [true, false] {
+        rig.delete_cluster().await;
+        if !is_role_recorded {
+            remove_new_marks(&rig);
+        }
+        rig.change(bootstrap(json!({"mode": "Copy"}))).await;
+        rig.assert_condition("Stalled", "True VolumesMismatch", "not recorded as a copy");
+        assert!(rig.images().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn the_source_stays_until_the_last_node_has_finished_whichever_operator_began() {
+    for is_earlier_operator in [false, true] {
+        let mut rig = not_started().await;
+        rig.world().is_restoring = true;
+        rig.world().downloaded.insert("chat-1".into());
+        rig.change(bootstrap(json!({"backup": "b7"}))).await;
+        if is_earlier_operator {
+            remove_new_marks(&rig);
+        }
+        rig.set(&connections(100));
+        // The model takes the restart of a node that still downloads for harm, so this does not settle.
+        for _ in 0..10 {
+            rig.turn().await;
+        }
+        let config = config(&rig);
+        assert_eq!(config["edge"]["max_connections"], 100);
+        assert_eq!(
+            config["restore"]["backup"], "b7",
+            "earlier: {is_earlier_operator}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_bootstrap_that_would_miss_the_newest_backup_is_reported() {
+    let mut rig =
+        with_keys(json!({"version": "0.1.5", "backup": {"destination": bucket("backups")}})).await;
+    for (mistake, message) in [
+        (json!({"source": bucket("bakcups")}), "location"),
+        (
+            json!({"source": {"endpoint": "https://old.example.com"}}),
+            "location",
+        ),
+        (
+            json!({"source": {"credentialsSecretRef": {"name": "gone"}}}),
+            "Secret",
+        ),
+        (json!({"backup": "b7"}), "an ID"),
+        (json!({"mode": "Copy"}), "is Copy"),
+        (json!({"optional": true}), "0.1.6"),
+    ] {
+        rig.set(&json!({"bootstrap": null}));
+        rig.change(bootstrap(json!({}))).await;
+        assert_eq!(rig.condition("RestoreReady"), "True BootstrapMatches");
+        rig.change(json!({"bootstrap": mistake})).await;
+        rig.assert_condition("RestoreReady", "False BootstrapMismatch", message);
+    }
+    assert!(rig.restarts().is_empty());
+}
+
+#[tokio::test]
+async fn the_advice_for_a_location_that_lost_its_backups_names_the_spec() {
+    let mut rig = not_started().await;
+    rig.world().bootstrap_refusal = Some(
+        "the backup cannot be restored: it holds no backup, but a cluster has backed up there",
+    );
+    rig.change(bootstrap(json!({"optional": true}))).await;
+    rig.assert_condition(
+        "Progressing",
+        "False RestoreFailed",
+        "removing spec.bootstrap",
+    );
+}

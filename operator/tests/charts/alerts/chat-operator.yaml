@@ -30,6 +30,11 @@ tests:
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="TLSReady"}', values: 0+0x30}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="QuorumSpread"}', values: 0+0x30}
       - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="MediaHealthy"}', values: 0+0x30}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="ForeignBackups"}', values: 1+0x70}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="RestoreReady"}', values: 0+0x70}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="chat",type="Copy"}', values: 0+0x70}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="rehearsal",type="Copy"}', values: 1+0x70}
+      - {series: 'chat_operator_cluster_condition{namespace="team",cluster_namespace="shop",cluster="rehearsal",type="BackupHealthy"}', values: 0+0x70}
     promql_expr_test:
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
         eval_time: 20m
@@ -45,6 +50,8 @@ tests:
           - {labels: '{alertname="ChatClusterTLSNotReady",cluster="chat"}', value: 1}
           - {labels: '{alertname="ChatClusterQuorumNotSpread",cluster="chat"}', value: 1}
           - {labels: '{alertname="ChatClusterMediaUnhealthy",cluster="chat"}', value: 1}
+          - {labels: '{alertname="ChatClusterForeignBackups",cluster="chat"}', value: 1}
+          - {labels: '{alertname="ChatClusterRestoreNotReady",cluster="chat"}', value: 1}
       - expr: count by (alertname, cluster) (ALERTS{alertstate="firing",alertname="ChatClusterShardsMoving"})
         eval_time: 370m
         exp_samples:

@@ -154,13 +154,14 @@ impl World {
 
     pub(crate) fn node_status(&self, process: &Process) -> Status {
         let cluster = self.volumes[&process.volume].cluster.clone();
+        let is_restoring = self.is_restoring && !self.downloaded.contains(&process.pod.2);
         let own = self
             .node_placement(process)
             .and_then(|it| it.member(&process.volume));
         Status {
             node: process.volume.clone(),
             phase: match cluster {
-                Some(_) if self.is_restoring => Phase::Starting,
+                Some(_) if is_restoring => Phase::Starting,
                 Some(_) => Phase::Running,
                 None => Phase::AwaitingBootstrap,
             },
@@ -168,7 +169,7 @@ impl World {
             level: self.volumes[&process.volume].level,
             supported_level: process.supported_level,
             ready: process.has_caught_up()
-                && !self.is_restoring
+                && !is_restoring
                 && process.fault != Some(Fault::Corrupt),
             replicas: own.map_or(0, |it| it.replicas),
             draining: process.draining,

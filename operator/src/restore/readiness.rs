@@ -1,0 +1,71 @@
+//! Compares `spec.bootstrap` with `spec.backup`, because no node tries it before a disaster.
+
+use super::{OWNER, recorded_role};
+use crate::{
+    cluster::Cluster,
+    crd::{Backup, Bootstrap, LATEST, RestoreMode},
+    observed::Observed,
+    validate::{Finding, Verdict},
+};
+
+/// The condition `RestoreReady`, which exists for an owner that has both fields.
+pub(crate) fn verdict(cluster: &Cluster, observed: &Observed) -> Option<Verdict> {
+    let bootstrap = observed.overrides.bootstrap.as_ref()?;
+    let backup = cluster.spec.backup.as_ref()?;
+    if recorded_role(observed)? != OWNER {
+        return None;
+    }
+    let problem = mismatch(bootstrap, backup).or_else(|| obstacle(cluster, observed, bootstrap));
+    let Some(problem) = problem else {
+        let message = "spec.bootstrap names the newest backup in spec.backup.destination.";
+        return Some((Some(true), Finding::new("BootstrapMatches", message)));
+    };
+    let message = format!(
+        "After a disaster, this spec may not bring the cluster back from its newest backup: {problem}."
+    );
+    Some((Some(false), Finding::new("BootstrapMismatch", message)))
+}
+
+fn mismatch(bootstrap: &Bootstrap, backup: &Backup) -> Option<&'static str> {
+    let source = &bootstrap.source;
+    let destination = &backup.destination;
+    let keys = bootstrap
+        .encryption_keys_secret_ref
+        .as_ref()
+        .zip(backup.encryption_keys_secret_ref.as_ref());
+    if source.url.trim_end_matches('/') != destination.url.trim_end_matches('/')
+        || source.storage_account != destination.storage_account
+        || (source.endpoint.is_some() && source.endpoint != destination.endpoint)
+    {
+        Some("spec.bootstrap.source is not the location of spec.backup.destination")
+    } else if bootstrap.backup != LATEST {
+        Some("spec.bootstrap.backup is an ID instead of latest")
+    } else if bootstrap.mode == RestoreMode::Copy {
+        Some("spec.bootstrap.mode is Copy")
+    } else if keys.is_some_and(|(read, written)| read != written) {
+        Some("spec.bootstrap.encryptionKeysSecretRef differs from that of spec.backup")
+    } else {
+        None
+    }
+}
+
+fn obstacle(cluster: &Cluster, observed: &Observed, bootstrap: &Bootstrap) -> Option<&'static str> {
+    let mut declared = cluster.clone();
+    declared.spec.bootstrap = Some(bootstrap.clone());
+    let needs_roles = bootstrap.optional
+        || bootstrap.mode != RestoreMode::Auto
+        || bootstrap.accept_loss.is_some();
+    if needs_roles && cluster.predates_roles() {
+        Some("optional, mode and acceptLoss in spec.bootstrap need chatd 0.1.6")
+    } else if crate::validate::missing_secret(&declared, observed).is_some() {
+        Some("a Secret or an entry that the spec names is missing")
+    } else if observed
+        .backups
+        .iter()
+        .any(|it| !it.other_clusters.is_empty())
+    {
+        Some("latest is ambiguous, because other clusters have backups in the same location")
+    } else {
+        None
+    }
+}
