@@ -26,15 +26,19 @@ impl Life {
         let mut node = self.site.nodes.remove(&0).context("the standalone node")?;
         node.terminate()?;
         *node.options_mut() = self.site.member(0);
+        let own = node.data().join("media/files");
         if !self.site.has_media_url {
             ensure!(node.restart().is_err(), "the node starts without its files");
             ensure_contains!(node.log(), "set `media.url`");
-            let own = node.data().join("media/files");
             copy_directory(&own, &self.site.path("media/files"))?;
             self.site.has_media_url = true;
             *node.options_mut() = self.site.member(0);
         }
         node.restart()?;
+        // The manual asks for this step, because erasures do not reach the originals.
+        if own.exists() {
+            fs::remove_dir_all(own)?;
+        }
         self.site.nodes.insert(0, node);
         self.add_nodes(2)
     }
