@@ -72,10 +72,19 @@ impl Life {
 
     pub(super) fn split(&mut self) -> Result<()> {
         self.site.shards = MAX_SHARDS;
-        self.site.run_after_dry_run(&format!(
-            "cluster split --shards {} --yes",
-            self.site.shards
-        ))?;
+        let command = format!("cluster split --shards {MAX_SHARDS}");
+        let needs_more = poll(TIMEOUT, || {
+            match self.site.run(&format!("{command} --dry-run")) {
+                Err(error) if error.to_string().contains("raise the retention size") => Ok(true),
+                planned => planned.map(|_| false),
+            }
+        })?;
+        // Each new shard may copy the messages of groups, so the split can ask for a higher limit.
+        if needs_more {
+            println!("the split asks for a higher retention size");
+            self.set_retention(self.stored_bytes()? * 2 * u64::from(MAX_SHARDS))?;
+        }
+        self.site.run_after_dry_run(&format!("{command} --yes"))?;
         self.site.run_after_dry_run("cluster rebalance")
     }
 
