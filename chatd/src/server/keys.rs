@@ -1,6 +1,7 @@
 //! Generates the keys of `chatd --auto-configure` in the data directory.
 
 use anyhow::Result;
+use aws_lc_rs::signature::Ed25519KeyPair;
 
 use super::data::Data;
 use crate::{
@@ -19,7 +20,9 @@ pub fn generate(settings: &Settings) -> Result<()> {
     let data = Data::open(&settings.data, rand::random)?;
     tls::dev_files(data.folder())?;
     if !data.path().join(SIGNING_KEY).try_exists()? {
-        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519)?.serialize_pem();
+        // OpenSSL 3.0 reads only version 1 of PKCS#8.
+        let document = Ed25519KeyPair::generate()?.to_pkcs8v1()?;
+        let key = rcgen::KeyPair::try_from(document.as_ref())?.serialize_pem();
         data.folder().replace(SIGNING_KEY, key.as_bytes())?;
     }
     if !data.path().join(ADMIN_TOKEN).try_exists()? {
