@@ -22,6 +22,9 @@ fn the_generated_keys_survive_a_restart_and_pass_the_configuration_check() -> Re
     node.kill();
     node.restart()?;
     assert!(keys()? == first, "a key has changed");
+    let signing_key = rcgen::KeyPair::from_pem(str::from_utf8(&first[0])?)?;
+    // Version 2 of PKCS#8 is longer, and OpenSSL 3.0 refuses it.
+    assert_eq!(signing_key.serialized_der().len(), 48);
 
     let mut check = Command::new(binary("chatd")?);
     check.args(["--auto-configure", "--check-config", "--data"]);
