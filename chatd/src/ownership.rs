@@ -151,6 +151,8 @@ impl Ownership {
             drop(fs::remove_file(self.folder.path().join(FILE)));
         }
         let (uncommitted, jobs) = (self.uncommitted(), jobs::read(caller).await?);
+        let has_backups = jobs.oldest_backup_ms != 0
+            && (jobs.last_success.is_some() || !jobs.ancestors.is_empty());
         let standing = Arc::new(Standing {
             holder: Holder {
                 cluster: jobs.cluster,
@@ -159,7 +161,7 @@ impl Ownership {
             },
             provenance: uncommitted.or(jobs.provenance).unwrap_or_default(),
             is_finalized,
-            has_backups: jobs.last_success.is_some() && jobs.oldest_backup_ms != 0,
+            has_backups,
         });
         self.standing.store(Some(Arc::clone(&standing)));
         Ok(standing)
@@ -196,10 +198,9 @@ impl Ownership {
     }
 }
 
-/// Before feature level 4 no call reads the generation, so all instances of a cluster count as one.
 async fn generation(caller: &Caller) -> Result<u32, Refusal> {
     if caller.check_feature(Feature::Import).is_err() {
-        return Ok(1);
+        return Ok(lease::UNKNOWN_GENERATION);
     }
     match caller.call(SYSTEM, Call::Read(Query::Settings)).await? {
         Reply::Settings(settings) => Ok(settings.generation),

@@ -313,8 +313,12 @@ async fn open_shards(
     let erased = async {
         restore::finish(settings, data, ownership, &caller).await?;
         recovery::repeat_erasures(data, record.as_deref(), &caller).await;
-        snapshot::apply_erasures(settings, data, &caller).await?;
-        snapshot::decide_role(settings, data, ownership, &caller).await
+        let skipped = snapshot::apply_erasures(settings, data, &caller).await?;
+        snapshot::decide_role(skipped, settings, data, ownership, &caller).await?;
+        if !restore::is_done(data)? {
+            role::check_declared_copy(ownership, &caller).await?;
+        }
+        Ok(())
     };
     let finished = tokio::select! {
         biased;

@@ -167,6 +167,10 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
         _ => None,
     };
     notes.extend(role.map(|(text, remedy)| (text.to_owned(), remedy)));
+    if report.skipped_erasures > 0 {
+        notes.push((format!("the restore has left out {} erasures of another restored cluster, which its source has outlived", report.skipped_erasures),
+ "unless that cluster was a rehearsal, repeat the erasures that the log of the restore names"));
+    }
     let ids = |clusters: &[String]| output::clean(&clusters.join(", "));
     if !report.shared_with.is_empty() {
         notes.push((

@@ -64,24 +64,29 @@ impl Download {
         })
     }
 
-    /// Finds the backup that a cluster was restored from, or the source's newest one if that has expired.
-    pub(crate) async fn find_again(
-        repository: Repository,
+    /// Finds the backup that a cluster was restored from, or else its source's newest readable one with media files.
+    pub(crate) async fn find_media(
+        repositories: Vec<Repository>,
         of: &Provenance,
     ) -> Result<Option<Self>> {
-        let all = repository.ordered_ids(&[of.source]).await?;
-        let chosen = all
-            .iter()
-            .find(|it| Some(&it.1) == of.backup.as_ref())
-            .or(all.last());
-        let Some(found) = repository.read_if_any(chosen.cloned()).await? else {
-            return Ok(None);
-        };
-        Ok(Some(Self {
-            repository,
-            cluster: found.cluster,
-            manifest: found.manifest?,
-        }))
+        for repository in repositories {
+            let mut all = repository.ordered_ids(&[of.source]).await?;
+            all.sort_by_key(|it| Some(&it.1) == of.backup.as_ref());
+            for (cluster, id) in all.into_iter().rev() {
+                let manifest = repository
+                    .read(cluster, id)
+                    .await?
+                    .and_then(|it| it.manifest.ok());
+                if let Some(manifest) = manifest.filter(|it| !it.lists(Kind::Media).is_empty()) {
+                    return Ok(Some(Self {
+                        repository,
+                        cluster,
+                        manifest,
+                    }));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Finds the backup that the settings name, and checks that none of its segments is missing and

@@ -469,9 +469,10 @@ impl Repository {
             && since_ms.is_some_and(|ms| stored.erasures().all(|it| it.user_since(ms).is_none())))
     }
 
-    /// The erasures of `origin`, and of the clusters that were restored from it. They may repeat.
-    pub(crate) async fn erasures(&self, origin: u64) -> Result<Vec<Listed>> {
-        let mut all = Vec::new();
+    /// The erasures of `origin`, and of the clusters that were restored from it. They may repeat. Those of abandoned
+    /// clusters come second.
+    pub(crate) async fn erasures(&self, origin: u64) -> Result<(Vec<Listed>, Vec<Listed>)> {
+        let (mut all, mut abandoned) = (Vec::new(), Vec::new());
         for cluster in self.clusters().await? {
             // The count is written after its erasures, so it is read before them.
             let count = self.erasure_count(cluster).await?;
@@ -490,13 +491,11 @@ impl Repository {
                 checked => checked?,
             }
             if cluster != origin && self.was_abandoned(cluster, &stored, origin).await? {
-                if self.accepted_loss.is_some() {
-                    tracing::warn!(folder = %stored.folder, "the restore leaves out the erasures of a restored cluster that its source has outlived: repeat them unless it was a rehearsal");
-                }
-                continue;
+                abandoned.extend(stored.erasures().cloned());
+            } else {
+                all.extend(stored.erasures().cloned());
             }
-            all.extend(stored.erasures().cloned());
         }
-        Ok(all)
+        Ok((all, abandoned))
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::{
     Ownership, Standing,
     lease::{Holder, Kind},
-    location::{Location, Seen},
+    location::{Location, Seen, is_denied},
 };
 use crate::settings::RestoreMode;
 
@@ -51,13 +51,12 @@ impl Ownership {
         &self,
         restored: &Holder,
         source: u64,
+        source_has_leases: bool,
         inherited: Role,
     ) -> Result<Role> {
         match self.mode {
             RestoreMode::Copy => return Ok(Role::Copy),
-            RestoreMode::Auto
-                if inherited.acts_as_copy() && !self.was_promoted(source, restored).await? =>
-            {
+            RestoreMode::Auto if inherited.acts_as_copy() => {
                 return Ok(inherited);
             }
             _ => {}
@@ -74,9 +73,10 @@ impl Ownership {
         let [needed, other, media] = [needed, other, self.media.as_ref()]
             .map(|it| OptionFuture::from(it.map(|it| watch(it, restored, Seen::excludes))));
         let (needed, other, media) = Box::pin(join3(needed, other, media)).await;
-        let needed = needed
-            .transpose()
-            .context("the lease of the source cannot be read")?;
+        let needed = match needed.transpose() {
+ Err(error) if is_denied(&error) && (!source_has_leases || self.mode == RestoreMode::Replacement) => None,
+ read => read.context("the lease of the source cannot be read (allow the folder `owners`, or set `restore.mode`)")?,
+ };
         let [other, media] = [other, media].map(|it| it.and_then(Result::ok).unwrap_or_default());
         let all = || needed.iter().flatten().chain(&other).chain(&media);
         let is_owner = |it: &&Seen| it.lease.kind == Kind::Owner;
@@ -93,18 +93,6 @@ impl Ownership {
             (RestoreMode::Auto, false) if may_share_files && !has_known_owner => Role::Unconfirmed,
             (_, false) => Role::Owner,
         })
-    }
-
-    /// Whether the copy that has made the backup became an owner afterwards.
-    async fn was_promoted(&self, source: u64, restored: &Holder) -> Result<bool> {
-        let Some(location) = self.source.as_ref().filter(|_| source != restored.cluster) else {
-            return Ok(false);
-        };
-        Ok(location
-            .leases(restored)
-            .await?
-            .iter()
-            .any(|it| it.lease.kind == Kind::Owner && it.lease.holder.cluster == source))
     }
 
     /// A successor adds the missing files even to its source's storage, because that may be what was lost.
@@ -125,14 +113,15 @@ impl Ownership {
         Ok(true)
     }
 
-    /// Whether a successor may take over.
-    pub(crate) async fn has_source_stopped(&self, successor: &Holder) -> Result<bool> {
+    /// Whether a successor may take over. If another node has seen the lease expire, only a renewal counts.
+    pub(crate) async fn has_source_stopped(&self, of: &Standing) -> Result<bool> {
+        let (successor, was_expired) = (&of.holder, of.provenance.has_source_stopped);
         let mut has_stopped = true;
         for location in self.source.iter().chain(self.own_locations()) {
             has_stopped &= !location
                 .leases(successor).await.context("the lease of the source cannot be read (if its location is gone, remove the setting)")?
                 .iter()
-                .any(|it| it.excludes(successor));
+                .any(|it| it.excludes(successor) && (it.was_renewed || !was_expired));
         }
         Ok(has_stopped)
     }

@@ -16,6 +16,8 @@ const PERIOD_MS: u64 = 600_000;
 const SKEW_MS: u64 = 300_000;
 /// The highest value of `backup.lease_s`.
 const MAX_DURATION_S: u64 = 3_600;
+/// Before feature level 4 no call reads the generation, so all instances of a cluster have this one.
+pub(super) const UNKNOWN_GENERATION: u32 = 1;
 
 /// One running instance of a cluster. A restore from disk snapshots keeps the ID, and changes the generation.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -65,10 +67,10 @@ pub(super) struct Lease {
 
 /// Whether any holder has made backups. A share that is not mounted gets leases, but lacks those backups.
 pub(crate) async fn any_has_backups(objects: &Objects) -> Result<bool, StoreError> {
-    Ok(Lease::read_all(objects, &Holder::default())
-        .await?
-        .values()
-        .any(|it| it.has_backups))
+    match Lease::read_all(objects, &Holder::default()).await {
+        Err(error) if error.kind == ErrorKind::Credentials => Ok(false),
+        all => Ok(all?.values().any(|it| it.has_backups)),
+    }
 }
 
 fn is_number(name: &str) -> bool {

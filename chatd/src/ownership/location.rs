@@ -9,7 +9,7 @@ use tokio::{sync::Mutex, time::Instant};
 
 use super::{
     Standing,
-    lease::{Holder, Kind, Lease},
+    lease::{Holder, Kind, Lease, UNKNOWN_GENERATION},
 };
 use crate::clock;
 
@@ -50,6 +50,13 @@ pub(crate) struct Location {
     lease_s: u64,
     seen: Mutex<BTreeMap<String, Seen>>,
     looked: Mutex<Option<Looked>>,
+}
+
+/// A policy may allow only the folders of the data, and nobody holds a lease then.
+pub(super) fn is_denied(error: &anyhow::Error) -> bool {
+    error
+        .downcast_ref::<StoreError>()
+        .is_some_and(|it| it.kind == ErrorKind::Credentials)
 }
 
 impl Location {
@@ -109,13 +116,7 @@ impl Location {
     /// Reads the leases. One has expired if it has not changed for its duration, which needs no common clock.
     pub(super) async fn leases(&self, reader: &Holder) -> Result<Vec<Seen>> {
         let (mut seen, asked) = (self.seen.lock().await, Instant::now());
-        let leases = match Lease::read_all(&*self.objects()?, reader).await {
-            // A policy may allow only the folders of the data. Nobody holds a lease then.
-            Err(error) if error.kind == ErrorKind::Credentials && seen.is_empty() => {
-                BTreeMap::new()
-            }
-            read => self.checked(read)?,
-        };
+        let leases = self.checked(Lease::read_all(&*self.objects()?, reader).await)?;
         let mut earlier = std::mem::take(&mut *seen);
         for (name, lease) in leases {
             let (since, was_renewed) = match earlier.remove(&name) {
@@ -174,7 +175,15 @@ impl Location {
     async fn look(&self, of: &Standing) -> Result<Access> {
         let (own, is_copy) = (&of.holder, of.kind() == Kind::Copy);
         let has_data = is_copy && self.has_data(own).await?;
-        let all = self.leases(own).await?;
+        let all = match self.leases(own).await {
+            Err(error) if !is_copy && is_denied(&error) => Vec::new(),
+            all => all?,
+        };
+        // Without a generation, a snapshot cannot tell its source's lease from its own.
+        let may_be_source = |it: &Seen| {
+            it.is_of_relative(own)
+                || own.generation == UNKNOWN_GENERATION && own.is(&it.lease.holder)
+        };
         let shared_with: Vec<_> = all
             .iter()
             .filter(|it| it.is_of_relative(own) && !it.is_expired)
@@ -183,7 +192,7 @@ impl Location {
         let mut is_read_only = is_copy
             && all
                 .iter()
-                .any(|it| it.lease.kind != Kind::Copy && own.is_related(&it.lease.holder));
+                .any(|it| it.lease.kind != Kind::Copy && may_be_source(it));
         if is_copy && !is_read_only && !all.iter().any(|it| own.is(&it.lease.holder)) {
             let source_would_show = of.provenance.source_has_leases && !all.is_empty();
             is_read_only = !shared_with.is_empty() || has_data && !source_would_show;

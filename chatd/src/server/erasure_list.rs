@@ -143,13 +143,24 @@ fn in_order(mut list: Vec<Listed>) -> Vec<Listed> {
     list
 }
 
-/// Hides the users whom the cluster `origin` or its successors have erased. It waits for leaders.
-pub(super) async fn reapply(repository: &Repository, origin: u64, caller: &Caller) -> Result<()> {
-    let list = repository.erasures(origin).await;
-    let list = in_order(list.context("the list of erasures cannot be read")?);
+/// Hides the users whom the cluster `origin` or its successors have erased. It waits for leaders, and returns
+/// how many erasures it has left out.
+pub(super) async fn reapply(repository: &Repository, origin: u64, caller: &Caller) -> Result<u64> {
+    let (list, skipped) = repository
+        .erasures(origin)
+        .await
+        .context("the list of erasures cannot be read")?;
+    let (list, mut skipped) = (in_order(list), in_order(skipped));
+    skipped.retain(|it| list.binary_search_by_key(&it.id, |it| it.id).is_err());
+    for erasure in &skipped {
+        tracing::warn!(
+            ?erasure,
+            "the restore leaves out the erasure of a restored cluster that its source has outlived: repeat it unless that was a rehearsal"
+        );
+    }
     while let Err(refusal) = erasure::reapply(caller, list.clone()).await {
         tracing::info!(%refusal, "the restore waits to apply later erasures");
         sleep(POLL).await;
     }
-    Ok(())
+    Ok(skipped.len() as u64)
 }

@@ -75,6 +75,11 @@ impl Progress {
     }
 }
 
+/// Whether this node has restored a backup.
+pub(super) fn is_done(data: &Data) -> Result<bool> {
+    Ok(Progress::read(data)?.is_some_and(|it| it.stage == Stage::Done))
+}
+
 /// Refuses a restore over existing data, unless it is optional. It changes no directory that has any.
 pub(super) fn check(settings: &Settings, data: &Data) -> Result<()> {
     let Some(source) = Source::of(settings)? else {
@@ -203,6 +208,7 @@ async fn decide_role(
     ownership: &Ownership,
 ) -> Result<Standing> {
     let (manifest, source) = (&download.manifest, download.cluster);
+    let source_has_leases = Level(manifest.level).has(Feature::Ownership);
     let inherited = if manifest.is_of_copy {
         Role::Copy
     } else {
@@ -210,14 +216,18 @@ async fn decide_role(
     };
     let role = match ownership.uncommitted().map(|it| it.role()) {
         Some(Role::Copy) if ownership.mode == RestoreMode::Auto => Role::Copy,
-        _ => ownership.decide(&holder, source, inherited).await?,
+        _ => {
+            ownership
+                .decide(&holder, source, source_has_leases, inherited)
+                .await?
+        }
     };
     let provenance = Provenance {
         generation: holder.generation,
         role: role.into(),
         source,
         backup: Some(manifest.id.clone()),
-        source_has_leases: Level(manifest.level).has(Feature::Ownership),
+        source_has_leases,
         ..Provenance::default()
     };
     ownership.store(provenance.clone())?;
@@ -259,11 +269,13 @@ pub(super) async fn finish(
         source.location,
         progress.backup
     );
-    erasure_list::reapply(&repository, progress.origin, caller).await?;
-    while lost_shards::copy_permissions(&source.accepted_loss, caller).await != Ok(true) {
+    let skipped = erasure_list::reapply(&repository, progress.origin, caller).await?;
+    while !role::until_answered(|| lost_shards::copy_permissions(&source.accepted_loss, caller))
+        .await
+    {
         tokio::time::sleep(role::POLL).await;
     }
-    role::after_backup(settings, ownership, caller).await?;
+    role::after_backup(skipped, settings, ownership, caller).await?;
     tracing::info!(
         backup = progress.backup,
         "the restore is complete; `chatctl cluster retention --resume` lets retention delete again"

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use chat_proto::error::Refusal;
 use chatd_core::{
     command::backup::{BackupStep, EndBackupJob, Provenance, Role},
@@ -19,6 +19,7 @@ use crate::{
         download::Download,
         jobs,
         media::rows::Rows,
+        repository::Repository,
     },
     caller::{Caller, unexpected},
     media::store::Place,
@@ -34,11 +35,13 @@ const RETRY: Duration = Duration::from_secs(10);
 /// The row in shard 0 has room for so many beside the receivers.
 const MAX_RECORDED_SHARDS: usize = 1_024;
 
-async fn until_answered<T, F: Future<Output = Result<T, Refusal>>>(call: impl Fn() -> F) -> T {
+pub(super) async fn until_answered<T, F: Future<Output = Result<T, Refusal>>>(
+    call: impl Fn() -> F,
+) -> T {
     loop {
         match call().await {
             Ok(answer) => return answer,
-            Err(refusal) => tracing::info!(%refusal, "the restore waits for a leader of shard 0"),
+            Err(refusal) => tracing::info!(%refusal, "the restore waits for a leader"),
         }
         sleep(POLL).await;
     }
@@ -70,6 +73,7 @@ async fn record(
 
 /// Records the role that the download has decided, unless the source has come back since.
 pub(super) async fn after_backup(
+    skipped_erasures: u64,
     settings: &Settings,
     ownership: &Ownership,
     caller: &Caller,
@@ -85,17 +89,24 @@ pub(super) async fn after_backup(
             ancestors: jobs.ancestors,
         };
         let role = ownership
-            .decide(&holder, decision.source, Role::Owner)
+            .decide(
+                &holder,
+                decision.source,
+                decision.source_has_leases,
+                Role::Owner,
+            )
             .await?;
         if role.acts_as_copy() {
             decision.set_role(role);
         }
     }
+    decision.skipped_erasures = skipped_erasures;
     record(decision, settings, ownership, caller).await
 }
 
 /// Decides and records the role of a cluster that starts from disk snapshots.
 pub(super) async fn after_snapshot(
+    skipped_erasures: u64,
     settings: &Settings,
     ownership: &Ownership,
     caller: &Caller,
@@ -112,15 +123,35 @@ pub(super) async fn after_snapshot(
     let standing = until_answered(|| ownership.refresh(caller)).await;
     let (holder, mut decision) = (&standing.holder, standing.provenance.clone());
     let role = ownership
-        .decide(holder, holder.cluster, decision.role())
+        .decide(
+            holder,
+            holder.cluster,
+            standing.is_finalized,
+            decision.role(),
+        )
         .await?;
     if !decision.role().acts_as_copy() {
         decision.lacks_media = false;
         (decision.source, decision.source_has_leases) = (holder.cluster, standing.is_finalized);
     }
     (decision.generation, decision.role) = (holder.generation, role.into());
-    decision.has_source_stopped = false;
+    (decision.has_source_stopped, decision.skipped_erasures) = (false, skipped_erasures);
     record(decision, settings, ownership, caller).await
+}
+
+/// Refuses `restore.mode: copy` in a cluster that was never restored, such as an unmarked clone of the source's volumes.
+pub(super) async fn check_declared_copy(ownership: &Ownership, caller: &Caller) -> Result<()> {
+    if ownership.mode == RestoreMode::Copy && caller.check_feature(Feature::Backups).is_ok() {
+        ensure!(
+            until_answered(|| ownership.refresh(caller))
+                .await
+                .provenance
+                != Provenance::default(),
+            "`restore.mode` is `copy`, but this cluster was not restored, so it would act as the owner: if its data is a \
+             disk snapshot, run `chatctl inspect --restored` on each node, and otherwise remove the setting"
+        );
+    }
+    Ok(())
 }
 
 /// Logs each change of the role, and lets a successor take over.
@@ -141,15 +172,23 @@ pub(super) async fn follow(
             if std::mem::replace(&mut last, role) != role {
                 log(role);
             }
-            if role == Role::Owner && ownership.uncommitted().is_none() {
+            let lacks_media = standing.provenance.lacks_media;
+            if role == Role::Owner && !lacks_media && ownership.uncommitted().is_none() {
                 return std::future::pending().await;
             }
-            if role == Role::Successor
-                && let Err(error) = take_over(&settings, &ownership, &standing, &caller).await
-            {
+            let stepped = match (role, caller.shards.leads(SYSTEM).await) {
+                (Role::Successor, true) => {
+                    take_over(&settings, &ownership, &standing, &caller).await
+                }
+                (Role::Owner, true) if lacks_media => {
+                    restore_media(&settings, &standing.provenance, &caller).await
+                }
+                _ => Ok(()),
+            };
+            if let Err(error) = stepped {
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    "the cluster cannot replace its source yet"
+                    "the takeover from the source cannot go on"
                 );
                 sleep(RETRY).await;
             }
@@ -175,47 +214,48 @@ fn log(role: Role) {
     }
 }
 
-/// The source has run since the restore, so its later erasures are applied first. A promoted copy also
-/// restores the media files that it had to leave out.
+/// The locations that may hold the source's backups.
+fn repositories(settings: &Settings) -> Result<Vec<Repository>> {
+    let (source, destination) = (Source::of(settings)?, Destination::of(settings)?);
+    let all = [source.map(|it| it.open()), destination.map(|it| it.open())]
+        .into_iter()
+        .flatten();
+    all.map(|it| Ok(it?.for_restore(&settings.restore.accept_loss)))
+        .collect()
+}
+
+/// The source has run since the restore, so its later erasures are applied first.
 async fn take_over(
     settings: &Settings,
     ownership: &Ownership,
     standing: &Standing,
     caller: &Caller,
 ) -> Result<()> {
-    let Standing {
-        holder, provenance, ..
-    } = standing;
-    if !caller.shards.leads(SYSTEM).await {
-        return Ok(());
-    }
-    if !provenance.has_source_stopped && !ownership.has_source_stopped(holder).await? {
+    if !ownership.has_source_stopped(standing).await? {
         sleep(Duration::from_secs(settings.backup.lease_s) / 8).await;
         return Ok(());
     }
-    let (source, destination) = (Source::of(settings)?, Destination::of(settings)?);
-    let mut lacks_media = provenance.lacks_media;
-    for repository in [source.map(|it| it.open()), destination.map(|it| it.open())]
-        .into_iter()
-        .flatten()
-    {
-        let repository = repository?.for_restore(&settings.restore.accept_loss);
-        erasure_list::reapply(&repository, provenance.source, caller).await?;
-        if lacks_media && let Some(download) = Download::find_again(repository, provenance).await? {
-            download
-                .media(
-                    Rows::Running(caller),
-                    Place::of(settings, false)?,
-                    &settings.data,
-                )
-                .await?;
-            lacks_media = false;
-        }
-    }
-    if lacks_media {
-        tracing::warn!(
-            "no media file is restored, because neither `restore.url` nor `backup.url` has a backup of the source"
-        );
+    for repository in repositories(settings)? {
+        erasure_list::reapply(&repository, standing.provenance.source, caller).await?;
     }
     Ok(jobs::update(caller, BackupStep::TakeOver(())).await?)
+}
+
+/// Restores the media files that the cluster had to leave out as a copy.
+async fn restore_media(settings: &Settings, of: &Provenance, caller: &Caller) -> Result<()> {
+    if let Some(download) = Download::find_media(repositories(settings)?, of).await? {
+        download
+            .media(
+                Rows::Running(caller),
+                Place::of(settings, true)?,
+                &settings.data,
+            )
+            .await?;
+        tracing::info!("the media files are restored");
+    } else {
+        tracing::warn!(
+            "no media file is restored, because neither `restore.url` nor `backup.url` has a readable backup of them"
+        );
+    }
+    Ok(jobs::update(caller, BackupStep::MediaRestored(())).await?)
 }

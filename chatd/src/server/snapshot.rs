@@ -71,15 +71,16 @@ pub(super) async fn pause_retention(data: &Path, membership: Option<&Membership>
     }
 }
 
-/// Applies the erasures that followed a disk snapshot, before any client is served.
+/// Applies the erasures that followed a disk snapshot, before any client is served. Returns how many it has left out.
 pub(super) async fn apply_erasures(
     settings: &Settings,
     data: &Data,
     caller: &Caller,
-) -> Result<()> {
+) -> Result<u64> {
     if !data.path().join(ERASURES_DUE).try_exists()? {
-        return Ok(());
+        return Ok(0);
     }
+    let mut skipped = 0;
     let has_erasure = caller.check_feature(Feature::Erasure).is_ok();
     if let Some(destination) = Destination::of(settings)?.filter(|_| has_erasure) {
         let jobs = loop {
@@ -103,7 +104,7 @@ pub(super) async fn apply_erasures(
             );
             erasure_list::reapply(&repository, jobs.cluster, caller).await
         };
-        applied.await.context(
+        skipped = applied.await.context(
             "this node was restored, and must apply the erasures in `backup.url` before it serves: \
              repair the destination, or start without `backup.url` and repeat the erasures yourself",
         )?;
@@ -114,11 +115,13 @@ pub(super) async fn apply_erasures(
         );
     }
     let path = data.path().join(ERASURES_DUE);
-    fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))
+    fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))?;
+    Ok(skipped)
 }
 
 /// Decides whether the cluster is a copy if that is due, before any client is served.
 pub(super) async fn decide_role(
+    skipped_erasures: u64,
     settings: &Settings,
     data: &Data,
     ownership: &Ownership,
@@ -126,7 +129,7 @@ pub(super) async fn decide_role(
 ) -> Result<()> {
     let path = data.path().join(ROLE_DUE);
     if path.try_exists()? {
-        role::after_snapshot(settings, ownership, caller).await?;
+        role::after_snapshot(skipped_erasures, settings, ownership, caller).await?;
         fs::remove_file(&path).with_context(|| format!("{} cannot be removed", path.display()))?;
     }
     Ok(())

@@ -114,6 +114,8 @@ pub struct BackupReport {
     pub restored_backup: Option<String>,
     /// What that restore was allowed to lose: the numbers of shards, and `erasures`.
     pub accepted_loss: Vec<String>,
+    /// The erasures that the restore has left out, because their cluster looks like a finished rehearsal.
+    pub skipped_erasures: u64,
     /// Why the cluster may not write to `backup.url`, for example because it is a copy of the owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_only: Option<String>,

@@ -32,7 +32,9 @@ pub(super) async fn look(admin: &Admin, cluster: &Overview, report: &mut Report)
         return;
     };
     if let Some(text) = missing_media(&backups) {
-        let remedy = format!("{LIST_MISSING}, then put the files back or delete them");
+        let remedy = format!(
+            "check media.url and its mount; if they are right, {LIST_MISSING}, then put the files back or delete them"
+        );
         report.bad(CHECK, text, &remedy);
     }
     for (text, remedy) in ownership_notes(&backups) {

@@ -197,6 +197,9 @@ pub struct Provenance {
     /// Whether it has named the erasures.
     #[prost(bool, tag = "10")]
     pub accepts_erasures: bool,
+    /// The erasures that the restore has left out, because they look like those of a rehearsal.
+    #[prost(uint64, tag = "11")]
+    pub skipped_erasures: u64,
 }
 
 /// The newest complete verification of the newest backup.
@@ -223,7 +226,7 @@ pub struct Verified {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupUpdate {
     /// The change.
-    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6")]
     pub step: Option<BackupStep>,
 }
 
@@ -245,6 +248,9 @@ pub enum BackupStep {
     /// A verification has ended. Only `backup` and `error` are read.
     #[prost(message, tag = "5")]
     Verified(Verified),
+    /// Clears [`Provenance::lacks_media`].
+    #[prost(message, tag = "6")]
+    MediaRestored(()),
 }
 
 /// The jobs of a cluster.

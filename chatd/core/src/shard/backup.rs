@@ -272,6 +272,15 @@ pub(crate) fn update(
         | (Some(BackupStep::TakeOver(())), Role::Successor) => {
             changes.put(provenance_key(), &with_role(Role::Owner));
         }
+        (Some(BackupStep::MediaRestored(())), _) => {
+            changes.put(
+                provenance_key(),
+                &Provenance {
+                    lacks_media: false,
+                    ..old
+                },
+            );
+        }
         (Some(BackupStep::VerifiedBelow(next_shard)), _) => {
             verified.next_shard = *next_shard;
             changes.put(verified_key(), &verified);

@@ -121,6 +121,7 @@ pub(super) async fn backup_status(
             .accepts_erasures
             .then(|| "erasures".to_owned()),
     );
+    report.skipped_erasures = standing.provenance.skipped_erasures;
     let is_read_only = tokio::time::timeout(
         STATUS_TIMEOUT,
         ownership.is_read_only(ownership.backups.as_ref(), &caller),
@@ -180,7 +181,7 @@ pub(super) async fn promote(
             ));
         }
         let checks = request.if_stopped && standing.provenance.role().acts_as_copy();
-        if !checks || read(admin.parts.ownership.has_source_stopped(&standing.holder)).await? {
+        if !checks || read(admin.parts.ownership.has_source_stopped(&standing)).await? {
             jobs::update(&caller, BackupStep::Promote(checks))
                 .await
                 .map_err(refused)?;

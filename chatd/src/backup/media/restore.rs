@@ -34,7 +34,7 @@ impl Repository {
         storage: &Objects,
         missing: &mut impl Write,
     ) -> Result<u64> {
-        let erasures = self.erasures(of.layout.cluster).await?.into_iter();
+        let erasures = self.erasures(of.layout.cluster).await?.0.into_iter();
         let erased: BTreeSet<_> = erasures
             .filter_map(|it| it.user_since(of.created_ms))
             .collect();

@@ -190,6 +190,7 @@ async fn a_rehearsal_with_the_settings_of_its_source_changes_nothing_until_it_re
     source.node.kill();
     fs::remove_dir_all(source.members.folder().join("media/files"))?;
     manual.run(&copy, &manual.commands("Promote a copy"))?;
+    copy.wait_for_log("the media files are restored")?;
     ensure!(source.files() == 1, "only the file of cat is restored");
     ensure!(
         api.all("/erasures").len() == 2,
@@ -292,15 +293,20 @@ async fn a_disk_snapshot_that_starts_beside_its_source_is_a_copy() -> Result<()>
     source.node.kill();
     copy_directory(source.node.data(), &snapshot)?;
     source.node.restart()?;
+    let options = Options {
+        data: Some(snapshot.clone()),
+        ..source.options.clone()
+    };
+    super::refuses_to_start(
+        options.clone().set(&["restore.mode=copy"]),
+        "was not restored",
+    )?;
     let (mark, before) = (source.manual.commands("Disk snapshots"), source.objects()?);
     source.manual.run(
         &source.node,
         &mark.replace("/var/lib/chatd", &snapshot.to_string_lossy()),
     )?;
-    let (copy, api) = with_api(Options {
-        data: Some(snapshot),
-        ..source.options.clone()
-    })?;
+    let (copy, api) = with_api(options)?;
     erase(&api, "ann");
     until_removed(&api);
     source
@@ -370,7 +376,6 @@ async fn one_settings_file_serves_the_first_start_a_restart_and_a_lost_disk() ->
     ensure!(role(&node).await? == ClusterRole::Owner);
 
     // The lease reappears below a share that is no longer mounted.
-    manual.run(&node, "chatctl backup create")?;
     fs::rename(manual.folder(), members.folder().join("unmounted"))?;
     until("the lease is renewed", || {
         let leases = files_below(&manual.folder().join("owners")).unwrap_or_default();
@@ -415,6 +420,5 @@ async fn the_erasures_of_a_rehearsal_during_an_outage_do_not_reach_a_later_resto
     source.node.kill();
     let (new, api) = with_api(source.restoring("Restore").set(&[&backup]))?;
     ensure!(api.all("/erasures").is_empty());
-    ensure_contains!(new.log(), "leaves out the erasures");
-    Ok(())
+    advises(&new, &["has left out 1 erasures"])
 }
