@@ -213,8 +213,8 @@ impl<'a> Cleanup<'a> {
                 return Ok(None);
             }
         }
-        if oldest_ms.is_some_and(|it| it != self.jobs.oldest_backup_ms) {
-            self.repository.mark_deletion(self.jobs).await?;
+        if let Some(oldest_ms) = oldest_ms {
+            self.repository.mark_deletion(self.jobs, oldest_ms).await?;
         }
         Ok(oldest_ms)
     }

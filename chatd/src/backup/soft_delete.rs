@@ -18,18 +18,39 @@ const MARKERS: &str = "deleted";
 /// It stays below the timeout of a request to the server API.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The markers that a lock still keeps from being deleted.
+async fn live_markers(objects: &Objects, cluster: u64) -> Result<Vec<Path>> {
+    let all = objects
+        .sizes(&layout::folder(cluster, MARKERS), |it| {
+            it.parse::<u64>().is_ok()
+        })
+        .await?;
+    Ok(all.into_keys().collect())
+}
+
 impl Repository {
-    /// Records that the backup of [`Backups::oldest_backup_ms`] has just been deleted with its objects.
-    pub(super) async fn mark_deletion(&self, jobs: &Backups) -> Result<()> {
-        if self.objects.location().service() != Some(Service::Gcs) || jobs.oldest_backup_ms == 0 {
+    /// Records that the backup of [`Backups::oldest_backup_ms`] is gone, unless it still is the oldest.
+    pub(super) async fn mark_deletion(&self, jobs: &Backups, oldest_ms: u64) -> Result<()> {
+        if self.objects.location().service() != Some(Service::Gcs) {
             return Ok(());
         }
-        let marker = layout::folder(
-            jobs.cluster,
-            &format!("{MARKERS}/{:020}", jobs.oldest_backup_ms),
-        );
-        self.put(&marker, Vec::new().into()).await?;
-        self.delete(&marker).await
+        if ![0, oldest_ms].contains(&jobs.oldest_backup_ms) {
+            let marker = layout::folder(
+                jobs.cluster,
+                &format!("{MARKERS}/{:020}", jobs.oldest_backup_ms),
+            );
+            self.put_or_keep(&marker, Vec::new().into(), |_| true)
+                .await?;
+        }
+        for cluster in jobs.ancestors.iter().chain([&jobs.cluster]) {
+            for marker in live_markers(&self.objects, *cluster).await? {
+                // The newer ones are locked too, and a later job tries again.
+                if self.delete(&marker).await.is_err() {
+                    break;
+                }
+            }
+        }
+        Ok(())
     }
 }
 
@@ -69,10 +90,16 @@ impl SoftDelete {
         let mut restorable = Restorable::default();
         if let Some((destination, opened)) = &self.backups {
             let objects = opened
-                .get_or_try_init(async || destination.open().map(|it| it.objects))
+                .get_or_try_init(async || destination.objects())
                 .await?;
             let mut times = Vec::new();
             for cluster in jobs.ancestors.iter().chain([&jobs.cluster]) {
+                let locked = live_markers(objects, *cluster).await?;
+                times.extend(
+                    locked
+                        .first()
+                        .and_then(|it| it.filename()?.parse::<u64>().ok()),
+                );
                 let marker = objects
                     .first_soft_deleted(&layout::folder(*cluster, MARKERS))
                     .await?;

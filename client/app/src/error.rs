@@ -66,7 +66,7 @@ impl ChatError {
     }
 
     pub(crate) fn corrupt(cause: impl std::fmt::Display) -> Self {
-        let remedy = "its queued messages may not have been sent: tell the user, delete the directory, and open it again";
+        let remedy = "its queued messages may not have been sent: tell the user, move the directory aside, and open it again";
         Self::Corrupt {
             reason: format!("the chat database is corrupt ({cause}), and {remedy}"),
         }

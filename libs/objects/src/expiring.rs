@@ -8,6 +8,8 @@ use crate::error::Failure;
 
 /// The pause after a renewal that has failed.
 const RETRY: Duration = Duration::from_secs(10);
+/// Every caller waits for a renewal, so it gets only this long while the old value is valid.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A value that is renewed after half of its lifetime. If that fails, it stays in use until it expires.
 pub(crate) struct Expiring<T>(Mutex<Option<Entry<T>>>);
@@ -33,7 +35,14 @@ impl<T> Expiring<T> {
         if let Some(entry) = cached.as_ref().filter(|it| now < it.renew_at) {
             return Ok(Arc::clone(&entry.value));
         }
-        let entry = match fetch.await {
+        let fetched = if cached.as_ref().is_some_and(|it| now < it.expires_at) {
+            tokio::time::timeout(RENEWAL_TIMEOUT, fetch)
+                .await
+                .unwrap_or_else(|late| Err(late.into()))
+        } else {
+            fetch.await
+        };
+        let entry = match fetched {
             Ok((value, lifetime)) => cached.insert(Entry {
                 value: Arc::new(value),
                 renew_at: now + lifetime / 2,
@@ -66,6 +75,8 @@ mod tests {
         assert_eq!(*cache.get(issue(2)).await.unwrap(), 1);
         cache.0.get_mut().as_mut().unwrap().renew_at = Instant::now();
         assert_eq!(*cache.get(fail()).await.unwrap(), 1);
+        cache.0.get_mut().as_mut().unwrap().renew_at = Instant::now();
+        assert_eq!(*cache.get(std::future::pending()).await.unwrap(), 1);
         let entry = cache.0.get_mut().as_mut().unwrap();
         entry.renew_at = Instant::now();
         entry.expires_at = Instant::now();

@@ -65,7 +65,14 @@ impl Transport {
     /// Returns the text of a short, successful response. A refusal is worded like those of the library, so
     /// that [`crate::StoreError`] classifies it.
     pub(crate) async fn text(&self, request: HttpRequest) -> Result<String, Failure> {
-        let (head, body) = self.call(request).await?.into_parts();
+        let mut response = self.call(request.clone()).await?;
+        for pause_ms in [200, 1_000] {
+            if response.status().is_server_error() || response.status() == 429 {
+                tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                response = self.call(request.clone()).await?;
+            }
+        }
+        let (head, body) = response.into_parts();
         let bytes = Limited::new(body, SHORT_BODY_BYTES)
             .collect()
             .await?

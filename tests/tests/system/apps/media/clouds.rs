@@ -89,7 +89,7 @@ fn an_erasure_waits_for_soft_delete(google: &Cloud, deleted: &SoftDeleted) -> Re
     let (node, api) = one_node(folder.path(), &settings.collect::<Vec<_>>());
     let file = folder.path().join("file.txt");
     fs::write(&file, "text")?;
-    *deleted.lock().unwrap() = Some(BTreeSet::new());
+    *deleted.lock().unwrap() = Some(BTreeSet::from([gateway::YOUNG_MARKERS.to_owned()]));
     api.chatctl(
         &node,
         &["--as", "ann", "media", "upload", &file.to_string_lossy()],
@@ -112,6 +112,9 @@ fn an_erasure_waits_for_soft_delete(google: &Cloud, deleted: &SoftDeleted) -> Re
             .retain(|it| !it.contains(prefix))
     };
     ensure_contains!(receipt(), r#""purged""#, "period for the deleted backups");
+    expire(gateway::YOUNG_MARKERS);
+    api.chatctl(&node, &["backup", "delete", &back_up()]);
+    ensure_contains!(receipt(), "period for the deleted backups");
     expire("/copies/");
     ensure_contains!(
         receipt(),

@@ -37,6 +37,9 @@ pub(super) enum Rules {
 /// The paths of the deleted objects, with the bucket. It is `None` while soft delete is off.
 pub(super) type SoftDeleted = Arc<Mutex<Option<BTreeSet<String>>>>;
 
+/// While [`SoftDeleted`] has this entry, a retention policy keeps the markers of deleted backups.
+pub(super) const YOUNG_MARKERS: &str = "young markers";
+
 /// Serves until the runtime ends, and returns the endpoint.
 pub(super) async fn start(origin: String, rules: Rules) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -85,6 +88,9 @@ async fn forward(
         if path == "/storage/v1/b/chat/o" && query(&head).any(|it| it == "softDeleted=true") {
             return list_soft_deleted(&head, deleted.as_ref());
         } else if let Some(deleted) = deleted.as_mut().filter(|_| head.method == Method::DELETE) {
+            if path.contains("/deleted/") && deleted.contains(YOUNG_MARKERS) {
+                return Ok(Response::builder().status(403).body(Full::default())?);
+            }
             deleted.insert(path.clone());
         }
     }
