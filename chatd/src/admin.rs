@@ -18,6 +18,7 @@ mod overview;
 mod placement;
 pub(crate) mod port;
 mod readiness;
+mod retention;
 pub(crate) mod routes;
 mod split;
 pub(crate) mod state;

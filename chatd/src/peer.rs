@@ -20,6 +20,7 @@ pub(crate) use bootstrap::{
 pub(crate) use finalization::{DirectoryLevel, check_members};
 pub(crate) use settings_change::{ClusterSettings, change_settings};
 pub(crate) use status::{
+    expiry::{Expiries, ExpiryQuery},
     fan_out::{PeerStatuses, note_partitions, peer_statuses, with_links},
     footprints::{Footprints, footprints},
     purge::purge_nodes,

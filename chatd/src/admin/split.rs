@@ -8,8 +8,12 @@ use chat_admin::{
     advised_shards,
 };
 use chatd_core::{
-    level::{Feature, Level},
-    topology::{Member, Topology, capacity::Footprint, split::Stage},
+    level::Level,
+    topology::{
+        Member, Topology,
+        capacity::{Footprint, SizeLimit},
+        split::Stage,
+    },
 };
 
 use super::{error::ApiError, overview::groups};
@@ -100,38 +104,33 @@ pub(super) fn bytes_after(topology: &Topology, footprints: &Footprints, target: 
     largest.values().sum()
 }
 
-/// Refuses a split after which the retention size could delete messages, or would be below its minimum.
+/// Refuses a split for which the retention size is below its minimum, or whose next doubling could delete messages.
+/// The coordinator checks each later doubling, when it knows what the earlier ones have copied.
 pub(super) fn check_retention(
     level: Level,
     size_bytes: u64,
-    bytes_after: u64,
+    topology: &Topology,
+    footprints: &Footprints,
     target: u32,
 ) -> Result<(), ApiError> {
     let minimum = u64::from(target) * Retention::MIN_SHARD_BYTES;
-    let text = if size_bytes == 0 {
-        return Ok(());
-    } else if !level.has(Feature::TotalRetention) {
-        "at this feature level each shard has an even share of the retention size, so a split could delete \
-         messages: upgrade all nodes, then run `chatctl cluster finalize`".to_owned()
-    } else if size_bytes >= minimum.max(bytes_after) {
-        return Ok(());
-    } else if minimum >= bytes_after {
-        format!(
+    let next = 2 * u32::from(topology.map().count());
+    let objection = if (1..minimum).contains(&size_bytes) {
+        Some(format!(
             "{target} shards need a retention size of at least {} KiB: raise it, or choose fewer shards",
             minimum >> 10
-        )
+        ))
     } else {
-        format!(
-            "{target} shards may store up to {} MiB, because each keeps its own copy of a group's messages, and \
-             retention would then delete the oldest ones: raise the retention size above that, or choose fewer shards",
-            bytes_after.div_ceil(1 << 20)
-        )
+        SizeLimit::new(level, size_bytes)
+            .objection(next, Some(bytes_after(topology, footprints, next)))
     };
-    Err(ApiError::new(
-        StatusCode::CONFLICT,
-        ErrorCode::Conflict,
-        text,
-    ))
+    objection.map_or(Ok(()), |text| {
+        Err(ApiError::new(
+            StatusCode::CONFLICT,
+            ErrorCode::Conflict,
+            text,
+        ))
+    })
 }
 
 fn check_member(
@@ -307,11 +306,24 @@ mod tests {
 
     #[test]
     fn a_split_needs_a_retention_size_that_keeps_everything() {
-        let allows = |level, size_mib: u64, after_mib: u64, target| {
-            check_retention(Level(level), size_mib << 20, after_mib << 20, target).is_ok()
+        let allows = |level, size_mib: u64, stored_kib: u64, target| {
+            let footprint = Footprint {
+                stored_bytes: stored_kib << 10,
+                unflushed_bytes: 0,
+                copied_bytes: stored_kib << 10,
+            };
+            let footprints = [(NODE.to_owned(), [(1, footprint)].into())].into();
+            check_retention(
+                Level(level),
+                size_mib << 20,
+                &one_shard(),
+                &footprints,
+                target,
+            )
+            .is_ok()
         };
-        assert!(allows(5, 0, 9, 8) && allows(6, 1, 1, 4));
-        assert!(!allows(6, 1, 1, 8) && !allows(6, 1, 2, 4) && !allows(5, 9, 1, 4));
+        assert!(allows(5, 0, 9, 8) && allows(6, 1, 480, 4));
+        assert!(!allows(6, 1, 1, 8) && !allows(6, 1, 481, 4) && !allows(5, 9, 1, 4));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! clock skew. It also collects their status for the admin API.
 
 mod clock_skew;
+pub(super) mod expiry;
 pub(super) mod failure_detector;
 pub(super) mod fan_out;
 pub(super) mod footprints;

@@ -2,6 +2,7 @@
 //! awaits bootstrap.
 
 mod growth;
+mod local_media;
 mod split_limits;
 
 use std::{net::SocketAddr, sync::Arc};
@@ -61,9 +62,12 @@ pub(super) async fn enter(
         return Ok(None);
     }
     let was_standalone = record.is_none() && data.path().join(LOG).exists();
-    if was_standalone {
-        growth::check(settings, data).await?;
-    }
+    let copied = if was_standalone {
+        growth::check(data)?;
+        local_media::Copied::verify(settings).await?
+    } else {
+        None
+    };
     // A directory whose node ID is not a member's must not vote.
     let own = record
         .as_ref()
@@ -136,6 +140,17 @@ pub(super) async fn enter(
             let path = data.path().display();
             format!("{path} holds the data of a standalone node, which cannot become a cluster")
         })?;
+    }
+    copied.map_or(Ok(()), local_media::Copied::remove)?;
+    if membership
+        .record()
+        .is_some_and(|it| it.topology().members.len() == 1)
+        && let Err(error) = local_media::hand_over(settings).await
+    {
+        let cause = membership
+            .unshared_media
+            .get_or_init(|| format!("{error:#}"));
+        tracing::warn!(cause, "this cluster cannot admit further nodes");
     }
     Ok(Some(Entered {
         membership,

@@ -21,8 +21,8 @@ pub struct Flags {
           value_parser = clap::value_parser!(u16).range(1..=7))]
     pub nodes: u16,
     /// Runs a standalone node for other machines, with a self-signed certificate and a key for tokens
-    /// that it generates in the data directory. It has no effect if the settings name a way to log in,
-    /// or a cluster before those files exist.
+    /// that it generates in the data directory. It has no effect if the settings name a way to log in.
+    /// With `cluster.join`, it applies only to a node that has generated those files as a standalone node.
     #[arg(long, conflicts_with_all = ["list_backups", "verify_backup", "force_new_cluster"])]
     pub auto_configure: bool,
     /// The settings file (YAML).

@@ -59,8 +59,8 @@ pub(super) enum ToThread {
     Leads(ShardId, Sender<bool>),
     /// The runs and pending merges of these replicas.
     Layouts(Vec<ShardId>, Sender<Vec<(ShardId, Layout)>>),
-    /// What these replicas would take in a split.
-    Footprints(Vec<ShardId>, Sender<Vec<(ShardId, Footprint)>>),
+    /// What these replicas would take in a split, or `None` if the question has to be repeated.
+    Footprints(Vec<ShardId>, Sender<Option<Vec<(ShardId, Footprint)>>>),
     /// What each replica stores.
     StorageUse(Sender<Vec<StorageUse>>),
     /// A purge round, which the thread passes to the WAL thread.

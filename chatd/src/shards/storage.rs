@@ -22,18 +22,23 @@ impl Shards {
         self.ask_replicas(ToThread::Footprints)
     }
 
-    fn ask_replicas<T>(
+    /// Repeats a question while its answer is `None`.
+    fn ask_replicas<T, A: Into<Option<Vec<T>>>>(
         &self,
-        question: impl Fn(Vec<ShardId>, Sender<Vec<T>>) -> ToThread,
+        question: impl Fn(Vec<ShardId>, Sender<A>) -> ToThread,
     ) -> Option<Vec<T>> {
         let map = self.map();
         let mut answers = Vec::new();
         for thread in 0..self.threads() {
             let shards = [SYSTEM].into_iter().chain(map.shards());
             let shards = Vec::from_iter(shards.filter(|it| self.shared.thread_of(*it) == thread));
-            for page in shards.chunks(LAYOUTS_PER_REQUEST) {
+            let mut pages = shards.chunks(LAYOUTS_PER_REQUEST).peekable();
+            while let Some(page) = pages.peek() {
                 let request = |answer| question(page.to_vec(), answer);
-                answers.extend(self.shared.ask(thread, request)?);
+                if let Some(answer) = self.shared.ask(thread, request)?.into() {
+                    answers.extend(answer);
+                    pages.next();
+                }
                 // The thread would otherwise take the next request before it steps its shards.
                 std::thread::sleep(std::time::Duration::from_millis(1));
             }

@@ -209,8 +209,7 @@ impl Thread {
                 drop(answer.try_send(shards.into_iter().filter_map(layout).collect()));
             }
             ToThread::Footprints(shards, answer) => {
-                let of = |shard| Some((shard, self.worker.footprint(shard)?));
-                drop(answer.try_send(shards.into_iter().filter_map(of).collect()));
+                drop(answer.try_send(self.worker.footprints(&shards)));
             }
             ToThread::StorageUse(answer) => drop(answer.try_send(self.worker.storage_use())),
             ToThread::PurgeWal(round) => {

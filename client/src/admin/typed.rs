@@ -4,8 +4,8 @@
 
 use chat_admin::{
     BootstrapRequest, BootstrapResponse, CanStop, Diagnosis, DrainRequest, DrainStatus, ErrorCode,
-    FinalizeRequest, FinalizeStatus, Overview, Refusals, RetentionChange, RetentionPause,
-    RetentionRequest, RetentionStatus, ShardSegments, Status,
+    FinalizeRequest, FinalizeStatus, Overview, Refusals, RetentionChange, RetentionOutcome,
+    RetentionPause, RetentionRequest, RetentionStatus, ShardSegments, Status,
 };
 use serde::Serialize;
 
@@ -90,6 +90,17 @@ impl Admin {
         &self,
         request: &RetentionRequest,
     ) -> Result<RetentionChange, AdminError> {
+        Ok(self.change_retention(request).await?.change)
+    }
+
+    /// Does the same as [`Self::set_retention`], and also returns why the estimate may be too low.
+    ///
+    /// # Errors
+    /// Those of that method.
+    pub async fn change_retention(
+        &self,
+        request: &RetentionRequest,
+    ) -> Result<RetentionOutcome, AdminError> {
         self.call("PUT", RETENTION, &json(request)).await
     }
 

@@ -79,6 +79,8 @@ pub enum Cause {
     SplitGaveUp = 16,
     /// The cluster has more nodes than shards.
     TooFewShards = 17,
+    /// A volume can fill up before the cluster reaches its retention size.
+    RetentionExceedsVolume = 18,
     /// The node reported a value that this version does not know.
     #[default]
     #[serde(other)]

@@ -47,7 +47,7 @@ pub use ranking::{AppRanking, Ranking, RankingDeletion, RankingMode, RankingRequ
 pub use refusals::{CertificateReport, CertificateState, RefusalReport, Refusals};
 pub use registry::{PlannedReplica, RegisteredNode, Registry};
 pub use retention::{
-    Retention, RetentionChange, RetentionPause, RetentionRequest, RetentionStatus,
+    Retention, RetentionChange, RetentionOutcome, RetentionPause, RetentionRequest, RetentionStatus,
 };
 pub use segments::{ReplicaSegments, SegmentDigest, SegmentList, ShardSegments};
 pub use settings::ClusterSettings;

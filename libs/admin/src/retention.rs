@@ -46,6 +46,26 @@ pub struct RetentionRequest {
 }
 
 /// The answer to `PUT /v1/retention`.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct RetentionOutcome {
+    /// The change.
+    #[serde(flatten)]
+    pub change: RetentionChange,
+    /// Why the limits may delete more than the estimate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+impl RetentionOutcome {
+    /// Creates an answer.
+    #[must_use]
+    pub const fn new(change: RetentionChange, warning: Option<String>) -> Self {
+        Self { change, warning }
+    }
+}
+
+/// A change of the limits, and what it deletes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
 #[serde(default)]
 pub struct RetentionChange {
@@ -72,6 +92,8 @@ pub struct RetentionPause {
     pub retention: Retention,
     /// An estimate of how much the end of the pause deletes at once.
     pub deleted_bytes: u64,
+    /// The estimate may be too low, because a shard does not answer or a split is trimming.
+    pub may_delete_more: bool,
 }
 
 impl Retention {

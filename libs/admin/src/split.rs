@@ -113,6 +113,8 @@ pub struct SplitChange {
     pub doublings: u32,
     /// The disk space of each member. The list is empty if the request adds no doubling.
     pub nodes: Vec<SplitSpace>,
+    /// The most that one replica of all shards stores after the split, or 0 if the request adds no doubling.
+    pub max_stored_bytes: u64,
     /// The state after the request.
     pub status: SplitStatus,
 }
@@ -130,7 +132,7 @@ pub struct SplitSpace {
     pub needed_bytes: u64,
     /// The free space that it has.
     pub free_bytes: u64,
-    /// The memory limit that it needs and has, or 0 below feature level 6.
+    /// The lowest memory limit with which it can run the new number of shards, or 0 below feature level 6.
     pub needed_memory_bytes: u64,
 }
 

@@ -54,6 +54,7 @@ struct Sealed {
     /// No record of the log names it: the file goes with its last handle.
     is_unnamed: AtomicBool,
     highest_order: OnceLock<u64>,
+    indivisible_bytes: OnceLock<u64>,
     prefixes: Prefixes,
 }
 
@@ -90,6 +91,7 @@ impl Segment {
             files,
             is_unnamed: AtomicBool::new(false),
             highest_order: OnceLock::new(),
+            indivisible_bytes: OnceLock::new(),
             prefixes: Prefixes::default(),
         });
         Arc::new(Self {
@@ -141,6 +143,11 @@ impl Segment {
 
     pub(crate) fn files(&self) -> &SegmentFiles {
         &self.file.files
+    }
+
+    /// The bytes that both halves of a divided shard may keep, once they are measured.
+    pub(crate) fn indivisible_bytes(&self) -> &OnceLock<u64> {
+        &self.file.indivisible_bytes
     }
 
     /// Whether any reader has found the file corrupt.

@@ -9,16 +9,26 @@ use std::ops::Range;
 
 impl Shard {
     /// An upper bound on the bytes of its segments that each side of a [filter](crate::filter) may keep. Those
-    /// are the shared bodies, the rows of inbox 0 and the fixed parts of each file. It reads one block of each segment.
+    /// are the shared bodies, the rows of inbox 0 and the fixed parts of each file.
+    ///
+    /// Each segment is read only once, which takes one of `reads_left`. The result is `None` if those run out.
     ///
     /// # Errors
-    /// If that block is corrupt.
-    pub fn indivisible_bytes(&self) -> Result<u64, ReadError> {
-        self.sealed
-            .segments
-            .iter()
-            .map(|it| indivisible_bytes(it))
-            .sum()
+    /// If a segment is corrupt.
+    pub fn indivisible_bytes(&self, reads_left: &mut usize) -> Result<Option<u64>, ReadError> {
+        let mut total = 0;
+        for segment in &self.sealed.segments[..] {
+            total += match segment.indivisible_bytes().get() {
+                Some(bytes) => *bytes,
+                None if *reads_left == 0 => return Ok(None),
+                None => {
+                    *reads_left -= 1;
+                    let bytes = indivisible_bytes(segment)?;
+                    *segment.indivisible_bytes().get_or_init(|| bytes)
+                }
+            };
+        }
+        Ok(Some(total))
     }
 }
 

@@ -298,7 +298,10 @@ fn shared_bodies_and_the_rows_of_inbox_0_are_indivisible_and_other_rows_are_not(
             rig.put(inboxes.iter().map(row).collect(), &[]);
         }
         rig.freeze_and_flush();
-        100 * rig.shard.indivisible_bytes().unwrap() / rig.shard.runs()[0].bytes
+        let [unread, read, cached] =
+            [0, 1, 0].map(|mut reads| rig.shard.indivisible_bytes(&mut reads).unwrap());
+        assert_eq!((unread, cached), (None, read));
+        100 * read.unwrap() / rig.shard.runs()[0].bytes
     };
     assert!(indivisible_percent(&[7]) < 5);
     assert!(indivisible_percent(&[7, 8]) > 95);

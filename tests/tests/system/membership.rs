@@ -9,6 +9,7 @@ mod disks;
 mod growth;
 mod recovery;
 mod replacement;
+mod retention;
 mod runbooks;
 mod scaling;
 mod sizes;

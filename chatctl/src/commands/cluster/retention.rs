@@ -3,7 +3,7 @@
 
 use std::io::{IsTerminal as _, stdin};
 
-use chat_admin::{Retention, RetentionChange, RetentionRequest};
+use chat_admin::{Retention, RetentionOutcome, RetentionRequest};
 use chat_client::admin::{Admin, AdminError};
 use clap::Args;
 
@@ -53,19 +53,23 @@ pub(super) async fn run(global: &Global, options: RetentionOptions) -> Result<()
         dry_run: true,
         confirm: false,
     };
-    let mut change = admin.set_retention(&request).await.map_err(failure)?;
+    let mut outcome = admin.change_retention(&request).await.map_err(failure)?;
     if !options.dry_run {
-        if change.retention.is_stricter_than(change.previous) {
-            output::remark(&describe(&change));
+        if outcome
+            .change
+            .retention
+            .is_stricter_than(outcome.change.previous)
+        {
+            output::remark(&describe(&outcome));
             confirm(options.yes, "setting or lowering a limit", WARNING)?;
             request.confirm = true;
         }
         request.dry_run = false;
-        change = admin.set_retention(&request).await.map_err(failure)?;
+        outcome = admin.change_retention(&request).await.map_err(failure)?;
     }
     match global.output {
-        Format::Json => output::json(&output::value(&change)?),
-        Format::Table => output::say(&describe(&change)),
+        Format::Json => output::json(&output::value(&outcome)?),
+        Format::Table => output::say(&describe(&outcome)),
     }
     if admin.retention_pause().await.is_ok_and(|it| it.paused) {
         output::remark(PAUSED);
@@ -77,6 +81,9 @@ async fn resume(global: &Global, admin: &Admin, options: &RetentionOptions) -> R
     let mut pause = admin.retention_pause().await.map_err(failure)?;
     let (limits, bytes) = (pause.retention, output::bytes(pause.deleted_bytes));
     let mut text = format!("resuming retention ({limits}) would delete about {bytes} at once");
+    if pause.may_delete_more {
+        text += ", or much more, because a shard does not answer or a split is trimming";
+    }
     if !pause.paused {
         text = format!("retention ({limits}) is not paused");
     } else if !options.dry_run {
@@ -114,7 +121,8 @@ async fn show(global: &Global, admin: &Admin) -> Result<(), Failure> {
     Ok(())
 }
 
-fn describe(change: &RetentionChange) -> String {
+fn describe(outcome: &RetentionOutcome) -> String {
+    let change = outcome.change;
     let (from, to) = (change.previous, change.retention);
     if from == to {
         format!("retention is already {to}")
@@ -122,7 +130,12 @@ fn describe(change: &RetentionChange) -> String {
         format!("retention changed from {from} to {to}")
     } else {
         let share = change.deleted_share();
-        format!("changing retention from {from} to {to} would delete {share} at once")
+        let warning = outcome
+            .warning
+            .as_ref()
+            .map(|it| format!(", but {}", output::clean(it)))
+            .unwrap_or_default();
+        format!("changing retention from {from} to {to} would delete {share} at once{warning}")
     }
 }
 

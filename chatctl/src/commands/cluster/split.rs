@@ -114,10 +114,18 @@ async fn cancel(admin: &Admin) -> Result<SplitChange, AdminError> {
 
 fn describe(plan: &SplitChange, verb: &str) -> String {
     let SplitStatus { shards, target, .. } = plan.status;
-    match plan.doublings {
-        0 => format!("the cluster already has {shards} shards"),
-        1 => format!("the {shards} shards {verb} double once, to {target}"),
-        times => format!("the {shards} shards {verb} double {times} times, to {target}"),
+    let times = match plan.doublings {
+        0 => return format!("the cluster already has {shards} shards"),
+        1 => "once".to_owned(),
+        times => format!("{times} times"),
+    };
+    let text = format!("the number of shards is {shards}, and {verb} double {times}, to {target}");
+    match plan.max_stored_bytes {
+        0 => text,
+        bytes => format!(
+            "{text}. They {verb} store at most {}, and a doubling waits if it could exceed a retention size",
+            output::bytes(bytes)
+        ),
     }
 }
 

@@ -72,6 +72,7 @@ const fn name(cause: Cause) -> &'static str {
         Cause::QuorumInOneZone | Cause::QuorumOnOneHost => "failure domains",
         Cause::SplitWaits | Cause::SplitGaveUp => "split",
         Cause::TooFewShards => "shard count",
+        Cause::RetentionExceedsVolume => "retention",
         _ => "cluster",
     }
 }

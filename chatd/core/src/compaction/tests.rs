@@ -7,7 +7,8 @@ use super::{
 };
 use crate::{
     command::compaction::Expire,
-    store::{MergePlan, Run, RunId},
+    rows::removed::{self, Ids, Removed},
+    store::{MergePlan, Row, Run, RunId, memory::MemoryStore},
 };
 
 const MIB: u64 = 1 << 20;
@@ -132,6 +133,39 @@ fn dry_runs_choose_the_runs_of_a_round_and_count_only_for_that_round() {
         }
         assert_eq!(rewritten, expected);
     }
+}
+
+/// A follower may differ in a run that is clean on the leader, and rewrites only what the leader plans.
+#[test]
+fn a_full_round_also_plans_the_runs_that_are_clean_on_the_leader() {
+    let first_rewritten = [false, true].map(|is_full_round| {
+        let round = vec![Ids {
+            first: 0,
+            last: i64::MAX,
+            deletions: 1,
+        }];
+        let header = prost::Message::encode_to_vec(&Removed {
+            round,
+            is_full_round,
+            ..Removed::default()
+        })
+        .into();
+        let mut store = MemoryStore::default();
+        store.overwrite([(removed::key(), Row { header, body: None })]);
+        let mut findings = Findings::default();
+        findings.record(
+            DryRun {
+                run: run(2, MIB),
+                through: 3,
+            },
+            false,
+        );
+        let mut layout = layout(&[1; 3]);
+        layout.erasure.rewrite_through = 3;
+        let (layout, _) = layout.skipping_clean_runs(&store, findings).unwrap();
+        layout.next_rewrite().unwrap().inputs[0].position
+    });
+    assert_eq!(first_rewritten, [3, 1]);
 }
 
 #[test]

@@ -21,7 +21,10 @@ use crate::{
     plant::is_planted,
     shard::{settings, split, topology},
     store::{ShardStore, Unreadable},
-    topology::split::{SplitStep, Stage},
+    topology::{
+        capacity::SizeLimit,
+        split::{SplitStep, Stage},
+    },
 };
 
 /// How often a leader reports while writes are paused or about to be, and at other times of a split.
@@ -194,6 +197,12 @@ impl<S: ShardStore> Leading<'_, S> {
             return Ok(());
         };
         let coordinator = state.coordinator.get_or_insert_default();
+        let retention_bytes = self
+            .state
+            .settings
+            .as_ref()
+            .map_or(0, |it| it.retention_bytes);
+        coordinator.size_limit = SizeLimit::new(self.state.level(), retention_bytes);
         let next = coordinator.advance(now_ms, topology, split::obstacle(store)?);
         for (shard, order) in coordinator.take_orders() {
             shared.send_to_shard(SYSTEM, shard, ShardPayload::SplitOrder(order));

@@ -1,5 +1,10 @@
 //! Bounds the disk space that doublings take. A dry run and the check before each doubling use the same bound.
 
+use crate::{
+    command::settings::RETENTION_PAUSED,
+    level::{Feature, Level},
+};
+
 /// The small segments that the flushes of a split leave in each shard take at most this much.
 const NEW_SHARD_BYTES: u64 = 64 << 10;
 
@@ -53,4 +58,39 @@ pub struct Capacity {
     /// The most shards that the node's memory and settings allow.
     #[prost(uint32, tag = "5")]
     pub max_shards: u32,
+    /// The most that the replica and its child store after that doubling.
+    #[prost(uint64, tag = "6")]
+    pub doubled_bytes: u64,
+}
+
+/// The retention size, which a doubling must not make the shards exceed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SizeLimit {
+    bytes: u64,
+    is_total: bool,
+}
+
+impl SizeLimit {
+    /// Takes the cluster's setting. A paused limit counts too, because it will apply again.
+    #[must_use]
+    pub fn new(level: Level, retention_bytes: u64) -> Self {
+        Self {
+            bytes: retention_bytes & !RETENTION_PAUSED,
+            is_total: level.has(Feature::TotalRetention),
+        }
+    }
+
+    /// Why a doubling to `shards` could delete messages. They store at most `doubled_bytes`, if that is known.
+    #[must_use]
+    pub fn objection(self, shards: u32, doubled_bytes: Option<u64>) -> Option<String> {
+        match doubled_bytes {
+_ if self.bytes == 0 => None,
+_ if !self.is_total => Some("at this feature level a split with a retention size could delete messages: \
+                 upgrade all nodes, then run `chatctl cluster finalize`".to_owned()),
+None => Some("a shard has not reported its size".to_owned()),
+Some(bytes) => (bytes > self.bytes).then(|| format!(
+"{shards} shards may store up to {} MiB with their copies of shared messages, and retention \
+                     would delete the oldest ones: raise the retention size above that", bytes.div_ceil(1 << 20))),
+}
+    }
 }

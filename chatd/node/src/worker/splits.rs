@@ -28,6 +28,8 @@ use crate::message::{Fork, ForkStep, ToFlusher, ToLog};
 
 /// How often replicas are reported, and links are tried again on a full disk.
 const REPORT_INTERVAL_MS: u64 = 500;
+/// The most segments that one pass measures, so that the shards of the thread keep serving.
+const MEASURED_SEGMENTS: usize = 128;
 /// How often a new child campaigns, and for how long.
 const CAMPAIGN_INTERVAL_MS: u64 = 25;
 const CAMPAIGN_MS: u64 = 3_000;
@@ -196,16 +198,26 @@ impl Worker {
             || self.host.store(shard).is_some_and(began_with_map)
     }
 
-    /// What a replica holds, or `None` if it is not here or cannot be read.
+    /// What these replicas hold, without those that are not here or cannot be read. `None` asks for another call, which
+    /// measures further segments.
     #[must_use]
-    pub fn footprint(&self, shard: ShardId) -> Option<Footprint> {
+    pub fn footprints(&self, shards: &[ShardId]) -> Option<Vec<(ShardId, Footprint)>> {
+        let mut reads_left = MEASURED_SEGMENTS;
+        let all = shards
+            .iter()
+            .filter_map(|it| Some((*it, self.footprint(*it, &mut reads_left)?)))
+            .collect();
+        (reads_left > 0).then_some(all)
+    }
+
+    fn footprint(&self, shard: ShardId, reads_left: &mut usize) -> Option<Footprint> {
         let own = self.host.store(shard)?.shard();
         // The bodies of unflushed rows are in the log, and any of them may be shared.
         let log_bytes = own.log().bytes_after(own.flushed());
         Some(Footprint {
             stored_bytes: own.segments().map(|it| it.file_bytes).sum(),
             unflushed_bytes: own.unflushed_row_bytes() + log_bytes,
-            copied_bytes: own.indivisible_bytes().ok()? + log_bytes,
+            copied_bytes: own.indivisible_bytes(reads_left).ok()?? + log_bytes,
         })
     }
 
@@ -216,6 +228,7 @@ impl Worker {
         let is_checked =
             split.stage() == Stage::Preparing && settings.level.get().has(Feature::SplitChecks);
         let free_bytes = is_checked.then(|| self.volume.usable_bytes());
+        let mut reads_left = MEASURED_SEGMENTS;
         for from in self.replicas.shards_in(1..=2 * map.count()) {
             let trimmed = self
                 .host
@@ -236,13 +249,17 @@ impl Worker {
             let attempt = split.attempt;
             let payload = ready.and_then(|ReplicaId(replica)| {
                 Some(match free_bytes.filter(|_| from.0 <= map.count()) {
-                    Some(free_bytes) => ShardPayload::ReplicaCapacity(Capacity {
-                        attempt,
-                        replica,
-                        needed_bytes: self.footprint(from)?.needed_bytes(1),
-                        free_bytes,
-                        max_shards: settings.max_shards.into(),
-                    }),
+                    Some(free_bytes) => {
+                        let footprint = self.footprint(from, &mut reads_left)?;
+                        ShardPayload::ReplicaCapacity(Capacity {
+                            attempt,
+                            replica,
+                            needed_bytes: footprint.needed_bytes(1),
+                            free_bytes,
+                            max_shards: settings.max_shards.into(),
+                            doubled_bytes: footprint.bytes_after(1),
+                        })
+                    }
                     None => ShardPayload::ReplicaReady { attempt, replica },
                 })
             });

@@ -15,7 +15,10 @@ use chat_proto::ids::{NodeId, ShardId};
 use chatd_core::topology::{self, ShardPlacement};
 
 use crate::{
-    admin::{diagnosis::diagnose, error::ApiError, overview::groups, placement::id, state::Admin},
+    admin::{
+        diagnosis::diagnose, error::ApiError, overview::groups, placement::id, retention,
+        state::Admin,
+    },
     peer::{self, NodeInfo, bootstrap::cluster_config::Member},
 };
 
@@ -93,6 +96,9 @@ pub(super) async fn diagnosis(
     let statuses = admin.all_statuses().await?;
     let mut diagnosis = Diagnosis::default();
     diagnosis.findings = diagnose(admin.membership().map(Arc::as_ref), &statuses).await;
+    diagnosis
+        .findings
+        .extend(retention::finding(&admin, &statuses).await);
     diagnosis
         .findings
         .extend(admin.parts.metrics.push_problems.findings());

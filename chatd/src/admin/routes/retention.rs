@@ -1,23 +1,22 @@
 //! `/v1/retention`: reads and changes the retention limits of the cluster, at any node.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use axum::{Json, body::Bytes, extract::State, http::StatusCode};
 use chat_admin::{
-    ErrorCode, Retention, RetentionChange, RetentionPause, RetentionRequest, RetentionStatus,
+    ErrorCode, Retention, RetentionChange, RetentionOutcome, RetentionPause, RetentionRequest,
+    RetentionStatus,
 };
-use chat_proto::ids::ShardId;
 use chatd_core::{
     command::settings::{RETENTION_PAUSED, SettingsChange},
-    compaction::{self, Layout, ShardSize, Sizes},
     level::Feature,
-    placement::map::SYSTEM,
     topology::split::Stage,
 };
 
-use crate::{
-    admin::{error::ApiError, state::Admin},
-    clock,
+use crate::admin::{
+    error::ApiError,
+    retention::{Estimate, estimate},
+    state::Admin,
 };
 
 /// Returns the retention limits of the cluster, and how much it stores.
@@ -29,7 +28,7 @@ pub(super) async fn retention(
     State(admin): State<Arc<Admin>>,
 ) -> Result<Json<RetentionStatus>, ApiError> {
     let (retention, _) = commit(&admin, SettingsChange::default()).await?;
-    let (stored_bytes, _) = estimate(&admin, retention).await?;
+    let Estimate { stored_bytes, .. } = estimate(&admin, Retention::default()).await?;
     Ok(Json(RetentionStatus {
         retention,
         finalized: has_retention(&admin),
@@ -41,7 +40,7 @@ pub(super) async fn retention(
 ///
 /// The request is idempotent. Deleted messages cannot be recovered.
 #[utoipa::path(put, path = "/v1/retention", request_body = RetentionRequest, responses(
-    (status = OK, description = "The change, and how much it deletes.", body = RetentionChange),
+    (status = OK, description = "The change, and how much it deletes.", body = RetentionOutcome),
     (status = BAD_REQUEST, description = "The body or a value is not valid.", body = String),
     (status = CONFLICT, description = "The change needs `confirm`, or the cluster is not finalized.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
@@ -49,7 +48,7 @@ pub(super) async fn retention(
 pub(super) async fn set_retention(
     State(admin): State<Arc<Admin>>,
     body: Bytes,
-) -> Result<Json<RetentionChange>, ApiError> {
+) -> Result<Json<RetentionOutcome>, ApiError> {
     let invalid = |text| ApiError::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, text);
     let conflict = |text| ApiError::new(StatusCode::CONFLICT, ErrorCode::Conflict, text);
     let request = parse(&body).map_err(invalid)?;
@@ -73,7 +72,11 @@ pub(super) async fn set_retention(
     } else {
         retention
     };
-    let (stored_bytes, deleted_bytes) = estimate(&admin, enforced).await?;
+    let Estimate {
+        stored_bytes,
+        deleted_bytes,
+        warning,
+    } = estimate(&admin, enforced).await?;
     let mut change = RetentionChange {
         previous,
         retention,
@@ -82,13 +85,14 @@ pub(super) async fn set_retention(
         deleted_bytes,
     };
     if request.dry_run || retention == previous {
-        return Ok(Json(change));
+        return Ok(Json(RetentionOutcome::new(change, warning)));
     }
     if retention.is_stricter_than(previous) && !request.confirm {
         return Err(conflict(format!(
             "changing retention from {previous} to {retention} would delete {} at once, and \
-             older messages from then on: repeat the request with \"confirm\": true",
-            change.deleted_share()
+             older messages from then on{}: repeat the request with \"confirm\": true",
+            change.deleted_share(),
+            warning.map(|it| format!(" ({it})")).unwrap_or_default()
         )));
     }
     // A limit that the request does not name keeps a value that another request set meanwhile. The pause
@@ -99,8 +103,8 @@ pub(super) async fn set_retention(
         ..SettingsChange::default()
     };
     (change.retention, _) = commit(&admin, wanted).await?;
-    tracing::info!(from = %previous, to = %change.retention, deleted_bytes, "retention changed");
-    Ok(Json(change))
+    tracing::info!(from = %previous, to = %change.retention, deleted_bytes, warning, "retention changed");
+    Ok(Json(RetentionOutcome::new(change, warning)))
 }
 
 /// Returns whether retention is paused, as it is after a restore.
@@ -114,7 +118,9 @@ pub(super) async fn retention_pause(
     let mut pause = RetentionPause::default();
     (pause.retention, pause.paused) = commit(&admin, SettingsChange::default()).await?;
     if pause.paused && pause.retention != Retention::default() {
-        (_, pause.deleted_bytes) = estimate(&admin, pause.retention).await?;
+        let found = estimate(&admin, pause.retention).await?;
+        pause.deleted_bytes = found.deleted_bytes;
+        pause.may_delete_more = found.warning.is_some();
     }
     Ok(Json(pause))
 }
@@ -168,73 +174,4 @@ async fn commit(admin: &Admin, change: SettingsChange) -> Result<(Retention, boo
         size_bytes: bytes & !RETENTION_PAUSED,
     };
     Ok((limits, (age_ms | bytes) & RETENTION_PAUSED != 0))
-}
-
-/// The bytes that the cluster stores and those that `limits` delete now.
-async fn estimate(admin: &Admin, limits: Retention) -> Result<(u64, u64), ApiError> {
-    let shards = admin.shards()?.clone();
-    let count = shards.map().count();
-    let layouts = tokio::task::spawn_blocking(move || shards.storage()).await;
-    let mut layouts = layouts.ok().flatten().ok_or_else(|| {
-        let text = "a shard thread did not report its segments in time: try again";
-        ApiError::unavailable(ErrorCode::Unavailable, text)
-    })?;
-    layouts.retain(|(shard, _)| *shard != SYSTEM);
-    let remote = remote_sizes(admin, &layouts, count).await;
-    let local = layouts
-        .iter()
-        .map(|(shard, layout)| (*shard, layout.size()));
-    let sizes = Sizes::new(count, local.chain(remote.clone()));
-    let share_bytes = |shard| match limits.size_bytes {
-        0 => u64::MAX,
-        limit if admin.parts.level.get().has(Feature::TotalRetention) => {
-            sizes.share_bytes(shard, limit)
-        }
-        limit => limit / u64::from(count),
-    };
-    let now_ms = clock::now().unix_ms;
-    let expiring_here = |size_bytes| -> u64 {
-        let limits = compaction::Retention::new(limits.age_ms, size_bytes, count.into());
-        let all = layouts.iter();
-        all.map(|(shard, it)| it.expiring_bytes(limits.with_share(share_bytes(*shard)), now_ms))
-            .sum()
-    };
-    let mut stored: u64 = layouts.iter().map(|(_, it)| it.stored_bytes()).sum();
-    let mut deleted = expiring_here(limits.size_bytes);
-    // Only the sizes of the other shards are known, so their messages count as having the same ages.
-    let old_permille = (1_000 * expiring_here(0)).div_ceil(stored.max(1));
-    for (shard, ShardSize { bytes, .. }) in remote {
-        let share = share_bytes(shard);
-        let excess = if bytes > share {
-            bytes - share / 8 * 7
-        } else {
-            0
-        };
-        stored += bytes;
-        deleted += excess.max(bytes * old_permille / 1_000);
-    }
-    Ok((stored, deleted))
-}
-
-/// The sizes of the data shards that have no replica here, as far as other nodes report them.
-async fn remote_sizes(
-    admin: &Admin,
-    local: &[(ShardId, Layout)],
-    count: u16,
-) -> BTreeMap<ShardId, ShardSize> {
-    let mut sizes: BTreeMap<_, _> = (1..=count)
-        .map(|it| (ShardId(it), ShardSize::default()))
-        .collect();
-    for (shard, _) in local {
-        sizes.remove(shard);
-    }
-    if !sizes.is_empty() {
-        let summaries = admin.peer_statuses().await.into_values().flatten();
-        for (shard, replica) in summaries.flat_map(|it| it.replicas) {
-            sizes
-                .entry(ShardId(shard))
-                .and_modify(|it| it.bytes = replica.bytes.max(it.bytes));
-        }
-    }
-    sizes
 }

@@ -80,9 +80,11 @@ pub(super) async fn split(
         check_retention(
             admin.parts.level.get(),
             settings.retention_bytes & !RETENTION_PAUSED,
-            bytes_after(&before, &footprints, shards),
+            &before,
+            &footprints,
             shards,
         )?;
+        answer.max_stored_bytes = bytes_after(&before, &footprints, shards);
     }
     let change = TopologyChange {
         split_to: Some(shards),

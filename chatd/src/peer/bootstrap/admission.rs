@@ -42,6 +42,10 @@ pub(crate) async fn plan_admission(
             format!("`zone` must have 1 to {MAX_ZONE_BYTES} bytes: omit it to use peer.zone");
         return Err(Refusal::Invalid(text).into());
     }
+    if let Some(cause) = membership.unshared_media.get() {
+        let text = format!("the only member cannot share its files: {cause}. Then restart it");
+        return Err(refused(StatusCode::CONFLICT, text).into());
+    }
     let record = membership.joined().await;
     let node_info = locate(membership, request.address.trim()).await?;
     let id = parse_id(&node_info.node);

@@ -1,7 +1,12 @@
 //! Turns a standalone node into a cluster of one member, to which further nodes can be added. Writing
 //! the file CLUSTER is the only change, so an interrupted start repeats the work.
 
-use std::{io::ErrorKind, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io::{self, ErrorKind},
+    net::SocketAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use chat_node::{
@@ -13,13 +18,20 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{cluster_config::ClusterConfig, membership::Membership};
-use crate::clock;
+use crate::{clock, peer::bootstrap::discovery::NodeInfo};
 
 /// How long the node's own name may take to resolve. On Kubernetes it appears after the pod starts.
 const ADVERTISE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often an address in `cluster.join` is asked before its silence refuses the start.
 const PEER_ATTEMPTS: u32 = 3;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How glibc, musl and macOS say that a name has no address. The standard library passes on only the text.
+const UNKNOWN_NAME: [&str; 4] = [
+    "not known",
+    "No address associated",
+    "does not resolve",
+    "no usable address",
+];
 
 impl Membership {
     /// Makes this node the only member of a new cluster that holds its data. The peer listener must be
@@ -38,12 +50,11 @@ impl Membership {
             }
             sleep(RETRY_INTERVAL).await;
         }
-        let discovery = self.discovery();
-        let checks = discovery.join().iter().map(|name| async move {
-            // The nodes that will be added may have no address yet.
-            let addresses = discovery.resolve(name).await.unwrap_or_default();
-            try_join_all(addresses.into_iter().map(|it| self.check_peer(it, cluster))).await
-        });
+        let checks = self
+            .discovery()
+            .join()
+            .iter()
+            .map(|name| self.check_name(name, cluster));
         try_join_all(checks).await?;
         let member = self.own.member();
         let own = member.registered(self.node());
@@ -62,36 +73,58 @@ impl Membership {
         taken.map_err(|refused| anyhow!(refused.text))
     }
 
-    /// Fails unless the address has no node, or one that belongs to no other cluster.
-    async fn check_peer(&self, address: SocketAddr, cluster: &str) -> Result<()> {
-        use ErrorKind::{AddrNotAvailable, ConnectionRefused, HostUnreachable, NetworkUnreachable};
+    /// Fails unless a name has no nodes, or only ones that belong to no other cluster.
+    async fn check_name(&self, name: &str, cluster: &str) -> Result<()> {
         let mut attempts = 0;
-        let other = loop {
+        let nodes = loop {
             attempts += 1;
-            match self.discovery().look(address).await {
-                Ok(other) => break other,
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        AddrNotAvailable | ConnectionRefused | HostUnreachable | NetworkUnreachable
-                    ) =>
-                {
-                    return Ok(());
-                }
+            match self.nodes_at(name).await {
+                Ok(nodes) => break nodes,
                 Err(error) if attempts == PEER_ATTEMPTS => bail!(
-                    "`cluster.join` names {address}, which may belong to another cluster and cannot be asked \
+                    "`cluster.join` names {name}, which may belong to another cluster and cannot be asked \
                      ({error}): start again when it answers, or remove it from that setting"
                 ),
                 Err(_) => sleep(RETRY_INTERVAL).await,
             }
         };
-        if let Some(theirs) = other.cluster.filter(|theirs| theirs != cluster) {
-            bail!(
-                "`cluster.join` names cluster {theirs} at {}, and data cannot be merged: remove \
-                 that setting, or start with an empty directory",
-                other.address
-            );
+        for other in nodes {
+            if let Some(theirs) = other.cluster.filter(|theirs| theirs != cluster) {
+                bail!(
+                    "`cluster.join` names cluster {theirs} at {}, and data cannot be merged: remove \
+                     that setting, or start with an empty directory",
+                    other.address
+                );
+            }
         }
         Ok(())
+    }
+
+    /// The nodes at a name. Only a definite answer counts as the absence of one.
+    async fn nodes_at(&self, name: &str) -> io::Result<Vec<NodeInfo>> {
+        let addresses = match self.discovery().resolve(name).await {
+            // The nodes that will be added may have no address yet.
+            Err(error) if UNKNOWN_NAME.iter().any(|it| error.to_string().contains(it)) => {
+                Vec::new()
+            }
+            found => found?,
+        };
+        let has_ipv4 = addresses.iter().any(SocketAddr::is_ipv4);
+        let looks = addresses.into_iter().map(|address| async move {
+            self.discovery()
+                .look(address)
+                .await
+                .map(Some)
+                .or_else(|error| match error.kind() {
+                    ErrorKind::ConnectionRefused => Ok(None),
+                    // A host without IPv6 asks the name's other addresses.
+                    ErrorKind::AddrNotAvailable | ErrorKind::NetworkUnreachable
+                        if address.is_ipv6() && has_ipv4 =>
+                    {
+                        Ok(None)
+                    }
+                    _ => Err(error),
+                })
+        });
+        Ok(try_join_all(looks).await?.into_iter().flatten().collect())
     }
 }

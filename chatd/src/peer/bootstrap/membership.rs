@@ -67,6 +67,8 @@ pub struct Membership {
     is_fenced: AtomicBool,
     /// It is set before the node has links.
     pub(crate) split_limits: OnceLock<SplitLimits>,
+    /// Why no other node could read the uploaded files of this one, which is the only member.
+    pub(crate) unshared_media: OnceLock<String>,
     /// When this process last adopted a doubled map, and the first shard that this added.
     doubled: Mutex<Option<(Instant, u16)>>,
 }
@@ -111,6 +113,7 @@ impl Membership {
             source: None,
             is_fenced: AtomicBool::new(false),
             split_limits: OnceLock::new(),
+            unshared_media: OnceLock::new(),
             doubled: Mutex::default(),
         }
     }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// A node that hangs must not keep an operator from seeing the others.
-const WITHIN: Duration = Duration::from_secs(1);
+pub(super) const WITHIN: Duration = Duration::from_secs(1);
 
 const NO_LINK: &str = "there is no link to it";
 

@@ -49,7 +49,7 @@ use crate::{
         },
         finalization::DirectoryLevel,
         settings_change,
-        status::{fan_out, footprints, replica_segments},
+        status::{expiry::ExpiryQuery, fan_out, footprints, replica_segments},
         topology::{address, former_members, handle},
     },
     watchdog::Watchdog,
@@ -265,6 +265,7 @@ impl PeerListener {
         let of_shards: Router = Router::new()
             .route("/shards/{shard}/segments", get(segments))
             .route("/footprints", get(own_footprints))
+            .route("/expiry", post(expiry))
             .route("/purges/{round}", post(purge))
             .route("/removal", put(hear_removal))
             .route("/summary", get(summary))
@@ -331,6 +332,14 @@ async fn segments(State(links): State<Option<Arc<Links>>>, Path(shard): Path<u16
     match held {
         Ok(held) => Json(held).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
+    }
+}
+
+async fn expiry(State(links): State<Option<Arc<Links>>>, body: Bytes) -> Response {
+    match (links, serde_json::from_slice::<ExpiryQuery>(&body)) {
+        (Some(links), Ok(query)) => Json(query.here(links.shards()).await).into_response(),
+        (_, Err(error)) => (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
+        (None, _) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
     }
 }
 

@@ -245,20 +245,33 @@ async fn the_dry_run_counts_the_copies_of_group_messages_for_the_disk_and_for_re
     may_split(&nodes[0], 8).await?;
     let plan = admin.split(&SplitRequest::new(8, true)).await?;
     let before = admin.retention().await?.stored_bytes;
-    for (size, code, part) in [
-        ("6Mi", 1, "raise the retention size"),
-        ("48Mi", 0, "will double 3 times"),
-    ] {
+    let set_size = async |bytes: u64| {
         let request = RetentionRequest {
-            size: Some(size.into()),
+            size: Some(bytes.to_string()),
             confirm: true,
             ..RetentionRequest::default()
         };
-        admin.set_retention(&request).await?;
-        chatctl(&members, &nodes[0], "--shards 8 --yes", code, part)?;
-    }
+        admin.set_retention(&request).await
+    };
+    set_size(before + (512 << 10)).await?;
+    chatctl(&members, &nodes[0], "--yes", 1, "raise the retention size")?;
+    // This holds the first doubling, but not the last.
+    set_size(6 << 20).await?;
+    chatctl(
+        &members,
+        &nodes[0],
+        "--shards 8 --yes --no-wait",
+        0,
+        "will double 3 times",
+    )?;
+    advises(&nodes[0], &["raise the retention size"])?;
+    set_size(48 << 20).await?;
+    chatctl(&members, &nodes[0], "--shards 8 --yes", 0, "has 8 shards")?;
     let after = admin.retention().await?.stored_bytes;
-    ensure!(after > 6 << 20, "the shards store {after} bytes");
+    ensure!(
+        after > 6 << 20 && after <= plan.max_stored_bytes,
+        "the shards store {after} bytes"
+    );
     // The last doubling holds the segments of four shards beside those of eight.
     let peak = after + after / 2 - before;
     for node in plan.nodes {

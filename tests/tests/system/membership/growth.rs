@@ -1,12 +1,13 @@
 //! Tests the growth of a standalone node into a cluster.
 
-use std::{fs, net::TcpListener};
+use std::{fs, net::TcpListener, path::PathBuf};
 
 use anyhow::{Result, ensure};
 use chat_admin::RebalanceRequest;
 use chat_client::media::Upload;
 use chat_tests::{
     chatter::Chatter,
+    disk::files_below,
     members::{Members, admin, eventually, settled},
     node::Node,
     wait::TIMEOUT,
@@ -104,19 +105,67 @@ async fn a_standalone_node_becomes_a_cluster_only_with_its_files() -> Result<()>
     node.kill();
     *node.options_mut() = members.member(0);
     refuses_to_start(&mut node, &[], "set `media.url`")?;
-    let shared = members.folder().join("media");
-    fs::create_dir_all(shared.join("files"))?;
-    let url = format!("media.url={}", shared.display());
+    refuses_to_start(&mut node, &["media.enabled=false"], "set `media.url`")?;
+    let (url, original, copy) = shared_folder(&members, &node)?;
     refuses_to_start(&mut node, &[&url], "lacks the uploaded file")?;
-    for entry in fs::read_dir(node.data().join("media/files"))? {
-        let entry = entry?;
-        fs::copy(entry.path(), shared.join("files").join(entry.file_name()))?;
+    for damaged in ["kep", "kelp", "kept!"] {
+        fs::write(&copy, damaged)?;
+        refuses_to_start(&mut node, &[&url], "lacks the uploaded file")?;
     }
+    fs::copy(&original, copy)?;
     node.launch_with(&[&url])?;
     node.wait_ready(TIMEOUT)?;
     ensure!(admin(&node).status().await?.cluster.is_some());
-    ensure!(ann.download(&file).await? == "kept");
+    ensure!(ann.download(&file).await? == "kept" && !original.exists());
     Ok(())
+}
+
+/// Creates an empty store. Returns its setting, the node's only file, and the place for its copy.
+fn shared_folder(members: &Members, node: &Node) -> Result<(String, PathBuf, PathBuf)> {
+    let shared = members.folder().join("media");
+    fs::create_dir_all(shared.join("files"))?;
+    let original = files_below(&node.data().join("media/files"))?.remove(0);
+    let copy = shared
+        .join("files")
+        .join(original.file_name().unwrap_or_default());
+    Ok((format!("media.url={}", shared.display()), original, copy))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_admits_no_node_while_only_its_own_volume_has_the_files() -> Result<()> {
+    let members = Members::new(1, 2)?;
+    let mut node = Node::start_with(members.standalone())?;
+    let (ann, _events) = node.connect("ann").await?;
+    ann.upload(Upload::bytes("kept", "text/plain")).await?;
+    let (shared, original, copy) = shared_folder(&members, &node)?;
+    let own = format!("media.url={}", node.data().join("media").display());
+    let _new = members.waiting(1).await?;
+    let mut admit_with = async |url: &str| {
+        node.kill();
+        *node.options_mut() = members.member(0).set(&[url]);
+        node.restart()?;
+        anyhow::Ok(members.admit(&node, 1, None).await?)
+    };
+    for (url, cause) in [
+        (&own, "inside the data directory"),
+        (&shared, "lacks the uploaded file"),
+    ] {
+        ensure_contains!(format!("{:?}", admit_with(url).await), cause);
+    }
+    fs::copy(&original, &copy)?;
+    admit_with(&shared).await?;
+    ensure!(copy.exists() && !original.exists());
+    Ok(())
+}
+
+#[test]
+fn an_empty_media_folder_does_not_keep_a_node_from_becoming_a_cluster() -> Result<()> {
+    let members = Members::new(1, 1)?;
+    let mut node = Node::start_with(members.standalone())?;
+    node.kill();
+    fs::create_dir_all(node.data().join("media/files"))?;
+    *node.options_mut() = members.member(0);
+    node.restart()
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::{
     plant::is_planted,
     topology::{
         Member, Topology,
-        capacity::Capacity,
+        capacity::{Capacity, SizeLimit},
         split::{SplitProgress, Stage},
     },
 };
@@ -44,9 +44,12 @@ pub(in crate::host) struct Coordinator {
     replicas: BTreeMap<(ShardId, u64), (u64, u64)>,
     /// The last capacity that was reported for each replica. Nodes report none below feature level 6.
     capacities: BTreeMap<(ShardId, u64), Capacity>,
+    pub(super) size_limit: SizeLimit,
     pub(super) precedence: Precedence,
     /// Since when the attempt has waited, or the writes have been paused.
     since_ms: u64,
+    /// The time of the previous call of `advance`.
+    advanced_ms: u64,
     /// The attempts whose pauses were aborted.
     aborted: BTreeSet<u64>,
     retry_ms: u64,
@@ -121,6 +124,10 @@ impl Coordinator {
     ) -> Option<SplitProgress> {
         let (split, map) = (topology.split_progress(), topology.map());
         let (stage, attempt) = (split.stage(), split.attempt);
+        let elapsed_ms = now_ms - std::mem::replace(&mut self.advanced_ms, now_ms);
+        if other_work(topology, obstacle).is_some() {
+            self.since_ms += elapsed_ms;
+        }
         if (self.order.epoch, self.order.attempt) != (map.epoch, attempt) {
             self.order = SplitOrder {
                 epoch: map.epoch,
@@ -151,6 +158,7 @@ impl Coordinator {
         }
         if stage != Stage::Preparing {
             self.aborted.clear();
+            self.precedence.renew_budget();
         }
         let (tally, next) = match stage {
             Stage::Ended => return None,
@@ -209,10 +217,10 @@ impl Coordinator {
             topology.split_progress(),
             self.count_replicas(now_ms, topology),
         );
-        if let Some(work) = other_work(topology, obstacle) {
-            (tally.missing, self.since_ms) = (Some(work), now_ms);
-        }
-        tally.missing = tally.missing.or_else(|| self.shortage(topology));
+        tally.missing = other_work(topology, obstacle)
+            .or(tally.missing)
+            .or_else(|| self.shortage(topology))
+            .or_else(|| self.retention_objection(topology));
         if tally.missing.is_none() {
             self.precedence
                 .waits_for_shards(now_ms, !self.aborted.is_empty());
@@ -249,7 +257,9 @@ impl Coordinator {
         obstacle: Option<&str>,
     ) -> Option<SplitProgress> {
         let (split, mut tally) = (topology.split_progress(), Tally::default());
-        if let Some(reason) = other_work(topology, obstacle) {
+        if let Some(reason) =
+            other_work(topology, obstacle).or_else(|| self.retention_objection(topology))
+        {
             return Some(SplitProgress {
                 reason,
                 ..split.next(Stage::Preparing)
@@ -295,6 +305,18 @@ impl Coordinator {
             _ => {}
         }
         None
+    }
+
+    /// Why retention could delete messages after the next doubling.
+    fn retention_objection(&self, topology: &Topology) -> Option<String> {
+        let largest = topology.numbered_shards().skip(1).map(|(shard, placed)| {
+            let voters = placed.reported.voters.iter();
+            let reports =
+                voters.filter_map(|it| self.capacities.get(&(ShardId(shard), it.replica)));
+            reports.map(|it| it.doubled_bytes).max()
+        });
+        self.size_limit
+            .objection(2 * u32::from(topology.map().count()), largest.sum())
     }
 
     /// What a node lacks for the next doubling.
@@ -404,3 +426,6 @@ fn other_work(topology: &Topology, obstacle: Option<&str>) -> Option<String> {
     };
     obstacle.map(str::to_owned).or_else(moving)
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,7 +5,7 @@ use crate::topology::split::Stage;
 
 /// A backlog gets this long to clear by itself.
 const THROTTLE_AFTER_MS: u64 = 5_000;
-/// One attempt throttles the writes for at most this long.
+/// One doubling throttles the writes for at most this long in all.
 const MAX_THROTTLE_MS: u64 = 60_000;
 /// The coordinator repeats its request at this interval, and a leader follows each one for the time below.
 const THROTTLE_INTERVAL_MS: u64 = 500;
@@ -20,6 +20,9 @@ pub(super) struct Precedence {
     /// When a backup job was last seen running.
     backup_seen_ms: Option<u64>,
     throttle_from_ms: Option<u64>,
+    /// How long the requests for this doubling have throttled the writes, and when the last one runs out.
+    throttled_ms: u64,
+    throttled_until_ms: u64,
     next_request_ms: u64,
     is_request_due: bool,
 }
@@ -43,11 +46,20 @@ impl Precedence {
         self.throttle_from_ms = None;
     }
 
+    /// A doubling has happened, or the split has ended.
+    pub(super) const fn renew_budget(&mut self) {
+        self.throttled_ms = 0;
+    }
+
     /// All replicas are ready, so only the load delays the pause. An aborted pause has shown that already.
     pub(super) fn waits_for_shards(&mut self, now_ms: u64, has_aborted: bool) {
         let delay_ms = if has_aborted { 0 } else { THROTTLE_AFTER_MS };
         let from_ms = *self.throttle_from_ms.get_or_insert(now_ms + delay_ms);
-        if (from_ms.max(self.next_request_ms)..from_ms + MAX_THROTTLE_MS).contains(&now_ms) {
+        let until_ms = now_ms + THROTTLE_LEASE_MS;
+        let total_ms = self.throttled_ms + until_ms - self.throttled_until_ms.max(now_ms);
+        if now_ms >= from_ms.max(self.next_request_ms) && total_ms <= MAX_THROTTLE_MS {
+            self.throttled_ms = total_ms;
+            self.throttled_until_ms = until_ms;
             self.next_request_ms = now_ms + THROTTLE_INTERVAL_MS;
             self.is_request_due = true;
         }
@@ -64,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_and_backups_give_way_only_for_a_bounded_time() {
+    fn backups_give_way_for_a_bounded_time_and_an_unused_throttle_does_not_run_out() {
         let mut precedence = Precedence::default();
         assert!(!precedence.delays_backups(0, Stage::Preparing));
         precedence.backup_runs(0);
@@ -77,7 +89,7 @@ mod tests {
         });
         assert_eq!(
             states,
-            [(false, true), (true, true), (false, true), (false, false)]
+            [(false, true), (true, true), (true, true), (true, false)]
         );
     }
 }

@@ -39,8 +39,10 @@ impl World {
         self.black_out();
         self.people.iter_mut().for_each(Person::expects_gaps);
         self.subscribers.record.may_expire = true;
-        self.set_retention(age_ms, bytes);
         let doublings = self.scenario.doublings - self.map.doublings();
+        // So small a size would keep the map from doubling. It is set just after that, and meets the trimming.
+        let is_size_late = doublings > 0 && bytes > 0;
+        self.set_retention(age_ms, if is_size_late { 0 } else { bytes });
         self.double(doublings);
         // One person is offline and another stops reading, for long enough to fall below the floor.
         self.away = Some(1);
@@ -50,6 +52,9 @@ impl World {
                 self.people[2].looks_away(self.now.mono_ms + AWAY_MS);
             }
             self.away.take_if(|_| ms == AWAY_MS);
+            if is_size_late && ms % 200 == 0 && self.map.doublings() == self.scenario.doublings {
+                self.propose_retention(age_ms, bytes);
+            }
             self.turn(true, true);
         }
         if doublings > 0 {
@@ -57,6 +62,9 @@ impl World {
             self.finish_moves_and_repairs();
         }
         self.heal();
+        if is_size_late {
+            self.set_retention(age_ms, bytes);
+        }
         self.until(SETTLES_MS, false, |world| {
             let waits = world.people.iter().position(|it| !it.is_quiet());
             let waits = waits.map(|who| format!("rule 10: a request of p{who} is never answered"));

@@ -13,6 +13,9 @@ use chatd_core::{
 use super::*;
 use crate::world::driven::{Driven, sleep};
 
+/// A retention size above the bound for a doubling of [`skewed`].
+const AMPLE_BYTES: u64 = 3_500_000;
+
 /// Two shards with fast merges, and with outboxes that are large enough for a backlog.
 fn empty(doublings: u32) -> World {
     let scenario = Scenario {
@@ -42,6 +45,7 @@ fn skewed(doublings: u32) -> World {
             send(&cluster, &name, &name, text).await;
         }
     });
+    world.set_retention(0, AMPLE_BYTES);
     world.double(doublings);
     world
 }
@@ -85,6 +89,10 @@ fn await_reason(world: &mut World, part: &str) {
 #[test]
 fn nothing_expires_below_the_total_size_and_then_only_the_largest_shard_does() {
     let mut world = skewed(2);
+    world.until(20_000, false, |it| {
+        (it.map.count() < 8).then(|| "the map never doubles twice".into())
+    });
+    world.set_retention(0, 1_500_000);
     world.until(20_000, false, |it| it.unfinished_split());
     idle(&mut world, 3_000);
     assert_eq!(shards_with_expired_runs(&world), []);
@@ -116,6 +124,20 @@ fn a_later_doubling_waits_for_a_node_that_has_lost_its_space_or_its_memory() {
     world.stop(1, SimulatedDisk::kill);
     world.heal();
     world.until(20_000, false, |it| it.unfinished_split());
+}
+
+#[test]
+fn a_later_doubling_waits_for_a_retention_size_that_was_lowered() {
+    let mut world = skewed(2);
+    world.until(20_000, false, |it| {
+        (it.map.count() == 2).then(|| "the map never doubles".into())
+    });
+    world.set_retention(0, 1_400_000);
+    await_reason(&mut world, "raise the retention size");
+    assert_eq!(world.map.count(), 4);
+    world.set_retention(0, AMPLE_BYTES);
+    world.until(20_000, false, |it| it.unfinished_split());
+    assert_eq!(shards_with_expired_runs(&world), []);
 }
 
 #[test]
