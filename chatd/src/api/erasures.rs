@@ -157,7 +157,8 @@ async fn receipts(context: &Context, found: &Found) -> Result<Vec<Receipt>, Erro
             let expiry = "the expiry of the backups that began before the purge";
             (Stage::Purged, waits(expiry))
         } else if (1..=purged_ms).contains(&backups.elsewhere_ms) {
-            let deletion = "the deletion of the backups in an earlier destination: delete them, \
+            let deletion = "the deletion of the backups in an earlier destination: if no other \
+                            cluster needs them and this one has a verified backup, delete them, \
                             and then run `chatctl backup forget-earlier`";
             (Stage::Purged, waits(deletion))
         } else {
