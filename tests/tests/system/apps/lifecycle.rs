@@ -81,11 +81,11 @@ impl Life {
         // The last erasure has flushed the shards, so only the WAL holds these messages.
         self.content.post(&self.site, 2)?;
         match procedure {
-            Procedure::Grow => self.grow(),
+            Procedure::Grow => self.across_a_backup(Self::grow),
             Procedure::AddNode => self.add_nodes(1),
             Procedure::Decommission => self.decommission(),
             Procedure::ReplaceNode => self.replace_node(),
-            Procedure::Split => self.split(),
+            Procedure::Split => self.across_a_backup(Self::split),
             Procedure::ChangeRetention => self.change_retention(),
             Procedure::RotateKeys => self.rotate_keys(),
             Procedure::BackUp => self.back_up(),

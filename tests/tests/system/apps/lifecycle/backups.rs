@@ -19,6 +19,20 @@ impl Life {
         self.site.run("backup verify").map(drop)
     }
 
+    /// Checks that a backup from before a procedure restores after it, as a declared copy.
+    pub(super) fn across_a_backup(&mut self, procedure: fn(&mut Self) -> Result<()>) -> Result<()> {
+        self.site.run("backup create")?;
+        procedure(self)?;
+        let source = self.site.setting("restore.url", "backups");
+        let node = Node::start_with(
+            self.site
+                .standalone(REHEARSAL_SLOT)
+                .set(&[&source, "restore.mode=copy"]),
+        )?;
+        self.content
+            .check(&self.site.access_to(&node, REHEARSAL_SLOT))
+    }
+
     /// The hash of every backup object and media file. The owner keeps renewing its leases.
     fn locations(&self) -> Result<BTreeMap<PathBuf, blake3::Hash>> {
         let mut hashes = BTreeMap::new();
@@ -89,6 +103,13 @@ impl Life {
     /// Erases a user, replaces the backups that the receipt waits for, and searches the disks.
     pub(super) fn complete_an_erasure(&mut self) -> Result<()> {
         let site = &self.site;
+        let secret = self.content.guests.last().map_or("", |it| &it.secret);
+        ensure!(
+            site.nodes
+                .values()
+                .any(|it| !search(it.data(), [secret])[0].is_empty()),
+            "the search misses a user who is not erased"
+        );
         let receipt = format!(
             "user receipt {} --app guests --wait",
             self.content.erase_guest(site)?

@@ -58,8 +58,10 @@ pub(super) struct Content {
     channel: String,
     /// The texts in the channel, oldest first.
     posts: Vec<String>,
-    guests: Vec<Guest>,
+    pub(super) guests: Vec<Guest>,
     pub(super) erased: Vec<Guest>,
+    /// The secrets in the messages to `host` that retention has not deleted.
+    kept_secrets: Vec<String>,
     /// The API key of the app `busy`, as `api-key create` prints it.
     pub(super) api_key: Value,
     receiver: Endpoint,
@@ -90,6 +92,10 @@ fn answer(access: &Access<'_>, query: &str) -> Result<Vec<Value>> {
     Ok(output)
 }
 
+fn inbox_of_host(access: &Access<'_>) -> Result<String> {
+    Ok(Value::from(access.run("user export host --app guests")?).to_string())
+}
+
 pub(super) fn create_api_key(site: &Site) -> Result<Value> {
     Ok(site
         .run("api-key create --app busy --name backend --scope all")?
@@ -107,6 +113,7 @@ impl Content {
             posts: Vec::new(),
             guests: Vec::new(),
             erased: Vec::new(),
+            kept_secrets: Vec::new(),
             api_key: create_api_key(site)?,
             receiver: Endpoint::start(200),
             uploads: 0,
@@ -130,6 +137,7 @@ impl Content {
             });
         }
         content.use_every_feature(site, "features0")?;
+        content.kept_secrets = content.guests.iter().map(|it| it.secret.clone()).collect();
         Ok(content)
     }
 
@@ -262,9 +270,17 @@ impl Content {
         self.posts = left;
         for (query, expected) in &mut self.answers {
             if EXPIRING.iter().any(|word| query.contains(word)) {
-                *expected = answer(access, query)?;
+                let before = std::mem::replace(expected, answer(access, query)?);
+                let devices =
+                    |all: &[Value]| all.iter().filter(|it| it["type"] == "device").count();
+                ensure!(
+                    devices(&before) == devices(expected),
+                    "retention has deleted a device"
+                );
             }
         }
+        let inbox = inbox_of_host(access)?;
+        self.kept_secrets.retain(|it| inbox.contains(it));
         Ok(())
     }
 
@@ -301,7 +317,13 @@ impl Content {
                 guest.name
             );
         }
-        let inbox = Value::from(access.run("user export host --app guests")?).to_string();
+        let inbox = inbox_of_host(access)?;
+        for Guest { name, secret, .. } in &self.guests {
+            ensure!(
+                inbox.contains(secret) == self.kept_secrets.contains(secret),
+                "the message of {name} has changed"
+            );
+        }
         for guest in &self.erased {
             let is_gone = profile(guest).is_err_and(|it| it.to_string().contains("NOT_FOUND"))
                 && !inbox.contains(&guest.secret)
