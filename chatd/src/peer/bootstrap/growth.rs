@@ -91,7 +91,7 @@ impl Membership {
             if let Some(theirs) = other.cluster.filter(|theirs| theirs != cluster) {
                 bail!(
                     "`cluster.join` names cluster {theirs} at {}, and data cannot be merged: remove \
-                     that setting, or start with an empty directory",
+                     that setting, or keep this directory and join with a new one",
                     other.address
                 );
             }

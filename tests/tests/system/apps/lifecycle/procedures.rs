@@ -35,10 +35,6 @@ impl Life {
             *node.options_mut() = self.site.member(0);
         }
         node.restart()?;
-        // The manual asks for this step, because erasures do not reach the originals.
-        if own.exists() {
-            fs::remove_dir_all(own)?;
-        }
         self.site.nodes.insert(0, node);
         self.add_nodes(2)
     }
