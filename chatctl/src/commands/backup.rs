@@ -167,9 +167,17 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
         _ => None,
     };
     notes.extend(role.map(|(text, remedy)| (text.to_owned(), remedy)));
-    if report.skipped_erasures > 0 {
-        notes.push((format!("the restore has left out {} erasures of another restored cluster, which its source has outlived", report.skipped_erasures),
- "unless that cluster was a rehearsal, repeat the erasures that the log of the restore names"));
+    if let skipped @ 1.. = report.skipped_erasures {
+        notes.push((
+            format!("the restore has left out {skipped} erasures of another restored cluster, which its source has outlived"),
+            "unless that cluster was a rehearsal, repeat the erasures that the log of the restore names",
+        ));
+    }
+    if report.restores_media {
+        notes.push((
+            "the cluster still restores the media files that its storage lacks".to_owned(),
+            "keep restore.url and the source's backups; the leader of shard 0 logs the progress",
+        ));
     }
     let ids = |clusters: &[String]| output::clean(&clusters.join(", "));
     if !report.shared_with.is_empty() {

@@ -112,11 +112,21 @@ pub(super) async fn finding(admin: &Admin, statuses: &PeerStatuses) -> Option<Fi
         .filter_map(|(node, it)| Some((it.as_ref().ok()?.disk_total_bytes, node)));
     let (volume_bytes, node) = volumes.filter(|(bytes, _)| *bytes > 0).min()?;
     // The WAL, running merges and the reserve need the other half.
-    (size_bytes > volume_bytes / 2).then(|| {
-let found = format!("the retention size of {} MiB is more than half of the {} MiB volume of node {node}, so busy shards \
-             can fill that volume before retention frees anything", size_bytes >> 20, volume_bytes >> 20);
-let advice = "enlarge the volume, or alert on its free space. `chatctl cluster retention --size SIZE --dry-run` \
-                      shows what a lower size would delete";
-Finding::new(Cause::RetentionExceedsVolume, Some(node.clone()), found, advice.into())
-})
+    if size_bytes <= volume_bytes / 2 {
+        return None;
+    }
+    let found = format!(
+        "the retention size of {} MiB is more than half of the {} MiB volume of node {node}, so busy shards \
+         can fill that volume before retention frees anything",
+        size_bytes >> 20,
+        volume_bytes >> 20
+    );
+    let advice = "enlarge the volume, or alert on its free space. `chatctl cluster retention --size SIZE --dry-run` \
+                  shows what a lower size would delete";
+    Some(Finding::new(
+        Cause::RetentionExceedsVolume,
+        Some(node.clone()),
+        found,
+        advice.into(),
+    ))
 }

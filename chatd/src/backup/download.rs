@@ -20,7 +20,7 @@ use super::{
     manifest::{Manifest, rfc3339},
     media::rows::Rows,
     progress::Progress,
-    repository::{REQUESTS, Repository, Unusable},
+    repository::{Found, REQUESTS, Repository, Unusable},
     selection::NoSuchBackup,
 };
 use crate::{media::store::Place, ownership::lease, settings::Loss};
@@ -73,9 +73,10 @@ impl Download {
             let mut all = repository.ordered_ids(&[of.source]).await?;
             all.sort_by_key(|it| Some(&it.1) == of.backup.as_ref());
             for (cluster, id) in all.into_iter().rev() {
-                let manifest = repository
-                    .read(cluster, id)
-                    .await?
+                let found = repository.read(cluster, id).await?;
+                let manifest = found
+                    .map(Found::check_key)
+                    .transpose()?
                     .and_then(|it| it.manifest.ok());
                 if let Some(manifest) = manifest.filter(|it| !it.lists(Kind::Media).is_empty()) {
                     return Ok(Some(Self {

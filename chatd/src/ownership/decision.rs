@@ -73,10 +73,12 @@ impl Ownership {
         let [needed, other, media] = [needed, other, self.media.as_ref()]
             .map(|it| OptionFuture::from(it.map(|it| watch(it, restored, Seen::excludes))));
         let (needed, other, media) = Box::pin(join3(needed, other, media)).await;
+        let needs_lease = source_has_leases && self.mode == RestoreMode::Auto;
+        let unreadable = "the lease of the source cannot be read (allow the folder `owners`, or set `restore.mode`)";
         let needed = match needed.transpose() {
- Err(error) if is_denied(&error) && (!source_has_leases || self.mode == RestoreMode::Replacement) => None,
- read => read.context("the lease of the source cannot be read (allow the folder `owners`, or set `restore.mode`)")?,
- };
+            Err(error) if is_denied(&error) && !needs_lease => None,
+            read => read.context(unreadable)?,
+        };
         let [other, media] = [other, media].map(|it| it.and_then(Result::ok).unwrap_or_default());
         let all = || needed.iter().flatten().chain(&other).chain(&media);
         let is_owner = |it: &&Seen| it.lease.kind == Kind::Owner;
@@ -104,7 +106,10 @@ impl Ownership {
         let is_of_copy = |it: &Seen, own: &Holder| {
             it.is_of_relative(own) && it.lease.kind == Kind::Copy && !it.is_expired
         };
-        watch(media, &restored.holder, is_of_copy).await?;
+        match watch(media, &restored.holder, is_of_copy).await {
+            Err(error) if is_denied(&error) => return Ok(restored.provenance.role() != Role::Copy),
+            watched => drop(watched?),
+        }
         if media.access(restored).await?.is_read_only {
             return Ok(restored.provenance.role() != Role::Copy);
         }
@@ -117,9 +122,13 @@ impl Ownership {
     pub(crate) async fn has_source_stopped(&self, of: &Standing) -> Result<bool> {
         let (successor, was_expired) = (&of.holder, of.provenance.has_source_stopped);
         let mut has_stopped = true;
+        let unreadable =
+            "the lease of the source cannot be read (if its location is gone, remove the setting)";
         for location in self.source.iter().chain(self.own_locations()) {
             has_stopped &= !location
-                .leases(successor).await.context("the lease of the source cannot be read (if its location is gone, remove the setting)")?
+                .leases(successor)
+                .await
+                .context(unreadable)?
                 .iter()
                 .any(|it| it.excludes(successor) && (it.was_renewed || !was_expired));
         }

@@ -176,7 +176,9 @@ impl Location {
         let (own, is_copy) = (&of.holder, of.kind() == Kind::Copy);
         let has_data = is_copy && self.has_data(own).await?;
         let all = match self.leases(own).await {
-            Err(error) if !is_copy && is_denied(&error) => Vec::new(),
+            Err(error) if !is_copy && is_denied(&error) && self.seen.lock().await.is_empty() => {
+                Vec::new()
+            }
             all => all?,
         };
         // Without a generation, a snapshot cannot tell its source's lease from its own.

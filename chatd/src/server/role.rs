@@ -253,8 +253,12 @@ async fn restore_media(settings: &Settings, of: &Provenance, caller: &Caller) ->
             .await?;
         tracing::info!("the media files are restored");
     } else {
+        ensure!(
+            settings.restore.url.is_none(),
+            "no backup of the source's media files is readable: check that the storage is mounted, or remove `restore.url` to go on without them"
+        );
         tracing::warn!(
-            "no media file is restored, because neither `restore.url` nor `backup.url` has a readable backup of them"
+            "no media file is restored, because `backup.url` has no backup of the source's files"
         );
     }
     Ok(jobs::update(caller, BackupStep::MediaRestored(())).await?)

@@ -62,7 +62,13 @@ fn annotations(
     if let Some(report) = &observed.backups
         && (has(ROLE) || member.is_some_and(Member::is_healthy))
     {
-        annotations.push((ROLE, Some(restore::role_name(report.role).to_owned())));
+        // The pods keep the source's settings until the recorded role is that of the owner.
+        let role = if report.restores_media {
+            chat_admin::ClusterRole::Successor
+        } else {
+            report.role
+        };
+        annotations.push((ROLE, Some(restore::role_name(role).to_owned())));
     }
     let status = member.and_then(|it| it.status.as_ref());
     if let Some(status) = status.filter(|it| it.cluster.is_some()) {

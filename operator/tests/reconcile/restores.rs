@@ -180,8 +180,13 @@ async fn a_cluster_keeps_its_source_until_it_is_the_owner() {
     rig.change(bootstrap(json!({"mode": "Replacement"}))).await;
     assert_source(&rig);
     rig.world().backup_report.role = ClusterRole::Owner;
+    rig.world().backup_report.restores_media = true;
     rig.settle().await;
     assert_source(&rig);
+    rig.change(connections(150)).await;
+    assert_eq!(config(&rig)["restore"]["url"], "s3://chat/backups");
+    rig.world().backup_report.restores_media = false;
+    rig.settle().await;
     rig.change(connections(200)).await;
     assert!(config(&rig)["restore"].is_null());
 

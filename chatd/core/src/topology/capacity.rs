@@ -83,14 +83,18 @@ impl SizeLimit {
     /// Why a doubling to `shards` could delete messages. They store at most `doubled_bytes`, if that is known.
     #[must_use]
     pub fn objection(self, shards: u32, doubled_bytes: Option<u64>) -> Option<String> {
+        let early = "at this feature level a split with a retention size could delete messages: \
+                     upgrade all nodes, then run `chatctl cluster finalize`";
         match doubled_bytes {
-_ if self.bytes == 0 => None,
-_ if !self.is_total => Some("at this feature level a split with a retention size could delete messages: \
-                 upgrade all nodes, then run `chatctl cluster finalize`".to_owned()),
-None => Some("a shard has not reported its size".to_owned()),
-Some(bytes) => (bytes > self.bytes).then(|| format!(
-"{shards} shards may store up to {} MiB with their copies of shared messages, and retention \
-                     would delete the oldest ones: raise the retention size above that", bytes.div_ceil(1 << 20))),
-}
+            _ if self.bytes == 0 => None,
+            _ if !self.is_total => Some(early.to_owned()),
+            None => Some("a shard has not reported its size".to_owned()),
+            Some(bytes) if bytes <= self.bytes => None,
+            Some(bytes) => Some(format!(
+                "{shards} shards may store up to {} MiB with their copies of shared messages, and retention \
+                 would delete the oldest ones: raise the retention size above that",
+                bytes.div_ceil(1 << 20)
+            )),
+        }
     }
 }

@@ -121,6 +121,7 @@ pub(super) async fn backup_status(
             .accepts_erasures
             .then(|| "erasures".to_owned()),
     );
+    report.restores_media = report.role == ClusterRole::Owner && standing.provenance.lacks_media;
     report.skipped_erasures = standing.provenance.skipped_erasures;
     let is_read_only = tokio::time::timeout(
         STATUS_TIMEOUT,

@@ -83,7 +83,17 @@ impl Repository {
                     return Ok((true, file));
                 }
                 let _memory = budget.reserve(file.stored_bytes()).await;
-                anyhow::Ok((self.restore_file(list, map, &file, storage).await?, file))
+                let is_restored = self.restore_file(list, map, &file, storage).await?;
+                // A deletion during the upload has found no bytes to remove.
+                if let Some(caller) = caller
+                    && !has_row(caller, &file).await?
+                {
+                    match storage.store().delete(&storage_path(&file)).await {
+                        Ok(()) | Err(NotFound { .. }) => {}
+                        Err(error) => return Err(storage.explain(&error).into()),
+                    }
+                }
+                anyhow::Ok((is_restored, file))
             });
             let mut copies = copies.buffer_unordered(REQUESTS);
             while let Some((is_restored, file)) = copies.try_next().await? {

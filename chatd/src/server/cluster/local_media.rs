@@ -49,12 +49,26 @@ impl Copied {
         );
         let paths = stream::iter(uploaded(&files)?).map(|path| anyhow::Ok(path?));
         let compared = paths.try_for_each_concurrent(CONCURRENT_READS, |path| async move {
-ensure!(has_copy(objects, &path).await?,
-"`media.url` lacks the uploaded file {}, or has other bytes: copy {shown} there. If the node has \
-                 already been using `media.url`, move that folder out of the data directory instead", path.display());
-Ok(())
-});
+            ensure!(
+                has_copy(objects, &path).await?,
+                "`media.url` lacks the uploaded file {}, or has other bytes. If the node has already been using \
+                 `media.url`, the file may have been erased, so move {shown} out of the data directory. Otherwise, \
+                 copy {shown} there",
+                path.display()
+            );
+            Ok(())
+        });
         compared.await?;
+        // A fresh copy may be only in the page cache.
+        if let Location::Folder(root) = &place.location {
+            let copies = root.join("files");
+            for original in uploaded(&files)? {
+                File::open(copies.join(original?.file_name().unwrap_or_default()))?.sync_all()?;
+            }
+            for folder in [&copies, root] {
+                File::open(folder)?.sync_all()?;
+            }
+        }
         Ok(Some(Self(folder)))
     }
 

@@ -69,18 +69,15 @@ impl Life {
     pub(super) fn split(&mut self) -> Result<()> {
         self.site.shards = MAX_SHARDS;
         let command = format!("cluster split --shards {MAX_SHARDS}");
-        let needs_more = poll(TIMEOUT, || {
-            match self.site.run(&format!("{command} --dry-run")) {
-                Err(error) if error.to_string().contains("raise the retention size") => Ok(true),
-                planned => planned.map(|_| false),
-            }
-        })?;
-        // Each new shard may copy the messages of groups, so the split can ask for a higher limit.
-        if needs_more {
-            println!("the split asks for a higher retention size");
-            self.set_retention(self.stored_bytes()? * 2 * u64::from(MAX_SHARDS))?;
-        }
+        // A limit just above the dry run's bound must keep every message.
+        self.site.run("cluster retention --size off --yes")?;
+        let plan = poll(TIMEOUT, || self.site.run(&format!("{command} --dry-run")))?;
+        let bound = plan[0]["max_stored_bytes"].as_u64().context("a bound")?;
+        self.set_retention(
+            (bound * 5 / 4).max(u64::from(MAX_SHARDS) * Retention::MIN_SHARD_BYTES),
+        )?;
         self.site.run_after_dry_run(&format!("{command} --yes"))?;
+        self.set_ample_retention()?;
         self.site.run_after_dry_run("cluster rebalance")
     }
 
