@@ -188,7 +188,7 @@ pub(super) async fn download(
                 .await?;
         } else if download.has_media() {
             tracing::warn!(
-                "this is a copy and `media.url` belongs to another cluster, so only a promotion restores the media files"
+                "this is a copy and `media.url` belongs to another cluster or denies its folder `owners`, so only a promotion restores the media files"
             );
             standing.provenance.lacks_media = true;
             ownership.store(standing.provenance)?;

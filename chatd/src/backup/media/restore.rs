@@ -53,6 +53,8 @@ impl Repository {
                 Err(error) if error.is::<Unusable>() => {
                     let Some(mut rows) = restored.take() else {
                         tracing::warn!(%error, "the media files of a shard cannot be restored");
+                        writeln!(missing, "shard {}", list.shard)?;
+                        count += 1;
                         continue;
                     };
                     tracing::warn!(%error, "the restore finds the media files in the shards instead");
@@ -76,9 +78,9 @@ impl Repository {
             let copies = stream::iter(files).map(|file| async move {
                 // A later backup may have a file that this one lists as missing.
                 let file = File::new(file.address, file.bytes);
-                // A running cluster may have deleted the file since.
+                // A running cluster may have deleted the file since, and another one may need a stored file.
                 if let Some(caller) = caller
-                    && !has_row(caller, &file).await?
+                    && (is_stored(storage, &file).await? || !has_row(caller, &file).await?)
                 {
                     return Ok((true, file));
                 }
@@ -117,10 +119,8 @@ impl Repository {
     ) -> Result<bool> {
         let (store, path) = (storage.store(), storage_path(file));
         let explain = |error| storage.explain(&error);
-        match store.head(&path).await {
-            Ok(found) if found.size == file.bytes => return Ok(true),
-            Ok(_) | Err(NotFound { .. }) => {}
-            Err(error) => return Err(explain(error).into()),
+        if is_stored(storage, file).await? {
+            return Ok(true);
         }
         // An encrypted backup accepts only authenticated copies.
         let mut layouts = self.layouts(&list.layout);
@@ -173,6 +173,14 @@ impl Repository {
             return Err(explain(error).into());
         }
         Ok(true)
+    }
+}
+
+async fn is_stored(storage: &Objects, file: &File) -> Result<bool> {
+    match storage.store().head(&storage_path(file)).await {
+        Ok(found) => Ok(found.size == file.bytes),
+        Err(NotFound { .. }) => Ok(false),
+        Err(error) => Err(storage.explain(&error).into()),
     }
 }
 
