@@ -118,7 +118,11 @@ impl Life {
         let limit = minimum.max(self.stored_bytes()? * percent / 100);
         let announced = self.set_retention(limit)?;
         poll(TIMEOUT, || {
-            let stored = self.stored_bytes()?;
+            // A dry run reports the largest replicas, and the entry node's may be ahead of those.
+            let plan = self
+                .site
+                .run(&format!("cluster retention --size {limit} --dry-run"))?;
+            let stored = plan[0]["stored_bytes"].as_u64().context("a size")?;
             ensure!(
                 stored <= limit,
                 "{stored} bytes exceed the limit of {limit}"
