@@ -68,7 +68,7 @@ pub(super) async fn estimate(admin: &Admin, limits: Retention) -> Result<Estimat
     })
 }
 
-/// The answer of each shard's largest replica, and the number of silent shards. Those count as the largest other one.
+/// The answer of each shard's most current replica, and the number of silent shards. Those count as the largest other one.
 async fn ask(
     admin: &Admin,
     query: &ExpiryQuery,
@@ -93,7 +93,8 @@ async fn ask(
         }
     }
     let silent = usize::from(count).saturating_sub(answers.len());
-    let largest = answers.values().max().copied().unwrap_or_default();
+    let largest = answers.values().max_by_key(|it| it.counted_bytes);
+    let largest = largest.copied().unwrap_or_default();
     for shard in 1..=count {
         answers.entry(shard).or_insert(largest);
     }

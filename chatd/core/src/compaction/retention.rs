@@ -110,6 +110,12 @@ impl Layout {
         }
     }
 
+    /// The position of the newest run that has expired.
+    #[must_use]
+    pub const fn expired_through(&self) -> u64 {
+        self.progress.expired_through
+    }
+
     /// The size of what has survived the purges of expired runs.
     fn state_bytes(&self) -> u64 {
         bytes(&self.planned[..self.count_through(self.progress.purged_through)])

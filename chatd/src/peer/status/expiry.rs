@@ -20,9 +20,11 @@ pub(crate) struct ExpiryQuery {
     pub share_bytes: Vec<u64>,
 }
 
-/// The answer of one replica. The greatest one knows the most messages.
+/// The answer of one replica. The greatest one is the most current.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 pub(crate) struct Expiry {
+    /// A replica that has missed an expiry is the largest, so this field is compared first.
+    pub expired_through: u64,
     /// What counts towards the size limit.
     pub counted_bytes: u64,
     pub deleted_bytes: u64,
@@ -48,6 +50,7 @@ impl ExpiryQuery {
             let share = *self.share_bytes.get(usize::from(shard.checked_sub(1)?))?;
             let size = layout.size();
             let expiry = Expiry {
+                expired_through: layout.expired_through(),
                 counted_bytes: size.bytes,
                 deleted_bytes: layout
                     .expiring_bytes(retention.with_share(share), clock::now().unix_ms),

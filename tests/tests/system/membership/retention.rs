@@ -1,9 +1,16 @@
-//! Tests the retention size in a cluster with more nodes than replicas.
+//! Tests the retention size and its dry run in a cluster.
+
+use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use chat_admin::RetentionRequest;
 use chat_client::{Content, Target};
-use chat_tests::members::{Members, admin, advises, eventually};
+use chat_tests::{
+    cluster,
+    members::{Members, admin, advises, eventually},
+    node::Node,
+    wait::TIMEOUT,
+};
 use rand::distr::{Alphanumeric, SampleString as _};
 
 fn size(size: &str, dry_run: bool) -> RetentionRequest {
@@ -15,15 +22,14 @@ fn size(size: &str, dry_run: bool) -> RetentionRequest {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_give_the_same_estimate_and_warn_of_a_silent_shard() -> Result<()> {
-    let mut members = Members::new(2, 2)?;
+async fn filled(shards: u16, count: usize, replicas: usize) -> Result<(Members, Vec<Node>)> {
+    let mut members = Members::new(shards, count)?;
     members.options = members.options.set(&[
-        "cluster.replicas=1",
+        &format!("cluster.replicas={replicas}"),
         "shards.flush_bytes=262144",
         "limits.sends_burst=100000",
     ]);
-    let mut nodes = members.bootstrap(2).await?;
+    let nodes = members.bootstrap(count).await?;
     let (ann, mut events) = nodes[0].connect("ann").await?;
     tokio::spawn(async move { while events.recv().await.is_some() {} });
     for number in 0..40 {
@@ -32,6 +38,28 @@ async fn all_nodes_give_the_same_estimate_and_warn_of_a_silent_shard() -> Result
             .await?
             .await?;
     }
+    Ok((members, nodes))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_does_not_count_what_has_just_expired() -> Result<()> {
+    let (_members, nodes) = filled(1, 3, 3).await?;
+    let leader = admin(&nodes[cluster::leads(&nodes, 1)?]);
+    cluster::quiesce(&nodes)?;
+    leader.set_retention(&size("256Ki", false)).await?;
+    // The followers apply an expiry only a moment after their leader, so this loop has no pause.
+    let began = Instant::now();
+    while leader.retention().await?.stored_bytes > 1_500_000 {
+        ensure!(began.elapsed() < TIMEOUT, "nothing expires");
+    }
+    let plan = leader.set_retention(&size("2M", true)).await?;
+    ensure!(plan.deleted_bytes == 0, "{plan:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_give_the_same_estimate_and_warn_of_a_silent_shard() -> Result<()> {
+    let (members, mut nodes) = filled(2, 2, 1).await?;
     let request = size("600Ki", true);
     eventually(&nodes[0], "equal estimates", async |first| {
         let own = first.change_retention(&request).await?;
@@ -59,7 +87,7 @@ async fn all_nodes_give_the_same_estimate_and_warn_of_a_silent_shard() -> Result
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retention_size_beyond_a_volume_is_reported() -> Result<()> {
     let members = Members::new(1, 1)?;
-    let node = chat_tests::node::Node::start_with(members.standalone())?;
+    let node = Node::start_with(members.standalone())?;
     admin(&node).set_retention(&size("1Mi", false)).await?;
     ensure!(admin(&node).diagnosis().await?.findings.is_empty());
     admin(&node).set_retention(&size("1000Ti", false)).await?;
