@@ -234,8 +234,9 @@ fn too_few_shards(topology: &Topology) -> Option<Finding> {
         topology.members.iter().filter(|it| !it.leaving).count(),
     );
     let advised = advised_shards(shards.into(), nodes)?;
+    let noun = if shards == 1 { "shard" } else { "shards" };
     let found =
-        format!("the cluster has {shards} shards for {nodes} nodes, so some nodes lead none");
+        format!("the cluster has {shards} {noun} for {nodes} nodes, so some nodes lead none");
     let advice = format!(
         "run `chatctl cluster split --shards {advised}`, and then `chatctl cluster rebalance`"
     );
@@ -337,7 +338,7 @@ mod tests {
         }));
         let Finding { cause, found, .. } = finding(&topology).unwrap();
         assert_eq!(cause, Cause::SplitGaveUp);
-        assert_eq!(found, "the split to 4 shards gave up at 1 shards: why");
+        assert_eq!(found, "the split to 4 shards gave up at 1 shard: why");
     }
 
     #[test]

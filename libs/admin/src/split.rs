@@ -63,8 +63,9 @@ impl SplitStatus {
 impl std::fmt::Display for SplitStatus {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { shards, target, .. } = self;
+        let noun = if *shards == 1 { "shard" } else { "shards" };
         let state = match self.stage {
-            SplitStage::Idle => return write!(formatter, "the cluster has {shards} shards"),
+            SplitStage::Idle => return write!(formatter, "the cluster has {shards} {noun}"),
             SplitStage::Preparing => "is preparing to double",
             SplitStage::Splitting => "is starting the new half of",
             SplitStage::Trimming => "is trimming",
@@ -73,7 +74,7 @@ impl std::fmt::Display for SplitStatus {
         };
         write!(
             formatter,
-            "the split to {target} shards {state} {shards} shards"
+            "the split to {target} shards {state} {shards} {noun}"
         )?;
         self.reason
             .as_ref()

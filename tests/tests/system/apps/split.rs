@@ -131,7 +131,7 @@ async fn three_nodes_double_twice_under_load_and_earlier_work_goes_on() -> Resul
 async fn an_interrupted_split_continues_and_survives_a_forced_recovery() -> Result<()> {
     let members = Members::new(1, 3)?;
     let mut nodes = members.bootstrap(3).await?;
-    advises(&nodes[0], &["1 shards for 3 nodes", "split --shards 4"])?;
+    advises(&nodes[0], &["1 shard for 3 nodes", "split --shards 4"])?;
     may_split(&nodes[0], 8).await?;
     chatctl(
         &members,
