@@ -123,7 +123,10 @@ export async function backUpHistory(client: ChatClient): Promise<void> {
   await runRecovery(client, { step: "backUp" });
 }
 
-/** Deletes the archive of all devices and turns recovery off. It needs no key. */
+/**
+ * Deletes the archive of all devices and turns recovery off. It needs no key.
+ * The encrypted messages that no device has are lost.
+ */
 export async function deleteRecovery(client: ChatClient): Promise<void> {
   await runRecovery(client, { step: "delete" });
 }

@@ -135,7 +135,10 @@ export class Recovery {
     // The user may not have seen the result of the first call.
     if (known) return known.key;
     if (index.keyId)
-      refuse(ErrorCode.CONFLICT, "this account already has a recovery key: restore with it, or delete the archive");
+      refuse(
+        ErrorCode.CONFLICT,
+        "this account already has a recovery key: restore with it, or delete its archive first, which loses the encrypted messages that no device has",
+      );
     const key = crypto.getRandomValues(new Uint8Array(KEY_BYTES));
     const record: RecoveryRecord = { key, files: [], restored: [] };
     // A key would be useless without media storage, quota or the permission to upload.
