@@ -17,6 +17,7 @@ use k8s_openapi::{
 };
 use kube::{
     Api, Client, Resource, ResourceExt as _,
+    api::{ListParams, Patch, PatchParams},
     core::PartialObjectMeta,
     runtime::{
         Controller,
@@ -28,7 +29,7 @@ use kube::{
 
 use crate::{
     crd::ChatCluster,
-    object::{INSTANCE_LABEL, MANAGED_BY_LABEL, OPERATOR},
+    object::{INSTANCE_LABEL, MANAGED_BY_LABEL, OPERATOR, POD_UID_LABEL},
     reconcile::{Error, Reconciler},
 };
 
@@ -40,6 +41,7 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// How often the metrics and memory of deleted clusters are dropped.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+const END_EXEMPTIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Watched = PartialObjectMeta<ChatCluster>;
 
@@ -86,6 +88,30 @@ pub async fn run(client: &Client, namespace: Option<&str>, reconciler: Arc<Recon
     tokio::select! {
         () = work => {}
         () = sweep => {}
+    }
+}
+
+/// Puts every pod back under its disruption budget when the operator stops. An exemption is safe only while
+/// an operator would notice the next failure, and the next operator grants it again.
+pub async fn end_exemptions(client: &Client, namespace: Option<&str>) {
+    let work = async {
+        let labelled =
+            ListParams::default().labels(&format!("{MANAGED_BY_LABEL}={OPERATOR},{POD_UID_LABEL}"));
+        let patch =
+            Patch::Merge(serde_json::json!({"metadata": {"labels": {POD_UID_LABEL: null}}}));
+        let mut result = Ok(());
+        for pod in api::<Pod>(client, namespace).list(&labelled).await? {
+            let pods = api::<Pod>(client, pod.namespace().as_deref());
+            let patched = pods
+                .patch(&pod.name_any(), &PatchParams::default(), &patch)
+                .await;
+            result = result.and(patched.map(drop));
+        }
+        result
+    };
+    let result = tokio::time::timeout(END_EXEMPTIONS_TIMEOUT, work).await;
+    if !matches!(result, Ok(Ok(()))) {
+        tracing::warn!(?result, "a pod may stay exempt from its disruption budget");
     }
 }
 

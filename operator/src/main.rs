@@ -128,7 +128,10 @@ async fn run(flags: Flags) -> anyhow::Result<()> {
     );
     tokio::select! {
         served = axum::serve(listener, routes(Arc::clone(&metrics))) => served.context("the metrics port failed"),
-        () = Box::pin(leader::run(&client, &options, work, shutdown)) => Ok(()),
+        () = Box::pin(leader::run(&client, &options, work, shutdown)) => {
+            controller::end_exemptions(&client, watched).await;
+            Ok(())
+        }
     }
 }
 

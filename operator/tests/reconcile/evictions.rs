@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::{
-    fake::{chatd::Fault, key, text},
+    fake::{api, chatd::Fault, key, text},
     rig::Rig,
 };
 
@@ -92,6 +92,17 @@ async fn no_pod_is_exempt_while_another_votes_but_is_not_ready() {
     rig.settle().await;
     assert!(left_out(&rig).is_null());
     assert_eq!(policy, "IfHealthyBudget");
+}
+
+#[tokio::test]
+async fn an_operator_that_stops_ends_an_exemption_and_the_next_one_grants_it_again() {
+    let mut rig = half_drained().await;
+    let client = kube::Client::new(api::router(&rig.fake), "chat-system");
+    chat_operator::controller::end_exemptions(&client, None).await;
+    assert!(left_out(&rig).is_null());
+    rig.restart_operator("chatd:1");
+    rig.settle().await;
+    assert_eq!(left_out(&rig), json!(["chat-3"]));
 }
 
 #[tokio::test]
