@@ -49,10 +49,16 @@ pub(crate) fn for_action(cluster: &Cluster, observed: &Observed, action: &Action
             format!("The operator cancelled the drain of pod {}.", pod(ordinal)),
         ),
         Action::SetRetention(_) => {
-            let change = observed.retention?.pending?;
+            let outcome = observed.retention.as_ref()?.pending.as_ref()?;
+            let change = outcome.change;
+            let warning = outcome
+                .warning
+                .as_ref()
+                .map(|it| format!(" However, {it}."));
             let (from, to, share) = (change.previous, change.retention, change.deleted_share());
             let note = format!(
-                "The operator changed retention from {from} to {to}, which deletes {share} at once."
+                "The operator changed retention from {from} to {to}, which deletes {share} at once.{}",
+                warning.unwrap_or_default()
             );
             ("RetentionChanged", note)
         }

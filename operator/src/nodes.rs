@@ -5,7 +5,7 @@ use std::time::Duration;
 use chat_admin::{
     AddNodeRequest, BackupReport, BackupRequest, BootstrapRequest, CanStop, DecommissionRequest,
     DrainRequest, FinalizeRequest, Health, Overview, Placement, RebalanceRequest, Refusals,
-    RetentionChange, RetentionRequest, RetentionStatus, SplitRequest, SplitStatus, Status,
+    RetentionOutcome, RetentionRequest, RetentionStatus, SplitRequest, SplitStatus, Status,
 };
 use chat_client::admin::{Admin, AdminError};
 use futures_util::{FutureExt as _, future::BoxFuture};
@@ -89,7 +89,7 @@ pub trait Nodes: Send + Sync {
         &'a self,
         node: &'a Target,
         request: &'a RetentionRequest,
-    ) -> Reply<'a, RetentionChange>;
+    ) -> Reply<'a, RetentionOutcome>;
     /// Asks for the cluster's newest backup jobs and its role.
     fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport>;
     /// Declares that the cluster replaces the one that it was restored from.
@@ -245,8 +245,8 @@ impl Nodes for HttpNodes {
         &'a self,
         node: &'a Target,
         request: &'a RetentionRequest,
-    ) -> Reply<'a, RetentionChange> {
-        async { within(REQUEST_TIMEOUT, admin(node).set_retention(request)).await }.boxed()
+    ) -> Reply<'a, RetentionOutcome> {
+        async { within(REQUEST_TIMEOUT, admin(node).change_retention(request)).await }.boxed()
     }
 
     fn backup_report<'a>(&'a self, node: &'a Target) -> Reply<'a, BackupReport> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use chat_admin::{
-    BackupReport, Overview, Phase, Placement, RetentionChange, RetentionStatus, SplitStatus,
+    BackupReport, Overview, Phase, Placement, RetentionOutcome, RetentionStatus, SplitStatus,
 };
 use k8s_openapi::{
     api::{
@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// What one node said about retention.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ObservedRetention {
     /// The member that was asked.
     pub(crate) ordinal: usize,
@@ -36,7 +36,7 @@ pub(crate) struct ObservedRetention {
     /// `None` if the node did not answer this question.
     pub(crate) is_paused: Option<bool>,
     /// The result of a dry run of the spec, if the spec can be applied and differs from the limits.
-    pub(crate) pending: Option<RetentionChange>,
+    pub(crate) pending: Option<RetentionOutcome>,
 }
 
 /// How much of the spec has passed the check.

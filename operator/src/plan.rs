@@ -81,7 +81,7 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     actions.extend(Budget::of(cluster, observed, &step).actions(cluster));
     actions.extend(network.iter().cloned().map(Action::Apply));
     // This precedes the step, which may restart the member that is asked.
-    let retention = observed.retention.filter(|it| it.pending.is_some());
+    let retention = observed.retention.iter().filter(|it| it.pending.is_some());
     actions.extend(retention.map(|it| Action::SetRetention(it.ordinal)));
     actions.extend(step.actions);
     actions.extend(remove_unused(cluster, observed, &network));

@@ -57,7 +57,7 @@ pub(crate) fn problem(cluster: &Cluster, observed: &Observed) -> Option<Finding>
             return Some(Finding::new("InvalidRetention", message));
         }
     };
-    let status = observed.retention?.status;
+    let status = observed.retention.as_ref()?.status;
     (!status.finalized && desired != status.retention).then(|| {
         let message = "spec.retention takes effect once every node runs a version with retention \
                        and the upgrade is finalized. See spec.version and spec.update.finalize.";
@@ -67,7 +67,7 @@ pub(crate) fn problem(cluster: &Cluster, observed: &Observed) -> Option<Finding>
 
 /// The condition `RetentionPaused`, or `None` if no node has answered.
 pub(crate) fn pause(cluster: &Cluster, observed: &Observed) -> Option<Verdict> {
-    let is_paused = observed.retention?.is_paused?;
+    let is_paused = observed.retention.as_ref()?.is_paused?;
     let finding = if is_paused {
         let message = format!(
             "A restore has paused retention, so spec.retention deletes nothing and the volumes can fill up. Run kubectl exec {} -- chatctl cluster retention --resume --dry-run to see what it would delete, and then with --yes instead of --dry-run.",

@@ -32,7 +32,9 @@ async fn a_change_is_applied_once_without_a_restart_and_says_how_much_it_deletes
         panic!("{:?}", notes(&rig));
     };
     assert!(
-        note.contains("about 3.0 GiB of the 4.0 GiB stored"),
+        note.contains(
+            "about 3.0 GiB of the 4.0 GiB stored at once. However, the limits may delete more."
+        ),
         "{note}"
     );
 

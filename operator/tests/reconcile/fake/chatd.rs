@@ -3,7 +3,8 @@
 use chat_admin::{
     BackupJob, BackupJobState, BackupReport, BackupRequest, BootstrapRequest, CanStop, ClusterNode,
     ClusterRole, Health, Overview, Phase, Placement, RaftGroup, Refusals, Replica, ReplicaState,
-    RetentionChange, RetentionRequest, RetentionStatus, ShardPlacement, SplitStatus, Status,
+    RetentionChange, RetentionOutcome, RetentionRequest, RetentionStatus, ShardPlacement,
+    SplitStatus, Status,
 };
 use chat_operator::nodes::{MembershipChange, Nodes, Refusal, Reply, Target};
 use serde_json::Value;
@@ -377,7 +378,7 @@ impl Nodes for Fake {
         &'a self,
         node: &'a Target,
         request: &'a RetentionRequest,
-    ) -> Reply<'a, RetentionChange> {
+    ) -> Reply<'a, RetentionOutcome> {
         self.ask(
             node,
             (!request.dry_run).then_some("retention"),
@@ -391,13 +392,14 @@ impl Nodes for Fake {
                     world.retention = retention;
                 }
                 let kept = Some(retention.size_bytes).filter(|bytes| *bytes > 0);
-                RetentionChange {
+                let change = RetentionChange {
                     previous,
                     retention,
                     applied: !request.dry_run,
                     stored_bytes: STORED_BYTES,
                     deleted_bytes: kept.map_or(0, |kept| STORED_BYTES.saturating_sub(kept)),
-                }
+                };
+                RetentionOutcome::new(change, kept.map(|_| "the limits may delete more".into()))
             },
         )
     }
