@@ -80,6 +80,7 @@ impl Life {
     fn run(&mut self, procedure: Procedure) -> Result<()> {
         // The last erasure has flushed the shards, so only the WAL holds these messages.
         self.content.post(&self.site, 2)?;
+        self.content.send_encrypted(&self.site)?;
         match procedure {
             Procedure::Grow => self.across_a_backup(Self::grow),
             Procedure::AddNode => self.add_nodes(1),
@@ -94,6 +95,7 @@ impl Life {
         }?;
         self.site.settle()?;
         self.site.entry = self.site.any_slot(&mut self.random);
+        self.content.decrypt(&self.site)?;
         self.content.check_new_writes(&self.site.access())?;
         self.complete_an_erasure()?;
         self.content.check(&self.site.access())
@@ -122,5 +124,8 @@ fn no_procedure_changes_what_users_read() -> Result<()> {
             .inspect_err(|_| life.site.print_warnings())
             .with_context(|| format!("{procedure:?} with the seed {seed}"))?;
     }
-    Ok(())
+    // The lowest age limit is a minute, so it comes last, when messages are old enough without a wait.
+    println!("{:>4} s: the age limit", start.elapsed().as_secs());
+    life.lower_retention_age()?;
+    life.content.check(&life.site.access())
 }

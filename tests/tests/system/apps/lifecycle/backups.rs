@@ -65,7 +65,7 @@ impl Life {
         let changed = paths.find(|it| before.get(*it) != after.get(*it));
         ensure!(changed.is_none(), "the rehearsal has changed {changed:?}");
         ensure!(
-            !self.content.has_webhook_with("rehearsed"),
+            self.content.webhook_with("rehearsed").is_none(),
             "the rehearsal has sent a webhook"
         );
         Ok(())

@@ -5,7 +5,10 @@
 //! | `features0`, `features1` | Every feature. The second app is filled after retention has deleted messages. |
 //! | `busy` | One channel with most of the bytes, so one shard is much larger than the others. |
 //! | `guests` | The users who are erased, one after each procedure. |
-//! | `live` | New files and messages, with a webhook that works. |
+//! | `live` | New files and messages, also encrypted ones, with a webhook that works. |
+
+mod expiry;
+mod secrets;
 
 use std::{collections::BTreeMap, fs};
 
@@ -15,6 +18,7 @@ use chat_tests::{
     features::{FEATURES, IMPORT, QUERIES, lines},
     wait::{TIMEOUT, poll},
 };
+use jiff::Timestamp;
 use rand::{
     SeedableRng as _,
     distr::{Alphanumeric, SampleString as _},
@@ -22,24 +26,12 @@ use rand::{
 };
 use serde_json::{Value, json};
 
+use self::secrets::Secrets;
 use super::site::{Access, Site};
-use crate::apps::backend::{Endpoint, text};
+use crate::apps::backend::{Endpoint, Received, text};
 
 const POSTS: usize = 300;
 const POST_CHARACTERS: usize = 4_000;
-/// A random letter or digit has more than 5.9 bits, so no compression stores a post in less.
-const MIN_POST_BYTES: usize = POST_CHARACTERS * 59 / 80;
-/// The queries with these words show messages, which retention may delete.
-const EXPIRING: [&str; 8] = [
-    "export",
-    "unread",
-    "conversations",
-    "thread",
-    "history",
-    "pins",
-    "search",
-    "dead-letters",
-];
 
 /// A user who will be erased.
 pub(super) struct Guest {
@@ -47,17 +39,23 @@ pub(super) struct Guest {
     /// The text of the user's profile, message and file.
     pub(super) secret: String,
     file_url: String,
+    created: Timestamp,
 }
 
 /// What the users must be able to read.
 pub(super) struct Content {
-    /// The output of each query.
-    answers: BTreeMap<String, Vec<Value>>,
+    /// The output of each query, after the time at which the filling of its app began.
+    answers: BTreeMap<String, (Timestamp, Vec<Value>)>,
     /// The content of each file, by its URL.
     files: BTreeMap<String, String>,
     channel: String,
     /// The texts in the channel, oldest first.
     posts: Vec<String>,
+    /// When the sending of each post began.
+    post_times: Vec<Timestamp>,
+    /// The encrypted message that its recipient has not fetched. Its text is the time of its sending.
+    unread: Option<Timestamp>,
+    pub(super) secrets: Secrets,
     pub(super) guests: Vec<Guest>,
     pub(super) erased: Vec<Guest>,
     /// The secrets in the messages to `host` that retention has not deleted.
@@ -84,7 +82,11 @@ fn normalize(value: &mut Value) {
 }
 
 fn answer(access: &Access<'_>, query: &str) -> Result<Vec<Value>> {
-    let mut output = access.run(query)?;
+    let mut output = match access.run(query) {
+        // A direct conversation ends when its last message expires.
+        Err(error) if error.to_string().contains("you have no conversation") => Vec::new(),
+        output => output?,
+    };
     output.iter_mut().for_each(normalize);
     // An export orders the devices by their last use, and dead letters are listed shard by shard.
     let is_unordered = |it: &Value| it["type"] == "device" || query.contains("dead-letters");
@@ -106,25 +108,27 @@ impl Content {
     pub(super) fn fill(site: &Site, random: &mut StdRng, guests: usize) -> Result<Self> {
         let channel =
             json!({"name": "news", "owner": "alice", "members": ["bob"], "channel": true});
+        let receiver = Endpoint::start(200);
         let mut content = Self {
             answers: BTreeMap::new(),
             files: BTreeMap::new(),
             channel: text(&site.run(&format!("POST /busy/groups {channel}"))?[0]["id"]).into(),
             posts: Vec::new(),
+            post_times: Vec::new(),
+            unread: None,
             guests: Vec::new(),
             erased: Vec::new(),
             kept_secrets: Vec::new(),
             api_key: create_api_key(site)?,
-            receiver: Endpoint::start(200),
+            secrets: Secrets::create(site, &receiver.url)?,
+            receiver,
             uploads: 0,
             texts: StdRng::from_rng(random),
         };
-        site.run(&format!(
-            "webhook set live {} --app live",
-            content.receiver.url
-        ))?;
+        site.run("--as bob@live e2ee init")?;
         content.post(site, POSTS)?;
         for number in 0..guests {
+            let created = Timestamp::now();
             let name = format!("guest{number}");
             let secret = Alphanumeric.sample_string(random, 24);
             site.run(&format!("--as {name}@guests profile set --custom {secret}"))?;
@@ -134,6 +138,7 @@ impl Content {
                 name,
                 secret,
                 file_url,
+                created,
             });
         }
         content.use_every_feature(site, "features0")?;
@@ -152,6 +157,7 @@ impl Content {
 
     /// Fills an app, and records its answers.
     pub(super) fn use_every_feature(&mut self, site: &Site, app: &str) -> Result<()> {
+        let began = Timestamp::now();
         let failing = Endpoint::start(500);
         fs::write(site.path("route.txt"), app)?;
         fs::write(site.path("history.jsonl"), IMPORT)?;
@@ -179,7 +185,7 @@ impl Content {
         self.files.insert(text(&files[0]["url"]).into(), app.into());
         for query in lines(QUERIES, app) {
             self.answers
-                .insert(query.clone(), answer(&site.access(), &query)?);
+                .insert(query.clone(), (began, answer(&site.access(), &query)?));
         }
         Ok(())
     }
@@ -189,6 +195,7 @@ impl Content {
             let post = Alphanumeric.sample_string(&mut self.texts, POST_CHARACTERS);
             let message =
                 json!({"from": "alice", "to": {"group": self.channel}, "content": {"text": post}});
+            self.post_times.push(Timestamp::now());
             site.run(&format!("POST /busy/messages {message}"))?;
             self.posts.push(post);
         }
@@ -227,65 +234,43 @@ impl Content {
         Ok(text(&receipt[0]["id"]).into())
     }
 
-    /// Checks that an upload succeeds, and that a message reaches the webhook.
+    pub(super) fn send_encrypted(&mut self, site: &Site) -> Result<()> {
+        let now = self.unread.insert(Timestamp::now());
+        site.run(&format!("--as alice@live e2ee send bob {now}"))
+            .map(drop)
+    }
+
+    /// Decrypting changes the device, so it must not happen at a copy.
+    pub(super) fn decrypt(&self, site: &Site) -> Result<()> {
+        let history = Value::from(site.run("--as bob@live e2ee history alice")?).to_string();
+        ensure!(
+            self.unread
+                .is_none_or(|it| history.contains(&it.to_string())),
+            "the last encrypted message is not in {history}"
+        );
+        Ok(())
+    }
+
+    /// Checks that an upload succeeds, and that a message reaches the webhook with a valid signature.
     pub(super) fn check_new_writes(&mut self, access: &Access<'_>) -> Result<()> {
         let word = format!("upload-{}.", self.uploads);
         self.upload(access, &format!("user{}@live", self.uploads), &word)?;
         access.run(&format!("--as alice@live send bob {word}"))?;
-        poll(TIMEOUT, || {
-            self.has_webhook_with(&word)
-                .then_some(())
+        let webhook = poll(TIMEOUT, || {
+            self.webhook_with(&word)
                 .context("the webhook has not arrived")
-        })
+        })?;
+        self.secrets.verify(&webhook)
     }
 
-    pub(super) fn has_webhook_with(&self, word: &str) -> bool {
-        self.receiver
-            .received()
-            .iter()
-            .any(|it| it.json().to_string().contains(word))
-    }
-
-    /// Checks that retention has deleted only the oldest posts, and no more than it announced. The messages
-    /// that are left must stay from now on.
-    pub(super) fn accept_expiry(
-        &mut self,
-        access: &Access<'_>,
-        announced_bytes: u64,
-    ) -> Result<()> {
-        let left = self.read_posts(access)?;
-        ensure!(
-            self.posts.ends_with(&left),
-            "retention has kept older posts than it deleted"
-        );
-        let lost = self.posts.len() - left.len();
-        println!(
-            "{lost} of {} posts have expired, after a dry run with {announced_bytes} bytes",
-            self.posts.len()
-        );
-        ensure!(
-            (lost * MIN_POST_BYTES) as u64 <= announced_bytes,
-            "the dry run has announced less"
-        );
-        self.posts = left;
-        for (query, expected) in &mut self.answers {
-            if EXPIRING.iter().any(|word| query.contains(word)) {
-                let before = std::mem::replace(expected, answer(access, query)?);
-                let devices =
-                    |all: &[Value]| all.iter().filter(|it| it["type"] == "device").count();
-                ensure!(
-                    devices(&before) == devices(expected),
-                    "retention has deleted a device"
-                );
-            }
-        }
-        let inbox = inbox_of_host(access)?;
-        self.kept_secrets.retain(|it| inbox.contains(it));
-        Ok(())
+    pub(super) fn webhook_with(&self, word: &str) -> Option<Received> {
+        let mut received = self.receiver.received().into_iter();
+        received.find(|it| it.json().to_string().contains(word))
     }
 
     /// Reads everything, and fails at the first difference.
     pub(super) fn check(&self, access: &Access<'_>) -> Result<()> {
+        self.secrets.log_in(access)?;
         let posts = self.read_posts(access)?;
         ensure!(
             posts == self.posts,
@@ -299,7 +284,7 @@ impl Content {
                 "the file {content:?} is lost"
             );
         }
-        for (query, expected) in &self.answers {
+        for (query, (_, expected)) in &self.answers {
             let found = answer(access, query)?;
             for at in 0..expected.len().max(found.len()) {
                 let [was, is] = [expected, &found].map(|it| it.get(at).unwrap_or(&Value::Null));

@@ -1,6 +1,6 @@
 //! The procedures that change the members, the shards, the retention and the keys.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_admin::Retention;
@@ -10,6 +10,7 @@ use chat_tests::{
     programs::copy_directory,
     wait::{TIMEOUT, poll},
 };
+use jiff::Timestamp;
 use rand::{
     RngExt as _,
     distr::{Alphanumeric, SampleString as _},
@@ -87,9 +88,9 @@ impl Life {
             .context("a size")
     }
 
-    /// Sets a size limit, and returns the bytes that its dry run has announced to delete.
+    /// Sets a size limit and an ample age limit, and returns the bytes that the dry run has announced to delete.
     fn set_retention(&self, size_bytes: u64) -> Result<u64> {
-        let command = format!("cluster retention --size {size_bytes}");
+        let command = format!("cluster retention --age 1d --size {size_bytes}");
         let announced =
             self.site.run(&format!("{command} --dry-run"))?[0]["deleted_bytes"].as_u64();
         self.site.run(&format!("{command} --yes"))?;
@@ -118,11 +119,7 @@ impl Life {
         let limit = minimum.max(self.stored_bytes()? * percent / 100);
         let announced = self.set_retention(limit)?;
         poll(TIMEOUT, || {
-            // A dry run reports the largest replicas, and the entry node's may be ahead of those.
-            let plan = self
-                .site
-                .run(&format!("cluster retention --size {limit} --dry-run"))?;
-            let stored = plan[0]["stored_bytes"].as_u64().context("a size")?;
+            let stored = self.stored_bytes()?;
             ensure!(
                 stored <= limit,
                 "{stored} bytes exceed the limit of {limit}"
@@ -131,8 +128,25 @@ impl Life {
         })?;
         self.set_ample_retention()?;
         self.site.settle()?;
-        self.content.accept_expiry(&self.site.access(), announced)?;
+        self.content
+            .accept_expiry_by_size(&self.site.access(), announced)?;
         self.content.use_every_feature(&self.site, "features1")
+    }
+
+    /// Sets the lowest age limit, and raises it again once the messages beyond it have expired.
+    pub(super) fn lower_retention_age(&mut self) -> Result<()> {
+        let age = Duration::from_millis(Retention::MIN_AGE_MS);
+        let command = format!("cluster retention --age {}s", age.as_secs());
+        self.site.run(&format!("{command} --yes"))?;
+        poll(TIMEOUT, || {
+            let plan = self.site.run(&format!("{command} --dry-run"))?.remove(0);
+            ensure!(plan["deleted_bytes"] == 0, "old messages remain: {plan}");
+            Ok(())
+        })?;
+        self.set_ample_retention()?;
+        self.site.settle()?;
+        self.content
+            .accept_expiry_before(&self.site.access(), Timestamp::now() - age)
     }
 
     pub(super) fn rotate_keys(&mut self) -> Result<()> {
@@ -150,7 +164,15 @@ impl Life {
             self.replace_file(&file, &new)?;
         }
         self.site.run("backup verify")?;
-        self.replace_peer_ca()
+        self.replace_peer_ca()?;
+
+        self.site.write_signing_key()?;
+        for node in self.site.nodes.values_mut() {
+            node.terminate()?;
+            node.restart()?;
+        }
+        self.site.settle()?;
+        self.content.secrets.rotate(&self.site)
     }
 
     fn replace_peer_ca(&mut self) -> Result<()> {
@@ -169,11 +191,7 @@ impl Life {
                 )?;
             }
         }
-        self.replace_file(&ca, &new_ca)?;
-        let slot = self.site.any_slot(&mut self.random);
-        let node = self.site.nodes.get_mut(&slot).context("a node")?;
-        node.terminate()?;
-        node.restart()
+        self.replace_file(&ca, &new_ca)
     }
 
     /// Changes a file at once, because the nodes may be reading it.

@@ -63,8 +63,15 @@ impl Site {
             site.path("backup-keys"),
             Alphanumeric.sample_string(random, 44),
         )?;
+        site.write_signing_key()?;
         site.nodes.insert(0, Node::start_with(site.standalone(0))?);
         Ok(site)
+    }
+
+    /// Writes a new key for tokens, which a node reads when it starts.
+    pub(super) fn write_signing_key(&self) -> Result<()> {
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519)?;
+        Ok(fs::write(self.path("signing.pem"), key.serialize_pem())?)
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {
@@ -94,6 +101,7 @@ impl Site {
         }
         options.set(&[
             &format!("api.listen={}", self.apis[slot]),
+            &self.setting("api.signing_key_file", "signing.pem"),
             &self.setting("backup.url", "backups"),
             &self.setting("backup.encryption_keys_file", "backup-keys"),
             &format!("backup.media={}", self.backs_up_media),
