@@ -115,15 +115,15 @@ impl Options {
         });
         let programs: Vec<_> = programs.map(|it| format!("--bin={it}")).collect();
         let programs = programs.iter().map(String::as_str);
-        // An example turns on the features of the tests, which a release must not have.
+        // An example turns on the features of the tests, which do not compile in a release.
         let is_separate = |target: &&str| target.starts_with("--example") && !self.is_dev();
         let (separate, together): (Vec<_>, Vec<_>) = programs
             .chain(targets.iter().copied())
             .partition(is_separate);
-        for targets in [together, separate] {
+        for (profile, targets) in [(&*self.profile, together), ("dev", separate)] {
             if !self.no_build && !targets.is_empty() {
                 let mut build = cargo(&["build", "--locked", "--workspace", "--profile"]);
-                build.arg(&self.profile).args(targets);
+                build.arg(profile).args(targets);
                 ensure!(step("build", &mut build)?, "the build failed");
             }
         }

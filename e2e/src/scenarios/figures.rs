@@ -65,7 +65,7 @@ pub(super) fn roll_under_load(harness: &mut Harness) -> Result<()> {
 
 pub(super) fn operator_memory(harness: &mut Harness) -> Result<()> {
     let this = std::env::current_exe()?;
-    let mut measure = Command::new(this.with_file_name("examples").join("memory"));
+    let mut measure = Command::new(this.with_file_name("../debug/examples/memory"));
     let printed = output(measure.arg(this.with_file_name("chat-operator")), "")?;
     let last = printed.lines().last().unwrap_or_default();
     let mib: f32 = last
