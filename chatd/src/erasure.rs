@@ -110,8 +110,10 @@ impl Cluster for Eraser {
         self.caller.frame(request).await.map(drop)
     }
 
-    async fn delete_media(&self, user: UserId) -> Result<(), Refusal> {
-        self.media()?.delete_all(user).await
+    async fn delete_media(&self, user: UserId, erased_ms: u64) -> Result<(), Refusal> {
+        let media = self.media()?;
+        media.delete_all(user).await?;
+        media.remove_orphans(&[(user.0, erased_ms)].into()).await
     }
 
     async fn purge_nodes(&self, round: u64) -> Vec<String> {
@@ -230,9 +232,9 @@ impl Eraser {
 pub(crate) struct Listed {
     pub id: u64,
     app: String,
-    user: u64,
+    pub user: u64,
     messages: bool,
-    requested_ms: u64,
+    pub requested_ms: u64,
     deadline_ms: u64,
 }
 

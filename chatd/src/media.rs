@@ -11,6 +11,7 @@ mod bucket;
 mod folder;
 mod headers;
 pub(crate) mod http;
+mod orphans;
 mod parts;
 mod relay;
 mod removal;

@@ -25,6 +25,7 @@ mod process;
 pub mod recovery;
 mod restore;
 mod role;
+mod shard_startup;
 mod snapshot;
 mod volume;
 
@@ -55,7 +56,6 @@ use crate::{
         port,
         state::{Admin, Parts},
     },
-    backup,
     caller::Caller,
     edge::{
         admission::{Admission, Caps},
@@ -74,7 +74,7 @@ use crate::{
     metrics::Metrics,
     overload,
     ownership::Ownership,
-    peer::{ClusterConfig, Membership, NodeParts},
+    peer::{ClusterConfig, Membership},
     private_dir::PrivateDir,
     settings::Settings,
     shards::{Join, Shards},
@@ -227,7 +227,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         return Ok(None);
     };
     let panicked = crash_reporter.down();
-    let opened = open_shards(settings, &data, entered, &admin, panicked, stop);
+    let opened = shard_startup::open(settings, &data, entered, &admin, panicked, stop);
     let Some((shards, join)) = Box::pin(opened).await? else {
         return Ok(None);
     };
@@ -240,15 +240,8 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         let keys = source.follow(Arc::clone(&authenticator));
         tokio::spawn(watchdog.task("keys", keys));
     }
-    let shared = shared(
-        settings,
-        &shards,
-        &admin,
-        heartbeat,
-        authenticator,
-        &apps,
-        membership.is_some(),
-    )?;
+    let shared = shared(settings, &shards, &admin, heartbeat, authenticator, &apps)?;
+    shard_startup::spawn_tasks(settings, &admin, &shards, &shared.media)?;
     apps.serve(settings, &admin, &shards, &shared)?;
     spawn_overload(&watchdog, &admission, &shared, settings);
     let addresses = bound.iter().map(|bound| bound.address).collect();
@@ -273,96 +266,6 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
         crash_reporter,
         _data: data,
     }))
-}
-
-/// Starts the shards, after a restore if the settings ask for one. Returns `None` if a signal stops
-/// the node during the restore, which the next start continues.
-async fn open_shards(
-    settings: &Settings,
-    data: &Data,
-    entered: Option<cluster::Entered>,
-    admin: &Admin,
-    panicked: Vec<chat_node::startup::Panicked>,
-    stop: &mut Stop,
-) -> Result<Option<(Shards, Join)>> {
-    let record = entered.as_ref().and_then(|it| it.membership.record());
-    tokio::select! {
-        biased;
-        downloaded = restore::download(settings, data, record.as_deref(), &admin.parts.ownership) => downloaded?,
-        _ = stop.next() => return Ok(None),
-    }
-    let Parts {
-        sessions,
-        metrics,
-        watchdog,
-        ownership,
-        ..
-    } = &admin.parts;
-    let parts = NodeParts {
-        sessions,
-        metrics,
-        watchdog,
-    };
-    snapshot::note(data)?;
-    let (shards, join, topology) = cluster::start(settings, data, entered, parts, panicked).await?;
-    tokio::spawn(watchdog.task(
-        "memory",
-        overload::monitor::watch_exhaustion(shards.clone()),
-    ));
-    let caller = Caller::new(Arc::clone(sessions), shards.clone());
-    let erased = async {
-        restore::finish(settings, data, ownership, &caller).await?;
-        recovery::repeat_erasures(data, record.as_deref(), &caller).await;
-        let skipped = snapshot::apply_erasures(settings, data, &caller).await?;
-        snapshot::decide_role(skipped, settings, data, ownership, &caller).await?;
-        if !restore::is_done(data)? {
-            role::check_declared_copy(ownership, &caller).await?;
-        }
-        Ok(())
-    };
-    let finished = tokio::select! {
-        biased;
-        finished = erased => finished.map(|()| true),
-        _ = stop.next() => Ok(false),
-    };
-    if !matches!(finished, Ok(true)) {
-        tokio::task::spawn_blocking(move || join.stop()).await?;
-        return finished.map(|_| None);
-    }
-    let role = role::follow(
-        settings.clone(),
-        Arc::clone(ownership),
-        caller.clone(),
-        Arc::clone(metrics),
-    );
-    tokio::spawn(watchdog.task("role", Box::pin(role)));
-    let leases = Arc::clone(ownership).run(
-        caller.clone(),
-        admin.backups.get().cloned(),
-        Arc::clone(metrics),
-    );
-    tokio::spawn(watchdog.task("leases", Box::pin(leases)));
-    if let Some(destination) = admin.backups.get().cloned() {
-        let follow = erasure_list::follow(
-            destination,
-            Arc::clone(ownership),
-            caller.clone(),
-            Arc::clone(metrics),
-        );
-        tokio::spawn(watchdog.task("erasure list", follow));
-    }
-    let (path, membership, paused) = (
-        data.path().to_owned(),
-        admin.membership().cloned(),
-        shards.clone(),
-    );
-    tokio::spawn(
-        async move { snapshot::pause_retention(&path, membership.as_deref(), &paused).await },
-    );
-    let (destination, has_peers) = (admin.backups.get().cloned(), record.is_some());
-    backup::runner::start(destination, caller, has_peers, ownership, metrics, watchdog)?;
-    admin.opened(shards.clone(), topology);
-    Ok(Some((shards, join)))
 }
 
 fn open_data(settings: &Settings) -> Result<Data> {
@@ -546,13 +449,12 @@ fn shared(
     heartbeat: Arc<Heartbeat>,
     authenticator: Arc<Authenticator>,
     apps: &apps::Apps,
-    is_cluster: bool,
 ) -> Result<Arc<Shared>> {
     let (sessions, metrics) = (&admin.parts.sessions, &admin.parts.metrics);
     let caller = Caller::new(Arc::clone(sessions), shards.clone());
     let media = Media::open(
         settings,
-        is_cluster,
+        admin.membership().is_some(),
         caller,
         &admin.parts.ownership,
         metrics,

@@ -155,14 +155,16 @@ fn keep_data(cluster: &mut Cluster, observed: &Observed) -> Option<String> {
         .members
         .iter()
         .map(|it| keys.map(|key| it.annotation(key)));
-    for [checked, options] in [template].into_iter().chain(members) {
+    for (index, [checked, options]) in [template].into_iter().chain(members).enumerate() {
         let (mode, optional) = options
             .and_then(|it| serde_json::from_str(it).ok())
             .unwrap_or_default();
         // A node alerts until it is told that it is meant to be a copy.
         let must_be_told = needs_source && is_copy && mode != RestoreMode::Copy;
+        // A node that has run as the owner without that mode refuses it.
+        let is_refused = !needs_source && mode == RestoreMode::Copy && index > 0;
         cluster.spec.bootstrap = with(mode, optional);
-        if !must_be_told && checked == Some(&pods::check_key(cluster)) {
+        if !must_be_told && !is_refused && checked == Some(&pods::check_key(cluster)) {
             return ignored_backup(cluster, &bootstrap)
                 .filter(|_| cluster.status.restore.is_some());
         }

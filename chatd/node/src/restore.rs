@@ -135,12 +135,6 @@ impl Receiving {
         self.arrival.write(wanted, bytes)
     }
 
-    /// Discards what has arrived.
-    #[must_use]
-    pub fn abandon(self) -> Empty {
-        Empty(self.shard)
-    }
-
     /// Makes the replica one of `cluster`. All replicas must get the same arguments.
     pub fn finish(
         self,

@@ -1,6 +1,11 @@
 //! Downloads the shards of a backup into a data directory.
 
-use std::{collections::BTreeMap, fs, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    path::Path,
+    sync::Arc,
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_node::{
@@ -113,29 +118,37 @@ impl Download {
         Ok(Some(found))
     }
 
-    /// Goes on after a damaged shard, so that one error names all that a restore would have to do without.
+    /// Returns the damaged shards if their loss is accepted. Otherwise one error names all that are not.
     async fn all_shards(
         &self,
         mut results: impl Stream<Item = (u16, Result<()>)> + Unpin,
-    ) -> Result<()> {
-        let mut damaged = BTreeMap::new();
+    ) -> Result<BTreeSet<u16>> {
+        let (mut accepted, mut damaged) = (BTreeSet::new(), BTreeMap::new());
         while let Some((shard, result)) = results.next().await {
             match result.with_context(|| format!("shard {shard}")) {
                 Err(error) if shard != 0 && error.is::<Unusable>() => {
-                    drop(damaged.insert(shard, error))
+                    self.check_not_vanished().await?;
+                    if self.repository.accepts(Loss::Shard(shard)) {
+                        tracing::warn!(
+                            error = format!("{error:#}"),
+                            "the restore accepts the loss of a shard"
+                        );
+                        accepted.insert(shard);
+                    } else {
+                        damaged.insert(shard, error);
+                    }
                 }
                 result => result?,
             }
         }
         let shards: Vec<_> = damaged.keys().map(u16::to_string).collect();
         if let Some(first) = damaged.values().next() {
-            self.check_not_vanished().await?;
             bail!(
                 "{first:#}. Restore another backup, or lose the data of the damaged shards: add {} to `restore.accept_loss`",
                 shards.join(",")
             );
         }
-        Ok(())
+        Ok(accepted)
     }
 
     /// A share that is no longer mounted must not look like damage.
@@ -151,14 +164,24 @@ impl Download {
         Ok(())
     }
 
-    /// Restores this node's replicas as replicas of `cluster`. Those that are complete are skipped.
+    /// Restores this node's replicas as replicas of `cluster`, apart from those that are complete or `lost`.
+    /// Returns the shards that are still missing, whose loss is accepted.
     pub(crate) async fn run(
         &self,
         config: Config,
         cluster: Bootstrap,
         pauses_retention: bool,
-    ) -> Result<()> {
+        lost: &BTreeSet<u16>,
+    ) -> Result<BTreeSet<u16>> {
         let (restore, missing) = spawn_blocking(move || Restore::open(&config)).await??;
+        let (skipped, missing): (Vec<_>, Vec<_>) = missing
+            .into_iter()
+            .partition(|it| lost.contains(&it.shard().0));
+        ensure!(
+            lost.iter()
+                .all(|it| self.repository.accepts(Loss::Shard(*it))),
+            "this restore has accepted the loss of the shards {lost:?}: keep them in `restore.accept_loss`, or restore into a new cluster"
+        );
         let (restore, cluster) = (Arc::new(Mutex::new(restore)), Arc::new(cluster));
         let manifest = &self.manifest;
         let size = |replica: &Empty| manifest.shards[usize::from(replica.shard().0)].bytes;
@@ -191,8 +214,23 @@ impl Download {
                 (shard, restored.await)
             });
         }
-        self.all_shards(stream::iter(shards).buffer_unordered(SHARDS_AT_ONCE))
-            .await
+        let results = stream::iter(shards).buffer_unordered(SHARDS_AT_ONCE);
+        let mut damaged = self.all_shards(results).await?;
+        damaged.extend(skipped.iter().map(|it| it.shard().0));
+        Ok(damaged)
+    }
+
+    /// Makes the replicas that [`Self::run`] has left out empty replicas of `cluster`.
+    pub(crate) async fn accept_loss(&self, config: Config, cluster: Bootstrap) -> Result<()> {
+        let created_ms = self.manifest.created_ms;
+        spawn_blocking(move || {
+            let (mut restore, missing) = Restore::open(&config)?;
+            for replica in missing {
+                restore.commit(&replica.accept_loss(&cluster, created_ms)?)?;
+            }
+            Ok(())
+        })
+        .await?
     }
 
     pub(crate) fn has_media(&self) -> bool {
@@ -244,52 +282,24 @@ impl Download {
             .manifest
             .list(Kind::Segments, shard)
             .context("the backup lacks it")?;
-        let list = match repository.segments(&list).await {
-            Ok(list) => list,
-            Err(error) => return self.or_empty(error, replica, cluster).await,
-        };
+        let list = repository.segments(&list).await?;
         let pieces = self.manifest.layout.segment_pieces(shard, list.segments());
         let mut receiving = replica.receive(list)?;
         for piece in &pieces {
-            let content = match repository.segment_piece(piece).await {
-                Ok(content) => content,
-                Err(error) => return self.or_empty(error, receiving.abandon(), cluster).await,
-            };
+            let content = repository.segment_piece(piece).await?;
             let written;
             (written, receiving) =
                 spawn_blocking(move || (receiving.write(&content), receiving)).await?;
             if let Err(ArrivalError::Damaged { part, reason, .. }) = &written {
-                // All replicas must agree on a loss, so a fault of this node's disk or link must not count as one.
+                // A fault of this node's disk or link must not count as a loss.
                 for piece in pieces.iter().filter(|it| it.at.segment == piece.at.segment) {
-                    if let Err(error) = repository.intact_piece(piece).await {
-                        let error = error.context(format!("a corrupt segment ({part}: {reason})"));
-                        return self.or_empty(error, receiving.abandon(), cluster).await;
-                    }
+                    let read = repository.intact_piece(piece).await;
+                    read.with_context(|| format!("a corrupt segment ({part}: {reason})"))?;
                 }
             }
             written?;
             progress.advance(piece.bytes);
         }
         Ok(spawn_blocking(move || receiving.finish(&cluster, pauses_retention)).await??)
-    }
-
-    /// Returns the error, unless it is damage to a shard whose loss is accepted.
-    async fn or_empty(
-        &self,
-        error: anyhow::Error,
-        replica: Empty,
-        cluster: Arc<Bootstrap>,
-    ) -> Result<Received> {
-        let (shard, created_ms) = (replica.shard().0, self.manifest.created_ms);
-        if !error.is::<Unusable>() || !self.repository.accepts(Loss::Shard(shard)) {
-            return Err(error);
-        }
-        self.check_not_vanished().await?;
-        tracing::warn!(
-            shard,
-            error = format!("{error:#}"),
-            "the restore accepts the loss of a shard, which starts empty"
-        );
-        Ok(spawn_blocking(move || replica.accept_loss(&cluster, created_ms)).await??)
     }
 }

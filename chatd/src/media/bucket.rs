@@ -6,16 +6,21 @@
 //! Parts pass through the node in two cases. Azure cannot sign a URL for less than every write to a blob,
 //! and S3 with Object Lock requires a signed checksum of each part.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use chat_objects::{BucketClient, ErrorKind, Location, Objects, Service, StoreOptions};
+use chat_proto::media::Address;
 use chatd_core::features::media::command::MediaFile;
 use hyper::Request;
 use object_store::{
     Attribute, Attributes, ObjectStoreExt as _,
     client::HttpRequestBody,
+    list::PaginatedListOptions,
     multipart::PartId,
     path::Path,
     signer::{Method, SignedUrlOptions},
@@ -390,6 +395,32 @@ impl Bucket {
             (Ok(_), _) => Err(StoreError::Gone),
             (Err(_), Err(error)) | (Err(error), Ok(())) => Err(error),
         }
+    }
+
+    pub(super) async fn files_of(
+        &self,
+        users: BTreeSet<u64>,
+    ) -> Result<Vec<(Address, SystemTime)>, StoreError> {
+        let mut found = Vec::new();
+        for user in users {
+            let prefix = self.objects.full_path(&format!("files/{user:016x}").into());
+            let mut options = PaginatedListOptions::default();
+            loop {
+                let page = client(&self.objects)
+                    .list_paginated(Some(prefix.as_ref()), options.clone())
+                    .await;
+                let page = page.map_err(|error| self.explain(&error))?;
+                found.extend(page.result.objects.iter().filter_map(|it| {
+                    let address: Address = it.location.filename()?.parse().ok()?;
+                    (address.user == user).then(|| (address, it.last_modified.into()))
+                }));
+                options.page_token = page.page_token.filter(|it| !it.is_empty());
+                if options.page_token.is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(found)
     }
 
     pub(super) async fn remove(&self, file: &MediaFile) -> Result<(), StoreError> {

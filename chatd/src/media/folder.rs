@@ -18,7 +18,7 @@ use std::{
     os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
@@ -276,6 +276,30 @@ impl Folder {
             .await?
         });
         Ok(chunks.boxed())
+    }
+
+    pub(super) async fn files_of(
+        &self,
+        users: BTreeSet<u64>,
+    ) -> Result<Vec<(Address, SystemTime)>, StoreError> {
+        self.blocking(move |root| {
+            let mut found = Vec::new();
+            let mut add = |entry: fs::DirEntry| {
+                let address = entry.file_name().to_string_lossy().parse().ok();
+                if let Some(address) = address.filter(|it: &Address| users.contains(&it.user)) {
+                    found.push((address, entry.metadata()?.modified()?));
+                }
+                Ok(())
+            };
+            for folder in ["uploads", "files"] {
+                let entries = fs::read_dir(root.join(folder));
+                or_missing(
+                    entries.and_then(|mut all| all.try_for_each(|it| or_missing(add(it?)))),
+                )?;
+            }
+            Ok(found)
+        })
+        .await
     }
 
     pub(super) async fn remove(&self, address: Address) -> Result<(), StoreError> {

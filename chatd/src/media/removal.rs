@@ -161,21 +161,26 @@ impl Media {
             else {
                 return Ok(None);
             };
-            match self.shared_with().await? {
-                SharedWith::Nobody => self
-                    .store()?
-                    .remove(&file)
-                    .await
-                    .map_err(|error| self.failed(error))?,
-                SharedWith::Source => {}
-                SharedWith::Relative => {
-                    let kept = "the user's files stay, because another cluster may use them: see `chatctl doctor`";
-                    return Err(Refusal::new(Code::StorageUnavailable, kept));
-                }
-            }
+            self.erase_bytes(&file).await?;
             self.commit(&file, MediaStep::Forget(())).await
         };
         self.for_each_row(user, remove).await
+    }
+
+    /// Removes the bytes of an erased user's file. A copy leaves its source's until it is promoted.
+    pub(super) async fn erase_bytes(&self, file: &MediaFile) -> Result<(), Refusal> {
+        match self.shared_with().await? {
+            SharedWith::Nobody => self
+                .store()?
+                .remove(file)
+                .await
+                .map_err(|error| self.failed(error)),
+            SharedWith::Source => Ok(()),
+            SharedWith::Relative => {
+                let kept = "the user's files stay, because another cluster may use them: see `chatctl doctor`";
+                Err(Refusal::new(Code::StorageUnavailable, kept))
+            }
+        }
     }
 
     /// Runs a step for all rows of a user, one page at a time.

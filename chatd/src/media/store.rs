@@ -1,9 +1,13 @@
 //! Opens the folder or the bucket that the settings name, and gives both one interface.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::{Context as _, Result};
 use chat_objects::{Location, Objects, StoreOptions};
+use chat_proto::media::Address;
 use chatd_core::features::media::command::MediaFile;
 use url::Url;
 
@@ -134,6 +138,17 @@ impl Store {
         match self {
             Self::Folder(folder) => folder.download_url(file.address()).await,
             Self::Bucket(bucket) => bucket.download_url(file).await,
+        }
+    }
+
+    /// The files of these users, each with the time at which it was written.
+    pub(super) async fn files_of(
+        &self,
+        users: BTreeSet<u64>,
+    ) -> Result<Vec<(Address, SystemTime)>, StoreError> {
+        match self {
+            Self::Folder(folder) => folder.files_of(users).await,
+            Self::Bucket(bucket) => bucket.files_of(users).await,
         }
     }
 

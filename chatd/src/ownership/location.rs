@@ -20,6 +20,8 @@ pub(crate) struct Access {
     pub is_read_only: bool,
     /// The related clusters that use the location too. Nothing that they may need is deleted.
     pub shared_with: Vec<u64>,
+    /// Whether a cluster with another history has a lease there, even an expired one, or the leases are denied.
+    pub may_have_unrelated: bool,
 }
 
 /// A lease as this node has seen it over time.
@@ -175,7 +177,9 @@ impl Location {
     async fn look(&self, of: &Standing) -> Result<Access> {
         let (own, is_copy) = (&of.holder, of.kind() == Kind::Copy);
         let has_data = is_copy && self.has_data(own).await?;
-        let all = match self.leases(own).await {
+        let read = self.leases(own).await;
+        let is_unknown = read.is_err();
+        let all = match read {
             Err(error) if !is_copy && is_denied(&error) && self.seen.lock().await.is_empty() => {
                 Vec::new()
             }
@@ -205,6 +209,8 @@ impl Location {
         Ok(Access {
             is_read_only,
             shared_with,
+            may_have_unrelated: is_unknown
+                || all.iter().any(|it| !own.is_related(&it.lease.holder)),
         })
     }
 }

@@ -117,6 +117,7 @@ pub(super) async fn enter(
         restores: source
             .as_ref()
             .map(|it| format!("{} in {}", it.backup, it.location)),
+        lost_shards: None,
         fenced: false,
         host: settings.cluster.host.clone(),
         wishes,
@@ -142,16 +143,7 @@ pub(super) async fn enter(
         })?;
     }
     copied.map_or(Ok(()), local_media::Copied::remove)?;
-    if membership
-        .record()
-        .is_some_and(|it| it.topology().members.len() == 1)
-        && let Err(error) = local_media::hand_over(settings).await
-    {
-        let cause = membership
-            .unshared_media
-            .get_or_init(|| format!("{error:#}"));
-        tracing::warn!(cause, "this cluster cannot admit further nodes");
-    }
+    local_media::complete_handover(settings, &membership).await;
     Ok(Some(Entered {
         membership,
         peer_listener,

@@ -1,4 +1,6 @@
-//! Gives the shards that a restore has lost the apps' permissions, of which every shard has a copy.
+//! Lets the replicas of a shard agree that a restore has lost it, and gives it the apps' permissions again.
+
+use std::collections::BTreeSet;
 
 use chat_proto::{error::Refusal, ids::ShardId};
 use chatd_core::{
@@ -6,7 +8,46 @@ use chatd_core::{
     service::{Call, Query, Reply},
 };
 
-use crate::{caller::Caller, settings::Loss};
+use super::role::POLL;
+use crate::{caller::Caller, peer::Membership, settings::Loss};
+
+/// Waits until every replica of the `lost` shards is downloaded, and returns the first node that has some of them
+/// intact, with those. An object can be damaged or repaired between two downloads.
+pub(super) async fn find_intact(
+    lost: &BTreeSet<u16>,
+    membership: &Membership,
+) -> Option<(String, BTreeSet<u16>)> {
+    let voters = membership.record()?.initial_voters();
+    for (node, member) in membership.members() {
+        let mut shared = lost.clone();
+        shared.retain(|shard| {
+            voters[usize::from(*shard)]
+                .iter()
+                .any(|it| it.node == node.0)
+        });
+        if shared.is_empty() || node == membership.node() {
+            continue;
+        }
+        tracing::warn!(
+            peer = member.address,
+            "the restore waits for a peer to accept the same loss; if that node is gone for good, restore into a new cluster"
+        );
+        let theirs = loop {
+            let answers = membership.discovery().probe(&member.address).await;
+            if let Some(theirs) = answers
+                .into_iter()
+                .find_map(|it| it.lost_shards.filter(|_| it.node == member.node))
+            {
+                break theirs;
+            }
+            tokio::time::sleep(POLL).await;
+        };
+        if !shared.is_subset(&theirs) {
+            return Some((member.address, &shared - &theirs));
+        }
+    }
+    None
+}
 
 /// Denies again what the intact shards deny. Returns whether the named shards had all of that already.
 pub(super) async fn copy_permissions(accepted: &[Loss], caller: &Caller) -> Result<bool, Refusal> {

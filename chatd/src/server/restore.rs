@@ -4,7 +4,9 @@
 //! resumes an interrupted restore, and keeps a node with half of a backup from serving. In a cluster
 //! the bootstrap chooses the backup, and nodes that are added later get their data from the members.
 
-use anyhow::{Context as _, Result, ensure};
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, bail, ensure};
 use chat_proto::ids::mix64;
 use chatd_core::{
     command::{
@@ -21,12 +23,12 @@ use crate::{
     caller::Caller,
     media::store::Place,
     ownership::{Ownership, Standing, lease::Holder},
-    peer::ClusterConfig,
+    peer::{ClusterConfig, Membership},
     settings::{Loss, RestoreMode, Settings},
 };
 
 const FILE: &str = "RESTORE";
-const FILE_BYTES: u64 = 4_096;
+const FILE_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -49,6 +51,9 @@ struct Progress {
     /// The ID of the cluster that made the backup. It is known after the download.
     #[serde(default)]
     origin: u64,
+    /// The damaged shards. Other nodes rely on this list, so a shard leaves it only if one of them has it intact.
+    #[serde(default)]
+    lost: BTreeSet<u16>,
 }
 
 impl Progress {
@@ -58,6 +63,7 @@ impl Progress {
             backup,
             cluster,
             origin: 0,
+            lost: BTreeSet::new(),
         }
     }
 
@@ -72,6 +78,28 @@ impl Progress {
     fn write(&mut self, data: &Data, stage: Stage) -> Result<()> {
         self.stage = stage;
         Ok(data.folder().replace(FILE, &serde_json::to_vec(self)?)?)
+    }
+
+    /// Returns once all replicas of these shards are damaged. Empty and intact ones together would diverge.
+    async fn agree_on_loss(
+        &mut self,
+        damaged: &BTreeSet<u16>,
+        data: &Data,
+        membership: &Membership,
+    ) -> Result<()> {
+        self.lost.extend(damaged);
+        self.write(data, self.stage)?;
+        membership.lost_shards.get_or_init(|| self.lost.clone());
+        if let Some((peer, intact)) = lost_shards::find_intact(damaged, membership).await {
+            self.lost = &self.lost - &intact;
+            self.write(data, self.stage)?;
+            bail!(
+                "{peer} has found the shards {intact:?} intact, so the backup has changed meanwhile: start this node again \
+                 to repeat their download. If they stay damaged, replace this node, or restore into a new cluster if \
+                 this one has no quorum"
+            );
+        }
+        Ok(())
     }
 }
 
@@ -122,13 +150,21 @@ fn source(settings: &Settings, backup: &str) -> Result<Source> {
 pub(super) async fn download(
     settings: &Settings,
     data: &Data,
-    record: Option<&ClusterConfig>,
+    membership: Option<&Membership>,
     ownership: &Ownership,
 ) -> Result<()> {
+    let record = membership.and_then(Membership::record);
+    let record = record.as_deref();
     let begun = Progress::read(data)?.filter(|it| it.stage != Stage::Joining);
     let stage = Stage::Downloading;
     let (mut progress, chosen) = match (begun, record, Source::of(settings)?) {
         (Some(progress), ..) if progress.stage == stage => (progress, None),
+        (Some(progress), ..) => {
+            if let Some(membership) = membership {
+                membership.lost_shards.get_or_init(|| progress.lost);
+            }
+            return Ok(());
+        }
         (None, Some(record), _) if !cluster::has_log(data) => {
             let is_initial = !record.initial_voters_for(data.node).is_empty();
             let Some(backup) = record.restores.clone().filter(|_| is_initial) else {
@@ -178,9 +214,21 @@ pub(super) async fn download(
             generation: cluster.generation,
             ancestors: [&download.manifest.ancestors[..], &[download.cluster]].concat(),
         };
-        let shards = download.run(config.clone(), cluster, pauses_retention);
-        let ((), mut standing) =
+        let shards = download.run(
+            config.clone(),
+            cluster.clone(),
+            pauses_retention,
+            &progress.lost,
+        );
+        let (damaged, mut standing) =
             tokio::try_join!(shards, decide_role(&download, holder, ownership))?;
+
+        if let Some(membership) = membership {
+            progress.agree_on_loss(&damaged, data, membership).await?;
+        }
+        if !damaged.is_empty() {
+            download.accept_loss(config.clone(), cluster).await?;
+        }
         if download.has_media() && ownership.may_restore_media(&standing).await? {
             let place = Place::of(&settings, record.is_some())?;
             download
@@ -188,7 +236,7 @@ pub(super) async fn download(
                 .await?;
         } else if download.has_media() {
             tracing::warn!(
-                "this is a copy and `media.url` belongs to another cluster or denies its folder `owners`, so only a promotion restores the media files"
+                "this copy restores no media files, because `media.url` belongs to another cluster or denies its folder `owners`. A promotion restores them, and needs that folder"
             );
             standing.provenance.lacks_media = true;
             ownership.store(standing.provenance)?;

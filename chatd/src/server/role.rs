@@ -1,6 +1,6 @@
 //! Records the role of a restored cluster before it serves, and follows that role until the cluster is the owner.
 
-use std::{sync::Arc, time::Duration};
+use std::{fs, sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
 use chat_proto::error::Refusal;
@@ -10,9 +10,10 @@ use chatd_core::{
     placement::map::SYSTEM,
     service::{Call, Query, Reply},
 };
+use futures_util::future::OptionFuture;
 use tokio::time::sleep;
 
-use super::erasure_list;
+use super::{data::Data, erasure_list};
 use crate::{
     backup::{
         destination::{Destination, Source},
@@ -22,9 +23,11 @@ use crate::{
         repository::Repository,
     },
     caller::{Caller, unexpected},
-    media::store::Place,
+    erasure,
+    media::{Media, store::Place},
     metrics::Metrics,
     ownership::{Ownership, Standing, lease::Holder, receiver_digest},
+    private_dir::PrivateDir,
     settings::{Loss, RestoreMode, Settings},
 };
 
@@ -32,6 +35,8 @@ pub(super) const POLL: Duration = Duration::from_millis(500);
 /// The pause after a location has failed.
 const RETRY: Duration = Duration::from_secs(10);
 
+/// An empty file, which shows that the node has run as the owner without `restore.mode: copy`.
+const OWNER: &str = "OWNER";
 /// The row in shard 0 has room for so many beside the receivers.
 const MAX_RECORDED_SHARDS: usize = 1_024;
 
@@ -66,6 +71,7 @@ async fn record(
     let shards = (1..=caller.map().count()).filter(|it| accepted.contains(&Loss::Shard(*it)));
     decision.accepted_shards = shards.take(MAX_RECORDED_SHARDS).map(u32::from).collect();
     decision.accepts_erasures = accepted.contains(&Loss::Erasures);
+    decision.has_erased_files = true;
     ownership.store(decision)?;
     until_answered(|| ownership.refresh(caller)).await;
     Ok(())
@@ -139,17 +145,40 @@ pub(super) async fn after_snapshot(
     record(decision, settings, ownership, caller).await
 }
 
-/// Refuses `restore.mode: copy` in a cluster that was never restored, such as an unmarked clone of the source's volumes.
-pub(super) async fn check_declared_copy(ownership: &Ownership, caller: &Caller) -> Result<()> {
-    if ownership.mode == RestoreMode::Copy && caller.check_feature(Feature::Backups).is_ok() {
+/// Refuses `restore.mode: copy` where it would have no effect, as in an unmarked clone of the owner's volumes.
+/// A promoted copy may keep the setting until it has run without it.
+pub(super) async fn check_declared_copy(
+    data: &Data,
+    has_restored: bool,
+    ownership: &Ownership,
+    caller: &Caller,
+) -> Result<()> {
+    if ownership.mode != RestoreMode::Copy || caller.check_feature(Feature::Backups).is_err() {
+        return Ok(());
+    }
+    let was_owner = data.path().join(OWNER).try_exists()?;
+    if was_owner || !has_restored {
+        let provenance = &until_answered(|| ownership.refresh(caller))
+            .await
+            .provenance;
         ensure!(
-            until_answered(|| ownership.refresh(caller))
-                .await
-                .provenance
-                != Provenance::default(),
-            "`restore.mode` is `copy`, but this cluster was not restored, so it would act as the owner: if its data is a \
-             disk snapshot, run `chatctl inspect --restored` on each node, and otherwise remove the setting"
+            provenance.role() != Role::Owner || !was_owner && *provenance != Provenance::default(),
+            "`restore.mode` is `copy`, but this cluster was not restored as one, so it would act as the owner: if its data \
+             is a disk snapshot, run `chatctl inspect --restored` on each node, and otherwise remove the setting"
         );
+    }
+    if was_owner {
+        fs::remove_file(data.path().join(OWNER))?;
+    }
+    Ok(())
+}
+
+/// Writes the file [`OWNER`] in a restored cluster.
+fn note_owner(settings: &Settings, standing: &Standing) -> Result<()> {
+    let is_restored =
+        standing.provenance != Provenance::default() || !standing.holder.ancestors.is_empty();
+    if is_restored && settings.restore.mode != RestoreMode::Copy {
+        PrivateDir::open(&settings.data)?.replace(OWNER, &[])?;
     }
     Ok(())
 }
@@ -159,9 +188,10 @@ pub(super) async fn follow(
     settings: Settings,
     ownership: Arc<Ownership>,
     caller: Caller,
+    media: Arc<Media>,
     metrics: Arc<Metrics>,
 ) {
-    let mut last = Role::Owner;
+    let (mut last, mut is_noted) = (Role::Owner, false);
     loop {
         if let Ok(standing) = ownership.refresh(&caller).await {
             let role = standing.provenance.role();
@@ -172,16 +202,29 @@ pub(super) async fn follow(
             if std::mem::replace(&mut last, role) != role {
                 log(role);
             }
-            let lacks_media = standing.provenance.lacks_media;
-            if role == Role::Owner && !lacks_media && ownership.uncommitted().is_none() {
-                return std::future::pending().await;
+            let (provenance, is_committed) =
+                (&standing.provenance, ownership.uncommitted().is_none());
+            let must_erase = provenance.has_erased_files && media.is_on() && is_committed;
+            if role == Role::Owner && !provenance.lacks_media {
+                is_noted = is_noted || note_owner(&settings, &standing).is_ok();
+                if is_noted && is_committed && !must_erase {
+                    return std::future::pending().await;
+                }
             }
             let stepped = match (role, caller.shards.leads(SYSTEM).await) {
                 (Role::Successor, true) => {
                     take_over(&settings, &ownership, &standing, &caller).await
                 }
-                (Role::Owner, true) if lacks_media => {
-                    restore_media(&settings, &standing.provenance, &caller).await
+                (Role::Owner, true) => {
+                    let restored = OptionFuture::from(
+                        provenance
+                            .lacks_media
+                            .then(|| restore_media(&settings, provenance, &caller)),
+                    );
+                    let erased =
+                        OptionFuture::from(must_erase.then(|| erase_files(&media, &caller)));
+                    let (restored, erased) = tokio::join!(restored, erased);
+                    restored.into_iter().chain(erased).collect()
                 }
                 _ => Ok(()),
             };
@@ -262,4 +305,14 @@ async fn restore_media(settings: &Settings, of: &Provenance, caller: &Caller) ->
         );
     }
     Ok(jobs::update(caller, BackupStep::MediaRestored(())).await?)
+}
+
+/// Removes the files that erasures have left while the cluster was not the owner.
+async fn erase_files(media: &Media, caller: &Caller) -> Result<()> {
+    let erasures = erasure::list(caller, 0).await?.into_iter();
+    let erased_ms = erasures.map(|it| (it.user, it.requested_ms)).collect();
+    media.remove_orphans(&erased_ms).await?;
+    jobs::update(caller, BackupStep::FilesErased(())).await?;
+    tracing::info!("the files of erased users are removed");
+    Ok(())
 }

@@ -148,6 +148,17 @@ async fn copy(mode: &str) -> Rig {
     rig
 }
 
+#[tokio::test]
+async fn a_rollback_does_not_declare_the_restarted_pods_of_an_owner_a_copy() {
+    let mut rig = copy("Copy").await;
+    rig.world().backup_report.role = ClusterRole::Owner;
+    rig.settle().await;
+    rig.set(&connections(100));
+    rig.settle_unless(|it| !it.restarts().is_empty()).await;
+    rig.change(json!({"settings": null})).await;
+    assert!(config(&rig)["restore"].is_null());
+}
+
 fn connections(count: u32) -> Value {
     json!({"settings": {"edge": {"max_connections": count}}})
 }

@@ -200,6 +200,9 @@ pub struct Provenance {
     /// The erasures that the restore has left out, because they look like those of a rehearsal.
     #[prost(uint64, tag = "11")]
     pub skipped_erasures: u64,
+    /// Whether the storage may still have the files of users whom the cluster erased before it became the owner.
+    #[prost(bool, tag = "12")]
+    pub has_erased_files: bool,
 }
 
 /// The newest complete verification of the newest backup.
@@ -226,7 +229,7 @@ pub struct Verified {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupUpdate {
     /// The change.
-    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub step: Option<BackupStep>,
 }
 
@@ -251,6 +254,9 @@ pub enum BackupStep {
     /// Clears [`Provenance::lacks_media`].
     #[prost(message, tag = "6")]
     MediaRestored(()),
+    /// Clears [`Provenance::has_erased_files`].
+    #[prost(message, tag = "7")]
+    FilesErased(()),
 }
 
 /// The jobs of a cluster.

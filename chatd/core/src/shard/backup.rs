@@ -253,7 +253,7 @@ pub(crate) fn update(
     update: &BackupUpdate,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    let old: Provenance = shard.load(&provenance_key())?.unwrap_or_default();
+    let mut old: Provenance = shard.load(&provenance_key())?.unwrap_or_default();
     let mut verified: Verified = shard.load(&verified_key())?.unwrap_or_default();
     let with_role = |role: Role| Provenance {
         role: role.into(),
@@ -273,13 +273,12 @@ pub(crate) fn update(
             changes.put(provenance_key(), &with_role(Role::Owner));
         }
         (Some(BackupStep::MediaRestored(())), _) => {
-            changes.put(
-                provenance_key(),
-                &Provenance {
-                    lacks_media: false,
-                    ..old
-                },
-            );
+            old.lacks_media = false;
+            changes.put(provenance_key(), &old);
+        }
+        (Some(BackupStep::FilesErased(())), _) => {
+            old.has_erased_files = false;
+            changes.put(provenance_key(), &old);
         }
         (Some(BackupStep::VerifiedBelow(next_shard)), _) => {
             verified.next_shard = *next_shard;

@@ -65,7 +65,7 @@ impl Cluster for OneNode<'_> {
         Ok(())
     }
 
-    async fn delete_media(&self, _user: UserId) -> Result<(), Refusal> {
+    async fn delete_media(&self, _user: UserId, _erased_ms: u64) -> Result<(), Refusal> {
         Ok(())
     }
 

@@ -1,28 +1,34 @@
 //! Copies the media files of a backup into the media storage, and lists those that it cannot recover.
 
-use std::{collections::BTreeSet, io::Write};
+use std::{collections::BTreeSet, io::Write, sync::OnceLock, time::Duration};
 
 use anyhow::Result;
 use chat_objects::Objects;
 use chat_proto::{ids::UserId, media::Address};
 use chatd_core::{placement::map::ShardMap, topology::split::MAX_SPLIT_SHARDS};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, future::ready, stream};
 use object_store::{Attributes, Error::NotFound, ObjectStoreExt as _, WriteMultipart};
 use rand::seq::SliceRandom as _;
-use tokio::task::spawn_blocking;
+use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     Budget, decode_headers,
     rows::{Rows, has_row},
     storage_path,
 };
-use crate::backup::{
-    contents::{Kind, List},
-    layout::{File, HEADER_BYTES, PIECE_BYTES},
-    manifest::Manifest,
-    progress::Progress,
-    repository::{REQUESTS, Repository, Unusable},
+use crate::{
+    backup::{
+        contents::{Kind, List},
+        layout::{File, HEADER_BYTES, PIECE_BYTES, without_secrets},
+        manifest::Manifest,
+        progress::Progress,
+        repository::{REQUESTS, Repository, Unusable},
+    },
+    caller::Caller,
 };
+
+/// The pause after the cluster or the storage has failed.
+const RETRY: Duration = Duration::from_secs(5);
 
 impl Repository {
     /// Copies the files that the storage lacks, except those of users who were erased since. Writes a
@@ -75,36 +81,42 @@ impl Repository {
                     .is_ok_and(|it: Address| is_own(it.user) && !erased.contains(&it.user))
             });
             files.shuffle(&mut rand::rng());
-            let copies = stream::iter(files).map(|file| async move {
+            let failure = OnceLock::new();
+            let files = stream::iter(files).take_while(|_| ready(failure.get().is_none()));
+            let copies = files.map(|file| async move {
                 // A later backup may have a file that this one lists as missing.
                 let file = File::new(file.address, file.bytes);
-                // A running cluster may have deleted the file since, and another one may need a stored file.
-                if let Some(caller) = caller
-                    && (is_stored(storage, &file).await? || !has_row(caller, &file).await?)
-                {
+                // Another cluster may need a stored file, whatever the rows say.
+                if is_stored(storage, &file).await? || is_deleted(caller, &file).await? {
                     return Ok((true, file));
                 }
                 let _memory = budget.reserve(file.stored_bytes()).await;
                 let is_restored = self.restore_file(list, map, &file, storage).await?;
-                // A deletion during the upload has found no bytes to remove.
-                if let Some(caller) = caller
-                    && !has_row(caller, &file).await?
+                // A later run would skip the stored file, so this one must not give up.
+                while is_restored && let Err(error) = undo_if_deleted(caller, &file, storage).await
                 {
-                    match storage.store().delete(&storage_path(&file)).await {
-                        Ok(()) | Err(NotFound { .. }) => {}
-                        Err(error) => return Err(storage.explain(&error).into()),
-                    }
+                    tracing::warn!(
+                        error = without_secrets(&format!("{error:#}")),
+                        "the restore of a media file is delayed"
+                    );
+                    sleep(RETRY).await;
                 }
                 anyhow::Ok((is_restored, file))
             });
             let mut copies = copies.buffer_unordered(REQUESTS);
-            while let Some((is_restored, file)) = copies.try_next().await? {
+            // After a failure, the copies that have begun still finish.
+            while let Some(copy) = copies.next().await {
+                let Ok((is_restored, file)) = copy.map_err(|error| failure.set(error)) else {
+                    continue;
+                };
                 progress.advance(file.stored_bytes());
                 if !is_restored {
                     writeln!(missing, "{}", file.address)?;
                     count += 1;
                 }
             }
+            drop(copies);
+            failure.into_inner().map_or(Ok(()), Err)?;
         }
         Ok(count)
     }
@@ -119,9 +131,6 @@ impl Repository {
     ) -> Result<bool> {
         let (store, path) = (storage.store(), storage_path(file));
         let explain = |error| storage.explain(&error);
-        if is_stored(storage, file).await? {
-            return Ok(true);
-        }
         // An encrypted backup accepts only authenticated copies.
         let mut layouts = self.layouts(&list.layout);
         layouts.retain(|it| it.key.is_some() || list.layout.key.is_none());
@@ -173,6 +182,25 @@ impl Repository {
             return Err(explain(error).into());
         }
         Ok(true)
+    }
+}
+
+/// Whether a running cluster has deleted the file since the backup.
+async fn is_deleted(caller: Option<&Caller>, file: &File) -> Result<bool> {
+    match caller {
+        Some(caller) => Ok(!has_row(caller, file).await?),
+        None => Ok(false),
+    }
+}
+
+/// A deletion during the upload has found no bytes to remove.
+async fn undo_if_deleted(caller: Option<&Caller>, file: &File, storage: &Objects) -> Result<()> {
+    if !is_deleted(caller, file).await? {
+        return Ok(());
+    }
+    match storage.store().delete(&storage_path(file)).await {
+        Ok(()) | Err(NotFound { .. }) => Ok(()),
+        Err(error) => Err(storage.explain(&error).into()),
     }
 }
 

@@ -2,7 +2,7 @@
 //! unreachable.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     io,
     net::{IpAddr, SocketAddr},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -73,6 +73,9 @@ pub struct NodeInfo {
     /// The backup that the node's settings name for a restore, and its location.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restores: Option<String>,
+    /// The shards that the node's restore has found damaged, once it has downloaded the others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_shards: Option<BTreeSet<u16>>,
     /// Whether a peer has rejected the node's data directory as stale.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub fenced: bool,

@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    collections::BTreeSet,
     io,
     net::SocketAddr,
     sync::{
@@ -64,6 +65,8 @@ pub struct Membership {
     pub(super) reservations: Reservations,
     /// The backup from which a bootstrap starts the cluster.
     pub(super) source: Option<Source>,
+    /// See [`NodeInfo::lost_shards`].
+    pub(crate) lost_shards: OnceLock<BTreeSet<u16>>,
     is_fenced: AtomicBool,
     /// It is set before the node has links.
     pub(crate) split_limits: OnceLock<SplitLimits>,
@@ -111,6 +114,7 @@ impl Membership {
             one: Mutex::new(()),
             reservations: Reservations::default(),
             source: None,
+            lost_shards: OnceLock::new(),
             is_fenced: AtomicBool::new(false),
             split_limits: OnceLock::new(),
             unshared_media: OnceLock::new(),
@@ -143,6 +147,7 @@ impl Membership {
         NodeInfo {
             cluster: cluster.or_else(|| self.own.cluster.clone()),
             founds,
+            lost_shards: self.lost_shards.get().cloned(),
             fenced: self.is_fenced.load(Ordering::Relaxed),
             ..self.own.clone()
         }
@@ -411,6 +416,7 @@ pub(in crate::peer) mod tests {
             cluster: None,
             founds: None,
             restores: None,
+            lost_shards: None,
             fenced: false,
             host: None,
             client_address: None,

@@ -10,10 +10,11 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use chat_objects::{Location, Objects};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream};
 use object_store::{GetResult, GetResultPayload, ObjectStoreExt as _};
+use tokio::task::spawn_blocking;
 
-use crate::{media::store::Place, settings::Settings};
+use crate::{media::store::Place, peer::Membership, settings::Settings};
 
 /// The most files that are compared at once.
 const CONCURRENT_READS: usize = 16;
@@ -63,7 +64,8 @@ impl Copied {
         if let Location::Folder(root) = &place.location {
             let copies = root.join("files");
             for original in uploaded(&files)? {
-                File::open(copies.join(original?.file_name().unwrap_or_default()))?.sync_all()?;
+                let copy = copies.join(original?.file_name().unwrap_or_default());
+                spawn_blocking(move || File::open(copy)?.sync_all()).await??;
             }
             for folder in [&copies, root] {
                 File::open(folder)?.sync_all()?;
@@ -87,8 +89,8 @@ impl Copied {
     }
 }
 
-/// Completes the handover on a cluster's only member. It fails if further members could not read the files.
-pub(super) async fn hand_over(settings: &Settings) -> Result<()> {
+/// Removes the originals. It fails if other members could not read the files.
+async fn hand_over(settings: &Settings) -> Result<()> {
     if let Some(Location::Folder(folder)) = Place::configured(settings, true)?.map(|it| it.location)
     {
         let data = settings.data.canonicalize()?;
@@ -104,9 +106,24 @@ pub(super) async fn hand_over(settings: &Settings) -> Result<()> {
             folder.display()
         );
     }
-    Copied::verify(settings)
-        .await?
-        .map_or(Ok(()), Copied::remove)
+    let copied = Copied::verify(settings).await?;
+    spawn_blocking(move || copied.map_or(Ok(()), Copied::remove)).await?
+}
+
+/// Completes a handover that was interrupted, or that an earlier version has left out.
+pub(super) async fn complete_handover(settings: &Settings, membership: &Membership) {
+    let (members, settings) = (membership.members().len(), settings.clone());
+    let handover = async move { hand_over(&settings).await.map_err(|it| format!("{it:#}")) };
+    if members > 1 {
+        let left =
+            "the data directory holds uploaded files that other nodes can neither serve nor erase";
+        tokio::spawn(handover.map_err(move |cause| tracing::warn!(cause, "{left}")));
+    } else if members == 1
+        && let Err(cause) = handover.await
+    {
+        tracing::warn!(cause, "this cluster cannot admit further nodes");
+        membership.unshared_media.get_or_init(|| cause);
+    }
 }
 
 /// The files of a folder, without the probes that a crash has left.

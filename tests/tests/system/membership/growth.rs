@@ -155,6 +155,16 @@ async fn a_member_admits_no_node_while_only_its_own_volume_has_the_files() -> Re
     fs::copy(&original, &copy)?;
     admit_with(&shared).await?;
     ensure!(copy.exists() && !original.exists());
+
+    // An earlier version has admitted the second member without a handover.
+    node.wait_ready(TIMEOUT)?;
+    settled(&node).await?;
+    for (content, logged) in [("other", "neither serve nor erase"), ("kept", "")] {
+        node.kill();
+        fs::write(&original, content)?;
+        node.restart()?;
+        node.until(|| node.log().contains(logged) && original.exists() == (content == "other"));
+    }
     Ok(())
 }
 

@@ -58,8 +58,12 @@ pub trait Cluster {
     /// Commits a group frame as the server, under a new operation id.
     fn change_group(&self, app: &str, frame: Body) -> impl Future<Output = Result<(), Refusal>>;
 
-    /// Deletes the files that a user has uploaded.
-    fn delete_media(&self, user: UserId) -> impl Future<Output = Result<(), Refusal>>;
+    /// Deletes the files that a user has uploaded before the erasure at this time.
+    fn delete_media(
+        &self,
+        user: UserId,
+        erased_ms: u64,
+    ) -> impl Future<Output = Result<(), Refusal>>;
 
     /// Asks every node to finish a round, and returns one sentence for each that has not.
     fn purge_nodes(&self, round: u64) -> impl Future<Output = Vec<String>>;
@@ -348,7 +352,7 @@ async fn leave_groups_and_delete_media(
     loop {
         let groups = ask(cluster, Query::Groups { user, after }).await?.groups;
         let Some(last) = groups.last() else {
-            return cluster.delete_media(user).await;
+            return cluster.delete_media(user, erasure.requested_ms).await;
         };
         after = last.group;
         for group in groups {

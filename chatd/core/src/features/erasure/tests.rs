@@ -101,7 +101,7 @@ impl Cluster for Shards {
         answer(world.commit_op(&op).answer).map(drop)
     }
 
-    async fn delete_media(&self, _user: UserId) -> Result<(), Refusal> {
+    async fn delete_media(&self, _user: UserId, _erased_ms: u64) -> Result<(), Refusal> {
         Ok(())
     }
 

@@ -433,7 +433,7 @@ impl Cluster for Driven<'_> {
         self.act(app, "@server", frame).await.map(drop)
     }
 
-    async fn delete_media(&self, UserId(user): UserId) -> Result<(), Refusal> {
+    async fn delete_media(&self, UserId(user): UserId, _erased_ms: u64) -> Result<(), Refusal> {
         let list = service::Query::Media(MediaQuery::List { user, after: 0 });
         for file in self.media(user, Call::Read(list)).await? {
             let steps = [MediaStep::Delete(()), MediaStep::Forget(())];

@@ -18,6 +18,8 @@ pub(super) struct State {
     /// The method, or LIST, and the key or prefix.
     pub(super) requests: Vec<String>,
     pub(super) is_locked: bool,
+    /// A folder for which every request is refused.
+    pub(super) denied: Option<&'static str>,
 }
 
 #[derive(Clone, Default)]
@@ -82,6 +84,9 @@ impl Bucket {
 
 impl State {
     fn answer(&mut self, method: &str, target: &str, body: Vec<u8>) -> (u16, Vec<u8>) {
+        if self.denied.is_some_and(|it| target.contains(it)) {
+            return (403, b"<Error><Code>AccessDenied</Code></Error>".into());
+        }
         if let Some((_, query)) = target.split_once('?') {
             return (200, self.list(&query.replace("%2F", "/")).into());
         }

@@ -207,8 +207,9 @@ async fn a_disaster_recovery_takes_over_by_itself_and_deletes_nothing_while_its_
 -> Result<()> {
     let mut source = Source::start(LEASE)?;
     let backup = last_success(&source.node).await?.backup;
+    upload(&source.manual, &source.node, "ann", "later.txt", b"later")?;
     source.node.kill();
-    let (new, api) = with_api(source.restoring("Restore").set(&[SHORT_LEASE]))?;
+    let (mut new, api) = with_api(source.restoring("Restore").set(&[SHORT_LEASE]))?;
     source.manual.run(&new, "chatctl backup create")?;
     erase(&api, "ann");
     until_removed(&api);
@@ -226,6 +227,79 @@ async fn a_disaster_recovery_takes_over_by_itself_and_deletes_nothing_while_its_
     source.node.kill();
     until_removed(&api);
     ensure!(source.files() == 0);
+
+    // A clone of these volumes is no copy either.
+    new.kill();
+    let mut clone = source.restoring("Rehearse a restore");
+    clone.data = Some(new.data().into());
+    super::refuses_to_start(clone, "was not restored as one")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesake() -> Result<()> {
+    let mut source = Source::start(SHORT_LEASE)?;
+    let (mut copy, api) = with_api(source.restoring("Rehearse a restore"))?;
+    let manual = &source.manual;
+    erase(&api, "ann");
+    until_removed(&api);
+    upload(manual, &source.node, "ann", "later.txt", b"later")?;
+    source.node.kill();
+    manual.run(&copy, &manual.commands("Promote a copy"))?;
+    copy.wait_for_log("the files of erased users are removed")?;
+    ensure!(source.files() == 2);
+
+    // An unrelated cluster shares the storage, and has a user of the same name.
+    let other = Node::start_with(source.options.clone())?;
+    upload(manual, &other, "bob", "other.txt", b"other")?;
+    until("all have leases", || {
+        source.leases().is_ok_and(|it| it.len() == 6)
+    });
+    copy.kill();
+    copy.restart()?;
+    erase(&api, "bob");
+    until_removed(&api);
+    ensure!(source.files() == 2);
+    copy.wait_for_log("an erasure keeps an unknown file")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_that_may_not_read_leases_needs_a_mode_and_erases_later_files_from_a_bucket()
+-> Result<()> {
+    let (members, bucket) = (Members::new(1, 1)?, Bucket::default());
+    let (manual, backup) = (Manual::new(&members), bucket.serve(&members.token_file())?);
+    let source = members
+        .standalone()
+        .set(&backup.each_ref().map(String::as_str));
+    bucket.state().denied = Some("owners");
+    let node = Node::start_with(source.clone())?;
+    manual.run(&node, "chatctl backup create")?;
+    for user in ["ann", "bob"] {
+        upload(&manual, &node, user, "note.txt", user.as_bytes())?;
+    }
+    for path in files_below(&node.data().join("media/files"))? {
+        let key = path.strip_prefix(node.data())?.display().to_string();
+        bucket.state().objects.insert(key, fs::read(path)?);
+    }
+    drop(node);
+    let media = backup.map(|it| {
+        it.replacen("backup.", "media.", 1)
+            .replace("//bucket", "//bucket/media")
+    });
+    let restoring = source
+        .set(&media.each_ref().map(String::as_str))
+        .set(&["restore.url=s3://bucket"]);
+    super::refuses_to_start(restoring.clone(), "allow the folder `owners`")?;
+    let (mut new, api) = with_api(restoring.set(&["restore.mode=replacement"]))?;
+    erase(&api, "bob");
+    until_removed(&api);
+    new.wait_for_log("the files of erased users are removed")?;
+    new.kill();
+    bucket.state().denied = None;
+    new.restart()?;
+    erase(&api, "ann");
+    until_removed(&api);
+    let left = bucket.keys("media/files/");
+    ensure!(left.len() == 1 && bucket.state().objects[&left[0]] == b"bob");
     Ok(())
 }
 

@@ -3,10 +3,11 @@
 use std::{fs, path::PathBuf};
 
 use anyhow::{Result, ensure};
+use chat_admin::BootstrapRequest;
 use chat_tests::{
     members::{Members, admin, eventually},
-    node::Node,
-    wait::until,
+    node::{Node, all_ready},
+    wait::{TIMEOUT, until},
 };
 
 use super::{
@@ -195,6 +196,54 @@ async fn a_restore_stops_at_an_erasure_that_is_lost_or_was_never_stored() -> Res
             .await?
             .verification
             .is_some_and(|it| it.error.is_none())
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_replica_starts_empty_if_a_repair_lets_another_one_restore_the_shard() -> Result<()> {
+    let mut members = Members::new(1, 3)?;
+    let manual = Manual::new(&members);
+    let (old, api) = with_api(manual.backing_up(&members))?;
+    api.post("/messages", message("ann", "bob", "hello"));
+    manual.run(&old, "chatctl backup create")?;
+    drop(old);
+    let piece = objects(&manual, "/segments/0001/").remove(0);
+    let intact = fs::read(&piece)?;
+    corrupt(&piece)?;
+    members.options = with_settings(
+        members.options.clone(),
+        &manual.settings("Rehearse a restore"),
+    );
+    let mut nodes = vec![members.waiting(2).await?];
+    members.options = members.options.clone().set(&["restore.accept_loss=1"]);
+    nodes.extend([members.waiting(0).await?, members.waiting(1).await?]);
+    let request = BootstrapRequest {
+        nodes: (0..3).map(|it| members.address(it)).collect(),
+        ..BootstrapRequest::default()
+    };
+    eventually(&nodes[1], "the bootstrap", async |admin| {
+        Ok(admin.bootstrap(&request).await.map(Some)?)
+    })
+    .await?;
+    nodes[0].wait_exit(TIMEOUT)?;
+    for node in &nodes[1..] {
+        node.wait_for_log("accepts the loss")?;
+    }
+    fs::write(&piece, intact)?;
+    nodes[0].launch()?;
+    for node in &mut nodes[1..] {
+        node.wait_exit(TIMEOUT)?;
+        ensure_contains!(node.log(), "has found the shards {1} intact");
+        node.launch()?;
+    }
+    all_ready(&mut nodes)?;
+    ensure_contains!(
+        manual.run(
+            &nodes[1],
+            "chatctl audit --replicas; chatctl --as bob history ann"
+        )?,
+        "hello"
     );
     Ok(())
 }

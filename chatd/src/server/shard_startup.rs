@@ -1,0 +1,121 @@
+//! Starts the shards between the two halves of a restore, and then the tasks that keep the backups and leases.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use chat_node::startup::Panicked;
+
+use super::{cluster, data::Data, erasure_list, process::Stop, recovery, restore, role, snapshot};
+use crate::{
+    admin::state::{Admin, Parts},
+    backup,
+    caller::Caller,
+    media::Media,
+    overload::monitor::watch_exhaustion,
+    peer::NodeParts,
+    settings::Settings,
+    shards::{Join, Shards},
+};
+
+/// Returns `None` if a signal stops the node during a restore, which the next start continues.
+pub(super) async fn open(
+    settings: &Settings,
+    data: &Data,
+    entered: Option<cluster::Entered>,
+    admin: &Admin,
+    panicked: Vec<Panicked>,
+    stop: &mut Stop,
+) -> Result<Option<(Shards, Join)>> {
+    let Parts {
+        sessions,
+        metrics,
+        watchdog,
+        ownership,
+        ..
+    } = &admin.parts;
+    let membership = entered.as_ref().map(|it| &*it.membership);
+    let record = membership.and_then(|it| it.record());
+    tokio::select! {
+        biased;
+        downloaded = restore::download(settings, data, membership, ownership) => downloaded?,
+        _ = stop.next() => return Ok(None),
+    }
+    let parts = NodeParts {
+        sessions,
+        metrics,
+        watchdog,
+    };
+    snapshot::note(data)?;
+    let (shards, join, topology) = cluster::start(settings, data, entered, parts, panicked).await?;
+    tokio::spawn(watchdog.task("memory", watch_exhaustion(shards.clone())));
+    let caller = Caller::new(Arc::clone(sessions), shards.clone());
+    let erased = async {
+        restore::finish(settings, data, ownership, &caller).await?;
+        recovery::repeat_erasures(data, record.as_deref(), &caller).await;
+        let skipped = snapshot::apply_erasures(settings, data, &caller).await?;
+        snapshot::decide_role(skipped, settings, data, ownership, &caller).await?;
+        role::check_declared_copy(data, restore::is_done(data)?, ownership, &caller).await
+    };
+    let finished = tokio::select! {
+        biased;
+        finished = erased => finished.map(|()| true),
+        _ = stop.next() => Ok(false),
+    };
+    if !matches!(finished, Ok(true)) {
+        tokio::task::spawn_blocking(move || join.stop()).await?;
+        return finished.map(|_| None);
+    }
+    admin.opened(shards.clone(), topology);
+    Ok(Some((shards, join)))
+}
+
+/// Starts the tasks that need running shards.
+pub(super) fn spawn_tasks(
+    settings: &Settings,
+    admin: &Admin,
+    shards: &Shards,
+    media: &Arc<Media>,
+) -> Result<()> {
+    let Parts {
+        sessions,
+        metrics,
+        watchdog,
+        ownership,
+        ..
+    } = &admin.parts;
+    let caller = Caller::new(Arc::clone(sessions), shards.clone());
+    let (destination, membership) = (admin.backups.get(), admin.membership().cloned());
+    let role = role::follow(
+        settings.clone(),
+        Arc::clone(ownership),
+        caller.clone(),
+        Arc::clone(media),
+        Arc::clone(metrics),
+    );
+    tokio::spawn(watchdog.task("role", Box::pin(role)));
+    let leases =
+        Arc::clone(ownership).run(caller.clone(), destination.cloned(), Arc::clone(metrics));
+    tokio::spawn(watchdog.task("leases", Box::pin(leases)));
+    if let Some(destination) = destination.cloned() {
+        let follow = erasure_list::follow(
+            destination,
+            Arc::clone(ownership),
+            caller.clone(),
+            Arc::clone(metrics),
+        );
+        tokio::spawn(watchdog.task("erasure list", follow));
+    }
+    let (path, shards, has_peers) = (settings.data.clone(), shards.clone(), membership.is_some());
+    tokio::spawn(
+        async move { snapshot::pause_retention(&path, membership.as_deref(), &shards).await },
+    );
+    backup::runner::start(
+        destination.cloned(),
+        caller,
+        has_peers,
+        ownership,
+        metrics,
+        watchdog,
+    )?;
+    Ok(())
+}
