@@ -113,7 +113,10 @@ impl Cluster for Eraser {
     async fn delete_media(&self, user: UserId, erased_ms: u64) -> Result<(), Refusal> {
         let media = self.media()?;
         media.delete_all(user).await?;
-        media.remove_orphans(&[(user.0, erased_ms)].into()).await
+        let standing = media.ownership.standing(&self.caller).await?;
+        media
+            .remove_orphans(&standing.provenance, &[(user.0, erased_ms)].into())
+            .await
     }
 
     async fn purge_nodes(&self, round: u64) -> Vec<String> {

@@ -65,7 +65,7 @@ fn max_transfers(budget_bytes: u64) -> usize {
 /// The media service of one node.
 pub(crate) struct Media {
     caller: Caller,
-    ownership: Arc<Ownership>,
+    pub(crate) ownership: Arc<Ownership>,
     metrics: Arc<Metrics>,
     /// It is `None` if the node stores no files.
     store: Option<Store>,

@@ -132,7 +132,12 @@ fn keep_image(cluster: &mut Cluster, observed: &Observed, refused: &str) -> Opti
 /// Keeps chatd from refusing `bootstrap` over existing data. An owner loses it, and for any other
 /// role it becomes optional, because a promotion reads the lease, erasures and files of the source.
 fn keep_data(cluster: &mut Cluster, observed: &Observed) -> Option<String> {
-    let bootstrap = cluster.spec.bootstrap.clone()?;
+    let mut bootstrap = cluster.spec.bootstrap.clone()?;
+    // An unconfirmed cluster acts as the owner, so its nodes refuse that mode.
+    let is_unconfirmed = restore::recorded_role(observed) == Some(restore::UNCONFIRMED);
+    if is_unconfirmed && bootstrap.mode == RestoreMode::Copy {
+        bootstrap.mode = RestoreMode::Auto;
+    }
     let with = |mode, optional| {
         Some(Bootstrap {
             mode,
@@ -162,7 +167,8 @@ fn keep_data(cluster: &mut Cluster, observed: &Observed) -> Option<String> {
         // A node alerts until it is told that it is meant to be a copy.
         let must_be_told = needs_source && is_copy && mode != RestoreMode::Copy;
         // A node that has run as the owner without that mode refuses it.
-        let is_refused = !needs_source && mode == RestoreMode::Copy && index > 0;
+        let is_refused =
+            (!needs_source || is_unconfirmed) && mode == RestoreMode::Copy && index > 0;
         cluster.spec.bootstrap = with(mode, optional);
         if !must_be_told && !is_refused && checked == Some(&pods::check_key(cluster)) {
             return ignored_backup(cluster, &bootstrap)

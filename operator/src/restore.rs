@@ -16,6 +16,7 @@ use crate::{
 
 pub(crate) const OWNER: &str = "Owner";
 pub(crate) const COPY: &str = "Copy";
+pub(crate) const UNCONFIRMED: &str = "Unconfirmed";
 
 /// The name of a role in the status and on the claims.
 pub(crate) const fn role_name(role: ClusterRole) -> &'static str {
@@ -23,7 +24,7 @@ pub(crate) const fn role_name(role: ClusterRole) -> &'static str {
         ClusterRole::Owner => OWNER,
         ClusterRole::Copy => COPY,
         ClusterRole::Successor => "Successor",
-        ClusterRole::Unconfirmed => "Unconfirmed",
+        ClusterRole::Unconfirmed => UNCONFIRMED,
         _ => "Unknown",
     }
 }

@@ -173,6 +173,12 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
             "unless that cluster was a rehearsal, repeat the erasures that the log of the restore names",
         ));
     }
+    if let Some(kept_ms) = report.kept_files_ms {
+        notes.push((
+            format!("at {} an erasure kept media files that this cluster does not list, because they may be somebody else's", output::time(kept_ms)),
+            "the nodes' logs name them under \"an erasure keeps an unknown file\"; remove those that no other cluster and no later user of that name needs",
+        ));
+    }
     if report.restores_media {
         notes.push((
             "the cluster still restores the media files that its storage lacks".to_owned(),

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use chat_objects::{BucketClient, ErrorKind, Location, Objects, Service, StoreOptions};
 use chat_proto::media::Address;
 use chatd_core::features::media::command::MediaFile;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::Request;
 use object_store::{
     Attribute, Attributes, ObjectStoreExt as _,
@@ -42,6 +43,8 @@ use crate::settings::Settings;
 const PROBE_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a probe that failed.
 const PROBE_RETRY: Duration = Duration::from_secs(2);
+/// The most users whose files are listed at once.
+const LISTS_AT_ONCE: usize = 16;
 
 /// A media bucket.
 pub(super) struct Bucket {
@@ -401,26 +404,28 @@ impl Bucket {
         &self,
         users: BTreeSet<u64>,
     ) -> Result<Vec<(Address, SystemTime)>, StoreError> {
+        let lists = stream::iter(users).map(|user| self.files_of_user(user));
+        lists.buffer_unordered(LISTS_AT_ONCE).try_concat().await
+    }
+
+    async fn files_of_user(&self, user: u64) -> Result<Vec<(Address, SystemTime)>, StoreError> {
+        let prefix = self.objects.full_path(&format!("files/{user:016x}").into());
+        let mut options = PaginatedListOptions::default();
         let mut found = Vec::new();
-        for user in users {
-            let prefix = self.objects.full_path(&format!("files/{user:016x}").into());
-            let mut options = PaginatedListOptions::default();
-            loop {
-                let page = client(&self.objects)
-                    .list_paginated(Some(prefix.as_ref()), options.clone())
-                    .await;
-                let page = page.map_err(|error| self.explain(&error))?;
-                found.extend(page.result.objects.iter().filter_map(|it| {
-                    let address: Address = it.location.filename()?.parse().ok()?;
-                    (address.user == user).then(|| (address, it.last_modified.into()))
-                }));
-                options.page_token = page.page_token.filter(|it| !it.is_empty());
-                if options.page_token.is_none() {
-                    break;
-                }
+        loop {
+            let page = client(&self.objects)
+                .list_paginated(Some(prefix.as_ref()), options.clone())
+                .await;
+            let page = page.map_err(|error| self.explain(&error))?;
+            found.extend(page.result.objects.iter().filter_map(|it| {
+                let address: Address = it.location.filename()?.parse().ok()?;
+                (address.user == user).then(|| (address, it.last_modified.into()))
+            }));
+            options.page_token = page.page_token.filter(|it| !it.is_empty());
+            if options.page_token.is_none() {
+                return Ok(found);
             }
         }
-        Ok(found)
     }
 
     pub(super) async fn remove(&self, file: &MediaFile) -> Result<(), StoreError> {

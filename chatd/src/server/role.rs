@@ -72,6 +72,9 @@ async fn record(
     decision.accepted_shards = shards.take(MAX_RECORDED_SHARDS).map(u32::from).collect();
     decision.accepts_erasures = accepted.contains(&Loss::Erasures);
     decision.has_erased_files = true;
+    decision.source_may_run = decision.role() == Role::Owner
+        && ownership.mode == RestoreMode::Auto
+        && !decision.source_has_leases;
     ownership.store(decision)?;
     until_answered(|| ownership.refresh(caller)).await;
     Ok(())
@@ -162,7 +165,7 @@ pub(super) async fn check_declared_copy(
             .await
             .provenance;
         ensure!(
-            provenance.role() != Role::Owner || !was_owner && *provenance != Provenance::default(),
+            provenance.role().acts_as_copy() || !was_owner && *provenance != Provenance::default(),
             "`restore.mode` is `copy`, but this cluster was not restored as one, so it would act as the owner: if its data \
              is a disk snapshot, run `chatctl inspect --restored` on each node, and otherwise remove the setting"
         );
@@ -205,9 +208,9 @@ pub(super) async fn follow(
             let (provenance, is_committed) =
                 (&standing.provenance, ownership.uncommitted().is_none());
             let must_erase = provenance.has_erased_files && media.is_on() && is_committed;
-            if role == Role::Owner && !provenance.lacks_media {
+            if !role.acts_as_copy() && !provenance.lacks_media {
                 is_noted = is_noted || note_owner(&settings, &standing).is_ok();
-                if is_noted && is_committed && !must_erase {
+                if role == Role::Owner && is_noted && is_committed && !must_erase {
                     return std::future::pending().await;
                 }
             }
@@ -219,10 +222,11 @@ pub(super) async fn follow(
                     let restored = OptionFuture::from(
                         provenance
                             .lacks_media
-                            .then(|| restore_media(&settings, provenance, &caller)),
+                            .then(|| restore_media(&settings, provenance, &media, &caller)),
                     );
-                    let erased =
-                        OptionFuture::from(must_erase.then(|| erase_files(&media, &caller)));
+                    let erased = OptionFuture::from(
+                        must_erase.then(|| erase_files(provenance, &media, &caller)),
+                    );
                     let (restored, erased) = tokio::join!(restored, erased);
                     restored.into_iter().chain(erased).collect()
                 }
@@ -285,11 +289,16 @@ async fn take_over(
 }
 
 /// Restores the media files that the cluster had to leave out as a copy.
-async fn restore_media(settings: &Settings, of: &Provenance, caller: &Caller) -> Result<()> {
+async fn restore_media(
+    settings: &Settings,
+    of: &Provenance,
+    media: &Media,
+    caller: &Caller,
+) -> Result<()> {
     if let Some(download) = Download::find_media(repositories(settings)?, of).await? {
         download
             .media(
-                Rows::Running(caller),
+                Rows::Running(caller, media),
                 Place::of(settings, true)?,
                 &settings.data,
             )
@@ -308,11 +317,11 @@ async fn restore_media(settings: &Settings, of: &Provenance, caller: &Caller) ->
 }
 
 /// Removes the files that erasures have left while the cluster was not the owner.
-async fn erase_files(media: &Media, caller: &Caller) -> Result<()> {
+async fn erase_files(of: &Provenance, media: &Media, caller: &Caller) -> Result<()> {
     let erasures = erasure::list(caller, 0).await?.into_iter();
     let erased_ms = erasures.map(|it| (it.user, it.requested_ms)).collect();
-    media.remove_orphans(&erased_ms).await?;
+    media.remove_orphans(of, &erased_ms).await?;
     jobs::update(caller, BackupStep::FilesErased(())).await?;
-    tracing::info!("the files of erased users are removed");
+    tracing::info!("the search for the files of erased users is complete");
     Ok(())
 }

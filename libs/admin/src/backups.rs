@@ -116,6 +116,9 @@ pub struct BackupReport {
     pub accepted_loss: Vec<String>,
     /// The erasures that the restore has left out, because their cluster looks like a finished rehearsal.
     pub skipped_erasures: u64,
+    /// When an erasure last kept a file that the cluster does not list, because it may be somebody else's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_files_ms: Option<u64>,
     /// Whether the cluster was promoted, and still restores media files from `restore.url`.
     pub restores_media: bool,
     /// Why the cluster may not write to `backup.url`, for example because it is a copy of the owner.

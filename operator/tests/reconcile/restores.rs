@@ -159,6 +159,19 @@ async fn a_rollback_does_not_declare_the_restarted_pods_of_an_owner_a_copy() {
     assert!(config(&rig)["restore"].is_null());
 }
 
+#[tokio::test]
+async fn the_pods_of_an_unconfirmed_cluster_are_not_declared_a_copy() {
+    let mut rig = not_started().await;
+    rig.world().backup_report.role = ClusterRole::Unconfirmed;
+    rig.world().backup_report.restored_backup = Some("b7".into());
+    rig.change(bootstrap(json!({"mode": "Auto"}))).await;
+    rig.change(bootstrap(json!({"mode": "Copy"}))).await;
+    rig.assert_condition("FieldsIgnored", "True Irreversible", "the role Unconfirmed");
+    assert!(rig.restarts().is_empty());
+    rig.change(connections(100)).await;
+    assert_ne!(config(&rig)["restore"]["mode"], "copy");
+}
+
 fn connections(count: u32) -> Value {
     json!({"settings": {"edge": {"max_connections": count}}})
 }

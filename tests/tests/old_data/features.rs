@@ -25,11 +25,16 @@ mod write;
 use std::{fs, process::Stdio};
 
 use anyhow::{Context as _, Result, ensure};
+use chat_proto::{ids::UserId, media::Address};
+use chat_tests::node::Options;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use self::run::{Build, Run};
-use crate::read::{self, Everything};
+use crate::{
+    read::{self, Everything},
+    unpack,
+};
 
 /// The commits that have written these fixtures, at the feature levels 3, 4 and 5.
 const RELEASES: [&str; 3] = ["9f094fe6", "89dee699", "c17f8750"];
@@ -197,6 +202,31 @@ fn a_restored_backup_answers_as_the_release_did_and_accepts_writes() -> Result<(
         assert_file_is_served(&run, "flushed")?;
         assert_accepts_writes(&mut run, "flushed")?;
     }
+    Ok(())
+}
+
+#[test]
+fn an_erasure_keeps_the_later_files_of_a_release_that_may_still_run() -> Result<()> {
+    let run = Run::prepare(&Build::current()?, Options::default())?;
+    unpack("c17f8750", "backup", &run.path("backup"));
+    let (backup, media) = (run.path("backup"), run.path("media"));
+    let run = run.open(&[
+        &format!("restore.url={}", backup.display()),
+        &format!("media.url={}", media.display()),
+    ])?;
+    run.chatctl("cluster finalize")?;
+    // The source has no lease and had no files, so nothing shows that it still runs.
+    let later = Address {
+        user: UserId::of("flushed", "bob").0,
+        id: 1,
+        secret: 1,
+    };
+    let later = media.join(format!("files/{later}"));
+    fs::create_dir_all(media.join("files"))?;
+    fs::write(&later, "uploaded at the source")?;
+    run.chatctl("user erase bob --app flushed --messages --yes")?;
+    run.node.wait_for_log("an erasure keeps an unknown file")?;
+    ensure!(later.exists());
     Ok(())
 }
 

@@ -203,6 +203,12 @@ pub struct Provenance {
     /// Whether the storage may still have the files of users whom the cluster erased before it became the owner.
     #[prost(bool, tag = "12")]
     pub has_erased_files: bool,
+    /// Whether the cluster became the owner only because nothing showed that a source without leases still runs.
+    #[prost(bool, tag = "13")]
+    pub source_may_run: bool,
+    /// When an erasure last kept a file that no row names, or 0.
+    #[prost(uint64, tag = "14")]
+    pub kept_files_ms: u64,
 }
 
 /// The newest complete verification of the newest backup.
@@ -229,7 +235,7 @@ pub struct Verified {
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupUpdate {
     /// The change.
-    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "BackupStep", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub step: Option<BackupStep>,
 }
 
@@ -257,6 +263,9 @@ pub enum BackupStep {
     /// Clears [`Provenance::has_erased_files`].
     #[prost(message, tag = "7")]
     FilesErased(()),
+    /// Sets [`Provenance::kept_files_ms`].
+    #[prost(message, tag = "8")]
+    FilesKept(()),
 }
 
 /// The jobs of a cluster.

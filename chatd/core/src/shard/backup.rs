@@ -280,6 +280,10 @@ pub(crate) fn update(
             old.has_erased_files = false;
             changes.put(provenance_key(), &old);
         }
+        (Some(BackupStep::FilesKept(())), _) => {
+            old.kept_files_ms = shard.context.ts_ms;
+            changes.put(provenance_key(), &old);
+        }
         (Some(BackupStep::VerifiedBelow(next_shard)), _) => {
             verified.next_shard = *next_shard;
             changes.put(verified_key(), &verified);

@@ -123,6 +123,7 @@ pub(super) async fn backup_status(
     );
     report.restores_media = report.role == ClusterRole::Owner && standing.provenance.lacks_media;
     report.skipped_erasures = standing.provenance.skipped_erasures;
+    report.kept_files_ms = Some(standing.provenance.kept_files_ms).filter(|it| *it > 0);
     let is_read_only = tokio::time::timeout(
         STATUS_TIMEOUT,
         ownership.is_read_only(ownership.backups.as_ref(), &caller),

@@ -41,7 +41,7 @@ impl Repository {
         missing: &mut impl Write,
     ) -> Result<u64> {
         let erasures = self.erasures(of.layout.cluster).await?.0.into_iter();
-        let erased: BTreeSet<_> = erasures
+        let mut erased: BTreeSet<_> = erasures
             .filter_map(|it| it.user_since(of.created_ms))
             .collect();
         let (mut lists, bytes, mut count) = (of.lists(Kind::Media), of.media_bytes(), 0);
@@ -49,10 +49,17 @@ impl Repository {
         let (progress, budget) = (Progress::new(&of.id, bytes), &Budget::new());
         // Every node does this before it serves. In different orders they share the work.
         lists.shuffle(&mut rand::rng());
-        let (mut restored, caller) = match rows {
+        let (mut restored, running) = match rows {
             Rows::Restored(rows) => (Some(rows), None),
-            Rows::Running(caller) => (None, Some(caller)),
+            Rows::Running(caller, media) => {
+                let own = crate::erasure::list(caller, 0).await?.into_iter();
+                let since = own.filter(|it| it.requested_ms >= of.created_ms);
+                erased.extend(since.map(|it| it.user));
+                (None, Some((caller, media)))
+            }
         };
+        let caller = running.map(|it| it.0);
+        let mut of_erased = Vec::new();
         let map = &ShardMap::new(of.shard_count(), of.doublings);
         for list in &lists {
             let mut files = match self.files(list).await {
@@ -75,10 +82,12 @@ impl Repository {
             // Until a shard is trimmed, its segments also have the rows of its sibling's files.
             let is_own =
                 |user| list.layout.is_format_1 || map.shard_of(UserId(user).key()).0 == list.shard;
-            files.retain(|it| {
-                it.address
-                    .parse()
-                    .is_ok_and(|it: Address| is_own(it.user) && !erased.contains(&it.user))
+            files.retain(|it| match it.address.parse::<Address>() {
+                Ok(address) if erased.contains(&address.user) => {
+                    of_erased.extend(running.map(|_| address));
+                    false
+                }
+                address => address.is_ok_and(|it| is_own(it.user)),
             });
             files.shuffle(&mut rand::rng());
             let failure = OnceLock::new();
@@ -117,6 +126,12 @@ impl Repository {
             }
             drop(copies);
             failure.into_inner().map_or(Ok(()), Err)?;
+        }
+        // An interrupted run may have uploaded a file after its user's erasure had looked for it.
+        if let Some((_, media)) = running {
+            for address in of_erased {
+                media.erase_unless_listed(address).await?;
+            }
         }
         Ok(count)
     }

@@ -21,6 +21,7 @@ use logstore::{
 use crate::{
     backup::{contents::List, layout::File},
     caller::{Caller, unexpected},
+    media::Media,
 };
 
 const CACHE_BYTES: usize = 4 << 20;
@@ -28,7 +29,7 @@ const CACHE_BYTES: usize = 4 << 20;
 /// Where a restore reads the rows.
 pub(crate) enum Rows<'a> {
     Restored(Box<RestoredRows>),
-    Running(&'a Caller),
+    Running(&'a Caller, &'a Media),
 }
 
 impl Rows<'_> {

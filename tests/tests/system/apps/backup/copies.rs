@@ -240,13 +240,21 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
     let mut source = Source::start(SHORT_LEASE)?;
     let (mut copy, api) = with_api(source.restoring("Rehearse a restore"))?;
     let manual = &source.manual;
+    let backed_up = files_below(&source.members.folder().join("media/files"))?;
+    upload(manual, &source.node, "ann", "unknown.txt", b"unknown")?;
     erase(&api, "ann");
     until_removed(&api);
+    // An interrupted restore leaves files that are newer than the erasure.
+    for path in backed_up {
+        fs::write(&path, fs::read(&path)?)?;
+    }
     upload(manual, &source.node, "ann", "later.txt", b"later")?;
     source.node.kill();
     manual.run(&copy, &manual.commands("Promote a copy"))?;
-    copy.wait_for_log("the files of erased users are removed")?;
+    copy.wait_for_log("the search for the files of erased users is complete")?;
+    copy.wait_for_log("the media files are restored")?;
     ensure!(source.files() == 2);
+    advises(&copy, &["an erasure kept media files"])?;
 
     // An unrelated cluster shares the storage, and has a user of the same name.
     let other = Node::start_with(source.options.clone())?;
@@ -292,7 +300,7 @@ async fn a_restore_that_may_not_read_leases_needs_a_mode_and_erases_later_files_
     let (mut new, api) = with_api(restoring.set(&["restore.mode=replacement"]))?;
     erase(&api, "bob");
     until_removed(&api);
-    new.wait_for_log("the files of erased users are removed")?;
+    new.wait_for_log("the search for the files of erased users is complete")?;
     new.kill();
     bucket.state().denied = None;
     new.restart()?;
@@ -316,9 +324,16 @@ async fn after_a_source_without_leases_only_the_deletion_of_files_waits_for_a_pr
     manual.fails(&copy, "chatctl backup create", 1, "is a copy")?;
     ensure!(source.objects()? == before);
 
-    let (new, api) = with_api(source.restoring("Restore"))?;
+    let (mut new, api) = with_api(source.restoring("Restore"))?;
     manual.run(&new, "chatctl backup create")?;
     upload(manual, &new, "cat", "new.txt", b"new")?;
+    // A clone of these volumes would call the receivers, so it cannot be declared a copy.
+    until("the role is noted", || new.data().join("OWNER").exists());
+    new.kill();
+    let mut clone = source.restoring("Rehearse a restore");
+    clone.data = Some(new.data().into());
+    super::refuses_to_start(clone, "was not restored as one")?;
+    new.restart()?;
     erase(&api, "ann");
     new.wait_for_log("another cluster may use them")?;
     advises(
