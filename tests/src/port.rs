@@ -7,7 +7,7 @@
 
 use std::{
     fs,
-    net::{Ipv4Addr, TcpListener, UdpSocket},
+    net::Ipv4Addr,
     os::{
         linux::net::SocketAddrExt as _,
         unix::net::{SocketAddr, UnixListener},
@@ -17,6 +17,7 @@ use std::{
 
 use anyhow::bail;
 use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::net::TcpSocket;
 
 /// Below it are ports of services, the peer ports that the fixtures of clusters have stored, and the ports that
 /// the tests of release 0.1.5 reserve under other names.
@@ -59,9 +60,19 @@ fn take(port: u16) -> Option<UnixListener> {
     // The name fills the address, because some versions of Node.js pad a shorter one with zero bytes.
     let name = SocketAddr::from_abstract_name(format!("chat-tests-port-{port:091}")).ok()?;
     let own = UnixListener::bind_addr(&name).ok()?;
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-    UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
-    Some(own)
+    is_free(port).ok()?.then_some(own)
+}
+
+/// A process that another thread is starting holds a copy of each socket until its `exec`. This check therefore opens
+/// no socket that would keep the caller from binding the port: it does not listen, and only looks up the UDP ports.
+fn is_free(port: u16) -> std::io::Result<bool> {
+    let tcp = TcpSocket::new_v4()?;
+    tcp.set_reuseaddr(true)?;
+    tcp.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    // The second table is missing where IPv6 is turned off.
+    let udp = fs::read_to_string("/proc/thread-self/net/udp")?
+        + &fs::read_to_string("/proc/thread-self/net/udp6").unwrap_or_default();
+    Ok(!udp.contains(&format!(":{port:04X} ")))
 }
 
 fn first_outgoing() -> u16 {
@@ -82,5 +93,30 @@ mod tests {
         assert_ne!(ports[0], ports[1], "released before the process ends");
         assert!(ports.iter().all(|port| *port < first_outgoing()));
         Ok(())
+    }
+
+    #[test]
+    fn a_port_that_is_in_use_is_not_reserved() -> anyhow::Result<()> {
+        let tcp = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        let udp = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        assert!(take(tcp.local_addr()?.port()).is_none());
+        assert!(take(udp.local_addr()?.port()).is_none());
+        Ok(())
+    }
+
+    #[test]
+    fn a_port_can_be_bound_at_once_while_other_threads_start_processes() -> anyhow::Result<()> {
+        let binder = std::thread::spawn(|| {
+            (0..1_000).try_for_each(|_| {
+                let address = (Ipv4Addr::LOCALHOST, own_port()?);
+                std::net::TcpListener::bind(address)?;
+                std::net::UdpSocket::bind(address)?;
+                anyhow::Ok(())
+            })
+        });
+        while !binder.is_finished() {
+            std::process::Command::new("true").status()?;
+        }
+        binder.join().unwrap()
     }
 }
