@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context as _, bail};
 use chat_client::{Network, Statistics};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::{sync::watch, task::JoinSet};
 
 use super::{
@@ -34,7 +35,7 @@ use crate::{
 const STUCK: Duration = Duration::from_secs(90);
 /// Longer than a client waits before it connects again.
 const QUIET: Duration = Duration::from_secs(12);
-/// Players that connect at once.
+/// Players that connect at once. A herd at the start is not what the replay measures.
 const CONNECT_AT_ONCE: usize = 64;
 
 /// The settings of a replay.
@@ -360,23 +361,18 @@ impl Show {
                 resent_before: 0,
             });
         }
-        // Fewer than everybody at once: a herd at the start is not what is measured here.
-        let gate = Arc::new(tokio::sync::Semaphore::new(CONNECT_AT_ONCE));
         let network = Network::default();
-        let people = show.script.plan.people.len();
-        for person in (0..u32::try_from(people).expect("numbered in 32 bits"))
-            .filter(|person| !apart.contains(person))
-        {
-            let (script, stopped) = (show.script.clone(), show.stop.subscribe());
-            let name = script.plan.people[person as usize].clone();
-            let config = show.server.config(person, &name, LIVE, &network);
-            let gate = Arc::clone(&gate);
-            show.players.spawn(async move {
-                let place = gate.acquire().await.context("the gate is never closed")?;
-                let player = Player::join(script, person, config, Ledger::default()).await?;
-                drop(place);
-                player.play(stopped).await
-            });
+        let people = u32::try_from(show.script.plan.people.len())?;
+        let joins = (0..people).filter(|it| !apart.contains(it)).map(|person| {
+            let name = &show.script.plan.people[person as usize];
+            let config = show.server.config(person, name, LIVE, &network);
+            Player::join(show.script.clone(), person, config, Ledger::default())
+        });
+        // Nobody plays before all have connected. On a slow machine the players would otherwise keep this process so
+        // busy that the last handshakes time out.
+        let joined = stream::iter(joins).buffer_unordered(CONNECT_AT_ONCE);
+        for player in joined.try_collect::<Vec<_>>().await? {
+            show.players.spawn(player.play(show.stop.subscribe()));
         }
         Ok(show)
     }
