@@ -176,7 +176,7 @@ pub(super) fn ownership_notes(report: &BackupReport) -> Vec<(String, &'static st
     if let Some(kept_ms) = report.kept_files_ms {
         notes.push((
             format!("at {} an erasure kept media files that this cluster does not list, because they may be somebody else's", output::time(kept_ms)),
-            "the nodes' logs name them under \"an erasure keeps an unknown file\"; remove those that no other cluster and no later user of that name needs",
+            "the nodes' logs name them under \"an erasure keeps an unknown file\"; once the source is gone, `chatctl cluster promote` searches again; remove the remaining files only if no other cluster and no later user of that name needs them",
         ));
     }
     if report.restores_media {

@@ -97,6 +97,25 @@ impl Ownership {
         })
     }
 
+    /// Whether `source` may still run and upload files to this cluster's storage, although no lease is renewed.
+    pub(crate) async fn may_source_run(&self, restored: &Holder, source: u64) -> bool {
+        if self.mode != RestoreMode::Auto || self.media.is_none() {
+            return false;
+        }
+        let is_of_source = |it: &Seen| {
+            it.lease.kind == Kind::Owner
+                && it.lease.holder.cluster == source
+                && it.is_of_relative(restored)
+        };
+        for location in self.source.iter().chain(self.own_locations()) {
+            let leases = location.leases(restored).await.unwrap_or_default();
+            if leases.iter().any(is_of_source) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// A successor adds the missing files even to its source's storage, because that may be what was lost.
     pub(crate) async fn may_restore_media(&self, restored: &Standing) -> Result<bool> {
         let Some(media) = &self.media else {

@@ -1,4 +1,4 @@
-//! Records the role of a restored cluster before it serves, and follows that role until the cluster is the owner.
+//! Records the role of a restored cluster before it serves, and follows the changes of that role.
 
 use std::{fs, sync::Arc, time::Duration};
 
@@ -32,10 +32,10 @@ use crate::{
 };
 
 pub(super) const POLL: Duration = Duration::from_millis(500);
-/// The pause after a location has failed.
+/// The pause after a location has failed, and while the owner has nothing to do.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// An empty file, which shows that the node has run as the owner without `restore.mode: copy`.
+/// An empty file, which shows that the node has acted as the owner without `restore.mode: copy`.
 const OWNER: &str = "OWNER";
 /// The row in shard 0 has room for so many beside the receivers.
 const MAX_RECORDED_SHARDS: usize = 1_024;
@@ -72,9 +72,6 @@ async fn record(
     decision.accepted_shards = shards.take(MAX_RECORDED_SHARDS).map(u32::from).collect();
     decision.accepts_erasures = accepted.contains(&Loss::Erasures);
     decision.has_erased_files = true;
-    decision.source_may_run = decision.role() == Role::Owner
-        && ownership.mode == RestoreMode::Auto
-        && !decision.source_has_leases;
     ownership.store(decision)?;
     until_answered(|| ownership.refresh(caller)).await;
     Ok(())
@@ -108,6 +105,8 @@ pub(super) async fn after_backup(
         if role.acts_as_copy() {
             decision.set_role(role);
         }
+        decision.source_may_run = decision.role() == Role::Owner
+            && ownership.may_source_run(&holder, decision.source).await;
     }
     decision.skipped_erasures = skipped_erasures;
     record(decision, settings, ownership, caller).await
@@ -145,6 +144,8 @@ pub(super) async fn after_snapshot(
     }
     (decision.generation, decision.role) = (holder.generation, role.into());
     (decision.has_source_stopped, decision.skipped_erasures) = (false, skipped_erasures);
+    decision.source_may_run |=
+        role == Role::Owner && ownership.may_source_run(holder, holder.cluster).await;
     record(decision, settings, ownership, caller).await
 }
 
@@ -211,7 +212,12 @@ pub(super) async fn follow(
             if !role.acts_as_copy() && !provenance.lacks_media {
                 is_noted = is_noted || note_owner(&settings, &standing).is_ok();
                 if role == Role::Owner && is_noted && is_committed && !must_erase {
-                    return std::future::pending().await;
+                    // Only in a restored cluster can a promotion ask for another search.
+                    if *provenance == Provenance::default() {
+                        return std::future::pending().await;
+                    }
+                    sleep(RETRY).await;
+                    continue;
                 }
             }
             let stepped = match (role, caller.shards.leads(SYSTEM).await) {

@@ -26,7 +26,7 @@ use std::{fs, process::Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use chat_proto::{ids::UserId, media::Address};
-use chat_tests::node::Options;
+use chat_tests::{node::Options, wait::until};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -227,6 +227,9 @@ fn an_erasure_keeps_the_later_files_of_a_release_that_may_still_run() -> Result<
     run.chatctl("user erase bob --app flushed --messages --yes")?;
     run.node.wait_for_log("an erasure keeps an unknown file")?;
     ensure!(later.exists());
+
+    run.chatctl("cluster promote --yes")?;
+    until("the promotion removes the file", || !later.exists());
     Ok(())
 }
 

@@ -211,6 +211,14 @@ pub struct Provenance {
     pub kept_files_ms: u64,
 }
 
+impl Provenance {
+    /// Whether a promotion has an effect on the owner, which then searches for the files of its erased users again.
+    #[must_use]
+    pub const fn may_keep_files(&self) -> bool {
+        self.source_may_run || self.kept_files_ms > 0
+    }
+}
+
 /// The newest complete verification of the newest backup.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Verified {

@@ -261,7 +261,15 @@ pub(crate) fn update(
     };
     match (&update.step, old.role()) {
         (Some(BackupStep::Restored(new)), _) if new.generation != old.generation => {
-            changes.put(provenance_key(), new);
+            // The source of the restored cluster's own source may still run too.
+            let mut new = new.clone();
+            new.source_may_run |= old.source_may_run;
+            changes.put(provenance_key(), &new);
+        }
+        (Some(BackupStep::Promote(_)), Role::Owner) if old.may_keep_files() => {
+            (old.source_may_run, old.kept_files_ms) = (false, 0);
+            old.has_erased_files = true;
+            changes.put(provenance_key(), &old);
         }
         (Some(BackupStep::Promote(has_source_stopped)), Role::Copy) => {
             let mut successor = with_role(Role::Successor);

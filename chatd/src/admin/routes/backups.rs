@@ -176,7 +176,7 @@ pub(super) async fn promote(
         .refresh(&caller)
         .await
         .map_err(refused)?;
-    if standing.provenance.role() != Role::Owner {
+    if standing.provenance.role() != Role::Owner || standing.provenance.may_keep_files() {
         if !standing.is_finalized {
             return Err(conflict(
                 "a promotion needs feature level 6: run `chatctl cluster finalize`".into(),

@@ -84,7 +84,9 @@ impl Repository {
                 |user| list.layout.is_format_1 || map.shard_of(UserId(user).key()).0 == list.shard;
             files.retain(|it| match it.address.parse::<Address>() {
                 Ok(address) if erased.contains(&address.user) => {
-                    of_erased.extend(running.map(|_| address));
+                    if running.is_some() {
+                        of_erased.push(address);
+                    }
                     false
                 }
                 address => address.is_ok_and(|it| is_own(it.user)),

@@ -271,6 +271,43 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_later_files_of_a_source_without_leases_stay_through_two_restores_until_a_promotion()
+-> Result<()> {
+    const SEARCHED: &str = "the search for the files of erased users is complete";
+    let mut source = Source::start(SHORT_LEASE)?;
+    let [files, aside] = ["media/files", "aside"].map(|it| source.members.folder().join(it));
+    let backed_up = files_below(&files)?;
+    upload(&source.manual, &source.node, "ann", "later.txt", b"later")?;
+    let later = files_below(&files)?
+        .into_iter()
+        .find(|it| !backed_up.contains(it))
+        .context("the upload has left no file")?;
+    source.node.kill();
+    // The restore finds neither a lease nor a file, and the source's upload arrives afterwards.
+    source.leases()?.iter().try_for_each(fs::remove_file)?;
+    fs::rename(&later, &aside)?;
+    fs::remove_dir_all(&files)?;
+    let (manual, (first, api)) = (&source.manual, with_api(source.restoring("Restore"))?);
+    first.wait_for_log(SEARCHED)?;
+    fs::rename(&aside, &later)?;
+    erase(&api, "ann");
+    until_removed(&api);
+    ensure!(role(&first).await? == ClusterRole::Owner && later.exists());
+    manual.run(&first, "chatctl backup create")?;
+    drop(first);
+
+    let second = Node::start_with(source.restoring("Restore"))?;
+    second.wait_for_log(SEARCHED)?;
+    ensure!(later.exists());
+    advises(&second, &["an erasure kept media files"])?;
+    manual.run(&second, &manual.commands("Promote a copy"))?;
+    until("the promotion removes the file", || !later.exists());
+    let report = admin(&second).backup_report().await?;
+    ensure!(report.kept_files_ms.is_none());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restore_that_may_not_read_leases_needs_a_mode_and_erases_later_files_from_a_bucket()
 -> Result<()> {
     let (members, bucket) = (Members::new(1, 1)?, Bucket::default());
