@@ -58,7 +58,7 @@ impl Standing {
     fn kind(&self) -> Kind {
         match self.provenance.role() {
             Role::Copy | Role::Successor => Kind::Copy,
-            Role::Owner if self.is_finalized => Kind::Owner,
+            Role::Owner if self.is_finalized && !self.provenance.source_may_run => Kind::Owner,
             Role::Owner | Role::Unconfirmed => Kind::Unconfirmed,
         }
     }

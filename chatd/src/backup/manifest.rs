@@ -131,7 +131,7 @@ impl Manifest {
         self.shards.iter().map(|it| it.bytes).sum::<u64>() + self.media_bytes()
     }
 
-    pub(super) fn media_bytes(&self) -> u64 {
+    pub(crate) fn media_bytes(&self) -> u64 {
         self.shard_media
             .values()
             .chain(&self.media)

@@ -117,7 +117,11 @@ impl Ownership {
     }
 
     /// A successor adds the missing files even to its source's storage, because that may be what was lost.
-    pub(crate) async fn may_restore_media(&self, restored: &Standing) -> Result<bool> {
+    pub(crate) async fn may_restore_media(
+        &self,
+        restored: &Standing,
+        has_files: bool,
+    ) -> Result<bool> {
         let Some(media) = &self.media else {
             return Ok(true);
         };
@@ -133,7 +137,9 @@ impl Ownership {
             return Ok(restored.provenance.role() != Role::Copy);
         }
         // Without the lease, the other nodes would take the restored files for those of a source that may still run.
-        drop(media.renew(restored).await);
+        if has_files {
+            drop(media.renew(restored).await);
+        }
         Ok(true)
     }
 

@@ -229,7 +229,8 @@ pub(super) async fn download(
         if !damaged.is_empty() {
             download.accept_loss(config.clone(), cluster).await?;
         }
-        if download.has_media() && ownership.may_restore_media(&standing).await? {
+        let has_files = download.manifest.media_bytes() > 0;
+        if download.has_media() && ownership.may_restore_media(&standing, has_files).await? {
             let place = Place::of(&settings, record.is_some())?;
             download
                 .media(Rows::restored(config), place, data.path())

@@ -241,7 +241,7 @@ pub(super) async fn follow(
             if let Err(error) = stepped {
                 tracing::warn!(
                     error = format!("{error:#}"),
-                    "the takeover from the source cannot go on"
+                    "the takeover from the source, or the search for the files of erased users, cannot go on"
                 );
                 sleep(RETRY).await;
             }
@@ -327,7 +327,7 @@ async fn erase_files(of: &Provenance, media: &Media, caller: &Caller) -> Result<
     let erasures = erasure::list(caller, 0).await?.into_iter();
     let erased_ms = erasures.map(|it| (it.user, it.requested_ms)).collect();
     media.remove_orphans(of, &erased_ms).await?;
-    jobs::update(caller, BackupStep::FilesErased(())).await?;
+    jobs::update(caller, BackupStep::FilesErased(of.source_may_run)).await?;
     tracing::info!("the search for the files of erased users is complete");
     Ok(())
 }

@@ -368,7 +368,7 @@ impl Show {
             let config = show.server.config(person, name, LIVE, &network);
             Player::join(show.script.clone(), person, config, Ledger::default())
         });
-        // Nobody plays before all have connected. On a slow machine the players would otherwise keep this process so
+        // All connect before any of them plays. On a slow machine the players would otherwise keep this process so
         // busy that the last handshakes time out.
         let joined = stream::iter(joins).buffer_unordered(CONNECT_AT_ONCE);
         for player in joined.try_collect::<Vec<_>>().await? {

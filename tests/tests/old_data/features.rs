@@ -228,6 +228,16 @@ fn an_erasure_keeps_the_later_files_of_a_release_that_may_still_run() -> Result<
     run.node.wait_for_log("an erasure keeps an unknown file")?;
     ensure!(later.exists());
 
+    // A later restore into this storage must not take the source for gone.
+    let has_lease = |kind: &str| {
+        let mut leases = fs::read_dir(media.join("owners"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        leases.any(|it| it.file_name().to_string_lossy().ends_with(kind))
+    };
+    until("the lease is written", || has_lease("-unconfirmed"));
+    ensure!(!has_lease("-owner"));
     run.chatctl("cluster promote --yes")?;
     until("the promotion removes the file", || !later.exists());
     Ok(())

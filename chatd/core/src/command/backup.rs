@@ -200,10 +200,11 @@ pub struct Provenance {
     /// The erasures that the restore has left out, because they look like those of a rehearsal.
     #[prost(uint64, tag = "11")]
     pub skipped_erasures: u64,
-    /// Whether the storage may still have the files of users whom the cluster erased before it became the owner.
+    /// Whether the owner has yet to search the storage for the files of erased users, after a restore or a promotion.
     #[prost(bool, tag = "12")]
     pub has_erased_files: bool,
-    /// Whether the cluster became the owner only because nothing showed that a source without leases still runs.
+    /// Whether the cluster, or one that it was restored from, became the owner without finding a lease of its source.
+    /// A promotion clears it.
     #[prost(bool, tag = "13")]
     pub source_may_run: bool,
     /// When an erasure last kept a file that no row names, or 0.
@@ -212,7 +213,7 @@ pub struct Provenance {
 }
 
 impl Provenance {
-    /// Whether a promotion has an effect on the owner, which then searches for the files of its erased users again.
+    /// Whether erasures keep unknown files for a source that may run, or have kept one since the last promotion.
     #[must_use]
     pub const fn may_keep_files(&self) -> bool {
         self.source_may_run || self.kept_files_ms > 0
@@ -268,9 +269,10 @@ pub enum BackupStep {
     /// Clears [`Provenance::lacks_media`].
     #[prost(message, tag = "6")]
     MediaRestored(()),
-    /// Clears [`Provenance::has_erased_files`].
-    #[prost(message, tag = "7")]
-    FilesErased(()),
+    /// Clears [`Provenance::has_erased_files`], unless a promotion has changed [`Provenance::source_may_run`] from
+    /// this value during the search.
+    #[prost(bool, tag = "7")]
+    FilesErased(bool),
     /// Sets [`Provenance::kept_files_ms`].
     #[prost(message, tag = "8")]
     FilesKept(()),

@@ -257,6 +257,7 @@ pub(crate) fn update(
     let mut verified: Verified = shard.load(&verified_key())?.unwrap_or_default();
     let with_role = |role: Role| Provenance {
         role: role.into(),
+        source_may_run: false,
         ..old.clone()
     };
     match (&update.step, old.role()) {
@@ -284,7 +285,7 @@ pub(crate) fn update(
             old.lacks_media = false;
             changes.put(provenance_key(), &old);
         }
-        (Some(BackupStep::FilesErased(())), _) => {
+        (Some(BackupStep::FilesErased(may_run)), _) if *may_run == old.source_may_run => {
             old.has_erased_files = false;
             changes.put(provenance_key(), &old);
         }

@@ -154,11 +154,12 @@ pub(super) async fn backup_status(
 }
 
 /// Declares that a restored cluster replaces its source. A copy takes over when the source's lease has expired.
+/// An owner whose erasures keep unknown media files searches for them again.
 #[utoipa::path(post, path = "/v1/promote", request_body = PromoteRequest, responses(
     (status = BAD_REQUEST, description = "The body is not valid.", body = String),
     (status = BAD_GATEWAY, description = "The source's lease cannot be read.", body = String),
     (status = OK, description = "The role and the jobs.", body = BackupReport),
-    (status = CONFLICT, description = "The cluster is not finalized.", body = String),
+    (status = CONFLICT, description = "The cluster is not finalized, or it is the owner and its source has a lease that has not expired.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
 ))]
 pub(super) async fn promote(
@@ -182,11 +183,16 @@ pub(super) async fn promote(
                 "a promotion needs feature level 6: run `chatctl cluster finalize`".into(),
             ));
         }
-        let checks = request.if_stopped && standing.provenance.role().acts_as_copy();
+        let is_copy = standing.provenance.role().acts_as_copy();
+        let checks = request.if_stopped && (is_copy || standing.provenance.source_may_run);
         if !checks || read(admin.parts.ownership.has_source_stopped(&standing)).await? {
             jobs::update(&caller, BackupStep::Promote(checks))
                 .await
                 .map_err(refused)?;
+        } else if !is_copy {
+            return Err(conflict(
+                "the source's lease has not expired: stop the source, and repeat this after its `backup.lease_s`".into(),
+            ));
         }
     }
     backup_status(State(admin)).await

@@ -144,3 +144,32 @@ fn the_first_node_of_a_restore_decides_the_role_and_only_a_promoted_copy_takes_o
         assert_eq!(provenance.unwrap().role(), role);
     }
 }
+
+#[test]
+fn a_promotion_ends_an_inherited_doubt_and_a_search_that_began_earlier_does_not_count() {
+    let mut world = World::new(1);
+    let restored = |generation, role: Role, source_may_run| {
+        BackupStep::Restored(Provenance {
+            generation,
+            role: role.into(),
+            source_may_run,
+            has_erased_files: true,
+            ..Provenance::default()
+        })
+    };
+    for (step, may_keep_files, must_search) in [
+        (restored(1, Role::Owner, true), true, true),
+        (BackupStep::FilesKept(()), true, true),
+        (BackupStep::Promote(false), false, true),
+        (BackupStep::FilesErased(true), false, true),
+        (BackupStep::FilesErased(false), false, false),
+        (restored(2, Role::Owner, true), true, true),
+        (restored(3, Role::Unconfirmed, false), true, true),
+        (BackupStep::Promote(false), false, true),
+    ] {
+        apply(&mut world, BackupUpdate { step: Some(step) });
+        let now = state(&world.stores[&SHARD]).unwrap().provenance.unwrap();
+        assert_eq!(now.may_keep_files(), may_keep_files, "{now:?}");
+        assert_eq!(now.has_erased_files, must_search, "{now:?}");
+    }
+}
