@@ -255,12 +255,20 @@ impl Content {
     pub(super) fn check_new_writes(&mut self, access: &Access<'_>) -> Result<()> {
         let word = format!("upload-{}.", self.uploads);
         self.upload(access, &format!("user{}@live", self.uploads), &word)?;
-        access.run(&format!("--as alice@live send bob {word}"))?;
-        let webhook = poll(TIMEOUT, || {
-            self.webhook_with(&word)
-                .context("the webhook has not arrived")
-        })?;
-        self.secrets.verify(&webhook)
+        // The nodes have a few seconds to follow a new secret.
+        for attempt in 0..10 {
+            let word = format!("{word}{attempt}");
+            access.run(&format!("--as alice@live send bob {word}"))?;
+            let webhook = poll(TIMEOUT, || {
+                self.webhook_with(&word)
+                    .context("the webhook has not arrived")
+            })?;
+            if self.secrets.verify(&webhook)? {
+                return Ok(());
+            }
+            std::thread::sleep(std::time::Duration::from_millis(500));
+        }
+        anyhow::bail!("the webhooks are still signed with the old secret")
     }
 
     pub(super) fn webhook_with(&self, word: &str) -> Option<Received> {

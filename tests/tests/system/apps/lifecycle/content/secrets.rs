@@ -11,6 +11,8 @@ pub(crate) struct Secrets {
     token: String,
     webhook_url: String,
     webhook_key: hmac::Key,
+    /// During a rotation the receiver accepts both secrets, as the manual says, until it has seen the new one.
+    old_webhook_key: Option<hmac::Key>,
 }
 
 impl Secrets {
@@ -24,6 +26,7 @@ impl Secrets {
             token: text(&site.run("POST /live/users/carol/tokens {}")?[0]["token"]).into(),
             webhook_url: webhook_url.into(),
             webhook_key: hmac::Key::new(hmac::HMAC_SHA256, &bytes),
+            old_webhook_key: None,
         })
     }
 
@@ -31,7 +34,8 @@ impl Secrets {
     pub(crate) fn rotate(&mut self, site: &Site) -> Result<()> {
         let login = format!("{:?}", self.log_in(&site.access()));
         ensure!(login.contains("BAD_TOKEN"), "the old token gets {login}");
-        *self = Self::create(site, &self.webhook_url)?;
+        let new = Self::create(site, &self.webhook_url)?;
+        self.old_webhook_key = Some(std::mem::replace(self, new).webhook_key);
         Ok(())
     }
 
@@ -41,15 +45,23 @@ impl Secrets {
             .map(drop)
     }
 
-    pub(super) fn verify(&self, webhook: &Received) -> Result<()> {
+    /// Returns false if the webhook still has the secret from before a rotation.
+    pub(super) fn verify(&mut self, webhook: &Received) -> Result<bool> {
         let header = |name| &webhook.headers[&format!("webhook-{name}")];
         let body = str::from_utf8(&webhook.body)?;
         let signed = format!("{}.{}.{body}", header("id"), header("timestamp"));
-        let tag = BASE64_STANDARD.encode(hmac::sign(&self.webhook_key, signed.as_bytes()));
+        let has_signed = |key: &hmac::Key| {
+            let tag = BASE64_STANDARD.encode(hmac::sign(key, signed.as_bytes()));
+            *header("signature") == format!("v1,{tag}")
+        };
+        if self.old_webhook_key.as_ref().is_some_and(has_signed) {
+            return Ok(false);
+        }
         ensure!(
-            *header("signature") == format!("v1,{tag}"),
+            has_signed(&self.webhook_key),
             "the webhook is not signed with the current secret"
         );
-        Ok(())
+        self.old_webhook_key = None;
+        Ok(true)
     }
 }
