@@ -44,6 +44,18 @@ async fn watch(
     }
 }
 
+/// Whether a lease is an owner's. The download of a restore writes one, which its cluster can later withdraw with an
+/// unconfirmed lease. The other nodes of that restore still rely on it.
+fn is_of_owner(seen: &Seen, beside: &[Seen], restored: &Holder) -> bool {
+    let withdraws = |it: &Seen| {
+        it.lease.kind == Kind::Unconfirmed
+            && it.lease.holder.is(&seen.lease.holder)
+            && it.lease.renewed_ms > seen.lease.renewed_ms
+    };
+    seen.lease.kind == Kind::Owner
+        && (restored.is(&seen.lease.holder) || !beside.iter().any(withdraws))
+}
+
 impl Ownership {
     /// The role of a cluster that comes from `source`, whose own role was `inherited`. It fails if the location of
     /// the backup cannot be read. Any other location may be lost with the source.
@@ -80,21 +92,26 @@ impl Ownership {
             read => read.context(unreadable)?,
         };
         let [other, media] = [other, media].map(|it| it.and_then(Result::ok).unwrap_or_default());
-        let all = || needed.iter().flatten().chain(&other).chain(&media);
-        let is_owner = |it: &&Seen| it.lease.kind == Kind::Owner;
-        let has_known_owner = all()
+        let all = [needed.unwrap_or_default(), other, media.clone()].concat();
+        let is_owner = |it: &&Seen| is_of_owner(it, &all, restored);
+        let has_known_owner = all
+            .iter()
             .filter(is_owner)
             .any(|it| it.lease.holder.cluster == source)
             || media
                 .iter()
                 .filter(is_owner)
                 .any(|it| restored.is_related(&it.lease.holder));
-        Ok(match (self.mode, all().any(|it| it.excludes(restored))) {
-            (RestoreMode::Replacement, true) => Role::Successor,
-            (_, true) => Role::Copy,
-            (RestoreMode::Auto, false) if may_share_files && !has_known_owner => Role::Unconfirmed,
-            (_, false) => Role::Owner,
-        })
+        Ok(
+            match (self.mode, all.iter().any(|it| it.excludes(restored))) {
+                (RestoreMode::Replacement, true) => Role::Successor,
+                (_, true) => Role::Copy,
+                (RestoreMode::Auto, false) if may_share_files && !has_known_owner => {
+                    Role::Unconfirmed
+                }
+                (_, false) => Role::Owner,
+            },
+        )
     }
 
     /// Whether `source` may still run and upload files to this cluster's storage, although no lease is renewed.
@@ -102,14 +119,15 @@ impl Ownership {
         if self.mode != RestoreMode::Auto || self.media.is_none() {
             return false;
         }
-        let is_of_source = |it: &Seen| {
-            it.lease.kind == Kind::Owner
-                && it.lease.holder.cluster == source
-                && it.is_of_relative(restored)
-        };
+        let is_of_source =
+            |it: &&Seen| it.lease.holder.cluster == source && it.is_of_relative(restored);
         for location in self.source.iter().chain(self.own_locations()) {
-            let leases = location.leases(restored).await.unwrap_or_default();
-            if leases.iter().any(is_of_source) {
+            let all = location.leases(restored).await.unwrap_or_default();
+            if all
+                .iter()
+                .filter(is_of_source)
+                .any(|it| is_of_owner(it, &all, restored))
+            {
                 return false;
             }
         }
@@ -150,10 +168,12 @@ impl Ownership {
         let unreadable =
             "the lease of the source cannot be read (if its location is gone, remove the setting)";
         for location in self.source.iter().chain(self.own_locations()) {
-            has_stopped &= !location
-                .leases(successor)
-                .await
-                .context(unreadable)?
+            let leases = match location.leases(successor).await {
+                // Such a cluster already acts as the owner without having read them.
+                Err(error) if is_denied(&error) && !of.provenance.role().acts_as_copy() => continue,
+                read => read.context(unreadable)?,
+            };
+            has_stopped &= !leases
                 .iter()
                 .any(|it| it.excludes(successor) && (it.was_renewed || !was_expired));
         }

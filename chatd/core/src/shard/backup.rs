@@ -255,9 +255,11 @@ pub(crate) fn update(
 ) -> Stepped<()> {
     let mut old: Provenance = shard.load(&provenance_key())?.unwrap_or_default();
     let mut verified: Verified = shard.load(&verified_key())?.unwrap_or_default();
-    let with_role = |role: Role| Provenance {
+    let promoted = |role: Role| Provenance {
         role: role.into(),
         source_may_run: false,
+        kept_files_ms: 0,
+        has_erased_files: true,
         ..old.clone()
     };
     match (&update.step, old.role()) {
@@ -268,18 +270,19 @@ pub(crate) fn update(
             changes.put(provenance_key(), &new);
         }
         (Some(BackupStep::Promote(_)), Role::Owner) if old.may_keep_files() => {
-            (old.source_may_run, old.kept_files_ms) = (false, 0);
-            old.has_erased_files = true;
-            changes.put(provenance_key(), &old);
+            changes.put(provenance_key(), &promoted(Role::Owner));
         }
         (Some(BackupStep::Promote(has_source_stopped)), Role::Copy) => {
-            let mut successor = with_role(Role::Successor);
+            let mut successor = promoted(Role::Successor);
             successor.has_source_stopped = *has_source_stopped;
             changes.put(provenance_key(), &successor);
         }
-        (Some(BackupStep::Promote(_)), Role::Unconfirmed)
-        | (Some(BackupStep::TakeOver(())), Role::Successor) => {
-            changes.put(provenance_key(), &with_role(Role::Owner));
+        (Some(BackupStep::Promote(_)), Role::Unconfirmed) => {
+            changes.put(provenance_key(), &promoted(Role::Owner));
+        }
+        (Some(BackupStep::TakeOver(())), Role::Successor) => {
+            old.set_role(Role::Owner);
+            changes.put(provenance_key(), &old);
         }
         (Some(BackupStep::MediaRestored(())), _) => {
             old.lacks_media = false;

@@ -159,7 +159,7 @@ pub(super) async fn backup_status(
     (status = BAD_REQUEST, description = "The body is not valid.", body = String),
     (status = BAD_GATEWAY, description = "The source's lease cannot be read.", body = String),
     (status = OK, description = "The role and the jobs.", body = BackupReport),
-    (status = CONFLICT, description = "The cluster is not finalized, or it is the owner and its source has a lease that has not expired.", body = String),
+    (status = CONFLICT, description = "The cluster is not finalized, or it is no copy and its source has a lease that has not expired.", body = String),
     (status = SERVICE_UNAVAILABLE, description = "The node is starting, or shard 0 has no leader.", body = String),
 ))]
 pub(super) async fn promote(

@@ -164,7 +164,10 @@ fn a_promotion_ends_an_inherited_doubt_and_a_search_that_began_earlier_does_not_
         (BackupStep::FilesErased(true), false, true),
         (BackupStep::FilesErased(false), false, false),
         (restored(2, Role::Owner, true), true, true),
-        (restored(3, Role::Unconfirmed, false), true, true),
+        (restored(3, Role::Successor, false), true, true),
+        (BackupStep::TakeOver(()), true, true),
+        (restored(4, Role::Unconfirmed, false), true, true),
+        (BackupStep::FilesKept(()), true, true),
         (BackupStep::Promote(false), false, true),
     ] {
         apply(&mut world, BackupUpdate { step: Some(step) });

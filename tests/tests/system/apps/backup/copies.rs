@@ -273,7 +273,6 @@ async fn a_promotion_removes_the_files_of_erased_users_but_not_those_of_a_namesa
 #[tokio::test(flavor = "multi_thread")]
 async fn the_later_files_of_a_source_without_leases_stay_through_two_restores_until_a_promotion()
 -> Result<()> {
-    const SEARCHED: &str = "the search for the files of erased users is complete";
     let mut source = Source::start(SHORT_LEASE)?;
     let [files, aside] = ["media/files", "aside"].map(|it| source.members.folder().join(it));
     let backed_up = files_below(&files)?;
@@ -288,22 +287,25 @@ async fn the_later_files_of_a_source_without_leases_stay_through_two_restores_un
     fs::rename(&later, &aside)?;
     fs::remove_dir_all(&files)?;
     let (manual, (first, api)) = (&source.manual, with_api(source.restoring("Restore"))?);
-    first.wait_for_log(SEARCHED)?;
+    first.wait_for_log("the search for the files of erased users is complete")?;
     fs::rename(&aside, &later)?;
     erase(&api, "ann");
     until_removed(&api);
     ensure!(role(&first).await? == ClusterRole::Owner && later.exists());
     manual.run(&first, "chatctl backup create")?;
+    advises(&first, &["an erasure kept media files"])?;
+    until("both leases show the doubt", || {
+        let is_unconfirmed = |it: &&PathBuf| it.to_string_lossy().ends_with("-unconfirmed");
+        source
+            .leases()
+            .is_ok_and(|it| it.iter().filter(is_unconfirmed).count() == 2)
+    });
     drop(first);
 
     let second = Node::start_with(source.restoring("Restore"))?;
-    second.wait_for_log(SEARCHED)?;
-    ensure!(later.exists());
-    advises(&second, &["an erasure kept media files"])?;
+    ensure!(role(&second).await? == ClusterRole::Unconfirmed && later.exists());
     manual.run(&second, &manual.commands("Promote a copy"))?;
     until("the promotion removes the file", || !later.exists());
-    let report = admin(&second).backup_report().await?;
-    ensure!(report.kept_files_ms.is_none());
     Ok(())
 }
 
