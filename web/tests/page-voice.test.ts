@@ -69,6 +69,8 @@ test("what the microphone hears is played live and arrives as a voice message", 
       await bob.getByRole("alert").getByText("lice is speaking").waitFor();
     }
     await until("two seconds are played", () => bob.evaluate("played.length >= 100"));
+    // On a busy machine the listener can have played that much while the recording is still shorter.
+    await until("two seconds are recorded", () => heard.packets.length >= 100);
     if (process.env.VOICE_SCREENSHOTS) {
       await alice.screenshot({ path: join(process.env.VOICE_SCREENSHOTS, `speaker${burst}.png`) });
       await bob.screenshot({ path: join(process.env.VOICE_SCREENSHOTS, `listener${burst}.png`) });
