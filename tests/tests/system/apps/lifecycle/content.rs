@@ -255,9 +255,12 @@ impl Content {
     pub(super) fn check_new_writes(&mut self, access: &Access<'_>) -> Result<()> {
         let word = format!("upload-{}.", self.uploads);
         self.upload(access, &format!("user{}@live", self.uploads), &word)?;
-        // The nodes have a few seconds to follow a new secret.
-        for attempt in 0..10 {
-            let word = format!("{word}{attempt}");
+        let (began, mut attempt) = (std::time::Instant::now(), 0);
+        // Only a webhook shows that a node has followed a new secret.
+        loop {
+            let is_due = began.elapsed().as_secs() >= 5;
+            attempt += 1;
+            let word = format!("{word}{attempt}.");
             access.run(&format!("--as alice@live send bob {word}"))?;
             let webhook = poll(TIMEOUT, || {
                 self.webhook_with(&word)
@@ -266,9 +269,8 @@ impl Content {
             if self.secrets.verify(&webhook)? {
                 return Ok(());
             }
-            std::thread::sleep(std::time::Duration::from_millis(500));
+            ensure!(!is_due, "the webhooks still have the old secret");
         }
-        anyhow::bail!("the webhooks are still signed with the old secret")
     }
 
     pub(super) fn webhook_with(&self, word: &str) -> Option<Received> {
