@@ -59,6 +59,7 @@ test("what the microphone hears is played live and arrives as a voice message", 
   // The second burst is captured as in browsers without MediaStreamTrackProcessor, and by keyboard.
   for (const burst of [0, 1]) {
     heard.packets.length = 0;
+    await bob.evaluate("played.length = 0");
     await button(alice, "Hold to talk").hover();
     if (burst === 1) await alice.evaluate("delete globalThis.MediaStreamTrackProcessor");
     await (burst === 0 ? alice.mouse.down() : alice.keyboard.down(" "));
@@ -69,7 +70,6 @@ test("what the microphone hears is played live and arrives as a voice message", 
       await bob.getByRole("alert").getByText("lice is speaking").waitFor();
     }
     await until("two seconds are played", () => bob.evaluate("played.length >= 100"));
-    // On a busy machine the listener can have played that much while the recording is still shorter.
     await until("two seconds are recorded", () => heard.packets.length >= 100);
     if (process.env.VOICE_SCREENSHOTS) {
       await alice.screenshot({ path: join(process.env.VOICE_SCREENSHOTS, `speaker${burst}.png`) });
@@ -82,7 +82,7 @@ test("what the microphone hears is played live and arrives as a voice message", 
     const { content } = await until("the voice message arrives", () => messages[burst]);
     assert.ok(content.type === "media" && (content.durationMs ?? 0) >= 2_000);
     const file = Buffer.from(await (await download(cat, content)).arrayBuffer());
-    assert.ok(heard.packets.length >= 50 && heard.packets.every((packet) => file.includes(packet)));
+    assert.ok(heard.packets.every((packet) => file.includes(packet)));
     followsMelody(notesOf(await decoded(bob, file)));
     await eventually(() => bob.locator("article audio").count(), burst + 1);
   }

@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, ensure};
 use chat_tests::{
     cluster,
     features::{FEATURES, IMPORT, QUERIES, lines},
-    wait::{TIMEOUT, poll},
+    wait::{SHORT_TIMEOUT, TIMEOUT, poll},
 };
 use jiff::Timestamp;
 use rand::{
@@ -258,7 +258,7 @@ impl Content {
         let (began, mut attempt) = (std::time::Instant::now(), 0);
         // Only a webhook shows that a node has followed a new secret.
         loop {
-            let is_due = began.elapsed().as_secs() >= 5;
+            let is_due = began.elapsed() >= SHORT_TIMEOUT;
             attempt += 1;
             let word = format!("{word}{attempt}.");
             access.run(&format!("--as alice@live send bob {word}"))?;
