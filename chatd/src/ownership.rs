@@ -21,6 +21,7 @@ use chatd_core::{
     shard::keys,
 };
 use prost::Message as _;
+use tokio::sync::SetOnce;
 
 use self::{
     lease::{Holder, Kind},
@@ -90,6 +91,8 @@ pub(crate) struct Ownership {
     /// It is `None` for the folder in a standalone node's data directory, which nobody shares.
     pub media: Option<Location>,
     pub neighbours: ArcSwap<Neighbours>,
+    /// It is set when `neighbours` has its first value.
+    surveyed: SetOnce<()>,
     source: Option<Location>,
     folder: PrivateDir,
     /// The content of [`FILE`].
@@ -114,6 +117,7 @@ impl Ownership {
             media: Place::configured(settings, true)?
                 .map(|it| Location::new("media.url", lease_s, move || it.open())),
             neighbours: ArcSwap::default(),
+            surveyed: SetOnce::new(),
             source: Source::of(settings)?
                 .map(|it| Location::new("restore.url", lease_s, move || it.objects())),
             folder,

@@ -44,10 +44,18 @@ impl Ownership {
                 let is_shared = !found.shared_with.is_empty();
                 metrics.backups.shares_location.set(is_shared.into());
                 self.neighbours.store(Arc::new(found));
+                self.surveyed.set(()).ok();
                 sleep(interval * if is_shared { 2 } else { SURVEY_INTERVALS }).await;
             }
         };
         join(join_all(renewals), surveys).await;
+    }
+
+    /// Waits until this node has looked for the backups of other clusters once.
+    pub(crate) async fn surveyed(&self) {
+        if self.backups.is_some() {
+            self.surveyed.wait().await;
+        }
     }
 
     /// Each renewal follows a linearizable read, so a cluster without a quorum loses its lease.

@@ -25,7 +25,7 @@ pub(crate) struct Options {
 
 pub(super) async fn run(global: &Global, Options { yes }: Options) -> Result<(), Failure> {
     let admin = admin(global).await?;
-    let warning = "This cluster will delete its source's media files and call its receivers, so the source must never run again.";
+    let warning = "This cluster will delete its source's media files and call its receivers, so the source must never run again. It lacks what the source accepted after the backup.";
     confirm(yes, "a promotion, which cannot be undone,", warning)?;
     let deadline = Instant::now() + Duration::from_secs(global.timeout);
     let report = loop {

@@ -99,7 +99,7 @@ pub(super) async fn backup_status(
     let (caller, ownership) = (caller(&admin)?, &admin.parts.ownership);
     let standing = ownership.refresh(&caller).await.map_err(refused)?;
     let jobs = jobs::read(&caller).await.map_err(refused)?;
-    let (mut report, neighbours) = (BackupReport::default(), ownership.neighbours.load_full());
+    let mut report = BackupReport::default();
     report.role = match standing.provenance.role() {
         Role::Owner => ClusterRole::Owner,
         Role::Copy => ClusterRole::Copy,
@@ -124,11 +124,13 @@ pub(super) async fn backup_status(
     report.restores_media = report.role == ClusterRole::Owner && standing.provenance.lacks_media;
     report.skipped_erasures = standing.provenance.skipped_erasures;
     report.kept_files_ms = Some(standing.provenance.kept_files_ms).filter(|it| *it > 0);
-    let is_read_only = tokio::time::timeout(
-        STATUS_TIMEOUT,
-        ownership.is_read_only(ownership.backups.as_ref(), &caller),
-    )
-    .await;
+    let is_read_only = ownership.is_read_only(ownership.backups.as_ref(), &caller);
+    // The operator starts a new cluster's first backup if this report names no other cluster.
+    let (is_read_only, _) = tokio::join!(
+        tokio::time::timeout(STATUS_TIMEOUT, is_read_only),
+        tokio::time::timeout(STATUS_TIMEOUT, ownership.surveyed()),
+    );
+    let neighbours = ownership.neighbours.load_full();
     report.read_only = matches!(is_read_only, Ok(Ok(true))).then(|| READ_ONLY.to_owned());
     let hex = |cluster: &u64| format!("{cluster:016x}");
     report.other_clusters = neighbours.with_backups.iter().map(hex).collect();
@@ -183,13 +185,15 @@ pub(super) async fn promote(
                 "a promotion needs feature level 6: run `chatctl cluster finalize`".into(),
             ));
         }
-        let is_copy = standing.provenance.role().acts_as_copy();
-        let checks = request.if_stopped && (is_copy || standing.provenance.source_may_run);
+        let role = standing.provenance.role();
+        // An unconfirmed cluster has no role in which it could wait, so it always checks.
+        let checks = role == Role::Unconfirmed
+            || request.if_stopped && (role.acts_as_copy() || standing.provenance.source_may_run);
         if !checks || read(admin.parts.ownership.has_source_stopped(&standing)).await? {
             jobs::update(&caller, BackupStep::Promote(checks))
                 .await
                 .map_err(refused)?;
-        } else if !is_copy {
+        } else if !role.acts_as_copy() {
             return Err(conflict(
                 "the source's lease has not expired: stop the source, and repeat this after its `backup.lease_s`".into(),
             ));

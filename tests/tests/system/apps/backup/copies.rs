@@ -379,7 +379,19 @@ async fn after_a_source_without_leases_only_the_deletion_of_files_waits_for_a_pr
         &new,
         &["may still use its media files", "chatctl cluster promote"],
     )?;
+    // The source turns out to run, and writes leases now.
+    let of_source = || {
+        let leases = source.leases().unwrap_or_default().into_iter();
+        Vec::from_iter(leases.filter(|it| it.to_string_lossy().ends_with("-owner")))
+    };
+    let mut returned = source.options.clone();
+    returned.data = Some(source.node.data().into());
+    let mut returned = Node::start_with(returned)?;
+    until("the source renews its leases", || of_source().len() == 2);
+    manual.fails(&new, "chatctl cluster promote --yes", 1, "has not expired")?;
     ensure!(source.files() == 3);
+    returned.kill();
+    of_source().iter().try_for_each(fs::remove_file)?;
     manual.run(&new, &manual.commands("Promote a copy"))?;
     until_removed(&api);
     ensure!(source.files() == 2);
