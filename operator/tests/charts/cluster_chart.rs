@@ -1,6 +1,6 @@
 //! The chart chat-cluster: values become the spec of one ChatCluster.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use serde_json::{Value, json};
 
@@ -42,6 +42,24 @@ fn every_field_of_the_spec_passes_through_unchanged() {
     let output = helm.template(CLUSTER, &spec, &["--skip-schema-validation"]);
     let objects = Objects::parse(&output.unwrap());
     assert_eq!(objects.one("ChatCluster")["spec"], spec);
+}
+
+#[test]
+fn null_leaves_a_field_out_also_with_reused_values() {
+    let Some(helm) = Helm::find() else { return };
+    let fields = spec_fields();
+    // With --reuse-values, the defaults lack what an earlier null has removed, so Helm keeps the null.
+    let mut defaults = yaml(&read("charts/chat-cluster/values.yaml"));
+    (defaults.as_object_mut().unwrap()).retain(|name, _| !fields.contains_key(name));
+    let folder = tempfile::tempdir().unwrap();
+    let chart = folder.path().join(CLUSTER);
+    let mut copy = Command::new("cp");
+    copy.arg("-R").arg(path("charts/chat-cluster")).arg(&chart);
+    assert!(copy.status().unwrap().success());
+    fs::write(chart.join("values.yaml"), defaults.to_string()).unwrap();
+    let nulls = fields.into_iter().map(|it| (it.0, Value::Null));
+    let objects = helm.render(chart.to_str().unwrap(), &nulls.collect());
+    assert_eq!(objects.one("ChatCluster")["spec"], json!({}));
 }
 
 #[test]

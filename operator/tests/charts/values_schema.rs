@@ -65,6 +65,11 @@ fn the_schema_of_chat_cluster_follows_the_crd() {
     for (name, field) in spec_fields() {
         let mut schema = json_schema(&field);
         schema["description"] = field["description"].clone();
+        // With --reuse-values, Helm validates the null that has removed a default.
+        schema["type"] = json!([schema["type"], "null"]);
+        if let Some(values) = schema.get_mut("enum").and_then(Value::as_array_mut) {
+            values.push(Value::Null);
+        }
         let collision = properties.insert(name.clone(), schema);
         assert!(collision.is_none(), "spec.{name} is a value of the chart");
     }
