@@ -29,6 +29,8 @@ use crate::{
 const RETRY_AFTER: SignedDuration = SignedDuration::from_mins(10);
 /// Within a century, every date falls on every weekday in this many years.
 const CALENDAR_CYCLE_YEARS: i32 = 28;
+/// The start of the label of a backup that `requestedAt` has asked for.
+const REQUESTED: &str = "requested ";
 
 struct Schedule(Cron);
 
@@ -82,7 +84,7 @@ fn seconds(duration: &str) -> Option<u64> {
 }
 
 fn request_label(requested_at: &str) -> String {
-    format!("requested {requested_at}")
+    format!("{REQUESTED}{requested_at}")
 }
 
 /// The backup to start now, if any.
@@ -97,7 +99,7 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupReques
     let recorded = cluster.status.backup.as_ref();
     let handled = recorded.and_then(|it| it.requested_at.as_ref());
     let requested = (spec.requested_at.as_ref())
-        .filter(|text| Some(*text) != handled)
+        .filter(|text| Some(*text) != handled && !is_request_stale(cluster, observed))
         .map(|text| request_label(text))
         .filter(|label| jobs.last_attempt.iter().all(|it| it.label != *label));
     let schedule = Schedule::of(spec).filter(|_| !may_lack_its_data(observed));
@@ -111,11 +113,26 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupReques
 
 /// Whether the cluster started empty beside the backups of another. Its first backup would make `latest` ambiguous.
 fn may_lack_its_data(observed: &Observed) -> bool {
+    let has_failed_unasked =
+        |job: &BackupJob| job.state == BackupJobState::Failed && !job.label.starts_with(REQUESTED);
     observed.backups.iter().any(|it| {
         !it.other_clusters.is_empty()
             && it.restored_backup.is_none()
-            && it.status.last_attempt.is_none()
+            && it.status.last_success.is_none()
+            && it.status.last_attempt.iter().all(has_failed_unasked)
     })
+}
+
+/// Whether `requestedAt` precedes the warning about the destination, like a value that was left in Git.
+fn is_request_stale(cluster: &Cluster, observed: &Observed) -> bool {
+    let mut recorded = cluster.status.backup.iter();
+    may_lack_its_data(observed) && recorded.all(|it| it.requested_at.is_none())
+}
+
+/// Warns a cluster that [may lack its data](may_lack_its_data).
+pub(crate) fn destination_in_use(observed: &Observed) -> Option<Finding> {
+    let message = "No backup is scheduled, because spec.backup.destination holds the backups of another cluster, which this one has not restored. Restore them under another name or namespace, or choose another prefix. To share the prefix, change spec.backup.requestedAt.";
+    may_lack_its_data(observed).then(|| Finding::new("DestinationInUse", message))
 }
 
 /// Only the newest time of the schedule counts, so one backup makes up for all that were missed.
@@ -178,6 +195,10 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<BackupSta
     let Some(report) = &observed.backups else {
         return Some(status);
     };
+    if is_request_stale(cluster, observed) {
+        // An empty text also records the warning, so that the next value counts.
+        status.requested_at = Some(spec.requested_at.clone().unwrap_or_default());
+    }
     status.last_verification = report.verification.as_ref().map(|it| VerifiedBackup {
         id: it.backup.clone(),
         ended_at: Time(time_of(it.ended_ms)),
@@ -224,9 +245,8 @@ pub(crate) fn health(cluster: &Cluster, observed: &Observed) -> Option<Verdict> 
         );
         return Some((Some(false), Finding::new("DestinationReadOnly", message)));
     }
-    if may_lack_its_data(observed) {
-        let message = "No backup is scheduled, because spec.backup.destination holds the backups of another cluster, which this one has not restored. Restore them under another name or namespace, choose another prefix, or request the first backup with spec.backup.requestedAt.";
-        return Some((Some(false), Finding::new("DestinationInUse", message)));
+    if let Some(finding) = destination_in_use(observed) {
+        return Some((Some(false), finding));
     }
     if let Some(failure) = status.last_failure {
         let message = format!(

@@ -209,7 +209,7 @@ pub(crate) fn for_status(before: &ChatClusterStatus, after: &ChatClusterStatus) 
             )
             | (
                 "ReplacementBlocked" | "RetentionPaused" | "TooFewShards" | "FieldsIgnored"
-                | "ForeignBackups",
+                | "ForeignBackups" | "BucketsShared",
                 "True",
                 _,
             )

@@ -175,7 +175,11 @@ impl Member {
             }),
             _ if self.is_terminating() => "is terminating".to_owned(),
             (Some(status), _) if !status.ready => {
-                let problems: Vec<_> = status.problems.iter().take(2).cloned().collect();
+                // The operator bootstraps and adds the nodes, so that advice of theirs is left out.
+                let problems = status.problems.iter().take(2);
+                let problems: Vec<_> = problems
+                    .filter_map(|it| it.split(": run chatctl cluster bootstrap").next())
+                    .collect();
                 format!("is not ready: {}", problems.join("; "))
             }
             (Some(_), _) => (self.failure())

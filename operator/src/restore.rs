@@ -4,7 +4,7 @@ mod readiness;
 
 use chat_admin::ClusterRole;
 
-pub(crate) use self::readiness::verdict as readiness;
+pub(crate) use self::readiness::{missed, verdict as readiness};
 use crate::{
     cluster::Cluster,
     crd::{RestoreMode, RestoreStatus},
@@ -65,6 +65,8 @@ pub(crate) fn failure(cause: &str) -> Option<Finding> {
         " To start empty while there is none, set spec.bootstrap.optional."
     } else if cause.contains("but a cluster has backed up there") {
         " On Kubernetes, that means removing spec.bootstrap."
+    } else if cause.contains("restore.encryption_keys_file") {
+        " On Kubernetes, that is the Secret in spec.bootstrap.encryptionKeysSecretRef."
     } else {
         ""
     };
@@ -88,6 +90,22 @@ pub(crate) fn status(cluster: &Cluster, observed: &Observed) -> Option<RestoreSt
         backup: report.restored_backup.clone()?,
         role: role_name(report.role).to_owned(),
     })
+}
+
+/// The condition `BucketsShared`, or `None` if no node has answered.
+pub(crate) fn shared(observed: &Observed) -> Option<Verdict> {
+    let related = &observed.backups.as_ref()?.shared_with;
+    let finding = if related.is_empty() {
+        let message = "No related cluster writes to this cluster's buckets.";
+        Finding::new("NotShared", message)
+    } else {
+        let message = format!(
+            "A related cluster holds a lease in spec.backup.destination or spec.media.bucket: {}. Both call the same webhooks, and neither deletes media files. If this lasts, stop the one that your users do not use, and keep its volumes.",
+            related.join(", ")
+        );
+        Finding::new("RelatedClusterRuns", message)
+    };
+    Some((Some(!related.is_empty()), finding))
 }
 
 /// The condition `Copy`, or `None` if no node reports a restore.

@@ -218,6 +218,7 @@ fn lasting_conditions(
         ("TooFewShards", crate::shards::too_few(cluster, observed)),
         ("EvictionBlocked", budget.map(Budget::verdict)),
         ("Copy", restore::copy(observed)),
+        ("BucketsShared", restore::shared(observed)),
     ];
     let foreign =
         (cluster.spec.backup.as_ref()).map(|_| ("ForeignBackups", backup::foreign(observed)));

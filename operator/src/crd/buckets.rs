@@ -260,7 +260,7 @@ pub struct BackupStatus {
     /// The ID of the backup that is being created.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running: Option<String>,
-    /// The last value of `spec.backup.requestedAt` whose backup has ended, with success or not.
+    /// The last value of `spec.backup.requestedAt` whose backup has ended, with success or not, or that `DestinationInUse` has kept from starting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requested_at: Option<String>,
     /// The next time of the schedule.

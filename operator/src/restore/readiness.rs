@@ -2,6 +2,7 @@
 
 use super::{OWNER, recorded_role};
 use crate::{
+    backup::destination_in_use,
     cluster::Cluster,
     crd::{Backup, Bootstrap, LATEST, RestoreMode},
     observed::Observed,
@@ -26,17 +27,26 @@ pub(crate) fn verdict(cluster: &Cluster, observed: &Observed) -> Option<Verdict>
     Some((Some(false), Finding::new("BootstrapMismatch", message)))
 }
 
+/// Reports that an optional restore from another location has started an empty cluster beside the real backups.
+pub(crate) fn missed(cluster: &Cluster, observed: &Observed) -> Option<Finding> {
+    let bootstrap = observed.overrides.bootstrap.as_ref()?;
+    let backup = cluster.spec.backup.as_ref()?;
+    destination_in_use(observed).filter(|_| reads_elsewhere(bootstrap, backup))
+}
+
+fn reads_elsewhere(bootstrap: &Bootstrap, backup: &Backup) -> bool {
+    let (source, destination) = (&bootstrap.source, &backup.destination);
+    source.url.trim_end_matches('/') != destination.url.trim_end_matches('/')
+        || source.storage_account != destination.storage_account
+        || (source.endpoint.is_some() && source.endpoint != destination.endpoint)
+}
+
 fn mismatch(bootstrap: &Bootstrap, backup: &Backup) -> Option<&'static str> {
-    let source = &bootstrap.source;
-    let destination = &backup.destination;
     let keys = bootstrap
         .encryption_keys_secret_ref
         .as_ref()
         .zip(backup.encryption_keys_secret_ref.as_ref());
-    if source.url.trim_end_matches('/') != destination.url.trim_end_matches('/')
-        || source.storage_account != destination.storage_account
-        || (source.endpoint.is_some() && source.endpoint != destination.endpoint)
-    {
+    if reads_elsewhere(bootstrap, backup) {
         Some("spec.bootstrap.source is not the location of spec.backup.destination")
     } else if bootstrap.backup != LATEST {
         Some("spec.bootstrap.backup is an ID instead of latest")

@@ -15,6 +15,7 @@ use crate::{
     irreversible::DOWNGRADE_REFUSED,
     observed::Observed,
     plan::{Progress, spec_problem},
+    restore,
 };
 
 const STALLED: &str = "Stalled";
@@ -39,9 +40,9 @@ pub(super) fn conditions(
     let obstacle = match progress {
         Progress::Blocked(why) | Progress::Invalid(why) => Some(why.clone()),
         // A backup brings its own number of shards, which is no reason to undo its restore.
-        Progress::Complete => {
-            spec_problem(cluster, observed, progress).filter(|it| it.reason != "InvalidShardCount")
-        }
+        Progress::Complete => spec_problem(cluster, observed, progress)
+            .filter(|it| it.reason != "InvalidShardCount")
+            .or_else(|| restore::missed(cluster, observed)),
         Progress::Working(_) | Progress::Paused => None,
     };
     // Each generation gets the full time, because a rollback begins among the pods that have failed.

@@ -319,8 +319,53 @@ async fn beside_the_backups_of_another_cluster_the_schedule_waits_for_a_request(
     rig.change(json!({"backup": {"schedule": "@daily"}})).await;
     assert!(labels(&rig).is_empty());
     rig.assert_condition("BackupHealthy", "False DestinationInUse", "requestedAt");
+    assert_eq!(rig.condition("Stalled"), "False Complete");
     rig.change(json!({"backup": {"requestedAt": "now"}})).await;
     end_backup(&mut rig, None).await;
     rig.after_minutes(24 * 60).await;
     assert_eq!(labels(&rig).len(), 2);
+}
+
+#[tokio::test]
+async fn a_restore_that_missed_the_backups_fails_the_release_and_ignores_an_old_request() {
+    let mut rig = with_keys(json!({"reconcile": "Paused"})).await;
+    rig.world().backup_report.other_clusters = vec!["00c0ffee".into()];
+    rig.change(json!({
+        "reconcile": null,
+        "backup": {"destination": bucket("backups"), "requestedAt": "last year"},
+        "bootstrap": {"source": bucket("bakcups"), "optional": true},
+    }))
+    .await;
+    rig.after_minutes(6).await;
+    assert!(labels(&rig).is_empty());
+    assert_eq!(rig.condition("Stalled"), "True DestinationInUse");
+    assert_eq!(rig.status()["backup"]["requestedAt"], "last year");
+    // Another reason of `BackupHealthy` does not make a new request stale.
+    rig.change(json!({"backup": {"schedule": "never"}})).await;
+    rig.change(json!({"backup": {"requestedAt": "now"}})).await;
+    assert_eq!(labels(&rig).len(), 1);
+    rig.change(json!({"backup": {"schedule": null}})).await;
+    end_backup(&mut rig, None).await;
+    assert_eq!(labels(&rig), ["requested now"]);
+    assert_eq!(rig.condition("Stalled"), "False Complete");
+}
+
+#[tokio::test]
+async fn a_first_backup_that_failed_is_not_repeated_beside_the_backups_of_another_cluster() {
+    let mut rig = daily(json!({})).await;
+    end_backup(&mut rig, Some("the keys are refused")).await;
+    rig.world().backup_report.other_clusters = vec!["00c0ffee".into()];
+    rig.after_minutes(60).await;
+    assert_eq!(labels(&rig).len(), 1);
+    assert_eq!(rig.condition("BackupHealthy"), "False DestinationInUse");
+}
+
+#[tokio::test]
+async fn a_related_cluster_that_writes_to_the_same_buckets_is_reported() {
+    let mut rig = daily(json!({})).await;
+    assert_eq!(rig.condition("BucketsShared"), "False NotShared");
+    rig.world().backup_report.shared_with = vec!["00c0ffee".into()];
+    rig.settle().await;
+    rig.assert_condition("BucketsShared", "True RelatedClusterRuns", "00c0ffee");
+    assert!(rig.has_event("RelatedClusterRuns", "00c0ffee"));
 }

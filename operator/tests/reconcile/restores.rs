@@ -306,15 +306,21 @@ async fn a_bootstrap_that_would_miss_the_newest_backup_is_reported() {
 }
 
 #[tokio::test]
-async fn the_advice_for_a_location_that_lost_its_backups_names_the_spec() {
-    let mut rig = not_started().await;
-    rig.world().bootstrap_refusal = Some(
-        "the backup cannot be restored: it holds no backup, but a cluster has backed up there",
-    );
-    rig.change(bootstrap(json!({"optional": true}))).await;
-    rig.assert_condition(
-        "Progressing",
-        "False RestoreFailed",
-        "removing spec.bootstrap",
-    );
+async fn the_advice_for_a_failed_restore_names_the_spec() {
+    for (refusal, advice) in [
+        (
+            "the backup cannot be restored: it holds no backup, but a cluster has backed up there",
+            "removing spec.bootstrap",
+        ),
+        (
+            "the backup cannot be restored: add that key to `restore.encryption_keys_file`",
+            "spec.bootstrap.encryptionKeysSecretRef",
+        ),
+    ] {
+        let mut rig = not_started().await;
+        rig.world().bootstrap_refusal = Some(refusal);
+        rig.change(bootstrap(json!({"optional": true}))).await;
+        rig.assert_condition("Progressing", "False RestoreFailed", advice);
+        assert!(!rig.status().to_string().contains("run chatctl"));
+    }
 }

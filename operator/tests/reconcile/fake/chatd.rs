@@ -159,7 +159,9 @@ impl World {
         let own = self
             .node_placement(process)
             .and_then(|it| it.member(&process.volume));
+        let advice = "this node is awaiting bootstrap: run chatctl cluster bootstrap";
         Status {
+            problems: Vec::from_iter(cluster.is_none().then(|| advice.to_owned())),
             node: process.volume.clone(),
             phase: match cluster {
                 Some(_) if is_restoring => Phase::Starting,
