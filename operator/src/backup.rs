@@ -29,8 +29,6 @@ use crate::{
 const RETRY_AFTER: SignedDuration = SignedDuration::from_mins(10);
 /// Within a century, every date falls on every weekday in this many years.
 const CALENDAR_CYCLE_YEARS: i32 = 28;
-/// The start of the label of a backup that `requestedAt` has asked for.
-const REQUESTED: &str = "requested ";
 
 struct Schedule(Cron);
 
@@ -84,7 +82,7 @@ fn seconds(duration: &str) -> Option<u64> {
 }
 
 fn request_label(requested_at: &str) -> String {
-    format!("{REQUESTED}{requested_at}")
+    format!("requested {requested_at}")
 }
 
 /// The backup to start now, if any.
@@ -113,13 +111,12 @@ pub(crate) fn due(cluster: &Cluster, observed: &Observed) -> Option<BackupReques
 
 /// Whether the cluster started empty beside the backups of another. Its first backup would make `latest` ambiguous.
 fn may_lack_its_data(observed: &Observed) -> bool {
-    let has_failed_unasked =
-        |job: &BackupJob| job.state == BackupJobState::Failed && !job.label.starts_with(REQUESTED);
+    let has_failed = |job: &BackupJob| job.state == BackupJobState::Failed;
     observed.backups.iter().any(|it| {
         !it.other_clusters.is_empty()
             && it.restored_backup.is_none()
             && it.status.last_success.is_none()
-            && it.status.last_attempt.iter().all(has_failed_unasked)
+            && it.status.last_attempt.iter().all(has_failed)
     })
 }
 
@@ -245,14 +242,13 @@ pub(crate) fn health(cluster: &Cluster, observed: &Observed) -> Option<Verdict> 
         );
         return Some((Some(false), Finding::new("DestinationReadOnly", message)));
     }
-    if let Some(finding) = destination_in_use(observed) {
+    let failure = (status.last_failure)
+        .map(|it| format!("The backup of {} failed: {}", it.started_at.0, it.message));
+    if let Some(mut finding) = destination_in_use(observed) {
+        finding.message.extend(failure.map(|it| format!(" {it}")));
         return Some((Some(false), finding));
     }
-    if let Some(failure) = status.last_failure {
-        let message = format!(
-            "The backup of {} failed: {}",
-            failure.started_at.0, failure.message
-        );
+    if let Some(message) = failure {
         return Some((Some(false), Finding::new("BackupFailed", message)));
     }
     if let Some(VerifiedBackup {

@@ -2,7 +2,7 @@
 
 mod readiness;
 
-use chat_admin::ClusterRole;
+use chat_admin::{BackupReport, ClusterRole};
 
 pub(crate) use self::readiness::{missed, verdict as readiness};
 use crate::{
@@ -76,9 +76,13 @@ pub(crate) fn failure(cause: &str) -> Option<Finding> {
 }
 
 pub(crate) fn is_promotion_due(observed: &Observed) -> bool {
-    let role = observed.backups.as_ref().map(|it| it.role);
+    // A copy waits as a successor, but an unconfirmed cluster refuses while its source holds a lease.
+    let accepts = |it: &BackupReport| {
+        it.role == ClusterRole::Copy
+            || (it.role == ClusterRole::Unconfirmed && it.shared_with.is_empty())
+    };
     declared_mode(observed) == Some(RestoreMode::Replacement)
-        && matches!(role, Some(ClusterRole::Copy | ClusterRole::Unconfirmed))
+        && observed.backups.iter().any(accepts)
 }
 
 /// While no node answers, the recorded origin stays.
@@ -127,7 +131,7 @@ pub(crate) fn copy(observed: &Observed) -> Option<Verdict> {
         ClusterRole::Unconfirmed => (
             None,
             "SourceUnconfirmed",
-            "Its source holds no lease and may still run, so it deletes no media file. If the source is gone for good, set spec.bootstrap.mode to Replacement.",
+            "Its source may still run, so it deletes no media file. If the source is gone for good, set spec.bootstrap.mode to Replacement. The promotion waits while BucketsShared is True.",
         ),
         _ => (None, "UnknownRole", "This operator does not know its role."),
     };

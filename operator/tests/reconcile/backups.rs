@@ -352,12 +352,14 @@ async fn a_restore_that_missed_the_backups_fails_the_release_and_ignores_an_old_
 
 #[tokio::test]
 async fn a_first_backup_that_failed_is_not_repeated_beside_the_backups_of_another_cluster() {
-    let mut rig = daily(json!({})).await;
-    end_backup(&mut rig, Some("the keys are refused")).await;
-    rig.world().backup_report.other_clusters = vec!["00c0ffee".into()];
-    rig.after_minutes(60).await;
-    assert_eq!(labels(&rig).len(), 1);
-    assert_eq!(rig.condition("BackupHealthy"), "False DestinationInUse");
+    for fields in [json!({}), json!({"requestedAt": "last year"})] {
+        let mut rig = daily(fields).await;
+        end_backup(&mut rig, Some("the keys are refused")).await;
+        rig.world().backup_report.other_clusters = vec!["00c0ffee".into()];
+        rig.after_minutes(60).await;
+        assert_eq!(labels(&rig).len(), 1);
+        rig.assert_condition("BackupHealthy", "False DestinationInUse", "are refused");
+    }
 }
 
 #[tokio::test]

@@ -172,6 +172,19 @@ async fn the_pods_of_an_unconfirmed_cluster_are_not_declared_a_copy() {
     assert_ne!(config(&rig)["restore"]["mode"], "copy");
 }
 
+#[tokio::test]
+async fn an_unconfirmed_cluster_is_promoted_once_no_related_cluster_holds_a_lease() {
+    let mut rig = not_started().await;
+    rig.world().backup_report.role = ClusterRole::Unconfirmed;
+    rig.world().backup_report.restored_backup = Some("b7".into());
+    rig.world().backup_report.shared_with = vec!["00c0ffee".into()];
+    rig.change(bootstrap(json!({"mode": "Replacement"}))).await;
+    assert_eq!(rig.condition("Copy"), "Unknown SourceUnconfirmed");
+    rig.world().backup_report.shared_with.clear();
+    rig.settle().await;
+    assert_ne!(rig.status()["restore"]["role"], "Unconfirmed");
+}
+
 fn connections(count: u32) -> Value {
     json!({"settings": {"edge": {"max_connections": count}}})
 }
