@@ -85,7 +85,7 @@ pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object
     actions.extend(retention.map(|it| Action::SetRetention(it.ordinal)));
     actions.extend(step.actions);
     actions.extend(remove_unused(cluster, observed, &network));
-    // A refused backup holds up no step, and the member that is asked must not be about to stop.
+    // The member that is asked must not be about to stop.
     if step.draining != Some(observed.contact) {
         actions.extend(crate::backup::due(cluster, observed).map(Action::StartBackup));
         actions.extend(crate::restore::is_promotion_due(observed).then_some(Action::Promote));

@@ -238,7 +238,8 @@ impl Reconciler {
         })
     }
 
-    /// Also returns the first refusal of a client Service or a route.
+    /// Also returns the first refusal of a client Service or a route. A refused backup or promotion is an error
+    /// that holds up no other action.
     async fn apply(
         &self,
         applier: &Applier<'_>,
@@ -250,7 +251,7 @@ impl Reconciler {
             applier.cluster.name.clone(),
         );
         let mut applied = self.applied().remove(&key).unwrap_or_default();
-        let (mut result, mut refusal) = (Ok(()), None);
+        let (mut result, mut refusal, mut postponed) = (Ok(()), None, None);
         for action in actions {
             if refusal.is_some() && action.needs_exposure(applier.cluster, applier.observed) {
                 continue;
@@ -260,6 +261,10 @@ impl Reconciler {
                     if action.is_exposure(applier.cluster) =>
                 {
                     refusal.get_or_insert_with(|| error.to_string());
+                    continue;
+                }
+                Err(error) if matches!(action, Action::StartBackup(_) | Action::Promote) => {
+                    postponed.get_or_insert(error);
                     continue;
                 }
                 other => other,
@@ -275,7 +280,7 @@ impl Reconciler {
             }
         }
         self.applied().insert(key, applied);
-        (result, refusal)
+        (result.and(postponed.map_or(Ok(()), Err)), refusal)
     }
 
     async fn write_status(

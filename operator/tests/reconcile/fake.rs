@@ -73,6 +73,8 @@ pub(crate) struct World {
     pub(crate) backup_report: chat_admin::BackupReport,
     /// Why the nodes refuse a bootstrap.
     pub(crate) bootstrap_refusal: Option<&'static str>,
+    /// The nodes refuse every request of this kind, such as `backup`.
+    pub(crate) refused_request: Option<&'static str>,
     /// The requests that have started a backup.
     pub(crate) backup_requests: Vec<chat_admin::BackupRequest>,
     /// Bootstrapped nodes are still downloading a backup.

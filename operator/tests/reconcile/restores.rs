@@ -185,6 +185,28 @@ async fn an_unconfirmed_cluster_is_promoted_once_no_related_cluster_holds_a_leas
     assert_ne!(rig.status()["restore"]["role"], "Unconfirmed");
 }
 
+#[tokio::test]
+async fn a_refused_backup_or_promotion_holds_up_neither_the_other_nor_larger_volumes() {
+    for refused in ["backup", "promote"] {
+        let mut rig = not_started().await;
+        rig.world().backup_report.role = ClusterRole::Unconfirmed;
+        rig.world().backup_report.restored_backup = Some("b7".into());
+        rig.world().refused_request = Some(refused);
+        rig.set(&json!({"backup": {"destination": bucket("backups"), "schedule": "@daily"}}));
+        rig.change(bootstrap(json!({"mode": "Replacement"}))).await;
+        rig.change(json!({"storage": {"size": "20Gi"}})).await;
+        let message = format!("{refused} is refused");
+        rig.assert_condition("Progressing", "True RetryingNodeRequest", &message);
+        let is_promoted = rig.status()["restore"]["role"] != "Unconfirmed";
+        assert_eq!(is_promoted, refused == "backup");
+        assert_eq!(rig.world().backup_requests.is_empty(), refused == "backup");
+        for name in rig.names("persistentvolumeclaims") {
+            let claim = rig.get("persistentvolumeclaims", &name);
+            assert_eq!(claim["spec"]["resources"]["requests"]["storage"], "20Gi");
+        }
+    }
+}
+
 fn connections(count: u32) -> Value {
     json!({"settings": {"edge": {"max_connections": count}}})
 }

@@ -291,6 +291,9 @@ impl Fake {
         write: Option<&str>,
         answer: impl FnOnce(&mut World, &Process) -> T,
     ) -> Reply<'static, T> {
+        if let Some(name) = write.filter(|_| write == self.world().refused_request) {
+            return Box::pin(std::future::ready(Err(format!("{name} is refused"))));
+        }
         let answer = self.world().call(write.map(str::to_owned), |world| {
             let process = world.processes.get(&node.ip)?.clone();
             (![Some(Fault::AdminPortHangs), Some(Fault::Busy)].contains(&process.fault))
