@@ -29,6 +29,8 @@ pub(super) const BACKUP_PAGE: &str = "docs/kubernetes/backup.md";
 pub(super) const MEDIA_PAGE: &str = "docs/kubernetes/media.md";
 const BACKUP_KEY: &str = "a-key-that-encrypts-only-the-backups-of-this-test";
 const REPLAY_SECONDS: u32 = 90;
+/// The people whose histories are read before the first backup. Reading all of them would outlast the replay.
+const PEOPLE_BEFORE_BACKUP: usize = 64;
 
 /// The lines of the plan that each person's histories contain.
 type Held = Vec<BTreeSet<u32>>;
@@ -56,7 +58,7 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
     let mut cut = None;
     replay::play(harness, &clients, &dataset, REPLAY_SECONDS, |_| {
         let before = eventually("the first messages", || {
-            let held = read(&clients, &plan)?;
+            let held = read(&clients, &plan, PEOPLE_BEFORE_BACKUP)?;
             ensure!(count(&held) > 0, "there are none");
             Ok(held)
         })?;
@@ -64,7 +66,7 @@ pub(super) fn run(harness: &mut Harness) -> Result<()> {
         Ok(())
     })?;
     let (before, middle) = cut.context("no backup was taken")?;
-    let whole = read(&clients, &plan)?;
+    let whole = read(&clients, &plan, plan.people.len())?;
     ensure_whole_corpus(&plan, &whole)?;
     clients.finish()?;
 
@@ -155,7 +157,7 @@ fn restore(
     let clients = harness.clients(&chat)?;
     // Messages that were on their way between shards at the cut are delivered after the restore.
     let held = eventually("the restored histories", || {
-        let held = read(&clients, plan)?;
+        let held = read(&clients, plan, plan.people.len())?;
         check(&held).map(|()| held)
     })?;
     println!(
@@ -172,12 +174,14 @@ fn count(held: &Held) -> usize {
     held.iter().map(BTreeSet::len).sum()
 }
 
-/// Reads all histories, and compares the sender, the text and the order of each message with the corpus.
-fn read(clients: &Clients, plan: &Plan) -> Result<Held> {
-    let names = serde_json::to_string(&plan.people)?;
-    let printed = output(&mut clients.exec("--stdin", "histories"), &names)?;
+/// Reads the histories of the first people, and compares the sender, the text and the order of each message with
+/// the corpus.
+fn read(clients: &Clients, plan: &Plan, max_people: usize) -> Result<Held> {
+    let names = &plan.people[..max_people.min(plan.people.len())];
+    let input = serde_json::to_string(names)?;
+    let printed = output(&mut clients.exec("--stdin", "histories"), &input)?;
     let people: Vec<Histories> = serde_json::from_str(&printed)?;
-    ensure!(people.len() == plan.people.len(), "people are missing");
+    ensure!(people.len() == names.len(), "people are missing");
     let mut held = Held::new();
     for (person, histories) in people.iter().enumerate() {
         let mut lines = BTreeSet::new();
@@ -226,9 +230,11 @@ fn ensure_consistent_cut(plan: &Plan, [before, restored, whole]: [&Held; 3]) -> 
         let line = &plan.lines[**number as usize];
         Some(line.position) <= newest[line.thread as usize]
     };
-    for (person, held) in restored.iter().enumerate() {
-        let lost = before[person].difference(held).next();
+    for (person, (before, held)) in before.iter().zip(restored).enumerate() {
+        let lost = before.difference(held).next();
         ensure!(lost.is_none(), "person {person} has lost line {lost:?}");
+    }
+    for (person, held) in restored.iter().enumerate() {
         let expected: BTreeSet<_> = whole[person].iter().filter(is_in_backup).copied().collect();
         let odd = expected.symmetric_difference(held).next();
         ensure!(odd.is_none(), "person {person} differs in line {odd:?}");
