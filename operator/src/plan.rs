@@ -43,7 +43,8 @@ const OPTIONAL_KINDS: [Kind; 5] = [
 ];
 
 /// `credentials` are the Secrets and the key set as they should be. Actions are carried out in
-/// order, and the first failure ends the reconciliation, unless [`Action::is_exposure`] holds.
+/// order. The first failure ends the reconciliation, unless the action is a backup or a promotion, or
+/// [`Action::is_exposure`] holds.
 pub(crate) fn plan(cluster: &Cluster, observed: &Observed, credentials: &[Object]) -> Step {
     if cluster.spec.reconcile == ReconcileMode::Paused {
         return Step::idle(Progress::Paused).with(budget::end_exemption(cluster, observed));
