@@ -102,10 +102,16 @@ impl Webhooks {
         failures.record(&name, error.map(|it| (it, ADVICE)), clock::mono_ms());
     }
 
-    /// Attempts an event of an endpoint's queue.
-    pub(super) async fn attempt(&self, target: &Target, shard: ShardId, item: &Item) -> Outcome {
+    /// Attempts an event of an endpoint's queue. Also returns whether the endpoint may be down. A rejection with a 4xx
+    /// status shows that it is not, and a failed retry shows nothing new.
+    pub(super) async fn attempt(
+        &self,
+        target: &Target,
+        shard: ShardId,
+        item: &Item,
+    ) -> (Outcome, bool) {
         if item.is_obsolete() {
-            return item.outcome(None);
+            return (item.outcome(None), false);
         }
         let endpoint = &target.endpoint;
         let id = payload::id(endpoint.id, shard, item);
@@ -145,9 +151,12 @@ impl Webhooks {
             .get_or_create(&Reason { reason })
             .inc();
         target.log(error.as_deref());
-        Outcome {
+        let outcome = Outcome {
             wait_ms,
             ..item.outcome(error)
-        }
+        };
+        let may_be_down =
+            matches!(status, None | Some(300..400 | 408 | 429 | 500..)) && outcome.attempts == 0;
+        (outcome, may_be_down)
     }
 }

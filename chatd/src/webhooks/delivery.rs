@@ -1,7 +1,9 @@
 //! Runs one queue of one shard: it reads the events that are due, attempts each in a task of its own, and
-//! commits the outcomes. An attempt that is slow gets a lease, so that it holds up no other event.
+//! commits the outcomes. An attempt that is slow gets a lease, so that it holds up no other event. One
+//! conversation gets at most half of an endpoint's requests in flight.
 
 use std::{
+    collections::HashMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -28,6 +30,9 @@ const BATCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// For how long a notification is retried.
 const PUSH_RETRY_MS: u64 = 3_600_000;
 
+/// By conversation, a counter of which each attempt in flight holds a reference.
+type InFlight = HashMap<u64, Arc<()>>;
+
 /// The delivery of one queue of one shard.
 pub(super) struct Delivery {
     dispatcher: Arc<Dispatcher>,
@@ -48,6 +53,7 @@ impl Delivery {
             queue,
             lane: Mutex::new(Lane::new(queue)),
         });
+        let mut in_flight = InFlight::new();
         while this.dispatcher.leads(shard) && !this.caller.is_outdated() {
             let pause = Duration::from_millis(this.lane().pause_ms(clock::mono_ms()));
             if !pause.is_zero() {
@@ -59,7 +65,7 @@ impl Delivery {
             if target.is_none() && queue != PUSH_QUEUE {
                 return;
             }
-            if let Err(refusal) = Arc::clone(&this).round(target).await
+            if let Err(refusal) = Arc::clone(&this).round(target, &mut in_flight).await
                 && !this.caller.is_outdated()
             {
                 tracing::debug!(%shard, %refusal, "a webhook queue cannot be read or settled");
@@ -73,7 +79,11 @@ impl Delivery {
     }
 
     /// Starts one batch. The push queue has no `target`.
-    async fn round(self: Arc<Self>, target: Option<Arc<Target>>) -> Result<(), Refusal> {
+    async fn round(
+        self: Arc<Self>,
+        target: Option<Arc<Target>>,
+        in_flight: &mut InFlight,
+    ) -> Result<(), Refusal> {
         let (caller, shard, queue) = (&self.caller, self.shard, self.queue);
         // An event is read only when it can be sent at once, so that it shows nothing that was revoked
         // or deleted while it waited.
@@ -96,7 +106,25 @@ impl Delivery {
             return Ok(());
         }
         let (mut outcomes, mut attempts) = (Vec::new(), FuturesUnordered::new());
+        let share = target
+            .as_ref()
+            .map_or(usize::MAX, |it| it.requests.size().div_ceil(2));
+        in_flight.retain(|_, it| Arc::strong_count(it) > 1);
+        let slow = in_flight
+            .iter()
+            .filter(|(_, it)| Arc::strong_count(it) > share);
+        let slow: Vec<_> = slow.map(|(conversation, _)| *conversation).collect();
         for (at, item) in batch.items.into_iter().enumerate() {
+            let conversation = item.conversation();
+            if slow.contains(&conversation) && batch.accepts_leases {
+                outcomes.push(item.deferral());
+                continue;
+            }
+            let counter = Arc::clone(in_flight.entry(conversation).or_default());
+            // The next round shows whether the attempts of this one are slow.
+            if Arc::strong_count(&counter) - 1 > share {
+                break;
+            }
             let another = || target.as_ref()?.requests.try_slot();
             let permit = permit.take().or_else(another);
             if permit.is_none() && target.is_some() {
@@ -108,11 +136,14 @@ impl Delivery {
             let places = dispatcher.order.enter(&item);
             attempts.push(tokio::spawn(async move {
                 let caller = &dispatcher.caller;
-                let mut outcome = match target {
+                let (mut outcome, may_be_down) = match target {
                     Some(target) => dispatcher.webhooks.attempt(&target, shard, &item).await,
-                    None => dispatcher.notifier.attempt(caller, &item, places).await,
+                    None => (
+                        dispatcher.notifier.attempt(caller, &item, places).await,
+                        false,
+                    ),
                 };
-                drop(permit);
+                drop((permit, counter));
                 if !outcome.native.is_empty() && !item.app.is_empty() {
                     dispatcher.check_push_webhook(&item.app);
                 }
@@ -122,11 +153,14 @@ impl Delivery {
                         outcome.preview = item.event.preview;
                     }
                 }
-                (at, outcome)
+                (at, outcome, may_be_down.then_some(conversation))
             }));
         }
+        drop(permit);
+        let mut suspects = Vec::new();
         let finished = async {
-            while let Some(Ok((at, outcome))) = attempts.next().await {
+            while let Some(Ok((at, outcome, suspect))) = attempts.next().await {
+                suspects.extend(suspect);
                 outcomes[at] = outcome;
             }
         };
@@ -135,23 +169,31 @@ impl Delivery {
         } else {
             finished.await;
         }
-        let settled = self.settle(target.as_deref(), outcomes).await;
+        let settled = self.settle(target.as_deref(), outcomes, &suspects).await;
         if !attempts.is_empty() {
             tokio::spawn(async move {
                 let mut chunks = attempts.ready_chunks(MAX_BATCH);
                 while let Some(chunk) = chunks.next().await {
-                    let outcomes = chunk.into_iter().flatten().map(|(_, it)| it).collect();
+                    let suspects = Vec::from_iter(chunk.iter().flatten().filter_map(|it| it.2));
+                    let outcomes = chunk.into_iter().flatten().map(|it| it.1).collect();
                     // After an error these events are attempted again when their leases end.
-                    drop(self.settle(target.as_deref(), outcomes).await);
+                    drop(self.settle(target.as_deref(), outcomes, &suspects).await);
                 }
             });
         }
         settled
     }
 
-    async fn settle(&self, target: Option<&Target>, outcomes: Vec<Outcome>) -> Result<(), Refusal> {
+    async fn settle(
+        &self,
+        target: Option<&Target>,
+        outcomes: Vec<Outcome>,
+        suspects: &[u64],
+    ) -> Result<(), Refusal> {
         let retry_ms = target.map_or(PUSH_RETRY_MS, |target| target.endpoint.retry_ms);
-        let settle = self.lane().settle(clock::mono_ms(), outcomes, retry_ms);
+        let settle = self
+            .lane()
+            .settle(clock::mono_ms(), outcomes, suspects, retry_ms);
         let reply = self.caller.call(self.shard, settle).await?;
         if let (Reply::Count(count @ 1..), Some(Target { endpoint, .. })) = (reply, target) {
             let (app, webhook) = (&endpoint.app, &endpoint.name);

@@ -299,7 +299,7 @@ fn slow_answers_hold_up_other_events_only_when_they_reach_the_concurrency() {
         api.put(&format!("/webhooks/{name}"), settings);
     }
     for (count, text) in (1..).zip(["hanging", "quick", "hanging"]) {
-        api.post("/messages", message("alice", "bot", text));
+        api.post("/messages", message("alice", &format!("bot-{count}"), text));
         until("the event is attempted", || slow.received().len() == count);
     }
     api.post("/messages", message("alice", "bot", "waits"));

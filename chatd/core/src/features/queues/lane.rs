@@ -5,6 +5,8 @@
 //! when it ends. A lane holds no durable state. If it is lost, or two run at once after a leader change,
 //! some events are delivered twice.
 
+use std::collections::BTreeSet;
+
 use chat_proto::frame::push_subscribe::To;
 
 use super::command::{Outcome, Settle};
@@ -26,12 +28,19 @@ const MAX_PAUSE_MS: u64 = 15_000;
 /// The length of a lease. It exceeds the timeout of every attempt.
 const LEASE_MS: u64 = 20_000;
 
+/// How long an event waits if slow attempts of its conversation have its share of the endpoint.
+const DEFERRAL_MS: u64 = 1_000;
+/// The most conversations that are remembered as failing.
+const MAX_FAILING: usize = 1_024;
+
 /// The delivery state of one queue at a shard's leader.
 #[derive(Debug)]
 pub struct Lane {
     queue: u64,
     /// Consecutive batches without a success. Above 0 the circuit is open, and one event probes it.
     failed_batches: u32,
+    /// The conversations that have failed since the last success.
+    failing: BTreeSet<u64>,
     next_ms: u64,
 }
 
@@ -42,6 +51,7 @@ impl Lane {
         Self {
             queue,
             failed_batches: 0,
+            failing: BTreeSet::new(),
             next_ms: 0,
         }
     }
@@ -71,13 +81,24 @@ impl Lane {
 
     /// The command that records the outcomes of a batch.
     ///
-    /// Only a failed first attempt opens the circuit. An event that the endpoint always rejects thus
-    /// delays the others once. The push queue has no breaker, because its events go to many hosts.
-    pub fn settle(&mut self, mono_ms: u64, outcomes: Vec<Outcome>, retry_ms: u64) -> Call {
+    /// `suspects` has the [conversation](Item::conversation) of each first attempt whose failure may mean that the
+    /// endpoint is down. Each conversation opens the circuit once, because the fault may be in its events. The push
+    /// queue has no breaker, because its events go to many hosts.
+    pub fn settle(
+        &mut self,
+        mono_ms: u64,
+        outcomes: Vec<Outcome>,
+        suspects: &[u64],
+        retry_ms: u64,
+    ) -> Call {
+        let is_news = suspects.iter().any(|it| !self.failing.contains(it));
+        let room = MAX_FAILING - self.failing.len();
+        self.failing.extend(suspects.iter().take(room));
         if outcomes.iter().any(|outcome| outcome.error.is_none()) {
             (self.failed_batches, self.next_ms) = (0, self.next_ms.min(mono_ms + ROUND_MS));
+            self.failing.clear();
         } else if self.queue != PUSH_QUEUE
-            && outcomes.iter().any(|it| it.attempts == 0 && !it.is_lease)
+            && is_news
             // Slow attempts that fail during a pause do not lengthen it.
             && self.pause_ms(mono_ms) <= ROUND_MS
         {
@@ -94,6 +115,27 @@ impl Lane {
 }
 
 impl Item {
+    /// A key that the events of one conversation share. Notifications have one for each recipient.
+    #[must_use]
+    pub const fn conversation(&self) -> u64 {
+        let event = &self.event;
+        let other = if event.group == 0 {
+            event.sender
+        } else {
+            event.group
+        };
+        other.wrapping_add(event.recipient)
+    }
+
+    /// The outcome that lets later events pass this one without an attempt. It needs `Batch::accepts_leases`.
+    #[must_use]
+    pub fn deferral(&self) -> Outcome {
+        Outcome {
+            wait_ms: DEFERRAL_MS,
+            ..self.lease()
+        }
+    }
+
     /// The outcome of an attempt that failed with `error`, or succeeded without one.
     #[must_use]
     pub fn outcome(&self, error: Option<String>) -> Outcome {
@@ -134,13 +176,12 @@ mod tests {
     use super::*;
 
     /// Settles one attempt at time 0, and returns the pause and the size of the next batch.
-    fn after(lane: &mut Lane, attempts: u32, fails: bool) -> (u64, u32) {
+    fn after(lane: &mut Lane, suspects: &[u64], fails: bool) -> (u64, u32) {
         let outcome = Outcome {
-            attempts,
             error: fails.then(String::new),
             ..Outcome::default()
         };
-        lane.settle(0, vec![outcome], 0);
+        lane.settle(0, vec![outcome], suspects, 0);
         let pause_ms = lane.pause_ms(0);
         let Call::Peek(Query::Due { limit, .. }) = lane.due(0) else {
             panic!("a lane reads the events that are due");
@@ -151,28 +192,43 @@ mod tests {
     #[test]
     fn a_dead_endpoint_is_probed_with_one_event_at_growing_intervals() {
         let mut lane = Lane::new(7);
-        for pause_ms in [1_000, 2_000, 4_000, 8_000, 15_000, 15_000] {
-            assert_eq!(after(&mut lane, 0, true), (pause_ms, 1));
+        for (conversation, pause_ms) in (1..).zip([1_000, 2_000, 4_000, 8_000, 15_000, 15_000]) {
+            assert_eq!(after(&mut lane, &[conversation], true), (pause_ms, 1));
         }
-        assert_eq!(after(&mut lane, 0, false), (ROUND_MS, WEBHOOK_BATCH));
+        assert_eq!(after(&mut lane, &[], false), (ROUND_MS, WEBHOOK_BATCH));
+    }
+
+    #[test]
+    fn a_failing_conversation_pauses_the_others_once() {
+        let mut lane = Lane::new(7);
+        let pauses = [(); 3].map(|()| after(&mut lane, &[1], true).0);
+        assert_eq!(pauses, [FIRST_PAUSE_MS, ROUND_MS, ROUND_MS]);
     }
 
     #[test]
     fn a_lease_pauses_nothing_and_a_late_success_ends_a_pause() {
         let (mut lane, item) = (Lane::new(7), Item::default());
-        lane.settle(0, vec![item.lease()], 0);
+        lane.settle(0, vec![item.lease()], &[], 0);
         assert_eq!(lane.pause_ms(0), 0);
-        for _ in 0..3 {
-            lane.settle(0, vec![item.outcome(Some("timeout".into()))], 0);
+        for conversation in 0..3 {
+            lane.settle(
+                0,
+                vec![item.outcome(Some("timeout".into()))],
+                &[conversation],
+                0,
+            );
         }
         assert_eq!(lane.pause_ms(0), FIRST_PAUSE_MS);
-        lane.settle(0, vec![item.outcome(None)], 0);
+        lane.settle(0, vec![item.outcome(None)], &[], 0);
         assert_eq!(lane.pause_ms(0), ROUND_MS);
     }
 
     #[test]
     fn failed_retries_and_failed_notifications_pause_nothing() {
-        assert_eq!(after(&mut Lane::new(7), 3, true), (0, WEBHOOK_BATCH));
-        assert_eq!(after(&mut Lane::new(PUSH_QUEUE), 0, true), (0, PUSH_BATCH));
+        assert_eq!(after(&mut Lane::new(7), &[], true), (0, WEBHOOK_BATCH));
+        assert_eq!(
+            after(&mut Lane::new(PUSH_QUEUE), &[1], true),
+            (0, PUSH_BATCH)
+        );
     }
 }

@@ -159,7 +159,7 @@ impl Webhooks {
         has_expired: impl Fn(&QueuedEvent) -> bool,
         happened: &mut Happened,
     ) -> Call {
-        let mut outcomes = Vec::new();
+        let (mut outcomes, mut suspects) = (Vec::new(), Vec::new());
         for item in &batch.items {
             let is_down = now_ms % PERIOD_MS < PERIOD_MS / 3 || self.chance.permille(FAILS);
             let fails = is_down && !self.is_healed;
@@ -182,11 +182,12 @@ impl Webhooks {
                 );
                 happened.once(Event::Webhook);
             }
+            suspects.extend((fails && item.failure.is_none()).then(|| item.conversation()));
             outcomes.push(item.outcome(fails.then(|| "down".to_owned())));
         }
         self.drivers[usize::from(shard.0)]
             .lane
-            .settle(now_ms, outcomes, RETRY_MS)
+            .settle(now_ms, outcomes, &suspects, RETRY_MS)
     }
 }
 
