@@ -6,6 +6,7 @@
 )]
 
 mod content;
+mod fields;
 pub(crate) mod permissions;
 
 use std::borrow::Cow;

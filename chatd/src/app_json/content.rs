@@ -4,12 +4,16 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use chat_proto::{
     error::{Code, Refusal},
-    extras::parse_fields,
     frame::{self, content::Kind},
+    limits::MESSAGE_FILES,
 };
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde::{
+    Deserialize, Deserializer, Serialize,
+    de::{SeqAccess, Visitor},
+};
 use utoipa::ToSchema;
+
+use super::fields::Fields;
 
 /// The content of a message. It has exactly one of `text`, `media`, `custom` and `system`.
 #[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
@@ -19,9 +23,9 @@ pub(crate) enum Content {
         /// Plain text.
         text: String,
         /// The app's own fields, of at most 16,384 bytes and 32 levels.
-        #[serde(skip_serializing_if = "Map::is_empty")]
+        #[serde(skip_serializing_if = "Fields::is_empty")]
         #[schema(value_type = Object, required = false)]
-        fields: Map<String, Value>,
+        fields: Fields,
     },
     Media {
         /// A reference to a file that is stored elsewhere.
@@ -31,9 +35,9 @@ pub(crate) enum Content {
         #[schema(max_items = 9, required = false)]
         more_files: Vec<Media>,
         /// The app's own fields, of at most 16,384 bytes and 32 levels.
-        #[serde(skip_serializing_if = "Map::is_empty")]
+        #[serde(skip_serializing_if = "Fields::is_empty")]
         #[schema(value_type = Object, required = false)]
-        fields: Map<String, Value>,
+        fields: Fields,
     },
     Custom {
         /// Data that the app defines.
@@ -56,8 +60,35 @@ struct Parts {
     media: Option<Box<Media>>,
     custom: Option<Custom>,
     system: Option<String>,
-    more_files: Option<Vec<Media>>,
-    fields: Option<Map<String, Value>>,
+    more_files: Option<MoreFiles>,
+    #[serde(default)]
+    fields: Fields,
+}
+
+/// A list of files that ends with the first one beyond the limit, which suffices to refuse its message.
+#[derive(Default)]
+struct MoreFiles(Vec<Media>);
+
+impl<'de> Deserialize<'de> for MoreFiles {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_seq(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for MoreFiles {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a list of files")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut files: A) -> Result<Self, A::Error> {
+        while let Some(file) = files.next_element()? {
+            self.0.push(file);
+            self.0.truncate(MESSAGE_FILES);
+        }
+        Ok(self)
+    }
 }
 
 /// A reference to a file.
@@ -105,8 +136,7 @@ impl TryFrom<Parts> for Content {
     type Error = &'static str;
 
     fn try_from(parts: Parts) -> Result<Self, Self::Error> {
-        let fields = parts.fields.unwrap_or_default();
-        let more_files = parts.more_files.unwrap_or_default();
+        let (fields, MoreFiles(more_files)) = (parts.fields, parts.more_files.unwrap_or_default());
         match (parts.text, parts.media, parts.custom, parts.system) {
             (_, None, ..) if !more_files.is_empty() => {
                 Err("`more_files` needs a first file in `media`")
@@ -129,7 +159,7 @@ impl Content {
     pub(crate) fn text(text: &str) -> Self {
         Self::Text {
             text: text.to_owned(),
-            fields: Map::new(),
+            fields: Fields::default(),
         }
     }
 
@@ -158,8 +188,8 @@ impl Content {
             }
         };
         let mut content = frame::Content::from(kind);
-        if !fields.is_empty() {
-            content.extras.get_or_insert_default().fields = Value::Object(fields).to_string();
+        if let Some(fields) = fields.compact()? {
+            content.extras.get_or_insert_default().fields = fields;
         }
         for file in more_files {
             let extras = content.extras.get_or_insert_default();
@@ -172,10 +202,9 @@ impl Content {
 
     pub(crate) fn of(content: Option<frame::Content>) -> Option<Self> {
         let frame::Content { kind, extras } = content?;
-        // Only the report of an encrypted message can have malformed fields, which no client shows either.
         let fields = extras
             .as_ref()
-            .and_then(|it| parse_fields(&it.fields).ok())
+            .map(|it| Fields::of(&it.fields))
             .unwrap_or_default();
         let more_files = extras.into_iter().flat_map(|it| it.more_files);
         Some(match kind? {
