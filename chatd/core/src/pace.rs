@@ -32,6 +32,14 @@ impl Pace {
         bucket.passes(rate, now_ms)
     }
 
+    /// Whether more than half of the burst is left.
+    pub(crate) fn is_ample(&mut self, now_ms: u64) -> bool {
+        let half = i64::try_from(self.rate.burst / 2).unwrap_or(i64::MAX);
+        self.bucket
+            .as_mut()
+            .is_none_or(|it| it.units(self.rate, now_ms) > half)
+    }
+
     /// Charges signals that were sent.
     pub(crate) fn take(&mut self, now_ms: u64, signals: u64) {
         if let Some(bucket) = &mut self.bucket {

@@ -12,7 +12,8 @@
 //! | 2 | later releases, until finalization | `after` advances an id by seconds, not by a day; the body size is checked after deduplication; the order of a SEND is checked last; group changes are not incoming messages; an addition's event names only those who join; a mark that arrives after its member's removal is kept; marks are rounded down to a message |
 //! | 3 | feature level 3 | the commands and settings of that level may appear; a flush records its time; a group records its departures; message ids rise per conversation, and return to the clock after a jump; the time at which a device was seen can fall |
 //! | 4 | feature level 4 | edits and expiry need a purge round; a deletion reaches copies that outlive the original; nobody acts on a message that they never had; an erased name stays unused until it signs in; blocks apply to marks and encrypted groups; deleted account data, revoked devices and created groups are limited; push tokens have owners; queued events can be leased; members are reconciled after a data loss; flushes and merges write segments of format 2; deletions name their messages; last-seen times are stored; apps and groups have permissions; users can be banned, muted and reported; users and groups are listed; history can be imported; threads, pins and mentions have rows |
-//! | 5 | feature levels 5 and 6 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
+//! | 5 | feature level 5 | an expired message takes replies and pins, and its deletion reaches more copies; an operation's id follows its group's events; a mute covers changes of a group; a visible thread takes replies without its root; threads are indexed by user; commands carry no erased names; the names of deleted groups are purged; a new account can react to earlier messages; unread counts follow deletions after a new join; a group's home lists who has hidden each message; reactions go with their message, and their removal reaches former members; a new account inherits no report; long runs have larger parts; shards can double |
+//! | 6 | feature level 6 | while the push queue is long, a busy group notifies its members once in an interval |
 
 use crate::level::Level;
 
@@ -29,6 +30,8 @@ pub enum Rules {
     Four = 4,
     /// Written from feature level 5 on.
     Five = 5,
+    /// Written from feature level 6 on.
+    Six = 6,
 }
 
 impl Rules {
@@ -42,7 +45,8 @@ impl Rules {
             ..3 => Self::Two,
             3 => Self::Three,
             4 => Self::Four,
-            5.. => Self::Five,
+            5 => Self::Five,
+            6.. => Self::Six,
         }
     }
 
@@ -61,6 +65,7 @@ impl Rules {
             3 => Some(Self::Three),
             4 => Some(Self::Four),
             5 => Some(Self::Five),
+            6 => Some(Self::Six),
             _ => None,
         }
     }
@@ -124,6 +129,11 @@ impl Rules {
     /// A new account can react to the messages, and mark the threads, from before the erasure of its name.
     pub(crate) fn stores_acts_of_new_accounts(self) -> bool {
         self >= Self::Five
+    }
+
+    /// While the push queue is long, a busy group notifies its members once in an interval.
+    pub(crate) fn paces_notifications(self) -> bool {
+        self >= Self::Six
     }
 
     /// The leader takes erased names out of commands, which keeps them out of the WAL.

@@ -77,6 +77,9 @@ impl Features {
         self.voice.on_time(cx);
         let shared = &mut *cx.shared;
         let (now, map) = (shared.now, &shared.settings.map);
+        self.presence
+            .present
+            .scale(map.count(), shared.settings.max_memory_bytes);
         let mut sent = self
             .presence
             .on_time(now, cx.shard.level(), &mut shared.presence);

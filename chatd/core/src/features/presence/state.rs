@@ -7,7 +7,7 @@
 //! either, so unrelated ids cost only their space in the subscription.
 //!
 //! Bounds: the session's limit bounds its subscriptions. A user has at most [`MAX_WATCHERS`] watchers,
-//! and a shard at most [`MAX_WATCHES`] watches. At the shard's limit, sessions that watch more users
+//! and a shard at most [`MAX_WATCHES`] watches, or more if there are few shards. At the shard's limit, sessions that watch more users
 //! are evicted for those that watch fewer, and a watch that does not fit is retried at the next
 //! refresh. Beyond [`MAX_LAST_SEEN`] offline users, the oldest last-seen times leave the memory.
 //!
@@ -79,12 +79,22 @@ pub(crate) struct Present {
     /// How many users each session watches here.
     by_size: BTreeSet<(usize, SessionId)>,
     pairs: usize,
+    /// The watches that it takes beyond [`MAX_WATCHES`].
+    extra_watches: usize,
     /// Users whose watchers are to be told, the next first.
     changed: BTreeSet<(u64, UserId)>,
     flush_due_ms: Option<u64>,
 }
 
 impl Present {
+    /// Lets fewer than 64 shards take as many watches as 64, as far as they fit into `memory_bytes`.
+    pub(crate) fn scale(&mut self, shards: u16, memory_bytes: u64) {
+        const WATCH_BYTES: u64 = 128;
+        let fitting = usize::try_from(memory_bytes / WATCH_BYTES).unwrap_or(usize::MAX);
+        let watches = fitting.min(64 * MAX_WATCHES) / usize::from(shards.max(1));
+        self.extra_watches = watches.saturating_sub(MAX_WATCHES);
+    }
+
     /// A session of a user began. `tell_ms` is when its watchers hear of it.
     pub(crate) fn came(&mut self, user: UserId, tell_ms: u64) {
         let sessions = self.online.entry(user).or_default();
@@ -210,7 +220,7 @@ impl Present {
 
     /// Adds a watch. Returns false if a limit is reached or the watch exists.
     fn add(&mut self, watcher: Watcher, user: UserId) -> bool {
-        if self.pairs >= MAX_WATCHES {
+        if self.pairs >= MAX_WATCHES + self.extra_watches {
             return false;
         }
         let online = self.online.contains_key(&user);
@@ -270,7 +280,7 @@ impl Present {
     /// Makes space for `more` watches of a session that will have `watches`, by evicting sessions that
     /// have more.
     fn make_room(&mut self, more: usize, watches: usize) {
-        while self.pairs + more > MAX_WATCHES
+        while self.pairs + more > MAX_WATCHES + self.extra_watches
             && let Some((most, session)) = self.by_size.last().copied()
             && most > watches
         {
@@ -294,7 +304,7 @@ impl Present {
         }
     }
 
-    /// Watched (session, user) pairs: never more than [`MAX_WATCHES`].
+    /// Watched (session, user) pairs.
     #[must_use]
     #[cfg(test)]
     pub(crate) const fn pairs(&self) -> usize {
@@ -677,6 +687,11 @@ mod tests {
         assert!(present.pairs <= MAX_WATCHES);
         present.forget(other.session);
         assert!(present.by_size.len() == present.watches.len());
+        present.scale(4, u64::MAX);
+        for session in 6_000..6_002 {
+            present.watch(0, watcher(session), users(session));
+        }
+        assert_eq!(present.pairs, MAX_WATCHES + 1_000);
     }
 
     #[test]

@@ -43,7 +43,7 @@ struct Round {
 /// The presence state of one shard's leader.
 #[derive(Debug, Default)]
 pub(crate) struct PresenceTracker {
-    present: Present,
+    pub(in crate::features) present: Present,
     subscriptions: Subscriptions,
     /// Until this time, an absent user may still be reattaching after a failover.
     settled_ms: u64,

@@ -19,6 +19,8 @@ use crate::{
 
 /// The most members of a group in one shard who are shown TYPING.
 const MAX_TYPING: usize = 1024;
+/// A group with more members in one shard leaves half of the pace to smaller conversations.
+const FEW_MEMBERS: usize = 16;
 
 /// A session here types.
 pub(crate) fn typed<S: ShardStore>(
@@ -95,7 +97,21 @@ pub(crate) fn arrives<S: ShardStore>(
     if router::of_group(&cx.shared.settings.map, of) != from {
         return relay(cx, sender, of, on);
     }
-    for member in roster::read_page(cx.store(), of, None, MAX_TYPING)? {
+    let is_ample = cx.shared.typing.is_ample(cx.shared.now.mono_ms);
+    let members = roster::read_page(
+        cx.store(),
+        of,
+        None,
+        if is_ample {
+            MAX_TYPING
+        } else {
+            FEW_MEMBERS + 1
+        },
+    )?;
+    if !is_ample && members.len() > FEW_MEMBERS {
+        return Ok(());
+    }
+    for member in members {
         let is_online = !cx.delivery.of_user(member).is_empty();
         let store = cx.store();
         if member != sender && !(is_online && relations::separates(store, member, sender)?) {

@@ -252,6 +252,64 @@ fn an_outcome_that_skips_an_event_does_not_move_the_cursor_past_it() {
 }
 
 #[test]
+fn a_long_push_queue_paces_a_large_group_but_no_mention_and_no_small_group() {
+    use prost::Message as _;
+
+    use super::apply::push::{LONG_QUEUE, PACED_INTERVAL_MS};
+
+    const MEMBERS: u64 = 256;
+    let (mut world, ann) = (World::new(1), person("ann"));
+    let people = Vec::from_iter((0..MEMBERS).map(|it| person(&format!("m{it}"))));
+    for member in &people {
+        world.attach(member, 1, None);
+        let to = Some(To::Native(NativePush {
+            token: member.user().0.to_string(),
+            ..NativePush::default()
+        }));
+        let (user, subscription) = (member.user().0, Some(PushSubscribe { to }));
+        apply(
+            &mut world,
+            PushChange {
+                user,
+                device: 1,
+                subscription,
+            },
+        );
+    }
+    let [large, small] =
+        [&people[..], &people[..3]].map(|it| world.create(&ann, &Vec::from_iter(it)));
+    let notified = |world: &mut World, group: chat_proto::ids::GroupId, mentions: &[u64]| {
+        let (before, id) = (state(world, PUSH_QUEUE).last, world.id());
+        let message = chat_proto::frame::Message {
+            mentions: mentions.to_vec(),
+            ..Default::default()
+        };
+        let send = world.send_command(&ann, group.0, id);
+        world.apply(
+            SHARD,
+            send,
+            &body::seal(body::SCHEME_MESSAGE, [1; 16], &message.encode_to_vec()),
+        );
+        world.settle();
+        state(world, PUSH_QUEUE).last - before
+    };
+    world.ts_ms = (world.ts_ms + 1).next_multiple_of(PACED_INTERVAL_MS);
+    for _ in 0..LONG_QUEUE / MEMBERS {
+        assert_eq!(notified(&mut world, large, &[]), MEMBERS);
+    }
+    assert_eq!(notified(&mut world, large, &[]), 0);
+    assert_eq!(notified(&mut world, large, &[people[7].user().0]), 1);
+    assert_eq!([(); 2].map(|()| notified(&mut world, small, &[])), [3, 3]);
+    world.ts_ms += PACED_INTERVAL_MS;
+    assert_eq!(
+        [(); 2].map(|()| notified(&mut world, large, &[])),
+        [MEMBERS, 0]
+    );
+    world.rules = Rules::Five;
+    assert_eq!(notified(&mut world, large, &[]), MEMBERS);
+}
+
+#[test]
 fn revoking_a_users_tokens_ends_the_older_push_subscriptions() {
     let (mut world, bob) = (subscribed(), person("bob"));
     let subscribe = |device| PushChange {

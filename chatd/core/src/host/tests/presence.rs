@@ -261,6 +261,28 @@ fn a_user_who_leaves_after_a_failover_is_shown_offline_promptly() {
 
 /// TYPING to many devices must not keep the shard threads from sending Raft's heartbeats.
 #[test]
+fn typing_in_a_large_group_leaves_half_of_the_pace_to_others() {
+    let mut node = Node::new(1, 5);
+    let [ann, bobs] = ["ann", "bob"].map(|name| node.attach(name, 1, None));
+    let names = Vec::from_iter((0..100).map(|it| format!("m{it}")));
+    let large = group_of(
+        &mut node,
+        ann,
+        1,
+        &Vec::from_iter(names.iter().map(String::as_str)),
+    )
+    .group;
+    let small = group_of(&mut node, ann, 2, &["bob"]).group;
+    node.run(500);
+    node.host.shared.typing = Pace::per_second(250);
+    for _ in 0..10 {
+        types(&mut node, ann, large);
+        types(&mut node, ann, small);
+    }
+    assert_eq!(typing(&node, bobs).len(), 10);
+}
+
+#[test]
 fn typing_to_many_devices_is_paced() {
     let mut node = Node::new(2, 5);
     let ann = node.attach("ann", 1, None);

@@ -27,7 +27,7 @@ pub(crate) fn queue_events(
         super::mention::send(shard, send, references, changes)?;
     }
     if !changes.pushed.is_empty() {
-        super::push::enqueue(shard, changes)?;
+        super::push::enqueue(shard, &references.mentions, changes)?;
     }
     if shard.context.rules.push_tokens_have_owners() {
         tokens::update_owners(shard, command, changes)?;

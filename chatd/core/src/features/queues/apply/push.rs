@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::{
     event::Kind,
-    ids::{DeviceId, InboxKey, UserId},
+    ids::{DeviceId, InboxKey, MsgId, UserId},
 };
 
 use super::Queue;
@@ -13,7 +13,7 @@ use crate::{
     command::subscription::EventKind,
     features::queues::command::{Outcome, PushChange},
     rows::{
-        erasure,
+        erasure, family,
         queue::{self, PUSH_QUEUE, PushTarget, QueuedEvent, subscriptions},
     },
     service::Reply,
@@ -24,6 +24,13 @@ use crate::{
     },
     store::Key,
 };
+
+/// The push queue is long from this many unattempted events, which take about as long to send as each has to wait.
+pub(crate) const LONG_QUEUE: u64 = 8_192;
+/// A group is paced if it has this many members to notify in the shard.
+pub(crate) const PACED_MEMBERS: usize = 16;
+/// A paced group notifies its members of its first message in each such interval.
+pub(crate) const PACED_INTERVAL_MS: u64 = 10_000;
 
 fn key(user: UserId, device: u64) -> Key {
     queue::subscription_key(user, DeviceId(device))
@@ -83,8 +90,44 @@ pub(super) fn set_flag(
     Ok(())
 }
 
+/// Whether the command's message notifies only those whom it mentions. All apps share the queue, which one busy group
+/// would otherwise fill.
+fn is_paced(shard: &View<'_>, changes: &Changes) -> Stepped<bool> {
+    if changes.pushed.len() < PACED_MEMBERS
+        || !shard.context.rules.paces_notifications()
+        || Queue::open(shard, PUSH_QUEUE)?.state.unattempted() < LONG_QUEUE
+    {
+        return Ok(false);
+    }
+    let first = &changes.effects.events[changes.pushed[0]];
+    let (inbox, header) = (first.user.key(), &first.header);
+    let interval = |id: MsgId| id.unix_ms() / PACED_INTERVAL_MS;
+    // The command does not see its own postings.
+    for family in [family::INCOMING, family::OWN] {
+        let previous = shard.range(&keys::newest_posting_up_to(
+            inbox,
+            family,
+            header.conversation,
+            header.msg_id,
+        ))?;
+        if previous
+            .iter()
+            .any(|(key, _)| interval(MsgId(key.number(8).cast_signed())) == interval(header.msg_id))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Queues the messages that the command has delivered to users with a subscription.
-pub(crate) fn enqueue(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
+pub(crate) fn enqueue(shard: &View<'_>, mentions: &[u64], changes: &mut Changes) -> Stepped<()> {
+    if is_paced(shard, changes)? {
+        let events = &changes.effects.events;
+        changes
+            .pushed
+            .retain(|at| mentions.contains(&events[*at].user.0));
+    }
     let mut queue = None;
     for at in std::mem::take(&mut changes.pushed) {
         let new = &changes.effects.events[at];
