@@ -14,6 +14,7 @@
 
 mod accessors;
 mod background;
+mod backpressure;
 mod catch_up;
 pub(crate) mod context;
 mod control;
@@ -38,6 +39,7 @@ mod split;
 mod step;
 mod storage;
 mod topology;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,6 +65,7 @@ use crate::{
 pub use interface::{
     Counters, Effect, HostError, HostSettings, ShardStatus, ToHost, TransferStatus,
     memory::MemoryUse,
+    throttled::{Throttled, ThrottledShards},
 };
 pub use multi_raft::ticks::TICK_MS;
 pub use panic_context::{PanicContext, ShardPosition};

@@ -180,7 +180,7 @@ pub trait ShardStore: RaftLog + ReadRows {
     fn set_hard_state(&mut self, state: HardState);
 
     /// Applies the writes of the entry at `position`, and of those before it that are not applied yet:
-    /// of two for one row the later counts. Positions rise.
+    /// of two for one row the later counts. Positions never fall, and a long entry comes in several calls.
     fn apply(&mut self, position: u64, writes: Vec<Write>);
 
     /// The highest log index that is in segments. After a restart, applying resumes after it.

@@ -9,6 +9,7 @@ use crate::store::{ShardStore, Unreadable};
 impl<S: ShardStore> Leading<'_, S> {
     /// Does what a leader can do now.
     pub(super) fn advance(&mut self, shared: &mut Shared) -> Result<(), Unreadable> {
+        self.release_writes(shared);
         self.propose_split(shared);
         if !self.state.has_map(&shared.settings.map) {
             self.propose(shared);

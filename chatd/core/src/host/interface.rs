@@ -5,6 +5,7 @@ mod events;
 pub(super) mod memory;
 mod settings;
 mod status;
+pub(super) mod throttled;
 
 use chat_proto::ids::ShardId;
 

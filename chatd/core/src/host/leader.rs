@@ -12,6 +12,7 @@ use chat_proto::{
 };
 
 use super::{
+    backpressure::Backpressure,
     context::LeaderContext,
     cut::state::CutState,
     delivery::SessionState,
@@ -40,6 +41,7 @@ use crate::{
 pub(crate) struct Leader {
     /// Since when it leads.
     pub(super) since_ms: u64,
+    pub(super) backpressure: Backpressure,
     pub(super) proposals: Proposals,
     pub(super) sessions: SessionState,
     pub(crate) delivery: Delivery,
@@ -106,6 +108,7 @@ impl Leader {
         [
             slow.map(|since| since + settings.slow_consumer_ms),
             repeats_settings.then_some(self.settings_due_ms),
+            self.backpressure.due_ms(),
             self.proposals.due_ms(),
             self.sessions.due_ms(settings),
             self.reads.due_ms(),
@@ -133,16 +136,19 @@ impl Leader {
         self.proposals.has_more(now_ms) || self.delivery.wants_pages()
     }
 
-    /// Returns the waiters of the entry being applied. Waiters of truncated entries are redirected.
+    /// Returns the waiters of the entry being applied, except those of the commands that are `left`. Waiters of
+    /// truncated entries are redirected.
     pub(super) fn take_waiters(
         &mut self,
         shared: &mut Shared,
         shard: ShardId,
-        position: u64,
-        term: u64,
+        entry: (u64, u64),
+        left: usize,
     ) -> Vec<Waiter> {
         let mut lost = Vec::new();
-        let waiters = self.proposals.take(position, term, &mut lost);
+        let waiters = self
+            .proposals
+            .take(shared.now.mono_ms, entry, left, &mut lost);
         for session in lost.iter().filter_map(Waiter::session) {
             shared.tell(session, ToSession::NotLed(shard));
         }
@@ -163,6 +169,7 @@ impl Leader {
     pub(super) fn all_sessions(mut self) -> BTreeSet<SessionId> {
         let waiters = self.proposals.take_all().into_iter();
         let mut all: BTreeSet<_> = waiters.filter_map(|waiter| waiter.session()).collect();
+        all.extend(self.backpressure.take_all().map(|it| it.describe().session));
         all.extend(self.delivery.sessions());
         all.extend(self.sessions.subscribers());
         all.extend(self.features.sessions());
@@ -174,6 +181,9 @@ impl Leader {
     pub(super) fn end(mut self, shared: &mut Shared, refusal: &Refusal) {
         for waiter in self.proposals.take_all() {
             shared.refuse_waiter(waiter, refusal.clone());
+        }
+        for write in self.backpressure.take_all() {
+            shared.refuse_request(&write, refusal.clone());
         }
         for read in self.reads.requests() {
             shared.refuse_request(read, refusal.clone());

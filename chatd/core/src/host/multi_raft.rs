@@ -1,7 +1,7 @@
 //! Drives the Raft groups of one thread: it ticks them, takes their ready state, applies committed
 //! entries and transfers leadership.
 
-mod apply;
+pub(super) mod apply;
 mod leaderless;
 pub(super) mod leadership_transfer;
 mod prefetch;

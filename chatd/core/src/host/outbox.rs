@@ -14,6 +14,7 @@ use incoming::Incoming;
 use mark_relay::MarkRelay;
 use outgoing::Outgoing;
 
+use super::backpressure::charge::Charge;
 use crate::{command::marks::RemoteMark, message::OutboxApplied, shard::effects::NewOutboxEntry};
 
 /// A leader's streams to and from other shards.
@@ -31,8 +32,19 @@ impl OutboxState {
     }
 
     /// Queues a newly applied outbox entry for its destination.
-    pub(super) fn add_entry(&mut self, now_ms: u64, entry: NewOutboxEntry, body: &Bytes) {
-        self.outgoing.add(now_ms, entry, body);
+    pub(super) fn add_entry(
+        &mut self,
+        now_ms: u64,
+        entry: NewOutboxEntry,
+        body: &Bytes,
+        charge: Option<Charge>,
+    ) {
+        self.outgoing.add(now_ms, entry, body, charge);
+    }
+
+    /// Makes the charges of stalled destinations overdue, and ends old ones.
+    pub(super) fn expire_charges(&mut self, now_ms: u64) {
+        self.outgoing.expire_charges(now_ms);
     }
 
     /// Queues marks for other shards. Unconfirmed ones are resent at `repeat_ms`.

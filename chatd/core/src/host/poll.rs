@@ -2,7 +2,7 @@
 
 use chat_proto::ids::ShardId;
 
-use super::{Effect, Host, reads::cold_reads::Purpose, storage};
+use super::{Effect, Host, reads::cold_reads::Purpose, storage, work::ROW_BYTES};
 use crate::{
     message::{LIST_KEEPS, Now},
     store::ShardStore,
@@ -11,17 +11,13 @@ use crate::{
 /// The most passes in one [`Host::poll`]. If work remains, [`Host::deadline_ms`] asks for another poll
 /// at once.
 const MAX_PASSES: usize = 32;
-/// The most bytes of entries and rows that one poll applies. The next poll continues with the following
-/// shards. This bounds the delay that a large change causes, and replays long logs shard by shard, so
-/// that the first shards serve while the others recover.
-pub(super) const MAX_APPLY_BYTES: usize = 4 * 1024 * 1024;
 /// A poll ends once it has a group message for this many sessions, so that their sockets are written
 /// while the remaining shards apply it.
 const FAN_OUT_PER_POLL: usize = 32;
 /// The extra bytes that single-replica shards may apply in one poll until they lead. Reconnecting
 /// clients make polls long, and every group waits for the last shard. Replicated shards get no extra,
 /// because other replicas serve meanwhile and heartbeats must not be delayed.
-pub(super) const RECOVERY_BYTES: usize = 8 * MAX_APPLY_BYTES;
+pub(super) const RECOVERY_BYTES: usize = 32 * 1024 * 1024;
 
 impl<S: ShardStore> Host<S> {
     /// Proposes what was collected, takes what is ready, applies what is committed and
@@ -101,9 +97,11 @@ impl<S: ShardStore> Host<S> {
         (self.recovering, self.shared.apply_bytes) = (recovering, of_others);
     }
 
+    /// Applies one step of entries and rows, and leaves the following shards to the next poll. This bounds the delay
+    /// that a large change causes, and replays long logs shard by shard, so that the first ones serve meanwhile.
     fn advance_dirty(&mut self, out: &mut Vec<Effect>) {
         if !std::mem::take(&mut self.interrupted) {
-            self.shared.apply_bytes = MAX_APPLY_BYTES;
+            self.shared.apply_bytes = self.shared.settings.step_rows * ROW_BYTES;
         }
         (self.shared.fanned_out, self.shared.layouts_read) = (0, 0);
         for _ in 0..MAX_PASSES {
@@ -139,6 +137,8 @@ impl<S: ShardStore> Host<S> {
             .go_on(&mut self.shards, &self.shared, &mut self.dirty);
         let (shards, settings) = (&mut self.shards, &self.shared.settings);
         self.shared.is_memory_full = self.pressure.measure(shards, settings);
+        let waiting = shards.iter().filter(|(_, it)| it.lacks_memory);
+        self.dirty.extend(waiting.map(|(id, _)| *id));
         let replays = self
             .pressure
             .begin_turns(now_ms, shards, settings, &mut self.dirty);

@@ -79,6 +79,16 @@ pub(super) fn stalled() -> Refusal {
     }
 }
 
+/// Earlier writes of the conversation or its app are not delivered yet. `count` spreads the retries over a second.
+pub(super) fn undelivered(count: u64) -> Refusal {
+    let busy =
+        "this conversation or its app sends faster than the server can deliver: try again later";
+    Refusal {
+        retry_after_ms: u32::try_from(500 + count % 1_000 * 617 % 1_000).ok(),
+        ..Refusal::new(Code::Overloaded, busy)
+    }
+}
+
 /// A queue of reads is full.
 pub(super) fn too_many_reads() -> Refusal {
     let many = "too many reads are queued: try again";

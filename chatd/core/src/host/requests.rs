@@ -33,9 +33,10 @@ impl<S: ShardStore> Leading<'_, S> {
                 inboxes,
             } => self.spent(shared, session, user, device, units, inboxes),
 
-            Request::GroupOp { origin, op, body } => {
-                self.propose_group_op(shared, origin, *op, body)
-            }
+            write @ (Request::Send { .. }
+            | Request::GroupOp { .. }
+            | Request::Operation { .. }
+            | Request::Import { .. }) => self.admit_write(shared, write),
 
             Request::Report {
                 origin,
@@ -121,18 +122,17 @@ impl<S: ShardStore> Leading<'_, S> {
                 let typed = typing::typed(&mut self.features(shared).1, session, conversation, on);
                 self.stop_unless(typed);
             }
-            write => self.commit(shared, write),
+            write => self.commit(shared, write, Waiter::Request),
         }
     }
 
-    fn propose_group_op(
+    pub(super) fn propose_group_op(
         &mut self,
         shared: &mut Shared,
-        origin: Origin,
+        waiter: Waiter,
         op: groups::command::GroupOp,
         body: Bytes,
     ) {
-        let waiter = Waiter::Request(origin);
         if let Err(refusal) = self.may_write(shared) {
             return shared.refuse_waiter(waiter, refusal);
         }

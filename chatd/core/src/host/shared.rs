@@ -17,6 +17,7 @@ use super::{
     reads::cold_reads::{ColdReads, Purpose},
     refusals::refused,
     storage::wal_space::{ENTRY_COST, WalSpace},
+    work::ROW_BYTES,
 };
 use crate::{
     features::caches::Caches,
@@ -127,6 +128,11 @@ impl Shared {
         }
     }
 
+    /// The bytes of payloads and rows after which a follower adds no entry to a batch. Its rows are in memory twice.
+    pub(super) const fn run_bytes(&self) -> usize {
+        self.settings.step_rows * ROW_BYTES / 2
+    }
+
     /// The stage of the split in the node's cached topology.
     pub(super) fn split_stage(&self) -> Stage {
         self.topology
@@ -200,7 +206,7 @@ impl Shared {
             Waiter::Attach(waiting) => {
                 self.tell(waiting.attach.session, ToSession::Close(refusal));
             }
-            Waiter::Request(origin) => self.refuse(origin, refusal),
+            Waiter::Request(origin) | Waiter::Charged(origin, _) => self.refuse(origin, refusal),
             Waiter::Nobody => {}
         }
     }

@@ -1,6 +1,7 @@
 //! Tests of hosts and sessions together, on virtual time.
 
 mod authorization;
+mod backpressure;
 mod bounds;
 mod cold;
 mod costs;

@@ -48,6 +48,8 @@ pub(crate) struct Run<'a, S> {
     changes: Changes,
     /// The members of groups whose rows a rehearsal has looked for.
     rehearsed: BTreeSet<InboxKey>,
+    /// The most rows that one command has written.
+    pub(crate) largest_command_rows: usize,
 }
 
 impl<'a, S: ShardStore> Run<'a, S> {
@@ -65,6 +67,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
             settings: None,
             changes: Changes::default(),
             rehearsed: BTreeSet::new(),
+            largest_command_rows: 0,
         }
     }
 
@@ -88,19 +91,23 @@ impl<'a, S: ShardStore> Run<'a, S> {
         self.over.into_inner().uncached.unwrap_or_default()
     }
 
-    /// Runs an entry only to find the reads that need the disk. A command that fails is skipped.
+    /// Runs an entry, or its first `max_rows`, only to find the reads that need the disk. A command that fails is skipped.
     pub(crate) fn rehearse(
         &mut self,
         shard: ShardId,
         position: u64,
         payload: &Bytes,
         batch: &Batch,
+        max_rows: usize,
     ) {
         self.over
             .get_mut()
             .payloads
             .push((position, payload.clone()));
         for item in batch.items.iter().flatten() {
+            if self.rows() >= max_rows {
+                break;
+            }
             self.over.get_mut().members = Some(Vec::new());
             let mut command = item.command.clone();
             // A delivery would otherwise stop at the gap that a skipped one has left.
@@ -121,46 +128,33 @@ impl<'a, S: ShardStore> Run<'a, S> {
         }
     }
 
-    /// Applies the entry at `position`, which is higher than those before.
+    /// Applies commands of the entry at `position`, which is higher than those before, until the run has `max_rows`.
+    /// `each` receives the effects of each command. Returns the number of items that are done.
     ///
     /// # Errors
     /// [`Unreadable`] if a row cannot be read or verified: all of it must be dropped.
     pub(crate) fn entry(
         &mut self,
         shard: ShardId,
-        position: u64,
-        payload: &Bytes,
+        (position, payload): (u64, &Bytes),
         batch: &Batch,
-    ) -> Result<Vec<Effects>, Unreadable> {
-        let mut all = Vec::with_capacity(batch.items.len());
-        self.entry_with(shard, position, payload, batch, |effects| {
-            all.push(mem::take(effects))
-        })?;
-        Ok(all)
-    }
-
-    /// Like [`Run::entry`], for a caller that keeps few or no effects. `each` receives those of each
-    /// command.
-    ///
-    /// # Errors
-    /// The same as [`Run::entry`].
-    pub(crate) fn entry_with(
-        &mut self,
-        shard: ShardId,
-        position: u64,
-        payload: &Bytes,
-        batch: &Batch,
+        max_rows: usize,
         mut each: impl FnMut(&mut Effects),
-    ) -> Result<(), Unreadable> {
+    ) -> Result<usize, Unreadable> {
         let over = self.over.get_mut();
         over.payloads.push((position, payload.clone()));
-        over.written.reserve(batch.items.len() * COMMAND_ROWS);
+        over.written
+            .reserve(max_rows.min(batch.items.len() * COMMAND_ROWS));
         self.changes.writes.reserve(COMMAND_ROWS);
-        for item in batch.items.iter().flatten() {
+        for (done, item) in (1..).zip(&batch.items) {
+            let Some(item) = item else { continue };
             self.command(&context(shard, position, batch, item), &item.command)?;
             each(&mut self.changes.effects);
+            if self.rows() >= max_rows {
+                return Ok(done);
+            }
         }
-        Ok(())
+        Ok(batch.items.len())
     }
 
     /// Rows that are to be written, or to be loaded.
@@ -188,6 +182,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
         }
         let shard = View::new(context, &self.over, self.settings.as_ref());
         step(&shard, command, &mut self.changes)?;
+        self.largest_command_rows = self.largest_command_rows.max(self.changes.writes.len());
         for write in self.changes.writes.drain(..) {
             debug_assert!(
                 family::of(write.key.family)

@@ -279,7 +279,7 @@ impl ShardStore for MemoryStore {
 
     fn apply(&mut self, position: u64, writes: Vec<Write>) {
         assert!(
-            position > self.applied,
+            position >= self.applied && position > self.flushed,
             "position {position} is applied after {}",
             self.applied
         );

@@ -35,6 +35,8 @@ struct Book {
     disks: Vec<Durable>,
     configurations: Configurations,
     committed: BTreeMap<u64, LogEntry>,
+    /// The last entry that a leader has applied in part.
+    begun: Option<LogEntry>,
     /// (position, term) → the term before it and the payload, of every entry that any log has had.
     appended: BTreeMap<(u64, u64), (Option<u64>, Bytes)>,
     /// Term → the node that leads.
@@ -328,6 +330,15 @@ impl Ledger {
         self.happened.once(Event::Retired);
     }
 
+    /// A leader answers the first commands of a long entry before it has applied the others.
+    pub(crate) fn begins(&mut self, process: &Process, status: &ShardStatus) {
+        let (shard, position) = (status.shard, status.applied + 1);
+        if status.has_unfinished_entry && process.leads(shard) {
+            self.books[usize::from(shard.0)].begun =
+                process.store(shard).unwrap().log().entry(position);
+        }
+    }
+
     /// What a copy has done since it was looked at.
     pub(crate) fn compare(&mut self, at: usize, process: &Process, status: &ShardStatus) {
         self.follow_child(at, process, status);
@@ -416,7 +427,7 @@ impl Ledger {
         let shard = MsgId(sent.msg_id).shard();
         let book = &self.books[usize::from(shard.0)];
         let id: &[u8; 16] = sent.client_msg_id.first_chunk().unwrap();
-        let mut committed = book.committed.values();
+        let mut committed = book.begun.iter().chain(book.committed.values());
         let entry = committed.rfind(|entry| entry.payload.array_windows().any(|part| part == id));
         assert!(
             entry.is_some_and(

@@ -279,6 +279,11 @@ impl Scenario {
         }
     }
 
+    /// In one run of thirteen a few users are a heavy load: writes are held, and entries take several steps.
+    pub(crate) const fn step_rows(&self) -> usize {
+        if self.seed % 13 == 5 { 16 } else { 2_048 }
+    }
+
     /// Whether the nodes cache a topology.
     pub(crate) const fn has_topology(&self) -> bool {
         self.changes.is_some() || self.doublings > 0

@@ -209,6 +209,7 @@ fn config(
                 bytes_per_second: [64 << 20, 1 << 20, 128 << 10][at % 3] * merge_speedup,
                 ..compaction::Limits::default()
             },
+            step_rows: scenario.step_rows(),
             outbox_bytes: 128 << 10,
             // To be lost they must leave the host.
             short_cut: !scenario.has(Fault::Loss),
@@ -488,8 +489,15 @@ impl World {
         let Some(running) = &process.running else {
             return;
         };
-        let statuses: Vec<_> = running.node.workers[worker].host().brief_status().collect();
+        let host = running.node.workers[worker].host();
+        let counters = host.counters();
+        assert!(
+            counters.are_within_bounds(host.settings()),
+            "bounds: n{at} has applied too many rows at once\n{counters:?}"
+        );
+        let statuses: Vec<_> = host.brief_status().collect();
         for status in statuses {
+            self.ledger.begins(process, &status);
             if !self.copies.knows(at, process, &status) {
                 self.ledger.compare(at, process, &status);
                 if let Some(upgrade) = &mut self.upgrade {

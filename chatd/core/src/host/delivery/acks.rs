@@ -22,9 +22,14 @@ const MAX_SEEN_TIMES: usize = 100_000;
 pub(super) const MAX_MARKS: usize = 256;
 /// Devices in one command.
 const DEVICES_PER_COMMAND: usize = 256;
+/// Marks in one command.
+const MARKS_PER_COMMAND: usize = 256;
 /// The most events that are scanned for one device and command. The rest goes into a later command.
 const EVENTS_PER_DEVICE: usize = 4096;
-/// The number of scanned events after which the remaining devices wait for the next batch.
+/// The most commands that the marks of one device reach into.
+const COMMANDS_PER_DEVICE: usize = (EVENTS_PER_DEVICE + MAX_MARKS) / MARKS_PER_COMMAND + 1;
+/// The number of scanned events after which the remaining devices wait for the next batch. That one follows after a
+/// quarter of the usual interval.
 const EVENTS_PER_FLUSH: u64 = 4 * EVENTS_PER_DEVICE as u64;
 
 #[derive(Debug, Default)]
@@ -47,6 +52,8 @@ pub(in crate::host) struct Acks {
     last: (UserId, DeviceId),
     since_ms: u64,
     flushed_ms: u64,
+    /// The last batch reached its limit of events.
+    is_behind: bool,
 }
 
 impl Acks {
@@ -125,9 +132,10 @@ impl Acks {
 
     /// When the next batch is due: at once, unless the previous one is too recent.
     pub(super) fn due_ms(&self, settings: &HostSettings) -> Option<u64> {
+        let interval_ms = settings.ack_flush_ms / if self.is_behind { 4 } else { 1 };
         let due = self
             .since_ms
-            .max(self.flushed_ms.saturating_add(settings.ack_flush_ms));
+            .max(self.flushed_ms.saturating_add(interval_ms));
         (!self.is_empty()).then_some(due)
     }
 
@@ -148,8 +156,9 @@ impl Acks {
         marks: impl Fn(UserId, u64, u64, usize) -> Result<(Vec<ConversationMark>, u64), Unreadable>,
     ) -> Result<Vec<marks::Acks>, Unreadable> {
         let (mut taken, mut devices, mut rests, mut looked) = (vec![], vec![], vec![], 0);
+        let mut marked = 0;
         while looked < EVENTS_PER_FLUSH
-            && taken.len() < commands
+            && taken.len() + COMMANDS_PER_DEVICE <= commands
             && let Some(((user, device), collected)) = self.next()
         {
             let (mut found, mut reached) = (Vec::new(), collected.to);
@@ -159,12 +168,21 @@ impl Acks {
             }
             add_seen(&mut found, &collected.seen);
             looked += reached.saturating_sub(collected.from);
-            devices.push(DeviceAck {
+            let ack = |cursor, marks| DeviceAck {
                 user: user.0,
                 device: device.0,
-                cursor: reached,
-                marks: found,
-            });
+                cursor,
+                marks,
+            };
+            // The cursor comes last, because the marks of the events before it are never computed again.
+            while marked + found.len() > MARKS_PER_COMMAND {
+                let rest = found.split_off(MARKS_PER_COMMAND - marked);
+                devices.push(ack(0, std::mem::replace(&mut found, rest)));
+                taken.push(self.command(std::mem::take(&mut devices)));
+                marked = 0;
+            }
+            marked += found.len();
+            devices.push(ack(reached, found));
             if reached < collected.to {
                 // What is left goes with the next command.
                 let rest = Collected {
@@ -176,8 +194,10 @@ impl Acks {
             }
             if devices.len() >= DEVICES_PER_COMMAND {
                 taken.push(self.command(std::mem::take(&mut devices)));
+                marked = 0;
             }
         }
+        self.is_behind = looked >= EVENTS_PER_FLUSH;
         self.devices.extend(rests);
         while !devices.is_empty() || taken.len() < commands && !self.departures.is_empty() {
             taken.push(self.command(std::mem::take(&mut devices)));
@@ -229,6 +249,23 @@ mod tests {
         assert_eq!(next(&mut acks), Some(2));
         assert_eq!(next(&mut acks), Some(1));
         assert_eq!(next(&mut acks), None);
+    }
+
+    #[test]
+    fn many_marks_are_cut_into_commands_and_the_cursor_comes_last() {
+        let mut acks = Acks::default();
+        acks.ack(0, UserId(1), DeviceId(1), 0, 600);
+        let mark = |conversation| ConversationMark {
+            conversation,
+            ..ConversationMark::default()
+        };
+        let commands = acks
+            .take(100, |_, _, to, _| Ok(((0..to).map(mark).collect(), to)))
+            .unwrap();
+        let parts = commands
+            .iter()
+            .map(|it| (it.devices[0].marks.len(), it.devices[0].cursor));
+        assert_eq!(Vec::from_iter(parts), [(256, 0), (256, 0), (88, 600)]);
     }
 
     #[test]

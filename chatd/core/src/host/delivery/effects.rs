@@ -51,6 +51,10 @@ impl<S: ShardStore> Leading<'_, S> {
         effects: Effects,
         waiter: Waiter,
     ) -> Result<(), Unreadable> {
+        let (waiter, charge) = match waiter {
+            Waiter::Charged(origin, charge) => (Waiter::Request(origin), Some(charge)),
+            waiter => (waiter, None),
+        };
         if matches!(&item.command, Command::Deliver(it) if it.sent_copy_of().is_some()) {
             self.leader.reads.sent_copy_applied();
         }
@@ -89,10 +93,12 @@ impl<S: ShardStore> Leading<'_, S> {
                 features.appended(&mut cx, user, &event.header)?;
             }
         }
+        let parts = effects.outbox.len();
         for entry in effects.outbox {
+            let charge = charge.as_ref().map(|it| it.part(parts));
             self.leader
                 .outbox
-                .add_entry(shared.now.mono_ms, entry, &item.body);
+                .add_entry(shared.now.mono_ms, entry, &item.body, charge);
         }
         for receipt in effects.receipts {
             self.leader

@@ -1,6 +1,14 @@
 //! The memory that the hosts of a node use together.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{
+    Mutex, PoisonError,
+    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+};
+
+use chat_proto::ids::ShardId;
+
+/// For how long a shard keeps its turn after its last step, so that its flush can free the memory.
+const TURN_MS: u64 = 5_000;
 
 /// The bytes of each part, in the order of [`MemoryUse::PARTS`].
 pub(in crate::host) type Parts = [u64; MemoryUse::PARTS.len()];
@@ -10,6 +18,9 @@ pub(in crate::host) type Parts = [u64; MemoryUse::PARTS.len()];
 pub struct MemoryUse {
     parts: [AtomicU64; Self::PARTS.len()],
     is_exhausted: AtomicBool,
+    /// The shard that may apply an oversized entry while memory is short, and until when.
+    turn: Mutex<Option<(ShardId, u64)>>,
+    missing_bytes: AtomicU64,
 }
 
 impl MemoryUse {
@@ -25,12 +36,35 @@ impl MemoryUse {
     /// Says whether the process is about to reach the limit at which it would be killed.
     pub fn set_exhausted(&self, is_exhausted: bool) {
         self.is_exhausted.store(is_exhausted, Relaxed);
+        if !is_exhausted {
+            self.missing_bytes.store(0, Relaxed);
+        }
     }
 
     /// Whether the process is about to reach that limit.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.is_exhausted.load(Relaxed)
+    }
+
+    /// The further memory that a shard needs for its oversized entries, while it waits for that.
+    #[must_use]
+    pub fn missing_bytes(&self) -> Option<u64> {
+        Some(self.missing_bytes.load(Relaxed)).filter(|it| *it > 0)
+    }
+
+    pub(in crate::host) fn report_missing(&self, bytes: u64) {
+        self.missing_bytes.fetch_max(bytes, Relaxed);
+    }
+
+    /// Takes or renews the turn, unless another shard of the node has it.
+    pub(in crate::host) fn take_turn(&self, shard: ShardId, now_ms: u64) -> bool {
+        let mut turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_free = turn.is_none_or(|(holder, until_ms)| holder == shard || now_ms >= until_ms);
+        if is_free {
+            *turn = Some((shard, now_ms + TURN_MS));
+        }
+        is_free
     }
 
     /// Replaces one host's share.

@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::AtomicU64};
 
 use chat_proto::{ids::NodeId, limits::Limits};
 
-use super::memory::MemoryUse;
+use super::{memory::MemoryUse, throttled::ThrottledShards};
 use crate::{
     command::{MAX_ENTRY_BYTES, settings::Bootstrap},
     compaction,
@@ -72,6 +72,10 @@ pub struct HostSettings {
     pub expiry_needs_revision: u64,
     /// Bytes of an entry at most, unless one command alone is longer.
     pub entry_bytes: usize,
+    /// The rows that one poll applies, apart from its last command. The other limits on work are multiples of it.
+    pub step_rows: usize,
+    /// The conversations whose writes wait at the node's hosts.
+    pub throttled: Arc<ThrottledShards>,
     /// Shard 0 repeats the settings to all shards this often.
     pub settings_repeat_ms: u64,
     /// A user's rate limit as a multiple of [`crate::cost::device_rate`].
@@ -119,6 +123,8 @@ impl HostSettings {
             compaction: compaction::Limits::default(),
             expiry_needs_revision: 0,
             entry_bytes: MAX_ENTRY_BYTES,
+            step_rows: 2_048,
+            throttled: Arc::default(),
             settings_repeat_ms: 1_000,
             user_devices: 2,
             new_inboxes_per_hour: 5_000,
@@ -126,5 +132,17 @@ impl HostSettings {
             pass_units: 32_000,
             short_cut: true,
         }
+    }
+
+    /// The estimated rows after which an entry takes no further command.
+    #[must_use]
+    pub const fn entry_rows(&self) -> usize {
+        2 * self.step_rows
+    }
+
+    /// Whether writes may wait for deliveries. They must not take the memory at which all writes are refused.
+    pub(in crate::host) fn may_hold_writes(&self) -> bool {
+        let [_, _, proposals, ..] = self.memory.bytes();
+        proposals <= self.max_memory_bytes / 4
     }
 }

@@ -2,6 +2,7 @@
 
 use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 
+use super::HostSettings;
 use crate::level::Level;
 
 /// What the shards of a host have done since it began.
@@ -39,6 +40,26 @@ pub struct Counters {
     pub repeated_misses: u64,
     /// Membership changes proposed.
     pub membership_changes: u64,
+    /// Writes that waited for the delivery of earlier ones.
+    pub writes_delayed: u64,
+    /// Writes that were refused because of undelivered ones.
+    pub writes_refused: u64,
+    /// The most rows of one command.
+    pub largest_command_rows: usize,
+    /// The most rows that were applied at once.
+    pub largest_step_rows: usize,
+    /// The most rows of one entry, apart from those that a follower has applied within a batch.
+    pub largest_entry_rows: usize,
+}
+
+impl Counters {
+    /// Whether no step has exceeded its limit by more than a command, and no entry by more than one request and one
+    /// background command.
+    #[must_use]
+    pub const fn are_within_bounds(&self, settings: &HostSettings) -> bool {
+        self.largest_step_rows <= settings.step_rows + self.largest_command_rows
+            && self.largest_entry_rows <= settings.entry_rows() + 2 * self.largest_command_rows
+    }
 }
 
 /// The status of one shard's replica on this host.
@@ -78,6 +99,8 @@ pub struct ShardStatus {
     pub committed: u64,
     /// The last applied log index.
     pub applied: u64,
+    /// Whether the first commands of the next entry are applied too.
+    pub has_unfinished_entry: bool,
     /// The last log index that is flushed to segments.
     pub flushed: u64,
     /// Commands that wait to be proposed.

@@ -1,5 +1,8 @@
 //! Applies committed entries to the state machine and writes their rows, on every replica. Only the
 //! leader acts on the resulting effects.
+//!
+//! A step ends after the command that reaches `step_rows`, so a long entry takes several. Each command is atomic, and
+//! a flush is an entry of its own, so the state between two steps is as valid as that between two entries.
 
 use bytes::Bytes;
 use chat_proto::ids::ShardId;
@@ -8,7 +11,7 @@ use super::replica_state::ReplicaState;
 use crate::{
     command::{self, Batch, Command, Item, settings::Settings},
     features::caches::Caches,
-    host::{interface::Effect, shared::Shared},
+    host::{interface::Effect, shared::Shared, work::ROW_BYTES},
     placement::map::ShardMap,
     plant::is_planted,
     replica::{Committed, Content},
@@ -21,15 +24,30 @@ use crate::{
     store::{Rules, ShardStore, Unreadable, Write},
 };
 
-/// What one row counts against a poll's apply budget. Writing it takes as long as this many bytes of a
-/// body.
-pub(super) const ROW_BYTES: usize = 512;
+/// An entry of which only the first commands are applied.
+#[derive(Debug)]
+pub(in crate::host) struct Unfinished {
+    pub(super) rest: Batch,
+    /// The rows that it has written so far.
+    pub(in crate::host) rows: usize,
+}
 
-/// The most bytes of payloads, and of rows by [`ROW_BYTES`], that a follower applies as one batch. The
-/// rows are in memory twice meanwhile.
-pub(super) const RUN_BYTES: usize = 512 * 1024;
+impl Unfinished {
+    /// The bytes of the payload that are applied.
+    pub(in crate::host) fn applied_bytes(&self) -> u64 {
+        let next = self.rest.items.iter().flatten().next();
+        next.map_or(0, |it| it.body_offset.into())
+    }
 
-/// The outcome of applying one entry.
+    /// Splits off the items after the first `done`, if there are any.
+    fn after(batch: &mut Batch, done: usize, rows: usize) -> Option<Self> {
+        let items = batch.items.split_off(done);
+        let rest = Batch { items, ..*batch };
+        (!rest.items.is_empty()).then_some(Self { rest, rows })
+    }
+}
+
+/// The outcome of one step of an entry.
 pub(in crate::host) enum Applied {
     /// The entry was not applied: it waits for a flush, or the shard has stopped.
     Not,
@@ -37,7 +55,7 @@ pub(in crate::host) enum Applied {
     Uncached,
     /// It holds no command.
     Nothing,
-    /// Its commands have run, and each had its effects.
+    /// These of its commands have run, and each had its effects.
     Ran {
         batch: Batch,
         effects: Vec<Effects>,
@@ -49,7 +67,7 @@ pub(in crate::host) enum Applied {
 }
 
 impl<S: ShardStore> ReplicaState<S> {
-    /// Applies the next entry of the log. Unless `blocks` is set, an ordinary one does not wait for the disk.
+    /// Applies a step of the next entry. Unless `blocks` is set, an ordinary one does not wait for the disk.
     pub(in crate::host) fn apply(
         &mut self,
         shared: &mut Shared,
@@ -72,7 +90,10 @@ impl<S: ShardStore> ReplicaState<S> {
                 return Ok(Applied::Not);
             }
         };
-        let batch = match command::decode(payload) {
+        let unfinished = self.unfinished.take();
+        let earlier_rows = unfinished.as_ref().map(|it| it.rows);
+        let mut batch = match unfinished.map_or_else(|| command::decode(payload), |it| Ok(it.rest))
+        {
             Ok(batch) => batch,
             Err(error) => {
                 self.stop(format!("position {position}: {error}"));
@@ -97,11 +118,23 @@ impl<S: ShardStore> ReplicaState<S> {
             });
             return Ok(Applied::Not);
         }
-        let blocks = blocks || changes_runs(&batch) || matches!(entry.content, Content::Members(_));
-        let Some(effects) = self.run(shared, &batch, position, payload, blocks)? else {
+        let changes_members = matches!(entry.content, Content::Members(_));
+        let blocks = blocks || changes_runs(&batch) || changes_members;
+        let max_rows = if froze || changes_members {
+            usize::MAX
+        } else {
+            shared.settings.step_rows
+        };
+        let Some((effects, done, rows)) =
+            self.run(shared, &batch, (position, payload), max_rows, blocks)?
+        else {
+            self.unfinished = earlier_rows.map(|rows| Unfinished { rest: batch, rows });
             return Ok(Applied::Uncached);
         };
-        if matches!(entry.content, Content::Members(_))
+        let rows = rows + earlier_rows.unwrap_or(0);
+        shared.counters.largest_entry_rows = shared.counters.largest_entry_rows.max(rows);
+        self.unfinished = Unfinished::after(&mut batch, done, rows);
+        if changes_members
             && let Some(placement) = placed(self.replica.store())?
             && let Err(refused) = self.replica.reconfigure(placement)
         {
@@ -144,31 +177,36 @@ impl<S: ShardStore> ReplicaState<S> {
             .map(|it| it.map().doubled()))
     }
 
-    /// Steps the commands, and writes their rows. Returns `None` if they need the disk and must not block.
+    /// Steps commands and writes their rows. Returns their effects, the number of items and the number of rows, or
+    /// `None` if they need the disk and must not block.
     fn run(
         &mut self,
         shared: &mut Shared,
         batch: &Batch,
-        position: u64,
-        payload: &Bytes,
+        entry: (u64, &Bytes),
+        max_rows: usize,
         blocks: bool,
-    ) -> Result<Option<Vec<Effects>>, Unreadable> {
+    ) -> Result<Option<(Vec<Effects>, usize, usize)>, Unreadable> {
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(blocks);
-        let effects = run.entry(self.id, position, payload, batch);
+        let mut effects = Vec::with_capacity(batch.items.len());
+        let done = run.entry(self.id, entry, batch, max_rows, |it| {
+            effects.push(std::mem::take(it))
+        });
         if run.missed_cache() {
             return Ok(None);
         }
-        let (effects, writes) = (effects?, run.finish());
-        self.write(shared, position, writes);
+        let (done, writes) = (done?, finish(run, shared));
+        let rows = writes.len();
+        self.write(entry.0, writes);
         for effects in &effects {
             take_settings(&mut self.settings, effects);
         }
-        Ok(Some(effects))
+        Ok(Some((effects, done, rows)))
     }
 
     /// Applies entries up to `committed` as one batch and discards their effects, so that a row which
     /// several entries change is written once. Returns the last applied index. An entry that changes
-    /// runs, cannot be applied or starts this replica's term as leader is left to [`Self::apply`].
+    /// runs, cannot be applied or starts this replica's term as leader is left to [`Self::apply`], as is the rest of a long one.
     /// Returns `None`, and applies nothing, if an entry needs the disk and must not block.
     pub(super) fn follow(
         &mut self,
@@ -180,7 +218,7 @@ impl<S: ShardStore> ReplicaState<S> {
         let leads_in = self.replica.is_leader().then(|| self.replica.term());
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(blocks);
         let (mut last, mut payloads, mut settings) = (self.applied, 0, None);
-        while last < committed && payloads + run.rows() * ROW_BYTES < RUN_BYTES {
+        while last < committed && payloads + run.rows() * ROW_BYTES < shared.run_bytes() {
             let entry = self.replica.committed(last + 1);
             if leads_in == Some(entry.term) {
                 break;
@@ -190,34 +228,42 @@ impl<S: ShardStore> ReplicaState<S> {
                 Content::Members(_) | Content::Unknown => break,
                 Content::Commands(payload) => {
                     let batch = command::decode(payload).ok();
-                    let Some(batch) = batch.filter(|batch| !changes_runs(batch)) else {
+                    let Some(mut batch) = batch.filter(|batch| !changes_runs(batch)) else {
                         break;
                     };
                     shared.panic_context.apply(entry.position);
-                    let ran = run.entry_with(self.id, entry.position, payload, &batch, |effects| {
-                        take_settings(&mut settings, effects);
-                    });
+                    let (before, max_rows) = (run.rows(), shared.settings.step_rows);
+                    let done = run.entry(
+                        self.id,
+                        (entry.position, payload),
+                        &batch,
+                        max_rows,
+                        |effects| {
+                            take_settings(&mut settings, effects);
+                        },
+                    );
                     if run.missed_cache() {
                         return Ok(None);
                     }
-                    ran?;
+                    self.unfinished = Unfinished::after(&mut batch, done?, run.rows() - before);
+                    if self.unfinished.is_some() {
+                        break;
+                    }
                 }
             }
             payloads += entry.payload_bytes();
             last = entry.position;
         }
         shared.apply_bytes = shared.apply_bytes.saturating_sub(payloads);
-        let writes = run.finish();
-        self.write(shared, last, writes);
+        let writes = finish(run, shared);
+        self.write(last + u64::from(self.unfinished.is_some()), writes);
         if settings.is_some() {
             self.settings = settings;
         }
         Ok(Some(last))
     }
 
-    fn write(&mut self, shared: &mut Shared, position: u64, writes: Vec<Write>) {
-        let bytes = writes.len() * ROW_BYTES;
-        shared.apply_bytes = shared.apply_bytes.saturating_sub(bytes);
+    fn write(&mut self, position: u64, writes: Vec<Write>) {
         if !writes.is_empty() {
             self.replica.store_mut().apply(position, writes);
         }
@@ -239,6 +285,16 @@ impl<S: ShardStore> ReplicaState<S> {
         shared.effects.push(Effect::Flush { shard, position });
         true
     }
+}
+
+/// Ends a step, and counts its rows against the poll's budget.
+fn finish<S: ShardStore>(run: Run<'_, S>, shared: &mut Shared) -> Vec<Write> {
+    let counters = &mut shared.counters;
+    counters.largest_command_rows = counters.largest_command_rows.max(run.largest_command_rows);
+    let writes = run.finish();
+    counters.largest_step_rows = counters.largest_step_rows.max(writes.len());
+    shared.apply_bytes = shared.apply_bytes.saturating_sub(writes.len() * ROW_BYTES);
+    writes
 }
 
 fn flushes(batch: &Batch) -> bool {

@@ -4,14 +4,13 @@
 //! A command reveals one uncached row at a time, so an entry can take several rounds. The thread reads the rows
 //! itself if the rounds do not help, or if the readers are busy or hang.
 
-use super::{
-    apply::{ROW_BYTES, RUN_BYTES, changes_runs},
-    replica_state::ReplicaState,
-};
+use std::borrow::Cow;
+
+use super::{apply::changes_runs, replica_state::ReplicaState};
 use crate::{
     command,
     features::lookup::Lookup,
-    host::{interface::Effect, reads::cold_reads::MAX_WARMING, shared::Shared},
+    host::{interface::Effect, reads::cold_reads::MAX_WARMING, shared::Shared, work::ROW_BYTES},
     replica::Content,
     shard::run::Run,
     store::{ShardStore, UncachedRead},
@@ -82,17 +81,27 @@ impl<S: ShardStore> ReplicaState<S> {
         }
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(false);
         let (mut last, mut payloads) = (self.applied, 0);
-        while last < prefetch.limit(committed) && payloads + run.rows() * ROW_BYTES < RUN_BYTES {
+        // An uncached read counts as a row here, so the rehearsal must reach further than the step.
+        let max_rows = 2 * shared.settings.entry_rows();
+        while last < prefetch.limit(committed)
+            && payloads + run.rows() * ROW_BYTES < shared.run_bytes()
+        {
             let entry = self.replica.committed(last + 1);
             (last, payloads) = (entry.position, payloads + entry.payload_bytes());
-            if let Content::Commands(payload) = &entry.content
-                && let Ok(batch) = command::decode(payload)
-            {
+            let Content::Commands(payload) = &entry.content else {
+                continue;
+            };
+            let unfinished = self
+                .unfinished
+                .as_ref()
+                .filter(|_| last == self.applied + 1);
+            let rest = unfinished.map(|it| Cow::Borrowed(&it.rest));
+            if let Some(batch) = rest.or_else(|| command::decode(payload).ok().map(Cow::Owned)) {
                 if changes_runs(&batch) {
                     break;
                 }
                 shared.panic_context.apply(last);
-                run.rehearse(self.id, last, payload, &batch);
+                run.rehearse(self.id, last, payload, &batch, max_rows);
             }
         }
         let work = payloads + run.rows() * ROW_BYTES;

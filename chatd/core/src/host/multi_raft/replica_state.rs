@@ -5,6 +5,7 @@ use chat_proto::{
     ids::ShardId,
 };
 
+use super::apply::Unfinished;
 use crate::{
     command::{rules::Rules, settings::Settings},
     compaction::Findings,
@@ -29,6 +30,8 @@ pub(crate) struct ReplicaState<S: ShardStore> {
     /// The inboxes that erasures have deleted. A send to any other needs no check for an erased name.
     pub(in crate::host) deleted_inboxes: InboxFloors,
     pub(in crate::host) applied: u64,
+    /// The entry after `applied`, if some of its commands are applied.
+    pub(in crate::host) unfinished: Option<Unfinished>,
     /// As this shard's log has them.
     pub(crate) settings: Option<Settings>,
     /// Proposed entries that have reserved WAL space and are not yet handed to the WAL.
@@ -63,6 +66,7 @@ impl<S: ShardStore> ReplicaState<S> {
             cache: Cache::new(CACHE_SLOTS),
             deleted_inboxes: InboxFloors::default(),
             applied: replica.store().flushed(),
+            unfinished: None,
             replica,
             settings: None,
             unsent: Unsent::default(),

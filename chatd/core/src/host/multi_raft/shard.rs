@@ -20,6 +20,7 @@ use crate::{
         panic_context::ShardPosition,
         reads::cold_reads::{MAX_WAITING, Purpose, Warming},
         shared::Shared,
+        storage::pressure,
     },
     message::{Attach, Now, ShardPayload, ToSession},
     replica::{PeerMessage, Replica, ToPersist},
@@ -66,6 +67,8 @@ pub(in crate::host) struct Shard<S: ShardStore> {
     prefetch: Prefetch,
     /// The replay of its log waits until other shards have been flushed.
     pub(in crate::host) awaits_turn: bool,
+    /// It has committed entries, and applies none until memory is free.
+    pub(in crate::host) lacks_memory: bool,
 }
 
 impl<S: ShardStore> Shard<S> {
@@ -81,6 +84,7 @@ impl<S: ShardStore> Shard<S> {
             leaderless: Leaderless::default(),
             prefetch: Prefetch::default(),
             awaits_turn: false,
+            lacks_memory: false,
         }
     }
 
@@ -163,7 +167,7 @@ impl<S: ShardStore> Shard<S> {
         }
         let leader = self.leader.as_ref();
         let more = leader.is_some_and(|leader| leader.has_more(shared.now.mono_ms));
-        let to_apply = self.is_time_to_apply(shared) && !self.waits_for_disk(shared.now);
+        let to_apply = self.is_time_to_apply(shared) && !self.must_wait(shared);
         Ok(more || to_apply || self.state.replica.has_ready())
     }
 
@@ -355,7 +359,7 @@ impl<S: ShardStore> Shard<S> {
     /// Whether committed entries should be applied now, instead of waiting for a larger batch.
     fn is_time_to_apply(&mut self, shared: &Shared) -> bool {
         if !self.has_committed() || self.awaits_turn {
-            self.waits = None;
+            (self.waits, self.lacks_memory) = (None, false);
             return false;
         }
         // A replica cannot campaign before it has applied a committed membership change.
@@ -372,9 +376,10 @@ impl<S: ShardStore> Shard<S> {
             || log_bytes >= bytes + FOLLOWS_WITHIN_BYTES
     }
 
-    /// Whether the next entry waits for a flush, or for its rows.
-    fn waits_for_disk(&mut self, now: Now) -> bool {
-        self.prefetch.waits(now.mono_ms) || self.state.is_blocked()
+    /// Whether the next entry waits for a flush, for its rows or for memory.
+    fn must_wait(&mut self, shared: &Shared) -> bool {
+        self.lacks_memory = pressure::lacks_memory(self, shared);
+        self.prefetch.waits(shared.now.mono_ms) || self.state.is_blocked() || self.lacks_memory
     }
 
     fn has_applied(&mut self, position: u64) {
@@ -389,19 +394,19 @@ impl<S: ShardStore> Shard<S> {
             return Ok(());
         }
         while self.has_committed()
-            && !self.waits_for_disk(shared.now)
+            && !self.must_wait(shared)
             && self.state.stopped.is_none()
             && shared.apply_bytes > 0
         {
             let blocks = self.prefetch.blocks();
-            if self.leader.is_none() {
+            if self.leader.is_none() && self.state.unfinished.is_none() {
                 let through = self.prefetch.limit(self.committed);
                 let Some(last) = self.state.follow(shared, through, blocks)? else {
                     self.state
                         .prefetch(shared, &mut self.prefetch, self.committed);
                     continue;
                 };
-                if last > self.state.applied {
+                if last > self.state.applied || self.state.unfinished.is_some() {
                     self.has_applied(last);
                     continue;
                 }
@@ -418,8 +423,10 @@ impl<S: ShardStore> Shard<S> {
                 }
                 applied => applied,
             };
+            let left = self.state.unfinished.as_ref().map(|it| it.rest.items.len());
             let leader = self.leader.as_mut();
-            let waiters = leader.map(|leader| leader.take_waiters(shared, shard, position, term));
+            let waiters = leader
+                .map(|it| it.take_waiters(shared, shard, (position, term), left.unwrap_or(0)));
             if let Applied::Ran {
                 batch,
                 effects,
@@ -438,6 +445,10 @@ impl<S: ShardStore> Shard<S> {
                     }
                     leading.take_effects(shared, &batch, effects, waiters.unwrap_or_default())?;
                 }
+            }
+            if left.is_some() {
+                self.prefetch = Prefetch::default();
+                continue;
             }
             shared.apply_bytes = shared.apply_bytes.saturating_sub(entry.payload_bytes());
             self.has_applied(position);
@@ -466,7 +477,9 @@ impl<S: ShardStore> Shard<S> {
         }
         let prefetch_ms = self.prefetch.deadline_ms();
         let Some(leader) = self.leader.as_ref() else {
-            let waits = self.waits.filter(|_| !self.state.is_blocked());
+            let waits = self
+                .waits
+                .filter(|_| !self.state.is_blocked() && !self.lacks_memory);
             return prefetch_ms.or(waits.map(|(since_ms, _)| align(since_ms + FOLLOWS_WITHIN_MS)));
         };
         let repeats_settings = self.state.id.0 == 0 && self.state.settings.is_some();
@@ -562,7 +575,8 @@ impl<S: ShardStore> Shard<S> {
             return self.not_led(shared, &Request::Attach(attach));
         }
         if self.early.len() >= MAX_WAITING {
-            if shared.split_stage() == Stage::Splitting {
+            // Such a session stays connected, and attaches again.
+            if shared.split_stage() == Stage::Splitting || !self.state.replica.is_sole_voter() {
                 return shared.tell(session, ToSession::NotLed(self.state.id));
             }
             let many = "the shard is not ready, and too many sessions wait for it: connect again";

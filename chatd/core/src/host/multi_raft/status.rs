@@ -54,6 +54,7 @@ impl<S: ShardStore> Shard<S> {
             last,
             committed,
             applied: *applied,
+            has_unfinished_entry: self.state.unfinished.is_some(),
             flushed: replica.store().flushed(),
             queued: leader.map_or(0, |leader| leader.proposals.queued()),
             sessions: leader.map_or(0, |leader| leader.delivery.len()),

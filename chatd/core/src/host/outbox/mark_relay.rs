@@ -18,8 +18,8 @@ use crate::{
 
 /// Marks in one message or command.
 const MARKS_PER_MESSAGE: usize = 256;
-/// The most confirmations that are batched. A dropped one comes again when its mark is resent.
-const MAX_CONFIRMS: usize = 8 * 1024;
+/// So many confirmations are proposed at once, without waiting for more.
+const FULL_CONFIRMS: usize = 2 * 1024;
 /// Pending rows that are sent again in one go.
 const REPEATED: usize = 1024;
 /// Delay before pending rows are sent again after a leader change. Many leaders change within a
@@ -88,12 +88,13 @@ impl MarkRelay {
 
     /// A destination has marks of ours: that is proposed at `due_ms` at the latest.
     pub(super) fn confirmed(&mut self, due_ms: u64, marks: Vec<RemoteMark>) {
-        for mark in marks {
-            if self.confirms.len() < MAX_CONFIRMS {
-                self.confirms.insert((mark.target, mark.user), mark);
-            }
+        let marks = marks.into_iter();
+        self.confirms
+            .extend(marks.map(|it| ((it.target, it.user), it)));
+        let due_ms = self.confirm_due_ms.get_or_insert(due_ms);
+        if self.confirms.len() >= FULL_CONFIRMS {
+            *due_ms = 0;
         }
-        self.confirm_due_ms.get_or_insert(due_ms);
     }
 
     /// Proposes the confirmations that are due. The marks of a refused one stay pending and are resent.

@@ -15,7 +15,10 @@ use chat_proto::ids::ShardId;
 
 use crate::{
     command::outbox::{Handshake, OutboxConfirm},
-    host::interface::HostSettings,
+    host::{
+        backpressure::{charge::Charge, undelivered::Undelivered},
+        interface::HostSettings,
+    },
     message::{OutboxApplied, OutboxItem},
     shard::{effects::NewOutboxEntry, outbox::Outbox},
     store::Unreadable,
@@ -67,6 +70,7 @@ struct Stream {
     batch: Vec<OutboxItem>,
     /// Samples of (entry number, time written), for the age of the oldest entry.
     samples: VecDeque<(u64, u64)>,
+    undelivered: Undelivered,
 }
 
 impl Stream {
@@ -174,7 +178,13 @@ impl Outgoing {
     }
 
     /// An entry was written.
-    pub(super) fn add(&mut self, now_ms: u64, entry: NewOutboxEntry, body: &Bytes) {
+    pub(super) fn add(
+        &mut self,
+        now_ms: u64,
+        entry: NewOutboxEntry,
+        body: &Bytes,
+        charge: Option<Charge>,
+    ) {
         let number = entry.deliver.number;
         // Without a stream, all earlier entries are confirmed.
         let last = number.saturating_sub(1);
@@ -196,6 +206,10 @@ impl Outgoing {
         }
         if !stream.outstanding() {
             stream.progress_ms = now_ms;
+            stream.undelivered.begin(now_ms);
+        }
+        if let Some(charge) = charge {
+            stream.undelivered.add(now_ms, number, charge);
         }
         stream.check();
         stream.last = stream.last.max(number);
@@ -285,6 +299,9 @@ impl Outgoing {
             return None;
         }
         if number > stream.confirmed {
+            stream
+                .undelivered
+                .confirm(now_ms, number, number - stream.confirmed);
             stream.confirm(number);
             stream.check();
             stream.incarnation = incarnation;
@@ -383,9 +400,16 @@ impl Outgoing {
             .retain(|_, it| it.outstanding() || it.confirm_due_ms.is_some());
     }
 
+    pub(super) fn expire_charges(&mut self, now_ms: u64) {
+        for stream in self.streams.values_mut() {
+            stream.undelivered.expire(now_ms);
+        }
+    }
+
     /// The nodes of a tree are about half full.
     pub(super) fn bytes(&self) -> usize {
-        2 * self.streams.len() * size_of::<Stream>()
+        let bytes = |it: &Stream| 2 * size_of::<Stream>() + it.undelivered.bytes();
+        self.streams.values().map(bytes).sum()
     }
 
     /// Entries that are not confirmed, and since when the oldest waits.

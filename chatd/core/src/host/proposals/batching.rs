@@ -1,8 +1,10 @@
 //! Batches a leader's commands into one log entry for each pass, and tracks who waits for each command.
 //!
 //! There are two bounded queues. Requests of sessions go before background commands, which are
-//! deliveries from other shards, marks and confirmations. A quarter of each entry is kept for
+//! deliveries from other shards, marks and confirmations. A part of each entry is kept for
 //! background commands so that they never starve, and they leave WAL space for the next requests.
+//! A request waits for all entries before its own, so an entry and the background commands in flight are limited by
+//! their estimated rows.
 //!
 //! An entry costs every replica far more than one more command in it. Sent copies, marks, cursors and
 //! confirmations are therefore piggybacked on the next urgent entry, or leave after [`MAX_LINGER_MS`]. They
@@ -11,25 +13,28 @@
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-use super::queue::{MAX_QUEUED, Queue, Queued, Waiter};
+use super::{
+    draft::Draft,
+    queue::{MAX_QUEUED, Queue, Queued, Waiter},
+};
 use crate::{
     command::{BatchBuilder, Command},
     host::{
+        interface::HostSettings,
         multi_raft::{replica_state::ReplicaState, timers::align},
         storage::wal_space::{WAL_SPACE_RETRY_MS, WalSpace},
+        work::Joins,
     },
     message::Now,
     plant::is_planted,
     store::ShardStore,
 };
 
-/// The reciprocal of the share of an entry that is kept for background commands, if any wait.
-const OWN_PART: usize = 4;
 /// The longest time that a command lingers to be piggybacked. A receipt lingers in two shards after its batch of
 /// ACKs, and must arrive within half a second. A graceful shutdown waits 200 ms for the last such batch.
 pub(in crate::host) const MAX_LINGER_MS: u64 = 120;
 /// Lingering ends when this many commands wait, or when their bodies reach the byte limit below.
-const MAX_PIGGYBACKED: usize = 64;
+pub(super) const MAX_PIGGYBACKED: usize = 64;
 const MAX_PIGGYBACKED_BYTES: usize = 32 * 1024;
 /// Entries proposed and not applied at most. While the disk is slow the next entries
 /// grow instead.
@@ -38,12 +43,21 @@ const MAX_ENTRIES_IN_FLIGHT: usize = 8;
 /// memory.
 pub(in crate::host) const MAX_AGE_MS: u64 = 3_000;
 
+/// The window grows by an entry for each so many ms that a commit takes, or slow disks and links would limit the
+/// throughput.
+const COMMIT_MS_PER_ENTRY: usize = 16;
+
 /// An entry in flight.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Proposed {
     position: u64,
     term: u64,
     since_ms: u64,
+    /// No other entry was in flight, so this one measures a commit.
+    is_sample: bool,
+    /// The estimated rows of its background commands.
+    own_rows: usize,
+    joins: Vec<Joins>,
     waiters: Vec<Waiter>,
 }
 
@@ -61,6 +75,10 @@ pub(in crate::host) struct Proposals {
     short_since_ms: Option<u64>,
     /// When to check for WAL space again.
     recheck_ms: u64,
+    /// The time of a commit without a queue. It falls at once and rises slowly.
+    commit_ms: usize,
+    /// The background commands in flight fill the window.
+    is_window_full: bool,
 }
 
 impl Proposals {
@@ -125,6 +143,16 @@ impl Proposals {
     /// Whether another entry may be proposed now.
     fn can_propose(&self) -> bool {
         self.in_flight.len() < MAX_ENTRIES_IN_FLIGHT
+            && !(self.is_window_full && self.asked.commands.is_empty())
+    }
+
+    /// The rows in flight that keep the shards busy during a commit.
+    pub(in crate::host) fn window_rows(&self, settings: &HostSettings) -> usize {
+        let entries_ms = self.commit_ms.clamp(
+            COMMIT_MS_PER_ENTRY,
+            MAX_ENTRIES_IN_FLIGHT * COMMIT_MS_PER_ENTRY,
+        );
+        settings.entry_rows() * entries_ms / COMMIT_MS_PER_ENTRY
     }
 
     /// Whether an entry has been in flight for too long, because a disk hangs, the quorum is slow or
@@ -172,9 +200,12 @@ impl Proposals {
         state: &mut ReplicaState<S>,
         now: Now,
         epoch: u32,
-        entry_bytes: usize,
+        settings: &HostSettings,
         wal_space: &mut WalSpace,
     ) -> u32 {
+        let in_flight = self.in_flight.iter().map(|it| it.own_rows).sum();
+        let free_rows = self.window_rows(settings).saturating_sub(in_flight);
+        self.is_window_full = free_rows == 0;
         let is_empty = self.queued() == 0;
         if is_empty {
             self.short_since_ms = None;
@@ -188,23 +219,26 @@ impl Proposals {
         if is_empty || !can_propose || self.lingers(now.mono_ms) {
             return 0;
         }
-        let mut batch = BatchBuilder::with_rules(state.rules(), now.unix_ms, epoch);
-        let mut taken = Vec::new();
-        let own_bytes = if self.own.commands.is_empty() {
-            0
-        } else {
-            entry_bytes / OWN_PART
-        };
-        self.take_piggybacked(&mut batch, &mut taken, own_bytes, wal_space);
-        let piggybacked = taken.len();
-        let reserve = self.take_asked(&mut batch, &mut taken, entry_bytes - own_bytes, wal_space);
-        let asked = taken.len() - piggybacked;
-        if !reserve {
-            self.take_own(&mut batch, &mut taken, entry_bytes, wal_space);
-        }
+        let batch = BatchBuilder::with_rules(state.rules(), now.unix_ms, epoch);
+        let joins = self
+            .in_flight
+            .iter()
+            .flat_map(|it| &it.joins)
+            .copied()
+            .collect();
+        let mut draft = Draft::new(batch, state.replica.store(), settings, joins);
+        draft.fill(&mut self.asked, &mut self.own, free_rows, wal_space);
+        let Draft {
+            batch,
+            taken,
+            own_rows,
+            joins,
+            uses_reserve,
+            ..
+        } = draft;
         let count = batch.count();
         let take = |bytes| {
-            if reserve {
+            if uses_reserve {
                 wal_space.take_reserve(bytes)
             } else {
                 wal_space.take(bytes)
@@ -224,7 +258,7 @@ impl Proposals {
             return 0;
         };
         // Requests go first, so if none of them fit, they are what lacks space.
-        let is_short = asked == 0 && !self.asked.commands.is_empty();
+        let is_short = !taken.iter().any(Queued::is_asked) && !self.asked.commands.is_empty();
         self.short_since_ms = is_short.then(|| self.short_since_ms.unwrap_or(now.mono_ms));
         // Commands that did not fit linger no longer.
         self.lingers_until_ms = (self.queued() > 0).then_some(now.mono_ms);
@@ -232,88 +266,13 @@ impl Proposals {
             position,
             term,
             since_ms: now.mono_ms,
+            is_sample: self.in_flight.is_empty(),
+            own_rows,
+            joins,
             waiters: taken.into_iter().map(|queued| queued.waiter).collect(),
         });
+        self.is_window_full = own_rows >= free_rows;
         count
-    }
-
-    /// Takes lingering commands as long as they fit into `most_bytes` together with the first request,
-    /// so that they never displace it.
-    fn take_piggybacked(
-        &mut self,
-        batch: &mut BatchBuilder,
-        taken: &mut Vec<Queued>,
-        most_bytes: usize,
-        wal_space: &WalSpace,
-    ) {
-        let Some(first) = self.asked.commands.front().filter(|it| !it.begins()) else {
-            return;
-        };
-        let first_bytes = batch.bytes_with(&first.command, &first.body);
-        while taken.len() < MAX_PIGGYBACKED
-            && let Some(next) = self.own.commands.front().filter(|it| it.lingers())
-        {
-            let bytes = batch.bytes_with(&next.command, &next.body) + first_bytes;
-            if bytes > most_bytes || !wal_space.fits_beside_requests(bytes) {
-                break;
-            }
-            let queued = self.own.pop().expect("it was looked at");
-            batch.push(&queued.command, &queued.body);
-            taken.push(queued);
-        }
-    }
-
-    /// Takes as many requests as fit into `entry_bytes`, or one oversized command. Returns whether the
-    /// entry uses the WAL reserve.
-    fn take_asked(
-        &mut self,
-        batch: &mut BatchBuilder,
-        taken: &mut Vec<Queued>,
-        entry_bytes: usize,
-        wal_space: &WalSpace,
-    ) -> bool {
-        let mut reserve = false;
-        while !batch.is_full()
-            && let Some(next) = self.asked.commands.front()
-        {
-            let bytes = batch.bytes_with(&next.command, &next.body);
-            let first = batch.is_empty();
-            if !first && bytes > entry_bytes {
-                break;
-            }
-            if reserve || !wal_space.fits(bytes) {
-                if !(first || reserve) || !next.begins() {
-                    break;
-                }
-                reserve = true;
-            }
-            let queued = self.asked.pop().expect("it was looked at");
-            batch.push(&queued.command, &queued.body);
-            taken.push(queued);
-        }
-        reserve
-    }
-
-    /// Fills the entry with background commands, leaving WAL space for the next requests.
-    fn take_own(
-        &mut self,
-        batch: &mut BatchBuilder,
-        taken: &mut Vec<Queued>,
-        entry_bytes: usize,
-        wal_space: &WalSpace,
-    ) {
-        while !batch.is_full()
-            && let Some(next) = self.own.commands.front()
-        {
-            let bytes = batch.bytes_with(&next.command, &next.body);
-            let is_long = !batch.is_empty() && bytes > entry_bytes;
-            if is_long || !wal_space.fits_beside_requests(bytes) {
-                break;
-            }
-            let queued = self.own.pop().expect("it was looked at");
-            batch.push(&queued.command, &queued.body);
-            taken.push(queued);
-        }
     }
 
     /// Proposes a command in its own entry, ahead of the queues. It uses the WAL reserve. Returns false
@@ -336,7 +295,7 @@ impl Proposals {
             position,
             term,
             since_ms: now.mono_ms,
-            waiters: Vec::new(),
+            ..Proposed::default()
         });
         true
     }
@@ -362,24 +321,35 @@ impl Proposals {
         waiters
     }
 
-    /// The waiters of the entry that is applied now, one a command. Those of entries
-    /// that will never be applied are put into `lost`.
+    /// The waiters of the commands that are applied now, which are all but those `left` of the entry with this log
+    /// index and term. Those of entries that will never be applied are put into `lost`.
     pub(in crate::host) fn take(
         &mut self,
-        position: u64,
-        term: u64,
+        now_ms: u64,
+        (position, term): (u64, u64),
+        left: usize,
         lost: &mut Vec<Waiter>,
     ) -> Vec<Waiter> {
-        while let Some(first) = self.in_flight.front()
-            && first.position <= position
-        {
-            let Some(first) = self.in_flight.pop_front() else {
-                break;
-            };
-            if (first.position, first.term) == (position, term) {
+        while let Some(mut first) = self.in_flight.pop_front_if(|it| it.position <= position) {
+            self.is_window_full = false;
+            if (first.position, first.term) != (position, term) {
+                lost.extend(first.waiters);
+                continue;
+            }
+            if std::mem::take(&mut first.is_sample) {
+                let sample_ms =
+                    usize::try_from(now_ms.saturating_sub(first.since_ms)).unwrap_or(usize::MAX);
+                self.commit_ms = sample_ms.min(self.commit_ms + self.commit_ms / 4 + 1);
+            }
+            if left == 0 {
                 return first.waiters;
             }
-            lost.extend(first.waiters);
+            let rest = first
+                .waiters
+                .split_off(first.waiters.len().saturating_sub(left));
+            let waiters = std::mem::replace(&mut first.waiters, rest);
+            self.in_flight.push_front(first);
+            return waiters;
         }
         Vec::new()
     }

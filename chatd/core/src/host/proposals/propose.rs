@@ -25,7 +25,12 @@ const REPLAYED_PART: u64 = 32;
 
 impl<S: ShardStore> Leading<'_, S> {
     /// Proposes the command of a request that needs nothing else from the leader.
-    pub(in crate::host) fn commit(&mut self, shared: &mut Shared, request: Request) {
+    pub(in crate::host) fn commit(
+        &mut self,
+        shared: &mut Shared,
+        request: Request,
+        waiter: impl FnOnce(Origin) -> Waiter,
+    ) {
         let Description {
             session,
             req,
@@ -41,7 +46,7 @@ impl<S: ShardStore> Leading<'_, S> {
             let early = "this shard has not applied the cluster's finalization yet: try again";
             return shared.refuse(origin, Refusal::new(Code::Unavailable, early));
         }
-        self.propose_for(shared, command, body, Waiter::Request(origin));
+        self.propose_for(shared, command, body, waiter(origin));
     }
 
     pub(in crate::host) fn propose_for(
@@ -136,9 +141,13 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.leader.flush.proposed();
             }
         }
-        let entry_bytes = shared.settings.entry_bytes;
-        let commands =
-            proposals.propose(self.state, now, epoch, entry_bytes, &mut shared.wal_space);
+        let commands = proposals.propose(
+            self.state,
+            now,
+            epoch,
+            &shared.settings,
+            &mut shared.wal_space,
+        );
         if commands > 0 {
             shared.counters.entries += 1;
             shared.counters.commands += u64::from(commands);

@@ -7,6 +7,7 @@ use chat_proto::ids::SessionId;
 
 use crate::{
     command::Command,
+    host::backpressure::charge::Charge,
     message::{Attach, Origin},
 };
 
@@ -32,6 +33,8 @@ pub(in crate::host) struct WaitingAttach {
 pub(in crate::host) enum Waiter {
     Attach(WaitingAttach),
     Request(Origin),
+    /// A request whose charge passes to its outbox entries.
+    Charged(Origin, Charge),
     /// The command needs no answer.
     Nobody,
 }
@@ -40,7 +43,7 @@ impl Waiter {
     pub(in crate::host) fn session(&self) -> Option<SessionId> {
         match self {
             Self::Attach(waiting) => Some(waiting.attach.session),
-            Self::Request(origin) => Some(origin.session),
+            Self::Request(origin) | Self::Charged(origin, _) => Some(origin.session),
             Self::Nobody => None,
         }
     }

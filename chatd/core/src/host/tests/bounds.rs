@@ -141,7 +141,12 @@ fn while_the_disk_is_slow_entries_grow_instead_of_their_number() {
 
 #[test]
 fn a_queue_that_is_full_of_commands_or_bytes_refuses_the_next() {
-    let mut node = Node::with(1, 1, |host, _| without_turns(host));
+    // Backpressure would otherwise hold the requests of this one sender before the queue.
+    let unheld = |host: &mut HostSettings, _: &mut _| {
+        without_turns(host);
+        host.step_rows = 1 << 24;
+    };
+    let mut node = Node::with(1, 1, unheld);
     for req in 0..=u32::try_from(MAX_QUEUED).unwrap() {
         let to = send(&mut node, req, 1);
         node.submit(to);
@@ -149,7 +154,7 @@ fn a_queue_that_is_full_of_commands_or_bytes_refuses_the_next() {
     let last = u32::try_from(MAX_QUEUED).unwrap();
     assert_eq!(refusals(&mut node), [(last, Code::Overloaded)]);
 
-    let mut node = Node::with(1, 1, |host, _| without_turns(host));
+    let mut node = Node::with(1, 1, unheld);
     let fit = u32::try_from(MAX_QUEUED_BYTES / (65_536 + body::HEADER_BYTES)).unwrap();
     for req in 0..=fit {
         let to = send(&mut node, req, 65_536);
@@ -525,7 +530,7 @@ fn all_events_of_a_long_ack_are_looked_through() {
     let mut acks = Acks::default();
     acks.ack(0, UserId(1), DeviceId(1), 0, 10_000);
     for _ in 0..5 {
-        acks.take(1, marks).unwrap();
+        acks.take(100, marks).unwrap();
     }
     let looked = looked.into_inner();
     let ends = (looked[0].0, looked[looked.len() - 1].1);

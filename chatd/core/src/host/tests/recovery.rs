@@ -265,10 +265,7 @@ fn a_shard_continues_after_applying_all_that_it_has_taken() {
 /// With only the normal apply budget, the node would become ready seconds later.
 #[test]
 fn shards_that_recover_apply_more_in_a_poll_than_those_that_serve_and_not_all() {
-    use crate::{
-        host::poll::{MAX_APPLY_BYTES, RECOVERY_BYTES},
-        store::RaftLog,
-    };
+    use crate::{host::poll::RECOVERY_BYTES, store::RaftLog};
     let mut node = Node::with(16, 1, |host, session| {
         (host.flush_bytes, host.memory_bytes) = (1 << 40, 1 << 40);
         host.turn_units = u32::MAX;
@@ -289,7 +286,7 @@ fn shards_that_recover_apply_more_in_a_poll_than_those_that_serve_and_not_all() 
     let before = left(&node);
     node.host.poll(node.now, &mut Vec::new());
     let applied = usize::try_from(before - left(&node)).unwrap();
-    let expected = RECOVERY_BYTES - MAX_APPLY_BYTES..RECOVERY_BYTES + 2 * MAX_APPLY_BYTES;
+    let expected = RECOVERY_BYTES * 7 / 8..RECOVERY_BYTES * 5 / 4;
     assert!(expected.contains(&applied), "{applied} of {before}");
 }
 

@@ -1,13 +1,15 @@
 //! Tests which commands go into which entry, and who waits for them.
 
-use chat_proto::ids::{ReplicaId, ShardId};
+use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 
 use super::*;
 use crate::{
     command::{compaction::Flush, marks::Marks, settings::Settings},
+    features::queues::command::Purge,
     fixtures::{monotonic, simulated::nth},
     host::storage::wal_space::{EntryCost, WalAllowance},
     message::Origin,
+    placement::map::ShardMap,
     replica::Replica,
     store::memory::MemoryStore,
 };
@@ -29,8 +31,15 @@ fn proposed(position: u64, term: u64, req: u32) -> Proposed {
     Proposed {
         position,
         term,
-        since_ms: 0,
         waiters: vec![waiter(req)],
+        ..Proposed::default()
+    }
+}
+
+fn settings(entry_bytes: usize) -> HostSettings {
+    HostSettings {
+        entry_bytes,
+        ..HostSettings::new(NodeId(1), 1, ShardMap::even(1).into())
     }
 }
 
@@ -49,10 +58,10 @@ fn an_entry_answers_its_own_waiters_and_those_of_cut_entries_are_lost() {
     let in_flight = [proposed(5, 2, 1), proposed(6, 2, 2)];
     proposals.in_flight = in_flight.into();
     let mut lost = Vec::new();
-    assert!(reqs(&proposals.take(4, 2, &mut lost)).is_empty());
-    assert_eq!(reqs(&proposals.take(5, 2, &mut lost)), [1]);
+    assert!(reqs(&proposals.take(0, (4, 2), 0, &mut lost)).is_empty());
+    assert_eq!(reqs(&proposals.take(0, (5, 2), 0, &mut lost)), [1]);
     assert!(lost.is_empty());
-    assert!(reqs(&proposals.take(6, 3, &mut lost)).is_empty());
+    assert!(reqs(&proposals.take(0, (6, 3), 0, &mut lost)).is_empty());
     assert_eq!(reqs(&lost), [2]);
     assert!(proposals.in_flight.is_empty());
 }
@@ -80,7 +89,7 @@ fn what_raft_refuses_stays_queued_in_its_order() {
         assert!(proposals.push(flush, body, waiter(req)).is_ok());
     }
     let now = Now::default();
-    let count = proposals.propose(&mut copy, now, 0, 8 << 20, &mut wal_space);
+    let count = proposals.propose(&mut copy, now, 0, &settings(8 << 20), &mut wal_space);
     assert_eq!((count, proposals.queued(), copy.unsent.bytes()), (0, 3, 0));
     assert!(proposals.is_short() && proposals.in_flight.is_empty());
     assert_eq!(reqs(&proposals.take_waiters()), [1, 2, 3]);
@@ -102,7 +111,7 @@ fn requests_do_not_wait_behind_copies_for_a_group() {
     };
     let mut wal_space = WalSpace::new(cost);
     let (now, epoch) = (Now::default(), 0);
-    let count = proposals.propose(&mut copy, now, epoch, 512 << 10, &mut wal_space);
+    let count = proposals.propose(&mut copy, now, epoch, &settings(512 << 10), &mut wal_space);
     // It goes first, and the rest of the entry is for what waited longer.
     assert!(count > 5, "{count}");
     assert_eq!(reqs(&proposals.take_waiters()), [1]);
@@ -114,13 +123,13 @@ fn requests_do_not_wait_behind_copies_for_a_group() {
         capacity: 100 << 20,
     });
     assert_eq!(
-        proposals.propose(&mut copy, now, epoch, 512 << 10, &mut wal_space),
+        proposals.propose(&mut copy, now, epoch, &settings(512 << 10), &mut wal_space),
         0
     );
     let asked = proposals.push(flush(), Bytes::from(vec![7; 64 << 10]), waiter(2));
     assert!(asked.is_ok());
     assert_eq!(
-        proposals.propose(&mut copy, now, epoch, 512 << 10, &mut wal_space),
+        proposals.propose(&mut copy, now, epoch, &settings(512 << 10), &mut wal_space),
         1
     );
 }
@@ -136,7 +145,7 @@ fn what_nobody_waits_for_took_entries_of_its_own() {
     let mut proposals = Proposals::default();
     let mut propose = |proposals: &mut Proposals, mono_ms| {
         let now = monotonic(mono_ms);
-        proposals.propose(&mut copy, now, 0, 512 << 10, &mut wal_space)
+        proposals.propose(&mut copy, now, 0, &settings(512 << 10), &mut wal_space)
     };
     let marks = Marks::default;
     assert!(proposals.push_own(marks(), Bytes::new()));
@@ -179,7 +188,7 @@ fn background_commands_do_not_restart_the_wait_of_a_request_for_wal_space() {
         });
         assert!(proposals.push_own(flush(), Bytes::new()));
         let now = monotonic(mono_ms);
-        let count = proposals.propose(&mut copy, now, 0, 512 << 10, &mut wal_space);
+        let count = proposals.propose(&mut copy, now, 0, &settings(512 << 10), &mut wal_space);
         assert_eq!((count, proposals.short_since_ms()), (1, Some(1_000)));
     }
 }
@@ -196,7 +205,7 @@ fn waiters_are_taken_once_and_what_is_in_flight_stays_there() {
     assert!(proposals.take_waiters().is_empty());
     assert_eq!((proposals.queued(), proposals.own.bytes), (1, 3));
     let mut lost = Vec::new();
-    let waiters = proposals.take(5, 2, &mut lost);
+    let waiters = proposals.take(0, (5, 2), 0, &mut lost);
     assert_eq!((waiters.len(), reqs(&waiters).len(), lost.len()), (1, 0, 0));
 }
 
@@ -223,7 +232,7 @@ fn what_raft_refuses_and_nobody_waits_for_keeps_its_order_too() {
     let mut wal_space = WalSpace::new(crate::host::ENTRY_COST);
     let (now, epoch) = (Now::default(), 0);
     assert_eq!(
-        proposals.propose(&mut copy, now, epoch, 8 << 20, &mut wal_space),
+        proposals.propose(&mut copy, now, epoch, &settings(8 << 20), &mut wal_space),
         0
     );
     let queued = proposals.own.commands.iter();
@@ -250,7 +259,13 @@ fn next_entry(proposals: &mut Proposals, entry_bytes: usize, lent: u64) -> u32 {
         free: u64::MAX,
         capacity: 100 << 20,
     });
-    proposals.propose(&mut leads(), Now::default(), 0, entry_bytes, &mut wal_space)
+    proposals.propose(
+        &mut leads(),
+        Now::default(),
+        0,
+        &settings(entry_bytes),
+        &mut wal_space,
+    )
 }
 
 #[test]
@@ -302,4 +317,55 @@ fn piggybacked_commands_are_not_due_while_no_entry_can_be_proposed() {
     proposals.in_flight = positions.map(|position| proposed(position, 1, 1)).collect();
     assert_eq!(next_entry(&mut proposals, 1 << 20, 1 << 20), 0);
     assert_eq!(proposals.due_ms(), None);
+}
+
+#[test]
+fn a_step_answers_its_own_waiters_and_the_rest_stay_in_flight() {
+    let mut proposals = Proposals::default();
+    proposals.in_flight.push_back(Proposed {
+        waiters: (1..=5).map(waiter).collect(),
+        ..proposed(5, 2, 0)
+    });
+    assert_eq!(reqs(&proposals.take(0, (5, 2), 3, &mut Vec::new())), [1, 2]);
+    assert_eq!(reqs(&proposals.take(0, (5, 2), 2, &mut Vec::new())), [3]);
+    assert_eq!(reqs(&proposals.take_all()), [4, 5]);
+}
+
+#[test]
+fn background_rows_in_flight_are_limited_and_requests_pass_them() {
+    let (mut copy, mut proposals, settings) = (leads(), Proposals::default(), settings(1 << 20));
+    let mut wal_space = WalSpace::new(crate::host::ENTRY_COST);
+    let mut propose = |proposals: &mut Proposals| {
+        proposals.propose(&mut copy, Now::default(), 0, &settings, &mut wal_space)
+    };
+    for _ in 0..10 {
+        assert!(proposals.push_own(Purge { queue: 7 }, Bytes::new()));
+    }
+    assert_eq!([(); 3].map(|()| propose(&mut proposals)), [3, 1, 0]);
+    assert!(!proposals.has_more(0) && proposals.due_ms().is_none());
+    assert!(proposals.push(Flush {}, Bytes::new(), waiter(1)).is_ok());
+    assert_eq!(propose(&mut proposals), 1);
+    let first = &proposals.in_flight[0];
+    proposals.take(0, (first.position, first.term), 0, &mut Vec::new());
+    assert!(proposals.has_more(0));
+    assert_eq!(propose(&mut proposals), 3);
+}
+
+#[test]
+fn the_window_grows_with_slow_commits_and_shrinks_with_one_fast_commit() {
+    let (mut proposals, settings) = (Proposals::default(), settings(1 << 20));
+    let mut entries_after = |commits, took_ms| {
+        for _ in 0..commits {
+            let sample = Proposed {
+                is_sample: true,
+                ..proposed(1, 1, 1)
+            };
+            proposals.in_flight.push_back(sample);
+            proposals.take(took_ms, (1, 1), 0, &mut Vec::new());
+        }
+        proposals.window_rows(&settings) / settings.entry_rows()
+    };
+    let windows =
+        [(1, 1_000), (30, 64), (30, 1_000), (1, 2)].map(|(commits, ms)| entries_after(commits, ms));
+    assert_eq!(windows, [1, 4, MAX_ENTRIES_IN_FLIGHT, 1]);
 }

@@ -1,0 +1,244 @@
+//! Admits writes as fast as other shards apply their copies, so that outboxes stay short for everybody.
+//!
+//! A write is charged the rows that it will cause elsewhere, until their shards have applied them. Each app has two
+//! pools of such rows at each shard: one for its light conversations, and one at which the others take turns. A write
+//! that finds no room waits here, before it is acknowledged. Decision 74 has the reasons.
+
+mod app;
+pub(super) mod charge;
+pub(super) mod undelivered;
+
+use std::collections::BTreeMap;
+
+use app::{App, Decision, Limits, Write};
+use charge::Charge;
+use chat_proto::ids::{ConversationId, UserId};
+
+use super::{
+    interface::throttled::Throttled,
+    leader::Leading,
+    proposals::queue::Waiter,
+    refusals,
+    shared::Shared,
+    work::{Audience, MEMBER_ROWS, ROW_BYTES},
+};
+use crate::{conversation::action::Verb, request::Request, store::ShardStore};
+
+/// The interval at which waits and charges expire.
+const CHECK_MS: u64 = 50;
+/// A conversation whose writes wait for this long is reported.
+const REPORTED_WAIT_MS: u64 = 500;
+
+/// The undelivered rows and the held writes of a shard, by app.
+#[derive(Debug, Default)]
+pub(super) struct Backpressure {
+    apps: BTreeMap<String, App>,
+    /// The apps that have held writes.
+    holding: Vec<String>,
+    check_ms: u64,
+}
+
+impl Backpressure {
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        (!self.holding.is_empty()).then_some(self.check_ms)
+    }
+
+    /// The memory of the held writes.
+    pub(super) fn bytes(&self) -> usize {
+        self.holding.iter().map(|it| self.apps[it].held_bytes).sum()
+    }
+
+    /// Takes all held writes, and forgets all charges.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Request> + use<> {
+        std::mem::take(self)
+            .apps
+            .into_values()
+            .flat_map(App::into_held)
+    }
+}
+
+/// Who pays for a write.
+struct Payer<'a> {
+    app: &'a str,
+    /// A group, or else the user who writes. Writes with the same one stay in order.
+    conversation: u64,
+    /// The users whom the write adds to its group or removes.
+    named: usize,
+    is_urgent: bool,
+}
+
+impl<'a> Payer<'a> {
+    fn of(request: &'a Request) -> Self {
+        let or_user = |to, user| ConversationId(to).group().map_or(user, |it| it.0);
+        let (app, conversation, named, is_urgent) = match request {
+            Request::Send { send, .. } => (&send.app, or_user(send.to, send.sender), 0, false),
+            Request::Operation { op, .. } => {
+                let conversation = or_user(op.conversation, op.action.actor);
+                (&op.app, conversation, 0, op.action.verb() == Verb::Delete)
+            }
+            Request::GroupOp { op, .. } => (&op.app, op.group, op.members.len(), true),
+            // The direct messages of an import stay in order, whoever has written them.
+            Request::Import { message, .. } => (&message.app, or_user(message.to, 0), 0, false),
+            _ => unreachable!("no other request writes to an outbox for each member"),
+        };
+        Self {
+            app,
+            conversation,
+            named,
+            is_urgent,
+        }
+    }
+}
+
+/// The rows that a write causes at other shards. Each of them stores the body once.
+fn remote_rows(store: &impl ShardStore, request: &Request) -> usize {
+    let payer = Payer::of(request);
+    let (inboxes, copies) = match ConversationId(payer.conversation).group() {
+        Some(group) => {
+            let audience = Audience::of(store, group);
+            (audience.inboxes, audience.shards.min(audience.inboxes))
+        }
+        None => (1, 1),
+    };
+    let body_rows = request.describe().content_bytes / ROW_BYTES;
+    (inboxes + 2 * payer.named).max(1) * MEMBER_ROWS + copies.max(1) * body_rows
+}
+
+impl<S: ShardStore> Leading<'_, S> {
+    /// Proposes a message, an operation or a change of a group, or holds it until earlier ones are delivered.
+    pub(super) fn admit_write(&mut self, shared: &mut Shared, request: Request) {
+        if self.refuses_writes(shared) {
+            self.release_writes(shared);
+            return self.write(shared, request, None);
+        }
+        let (limits, description) = (self.pool_limits(shared), request.describe());
+        let payer = Payer::of(&request);
+        let (conversation, is_urgent) = (payer.conversation, payer.is_urgent);
+        let Backpressure { apps, holding, .. } = &mut self.leader.backpressure;
+        if !apps.contains_key(payer.app) {
+            apps.insert(payer.app.to_owned(), App::default());
+        }
+        let app = apps.get_mut(payer.app).expect("it was inserted");
+        let was_holding = app.is_holding();
+        let write = Write {
+            actor: description.payer,
+            is_urgent,
+            rows: remote_rows(self.state.replica.store(), &request),
+            content_bytes: description.content_bytes + description.list_bytes,
+            since_ms: shared.now.mono_ms,
+            request,
+        };
+        match app.admit(
+            conversation,
+            write,
+            &limits,
+            shared.settings.may_hold_writes(),
+        ) {
+            Decision::Admitted(request, charge) => self.write(shared, request, Some(charge)),
+            Decision::Refused(request) => refuse(shared, &request),
+            Decision::Held => {
+                shared.counters.writes_delayed += 1;
+                if !was_holding {
+                    let busy = apps.iter().filter(|(_, it)| it.is_holding());
+                    *holding = busy.map(|(name, _)| name.clone()).collect();
+                }
+            }
+        }
+    }
+
+    /// Proposes the held writes that have room now, and refuses those that have waited for too long.
+    pub(super) fn release_writes(&mut self, shared: &mut Shared) {
+        if self.refuses_writes(shared) {
+            for request in self.leader.backpressure.take_all() {
+                self.write(shared, request, None);
+            }
+            return;
+        }
+        if shared.now.mono_ms >= self.leader.backpressure.check_ms {
+            self.expire_writes(shared);
+        }
+        let (limits, store) = (self.pool_limits(shared), self.state.replica.store());
+        let Backpressure { apps, holding, .. } = &mut self.leader.backpressure;
+        let mut released = Vec::new();
+        holding.retain(|name| {
+            let app = apps
+                .get_mut(name)
+                .expect("an app that holds writes is kept");
+            released.extend(std::iter::from_fn(|| {
+                app.release(&limits, |it| remote_rows(store, it))
+            }));
+            app.is_holding()
+        });
+        for (request, charge) in released {
+            self.write(shared, request, Some(charge));
+        }
+    }
+
+    fn expire_writes(&mut self, shared: &mut Shared) {
+        let (now_ms, grace_ms) = (shared.now.mono_ms, shared.settings.grace_ms);
+        self.leader.outbox.expire_charges(now_ms);
+        let Backpressure {
+            apps,
+            holding,
+            check_ms,
+        } = &mut self.leader.backpressure;
+        *check_ms = now_ms + CHECK_MS;
+        let heaviest = holding
+            .iter()
+            .filter_map(|name| Some((apps[name].heaviest(now_ms, REPORTED_WAIT_MS)?, name)));
+        if let Some(((_, conversation), app)) = heaviest.max() {
+            let conversation = ConversationId(conversation);
+            let throttled = Throttled {
+                app: app.clone(),
+                group: conversation.group(),
+                sender: conversation.user().filter(|it| *it != UserId(0)),
+            };
+            shared
+                .settings
+                .throttled
+                .record(now_ms, self.state.id, throttled);
+        }
+        let mut expired = Vec::new();
+        apps.retain(|_, app| {
+            app.expire(now_ms, grace_ms, &mut expired);
+            !app.is_idle()
+        });
+        holding.retain(|name| apps.get(name).is_some_and(App::is_holding));
+        for request in expired {
+            refuse(shared, &request);
+        }
+    }
+
+    /// Whether every write is refused or redirected for another reason, which its client should learn at once.
+    fn refuses_writes(&self, shared: &Shared) -> bool {
+        !self.state.is_ready() || shared.disk_full || self.is_paused(shared)
+    }
+
+    fn pool_limits(&self, shared: &Shared) -> Limits {
+        let window = self.leader.proposals.window_rows(&shared.settings);
+        Limits {
+            light: window / 16,
+            light_pool: window,
+            heavy_pool: window.div_ceil(self.leader.backpressure.holding.len().max(1)),
+            overdue: 2 * window,
+            grace_ms: shared.settings.grace_ms,
+        }
+    }
+
+    fn write(&mut self, shared: &mut Shared, request: Request, charge: Option<Charge>) {
+        let waiter =
+            |origin| charge.map_or(Waiter::Request(origin), |it| Waiter::Charged(origin, it));
+        match request {
+            Request::GroupOp { origin, op, body } => {
+                self.propose_group_op(shared, waiter(origin), *op, body)
+            }
+            request => self.commit(shared, request, waiter),
+        }
+    }
+}
+
+fn refuse(shared: &mut Shared, request: &Request) {
+    shared.counters.writes_refused += 1;
+    let refusal = refusals::undelivered(shared.counters.writes_refused);
+    shared.refuse_request(request, refusal);
+}

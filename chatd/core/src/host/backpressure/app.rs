@@ -1,0 +1,218 @@
+//! Decides which writes of one app a shard admits, and holds the others. Its conversations take turns.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use chat_proto::ids::UserId;
+
+use super::charge::{Balance, Charge, Pool};
+use crate::request::Request;
+
+/// A write is refused after it has waited for this long.
+const MAX_WAIT_MS: u64 = 2_000;
+/// The most memory of the held writes of an app. One conversation may use a quarter of it.
+const MAX_HELD_BYTES: usize = 32 << 20;
+/// An app may hold this much even while others have used up the node's memory for held writes.
+const SURE_HELD_BYTES: usize = 256 << 10;
+/// What a held write counts besides its content.
+const HELD_BYTES: usize = 1024;
+
+/// The limits of one app at one shard, in rows.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    /// A conversation is light up to this. It is also the size of a turn.
+    pub(super) light: usize,
+    /// The light and the heavy pool each admit a write while they are below their limit.
+    pub(super) light_pool: usize,
+    pub(super) heavy_pool: usize,
+    /// A conversation with so many overdue rows waits.
+    pub(super) overdue: usize,
+    /// The time that a test node adds to the longest wait.
+    pub(super) grace_ms: u64,
+}
+
+/// A request that makes other shards work.
+#[derive(Debug)]
+pub(super) struct Write {
+    pub(super) request: Request,
+    pub(super) actor: UserId,
+    /// It passes the messages of other users, so that a flooded group can still be moderated.
+    pub(super) is_urgent: bool,
+    pub(super) rows: usize,
+    pub(super) content_bytes: usize,
+    pub(super) since_ms: u64,
+}
+
+impl Write {
+    const fn bytes(&self) -> usize {
+        self.content_bytes + HELD_BYTES
+    }
+}
+
+/// What becomes of a new write.
+pub(super) enum Decision {
+    Admitted(Request, Charge),
+    Held,
+    Refused(Request),
+}
+
+#[derive(Debug, Default)]
+struct Conversation {
+    balance: Balance,
+    held: VecDeque<Write>,
+    held_bytes: usize,
+}
+
+impl Conversation {
+    fn is_blocked(&self, write: &Write, limits: &Limits) -> bool {
+        !write.is_urgent && self.balance.of(Pool::Overdue) >= limits.overdue
+    }
+
+    /// For how long the oldest held write has waited. Only urgent ones can be ahead of it.
+    fn waited_ms(&self, now_ms: u64) -> u64 {
+        let ends = [self.held.front(), self.held.iter().find(|it| !it.is_urgent)];
+        let since_ms = ends.into_iter().flatten().map(|it| it.since_ms).min();
+        now_ms.saturating_sub(since_ms.unwrap_or(now_ms))
+    }
+}
+
+/// The undelivered rows and the held writes of one app at one shard.
+#[derive(Debug, Default)]
+pub(super) struct App {
+    balance: Balance,
+    conversations: BTreeMap<u64, Conversation>,
+    /// The conversations with held writes, in the order of their turns.
+    turns: VecDeque<u64>,
+    /// The rows that the first of them has used of its turn.
+    turn_rows: usize,
+    pub(super) held_bytes: usize,
+}
+
+impl App {
+    pub(super) fn admit(
+        &mut self,
+        id: u64,
+        write: Write,
+        limits: &Limits,
+        may_hold: bool,
+    ) -> Decision {
+        let conversation = self.conversations.entry(id).or_default();
+        let balance = &conversation.balance;
+        if conversation.held.is_empty() && !conversation.is_blocked(&write, limits) {
+            let rows = balance.of(Pool::Light) + balance.of(Pool::Heavy) + write.rows;
+            let pool = if rows <= limits.light && self.balance.of(Pool::Light) < limits.light_pool {
+                Some(Pool::Light)
+            } else {
+                let has_room = self.balance.of(Pool::Heavy) < limits.heavy_pool;
+                (has_room && self.turns.is_empty()).then_some(Pool::Heavy)
+            };
+            if let Some(pool) = pool {
+                let charge = Charge::new(write.rows, pool, [&self.balance, balance]);
+                return Decision::Admitted(write.request, charge);
+            }
+        }
+        // Behind a long queue the write would only be refused later.
+        let is_long = conversation.held_bytes + write.bytes() > MAX_HELD_BYTES / 4
+            || conversation.waited_ms(write.since_ms) >= MAX_WAIT_MS / 2 + limits.grace_ms;
+        // The first write of a conversation has a place even while others have used up the app's.
+        let is_first = conversation.held.is_empty();
+        let app_bytes = if may_hold {
+            MAX_HELD_BYTES
+        } else {
+            SURE_HELD_BYTES
+        };
+        let most_bytes = app_bytes / if is_first || write.is_urgent { 1 } else { 2 };
+        if self.held_bytes >= most_bytes || is_long && !is_first && !write.is_urgent {
+            return Decision::Refused(write.request);
+        }
+        self.turns.extend(is_first.then_some(id));
+        self.held_bytes += write.bytes();
+        conversation.held_bytes += write.bytes();
+        let stays_ahead = |it: &Write| !write.is_urgent || it.is_urgent || it.actor == write.actor;
+        let ahead = conversation.held.iter().rposition(stays_ahead);
+        conversation
+            .held
+            .insert(ahead.map_or(0, |at| at + 1), write);
+        Decision::Held
+    }
+
+    /// Takes the next held write, if the heavy pool has room. `rows` estimates it anew, because its group may have
+    /// been cold or smaller when it arrived.
+    pub(super) fn release(
+        &mut self,
+        limits: &Limits,
+        rows: impl Fn(&Request) -> usize,
+    ) -> Option<(Request, Charge)> {
+        if self.balance.of(Pool::Heavy) >= limits.heavy_pool {
+            return None;
+        }
+        for _ in 0..=self.turns.len() {
+            let conversation = self.conversations.get_mut(self.turns.front()?)?;
+            if self.turn_rows >= limits.light
+                || conversation.is_blocked(conversation.held.front()?, limits)
+            {
+                self.turn_rows = 0;
+                self.turns.rotate_left(1);
+                continue;
+            }
+            let write = conversation.held.pop_front()?;
+            let rows = rows(&write.request);
+            self.turn_rows += rows;
+            self.held_bytes -= write.bytes();
+            conversation.held_bytes -= write.bytes();
+            if conversation.held.is_empty() {
+                self.turn_rows = 0;
+                self.turns.pop_front();
+            }
+            let balances = [&self.balance, &conversation.balance];
+            return Some((write.request, Charge::new(rows, Pool::Heavy, balances)));
+        }
+        None
+    }
+
+    /// Takes the writes that have waited for too long at `now_ms`, and forgets the idle conversations.
+    pub(super) fn expire(&mut self, now_ms: u64, grace_ms: u64, expired: &mut Vec<Request>) {
+        let is_late = |it: &mut Write| now_ms >= it.since_ms + MAX_WAIT_MS + grace_ms;
+        self.conversations.retain(|_, conversation| {
+            if conversation.waited_ms(now_ms) >= MAX_WAIT_MS + grace_ms {
+                for mut write in std::mem::take(&mut conversation.held) {
+                    if is_late(&mut write) {
+                        self.held_bytes -= write.bytes();
+                        conversation.held_bytes -= write.bytes();
+                        expired.push(write.request);
+                    } else {
+                        conversation.held.push_back(write);
+                    }
+                }
+            }
+            conversation.balance.has_charges() || !conversation.held.is_empty()
+        });
+        let holds = |id: &u64| {
+            self.conversations
+                .get(id)
+                .is_some_and(|it| !it.held.is_empty())
+        };
+        self.turns.retain(holds);
+    }
+
+    pub(super) fn is_holding(&self) -> bool {
+        !self.turns.is_empty()
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.conversations.is_empty()
+    }
+
+    /// The held rows and the id of the conversation that has most, among those that have waited for `least_ms`.
+    pub(super) fn heaviest(&self, now_ms: u64, least_ms: u64) -> Option<(usize, u64)> {
+        let waiting = self.turns.iter().map(|id| (&self.conversations[id], *id));
+        let waiting = waiting.filter(|(it, _)| it.waited_ms(now_ms) >= least_ms);
+        waiting
+            .map(|(it, id)| (it.held.iter().map(|it| it.rows).sum(), id))
+            .max()
+    }
+
+    pub(super) fn into_held(self) -> impl Iterator<Item = Request> {
+        let held = self.conversations.into_values().flat_map(|it| it.held);
+        held.map(|it| it.request)
+    }
+}

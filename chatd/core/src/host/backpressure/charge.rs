@@ -1,0 +1,71 @@
+//! Counts the undelivered rows of a write against its app and its conversation. A charge ends when it is dropped, so
+//! no refusal and no change of leader can leak one.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+/// The budget against which rows count.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::host) enum Pool {
+    /// The write is small, and its conversation has little else in flight.
+    Light,
+    /// The write has taken its turn among the other heavy ones of its app.
+    Heavy,
+    /// The rows wait for a shard that has stalled. They hold up only their own conversation.
+    Overdue,
+}
+
+/// The undelivered rows of an app or a conversation, by pool.
+#[derive(Debug, Default)]
+pub(super) struct Balance(Arc<[AtomicUsize; 3]>);
+
+impl Balance {
+    pub(super) fn of(&self, pool: Pool) -> usize {
+        self.0[pool as usize].load(Relaxed)
+    }
+
+    pub(super) fn has_charges(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
+/// Rows that are admitted and not yet delivered.
+#[derive(Debug)]
+pub(in crate::host) struct Charge {
+    rows: usize,
+    pool: Pool,
+    balances: [Balance; 2],
+}
+
+impl Charge {
+    pub(super) fn new(rows: usize, pool: Pool, balances: [&Balance; 2]) -> Self {
+        for balance in balances {
+            balance.0[pool as usize].fetch_add(rows, Relaxed);
+        }
+        Self {
+            rows,
+            pool,
+            balances: balances.map(|it| Balance(Arc::clone(&it.0))),
+        }
+    }
+
+    /// A further charge for an equal part of these rows.
+    pub(in crate::host) fn part(&self, parts: usize) -> Self {
+        let rows = self.rows.div_ceil(parts);
+        Self::new(rows, self.pool, self.balances.each_ref())
+    }
+
+    pub(super) fn set_overdue(&mut self) {
+        *self = Self::new(self.rows, Pool::Overdue, self.balances.each_ref());
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        for balance in &self.balances {
+            balance.0[self.pool as usize].fetch_sub(self.rows, Relaxed);
+        }
+    }
+}
