@@ -27,7 +27,7 @@ mod threads;
 mod users;
 mod webhooks;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json, Router,
@@ -38,13 +38,17 @@ use axum::{
 };
 use utoipa_axum::{router::OpenApiRouter, routes};
 
-use crate::{admin::port::Profile, metrics::Reason};
+use crate::{admin::port::Profile, caller::payer::Payer, metrics::Reason};
 pub(crate) use state::{Api, MemoryPools};
 
 /// The bounds of the listener.
 pub(crate) const PROFILE: Profile = Profile {
     name: "api",
-    connections: 256,
+    connections: 1_024,
+    // Google Cloud's load balancer keeps an idle connection for 600 s, and the others for less by default.
+    idle_timeout: Duration::from_secs(620),
+    write_timeout: Duration::from_secs(60),
+    patience: Duration::from_secs(2),
     body_bytes: 2 << 20,
     all_bodies_bytes: usize::MAX,
     finish: error::as_json,
@@ -140,7 +144,7 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
 }
 
 async fn count(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
-    let response = next.run(request).await;
+    let response = Payer::scope(Arc::clone(&api.backends), next.run(request)).await;
     let reason = match response.status().as_u16() {
         200..=399 => "ok",
         401 | 403 => "denied",

@@ -5,6 +5,8 @@
 //! When the shards double, a request about one key follows that key. Work that depends on which keys a shard has
 //! needs a [pinned](Caller::pinned) handle, or [starts again](Caller::under_one_map).
 
+pub(crate) mod payer;
+
 use std::{future::poll_fn, sync::Arc, task::Poll, time::Duration};
 
 use chat_proto::{
@@ -19,6 +21,7 @@ use chatd_core::{
     request::{Request, ToShard},
     service::{Call, Reply},
 };
+use payer::Bill;
 use tokio::{
     sync::Semaphore,
     time::{sleep, timeout},
@@ -171,6 +174,7 @@ impl Caller {
     }
 
     /// Submits requests once, in their order and without waiting in between. Returns the answers that come in time.
+    /// It submits only as many as the app's limits allow.
     pub(crate) async fn pipeline(
         &self,
         count: usize,
@@ -178,21 +182,18 @@ impl Caller {
     ) -> Vec<Option<ToSession>> {
         let registration = self.sessions.open_call();
         let (mailbox, mut answers, mut missing) = (registration.mailbox(), vec![None; count], 0);
+        let mut bills = Vec::new();
         for (at, req) in (0..count).zip(1..) {
-            if self
-                .shards
-                .submit(
-                    mailbox,
-                    build(
-                        at,
-                        Origin {
-                            session: mailbox.session(),
-                            req,
-                        },
-                    ),
-                )
-                .is_err()
-            {
+            let session = mailbox.session();
+            let to = build(at, Origin { session, req });
+            match Bill::open(&to.request, at == 0).await {
+                Ok(bill) => bills.push(bill),
+                Err(refusal) => {
+                    answers[at] = Some(ToSession::Refused { req, refusal });
+                    break;
+                }
+            }
+            if self.shards.submit(mailbox, to).is_err() {
                 break;
             }
             missing += 1;
@@ -214,6 +215,11 @@ impl Caller {
             Poll::Ready(())
         });
         timeout(ATTEMPT_TIMEOUT, all).await.unwrap_or_default();
+        for (bill, answer) in bills.into_iter().zip(&answers) {
+            if let (Some(bill), Some(answer)) = (bill, answer) {
+                bill.settle(answer);
+            }
+        }
         answers
     }
 
@@ -247,6 +253,7 @@ impl Caller {
             let doubled = "the shards have doubled during the request: try again";
             return Err(Refusal::new(Code::WrongShard, doubled));
         }
+        let bill = Bill::open(&to.request, true).await?;
         if self.shards.submit(mailbox, to).is_err() {
             let refusal = Refusal::new(Code::Overloaded, "the shard's queue is full: try again");
             return Ok(Some(ToSession::Refused { req: 1, refusal }));
@@ -260,7 +267,11 @@ impl Caller {
                 answer => Poll::Ready(answer),
             }
         });
-        Ok(timeout(patience, answer).await.ok().flatten())
+        let answer = timeout(patience, answer).await.ok().flatten();
+        if let (Some(bill), Some(answer)) = (bill, &answer) {
+            bill.settle(answer);
+        }
+        Ok(answer)
     }
 }
 

@@ -22,7 +22,7 @@ use chatd_core::message::ToSession;
 
 mod mailbox;
 
-pub(crate) use mailbox::{Bounds, Mailbox, Signal, Spending, Spent};
+pub(crate) use mailbox::{Bounds, Mailbox, Signal, Spending, Spent, app_hash};
 
 use mailbox::{Holder, lock, weight};
 

@@ -2,7 +2,7 @@
 //! text.
 //!
 //! Labels come from fixed sets (transports, close reasons, shard threads, shards and nodes) and never
-//! from clients, so the number of series is bounded.
+//! from clients, so the number of series is bounded. Only `throttled` names apps, of which it keeps a few.
 
 pub(crate) mod apps;
 mod backups;
@@ -62,6 +62,12 @@ metrics! {
             "Outbox entries that their destination shard has not confirmed";
         pub outbox_oldest_ms: Family<Thread, Gauge> => "outbox_oldest_ms",
             "Age of the oldest unconfirmed outbox entry, in milliseconds";
+        pub writes_delayed: Counter => "writes_delayed",
+            "Messages, operations and group changes that waited for the delivery of earlier ones";
+        pub writes_refused: Counter => "writes_refused",
+            "Messages, operations and group changes that got OVERLOADED because earlier ones were undelivered";
+        pub throttled: Family<LoadSource, Gauge> => "throttled",
+            "1 for each of up to 16 groups, senders, imports and backends that the node has throttled in the last 30 s";
         pub clients_redirected: Counter => "clients_redirected",
             "Clients that were asked to reconnect to a node that has returned or joined";
         pub snapshots_installed: Counter => "snapshots_installed",
@@ -195,6 +201,21 @@ pub struct Version {
 pub struct CertificateRole {
     /// `client`, `peer` or `admin`.
     pub certificate: &'static str,
+}
+
+/// The labels of a source of load.
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+pub struct LoadSource {
+    /// The name of its app.
+    pub app: String,
+    /// `group`, `sender`, `import` or `backend`.
+    pub kind: String,
+    /// The id of the group or the sender, or empty.
+    pub id: String,
+}
+
+impl LabelNames for LoadSource {
+    const LABELS: &'static [&'static str] = &["app", "kind", "id"];
 }
 
 impl LabelNames for Thread {

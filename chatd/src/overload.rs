@@ -16,7 +16,9 @@
 //! connections wait. Cost incurred at other nodes counts towards the average, because their entries
 //! also use this node's memory and no local user should be closed for them.
 //!
-//! Users of top apps are shed first, then users by weight, until half of the total weight is shed.
+//! Users of top apps are shed first, then users by weight, until half of the local weight is shed. What the heaviest
+//! other node carries beyond the local weight counts as shed, because local users have not caused it. An app's backend
+//! counts as one of its users.
 //! Only one user is closed at a time, and the next only after that can have freed memory.
 
 use std::collections::BTreeMap;
@@ -26,8 +28,10 @@ use chat_proto::ids::{NodeId, SessionId, UserId};
 use crate::mailboxes::{Spending, Spent};
 
 pub(crate) mod allocator;
+pub(crate) mod backends;
 pub(crate) mod memory_limit;
 pub(crate) mod monitor;
+pub(crate) mod sources;
 
 /// How long a top consumer is throttled, in ms. It lasts beyond the next check.
 pub(crate) const SHED_MS: u32 = 500;
@@ -287,6 +291,7 @@ impl Overload {
             *apps.entry(user.app).or_default() += user.weight;
         }
         let (mut total, mut others) = (apps.values().sum::<u64>(), here.saturating_sub(1));
+        let local = total;
         for node in self.elsewhere.values() {
             total = total.saturating_add(node.weight);
             others += usize::try_from(node.users).unwrap_or(usize::MAX / 1024);
@@ -308,11 +313,12 @@ impl Overload {
             .filter(|user| user.weight > 0 && is_heavy(user))
             .collect();
         heavy.sort_by_key(|user| (!above(user.app), u64::MAX - user.weight, user.user));
-        let mut shed = 0;
+        let heaviest_node = self.elsewhere.values().map(|it| it.weight).max();
+        let mut shed = heaviest_node.unwrap_or(0).saturating_sub(local);
         heavy
             .into_iter()
             .take_while(|user| {
-                let more = shed * 2 < total;
+                let more = shed < local.div_ceil(2);
                 shed += user.weight;
                 more
             })

@@ -72,7 +72,7 @@ use crate::{
     mailboxes::{Bounds, Sessions, Signal},
     media::Media,
     metrics::Metrics,
-    overload,
+    overload::{self, backends::Backends},
     ownership::Ownership,
     peer::{ClusterConfig, Membership},
     private_dir::PrivateDir,
@@ -242,8 +242,8 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     }
     let shared = shared(settings, &shards, &admin, heartbeat, authenticator, &apps)?;
     shard_startup::spawn_tasks(settings, &admin, &shards, &shared.media)?;
-    apps.serve(settings, &admin, &shards, &shared)?;
-    spawn_overload(&watchdog, &admission, &shared, settings);
+    let backends = spawn_overload(&admin, &admission, &shared, settings);
+    apps.serve(settings, &admin, &shards, &shared, backends)?;
     let addresses = bound.iter().map(|bound| bound.address).collect();
     let listener_parts = ListenerParts {
         bound,
@@ -319,17 +319,31 @@ fn bind(settings: &Settings, workers: usize, quic: bool) -> Result<Vec<Bound>> {
     )?)
 }
 
+/// Starts load shedding, and returns where the server API reports its load.
 fn spawn_overload(
-    watchdog: &Arc<Watchdog>,
+    admin: &Admin,
     admission: &Arc<Admission>,
     shared: &Shared,
     settings: &Settings,
-) {
-    let apps = &shared.websocket.apps;
-    let watched =
-        overload::monitor::Watched::new(admission, &shared.sessions, apps, &shared.shards);
+) -> Arc<Backends> {
+    let (watchdog, apps) = (&admin.parts.watchdog, &shared.websocket.apps);
+    let backends = Arc::new(Backends::new(Arc::clone(apps)));
+    let watched = overload::monitor::Watched::new(
+        admission,
+        &shared.sessions,
+        apps,
+        &backends,
+        &shared.shards,
+    );
     let overload = overload::monitor::watch(watched, settings.edge.memory_bytes);
     tokio::spawn(watchdog.task("overload", overload));
+    let sources = overload::sources::report(
+        shared.shards.clone(),
+        Arc::clone(&backends),
+        Arc::clone(&admin.parts.metrics),
+    );
+    tokio::spawn(watchdog.task("load sources", sources));
+    backends
 }
 
 /// The sockets, certificate and secret from which the client listeners are built.
@@ -382,12 +396,8 @@ fn connections(settings: &Settings, data: &Data, workers: usize) -> Result<(usiz
         segments: (MapLimits::DESCRIPTORS + 2 * logstore::merge::MAX_OPEN_FILES) as u64
             + FLUSH_FILES,
         listeners: (settings.listen.len() * (workers + 1) + 1) as u64,
-        admin: (port::CONNECTIONS
-            + 1
-            + settings
-                .api
-                .listen
-                .map_or(0, |_| apps::api_connections(settings))) as u64,
+        admin: (port::CONNECTIONS + 1 + settings.api.listen.map_or(0, |_| apps::api_connections()))
+            as u64,
     };
     let connections = needs.connections(limit, wanted)?;
     file_descriptors::refill();

@@ -30,7 +30,9 @@ use chat_node::{
 use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{
     command::settings::SettingsChange,
-    host::{ChangeOutcome, Counters, MemoryUse, ToHost, TopologyOutcome},
+    host::{
+        ChangeOutcome, Counters, HostSettings, MemoryUse, ThrottledShards, ToHost, TopologyOutcome,
+    },
     message::ToSession,
     placement::map::{SYSTEM, ShardMap},
     request::ToShard,
@@ -56,6 +58,7 @@ use crate::{
     clock,
     mailboxes::{Mailbox, Sessions},
     metrics::Metrics,
+    overload::{monitor::missing_memory, sources::Source},
     planted,
     watchdog::{self, Role, Watchdog},
 };
@@ -109,6 +112,9 @@ pub struct Shards {
     /// Whether a doubling may pause writes now.
     pub(crate) is_doubling: Arc<AtomicBool>,
     pub(crate) memory: Arc<MemoryUse>,
+    pub(crate) throttled: Arc<ThrottledShards>,
+    /// What the node throttles, for the diagnosis.
+    pub(crate) load_sources: Arc<ArcSwap<Vec<Source>>>,
     pub(crate) files: Arc<SegmentFiles>,
 }
 
@@ -126,6 +132,23 @@ pub struct Join {
 }
 
 impl Shards {
+    fn new(
+        shared: &Arc<Shared>,
+        map: Arc<ShardMap>,
+        host: HostSettings,
+        files: Arc<SegmentFiles>,
+    ) -> Self {
+        Self {
+            shared: Arc::clone(shared),
+            map: Arc::new(ArcSwap::new(map)),
+            is_doubling: Arc::default(),
+            memory: host.memory,
+            throttled: host.throttled,
+            load_sources: Arc::default(),
+            files,
+        }
+    }
+
     /// Opens the data directory, recovers it, and starts the threads. It returns before the shards
     /// have replayed their logs, which [`NodeStatus::ready`] reports.
     ///
@@ -409,6 +432,8 @@ impl Shards {
     pub(crate) fn summary(&self, status: &NodeStatus) -> Summary {
         Summary {
             level: self.peers().level().0,
+            throttled: self.load_sources.load().to_vec(),
+            missing_memory: missing_memory(self),
             ..Summary::new(status, &self.shared.metrics, self.standby().is_leaving())
         }
     }
@@ -513,14 +538,14 @@ impl Parts {
         let mut node = startup::open(&config, clock::now(), HOOKS)?;
         scrub_positions::resume(&mut node.workers, scrub_bytes_per_second, &*config.storage);
         report_removed(node.removed.len());
-        let memory = Arc::clone(&node.workers[0].host().settings().memory);
+        let host = node.workers[0].host().settings().clone();
         let files = Arc::clone(node.workers[0].segment_files());
         let trace = open_trace(trace_log_writes.as_deref())?;
         let channels = node.workers.iter().map(|_| bounded(node.queues.worker));
         let (queues, receivers): (Vec<_>, Vec<_>) = channels.unzip();
         let (bounds, log_began_at) = (node.queues, node.log.stats().next_lsn.saturating_sub(2));
         let shared = Arc::new(Shared {
-            memory: Arc::clone(&memory),
+            memory: Arc::clone(&host.memory),
             snapshots: node.snapshots,
             queued_bytes: AtomicUsize::new(0),
             max_queued_bytes,
@@ -578,13 +603,7 @@ impl Parts {
         let threads = threads.collect();
         let log_thread = LogThread::new(node.log, log_queue, pool, Arc::clone(&shared), trace);
         Ok(Self {
-            shards: Shards {
-                shared: Arc::clone(&shared),
-                map: Arc::new(ArcSwap::new(node.map)),
-                is_doubling: Arc::default(),
-                memory,
-                files,
-            },
+            shards: Shards::new(&shared, node.map, host, files),
             threads,
             log_thread,
             log: log_sender.clone(),

@@ -159,6 +159,22 @@ rules:
     annotations:
       summary: Messages are delivered slowly.
       description: The 99th percentile of delivery latency in {{ $labels.namespace }}/{{ $labels.chat_cluster }} is {{ $value | humanizeDuration }}.
+  - alert: ChatdMessagesUndelivered
+    expr: max by (namespace, chat_cluster) (chatd_outbox_oldest_ms{SELECTOR}) / 1000 > 5
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: Acknowledged messages wait for another shard.
+      description: The oldest undelivered message in {{ $labels.namespace }}/{{ $labels.chat_cluster }} has waited for {{ $value | humanizeDuration }}.
+  - alert: ChatdLoadThrottled
+    expr: max by (namespace, chat_cluster, app, kind, id) (chatd_throttled{SELECTOR, kind!="import"})
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      summary: A group, a sender or a backend offers more than the cluster delivers.
+      description: "{{ $labels.namespace }}/{{ $labels.chat_cluster }} has throttled the {{ $labels.kind }} {{ $labels.id }} of the app {{ $labels.app }} for 10 minutes."
   - alert: ChatdClockSkew
     expr: abs(chatd_clock_ahead_ms{SELECTOR}) > 500
     for: 5m

@@ -32,6 +32,8 @@
 //! This module defines the costs and a device's refill rate. The session's rate limiter charges them,
 //! the leader of the user's shard keeps the buckets, and the host's fair queue orders requests by them.
 
+pub mod backend;
+
 use chat_proto::{
     frame::{Member, SearchPage},
     limits::{CONTENT_BYTES, Limits},

@@ -175,6 +175,16 @@ fn local(node: &str, name: &str, summary: &Summary, is_replicated: bool) -> Vec<
         let found = format!("shard {} is down: {}", down.shard, down.reason);
         add(Cause::ReplicaDown, found, &advice);
     }
+    if let Some(problem) = &summary.missing_memory {
+        let advice = "raise the node's memory limit; its data is intact";
+        add(Cause::MemoryShort, problem.clone(), advice);
+    }
+    for source in &summary.throttled {
+        let found = format!("{source} offers more than the cluster delivers, and is throttled");
+        let advice = "nothing is lost, and other conversations go on. Slow that source down, use a channel for a \
+            large audience, or add CPU: see \"Backpressure\" in docs/operations/rate-limits.md";
+        add(Cause::Throttled, found, advice);
+    }
     let skew_ms = summary.clock_ahead_ms.unsigned_abs();
     if skew_ms > MAX_SKEW_MS {
         let found = format!("{skew_ms} ms of clock skew from the other nodes");

@@ -11,7 +11,7 @@ use chat_admin::API_SCOPES;
 use chatd_core::{level::Feature, session::check_name};
 
 use super::{error::Error, input::Context, state::Api};
-use crate::{admin::port::Caller, api_key, clock};
+use crate::{admin::port::Caller, api_key, caller::payer::Payer, clock};
 
 /// The key that `--dev` accepts in every app, with every scope.
 pub(super) const DEV_KEY: &str = "chatd_dev";
@@ -92,6 +92,7 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
     let cost = 1 + body_bytes.unwrap_or(0) / 1024;
     let admitted = api.rate_limiter.admit(&context.app, clock::mono_ms(), cost);
     admitted.map_err(|refusal| Error::rate_limited(refusal.retry_after_ms.unwrap_or(0)))?;
+    Payer::set_app(&context.app);
     Ok(context)
 }
 

@@ -41,7 +41,9 @@ impl Error {
             message: message.into(),
             retryable: matches!(
                 status,
-                StatusCode::SERVICE_UNAVAILABLE | StatusCode::REQUEST_TIMEOUT
+                StatusCode::SERVICE_UNAVAILABLE
+                    | StatusCode::REQUEST_TIMEOUT
+                    | StatusCode::TOO_MANY_REQUESTS
             ),
         }
     }
@@ -51,18 +53,13 @@ impl Error {
             "this app has exceeded api.requests_per_second at this node: wait for Retry-After";
         Self {
             retry_after_s: wait_ms.div_ceil(1000),
-            retryable: true,
             ..Self::new(StatusCode::TOO_MANY_REQUESTS, "RATE_LIMITED", text)
         }
     }
 
     pub(super) fn low_on_memory() -> Self {
         let text = "this node has no memory for the request now, so it had no effect: wait for Retry-After, and send fewer requests at once";
-        Self {
-            retry_after_s: 1,
-            retryable: true,
-            ..Self::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", text)
-        }
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "OVERLOADED", text)
     }
 
     pub(super) const fn is_retryable(&self) -> bool {
@@ -75,7 +72,13 @@ impl Error {
 }
 
 impl From<Refusal> for Error {
-    fn from(Refusal { code, message, .. }: Refusal) -> Self {
+    fn from(refusal: Refusal) -> Self {
+        let Refusal {
+            code,
+            message,
+            retry_after_ms,
+            ..
+        } = refusal;
         let status = match code {
             Code::NotFound => StatusCode::NOT_FOUND,
             Code::ContentTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
@@ -88,6 +91,7 @@ impl From<Refusal> for Error {
             | Code::MessageDeleted
             | Code::Unsupported => StatusCode::CONFLICT,
             Code::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            Code::RateLimited => StatusCode::TOO_MANY_REQUESTS,
             code if code.retryable() => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };
@@ -99,7 +103,10 @@ impl From<Refusal> for Error {
                 "date ids by `serverTimeMs` of WELCOME",
                 "check this machine's clock",
             );
-        Self::new(status, code.name(), message)
+        Self {
+            retry_after_s: retry_after_ms.unwrap_or(0).div_ceil(1000).max(1),
+            ..Self::new(status, code.name(), message)
+        }
     }
 }
 
@@ -142,10 +149,6 @@ pub(super) fn as_json(response: Response) -> Response {
         StatusCode::PAYLOAD_TOO_LARGE => (
             "BODY_TOO_LARGE",
             "the body is truncated or longer than 2 MiB: send smaller batches",
-        ),
-        StatusCode::LENGTH_REQUIRED => (
-            "LENGTH_REQUIRED",
-            "a chunked body is not accepted: send it with Content-Length",
         ),
         StatusCode::REQUEST_TIMEOUT => (
             "TIMEOUT",

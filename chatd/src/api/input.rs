@@ -24,7 +24,10 @@ use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 use super::{error::Error, state::Api};
-use crate::app_json::{Content, Id};
+use crate::{
+    app_json::{Content, Id},
+    caller::payer::Payer,
+};
 
 /// The most items in a batch.
 const MAX_BATCH: usize = 1_000;
@@ -263,9 +266,10 @@ pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     Ok(value)
 }
 
-/// Refuses a batch that is empty or too large, before any item is applied.
+/// Refuses a batch that is empty or too large, before any item is applied. The items of any other one are paced.
 pub(super) fn check_batch(field: &str, items: usize) -> Result<(), Error> {
     if (1..=MAX_BATCH).contains(&items) {
+        Payer::set_batch();
         return Ok(());
     }
     let code = if items == 0 {

@@ -7,7 +7,9 @@ use chatd_core::{address::Policy, session::AppRateLimiter};
 use tokio::sync::Semaphore;
 
 use super::keys::Keys;
-use crate::{caller::Caller, edge::auth::issuer::Issuer, metrics::Metrics};
+use crate::{
+    caller::Caller, edge::auth::issuer::Issuer, metrics::Metrics, overload::backends::Backends,
+};
 
 /// The state of the server API on one node.
 pub(crate) struct Api {
@@ -26,6 +28,7 @@ pub(crate) struct Api {
     pub memory: MemoryPools,
     /// The limit of `api.requests_per_second`.
     pub rate_limiter: AppRateLimiter,
+    pub backends: Arc<Backends>,
     pub keys: Arc<Keys>,
 }
 

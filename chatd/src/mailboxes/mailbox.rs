@@ -42,6 +42,13 @@ pub struct Spent {
     pub ended: bool,
 }
 
+/// The value of [`Spent::app`].
+pub(crate) fn app_hash(app: &str) -> u64 {
+    let hash = blake3::hash(app.as_bytes());
+    let bytes = hash.as_bytes()[..8].iter();
+    bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
+}
+
 /// The costs of all authenticated sessions.
 #[derive(Debug)]
 pub struct Spending {
@@ -205,10 +212,7 @@ impl Mailbox {
 
     /// Records the authenticated user and app.
     pub fn note_user(&self, user: UserId, app: &str) {
-        let hash = blake3::hash(app.as_bytes());
-        let number = hash.as_bytes()[..8].iter();
-        let number = number.fold(0, |number, byte| number << 8 | u64::from(*byte));
-        self.app.store(number, Ordering::Relaxed);
+        self.app.store(app_hash(app), Ordering::Relaxed);
         self.user.store(user.0, Ordering::Relaxed);
     }
 

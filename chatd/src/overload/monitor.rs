@@ -10,9 +10,11 @@ use chatd_core::{
 
 use super::{
     Action, LOOK_MS, Level, Measured, Overload, OverloadSignal, SHED_MS,
-    allocator::return_freed_memory, memory_limit,
+    allocator::return_freed_memory, backends::Backends, memory_limit,
 };
-use crate::{edge::admission::Admission, file_descriptors, mailboxes::Sessions, shards::Shards};
+use crate::{
+    clock, edge::admission::Admission, file_descriptors, mailboxes::Sessions, shards::Shards,
+};
 
 /// A lower level is logged only after this many checks, because a signal near a threshold crosses it
 /// several times a second.
@@ -28,6 +30,10 @@ const EXHAUSTED_PERCENT: u64 = 85;
 const WATCHED_PERCENT: u64 = 50;
 /// From there on, the node checks its memory and returns what it has freed at this interval.
 const EXHAUSTION_CHECK_MS: u64 = 20;
+
+/// A shard that waits for memory is logged after the first of these times, which a flush may take, and then again.
+const MISSING_LOGGED_MS: u64 = 5_000;
+const MISSING_REPEAT_MS: u64 = 60_000;
 
 /// The level of a signal that was last logged.
 #[derive(Clone, Copy, Default)]
@@ -58,6 +64,7 @@ pub(crate) struct Watched {
     admission: Arc<Admission>,
     sessions: Arc<Sessions>,
     apps: Arc<AppRateLimiter>,
+    backends: Arc<Backends>,
     shards: Shards,
 }
 
@@ -122,7 +129,13 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
                 tracing::warn!(pressure, ?level, ?measured, "overload level changed");
             }
         }
-        let spent = wants.then(|| watched.sessions.take_spending(|user| overload.weighs(user)));
+        let spent = wants.then(|| {
+            let mut spent = watched.sessions.take_spending(|user| overload.weighs(user));
+            spent
+                .sessions
+                .extend(watched.backends.take_spending(clock::mono_ms()));
+            spent
+        });
         overload.heard(&watched.shards.peers().spent_elsewhere());
         let is_short = overload.level(OverloadSignal::Memory) >= Level::Shed;
         let mut actions = overload.act(spent.as_ref());
@@ -147,7 +160,16 @@ pub(crate) async fn watch(watched: Watched, cap_bytes: u64) {
 /// Refuses all requests while the process is about to be killed for its memory.
 pub(crate) async fn watch_exhaustion(shards: Shards) {
     let limit = memory_limit::bytes().unwrap_or(u64::MAX);
+    let mut warn_ms = 0;
     loop {
+        match missing_memory(&shards) {
+            Some(problem) if clock::mono_ms() >= warn_ms => {
+                tracing::error!("{problem}");
+                warn_ms = clock::mono_ms() + MISSING_REPEAT_MS;
+            }
+            Some(_) => {}
+            None => warn_ms = clock::mono_ms() + MISSING_LOGGED_MS,
+        }
         let pause_ms = if percent_of(limit) < WATCHED_PERCENT {
             LOOK_MS
         } else {
@@ -161,6 +183,18 @@ pub(crate) async fn watch_exhaustion(shards: Shards) {
     }
 }
 
+/// Says how much memory the node needs, while a shard cannot apply its log within the present limit.
+pub(crate) fn missing_memory(shards: &Shards) -> Option<String> {
+    let needed = shards
+        .memory
+        .missing_bytes()?
+        .saturating_add(memory_limit::bytes()?);
+    Some(format!(
+        "a shard waits for memory to apply oversized log entries: if this persists, start the node once with a memory limit of {} MiB, and lower it again when the node is ready",
+        (needed / EXHAUSTED_PERCENT * 100).div_ceil(1 << 20)
+    ))
+}
+
 impl Watched {
     /// Collects the handles that the monitor needs.
     #[must_use]
@@ -168,12 +202,14 @@ impl Watched {
         admission: &Arc<Admission>,
         sessions: &Arc<Sessions>,
         apps: &Arc<AppRateLimiter>,
+        backends: &Arc<Backends>,
         shards: &Shards,
     ) -> Self {
         Self {
             admission: Arc::clone(admission),
             sessions: Arc::clone(sessions),
             apps: Arc::clone(apps),
+            backends: Arc::clone(backends),
             shards: shards.clone(),
         }
     }
@@ -190,6 +226,7 @@ impl Watched {
                 true
             }
             Action::Shed(session) => {
+                self.backends.shed(session, clock::mono_ms());
                 let what = Wait::Overload;
                 self.sessions
                     .send(session, ToSession::Wait { what, ms: SHED_MS })

@@ -145,6 +145,30 @@ fn the_local_top_consumer_is_not_closed_for_another_nodes_load() {
     assert_eq!(looks(100_000), [Action::Flush]);
 }
 
+/// Beside many idle sessions, every user who does anything stands out.
+#[test]
+fn a_backend_is_shed_instead_of_another_apps_users_at_whichever_nodes_it_calls() {
+    let users = Vec::from_iter((2..12).map(|it| spent(it, it, 2, 100)));
+    let shed = |here: u64, elsewhere: [u64; 2]| {
+        let mut overload = Overload::default();
+        let others =
+            |factor| [0, 1].map(|at| (NodeId(8 + at as u64), elsewhere[at] * factor, 5_000));
+        overload.heard(&others(0));
+        overload.heard(&others(1));
+        let slow = Measured {
+            queue_ms: 300,
+            ..Measured::default()
+        };
+        look(
+            &mut overload,
+            slow,
+            &[&users[..], &[spent(1, 1, 1, here)]].concat(),
+        )
+    };
+    assert_eq!(shed(50_000, [50_000; 2]), [Action::Shed(nth(1))]);
+    assert_eq!(shed(0, [50_000, 0]), []);
+}
+
 /// All that it had ever spent counted as new, and for minutes nobody here stood out.
 #[test]
 fn a_node_that_reconnects_has_spent_nothing_meanwhile() {

@@ -26,6 +26,7 @@ use crate::{
     erasure::Eraser,
     key_file::private_key,
     metrics::Metrics,
+    overload::backends::Backends,
     ranking::Trainer,
     settings::Settings,
     shards::Shards,
@@ -70,15 +71,14 @@ pub(super) fn issuer(settings: &Settings) -> Result<Option<Arc<Issuer>>> {
     ))))
 }
 
-/// The most connections of the server API. The usual number does not fit into the 1,024 file descriptors
-/// that containerd allows by default.
-pub(super) fn api_connections(settings: &Settings) -> usize {
-    let is_scarce = crate::file_descriptors::raise_limit().is_some_and(|limit| limit <= 1_024);
-    if is_scarce && settings.api.listen.is_some() {
-        api::PROFILE.connections / 8
-    } else {
-        api::PROFILE.connections
-    }
+/// The most connections of the server API. They take a thirty-second of the 1,024 file descriptors that containerd
+/// allows by default, and a sixteenth of a higher limit.
+pub(super) fn api_connections() -> usize {
+    let limit = crate::file_descriptors::raise_limit().unwrap_or(u64::MAX);
+    let share = if limit <= 1_024 { 32 } else { limit / 16 };
+    usize::try_from(share)
+        .unwrap_or(usize::MAX)
+        .min(api::PROFILE.connections)
 }
 
 fn vapid(path: &Path, contact: &str) -> Result<Vapid> {
@@ -178,6 +178,7 @@ impl Apps {
         admin: &Admin,
         shards: &Shards,
         shared: &Shared,
+        backends: Arc<Backends>,
     ) -> Result<()> {
         let (watchdog, metrics) = (&admin.parts.watchdog, &admin.parts.metrics);
         let caller = Caller::new(Arc::clone(&admin.parts.sessions), shards.clone());
@@ -255,6 +256,7 @@ impl Apps {
             allow_plain: settings.api.allow_plain,
             metrics: Arc::clone(metrics),
             rate_limiter: AppRateLimiter::new(settings.api.requests_per_second),
+            backends,
             keys,
         }));
         tracing::info!(address = %listener.local_addr()?, "the server API listens");
@@ -265,7 +267,7 @@ impl Apps {
             router,
             port::Profile {
                 all_bodies_bytes: api_bytes,
-                connections: api_connections(settings),
+                connections: api_connections(),
                 ..api::PROFILE
             },
             head_bytes,

@@ -396,7 +396,7 @@ settings! {{
         sends_burst: u32 = "200", "", range(1, 1_000_000);
         /// Rate limit of a user's devices together, as a multiple of the device limit.
         user_devices: u32 = "2", "", range(1, 100);
-        /// Rate limit of one app in the whole cluster, in plain SENDs; 0 is unlimited. Each live
+        /// Rate limit of one app and its backend in the whole cluster, in plain SENDs; 0 is unlimited. Each live
         /// node allows an equal share, with a burst of twice that.
         app_sends_per_second: u32 = "0", "1/s", range(0, 1_000_000_000);
         /// Rate limit on the inboxes that one user creates by naming others. Every user named in

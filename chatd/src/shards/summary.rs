@@ -10,7 +10,7 @@ use chatd_core::level::Level;
 use serde::{Deserialize, Serialize};
 
 use super::status::NodeStatus;
-use crate::metrics::Metrics;
+use crate::{metrics::Metrics, overload::sources::Source};
 
 /// The maximum number of problems in a summary. The node's own `/readyz` lists the rest.
 const PROBLEMS: usize = 16;
@@ -57,6 +57,11 @@ pub(crate) struct Summary {
     /// A member reports it from feature level 5 on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split_limits: Option<SplitLimits>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub throttled: Vec<Source>,
+    /// How much memory it needs, while a shard waits for that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_memory: Option<String>,
 }
 
 /// What a node's settings, volume and memory allow a split.
@@ -124,6 +129,8 @@ impl Summary {
             host: None,
             address_change: None,
             split_limits: None,
+            throttled: Vec::new(),
+            missing_memory: None,
             version: env!("CARGO_PKG_VERSION").into(),
             level: 0,
             supported_level: Level::SUPPORTED.0,

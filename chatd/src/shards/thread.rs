@@ -341,6 +341,12 @@ impl Thread {
         metrics
             .duplicates_suppressed
             .inc_by(now.duplicates - before.duplicates);
+        metrics
+            .writes_delayed
+            .inc_by(now.writes_delayed - before.writes_delayed);
+        metrics
+            .writes_refused
+            .inc_by(now.writes_refused - before.writes_refused);
         let lost = |of: &Counters| of.outbox_lost + of.undeliverable;
         metrics.messages_lost.inc_by(lost(now) - lost(before));
         metrics

@@ -81,6 +81,10 @@ pub enum Cause {
     TooFewShards = 17,
     /// A volume can fill up before the cluster reaches its retention size.
     RetentionExceedsVolume = 18,
+    /// A group, a sender or a backend offers more than the cluster delivers.
+    Throttled = 19,
+    /// A node needs more memory to apply its log.
+    MemoryShort = 20,
     /// The node reported a value that this version does not know.
     #[default]
     #[serde(other)]

@@ -14,6 +14,7 @@ mod encryption;
 mod erasure;
 mod import;
 mod lifecycle;
+mod load;
 mod manual;
 mod media;
 mod moderation;

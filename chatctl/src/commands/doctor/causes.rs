@@ -73,6 +73,8 @@ const fn name(cause: Cause) -> &'static str {
         Cause::SplitWaits | Cause::SplitGaveUp => "split",
         Cause::TooFewShards => "shard count",
         Cause::RetentionExceedsVolume => "retention",
+        Cause::Throttled => "load",
+        Cause::MemoryShort => "memory",
         _ => "cluster",
     }
 }

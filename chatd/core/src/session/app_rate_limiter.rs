@@ -56,12 +56,22 @@ impl AppRateLimiter {
     ///
     /// # Errors
     /// RATE_LIMITED, and when one will.
-    pub(super) fn passes(&self, app: &str, now_ms: u64) -> Result<(), Refusal> {
+    pub fn passes(&self, app: &str, now_ms: u64) -> Result<(), Refusal> {
         let passes = self.with(app, now_ms, |bucket, rate| bucket.passes(rate, now_ms));
-        passes.unwrap_or(Ok(())).map_err(|wait_ms| Refusal {
-            retry_after_ms: Some(wait_ms),
-            ..Refusal::new(Code::RateLimited, "the app's rate limit is exceeded")
-        })
+        passes.unwrap_or(Ok(())).map_err(exceeded)
+    }
+
+    /// The same for an item of a backend's batch, which leaves half of the burst to the app's users.
+    ///
+    /// # Errors
+    /// RATE_LIMITED, and when one will pass.
+    pub fn passes_in_bulk(&self, app: &str, now_ms: u64) -> Result<(), Refusal> {
+        let passes = self.with(app, now_ms, |bucket, rate| {
+            let mut rest = *bucket;
+            rest.take(rate, now_ms, rate.burst / 2);
+            rest.passes(rate, now_ms)
+        });
+        passes.unwrap_or(Ok(())).map_err(exceeded)
     }
 
     /// Admits a request of the server API that counts as this many SENDs, and charges it.
@@ -75,7 +85,7 @@ impl AppRateLimiter {
     }
 
     /// Settles the difference between a request's charge and its actual cost.
-    pub(super) fn settle(&self, app: &str, now_ms: u64, charged: u32, cost: u32) {
+    pub fn settle(&self, app: &str, now_ms: u64, charged: u32, cost: u32) {
         if charged != cost {
             self.with(app, now_ms, |bucket, rate| {
                 match charged.checked_sub(cost) {
@@ -126,6 +136,13 @@ impl AppRateLimiter {
     }
 }
 
+fn exceeded(wait_ms: u32) -> Refusal {
+    Refusal {
+        retry_after_ms: Some(wait_ms),
+        ..Refusal::new(Code::RateLimited, "the app's rate limit is exceeded")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,6 +182,18 @@ mod tests {
         );
         apps.settle("shop", 0, 10 * cost::SEND, cost::SEND);
         apps.passes("shop", 0).unwrap();
+    }
+
+    #[test]
+    fn a_batch_leaves_half_of_the_burst_to_the_users() {
+        let apps = AppRateLimiter::new(10);
+        apps.settle("shop", 0, 0, 11 * cost::SEND);
+        assert_eq!(
+            apps.passes_in_bulk("shop", 0).unwrap_err().retry_after_ms,
+            Some(101)
+        );
+        apps.passes("shop", 0).unwrap();
+        apps.passes_in_bulk("shop", 101).unwrap();
     }
 
     #[test]

@@ -18,6 +18,8 @@ tests:
       - {series: 'chatd_memory_used_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 95+0x30}
       - {series: 'chatd_memory_limit_bytes{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 0+0x30}
       - {series: 'chatd_certificate_expiry_timestamp_seconds{namespace="team",chat_cluster="blue",certificate="peer"}', values: 700000+0x30}
+      - {series: 'chatd_outbox_oldest_ms{namespace="team",chat_cluster="blue",pod="blue-0",thread="0"}', values: 50 9000 50+0x30}
+      - {series: 'chatd_throttled{namespace="team",chat_cluster="blue",pod="blue-0",app="shop",kind="import"}', values: 1+0x30}
       - {series: 'chatd_ready{namespace="team",chat_cluster="green",pod="green-0"}', values: 0+0x30}
       - {series: 'chatd_ready{namespace="other",chat_cluster="blue",pod="blue-0"}', values: 0+0x30}
     promql_expr_test:
@@ -44,6 +46,8 @@ tests:
       - {series: 'chatd_delivery_seconds_bucket{namespace="team",chat_cluster="blue",le="2.0"}', values: 0+100x30}
       - {series: 'chatd_delivery_seconds_bucket{namespace="team",chat_cluster="blue",le="+Inf"}', values: 0+100x30}
       - {series: 'chatd_backup_missing_media_files{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 2+0x30}
+      - {series: 'chatd_outbox_oldest_ms{namespace="team",chat_cluster="blue",pod="blue-0",thread="0"}', values: 6000+0x30}
+      - {series: 'chatd_throttled{namespace="team",chat_cluster="blue",pod="blue-0",app="shop",kind="group",id="7"}', values: 1+0x30}
       - {series: 'chatd_clock_ahead_ms{namespace="team",chat_cluster="blue",pod="blue-0"}', values: -900+0x30}
       - {series: 'chatd_backup_verification_failed{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
       - {series: 'chatd_backup_last_damage_timestamp_seconds{namespace="team",chat_cluster="blue",pod="blue-0"}', values: 1+0x30}
@@ -66,6 +70,8 @@ tests:
           - {labels: '{alertname="ChatdMemoryHigh"}', value: 1}
           - {labels: '{alertname="ChatdCertificateExpiring"}', value: 1}
           - {labels: '{alertname="ChatdDeliverySlow"}', value: 1}
+          - {labels: '{alertname="ChatdMessagesUndelivered"}', value: 1}
+          - {labels: '{alertname="ChatdLoadThrottled"}', value: 1}
           - {labels: '{alertname="ChatdClockSkew"}', value: 1}
           - {labels: '{alertname="ChatdBackupLacksMedia"}', value: 1}
           - {labels: '{alertname="ChatdBackupDamaged"}', value: 1}

@@ -1,0 +1,125 @@
+//! The load that each app's backend causes through the server API of this node. It counts against the app's rate
+//! limit, and load shedding treats the backend as one user of the app.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use chat_proto::{
+    error::{Code, Refusal},
+    ids::{SessionId, UserId},
+};
+use chatd_core::{cost::backend::Class, session::AppRateLimiter};
+
+use super::SHED_MS;
+use crate::mailboxes::{Spent, app_hash};
+
+/// An idle backend is forgotten after this time, when its weight has decayed.
+const IDLE_MS: u64 = 60_000;
+
+#[derive(Default)]
+struct Backend {
+    /// The cost since the last overload check.
+    units: i64,
+    used_ms: u64,
+    shed_until_ms: u64,
+}
+
+/// The backends that have used this node lately, by app.
+pub(crate) struct Backends {
+    limiter: Arc<AppRateLimiter>,
+    all: Mutex<BTreeMap<String, Backend>>,
+}
+
+impl Backends {
+    pub(crate) fn new(limiter: Arc<AppRateLimiter>) -> Self {
+        Self {
+            limiter,
+            all: Mutex::default(),
+        }
+    }
+
+    /// Whether a request may go ahead now. A refusal has a retry time.
+    pub(crate) fn passes(
+        &self,
+        app: &str,
+        class: Class,
+        is_batch: bool,
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
+        let shed_until_ms = self.lock().get(app).map_or(0, |it| it.shed_until_ms);
+        if now_ms < shed_until_ms && matches!(class, Class::Adds | Class::Reads) {
+            let shed = "the server is overloaded, and this app's backend is among its top consumers: try again later";
+            return Err(Refusal {
+                retry_after_ms: u32::try_from(shed_until_ms - now_ms).ok(),
+                ..Refusal::new(Code::Overloaded, shed)
+            });
+        }
+        match class {
+            Class::Adds if is_batch => self.limiter.passes_in_bulk(app, now_ms),
+            Class::Adds => self.limiter.passes(app, now_ms),
+            _ => Ok(()),
+        }
+    }
+
+    /// Settles the difference between a request's charge and its cost.
+    pub(crate) fn settle(&self, app: &str, is_write: bool, now_ms: u64, charged: u32, cost: u32) {
+        if is_write {
+            self.limiter.settle(app, now_ms, charged, cost);
+        }
+        let mut all = self.lock();
+        let backend = all.entry(app.to_owned()).or_default();
+        backend.units += i64::from(cost) - i64::from(charged);
+        backend.used_ms = now_ms;
+    }
+
+    /// The cost of each backend since the last call.
+    pub(super) fn take_spending(&self, now_ms: u64) -> Vec<Spent> {
+        let mut all = self.lock();
+        all.retain(|_, it| now_ms < it.used_ms + IDLE_MS);
+        let spent = all.iter_mut().map(|(app, backend)| Spent {
+            session: session_of(app),
+            user: UserId::of(app, ""),
+            app: app_hash(app),
+            units: std::mem::take(&mut backend.units).try_into().unwrap_or(0),
+            held_bytes: 0,
+            ended: false,
+        });
+        spent.collect()
+    }
+
+    /// Sheds the backend that a session stands for, if it stands for one.
+    pub(super) fn shed(&self, session: SessionId, now_ms: u64) {
+        if session.node == SessionId::default().node
+            && let Some((_, backend)) = self
+                .lock()
+                .iter_mut()
+                .find(|(app, _)| session_of(app) == session)
+        {
+            backend.shed_until_ms = now_ms + u64::from(SHED_MS);
+        }
+    }
+
+    /// The apps whose backends were shed after a time.
+    pub(super) fn shed_since(&self, since_ms: u64) -> Vec<String> {
+        let all = self.lock();
+        let shed = all.iter().filter(|(_, it)| it.shed_until_ms > since_ms);
+        shed.map(|(app, _)| app.clone()).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Backend>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The session that stands for a backend in load shedding. It belongs to no node.
+#[expect(clippy::cast_possible_truncation, reason = "the two halves")]
+fn session_of(app: &str) -> SessionId {
+    let hash = app_hash(app);
+    SessionId {
+        start: (hash >> 32) as u32,
+        number: hash as u32,
+        ..SessionId::default()
+    }
+}
