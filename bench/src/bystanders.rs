@@ -7,6 +7,7 @@
 //! scheduled time of a SEND to its SENT, which avoids coordinated omission.
 
 mod attacks;
+mod cluster;
 
 use std::{
     path::PathBuf,
@@ -43,24 +44,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The options of `bench bystanders`.
 #[derive(clap::Args)]
 pub(crate) struct Plan {
-    /// Only this attack; may be repeated.
+    /// Runs heavy loads of a whole app on three nodes in memory cgroups, instead of the attacks. It needs root.
+    #[arg(long)]
+    cluster: bool,
+    /// The numbers of shard threads with which the cluster runs.
+    #[arg(long, value_delimiter = ',', default_value = "1,4")]
+    threads: Vec<usize>,
+    /// Only this attack or load; may be repeated.
     #[arg(long, value_name = "ATTACK")]
     only: Vec<String>,
     /// Rounds of each attack; the median is reported.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Seconds of a measurement; a round has two.
-    #[arg(long, default_value_t = 5)]
-    seconds: u64,
-    /// The node's cap on memory, in MiB.
-    #[arg(long, default_value_t = 256)]
-    memory_mib: u64,
+    /// Seconds of a measurement: 5 by default, and 60 for the cluster.
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// The memory of a node in MiB: 256 by default, and 512 for the cluster.
+    #[arg(long)]
+    memory_mib: Option<u64>,
     /// The binary to test, instead of the `chatd` next to this program.
     #[arg(long, value_name = "PATH")]
     chatd: Option<PathBuf>,
     /// A setting of the node, `name=value`; may be repeated.
     #[arg(long, value_name = "SETTING")]
     set: Vec<String>,
+}
+
+impl Plan {
+    fn cap_mib(&self) -> u64 {
+        self.memory_mib.unwrap_or(256).max(1)
+    }
 }
 
 /// The measurements of one round.
@@ -78,6 +91,9 @@ struct Round {
 /// # Errors
 /// If an attack has no such name. One that fails is said and passed over.
 pub(crate) async fn run(plan: &Plan) -> Result<()> {
+    if plan.cluster {
+        return cluster::run(plan).await;
+    }
     for name in &plan.only {
         if !ATTACKS.iter().any(|attack| attack.name == name) {
             let names: Vec<_> = ATTACKS.iter().map(|attack| attack.name).collect();
@@ -121,12 +137,12 @@ fn print(plan: &Plan, attack: &Attack, rounds: &[Round]) {
         median(&of(|r| r.accepted)),
         median(&of(|r| r.refused)),
         median(&of(|r| r.cpu)),
-        median(&of(|r| r.memory_share)) * plan.memory_mib.max(1) as f64 / 100.0,
+        median(&of(|r| r.memory_share)) * plan.cap_mib() as f64 / 100.0,
     );
 }
 
 async fn round(plan: &Plan, attack: &Attack) -> Result<Round> {
-    let memory_bytes = plan.memory_mib.max(1) << 20;
+    let memory_bytes = plan.cap_mib() << 20;
     let cap = format!("edge.memory_bytes={memory_bytes}");
     let mut settings = vec![cap.as_str(), "edge.max_connections=10000"];
     settings.extend(plan.set.iter().map(String::as_str));
@@ -142,7 +158,7 @@ async fn round(plan: &Plan, attack: &Attack) -> Result<Round> {
         let (link, _) = Link::open(&target, Transport::WebSocket, &from, 1, None).await?;
         bystanders.push((link, target::To::Name(to)));
     }
-    let seconds = Duration::from_secs(plan.seconds.max(1));
+    let seconds = Duration::from_secs(plan.seconds.unwrap_or(5).max(1));
     // The first messages make inboxes; they are not measured.
     measure(&mut bystanders, WARM_UP, &node).await?;
     let (idle, _) = measure(&mut bystanders, seconds, &node).await?;
