@@ -13,7 +13,7 @@ mod groups;
 mod import;
 mod input;
 pub(crate) mod keys;
-pub(crate) mod memory;
+mod memory;
 mod messages;
 mod openapi;
 mod permissions;
@@ -38,8 +38,12 @@ use axum::{
 };
 use utoipa_axum::{router::OpenApiRouter, routes};
 
-use crate::{admin::port::Profile, caller::payer::Payer, metrics::Reason};
-pub(crate) use state::{Api, MemoryPools};
+use crate::{
+    admin::port::{Authenticated, Profile},
+    caller::payer::Payer,
+    metrics::Reason,
+};
+pub(crate) use state::{Api, MIN_POOL_BYTES, MemoryPools};
 
 /// The bounds of the listener.
 pub(crate) const PROFILE: Profile = Profile {
@@ -47,6 +51,7 @@ pub(crate) const PROFILE: Profile = Profile {
     connections: 1_024,
     // Google Cloud's load balancer keeps an idle connection for 600 s, and the others for less by default.
     idle_timeout: Duration::from_secs(620),
+    pools_anybody: false,
     write_timeout: Duration::from_secs(60),
     patience: Duration::from_secs(2),
     body_bytes: 2 << 20,
@@ -144,7 +149,10 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
 }
 
 async fn count(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
-    let response = Payer::scope(Arc::clone(&api.backends), next.run(request)).await;
+    let (mut response, has_key) = Payer::scope(Arc::clone(&api.backends), next.run(request)).await;
+    if has_key {
+        response.extensions_mut().insert(Authenticated);
+    }
     let reason = match response.status().as_u16() {
         200..=399 => "ok",
         401 | 403 => "denied",

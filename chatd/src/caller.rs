@@ -43,9 +43,9 @@ const MAX_PAUSE: Duration = Duration::from_millis(400);
 const YIELDING_PAUSE: Duration = Duration::from_millis(160);
 
 tokio::task_local! {
-    /// The pool from which this task holds memory. While it is empty, the task stops waiting for a shard's leader,
+    /// The pools from which this task holds memory. While one is empty, the task stops waiting for a shard's leader,
     /// because it would hold up the requests for healthy shards.
-    pub(crate) static MEMORY_POOL: Arc<Semaphore>;
+    pub(crate) static MEMORY_POOLS: [Arc<Semaphore>; 2];
 }
 
 /// A handle for requests to shards. It is cheap to clone.
@@ -135,7 +135,9 @@ impl Caller {
                 }
                 if pause >= YIELDING_PAUSE
                     && last.code == Code::Unavailable
-                    && MEMORY_POOL.try_with(|it| it.available_permits() == 0) == Ok(true)
+                    && MEMORY_POOLS
+                        .try_with(|pools| pools.iter().any(|it| it.available_permits() == 0))
+                        == Ok(true)
                 {
                     return Err(last.clone());
                 }

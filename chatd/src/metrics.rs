@@ -7,6 +7,7 @@
 pub(crate) mod apps;
 mod backups;
 mod catalog;
+pub(crate) mod load_source;
 pub(crate) mod media;
 pub(crate) mod memory;
 mod moves;
@@ -28,6 +29,7 @@ use prometheus_client::{
 
 use self::catalog::{Catalog, LabelNames, metrics};
 use crate::refusals::Refusals;
+use load_source::LoadSource;
 use problems::Problems;
 use push_failures::PushFailures;
 
@@ -201,21 +203,6 @@ pub struct Version {
 pub struct CertificateRole {
     /// `client`, `peer` or `admin`.
     pub certificate: &'static str,
-}
-
-/// The labels of a source of load.
-#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub struct LoadSource {
-    /// The name of its app.
-    pub app: String,
-    /// `group`, `sender`, `import` or `backend`.
-    pub kind: String,
-    /// The id of the group or the sender, or empty.
-    pub id: String,
-}
-
-impl LabelNames for LoadSource {
-    const LABELS: &'static [&'static str] = &["app", "kind", "id"];
 }
 
 impl LabelNames for Thread {

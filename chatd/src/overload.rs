@@ -16,8 +16,8 @@
 //! connections wait. Cost incurred at other nodes counts towards the average, because their entries
 //! also use this node's memory and no local user should be closed for them.
 //!
-//! Users of top apps are shed first, then users by weight, until half of the local weight is shed. What the heaviest
-//! other node carries beyond the local weight counts as shed, because local users have not caused it. An app's backend
+//! Users of top apps are shed first, then users by weight, until half of the local weight is shed. Nobody is shed
+//! while another node carries several times that weight, because local users have not caused the load. An app's backend
 //! counts as one of its users.
 //! Only one user is closed at a time, and the next only after that can have freed memory.
 
@@ -44,6 +44,8 @@ const KEPT_IN_MEMORY: (u64, u64) = (63, 64);
 /// An app with less than one part in this many of the total weight is left out of the comparison of
 /// apps.
 const LEAST_SHARE: u64 = 16;
+/// A node with more than this multiple of the local weight is the cause of an overload.
+const OTHER_NODE_FACTOR: u64 = 4;
 /// The number of checks for which weights are kept after an overload ends, which is five seconds.
 const REMEMBERED: u32 = 20;
 /// Without overload, costs are collected only once in this many checks, because that scans every
@@ -314,7 +316,8 @@ impl Overload {
             .collect();
         heavy.sort_by_key(|user| (!above(user.app), u64::MAX - user.weight, user.user));
         let heaviest_node = self.elsewhere.values().map(|it| it.weight).max();
-        let mut shed = heaviest_node.unwrap_or(0).saturating_sub(local);
+        let is_elsewhere = heaviest_node.is_some_and(|it| it / OTHER_NODE_FACTOR > local);
+        let mut shed = if is_elsewhere { local } else { 0 };
         heavy
             .into_iter()
             .take_while(|user| {

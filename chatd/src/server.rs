@@ -396,8 +396,12 @@ fn connections(settings: &Settings, data: &Data, workers: usize) -> Result<(usiz
         segments: (MapLimits::DESCRIPTORS + 2 * logstore::merge::MAX_OPEN_FILES) as u64
             + FLUSH_FILES,
         listeners: (settings.listen.len() * (workers + 1) + 1) as u64,
-        admin: (port::CONNECTIONS + 1 + settings.api.listen.map_or(0, |_| apps::api_connections()))
-            as u64,
+        admin: (port::CONNECTIONS
+            + 1
+            + settings
+                .api
+                .listen
+                .map_or(0, |_| apps::api_connections(settings))) as u64,
     };
     let connections = needs.connections(limit, wanted)?;
     file_descriptors::refill();

@@ -57,8 +57,8 @@ use wake::Sleepers;
 use crate::{
     clock,
     mailboxes::{Mailbox, Sessions},
-    metrics::Metrics,
-    overload::{monitor::missing_memory, sources::Source},
+    metrics::{Metrics, load_source::LoadSource},
+    overload::memory_limit,
     planted,
     watchdog::{self, Role, Watchdog},
 };
@@ -114,7 +114,7 @@ pub struct Shards {
     pub(crate) memory: Arc<MemoryUse>,
     pub(crate) throttled: Arc<ThrottledShards>,
     /// What the node throttles, for the diagnosis.
-    pub(crate) load_sources: Arc<ArcSwap<Vec<Source>>>,
+    pub(crate) load_sources: Arc<ArcSwap<Vec<LoadSource>>>,
     pub(crate) files: Arc<SegmentFiles>,
 }
 
@@ -433,7 +433,7 @@ impl Shards {
         Summary {
             level: self.peers().level().0,
             throttled: self.load_sources.load().to_vec(),
-            missing_memory: missing_memory(self),
+            missing_memory: memory_limit::describe_missing(&self.memory),
             ..Summary::new(status, &self.shared.metrics, self.standby().is_leaving())
         }
     }

@@ -27,6 +27,8 @@ const GROUPS: usize = 32;
 /// A device may send about two messages a second to a group of 1,000.
 const LEGAL_RATE: f64 = 1.9 * crowd::MEMBERS as f64;
 const WARM_UP: Duration = Duration::from_secs(2);
+/// A new cluster is slow while it prepares its WAL files, which would flatter the ratios.
+const SETTLING: Duration = Duration::from_secs(8);
 /// The benchmarks raise these limits otherwise.
 const DEFAULT_LIMITS: [&str; 3] = [
     "limits.sends_per_second=100",
@@ -86,7 +88,7 @@ async fn measure(name: &str, load: &str, period: Duration, nodes: &mut [Node]) -
         Crowd::join(&targets, &groups).await?,
         Quiet::start(&targets, &apis[0]).await?,
     );
-    sleep(WARM_UP).await;
+    sleep(SETTLING).await;
     let calm = quiet.measure(period / 3).await?;
 
     let mut backends = JoinSet::new();

@@ -8,75 +8,28 @@
 mod activity;
 mod body;
 mod connection;
+mod profile;
 
 use std::{
     collections::VecDeque,
-    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use activity::Activity;
-use axum::{Router, body::Body, http::Response};
+use axum::Router;
 use connection::Port;
+pub(crate) use profile::{ADMIN, Authenticated, CONNECTIONS, Caller, Profile};
 use tokio::{net::TcpListener, sync::Semaphore, task::AbortHandle, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::error::with_code;
 use crate::{
     metrics::{Metrics, Reason},
     refusals::causes,
 };
 
-/// The maximum number of open connections.
-pub(crate) const CONNECTIONS: usize = 32;
-/// The timeout for the headers of a connection's first request, and for each body.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
-/// The maximum size of a request body.
-const BODY_BYTES: usize = 64 * 1024;
 /// The pause after `accept` fails, and between two searches for a connection to evict.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// What differs between the listeners that this module serves.
-#[derive(Clone, Copy)]
-pub(crate) struct Profile {
-    /// The label of its refused connections.
-    pub name: &'static str,
-    /// The maximum number of open connections.
-    pub connections: usize,
-    /// For how long a connection stays open without a request.
-    pub idle_timeout: Duration,
-    /// The time in which a client must take a response, which holds memory until then.
-    pub write_timeout: Duration,
-    /// For how long a connection of a full port may make no progress before a new one evicts it.
-    pub patience: Duration,
-    /// The maximum size of a request body.
-    pub body_bytes: usize,
-    /// The memory of all bodies together, beyond which a long one gets 429.
-    pub all_bodies_bytes: usize,
-    /// Gives every response the listener's form of errors.
-    pub finish: fn(Response<Body>) -> Response<Body>,
-}
-
-/// The profile of the admin port.
-pub(crate) const ADMIN: Profile = Profile {
-    name: "admin",
-    connections: CONNECTIONS,
-    idle_timeout: HEAD_TIMEOUT,
-    write_timeout: Duration::from_secs(60),
-    patience: Duration::ZERO,
-    body_bytes: BODY_BYTES,
-    all_bodies_bytes: usize::MAX,
-    finish: with_code,
-};
-
-/// The properties of the connection on which a request arrived.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Caller {
-    /// The request came over TLS or loopback, so no other machine could read it.
-    pub is_private: bool,
-    pub address: SocketAddr,
-}
 
 /// An open connection.
 struct Open {

@@ -4,7 +4,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use axum::{
-    extract::{FromRequestParts, RawPathParams},
+    extract::{FromRequestParts, MatchedPath, RawPathParams},
     http::{HeaderMap, StatusCode, header, request::Parts, uri::Authority},
 };
 use chat_admin::API_SCOPES;
@@ -86,14 +86,23 @@ async fn authorize(parts: &mut Parts, api: &Arc<Api>, scope: &str) -> Result<Con
         }
     }
     check_name("app", &context.app)?;
+    Payer::begin(&context.app, is_batch(parts));
     // Only a valid key is charged, so nobody else can use up an app's limit or observe it.
     let length = parts.headers.get(header::CONTENT_LENGTH);
     let body_bytes = length.and_then(|it| it.to_str().ok()?.parse::<u32>().ok());
     let cost = 1 + body_bytes.unwrap_or(0) / 1024;
     let admitted = api.rate_limiter.admit(&context.app, clock::mono_ms(), cost);
     admitted.map_err(|refusal| Error::rate_limited(refusal.retry_after_ms.unwrap_or(0)))?;
-    Payer::set_app(&context.app);
     Ok(context)
+}
+
+/// Whether the route takes many items, which are paced.
+fn is_batch(parts: &Parts) -> bool {
+    let route = parts
+        .extensions
+        .get::<MatchedPath>()
+        .map_or("", MatchedPath::as_str);
+    route.ends_with("/batch") || route.ends_with("/users") || route.contains("/import/")
 }
 
 pub(super) fn bearer_token(headers: &HeaderMap) -> &str {

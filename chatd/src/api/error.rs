@@ -148,15 +148,16 @@ pub(super) fn as_json(response: Response) -> Response {
         ),
         StatusCode::PAYLOAD_TOO_LARGE => (
             "BODY_TOO_LARGE",
-            "the body is truncated or longer than 2 MiB: send smaller batches",
+            "the body is longer than 2 MiB: send smaller batches",
         ),
         StatusCode::REQUEST_TIMEOUT => (
             "TIMEOUT",
             "the request took too long, and may have taken effect: repeat it",
         ),
-        _ => ("INVALID_ARGUMENT", "the request is malformed"),
+        _ => ("INVALID_ARGUMENT", "the request is malformed or truncated"),
     };
     let mut json = Error::new(status, code, message).into_response();
+    *json.extensions_mut() = response.extensions().clone();
     for name in [header::ALLOW, header::CONNECTION] {
         if let Some(value) = response.headers().get(&name) {
             json.headers_mut().insert(name, value.clone());

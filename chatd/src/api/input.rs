@@ -24,10 +24,7 @@ use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
 use super::{error::Error, state::Api};
-use crate::{
-    app_json::{Content, Id},
-    caller::payer::Payer,
-};
+use crate::app_json::{Content, Id};
 
 /// The most items in a batch.
 const MAX_BATCH: usize = 1_000;
@@ -266,10 +263,9 @@ pub(super) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     Ok(value)
 }
 
-/// Refuses a batch that is empty or too large, before any item is applied. The items of any other one are paced.
+/// Refuses a batch that is empty or too large, before any item is applied.
 pub(super) fn check_batch(field: &str, items: usize) -> Result<(), Error> {
     if (1..=MAX_BATCH).contains(&items) {
-        Payer::set_batch();
         return Ok(());
     }
     let code = if items == 0 {

@@ -11,11 +11,14 @@ use axum::{
 };
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::timeout,
+    time::{Instant, timeout_at},
 };
 
-use super::{error::Error, state::Api};
-use crate::{caller::MEMORY_POOL, metrics::memory::Charge};
+use super::{
+    error::Error,
+    state::{Api, MIN_POOL_BYTES},
+};
+use crate::{caller::MEMORY_POOLS, metrics::memory::Charge};
 
 /// The longest wait for memory. It leaves most of the port's timeout to the request itself.
 const MAX_WAIT: Duration = Duration::from_secs(4);
@@ -27,8 +30,6 @@ const ITEM_FACTOR: u64 = 64;
 const BATCH_BYTES: u64 = 4 << 20;
 /// The parsed text and its commands.
 const COPIES: u64 = 2;
-/// The size of the smallest pool.
-pub(crate) const MIN_POOL_BYTES: u64 = 8 << 20;
 
 type Reservation = (OwnedSemaphorePermit, Charge);
 
@@ -44,16 +45,28 @@ impl AsRef<[u8]> for Unsent {
     }
 }
 
+async fn take(
+    pool: &Arc<Semaphore>,
+    bytes: u64,
+    until: Instant,
+) -> Result<OwnedSemaphorePermit, Error> {
+    // A pool is empty only if a request waits for it, or if several have filled it.
+    let permits = u32::try_from(bytes.min(MIN_POOL_BYTES - 1)).unwrap_or(u32::MAX);
+    let permit = timeout_at(until, Arc::clone(pool).acquire_many_owned(permits)).await;
+    permit
+        .ok()
+        .and_then(Result::ok)
+        .ok_or_else(Error::low_on_memory)
+}
+
 async fn acquire(
     api: &Api,
     pool: &Arc<Semaphore>,
     bytes: u64,
-    max_wait: Duration,
+    until: Instant,
 ) -> Result<Reservation, Error> {
-    // A pool is empty only if a request waits for it, or if several have filled it.
-    let permits = u32::try_from(bytes.min(MIN_POOL_BYTES - 1)).unwrap_or(u32::MAX);
-    match timeout(max_wait, Arc::clone(pool).acquire_many_owned(permits)).await {
-        Ok(Ok(permit)) if !api.caller.shards.memory.is_exhausted() => {
+    match take(pool, bytes, until).await {
+        Ok(permit) if !api.caller.shards.memory.is_exhausted() => {
             let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
             Ok((permit, Charge::new(api.metrics.memory.part("api"), bytes)))
         }
@@ -77,8 +90,14 @@ pub(super) async fn reserve(
     } else {
         &api.memory.short
     };
-    let (mut permit, charge) = acquire(&api, pool, bytes, MAX_WAIT).await?;
-    let response = MEMORY_POOL.scope(Arc::clone(pool), next.run(request)).await;
+    // The path is /server/v1/apps/{app}/…
+    let share = pool.share_of(request.uri().path().split('/').nth(4).unwrap_or_default());
+    let until = Instant::now() + MAX_WAIT;
+    let _of_app = take(&share, bytes, until).await?;
+    let (mut permit, charge) = acquire(&api, &pool.all, bytes, until).await?;
+    let response = MEMORY_POOLS
+        .scope([share, Arc::clone(&pool.all)], next.run(request))
+        .await;
     let response_bytes = response.body().size_hint().lower();
     if response_bytes <= WRITE_BYTES {
         return Ok(response);
@@ -87,7 +106,7 @@ pub(super) async fn reserve(
     // A read has no effect, so it can be refused after it has run. It does not wait, because it still holds
     // memory of the short requests.
     let reservation = if is_read {
-        acquire(&api, &api.memory.pages, response_bytes, Duration::ZERO).await?
+        acquire(&api, &api.memory.pages, response_bytes, Instant::now()).await?
     } else {
         let bytes = usize::try_from(response_bytes).unwrap_or(usize::MAX);
         let charge = Charge::new(api.metrics.memory.part("api"), bytes);

@@ -1,6 +1,9 @@
 //! What the routes of the server API share.
 
-use std::sync::Arc;
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
 
 use chat_proto::limits::Limits;
 use chatd_core::{address::Policy, session::AppRateLimiter};
@@ -10,6 +13,9 @@ use super::keys::Keys;
 use crate::{
     caller::Caller, edge::auth::issuer::Issuer, metrics::Metrics, overload::backends::Backends,
 };
+
+/// The size of the smallest pool.
+pub(crate) const MIN_POOL_BYTES: u64 = 8 << 20;
 
 /// The state of the server API on one node.
 pub(crate) struct Api {
@@ -34,19 +40,44 @@ pub(crate) struct Api {
 
 /// The free bytes of each kind of work. One kind therefore cannot delay another.
 pub(crate) struct MemoryPools {
-    pub short: Arc<Semaphore>,
-    pub batches: Arc<Semaphore>,
+    pub short: SharedPool,
+    pub batches: SharedPool,
     /// The long responses to reads that their callers have not received yet.
     pub pages: Arc<Semaphore>,
 }
 
 impl MemoryPools {
     pub(crate) fn new(bytes_each: usize) -> Self {
-        let pool = || Arc::new(Semaphore::new(bytes_each));
+        let shared = || SharedPool {
+            all: Arc::new(Semaphore::new(bytes_each)),
+            app_bytes: (bytes_each / 4 * 3)
+                .max(usize::try_from(MIN_POOL_BYTES).unwrap_or(usize::MAX)),
+            apps: Mutex::default(),
+        };
         Self {
-            short: pool(),
-            batches: pool(),
-            pages: pool(),
+            short: shared(),
+            batches: shared(),
+            pages: Arc::new(Semaphore::new(bytes_each)),
         }
+    }
+}
+
+/// A pool of which one app gets three quarters, because its requests keep their memory while they are throttled.
+pub(crate) struct SharedPool {
+    pub all: Arc<Semaphore>,
+    app_bytes: usize,
+    /// A share exists while a request holds it or waits for it.
+    apps: Mutex<HashMap<String, Weak<Semaphore>>>,
+}
+
+impl SharedPool {
+    pub(super) fn share_of(&self, app: &str) -> Arc<Semaphore> {
+        let mut apps = self.apps.lock().unwrap_or_else(PoisonError::into_inner);
+        apps.get(app).and_then(Weak::upgrade).unwrap_or_else(|| {
+            apps.retain(|_, it| it.strong_count() > 0);
+            let share = Arc::new(Semaphore::new(self.app_bytes));
+            apps.insert(app.to_owned(), Arc::downgrade(&share));
+            share
+        })
     }
 }

@@ -4,7 +4,7 @@
 use std::{
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicBool, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -19,9 +19,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::{clock, overload::backends::Backends};
 
-/// The longest wait of a single write, and of an item of a batch.
+/// The longest wait of a single request, and of an item of a batch.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 const MAX_BATCH_WAIT: Duration = Duration::from_secs(4);
+/// A waiting request looks again this often, because a refund can end its wait early.
+const RECHECK: Duration = Duration::from_millis(25);
 /// A request starts no further item after this time, so that it can report its results before the port's timeout.
 const DEADLINE: Duration = Duration::from_secs(20);
 
@@ -32,92 +34,94 @@ tokio::task_local! {
 /// The account of one request of the server API.
 pub(crate) struct Payer {
     backends: Arc<Backends>,
-    app: OnceLock<String>,
-    began: Instant,
-    is_batch: AtomicBool,
-    /// The cost of its last write, or 0. The next one is charged as much in advance.
-    last_cost: AtomicU32,
+    /// The app, and whether the request is a batch.
+    key: OnceLock<(String, bool)>,
+    deadline: Instant,
+    has_written: AtomicBool,
 }
 
-/// A request to a shard that was charged in advance.
+/// A request to a shard. A write was charged in advance, and keeps that charge if it gets no answer.
 pub(super) struct Bill {
     payer: Arc<Payer>,
     price: Price,
-    charged: u32,
+    charged: Option<u32>,
 }
 
 impl Payer {
-    /// Runs a request of the server API.
-    pub(crate) async fn scope<F: Future>(backends: Arc<Backends>, request: F) -> F::Output {
-        let payer = Self {
+    /// Runs a request of the server API, and also returns whether it has [begun](Self::begin) to pay.
+    pub(crate) async fn scope<F: Future>(backends: Arc<Backends>, request: F) -> (F::Output, bool) {
+        let payer = Arc::new(Self {
             backends,
-            app: OnceLock::new(),
-            began: Instant::now(),
-            is_batch: AtomicBool::new(false),
-            last_cost: AtomicU32::new(0),
-        };
-        PAYER.scope(Arc::new(payer), request).await
+            key: OnceLock::new(),
+            deadline: Instant::now() + DEADLINE,
+            has_written: AtomicBool::new(false),
+        });
+        let output = PAYER.scope(Arc::clone(&payer), request).await;
+        (output, payer.key.get().is_some())
     }
 
-    /// Names the app that pays for the current request, once its key is checked.
-    pub(crate) fn set_app(app: &str) {
-        PAYER
-            .try_with(|it| drop(it.app.set(app.to_owned())))
-            .unwrap_or_default();
+    /// Names the app that pays for the current request, once its key is checked. A batch waits longer, and leaves half
+    /// of the app's burst to its users.
+    pub(crate) fn begin(app: &str, is_batch: bool) {
+        let set = |it: &Arc<Self>| drop(it.key.set((app.to_owned(), is_batch)));
+        PAYER.try_with(set).unwrap_or_default();
     }
 
-    /// Makes the current request wait longer, and leave half of the app's burst to its users.
-    pub(crate) fn set_batch() {
-        PAYER
-            .try_with(|it| it.is_batch.store(true, Relaxed))
-            .unwrap_or_default();
-    }
-
-    fn app(&self) -> &str {
-        self.app.get().map_or("", String::as_str)
+    async fn wait(
+        &self,
+        app: &str,
+        class: Class,
+        is_batch: bool,
+        patience: Duration,
+    ) -> Result<(), Refusal> {
+        if class == Class::Adds && Instant::now() >= self.deadline {
+            let late =
+                "the server was too busy to reach this part of the request: repeat the request";
+            return Err(Refusal::new(Code::Overloaded, late));
+        }
+        let until = self.deadline.min(Instant::now() + patience);
+        while let Err(mut refusal) = self.backends.passes(app, class, is_batch, clock::mono_ms()) {
+            if Instant::now() < until {
+                sleep(RECHECK.min(Duration::from_millis(
+                    refusal.retry_after_ms.unwrap_or(1).into(),
+                )))
+                .await;
+            } else if class == Class::Reads {
+                break;
+            } else {
+                // A 429 promises that the request has changed nothing.
+                if self.has_written.load(Relaxed) {
+                    refusal.code = Code::Overloaded;
+                }
+                return Err(refusal);
+            }
+        }
+        Ok(())
     }
 }
 
 impl Bill {
     /// Charges a request to the current payer, if there is one. If `may_wait`, it first waits for the app's limits.
     pub(super) async fn open(request: &Request, may_wait: bool) -> Result<Option<Self>, Refusal> {
-        let Some(payer) = PAYER
-            .try_with(Arc::clone)
-            .ok()
-            .filter(|it| it.app.get().is_some())
-        else {
+        let Ok(payer) = PAYER.try_with(Arc::clone) else {
             return Ok(None);
         };
-        let (price, is_batch) = (Price::of(request), payer.is_batch.load(Relaxed));
-        let end = payer.began + DEADLINE;
-        if price.class == Class::Adds && Instant::now() >= end {
-            let late =
-                "the server was too busy to reach this part of the request: repeat the request";
-            return Err(Refusal::new(Code::Overloaded, late));
+        let Some((app, is_batch)) = payer.key.get() else {
+            return Ok(None);
+        };
+        let price = Price::of(request);
+        let patience = match (may_wait, is_batch) {
+            (false, _) => Duration::ZERO,
+            (true, false) => MAX_WAIT,
+            (true, true) => MAX_BATCH_WAIT,
+        };
+        payer.wait(app, price.class, *is_batch, patience).await?;
+        let is_write = matches!(price.class, Class::Adds | Class::Removes);
+        let charged = is_write.then(|| price.in_advance(*is_batch));
+        if let Some(charged) = charged {
+            payer.has_written.store(true, Relaxed);
+            payer.backends.settle(app, clock::mono_ms(), 0, charged);
         }
-        let until = end.min(Instant::now() + if is_batch { MAX_BATCH_WAIT } else { MAX_WAIT });
-        while let Err(mut refusal) =
-            payer
-                .backends
-                .passes(payer.app(), price.class, is_batch, clock::mono_ms())
-        {
-            let wait = Duration::from_millis(refusal.retry_after_ms.unwrap_or(1).into());
-            if !may_wait || Instant::now() + wait > until {
-                // A 429 promises that the request has changed nothing.
-                if payer.last_cost.load(Relaxed) > 0 {
-                    refusal.code = Code::Overloaded;
-                }
-                return Err(refusal);
-            }
-            sleep(wait).await;
-        }
-        let mut charged = price.in_advance();
-        if is_write(price.class) {
-            charged = charged.max(payer.last_cost.load(Relaxed));
-            payer.last_cost.fetch_max(1, Relaxed);
-        }
-        let (backends, now_ms) = (&payer.backends, clock::mono_ms());
-        backends.settle(payer.app(), is_write(price.class), now_ms, 0, charged);
         Ok(Some(Self {
             payer,
             price,
@@ -125,19 +129,17 @@ impl Bill {
         }))
     }
 
-    /// Settles the difference to the real cost. A request without an answer keeps its advance charge.
+    /// Settles the difference to the real cost.
     pub(super) fn settle(self, answer: &ToSession) {
-        let (cost, payer) = (self.price.with_answer(answer), &self.payer);
-        let is_write = is_write(self.price.class);
-        if is_write {
-            payer.last_cost.store(cost, Relaxed);
+        let (cost, backends, now_ms) = (
+            self.price.with_answer(answer),
+            &self.payer.backends,
+            clock::mono_ms(),
+        );
+        let (app, _) = self.payer.key.get().expect("a bill has a payer");
+        if let Some(charged) = self.charged {
+            backends.settle(app, now_ms, charged, cost);
         }
-        payer
-            .backends
-            .settle(payer.app(), is_write, clock::mono_ms(), self.charged, cost);
+        backends.weigh(app, now_ms, cost);
     }
-}
-
-const fn is_write(class: Class) -> bool {
-    matches!(class, Class::Adds | Class::Removes)
 }

@@ -21,7 +21,7 @@ const IDLE_MS: u64 = 60_000;
 #[derive(Default)]
 struct Backend {
     /// The cost since the last overload check.
-    units: i64,
+    units: u64,
     used_ms: u64,
     shed_until_ms: u64,
 }
@@ -63,14 +63,16 @@ impl Backends {
         }
     }
 
-    /// Settles the difference between a request's charge and its cost.
-    pub(crate) fn settle(&self, app: &str, is_write: bool, now_ms: u64, charged: u32, cost: u32) {
-        if is_write {
-            self.limiter.settle(app, now_ms, charged, cost);
-        }
+    /// Settles the difference between a write's charge and its cost with the app's rate limit.
+    pub(crate) fn settle(&self, app: &str, now_ms: u64, charged: u32, cost: u32) {
+        self.limiter.settle(app, now_ms, charged, cost);
+    }
+
+    /// Adds a request's cost to its backend's weight in load shedding.
+    pub(crate) fn weigh(&self, app: &str, now_ms: u64, cost: u32) {
         let mut all = self.lock();
         let backend = all.entry(app.to_owned()).or_default();
-        backend.units += i64::from(cost) - i64::from(charged);
+        backend.units = backend.units.saturating_add(cost.into());
         backend.used_ms = now_ms;
     }
 
@@ -82,7 +84,7 @@ impl Backends {
             session: session_of(app),
             user: UserId::of(app, ""),
             app: app_hash(app),
-            units: std::mem::take(&mut backend.units).try_into().unwrap_or(0),
+            units: std::mem::take(&mut backend.units),
             held_bytes: 0,
             ended: false,
         });

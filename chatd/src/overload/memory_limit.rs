@@ -118,6 +118,19 @@ fn read(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
+/// The percentage of the memory limit at which all requests are refused. The rest is for the kernel's own memory and
+/// for the flushes that free some.
+pub(super) const EXHAUSTED_PERCENT: u64 = 85;
+
+/// Says how much memory the node needs, while a shard cannot apply its log within the present limit.
+pub(crate) fn describe_missing(memory: &chatd_core::host::MemoryUse) -> Option<String> {
+    let needed = memory.missing_bytes()?.saturating_add(bytes()?);
+    Some(format!(
+        "a shard waits for memory to apply oversized log entries: if this persists, start the node once with a memory limit of {} MiB, and lower it again when the node is ready",
+        (needed / EXHAUSTED_PERCENT * 100).div_ceil(1 << 20)
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -23,9 +23,6 @@ const SETTLED: u32 = 20;
 /// with one such frame each weigh the same, and no flush frees that memory.
 const ARRIVING_PART: u64 = 8;
 
-/// The percentage of the memory limit at which all requests are refused. The rest is for the kernel's own memory and
-/// for the flushes that free some.
-const EXHAUSTED_PERCENT: u64 = 85;
 /// From this percentage of the limit, a burst can use the rest within [`LOOK_MS`].
 const WATCHED_PERCENT: u64 = 50;
 /// From there on, the node checks its memory and returns what it has freed at this interval.
@@ -162,7 +159,7 @@ pub(crate) async fn watch_exhaustion(shards: Shards) {
     let limit = memory_limit::bytes().unwrap_or(u64::MAX);
     let mut warn_ms = 0;
     loop {
-        match missing_memory(&shards) {
+        match memory_limit::describe_missing(&shards.memory) {
             Some(problem) if clock::mono_ms() >= warn_ms => {
                 tracing::error!("{problem}");
                 warn_ms = clock::mono_ms() + MISSING_REPEAT_MS;
@@ -178,21 +175,9 @@ pub(crate) async fn watch_exhaustion(shards: Shards) {
         };
         shards
             .memory
-            .set_exhausted(percent_of(limit) >= EXHAUSTED_PERCENT);
+            .set_exhausted(percent_of(limit) >= memory_limit::EXHAUSTED_PERCENT);
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
     }
-}
-
-/// Says how much memory the node needs, while a shard cannot apply its log within the present limit.
-pub(crate) fn missing_memory(shards: &Shards) -> Option<String> {
-    let needed = shards
-        .memory
-        .missing_bytes()?
-        .saturating_add(memory_limit::bytes()?);
-    Some(format!(
-        "a shard waits for memory to apply oversized log entries: if this persists, start the node once with a memory limit of {} MiB, and lower it again when the node is ready",
-        (needed / EXHAUSTED_PERCENT * 100).div_ceil(1 << 20)
-    ))
 }
 
 impl Watched {

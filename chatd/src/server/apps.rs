@@ -72,13 +72,14 @@ pub(super) fn issuer(settings: &Settings) -> Result<Option<Arc<Issuer>>> {
 }
 
 /// The most connections of the server API. They take a thirty-second of the 1,024 file descriptors that containerd
-/// allows by default, and a sixteenth of a higher limit.
-pub(super) fn api_connections() -> usize {
+/// allows by default, and a sixteenth of a higher limit. Beyond the first 256, their headers must fit into the API's memory.
+pub(super) fn api_connections(settings: &Settings) -> usize {
     let limit = crate::file_descriptors::raise_limit().unwrap_or(u64::MAX);
     let share = if limit <= 1_024 { 32 } else { limit / 16 };
-    usize::try_from(share)
-        .unwrap_or(usize::MAX)
-        .min(api::PROFILE.connections)
+    let api_bytes = super::memory::sizes(settings, settings.cluster.shards).api_bytes;
+    let fitting =
+        (api_bytes / settings.admin.http_header_bytes).clamp(256, api::PROFILE.connections);
+    usize::try_from(share).unwrap_or(usize::MAX).min(fitting)
 }
 
 fn vapid(path: &Path, contact: &str) -> Result<Vapid> {
@@ -267,7 +268,7 @@ impl Apps {
             router,
             port::Profile {
                 all_bodies_bytes: api_bytes,
-                connections: api_connections(),
+                connections: api_connections(settings),
                 ..api::PROFILE
             },
             head_bytes,

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use logstore::{engine::OutOfMemory, segment::MapLimits};
 
 use crate::{
-    api::memory::MIN_POOL_BYTES,
+    api::MIN_POOL_BYTES,
     overload::{memory_limit, monitor::memory_budget_bytes},
     settings::Settings,
 };

@@ -10,7 +10,7 @@ use chatd_core::level::Level;
 use serde::{Deserialize, Serialize};
 
 use super::status::NodeStatus;
-use crate::{metrics::Metrics, overload::sources::Source};
+use crate::metrics::{Metrics, load_source::LoadSource};
 
 /// The maximum number of problems in a summary. The node's own `/readyz` lists the rest.
 const PROBLEMS: usize = 16;
@@ -58,7 +58,7 @@ pub(crate) struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split_limits: Option<SplitLimits>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub throttled: Vec<Source>,
+    pub throttled: Vec<LoadSource>,
     /// How much memory it needs, while a shard waits for that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_memory: Option<String>,

@@ -1,6 +1,6 @@
 //! Runs one queue of one shard: it reads the events that are due, attempts each in a task of its own, and
 //! commits the outcomes. An attempt that is slow gets a lease, so that it holds up no other event. One
-//! conversation gets at most half of an endpoint's requests in flight.
+//! conversation gets at most half of the requests in flight that the others leave.
 
 use std::{
     collections::HashMap,
@@ -30,8 +30,24 @@ const BATCH_TIMEOUT: Duration = Duration::from_millis(100);
 /// For how long a notification is retried.
 const PUSH_RETRY_MS: u64 = 3_600_000;
 
-/// By conversation, a counter of which each attempt in flight holds a reference.
-type InFlight = HashMap<u64, Arc<()>>;
+/// Counts the attempts in flight by conversation. Each of them holds a token.
+#[derive(Default)]
+struct InFlight(HashMap<u64, Arc<()>>);
+
+impl InFlight {
+    fn token(&mut self, conversation: u64) -> Arc<()> {
+        Arc::clone(self.0.entry(conversation).or_default())
+    }
+
+    fn counts(&mut self) -> HashMap<u64, usize> {
+        self.0.retain(|_, it| Arc::strong_count(it) > 1);
+        let counts = self
+            .0
+            .iter()
+            .map(|(id, it)| (*id, Arc::strong_count(it) - 1));
+        counts.collect()
+    }
+}
 
 /// The delivery of one queue of one shard.
 pub(super) struct Delivery {
@@ -53,7 +69,7 @@ impl Delivery {
             queue,
             lane: Mutex::new(Lane::new(queue)),
         });
-        let mut in_flight = InFlight::new();
+        let mut in_flight = InFlight::default();
         while this.dispatcher.leads(shard) && !this.caller.is_outdated() {
             let pause = Duration::from_millis(this.lane().pause_ms(clock::mono_ms()));
             if !pause.is_zero() {
@@ -106,25 +122,23 @@ impl Delivery {
             return Ok(());
         }
         let (mut outcomes, mut attempts) = (Vec::new(), FuturesUnordered::new());
-        let share = target
-            .as_ref()
-            .map_or(usize::MAX, |it| it.requests.size().div_ceil(2));
-        in_flight.retain(|_, it| Arc::strong_count(it) > 1);
-        let slow = in_flight
-            .iter()
-            .filter(|(_, it)| Arc::strong_count(it) > share);
-        let slow: Vec<_> = slow.map(|(conversation, _)| *conversation).collect();
+        // What is in flight since an earlier round is slow.
+        let (slow, mut started) = (in_flight.counts(), HashMap::new());
         for (at, item) in batch.items.into_iter().enumerate() {
             let conversation = item.conversation();
-            if slow.contains(&conversation) && batch.accepts_leases {
+            let slow = slow.get(&conversation).copied().unwrap_or(0);
+            let share = slow.saturating_add(free as usize).div_ceil(2);
+            if slow >= share && batch.accepts_leases {
                 outcomes.push(item.deferral());
                 continue;
             }
-            let counter = Arc::clone(in_flight.entry(conversation).or_default());
+            let started: &mut usize = started.entry(conversation).or_default();
             // The next round shows whether the attempts of this one are slow.
-            if Arc::strong_count(&counter) - 1 > share {
+            if *started > 0 && slow + *started >= share {
                 break;
             }
+            *started += 1;
+            let token = in_flight.token(conversation);
             let another = || target.as_ref()?.requests.try_slot();
             let permit = permit.take().or_else(another);
             if permit.is_none() && target.is_some() {
@@ -143,7 +157,7 @@ impl Delivery {
                         false,
                     ),
                 };
-                drop((permit, counter));
+                drop((permit, token));
                 if !outcome.native.is_empty() && !item.app.is_empty() {
                     dispatcher.check_push_webhook(&item.app);
                 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{
     plan::{EARLIEST, MESSAGES},
     record::{Message, Name, Place},
-    requests::{BATCH, Terms, call, key_of_message, next_stamp, post},
+    requests::{BATCH, RETRIES, Terms, call, key_of_message, next_stamp, post},
     spool::{Cursor, Spool},
     time::Time,
 };
@@ -29,7 +29,15 @@ async fn find_faults(
 ) -> Result<BTreeMap<usize, String>, Failure> {
     let mut found = BTreeMap::new();
     for (at, batch) in parts.chunks(BATCH).enumerate() {
-        let answer = post(api, "/import/check", json!({"parts": batch})).await?;
+        let mut answer = Value::Null;
+        for _ in 0..RETRIES {
+            answer = post(api, "/import/check", json!({"parts": batch})).await?;
+            let mut faults = answer["faults"].as_array().into_iter().flatten();
+            if !faults.any(|it| it["error"]["retryable"] == true) {
+                break;
+            }
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        }
         for fault in answer["faults"].as_array().into_iter().flatten() {
             let (error, index) = (&fault["error"], fault["index"].as_u64());
             let message = output::clean(error["message"].as_str().unwrap_or_default());

@@ -1,13 +1,9 @@
 //! The cost of the requests that the server API makes in the name of an app. A write costs what a client pays for it.
 
-use chat_proto::{
-    frame::{Body, group_change::Kind},
-    ids::ConversationId,
-};
+use chat_proto::{frame::Body, ids::ConversationId, limits::Limits};
 
 use crate::{
-    conversation::action::Verb, cost, features::accounts::command::AccountChange,
-    message::ToSession, request::Request,
+    cost, features::accounts::command::AccountChange, message::ToSession, request::Request,
 };
 
 /// What can make a request of a backend wait.
@@ -17,7 +13,7 @@ pub enum Class {
     Adds,
     /// It counts against the limit but never waits, so that a flooded app can still be moderated.
     Removes,
-    /// It waits only for load shedding.
+    /// It is delayed by load shedding, but never refused.
     Reads,
     /// It only adds to the app's weight in load shedding.
     Administers,
@@ -43,18 +39,20 @@ impl Price {
         let adds_unless = |removes| if removes { Class::Removes } else { Class::Adds };
         let (class, to, units) = match request {
             Request::Send { send, .. } => (Class::Adds, send.to, cost::send(body_bytes)),
+            // Such a message only asks whether its group would take it.
+            Request::Import { message, .. } if message.previous_id == i64::MAX => {
+                (Class::Reads, 0, description.units)
+            }
             Request::Import { message, .. } => (Class::Adds, message.to, cost::send(body_bytes)),
             Request::Operation { op, .. } => {
-                let adds = op.action.verb().adds_content()
-                    || op.is_imported && op.action.verb() != Verb::Delete;
+                let adds = op.action.verb().adds_content();
                 (adds_unless(!adds), op.conversation, cost::send(body_bytes))
             }
-            Request::GroupOp { op, .. } => {
-                let adds = [Kind::Created, Kind::Added]
-                    .map(i32::from)
-                    .contains(&op.change);
-                (adds_unless(!adds), op.group, cost::group_op(&op.members))
-            }
+            Request::GroupOp { op, .. } => (
+                adds_unless(!op.adds_members()),
+                op.group,
+                cost::group_op(&op.members),
+            ),
             Request::Account { account, .. } => {
                 let adds = matches!(
                     account.change,
@@ -79,10 +77,15 @@ impl Price {
         }
     }
 
-    /// The charge before the answer has told the size of the group.
+    /// The charge before the answer has told the size of the group. A batch has many items in flight, so each assumes
+    /// a large group.
     #[must_use]
-    pub fn in_advance(&self) -> u32 {
-        self.with_members(cost::UNKNOWN_MEMBERS)
+    pub fn in_advance(&self, is_batch: bool) -> u32 {
+        self.with_members(if is_batch {
+            Limits::default().group_members
+        } else {
+            cost::UNKNOWN_MEMBERS
+        })
     }
 
     /// The cost of the request with this answer.

@@ -6,13 +6,13 @@
 
 mod app;
 pub(super) mod charge;
+pub(super) mod state;
 pub(super) mod undelivered;
-
-use std::collections::BTreeMap;
 
 use app::{App, Decision, Limits, Write};
 use charge::Charge;
 use chat_proto::ids::{ConversationId, UserId};
+use state::Backpressure;
 
 use super::{
     interface::throttled::Throttled,
@@ -26,36 +26,10 @@ use crate::{conversation::action::Verb, request::Request, store::ShardStore};
 
 /// The interval at which waits and charges expire.
 const CHECK_MS: u64 = 50;
+/// A delivery is late if it takes this much longer than two commits.
+const TIMELY_MS: u64 = 20;
 /// A conversation whose writes wait for this long is reported.
 const REPORTED_WAIT_MS: u64 = 500;
-
-/// The undelivered rows and the held writes of a shard, by app.
-#[derive(Debug, Default)]
-pub(super) struct Backpressure {
-    apps: BTreeMap<String, App>,
-    /// The apps that have held writes.
-    holding: Vec<String>,
-    check_ms: u64,
-}
-
-impl Backpressure {
-    pub(super) fn due_ms(&self) -> Option<u64> {
-        (!self.holding.is_empty()).then_some(self.check_ms)
-    }
-
-    /// The memory of the held writes.
-    pub(super) fn bytes(&self) -> usize {
-        self.holding.iter().map(|it| self.apps[it].held_bytes).sum()
-    }
-
-    /// Takes all held writes, and forgets all charges.
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Request> + use<> {
-        std::mem::take(self)
-            .apps
-            .into_values()
-            .flat_map(App::into_held)
-    }
-}
 
 /// Who pays for a write.
 struct Payer<'a> {
@@ -72,11 +46,14 @@ impl<'a> Payer<'a> {
         let or_user = |to, user| ConversationId(to).group().map_or(user, |it| it.0);
         let (app, conversation, named, is_urgent) = match request {
             Request::Send { send, .. } => (&send.app, or_user(send.to, send.sender), 0, false),
+            Request::Operation { op, .. } if op.is_own() => (&op.app, op.action.actor, 0, false),
             Request::Operation { op, .. } => {
                 let conversation = or_user(op.conversation, op.action.actor);
                 (&op.app, conversation, 0, op.action.verb() == Verb::Delete)
             }
-            Request::GroupOp { op, .. } => (&op.app, op.group, op.members.len(), true),
+            Request::GroupOp { op, .. } => {
+                (&op.app, op.group, op.members.len(), !op.adds_members())
+            }
             // The direct messages of an import stay in order, whoever has written them.
             Request::Import { message, .. } => (&message.app, or_user(message.to, 0), 0, false),
             _ => unreachable!("no other request writes to an outbox for each member"),
@@ -159,16 +136,18 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let (limits, store) = (self.pool_limits(shared), self.state.replica.store());
         let Backpressure { apps, holding, .. } = &mut self.leader.backpressure;
-        let mut released = Vec::new();
+        let (now_ms, mut released) = (shared.now.mono_ms, Vec::new());
         holding.retain(|name| {
             let app = apps
                 .get_mut(name)
                 .expect("an app that holds writes is kept");
             released.extend(std::iter::from_fn(|| {
-                app.release(&limits, |it| remote_rows(store, it))
+                app.release(now_ms, &limits, |it| remote_rows(store, it))
             }));
             app.is_holding()
         });
+        let pauses = holding.iter().map(|it| apps[it].paused_until_ms);
+        self.leader.backpressure.resume_ms = pauses.filter(|it| *it > now_ms).min();
         for (request, charge) in released {
             self.write(shared, request, Some(charge));
         }
@@ -181,6 +160,7 @@ impl<S: ShardStore> Leading<'_, S> {
             apps,
             holding,
             check_ms,
+            ..
         } = &mut self.leader.backpressure;
         *check_ms = now_ms + CHECK_MS;
         let heaviest = holding
@@ -221,6 +201,7 @@ impl<S: ShardStore> Leading<'_, S> {
             light_pool: window,
             heavy_pool: window.div_ceil(self.leader.backpressure.holding.len().max(1)),
             overdue: 2 * window,
+            lag_ms: TIMELY_MS + 2 * self.leader.proposals.commit_ms() + shared.settings.grace_ms,
             grace_ms: shared.settings.grace_ms,
         }
     }

@@ -12,7 +12,7 @@ use chat_proto::{
 };
 
 use super::{
-    backpressure::Backpressure,
+    backpressure::state::Backpressure,
     context::LeaderContext,
     cut::state::CutState,
     delivery::SessionState,

@@ -1,7 +1,7 @@
 //! Drives the Raft groups of one thread: it ticks them, takes their ready state, applies committed
 //! entries and transfers leadership.
 
-pub(super) mod apply;
+mod apply;
 mod leaderless;
 pub(super) mod leadership_transfer;
 mod prefetch;
@@ -10,3 +10,4 @@ pub(super) mod shard;
 mod status;
 pub(super) mod ticks;
 pub(super) mod timers;
+pub(super) mod unfinished;

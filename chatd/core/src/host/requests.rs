@@ -11,7 +11,7 @@ use super::{leader::Leading, proposals::queue::Waiter, shared::Shared};
 use crate::{
     command::report::Report,
     features::{
-        groups, moderation,
+        moderation,
         presence::{state::Watcher, typing},
     },
     level::Feature,
@@ -123,32 +123,6 @@ impl<S: ShardStore> Leading<'_, S> {
                 self.stop_unless(typed);
             }
             write => self.commit(shared, write, Waiter::Request),
-        }
-    }
-
-    pub(super) fn propose_group_op(
-        &mut self,
-        shared: &mut Shared,
-        waiter: Waiter,
-        op: groups::command::GroupOp,
-        body: Bytes,
-    ) {
-        if let Err(refusal) = self.may_write(shared) {
-            return shared.refuse_waiter(waiter, refusal);
-        }
-        if let Some(Err(refusal)) = op.feature().map(|it| self.state.check_feature(it)) {
-            return shared.refuse_waiter(waiter, refusal);
-        }
-        if op.veto.is_some() {
-            return self.propose_for(shared, op, body, waiter);
-        }
-        match groups::naming::named(self.state.replica.store(), op, body) {
-            Ok((op, body)) => self.propose_for(shared, op, body, waiter),
-            Err(unreadable) => {
-                let why = unreadable.to_string();
-                self.state.stop(why.clone());
-                shared.refuse_waiter(waiter, Refusal::new(Code::Damaged, why));
-            }
         }
     }
 

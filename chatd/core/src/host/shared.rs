@@ -34,6 +34,8 @@ const RECEIPTS_PER_SECOND: u64 = 50_000;
 const PRESENCE_PER_SECOND: u64 = 20_000;
 /// The most TYPING signals per second. A member without a session counts as one.
 const TYPING_PER_SECOND: u64 = 20_000;
+/// The most further events per second that signals of channels carry after their first one, counted for each session.
+const CHANNEL_EVENTS_PER_SECOND: u64 = 20_000;
 /// The most packets of audio per second, counted for each listener.
 const AUDIO_PER_SECOND: u64 = 250_000;
 /// The bytes of new events after which a node counts as jammed, before its link has reported a backlog.
@@ -91,6 +93,8 @@ pub(crate) struct Shared {
     pub(crate) watches: Pace,
     /// The pace of TYPING. The excess is dropped.
     pub(crate) typing: Pace,
+    /// The pace of the events in the signals of channels. Clients read the excess.
+    pub(crate) channel_events: Pace,
     /// The pace of audio. The excess is dropped.
     pub(crate) audio: Pace,
     pub(crate) counters: Counters,
@@ -122,6 +126,7 @@ impl Shared {
             presence: Pace::per_second(PRESENCE_PER_SECOND),
             watches: Pace::per_second(PRESENCE_PER_SECOND),
             typing: Pace::per_second(TYPING_PER_SECOND),
+            channel_events: Pace::per_second(CHANNEL_EVENTS_PER_SECOND),
             audio: Pace::per_second(AUDIO_PER_SECOND),
             counters: Counters::default(),
             effects: Vec::new(),

@@ -6,5 +6,6 @@ pub(super) mod flushes;
 pub(super) mod memory;
 pub(super) mod planner;
 pub(super) mod pressure;
+pub(super) mod replay;
 pub(super) mod share;
 pub(super) mod wal_space;

@@ -22,8 +22,8 @@ use crate::{
 
 /// Writing a row takes as long as this many bytes of a body.
 pub(super) const ROW_BYTES: usize = 512;
-/// The rows of a SEND. Most other commands write fewer.
-const COMMAND_ROWS: usize = 8;
+/// What every command counts, which covers a direct message.
+const BASE_ROWS: usize = 8;
 /// An event, its posting, the head of its inbox and a notification. A join writes as many.
 pub(super) const MEMBER_ROWS: usize = 4;
 /// A mark, its old and its new version, the head of its inbox and its pending row.
@@ -104,7 +104,7 @@ impl<'a, S: ShardStore> Estimator<'a, S> {
 
     /// The rows that a command writes in this shard.
     pub(super) fn rows(&mut self, command: &Command) -> usize {
-        COMMAND_ROWS
+        BASE_ROWS
             + match command {
                 Command::Deliver(deliver) => self.inboxes(deliver) * MEMBER_ROWS,
                 Command::Send(send) => self.outbox_rows(send.to),

@@ -4,7 +4,7 @@ use std::{
     io::{self, IoSlice},
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::HEAD_TIMEOUT;
+use super::profile::HEAD_TIMEOUT;
 
 /// The stage of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,11 @@ pub(super) enum Phase {
 struct State {
     phase: Phase,
     since: Instant,
+    /// When the client last took a part of a response.
+    wrote: Instant,
     is_write_blocked: bool,
+    /// While a chunked body arrives, the bytes that may still be read.
+    readable: Option<usize>,
     /// The right to stay open between requests.
     pooled: Option<OwnedSemaphorePermit>,
 }
@@ -43,7 +47,9 @@ impl Activity {
         Arc::new(Self(Mutex::new(State {
             phase: Phase::New,
             since: Instant::now(),
+            wrote: Instant::now(),
             is_write_blocked: false,
+            readable: None,
             pooled: None,
         })))
     }
@@ -51,6 +57,12 @@ impl Activity {
     pub(super) fn enter(&self, phase: Phase) {
         let mut state = self.lock();
         (state.phase, state.since) = (phase, Instant::now());
+    }
+
+    /// Makes reading fail after so many more bytes. A chunk's head may be padded without end, and hyper reads it byte by
+    /// byte.
+    pub(super) fn limit_reads(&self, bytes: Option<usize>) {
+        self.lock().readable = bytes;
     }
 
     /// Whether the connection may stay open after its response. It keeps its place in the `pool`.
@@ -65,7 +77,9 @@ impl Activity {
     /// Whether the connection is outside the pool, and has waited for its client for `patience`.
     pub(super) fn is_evictable(&self, patience: Duration) -> bool {
         let state = self.lock();
-        state.phase != Phase::Busy && state.pooled.is_none() && state.since.elapsed() >= patience
+        state.phase != Phase::Busy
+            && state.pooled.is_none()
+            && state.since.max(state.wrote).elapsed() >= patience
     }
 
     /// Returns once the client is too slow with its first request or with taking a response.
@@ -91,7 +105,7 @@ impl Activity {
     }
 }
 
-/// A stream that reports whether its writes are blocked. Hyper has no timeout for them.
+/// A stream that reports its progress, because hyper limits neither the time of writes nor the padding of chunks.
 pub(super) struct Watched<S>(pub(super) S, pub(super) Arc<Activity>);
 
 impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
@@ -100,7 +114,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.0).poll_read(cx, buffer))?;
+        if let Some(readable) = &mut self.1.lock().readable {
+            let left = readable.checked_sub(buffer.filled().len() - before);
+            *readable = left.ok_or(io::ErrorKind::FileTooLarge)?;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -119,6 +139,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.0).poll_write_vectored(cx, slices);
+        if polled.is_ready() {
+            self.1.lock().wrote = Instant::now();
+        }
         self.1.record_write(polled)
     }
 

@@ -10,8 +10,8 @@ use axum::{
 use http_body_util::BodyExt as _;
 
 use super::{
-    BODY_BYTES, Profile,
     activity::{Activity, Phase},
+    profile::{BODY_BYTES, Profile},
 };
 use crate::metrics::memory::Charge;
 
@@ -31,7 +31,7 @@ pub(super) async fn read_whole(
     let mut whole = Vec::new();
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else {
-            return Err(too_long);
+            return Err(malformed);
         };
         activity.enter(Phase::Transferring);
         let before = whole.capacity();
@@ -61,8 +61,18 @@ async fn discard(mut body: Body) {
     while let Some(Ok(_)) = body.frame().await {}
 }
 
+fn malformed() -> Response<Body> {
+    let text = "the body is truncated, or its chunks are malformed or take more than twice the size limit\n";
+    (
+        StatusCode::BAD_REQUEST,
+        [(header::CONNECTION, "close")],
+        text,
+    )
+        .into_response()
+}
+
 pub(super) fn too_long() -> Response<Body> {
-    let text = format!("the body is truncated, or longer than {BODY_BYTES} bytes\n");
+    let text = format!("the body is longer than {BODY_BYTES} bytes\n");
     let close = [(header::CONNECTION, "close")];
     (StatusCode::PAYLOAD_TOO_LARGE, close, text).into_response()
 }

@@ -31,9 +31,9 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{
-    Caller, HEAD_TIMEOUT, Profile,
     activity::{Activity, Phase, Watched},
     body::{linger, read_whole, too_long},
+    profile::{Authenticated, Caller, HEAD_TIMEOUT, Profile},
 };
 use crate::metrics::memory::Charge;
 
@@ -95,7 +95,9 @@ impl Port {
             activity.enter(Phase::Transferring);
             let mut response = (self.profile.finish)(self.answer(request, activity).await);
             activity.enter(Phase::Transferring);
-            if opened.elapsed() >= LIFETIME || !activity.join(&self.pool) {
+            let is_known = self.profile.pools_anybody
+                || response.extensions().get::<Authenticated>().is_some();
+            if opened.elapsed() >= LIFETIME || !is_known || !activity.join(&self.pool) {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
             }
@@ -123,6 +125,8 @@ impl Port {
             }
             return too_long();
         }
+        let is_chunked = head.headers.remove(header::TRANSFER_ENCODING).is_some();
+        activity.limit_reads(is_chunked.then_some(2 * self.profile.body_bytes));
         let mut charge = Charge::new(self.bodies.clone(), 0);
         let body = read_whole(Body::new(body), self.profile, &mut charge, activity);
         let body = match timeout(HEAD_TIMEOUT, body).await {
@@ -131,7 +135,8 @@ impl Port {
             Err(_) => return late(),
         };
         // The routes treat a chunked body like any other.
-        if head.headers.remove(header::TRANSFER_ENCODING).is_some() {
+        if is_chunked {
+            activity.limit_reads(None);
             head.headers
                 .insert(header::CONTENT_LENGTH, body.len().into());
         }

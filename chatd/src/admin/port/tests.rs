@@ -1,14 +1,19 @@
 //! Tests the bounds of a port, and that it answers every request.
 
-use std::io;
+use std::{io, net::SocketAddr};
 
+use axum::body::Body;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     sync::Barrier,
 };
 
-use super::{body::read_whole, *};
+use super::{
+    body::read_whole,
+    profile::{BODY_BYTES, HEAD_TIMEOUT},
+    *,
+};
 use crate::metrics::memory::Charge;
 
 const HEAD_BYTES: usize = 16 * 1024;
@@ -78,7 +83,6 @@ async fn a_chunked_body_has_the_limit_and_the_length_of_any_other() {
     for (bytes, line) in [
         (BODY_BYTES - 1, "HTTP/1.1 200"),
         (BODY_BYTES, "HTTP/1.1 413"),
-        (16 << 20, "HTTP/1.1 413"),
     ] {
         let long = "x".repeat(bytes);
         let chunks = format!(
@@ -92,13 +96,33 @@ async fn a_chunked_body_has_the_limit_and_the_length_of_any_other() {
 }
 
 #[tokio::test]
+async fn padded_chunks_without_a_token_are_bounded() {
+    let mut stream = post(Router::new(), "Transfer-Encoding: chunked\r\n\r\n1").await;
+    let padding = vec![b' '; 1 << 20];
+    let mut mebibytes = 0;
+    while stream.write_all(&padding).await.is_ok() {
+        mebibytes += 1;
+        // The buffers of both sockets hold less.
+        assert!(mebibytes < 24);
+    }
+}
+
+#[tokio::test]
+async fn a_connection_to_the_server_api_is_pooled_only_with_a_key() {
+    let address = open(Router::new().fallback(async || ()), crate::api::PROFILE).await;
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    assert!(get(&mut stream).await.contains("connection: close"));
+}
+
+#[tokio::test]
 async fn a_full_port_answers_every_connection_and_closes_no_pooled_one() {
     let profile = Profile {
         connections: 8,
         patience: Duration::from_secs(600),
         ..crate::api::PROFILE
     };
-    let address = open(Router::new().fallback(async || ()), profile).await;
+    let known = async || axum::Extension(Authenticated);
+    let address = open(Router::new().fallback(known), profile).await;
     let (mut all, mut pooled) = (Vec::new(), Vec::new());
     for _ in 0..40 {
         all.push(TcpStream::connect(address).await.unwrap());

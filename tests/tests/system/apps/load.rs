@@ -4,6 +4,7 @@ use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     thread,
+    time::{Duration, Instant},
 };
 
 use chat_tests::{scratch, wait::until};
@@ -53,6 +54,31 @@ fn a_backend_pays_its_apps_limit_for_each_item_and_member_and_can_still_moderate
         &format!("/groups/{}/members/member-1", text(&group)),
         Value::Null,
     );
+}
+
+#[test]
+fn an_import_slows_down_to_its_apps_limit_and_leaves_room_for_other_writes() {
+    let folder = scratch::folder().unwrap();
+    let (_node, api) = one_node(folder.path(), &["limits.app_sends_per_second=20"]);
+    let imported = |at: u64| json!({"from": "ann", "to": {"user": "bob"}, "ts_ms": 1_600_000_000_000 + at, "content": {"text": "old"}});
+    let (began, mut stored) = (Instant::now(), 0);
+    while stored < 60 {
+        let answer = api.post(
+            "/import/messages",
+            json!({"messages": Vec::from_iter((stored..60).map(imported))}),
+        );
+        let results = answer["results"].as_array().unwrap();
+        assert!(
+            results.iter().all(|it| it["error"]["retryable"] != false),
+            "{answer}"
+        );
+        stored += results
+            .iter()
+            .take_while(|it| it["result"].is_object())
+            .count() as u64;
+    }
+    // Half of the burst covers 20 messages, and the whole would cover 40.
+    assert!(began.elapsed() >= Duration::from_millis(1_500));
 }
 
 #[test]

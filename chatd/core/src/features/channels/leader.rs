@@ -236,7 +236,13 @@ impl Channels {
             (followed.generation, followed.seq, followed.checked_seq) = (head.generation, 0, 0);
         }
         let bytes = head.events.iter().map(Announced::frame_bytes).sum();
-        if bytes > INLINE_BYTES {
+        let (now_ms, further) = (
+            cx.shared.now.mono_ms,
+            head.events.len().saturating_sub(1) as u64,
+        );
+        let is_inline = bytes <= INLINE_BYTES
+            && (further == 0 || cx.shared.channel_events.passes(now_ms).is_ok());
+        if !is_inline {
             cx.shared
                 .caches
                 .channel_tails
@@ -252,7 +258,7 @@ impl Channels {
             return Ok(());
         }
         (followed.seq, followed.msg_id) = (head.seq, head.msg_id);
-        let inline = (is_checked && bytes <= INLINE_BYTES).then(|| {
+        let inline = (is_checked && is_inline).then(|| {
             head.events
                 .iter()
                 .map(|it| it.decode_in_shard(cx.store()))
@@ -273,6 +279,9 @@ impl Channels {
                     cx.shared
                         .count_bytes(session.node, if events.is_empty() { 0 } else { bytes });
                     cx.shared.counters.delivered += events.len() as u64;
+                    cx.shared
+                        .channel_events
+                        .take(now_ms, further.min(events.len() as u64));
                     cx.shared.fanned_out += 1;
                     cx.shared
                         .tell(*session, signal(head.group, followed, events));

@@ -173,6 +173,13 @@ impl GroupOp {
         self.data.as_ref()?.avatar_url.as_deref()
     }
 
+    /// Whether it is a creation, an addition or a join.
+    pub(crate) fn adds_members(&self) -> bool {
+        [Kind::Created, Kind::Added]
+            .map(i32::from)
+            .contains(&self.change)
+    }
+
     pub(crate) fn deletes_earlier_names(&self) -> bool {
         self.data
             .as_ref()
@@ -186,10 +193,7 @@ impl GroupOp {
             .as_ref()
             .filter(|it| !it.lift)
             .map(|it| ("reason", &*it.reason));
-        let adds = [Kind::Created, Kind::Added]
-            .map(i32::from)
-            .contains(&self.change)
-            && !self.is_join;
+        let adds = self.adds_members() && !self.is_join;
         let members = self
             .members
             .iter()

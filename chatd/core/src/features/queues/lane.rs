@@ -39,8 +39,11 @@ pub struct Lane {
     queue: u64,
     /// Consecutive batches without a success. Above 0 the circuit is open, and one event probes it.
     failed_batches: u32,
-    /// The conversations that have failed since the last success.
+    /// The conversations that have failed lately, and how many were added since the last success.
     failing: BTreeSet<u64>,
+    newly_failing: usize,
+    /// The last batch deferred an event, which was therefore no probe.
+    has_deferred: bool,
     next_ms: u64,
 }
 
@@ -52,6 +55,8 @@ impl Lane {
             queue,
             failed_batches: 0,
             failing: BTreeSet::new(),
+            newly_failing: 0,
+            has_deferred: false,
             next_ms: 0,
         }
     }
@@ -72,7 +77,7 @@ impl Lane {
         self.next_ms = mono_ms + ROUND_MS;
         let limit = match self.queue {
             PUSH_QUEUE => PUSH_BATCH,
-            _ if self.failed_batches > 0 => 1,
+            _ if self.failed_batches > 0 => 1 + u32::from(self.has_deferred),
             _ => WEBHOOK_BATCH,
         };
         let (queue, limit) = (self.queue, limit.min(attempts));
@@ -82,7 +87,7 @@ impl Lane {
     /// The command that records the outcomes of a batch.
     ///
     /// `suspects` has the [conversation](Item::conversation) of each first attempt whose failure may mean that the
-    /// endpoint is down. Each conversation opens the circuit once, because the fault may be in its events. The push
+    /// endpoint is down. It takes two new ones to open the circuit, because the fault may be in their events. The push
     /// queue has no breaker, because its events go to many hosts.
     pub fn settle(
         &mut self,
@@ -91,14 +96,22 @@ impl Lane {
         suspects: &[u64],
         retry_ms: u64,
     ) -> Call {
-        let is_news = suspects.iter().any(|it| !self.failing.contains(it));
-        let room = MAX_FAILING - self.failing.len();
-        self.failing.extend(suspects.iter().take(room));
+        if self.failing.len() >= MAX_FAILING {
+            self.failing.clear();
+        }
+        let new = suspects
+            .iter()
+            .filter(|it| self.failing.insert(**it))
+            .count();
+        self.newly_failing += new;
+        self.has_deferred = outcomes
+            .iter()
+            .any(|it| it.is_lease && it.wait_ms == DEFERRAL_MS);
         if outcomes.iter().any(|outcome| outcome.error.is_none()) {
             (self.failed_batches, self.next_ms) = (0, self.next_ms.min(mono_ms + ROUND_MS));
-            self.failing.clear();
+            self.newly_failing = 0;
         } else if self.queue != PUSH_QUEUE
-            && is_news
+            && new > 0 && self.newly_failing > 1
             // Slow attempts that fail during a pause do not lengthen it.
             && self.pause_ms(mono_ms) <= ROUND_MS
         {
@@ -192,6 +205,7 @@ mod tests {
     #[test]
     fn a_dead_endpoint_is_probed_with_one_event_at_growing_intervals() {
         let mut lane = Lane::new(7);
+        assert_eq!(after(&mut lane, &[0], true), (0, WEBHOOK_BATCH));
         for (conversation, pause_ms) in (1..).zip([1_000, 2_000, 4_000, 8_000, 15_000, 15_000]) {
             assert_eq!(after(&mut lane, &[conversation], true), (pause_ms, 1));
         }
@@ -199,10 +213,16 @@ mod tests {
     }
 
     #[test]
-    fn a_failing_conversation_pauses_the_others_once() {
+    fn two_failing_conversations_pause_the_others_once() {
         let mut lane = Lane::new(7);
-        let pauses = [(); 3].map(|()| after(&mut lane, &[1], true).0);
-        assert_eq!(pauses, [FIRST_PAUSE_MS, ROUND_MS, ROUND_MS]);
+        assert_eq!(after(&mut lane, &[1, 2], true), (FIRST_PAUSE_MS, 1));
+        lane.settle(0, vec![Item::default().deferral()], &[], 0);
+        assert!(matches!(
+            lane.due(0),
+            Call::Peek(Query::Due { limit: 2, .. })
+        ));
+        after(&mut lane, &[], false);
+        assert_eq!(after(&mut lane, &[1, 2], true), (ROUND_MS, WEBHOOK_BATCH));
     }
 
     #[test]
@@ -227,7 +247,7 @@ mod tests {
     fn failed_retries_and_failed_notifications_pause_nothing() {
         assert_eq!(after(&mut Lane::new(7), &[], true), (0, WEBHOOK_BATCH));
         assert_eq!(
-            after(&mut Lane::new(PUSH_QUEUE), &[1], true),
+            after(&mut Lane::new(PUSH_QUEUE), &[1, 2], true),
             (0, PUSH_BATCH)
         );
     }

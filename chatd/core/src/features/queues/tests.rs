@@ -300,6 +300,8 @@ fn a_long_push_queue_paces_a_large_group_but_no_mention_and_no_small_group() {
     assert_eq!(notified(&mut world, large, &[]), 0);
     assert_eq!(notified(&mut world, large, &[people[7].user().0]), 1);
     assert_eq!([(); 2].map(|()| notified(&mut world, small, &[])), [3, 3]);
+    let new = world.create(&ann, &Vec::from_iter(&people));
+    assert_eq!(notified(&mut world, new, &[]), MEMBERS);
     world.ts_ms += PACED_INTERVAL_MS;
     assert_eq!(
         [(); 2].map(|()| notified(&mut world, large, &[])),

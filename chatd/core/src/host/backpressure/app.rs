@@ -9,6 +9,10 @@ use crate::request::Request;
 
 /// A write is refused after it has waited for this long.
 const MAX_WAIT_MS: u64 = 2_000;
+/// A heavy write that was late pauses the heavy pool for this multiple of its delay, up to the time below. Otherwise the
+/// pool would keep a node that is short of CPU saturated, and every other request would wait at each of its threads.
+const PAUSE_FACTOR: u64 = 3;
+const MAX_PAUSE_MS: u64 = 500;
 /// The most memory of the held writes of an app. One conversation may use a quarter of it.
 const MAX_HELD_BYTES: usize = 32 << 20;
 /// An app may hold this much even while others have used up the node's memory for held writes.
@@ -26,6 +30,8 @@ pub(super) struct Limits {
     pub(super) heavy_pool: usize,
     /// A conversation with so many overdue rows waits.
     pub(super) overdue: usize,
+    /// A delivery that takes longer is late.
+    pub(super) lag_ms: u64,
     /// The time that a test node adds to the longest wait.
     pub(super) grace_ms: u64,
 }
@@ -84,6 +90,7 @@ pub(super) struct App {
     turns: VecDeque<u64>,
     /// The rows that the first of them has used of its turn.
     turn_rows: usize,
+    pub(super) paused_until_ms: u64,
     pub(super) held_bytes: usize,
 }
 
@@ -95,6 +102,7 @@ impl App {
         limits: &Limits,
         may_hold: bool,
     ) -> Decision {
+        let has_room = self.has_room(write.since_ms, limits);
         let conversation = self.conversations.entry(id).or_default();
         let balance = &conversation.balance;
         if conversation.held.is_empty() && !conversation.is_blocked(&write, limits) {
@@ -102,7 +110,6 @@ impl App {
             let pool = if rows <= limits.light && self.balance.of(Pool::Light) < limits.light_pool {
                 Some(Pool::Light)
             } else {
-                let has_room = self.balance.of(Pool::Heavy) < limits.heavy_pool;
                 (has_room && self.turns.is_empty()).then_some(Pool::Heavy)
             };
             if let Some(pool) = pool {
@@ -127,22 +134,38 @@ impl App {
         self.turns.extend(is_first.then_some(id));
         self.held_bytes += write.bytes();
         conversation.held_bytes += write.bytes();
-        let stays_ahead = |it: &Write| !write.is_urgent || it.is_urgent || it.actor == write.actor;
-        let ahead = conversation.held.iter().rposition(stays_ahead);
-        conversation
-            .held
-            .insert(ahead.map_or(0, |at| at + 1), write);
+        let mut place = conversation.held.len();
+        if write.is_urgent {
+            let own = conversation
+                .held
+                .iter()
+                .rposition(|it| it.actor == write.actor);
+            let urgent = conversation.held.iter().take_while(|it| it.is_urgent);
+            place = urgent.count().max(own.map_or(0, |at| at + 1));
+        }
+        conversation.held.insert(place, write);
         Decision::Held
+    }
+
+    /// Whether the heavy pool admits a write.
+    fn has_room(&mut self, now_ms: u64, limits: &Limits) -> bool {
+        let late_ms = self.balance.take_lag_ms().saturating_sub(limits.lag_ms);
+        if late_ms > 0 {
+            let until_ms = now_ms + (PAUSE_FACTOR * late_ms).min(MAX_PAUSE_MS);
+            self.paused_until_ms = self.paused_until_ms.max(until_ms);
+        }
+        now_ms >= self.paused_until_ms && self.balance.of(Pool::Heavy) < limits.heavy_pool
     }
 
     /// Takes the next held write, if the heavy pool has room. `rows` estimates it anew, because its group may have
     /// been cold or smaller when it arrived.
     pub(super) fn release(
         &mut self,
+        now_ms: u64,
         limits: &Limits,
         rows: impl Fn(&Request) -> usize,
     ) -> Option<(Request, Charge)> {
-        if self.balance.of(Pool::Heavy) >= limits.heavy_pool {
+        if !self.has_room(now_ms, limits) {
             return None;
         }
         for _ in 0..=self.turns.len() {
@@ -171,11 +194,10 @@ impl App {
 
     /// Takes the writes that have waited for too long at `now_ms`, and forgets the idle conversations.
     pub(super) fn expire(&mut self, now_ms: u64, grace_ms: u64, expired: &mut Vec<Request>) {
-        let is_late = |it: &mut Write| now_ms >= it.since_ms + MAX_WAIT_MS + grace_ms;
         self.conversations.retain(|_, conversation| {
             if conversation.waited_ms(now_ms) >= MAX_WAIT_MS + grace_ms {
-                for mut write in std::mem::take(&mut conversation.held) {
-                    if is_late(&mut write) {
+                for write in std::mem::take(&mut conversation.held) {
+                    if now_ms >= write.since_ms + MAX_WAIT_MS + grace_ms {
                         self.held_bytes -= write.bytes();
                         conversation.held_bytes -= write.bytes();
                         expired.push(write.request);

@@ -3,7 +3,7 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicUsize, Ordering::Relaxed},
+    atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
 };
 
 /// The budget against which rows count.
@@ -17,13 +17,24 @@ pub(in crate::host) enum Pool {
     Overdue,
 }
 
+#[derive(Debug, Default)]
+struct Counts {
+    rows: [AtomicUsize; 3],
+    lag_ms: AtomicU64,
+}
+
 /// The undelivered rows of an app or a conversation, by pool.
 #[derive(Debug, Default)]
-pub(super) struct Balance(Arc<[AtomicUsize; 3]>);
+pub(super) struct Balance(Arc<Counts>);
 
 impl Balance {
+    /// The longest time that a heavy write has taken to its destination since the last call.
+    pub(super) fn take_lag_ms(&self) -> u64 {
+        self.0.lag_ms.swap(0, Relaxed)
+    }
+
     pub(super) fn of(&self, pool: Pool) -> usize {
-        self.0[pool as usize].load(Relaxed)
+        self.0.rows[pool as usize].load(Relaxed)
     }
 
     pub(super) fn has_charges(&self) -> bool {
@@ -36,13 +47,14 @@ impl Balance {
 pub(in crate::host) struct Charge {
     rows: usize,
     pool: Pool,
+    /// Those of its app and of its conversation.
     balances: [Balance; 2],
 }
 
 impl Charge {
     pub(super) fn new(rows: usize, pool: Pool, balances: [&Balance; 2]) -> Self {
         for balance in balances {
-            balance.0[pool as usize].fetch_add(rows, Relaxed);
+            balance.0.rows[pool as usize].fetch_add(rows, Relaxed);
         }
         Self {
             rows,
@@ -57,6 +69,17 @@ impl Charge {
         Self::new(rows, self.pool, self.balances.each_ref())
     }
 
+    pub(super) const fn pool(&self) -> Pool {
+        self.pool
+    }
+
+    /// Ends the charge of rows that their destination has applied after this time.
+    pub(super) fn deliver(self, lag_ms: u64) {
+        if self.pool == Pool::Heavy {
+            self.balances[0].0.lag_ms.fetch_max(lag_ms, Relaxed);
+        }
+    }
+
     pub(super) fn set_overdue(&mut self) {
         *self = Self::new(self.rows, Pool::Overdue, self.balances.each_ref());
     }
@@ -65,7 +88,7 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         for balance in &self.balances {
-            balance.0[self.pool as usize].fetch_sub(self.rows, Relaxed);
+            balance.0.rows[self.pool as usize].fetch_sub(self.rows, Relaxed);
         }
     }
 }

@@ -1,15 +1,17 @@
 //! Keeps the charges of one outbox stream until its destination has applied their entries.
 //!
 //! A destination without a leader must not fill the pools of every app, so its charges become overdue. While it works
-//! off its backlog, one charge becomes overdue for every two entries that it applies. Writes then go on at half of its
+//! off its backlog, one light charge becomes overdue for every two entries that it applies. Light writes then go on at half of its
 //! speed, and the backlog shrinks.
 
 use std::collections::VecDeque;
 
-use super::charge::Charge;
+use super::charge::{Charge, Pool};
 
-/// A destination that has applied nothing for this long has stalled.
-const STALLED_MS: u64 = 250;
+/// The light charges of a destination that has applied nothing for this long become overdue.
+const SLOW_MS: u64 = 250;
+/// After this time the heavy ones do too. Sooner, an overloaded destination would be given ever more.
+const STALLED_MS: u64 = 1_500;
 /// An overdue charge ends after this time, so a conversation's allowance of overdue rows is a rate.
 const OVERDUE_MS: u64 = 10_000;
 
@@ -20,11 +22,29 @@ struct Entry {
     charge: Charge,
 }
 
-/// The charged entries of a stream, in their order.
+/// The entries of a stream that were charged to one pool, in their order.
 #[derive(Debug, Default)]
-pub(in crate::host) struct Undelivered {
+struct Lane {
     overdue: VecDeque<Entry>,
     current: VecDeque<Entry>,
+}
+
+impl Lane {
+    /// Makes up to `most` of the oldest charges overdue.
+    fn make_overdue(&mut self, most: usize) {
+        let count = most.min(self.current.len());
+        for mut entry in self.current.drain(..count) {
+            entry.charge.set_overdue();
+            self.overdue.push_back(entry);
+        }
+    }
+}
+
+/// The charged entries of a stream.
+#[derive(Debug, Default)]
+pub(in crate::host) struct Undelivered {
+    /// The light and the heavy ones.
+    lanes: [Lane; 2],
     /// When the destination last applied an entry, or was given one while it owed none.
     progress_ms: u64,
     /// The applied entries of the backlog that have not made a charge overdue yet.
@@ -38,11 +58,13 @@ impl Undelivered {
     }
 
     pub(in crate::host) fn add(&mut self, now_ms: u64, number: u64, charge: Charge) {
-        self.current.push_back(Entry {
-            number,
-            since_ms: now_ms,
-            charge,
-        });
+        self.lanes[usize::from(charge.pool() == Pool::Heavy)]
+            .current
+            .push_back(Entry {
+                number,
+                since_ms: now_ms,
+                charge,
+            });
         self.expire(now_ms);
     }
 
@@ -50,42 +72,41 @@ impl Undelivered {
     pub(in crate::host) fn confirm(&mut self, now_ms: u64, number: u64, count: u64) {
         self.progress_ms = now_ms;
         let is_applied = |it: &mut Entry| it.number <= number;
-        while self.overdue.pop_front_if(is_applied).is_some() {}
         self.credit += count;
-        while self.current.pop_front_if(is_applied).is_some() {
-            self.credit = self.credit.saturating_sub(1);
+        for lane in &mut self.lanes {
+            while lane.overdue.pop_front_if(is_applied).is_some() {}
+            while let Some(entry) = lane.current.pop_front_if(is_applied) {
+                entry.charge.deliver(now_ms.saturating_sub(entry.since_ms));
+                self.credit = self.credit.saturating_sub(1);
+            }
         }
-        let more = usize::try_from(self.credit / 2).unwrap_or(usize::MAX);
+        // Heavy writes wait until the backlog is gone.
+        self.lanes[0].make_overdue(usize::try_from(self.credit / 2).unwrap_or(usize::MAX));
         self.credit %= 2;
-        self.make_overdue(more);
     }
 
     pub(in crate::host) fn expire(&mut self, now_ms: u64) {
-        if now_ms >= self.progress_ms + STALLED_MS {
-            self.make_overdue(usize::MAX);
-        }
         let is_old = |it: &mut Entry| now_ms >= it.since_ms + OVERDUE_MS;
-        while self.overdue.pop_front_if(is_old).is_some() {}
-    }
-
-    fn make_overdue(&mut self, most: usize) {
-        for mut entry in self.current.drain(..most.min(self.current.len())) {
-            entry.charge.set_overdue();
-            self.overdue.push_back(entry);
+        for (lane, patience_ms) in self.lanes.iter_mut().zip([SLOW_MS, STALLED_MS]) {
+            if now_ms >= self.progress_ms + patience_ms {
+                lane.make_overdue(usize::MAX);
+            }
+            while lane.overdue.pop_front_if(is_old).is_some() {}
         }
     }
 
     pub(in crate::host) fn bytes(&self) -> usize {
-        (self.overdue.capacity() + self.current.capacity()) * size_of::<Entry>()
+        let slots = self
+            .lanes
+            .iter()
+            .map(|it| it.overdue.capacity() + it.current.capacity());
+        slots.sum::<usize>() * size_of::<Entry>()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{
-        super::charge::{Balance, Pool},
-        *,
-    };
+    use super::{super::charge::Balance, *};
 
     #[test]
     fn a_stalled_destination_frees_the_pool_and_then_admits_at_half_of_its_speed() {
@@ -93,16 +114,16 @@ mod tests {
         let mut stream = Undelivered::default();
         let add = |stream: &mut Undelivered, now_ms, numbers: std::ops::Range<u64>| {
             for number in numbers {
-                let charge = Charge::new(1, Pool::Heavy, [&app, &conversation]);
+                let charge = Charge::new(1, Pool::Light, [&app, &conversation]);
                 stream.add(now_ms, number, charge);
             }
         };
-        let rows = || [Pool::Heavy, Pool::Overdue].map(|pool| app.of(pool));
+        let rows = || [Pool::Light, Pool::Overdue].map(|pool| app.of(pool));
         add(&mut stream, 0, 1..11);
         stream.confirm(100, 2, 2);
-        stream.expire(99 + STALLED_MS);
+        stream.expire(99 + SLOW_MS);
         assert_eq!(rows(), [8, 0]);
-        add(&mut stream, 100 + STALLED_MS, 11..21);
+        add(&mut stream, 100 + SLOW_MS, 11..21);
         assert_eq!(rows(), [0, 18]);
 
         stream.confirm(1_000, 3, 1);

@@ -27,9 +27,9 @@ const MARKS_PER_COMMAND: usize = 256;
 /// The most events that are scanned for one device and command. The rest goes into a later command.
 const EVENTS_PER_DEVICE: usize = 4096;
 /// The most commands that the marks of one device reach into.
-const COMMANDS_PER_DEVICE: usize = (EVENTS_PER_DEVICE + MAX_MARKS) / MARKS_PER_COMMAND + 1;
-/// The number of scanned events after which the remaining devices wait for the next batch. That one follows after a
-/// quarter of the usual interval.
+pub(super) const COMMANDS_PER_DEVICE: usize =
+    (EVENTS_PER_DEVICE + MAX_MARKS) / MARKS_PER_COMMAND + 1;
+/// The number of scanned events after which the remaining devices wait for the next batch.
 const EVENTS_PER_FLUSH: u64 = 4 * EVENTS_PER_DEVICE as u64;
 
 #[derive(Debug, Default)]
@@ -52,7 +52,7 @@ pub(in crate::host) struct Acks {
     last: (UserId, DeviceId),
     since_ms: u64,
     flushed_ms: u64,
-    /// The last batch reached its limit of events.
+    /// The last batch left devices behind, so the next one follows after a quarter of the usual interval.
     is_behind: bool,
 }
 
@@ -148,7 +148,8 @@ impl Acks {
         is_time
     }
 
-    /// Builds at most `commands` commands. `marks(user, from, to, limit)` returns the delivered marks
+    /// Builds `commands` commands, and up to [`COMMANDS_PER_DEVICE`] more for the last device.
+    /// `marks(user, from, to, limit)` returns the delivered marks
     /// for the events in `(from, to]`, scanning at most `limit`, and the last event that it reached.
     pub(in crate::host) fn take(
         &mut self,
@@ -158,7 +159,7 @@ impl Acks {
         let (mut taken, mut devices, mut rests, mut looked) = (vec![], vec![], vec![], 0);
         let mut marked = 0;
         while looked < EVENTS_PER_FLUSH
-            && taken.len() + COMMANDS_PER_DEVICE <= commands
+            && taken.len() < commands
             && let Some(((user, device), collected)) = self.next()
         {
             let (mut found, mut reached) = (Vec::new(), collected.to);
@@ -197,7 +198,7 @@ impl Acks {
                 marked = 0;
             }
         }
-        self.is_behind = looked >= EVENTS_PER_FLUSH;
+        self.is_behind = !self.devices.is_empty();
         self.devices.extend(rests);
         while !devices.is_empty() || taken.len() < commands && !self.departures.is_empty() {
             taken.push(self.command(std::mem::take(&mut devices)));

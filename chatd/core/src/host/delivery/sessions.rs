@@ -426,12 +426,23 @@ impl<S: ShardStore> Leading<'_, S> {
             .acks
             .is_time(shared.now.mono_ms, &shared.settings)
         {
-            self.propose_acks_now(shared)?;
+            // Deliveries wait behind these commands, whereas collected ACKs coalesce.
+            const COMMANDS_PER_BATCH: usize = 4;
+            let commands = if self.leader.proposals.has_acks() {
+                0
+            } else {
+                COMMANDS_PER_BATCH
+            };
+            self.propose_some_acks(shared, commands)?;
         }
         Ok(())
     }
 
     pub(in crate::host) fn propose_acks_now(&mut self, shared: &Shared) -> Result<(), Unreadable> {
+        self.propose_some_acks(shared, usize::MAX)
+    }
+
+    fn propose_some_acks(&mut self, shared: &Shared, commands: usize) -> Result<(), Unreadable> {
         if self.is_paused(shared) {
             return Ok(());
         }
@@ -442,11 +453,11 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let store = self.state.replica.store();
         let marks = |user, from, to, limit| receipts::marks_between(store, user, from, to, limit);
-        for acks in leader
-            .sessions
-            .acks
-            .take(leader.proposals.places(), marks)?
-        {
+        let places = leader
+            .proposals
+            .places()
+            .saturating_sub(super::acks::COMMANDS_PER_DEVICE);
+        for acks in leader.sessions.acks.take(commands.min(places), marks)? {
             leader.proposals.push_own(acks, Bytes::new());
         }
         Ok(())

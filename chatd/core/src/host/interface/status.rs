@@ -2,7 +2,7 @@
 
 use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 
-use super::HostSettings;
+use super::settings::HostSettings;
 use crate::level::Level;
 
 /// What the shards of a host have done since it began.

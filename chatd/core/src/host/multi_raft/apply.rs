@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use chat_proto::ids::ShardId;
 
-use super::replica_state::ReplicaState;
+use super::{replica_state::ReplicaState, unfinished::Unfinished};
 use crate::{
     command::{self, Batch, Command, Item, settings::Settings},
     features::caches::Caches,
@@ -24,27 +24,12 @@ use crate::{
     store::{Rules, ShardStore, Unreadable, Write},
 };
 
-/// An entry of which only the first commands are applied.
-#[derive(Debug)]
-pub(in crate::host) struct Unfinished {
-    pub(super) rest: Batch,
-    /// The rows that it has written so far.
-    pub(in crate::host) rows: usize,
-}
-
-impl Unfinished {
-    /// The bytes of the payload that are applied.
-    pub(in crate::host) fn applied_bytes(&self) -> u64 {
-        let next = self.rest.items.iter().flatten().next();
-        next.map_or(0, |it| it.body_offset.into())
-    }
-
-    /// Splits off the items after the first `done`, if there are any.
-    fn after(batch: &mut Batch, done: usize, rows: usize) -> Option<Self> {
-        let items = batch.items.split_off(done);
-        let rest = Batch { items, ..*batch };
-        (!rest.items.is_empty()).then_some(Self { rest, rows })
-    }
+/// The commands that one step has run.
+struct Step {
+    effects: Vec<Effects>,
+    /// The items of the batch that are done.
+    done: usize,
+    rows: usize,
 }
 
 /// The outcome of one step of an entry.
@@ -120,13 +105,18 @@ impl<S: ShardStore> ReplicaState<S> {
         }
         let changes_members = matches!(entry.content, Content::Members(_));
         let blocks = blocks || changes_runs(&batch) || changes_members;
-        let max_rows = if froze || changes_members {
+        // What follows the commands below must not come between them.
+        let mut commands = batch.items.iter().flatten().map(|it| &it.command);
+        let max_rows = if changes_members || commands.any(Command::changes_runs) {
             usize::MAX
         } else {
             shared.settings.step_rows
         };
-        let Some((effects, done, rows)) =
-            self.run(shared, &batch, (position, payload), max_rows, blocks)?
+        let Some(Step {
+            effects,
+            done,
+            rows,
+        }) = self.run(shared, &batch, (position, payload), max_rows, blocks)?
         else {
             self.unfinished = earlier_rows.map(|rows| Unfinished { rest: batch, rows });
             return Ok(Applied::Uncached);
@@ -177,8 +167,7 @@ impl<S: ShardStore> ReplicaState<S> {
             .map(|it| it.map().doubled()))
     }
 
-    /// Steps commands and writes their rows. Returns their effects, the number of items and the number of rows, or
-    /// `None` if they need the disk and must not block.
+    /// Steps commands and writes their rows. Returns `None` if they need the disk and must not block.
     fn run(
         &mut self,
         shared: &mut Shared,
@@ -186,7 +175,7 @@ impl<S: ShardStore> ReplicaState<S> {
         entry: (u64, &Bytes),
         max_rows: usize,
         blocks: bool,
-    ) -> Result<Option<(Vec<Effects>, usize, usize)>, Unreadable> {
+    ) -> Result<Option<Step>, Unreadable> {
         let mut run = Run::new(self.replica.store(), &mut self.cache).blocking(blocks);
         let mut effects = Vec::with_capacity(batch.items.len());
         let done = run.entry(self.id, entry, batch, max_rows, |it| {
@@ -201,7 +190,11 @@ impl<S: ShardStore> ReplicaState<S> {
         for effects in &effects {
             take_settings(&mut self.settings, effects);
         }
-        Ok(Some((effects, done, rows)))
+        Ok(Some(Step {
+            effects,
+            done,
+            rows,
+        }))
     }
 
     /// Applies entries up to `committed` as one batch and discards their effects, so that a row which

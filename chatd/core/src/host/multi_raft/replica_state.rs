@@ -5,7 +5,7 @@ use chat_proto::{
     ids::ShardId,
 };
 
-use super::apply::Unfinished;
+use super::unfinished::Unfinished;
 use crate::{
     command::{rules::Rules, settings::Settings},
     compaction::Findings,

@@ -20,7 +20,7 @@ use crate::{
         panic_context::ShardPosition,
         reads::cold_reads::{MAX_WAITING, Purpose, Warming},
         shared::Shared,
-        storage::pressure,
+        storage::replay,
     },
     message::{Attach, Now, ShardPayload, ToSession},
     replica::{PeerMessage, Replica, ToPersist},
@@ -378,7 +378,7 @@ impl<S: ShardStore> Shard<S> {
 
     /// Whether the next entry waits for a flush, for its rows or for memory.
     fn must_wait(&mut self, shared: &Shared) -> bool {
-        self.lacks_memory = pressure::lacks_memory(self, shared);
+        self.lacks_memory = self.leader.is_none() && replay::lacks_memory(&self.state, shared);
         self.prefetch.waits(shared.now.mono_ms) || self.state.is_blocked() || self.lacks_memory
     }
 
@@ -575,7 +575,7 @@ impl<S: ShardStore> Shard<S> {
             return self.not_led(shared, &Request::Attach(attach));
         }
         if self.early.len() >= MAX_WAITING {
-            // Such a session stays connected, and attaches again.
+            // A session that can be redirected stays connected, and attaches again.
             if shared.split_stage() == Stage::Splitting || !self.state.replica.is_sole_voter() {
                 return shared.tell(session, ToSession::NotLed(self.state.id));
             }

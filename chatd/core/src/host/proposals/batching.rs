@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 use super::{
     draft::Draft,
-    queue::{MAX_QUEUED, Queue, Queued, Waiter},
+    queue::{MAX_PIGGYBACKED, MAX_QUEUED, Queue, Queued, Waiter},
 };
 use crate::{
     command::{BatchBuilder, Command},
@@ -33,8 +33,7 @@ use crate::{
 /// The longest time that a command lingers to be piggybacked. A receipt lingers in two shards after its batch of
 /// ACKs, and must arrive within half a second. A graceful shutdown waits 200 ms for the last such batch.
 pub(in crate::host) const MAX_LINGER_MS: u64 = 120;
-/// Lingering ends when this many commands wait, or when their bodies reach the byte limit below.
-pub(super) const MAX_PIGGYBACKED: usize = 64;
+/// Lingering also ends when the bodies reach this size.
 const MAX_PIGGYBACKED_BYTES: usize = 32 * 1024;
 /// Entries proposed and not applied at most. While the disk is slow the next entries
 /// grow instead.
@@ -46,6 +45,8 @@ pub(in crate::host) const MAX_AGE_MS: u64 = 3_000;
 /// The window grows by an entry for each so many ms that a commit takes, or slow disks and links would limit the
 /// throughput.
 const COMMIT_MS_PER_ENTRY: usize = 16;
+/// After this time without an entry, a slow commit is not the result of the shard's own load.
+const IDLE_MS: u64 = 250;
 
 /// An entry in flight.
 #[derive(Debug, Default)]
@@ -53,7 +54,7 @@ struct Proposed {
     position: u64,
     term: u64,
     since_ms: u64,
-    /// No other entry was in flight, so this one measures a commit.
+    /// The shard was idle, so this entry measures a commit without a queue.
     is_sample: bool,
     /// The estimated rows of its background commands.
     own_rows: usize,
@@ -76,7 +77,9 @@ pub(in crate::host) struct Proposals {
     /// When to check for WAL space again.
     recheck_ms: u64,
     /// The time of a commit without a queue. It falls at once and rises slowly.
-    commit_ms: usize,
+    commit_ms: Option<usize>,
+    /// When an entry was last applied.
+    applied_ms: u64,
     /// The background commands in flight fill the window.
     is_window_full: bool,
 }
@@ -140,15 +143,26 @@ impl Proposals {
         MAX_QUEUED - self.own.commands.len()
     }
 
+    /// Whether acknowledgements of devices wait in the background queue.
+    pub(in crate::host) fn has_acks(&self) -> bool {
+        let mut commands = self.own.commands.iter();
+        commands.any(|it| matches!(it.command, Command::Acks(_)))
+    }
+
     /// Whether another entry may be proposed now.
     fn can_propose(&self) -> bool {
         self.in_flight.len() < MAX_ENTRIES_IN_FLIGHT
             && !(self.is_window_full && self.asked.commands.is_empty())
     }
 
+    /// The time of a commit without a queue.
+    pub(in crate::host) fn commit_ms(&self) -> u64 {
+        self.commit_ms.unwrap_or(0) as u64
+    }
+
     /// The rows in flight that keep the shards busy during a commit.
     pub(in crate::host) fn window_rows(&self, settings: &HostSettings) -> usize {
-        let entries_ms = self.commit_ms.clamp(
+        let entries_ms = self.commit_ms.unwrap_or(0).clamp(
             COMMIT_MS_PER_ENTRY,
             MAX_ENTRIES_IN_FLIGHT * COMMIT_MS_PER_ENTRY,
         );
@@ -266,7 +280,7 @@ impl Proposals {
             position,
             term,
             since_ms: now.mono_ms,
-            is_sample: self.in_flight.is_empty(),
+            is_sample: self.in_flight.is_empty() && now.mono_ms >= self.applied_ms + IDLE_MS,
             own_rows,
             joins,
             waiters: taken.into_iter().map(|queued| queued.waiter).collect(),
@@ -331,16 +345,18 @@ impl Proposals {
         lost: &mut Vec<Waiter>,
     ) -> Vec<Waiter> {
         while let Some(mut first) = self.in_flight.pop_front_if(|it| it.position <= position) {
-            self.is_window_full = false;
+            (self.is_window_full, self.applied_ms) = (false, now_ms);
             if (first.position, first.term) != (position, term) {
                 lost.extend(first.waiters);
                 continue;
             }
-            if std::mem::take(&mut first.is_sample) {
-                let sample_ms =
-                    usize::try_from(now_ms.saturating_sub(first.since_ms)).unwrap_or(usize::MAX);
-                self.commit_ms = sample_ms.min(self.commit_ms + self.commit_ms / 4 + 1);
-            }
+            let took_ms =
+                usize::try_from(now_ms.saturating_sub(first.since_ms)).unwrap_or(usize::MAX);
+            let may_rise = std::mem::take(&mut first.is_sample);
+            let most_ms = self
+                .commit_ms
+                .map(|ms| if may_rise { ms + ms / 4 + 1 } else { ms });
+            self.commit_ms = Some(most_ms.map_or(took_ms, |ms| ms.min(took_ms)));
             if left == 0 {
                 return first.waiters;
             }

@@ -1,9 +1,6 @@
 //! Chooses the commands of the next entry, within its limits of bytes and rows and the WAL's free space.
 
-use super::{
-    batching::MAX_PIGGYBACKED,
-    queue::{Queue, Queued},
-};
+use super::queue::{MAX_PIGGYBACKED, Queue, Queued};
 use crate::{
     command::BatchBuilder,
     host::{

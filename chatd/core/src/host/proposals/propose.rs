@@ -7,7 +7,7 @@ use chat_proto::error::{Code, Refusal};
 use super::queue::Waiter;
 use crate::{
     command::{Command, compaction::Flush, rules::Rules},
-    features::screening,
+    features::{groups, screening},
     host::{
         leader::Leading,
         refusals::{disk_full, stalled, wal_full},
@@ -47,6 +47,32 @@ impl<S: ShardStore> Leading<'_, S> {
             return shared.refuse(origin, Refusal::new(Code::Unavailable, early));
         }
         self.propose_for(shared, command, body, waiter(origin));
+    }
+
+    pub(in crate::host) fn propose_group_op(
+        &mut self,
+        shared: &mut Shared,
+        waiter: Waiter,
+        op: groups::command::GroupOp,
+        body: Bytes,
+    ) {
+        if let Err(refusal) = self.may_write(shared) {
+            return shared.refuse_waiter(waiter, refusal);
+        }
+        if let Some(Err(refusal)) = op.feature().map(|it| self.state.check_feature(it)) {
+            return shared.refuse_waiter(waiter, refusal);
+        }
+        if op.veto.is_some() {
+            return self.propose_for(shared, op, body, waiter);
+        }
+        match groups::naming::named(self.state.replica.store(), op, body) {
+            Ok((op, body)) => self.propose_for(shared, op, body, waiter),
+            Err(unreadable) => {
+                let why = unreadable.to_string();
+                self.state.stop(why.clone());
+                shared.refuse_waiter(waiter, Refusal::new(Code::Damaged, why));
+            }
+        }
     }
 
     pub(in crate::host) fn propose_for(

@@ -17,6 +17,9 @@ pub(in crate::host) const MAX_QUEUED: usize = 8 * 1024;
 /// The most bytes of bodies in one queue. Exceeding it has the same result.
 pub(in crate::host) const MAX_QUEUED_BYTES: usize = 16 * 1024 * 1024;
 
+/// Lingering ends when this many commands wait.
+pub(super) const MAX_PIGGYBACKED: usize = 64;
+
 /// The slots that an empty queue keeps allocated.
 const KEPT_SLOTS: usize = 32;
 

@@ -3,9 +3,6 @@
 //! Above it, leaders refuse writes, and a follower takes no entries while its flush runs. A running flush needs no
 //! entry, so this cannot deadlock. After a start, the shards replay their logs in turns and are flushed in between,
 //! because the logs may be from a time with more memory.
-//!
-//! Versions up to 0.1.5 wrote oversized entries, whose rows cannot be flushed before the entry ends. While memory is
-//! short, one shard of the node applies such entries at a time, and none does while the process is near its limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +11,7 @@ use chat_proto::ids::ShardId;
 use crate::{
     host::{
         interface::{HostSettings, memory::Parts},
-        multi_raft::{apply::Unfinished, shard::Shard},
-        shared::Shared,
+        multi_raft::shard::Shard,
     },
     placement::map::SYSTEM,
     store::ShardStore,
@@ -23,10 +19,6 @@ use crate::{
 
 /// The memory of the rows that one byte of a short message's entry becomes.
 const ROWS_PER_ENTRY_BYTE: u64 = 8;
-/// The memory of a row in a memtable.
-const MEMORY_PER_ROW: u64 = 128;
-/// An entry is oversized once it has written this multiple of the limit.
-const OVERSIZED_FACTOR: usize = 4;
 /// After this time one more shard replays if it can. Those before it may be unable to flush, for lack of a quorum or
 /// of disk space.
 const MAX_TURN_MS: u64 = 2_000;
@@ -123,35 +115,6 @@ impl Pressure {
         self.turn_began_ms = waits.then_some(began_ms);
         waits
     }
-}
-
-/// Whether a shard must apply nothing more until memory is free.
-pub(in crate::host) fn lacks_memory<S: ShardStore>(shard: &Shard<S>, shared: &Shared) -> bool {
-    let (state, settings) = (&shard.state, &shared.settings);
-    if shard.leader.is_none() && shared.is_memory_full && !state.flushes.is_idle() {
-        return true;
-    }
-    let is_oversized = |it: &&Unfinished| it.rows > OVERSIZED_FACTOR * settings.entry_rows();
-    let Some(entry) = state.unfinished.as_ref().filter(is_oversized) else {
-        return false;
-    };
-    if settings.memory.is_exhausted() {
-        // The rest of the log is assumed to be like the applied part of this entry.
-        let applied_bytes = entry.applied_bytes().max(1);
-        let left_bytes = state
-            .replica
-            .store()
-            .bytes_after(state.applied)
-            .saturating_sub(applied_bytes);
-        let left_rows = left_bytes.saturating_mul(entry.rows as u64) / applied_bytes;
-        settings
-            .memory
-            .report_missing(left_rows.max(1).saturating_mul(MEMORY_PER_ROW));
-        return true;
-    }
-    let [memtables, ..] = settings.memory.bytes();
-    memtables > settings.max_memory_bytes / 3
-        && !settings.memory.take_turn(state.id, shared.now.mono_ms)
 }
 
 const fn replay_budget(settings: &HostSettings) -> u64 {

@@ -140,6 +140,23 @@ fn a_flooded_group_keeps_its_outbox_short_and_delays_no_small_group() {
 }
 
 #[test]
+fn late_deliveries_pause_a_heavy_group() {
+    let accepted = |slow_ms| {
+        let mut crowd = Crowd::new(STEP_ROWS);
+        crowd.flood(100);
+        for _ in 0..40 {
+            crowd.node.disk_hangs = true;
+            crowd.node.run(slow_ms);
+            crowd.node.disk_hangs = false;
+            crowd.node.run(2);
+        }
+        crowd.accepted().len()
+    };
+    // Without pauses, as many commits would deliver as many messages.
+    assert!(accepted(40) < accepted(10) * 2 / 3);
+}
+
+#[test]
 fn busy_groups_and_apps_take_turns() {
     let mut crowd = Crowd::new(STEP_ROWS);
     let others = ["default", "other"].map(|app| small_group(&mut crowd, app));

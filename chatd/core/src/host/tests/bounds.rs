@@ -530,7 +530,7 @@ fn all_events_of_a_long_ack_are_looked_through() {
     let mut acks = Acks::default();
     acks.ack(0, UserId(1), DeviceId(1), 0, 10_000);
     for _ in 0..5 {
-        acks.take(100, marks).unwrap();
+        acks.take(1, marks).unwrap();
     }
     let looked = looked.into_inner();
     let ends = (looked[0].0, looked[looked.len() - 1].1);

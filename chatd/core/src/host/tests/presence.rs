@@ -259,7 +259,6 @@ fn a_user_who_leaves_after_a_failover_is_shown_offline_promptly() {
     assert_eq!(shown(&node, ann)[1..], [(bob.0, PresenceState::Offline)]);
 }
 
-/// TYPING to many devices must not keep the shard threads from sending Raft's heartbeats.
 #[test]
 fn typing_in_a_large_group_leaves_half_of_the_pace_to_others() {
     let mut node = Node::new(1, 5);
@@ -282,6 +281,7 @@ fn typing_in_a_large_group_leaves_half_of_the_pace_to_others() {
     assert_eq!(typing(&node, bobs).len(), 10);
 }
 
+/// TYPING to many devices must not keep the shard threads from sending Raft's heartbeats.
 #[test]
 fn typing_to_many_devices_is_paced() {
     let mut node = Node::new(2, 5);

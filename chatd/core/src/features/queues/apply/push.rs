@@ -19,6 +19,7 @@ use crate::{
     service::Reply,
     shard::{
         changes::Changes,
+        effects::NewEvent,
         keys::{self, Head, Profile, Values as _},
         view::{Stepped, View, user},
     },
@@ -99,25 +100,23 @@ fn is_paced(shard: &View<'_>, changes: &Changes) -> Stepped<bool> {
     {
         return Ok(false);
     }
-    let first = &changes.effects.events[changes.pushed[0]];
-    let (inbox, header) = (first.user.key(), &first.header);
+    // All members but the sender have the group's previous message as an incoming one, unless it was their own.
+    let mut events = changes.pushed.iter().map(|at| &changes.effects.events[*at]);
+    let Some(NewEvent { user, header, .. }) = events.find(|it| it.user != it.header.sender) else {
+        return Ok(false);
+    };
     let interval = |id: MsgId| id.unix_ms() / PACED_INTERVAL_MS;
     // The command does not see its own postings.
-    for family in [family::INCOMING, family::OWN] {
-        let previous = shard.range(&keys::newest_posting_up_to(
-            inbox,
-            family,
-            header.conversation,
-            header.msg_id,
-        ))?;
-        if previous
-            .iter()
-            .any(|(key, _)| interval(MsgId(key.number(8).cast_signed())) == interval(header.msg_id))
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    let previous = keys::newest_posting_up_to(
+        user.key(),
+        family::INCOMING,
+        header.conversation,
+        header.msg_id,
+    );
+    let previous = shard.range(&previous)?.pop();
+    Ok(previous.is_some_and(|(key, _)| {
+        interval(MsgId(key.number(8).cast_signed())) == interval(header.msg_id)
+    }))
 }
 
 /// Queues the messages that the command has delivered to users with a subscription.

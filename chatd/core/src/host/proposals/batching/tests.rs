@@ -366,6 +366,6 @@ fn the_window_grows_with_slow_commits_and_shrinks_with_one_fast_commit() {
         proposals.window_rows(&settings) / settings.entry_rows()
     };
     let windows =
-        [(1, 1_000), (30, 64), (30, 1_000), (1, 2)].map(|(commits, ms)| entries_after(commits, ms));
-    assert_eq!(windows, [1, 4, MAX_ENTRIES_IN_FLIGHT, 1]);
+        [(1, 64), (1, 1_000), (30, 1_000), (1, 2)].map(|(commits, ms)| entries_after(commits, ms));
+    assert_eq!(windows, [4, 5, MAX_ENTRIES_IN_FLIGHT, 1]);
 }

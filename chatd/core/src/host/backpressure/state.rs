@@ -1,0 +1,36 @@
+//! What a leader keeps for the admission of writes.
+
+use std::collections::BTreeMap;
+
+use super::app::App;
+use crate::request::Request;
+
+/// The undelivered rows and the held writes of a shard, by app.
+#[derive(Debug, Default)]
+pub(in crate::host) struct Backpressure {
+    pub(super) apps: BTreeMap<String, App>,
+    /// The apps that have held writes.
+    pub(super) holding: Vec<String>,
+    pub(super) check_ms: u64,
+    /// When the first pause of a heavy pool ends.
+    pub(super) resume_ms: Option<u64>,
+}
+
+impl Backpressure {
+    pub(in crate::host) fn due_ms(&self) -> Option<u64> {
+        (!self.holding.is_empty()).then(|| self.check_ms.min(self.resume_ms.unwrap_or(u64::MAX)))
+    }
+
+    /// The memory of the held writes.
+    pub(in crate::host) fn bytes(&self) -> usize {
+        self.holding.iter().map(|it| self.apps[it].held_bytes).sum()
+    }
+
+    /// Takes all held writes, and forgets all charges.
+    pub(in crate::host) fn take_all(&mut self) -> impl Iterator<Item = Request> + use<> {
+        std::mem::take(self)
+            .apps
+            .into_values()
+            .flat_map(App::into_held)
+    }
+}

@@ -1,0 +1,26 @@
+//! The rest of an entry that takes several steps to apply.
+
+use crate::command::Batch;
+
+/// An entry of which only the first commands are applied.
+#[derive(Debug)]
+pub(in crate::host) struct Unfinished {
+    pub(super) rest: Batch,
+    /// The rows that it has written so far.
+    pub(in crate::host) rows: usize,
+}
+
+impl Unfinished {
+    /// The bytes of the payload that are applied.
+    pub(in crate::host) fn applied_bytes(&self) -> u64 {
+        let next = self.rest.items.iter().flatten().next();
+        next.map_or(0, |it| it.body_offset.into())
+    }
+
+    /// Splits off the items after the first `done`, if there are any.
+    pub(super) fn after(batch: &mut Batch, done: usize, rows: usize) -> Option<Self> {
+        let items = batch.items.split_off(done);
+        let rest = Batch { items, ..*batch };
+        (!rest.items.is_empty()).then_some(Self { rest, rows })
+    }
+}
