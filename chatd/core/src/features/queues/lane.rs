@@ -5,7 +5,7 @@
 //! when it ends. A lane holds no durable state. If it is lost, or two run at once after a leader change,
 //! some events are delivered twice.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use chat_proto::frame::push_subscribe::To;
 
@@ -30,8 +30,9 @@ const LEASE_MS: u64 = 20_000;
 
 /// How long an event waits if slow attempts of its conversation have its share of the endpoint.
 const DEFERRAL_MS: u64 = 1_000;
-/// The most conversations that are remembered as failing.
+/// The most conversations that are remembered as failing, and for how long after their last failure.
 const MAX_FAILING: usize = 1_024;
+const FAILING_MS: u64 = 60_000;
 
 /// The delivery state of one queue at a shard's leader.
 #[derive(Debug)]
@@ -39,8 +40,8 @@ pub struct Lane {
     queue: u64,
     /// Consecutive batches without a success. Above 0 the circuit is open, and one event probes it.
     failed_batches: u32,
-    /// The conversations that have failed lately, and how many were added since the last success.
-    failing: BTreeSet<u64>,
+    /// When each conversation last failed, and how many were added since the last success.
+    failing: BTreeMap<u64, u64>,
     newly_failing: usize,
     /// The last batch deferred an event, which was therefore no probe.
     has_deferred: bool,
@@ -54,7 +55,7 @@ impl Lane {
         Self {
             queue,
             failed_batches: 0,
-            failing: BTreeSet::new(),
+            failing: BTreeMap::new(),
             newly_failing: 0,
             has_deferred: false,
             next_ms: 0,
@@ -101,7 +102,8 @@ impl Lane {
         }
         let new = suspects
             .iter()
-            .filter(|it| self.failing.insert(**it))
+            .map(|it| self.failing.insert(*it, mono_ms))
+            .filter(|last_ms| last_ms.is_none_or(|it| mono_ms >= it + FAILING_MS))
             .count();
         self.newly_failing += new;
         self.has_deferred = outcomes
@@ -223,6 +225,10 @@ mod tests {
         ));
         after(&mut lane, &[], false);
         assert_eq!(after(&mut lane, &[1, 2], true), (ROUND_MS, WEBHOOK_BATCH));
+
+        let failed = Item::default().outcome(Some("timeout".into()));
+        lane.settle(FAILING_MS, vec![failed], &[1, 2], 0);
+        assert_eq!(lane.pause_ms(FAILING_MS), FIRST_PAUSE_MS, "a later outage");
     }
 
     #[test]

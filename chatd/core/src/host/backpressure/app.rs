@@ -73,6 +73,15 @@ impl Conversation {
         !write.is_urgent && self.balance.of(Pool::Overdue) >= limits.overdue
     }
 
+    /// Whether its rows in flight and its held writes together are few.
+    fn is_light(&self, limits: &Limits) -> bool {
+        let mut rows = self.balance.of(Pool::Light) + self.balance.of(Pool::Heavy);
+        self.held.iter().all(|write| {
+            rows += write.rows;
+            rows <= limits.light && !self.is_blocked(write, limits)
+        })
+    }
+
     /// For how long the oldest held write has waited. Only urgent ones can be ahead of it.
     fn waited_ms(&self, now_ms: u64) -> u64 {
         let ends = [self.held.front(), self.held.iter().find(|it| !it.is_urgent)];
@@ -157,7 +166,7 @@ impl App {
         now_ms >= self.paused_until_ms && self.balance.of(Pool::Heavy) < limits.heavy_pool
     }
 
-    /// Takes the next held write, if the heavy pool has room. `rows` estimates it anew, because its group may have
+    /// Takes the next held write for which a pool has room. `rows` estimates it anew, because its group may have
     /// been cold or smaller when it arrived.
     pub(super) fn release(
         &mut self,
@@ -165,31 +174,45 @@ impl App {
         limits: &Limits,
         rows: impl Fn(&Request) -> usize,
     ) -> Option<(Request, Charge)> {
-        if !self.has_room(now_ms, limits) {
+        let (place, pool) = if self.has_room(now_ms, limits) {
+            self.advance_turn(limits).then_some((0, Pool::Heavy))?
+        } else if self.balance.of(Pool::Light) < limits.light_pool {
+            let is_light = |id| self.conversations[id].is_light(limits);
+            (self.turns.iter().position(is_light)?, Pool::Light)
+        } else {
             return None;
+        };
+        let conversation = self.conversations.get_mut(&self.turns[place])?;
+        let write = conversation.held.pop_front()?;
+        let rows = rows(&write.request);
+        self.held_bytes -= write.bytes();
+        conversation.held_bytes -= write.bytes();
+        let is_last = conversation.held.is_empty();
+        if is_last {
+            self.turns.remove(place);
         }
+        if place == 0 {
+            self.turn_rows = if is_last { 0 } else { self.turn_rows + rows };
+        }
+        let balances = [&self.balance, &conversation.balance];
+        Some((write.request, Charge::new(rows, pool, balances)))
+    }
+
+    /// Moves the conversation whose turn it is to the front. False if every conversation is blocked.
+    fn advance_turn(&mut self, limits: &Limits) -> bool {
         for _ in 0..=self.turns.len() {
-            let conversation = self.conversations.get_mut(self.turns.front()?)?;
-            if self.turn_rows >= limits.light
-                || conversation.is_blocked(conversation.held.front()?, limits)
+            let Some(conversation) = self.turns.front().map(|id| &self.conversations[id]) else {
+                break;
+            };
+            if self.turn_rows < limits.light
+                && !conversation.is_blocked(&conversation.held[0], limits)
             {
-                self.turn_rows = 0;
-                self.turns.rotate_left(1);
-                continue;
+                return true;
             }
-            let write = conversation.held.pop_front()?;
-            let rows = rows(&write.request);
-            self.turn_rows += rows;
-            self.held_bytes -= write.bytes();
-            conversation.held_bytes -= write.bytes();
-            if conversation.held.is_empty() {
-                self.turn_rows = 0;
-                self.turns.pop_front();
-            }
-            let balances = [&self.balance, &conversation.balance];
-            return Some((write.request, Charge::new(rows, Pool::Heavy, balances)));
+            self.turn_rows = 0;
+            self.turns.rotate_left(1);
         }
-        None
+        false
     }
 
     /// Takes the writes that have waited for too long at `now_ms`, and forgets the idle conversations.
@@ -236,5 +259,43 @@ impl App {
     pub(super) fn into_held(self) -> impl Iterator<Item = Request> {
         let held = self.conversations.into_values().flat_map(|it| it.held);
         held.map(|it| it.request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chat_proto::ids::SessionId;
+
+    use super::*;
+
+    #[test]
+    fn a_held_light_write_does_not_wait_for_the_heavy_pool() {
+        let limits = Limits {
+            light: 8,
+            light_pool: 4,
+            heavy_pool: 100,
+            overdue: 200,
+            lag_ms: 20,
+            grace_ms: 0,
+        };
+        let mut app = App::default();
+        let [_heavy, _, light, _] = [(1, 100), (2, 100), (3, 4), (4, 4)].map(|(id, rows)| {
+            let (session, user) = (SessionId::default(), UserId(id));
+            let write = Write {
+                request: Request::Detach { session, user },
+                actor: user,
+                is_urgent: false,
+                rows,
+                content_bytes: 0,
+                since_ms: 0,
+            };
+            app.admit(id, write, &limits, true)
+        });
+        assert!(app.release(0, &limits, |_| 4).is_none());
+        drop(light);
+        let (request, charge) = app.release(0, &limits, |_| 4).unwrap();
+        assert!(matches!(request, Request::Detach { user, .. } if user == UserId(4)));
+        drop(charge);
+        assert!(app.release(0, &limits, |_| 4).is_none() && app.is_holding());
     }
 }

@@ -19,6 +19,8 @@ const OVERDUE_MS: u64 = 10_000;
 struct Entry {
     number: u64,
     since_ms: u64,
+    /// Its destination may delay it on purpose, so its time says nothing about the load.
+    lingers: bool,
     charge: Charge,
 }
 
@@ -57,12 +59,13 @@ impl Undelivered {
         self.progress_ms = now_ms;
     }
 
-    pub(in crate::host) fn add(&mut self, now_ms: u64, number: u64, charge: Charge) {
+    pub(in crate::host) fn add(&mut self, now_ms: u64, number: u64, lingers: bool, charge: Charge) {
         self.lanes[usize::from(charge.pool() == Pool::Heavy)]
             .current
             .push_back(Entry {
                 number,
                 since_ms: now_ms,
+                lingers,
                 charge,
             });
         self.expire(now_ms);
@@ -76,7 +79,9 @@ impl Undelivered {
         for lane in &mut self.lanes {
             while lane.overdue.pop_front_if(is_applied).is_some() {}
             while let Some(entry) = lane.current.pop_front_if(is_applied) {
-                entry.charge.deliver(now_ms.saturating_sub(entry.since_ms));
+                if !entry.lingers {
+                    entry.charge.deliver(now_ms.saturating_sub(entry.since_ms));
+                }
                 self.credit = self.credit.saturating_sub(1);
             }
         }
@@ -115,7 +120,7 @@ mod tests {
         let add = |stream: &mut Undelivered, now_ms, numbers: std::ops::Range<u64>| {
             for number in numbers {
                 let charge = Charge::new(1, Pool::Light, [&app, &conversation]);
-                stream.add(now_ms, number, charge);
+                stream.add(now_ms, number, false, charge);
             }
         };
         let rows = || [Pool::Light, Pool::Overdue].map(|pool| app.of(pool));
@@ -134,5 +139,17 @@ mod tests {
 
         stream.expire(1_000 + OVERDUE_MS);
         assert!(!app.has_charges() && !conversation.has_charges());
+    }
+
+    #[test]
+    fn a_copy_that_lingers_is_not_late() {
+        let (app, conversation) = (Balance::default(), Balance::default());
+        let mut stream = Undelivered::default();
+        for (number, lingers, lag_ms) in [(1, true, 0), (2, false, 60)] {
+            let charge = Charge::new(1, Pool::Heavy, [&app, &conversation]);
+            stream.add(0, number, lingers, charge);
+            stream.confirm(60, number, 1);
+            assert_eq!(app.take_lag_ms(), lag_ms);
+        }
     }
 }

@@ -209,7 +209,8 @@ impl Outgoing {
             stream.undelivered.begin(now_ms);
         }
         if let Some(charge) = charge {
-            stream.undelivered.add(now_ms, number, charge);
+            let lingers = entry.deliver.sent_copy_of().is_some();
+            stream.undelivered.add(now_ms, number, lingers, charge);
         }
         stream.check();
         stream.last = stream.last.max(number);

@@ -47,6 +47,8 @@ pub(in crate::host) const MAX_AGE_MS: u64 = 3_000;
 const COMMIT_MS_PER_ENTRY: usize = 16;
 /// After this time without an entry, a slow commit is not the result of the shard's own load.
 const IDLE_MS: u64 = 250;
+/// A shard that is never idle for so long takes a sample at this interval, or it would not notice a slower disk.
+const SAMPLE_MS: u64 = 1_000;
 
 /// An entry in flight.
 #[derive(Debug, Default)]
@@ -54,7 +56,7 @@ struct Proposed {
     position: u64,
     term: u64,
     since_ms: u64,
-    /// The shard was idle, so this entry measures a commit without a queue.
+    /// No other entry was in flight, so this one measures a commit without a queue.
     is_sample: bool,
     /// The estimated rows of its background commands.
     own_rows: usize,
@@ -80,6 +82,8 @@ pub(in crate::host) struct Proposals {
     commit_ms: Option<usize>,
     /// When an entry was last applied.
     applied_ms: u64,
+    /// When the last sample of a commit was proposed.
+    sampled_ms: u64,
     /// The background commands in flight fill the window.
     is_window_full: bool,
 }
@@ -276,11 +280,16 @@ impl Proposals {
         self.short_since_ms = is_short.then(|| self.short_since_ms.unwrap_or(now.mono_ms));
         // Commands that did not fit linger no longer.
         self.lingers_until_ms = (self.queued() > 0).then_some(now.mono_ms);
+        let is_sample = self.in_flight.is_empty()
+            && now.mono_ms >= (self.applied_ms + IDLE_MS).min(self.sampled_ms + SAMPLE_MS);
+        if is_sample {
+            self.sampled_ms = now.mono_ms;
+        }
         self.in_flight.push_back(Proposed {
             position,
             term,
             since_ms: now.mono_ms,
-            is_sample: self.in_flight.is_empty() && now.mono_ms >= self.applied_ms + IDLE_MS,
+            is_sample,
             own_rows,
             joins,
             waiters: taken.into_iter().map(|queued| queued.waiter).collect(),

@@ -369,3 +369,17 @@ fn the_window_grows_with_slow_commits_and_shrinks_with_one_fast_commit() {
         [(1, 64), (1, 1_000), (30, 1_000), (1, 2)].map(|(commits, ms)| entries_after(commits, ms));
     assert_eq!(windows, [4, 5, MAX_ENTRIES_IN_FLIGHT, 1]);
 }
+
+#[test]
+fn a_shard_that_is_never_idle_notices_slower_commits() {
+    let (mut copy, mut proposals, settings) = (leads(), Proposals::default(), settings(1 << 20));
+    let (mut wal_space, mut now) = (WalSpace::new(crate::host::ENTRY_COST), Now::default());
+    for took_ms in [1].into_iter().chain([40; 500]) {
+        assert!(proposals.push(Flush {}, Bytes::new(), waiter(1)).is_ok());
+        proposals.propose(&mut copy, now, 0, &settings, &mut wal_space);
+        now.mono_ms += took_ms;
+        let place = (proposals.in_flight[0].position, proposals.in_flight[0].term);
+        proposals.take(now.mono_ms, place, 0, &mut Vec::new());
+    }
+    assert_eq!(proposals.commit_ms(), 40);
+}
