@@ -196,6 +196,7 @@ impl Caller {
                 }
             }
             if self.shards.submit(mailbox, to).is_err() {
+                Bill::cancel(bills.pop().flatten(), req);
                 break;
             }
             missing += 1;
@@ -257,8 +258,7 @@ impl Caller {
         }
         let bill = Bill::open(&to.request, true).await?;
         if self.shards.submit(mailbox, to).is_err() {
-            let refusal = Refusal::new(Code::Overloaded, "the shard's queue is full: try again");
-            return Ok(Some(ToSession::Refused { req: 1, refusal }));
+            return Ok(Some(Bill::cancel(bill, origin.req)));
         }
         let answer = poll_fn(|context| {
             mailbox.register(context.waker());

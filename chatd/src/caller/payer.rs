@@ -117,7 +117,7 @@ impl Bill {
         };
         payer.wait(app, price.class, *is_batch, patience).await?;
         let is_write = matches!(price.class, Class::Adds | Class::Removes);
-        let charged = is_write.then(|| price.in_advance(*is_batch));
+        let charged = is_write.then(|| payer.backends.advance(price.in_advance(*is_batch)));
         if let Some(charged) = charged {
             payer.has_written.store(true, Relaxed);
             payer.backends.settle(app, clock::mono_ms(), 0, charged);
@@ -127,6 +127,16 @@ impl Bill {
             price,
             charged,
         }))
+    }
+
+    /// Refunds a request that has not reached its shard, because the queue is full. Returns its answer.
+    pub(super) fn cancel(bill: Option<Self>, req: u32) -> ToSession {
+        let refusal = Refusal::new(Code::Overloaded, "the shard's queue is full: try again");
+        let answer = ToSession::Refused { req, refusal };
+        if let Some(bill) = bill {
+            bill.settle(&answer);
+        }
+        answer
     }
 
     /// Settles the difference to the real cost.

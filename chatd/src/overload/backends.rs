@@ -63,6 +63,11 @@ impl Backends {
         }
     }
 
+    /// How much of a write's estimated cost is charged in advance.
+    pub(crate) fn advance(&self, estimate: u32) -> u32 {
+        self.limiter.advance(estimate)
+    }
+
     /// Settles the difference between a write's charge and its cost with the app's rate limit.
     pub(crate) fn settle(&self, app: &str, now_ms: u64, charged: u32, cost: u32) {
         self.limiter.settle(app, now_ms, charged, cost);

@@ -74,6 +74,17 @@ impl AppRateLimiter {
         passes.unwrap_or(Ok(())).map_err(exceeded)
     }
 
+    /// The part of an estimated cost that a backend pays in advance. It is at most a quarter of the burst, so that a
+    /// high estimate refuses none of the app's users.
+    #[must_use]
+    pub fn advance(&self, estimate: u32) -> u32 {
+        if self.units == 0 {
+            return estimate;
+        }
+        let most = self.rate(&self.lock()).burst / 4;
+        estimate.min(u32::try_from(most).unwrap_or(u32::MAX))
+    }
+
     /// Admits a request of the server API that counts as this many SENDs, and charges it.
     ///
     /// # Errors
@@ -117,8 +128,7 @@ impl AppRateLimiter {
             return None;
         }
         let buckets = &mut *self.lock();
-        let part = self.units.div_ceil(1 + buckets.other_nodes);
-        let rate = Rate::per_second(part, BURST_S * part);
+        let rate = self.rate(buckets);
         if let Some(bucket) = buckets.by_app.get_mut(app) {
             return Some(act(bucket, rate));
         }
@@ -128,6 +138,12 @@ impl AppRateLimiter {
         }
         let new = buckets.by_app.entry(app.to_owned());
         Some(act(new.or_insert(Bucket::full(rate, now_ms)), rate))
+    }
+
+    /// This node's part of the limit.
+    fn rate(&self, buckets: &Buckets) -> Rate {
+        let part = self.units.div_ceil(1 + buckets.other_nodes);
+        Rate::per_second(part, BURST_S * part)
     }
 
     fn lock(&self) -> MutexGuard<'_, Buckets> {
@@ -146,6 +162,15 @@ fn exceeded(wait_ms: u32) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_estimates_of_a_batch_refuse_no_user() {
+        let apps = AppRateLimiter::new(10);
+        while apps.passes_in_bulk("app", 0).is_ok() {
+            apps.settle("app", 0, 0, apps.advance(1_000 * cost::SEND));
+        }
+        assert!(apps.passes("app", 0).is_ok());
+    }
 
     /// Of a SEND each ms, for ten seconds.
     fn passed(apps: &AppRateLimiter, app: &str, from_ms: u64) -> usize {

@@ -65,12 +65,12 @@ impl Activity {
         self.lock().readable = bytes;
     }
 
-    /// Whether the connection may stay open after its response. It keeps its place in the `pool`.
-    pub(super) fn join(&self, pool: &Arc<Semaphore>) -> bool {
+    /// Whether the connection may stay open after its response. A known client gets a place in the `pool`, and keeps it.
+    pub(super) fn join(&self, pool: &Arc<Semaphore>, is_known: bool) -> bool {
         let pooled = &mut self.lock().pooled;
-        *pooled = pooled
-            .take()
-            .or_else(|| Arc::clone(pool).try_acquire_owned().ok());
+        if is_known && pooled.is_none() {
+            *pooled = Arc::clone(pool).try_acquire_owned().ok();
+        }
         pooled.is_some()
     }
 

@@ -37,6 +37,7 @@ pub(super) async fn read_whole(
         let before = whole.capacity();
         whole.extend_from_slice(&frame.into_data().unwrap_or_default());
         if whole.len() > profile.body_bytes {
+            activity.limit_reads(None);
             linger(body);
             return Err(too_long);
         }

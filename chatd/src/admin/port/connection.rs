@@ -97,7 +97,7 @@ impl Port {
             activity.enter(Phase::Transferring);
             let is_known = self.profile.pools_anybody
                 || response.extensions().get::<Authenticated>().is_some();
-            if opened.elapsed() >= LIFETIME || !is_known || !activity.join(&self.pool) {
+            if opened.elapsed() >= LIFETIME || !activity.join(&self.pool, is_known) {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
             }

@@ -83,6 +83,7 @@ async fn a_chunked_body_has_the_limit_and_the_length_of_any_other() {
     for (bytes, line) in [
         (BODY_BYTES - 1, "HTTP/1.1 200"),
         (BODY_BYTES, "HTTP/1.1 413"),
+        (16 << 20, "HTTP/1.1 413"),
     ] {
         let long = "x".repeat(bytes);
         let chunks = format!(
