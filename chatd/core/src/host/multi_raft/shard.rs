@@ -225,7 +225,7 @@ impl<S: ShardStore> Shard<S> {
     fn hear_peers(&mut self, shared: &Shared) {
         let mut taken = 0;
         let lacks_memory = shared.is_memory_full && !self.state.flushes.is_idle()
-            || self.awaits_turn && shared.settings.memory.is_exhausted();
+            || (self.awaits_turn || self.lacks_memory) && shared.settings.memory.is_exhausted();
         for mut message in self.inbound.drain(..) {
             // An entry that frees space takes the reserve, as it does where it is proposed.
             let costs = message.payloads().map(|payload| match payload {

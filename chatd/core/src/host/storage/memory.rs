@@ -33,12 +33,12 @@ pub(in crate::host) struct Held {
 }
 
 /// What each shard holds in memory. Stopped shards are left out, because flushing others cannot make up
-/// for them. So are shards that are blocked on a flush: another flush would free nothing here, and
+/// for them. So are shards that are blocked on a flush or paused: another flush would free nothing here, and
 /// would create a tiny segment on every replica.
 pub(in crate::host) fn held<S: ShardStore>(shards: &BTreeMap<ShardId, Shard<S>>) -> Vec<Held> {
     let running = shards.values().filter(|it| it.state.stopped.is_none());
     running
-        .filter(|it| !it.state.flushes.is_blocked())
+        .filter(|it| !it.state.flushes.is_blocked() && !it.lacks_memory)
         .map(|it| Held {
             bytes: it.state.replica.store().held_bytes(it.state.applied),
             shard: it.state.id,
