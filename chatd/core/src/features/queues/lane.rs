@@ -5,7 +5,7 @@
 //! when it ends. A lane holds no durable state. If it is lost, or two run at once after a leader change,
 //! some events are delivered twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chat_proto::frame::push_subscribe::To;
 
@@ -40,9 +40,9 @@ pub struct Lane {
     queue: u64,
     /// Consecutive batches without a success. Above 0 the circuit is open, and one event probes it.
     failed_batches: u32,
-    /// When each conversation last failed, and how many were added since the last success.
+    /// When each conversation last failed, and those that have begun to fail since the last success.
     failing: BTreeMap<u64, u64>,
-    newly_failing: usize,
+    newly_failing: BTreeSet<u64>,
     /// The last batch deferred an event, which was therefore no probe.
     has_deferred: bool,
     next_ms: u64,
@@ -56,7 +56,7 @@ impl Lane {
             queue,
             failed_batches: 0,
             failing: BTreeMap::new(),
-            newly_failing: 0,
+            newly_failing: BTreeSet::new(),
             has_deferred: false,
             next_ms: 0,
         }
@@ -100,20 +100,24 @@ impl Lane {
         if self.failing.len() >= MAX_FAILING {
             self.failing.clear();
         }
-        let new = suspects
-            .iter()
-            .map(|it| self.failing.insert(*it, mono_ms))
-            .filter(|last_ms| last_ms.is_none_or(|it| mono_ms >= it + FAILING_MS))
-            .count();
-        self.newly_failing += new;
+        let mut has_new = false;
+        for &conversation in suspects {
+            let last_ms = self.failing.insert(conversation, mono_ms);
+            if last_ms.is_none_or(|it| mono_ms >= it + FAILING_MS) {
+                has_new = true;
+                if self.newly_failing.len() < 2 {
+                    self.newly_failing.insert(conversation);
+                }
+            }
+        }
         self.has_deferred = outcomes
             .iter()
             .any(|it| it.is_lease && it.wait_ms == DEFERRAL_MS);
         if outcomes.iter().any(|outcome| outcome.error.is_none()) {
             (self.failed_batches, self.next_ms) = (0, self.next_ms.min(mono_ms + ROUND_MS));
-            self.newly_failing = 0;
+            self.newly_failing.clear();
         } else if self.queue != PUSH_QUEUE
-            && new > 0 && self.newly_failing > 1
+            && has_new && self.newly_failing.len() > 1
             // Slow attempts that fail during a pause do not lengthen it.
             && self.pause_ms(mono_ms) <= ROUND_MS
         {
@@ -256,5 +260,23 @@ mod tests {
             after(&mut Lane::new(PUSH_QUEUE), &[1, 2], true),
             (0, PUSH_BATCH)
         );
+    }
+
+    #[test]
+    fn one_conversation_pauses_nothing_however_seldom_it_fails() {
+        let mut lane = Lane::new(7);
+        for now_ms in [0, FAILING_MS] {
+            let failed = Item::default().outcome(Some("timeout".into()));
+            lane.settle(now_ms, vec![failed], &[1], 0);
+            assert_eq!(lane.pause_ms(now_ms), 0);
+        }
+    }
+
+    #[test]
+    fn failures_with_a_success_between_them_pause_nothing() {
+        let mut lane = Lane::new(7);
+        after(&mut lane, &[1], true);
+        after(&mut lane, &[], false);
+        assert_eq!(after(&mut lane, &[2], true), (ROUND_MS, WEBHOOK_BATCH));
     }
 }
