@@ -38,7 +38,7 @@ fn the_page_on_encryption_runs_as_written() -> Result<()> {
         ensure!(group.contains(line), "{line}: {group}");
     }
     ensure!(
-        phone.contains("alice: hello, new phone") && !phone.contains("7319"),
+        phone.contains("alice: hello, new phone") && !phone.contains("the code is"),
         "{phone}"
     );
     ensure_contains!(reset, "new keys from epoch");
