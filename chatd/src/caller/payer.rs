@@ -153,3 +153,38 @@ impl Bill {
         backends.weigh(app, now_ms, cost);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use chat_proto::ids::SessionId;
+    use chatd_core::{features::messages::command, message::Origin, session::AppRateLimiter};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_advance_of_a_batch_refuses_no_user_and_a_full_queue_refunds_it() {
+        let group = 1 << 63;
+        let request = Request::Send {
+            origin: Origin {
+                session: SessionId::default(),
+                req: 1,
+            },
+            send: Box::new(command::Send {
+                to: group,
+                ..command::Send::default()
+            }),
+            body: bytes::Bytes::new(),
+        };
+        let limiter = Arc::new(AppRateLimiter::new(10));
+        let backends = Arc::new(Backends::new(Arc::clone(&limiter)));
+        let batch = async {
+            Payer::begin("shop", true);
+            for _ in 0..10 {
+                let bill = Bill::open(&request, false).await.unwrap();
+                limiter.passes("shop", clock::mono_ms()).unwrap();
+                Bill::cancel(bill, 1);
+            }
+        };
+        Payer::scope(backends, batch).await;
+    }
+}

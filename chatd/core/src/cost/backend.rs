@@ -2,9 +2,7 @@
 
 use chat_proto::{frame::Body, ids::ConversationId, limits::Limits};
 
-use crate::{
-    cost, features::accounts::command::AccountChange, message::ToSession, request::Request,
-};
+use crate::{cost, message::ToSession, request::Request};
 
 /// What can make a request of a backend wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,10 +52,7 @@ impl Price {
                 cost::group_op(&op.members),
             ),
             Request::Account { account, .. } => {
-                let adds = matches!(
-                    account.change,
-                    Some(AccountChange::Profile(_) | AccountChange::CheckedProfile(_))
-                );
+                let adds = account.sets_profile();
                 (adds_unless(!adds), 0, cost::account(description.units))
             }
             Request::Read { .. } | Request::ReadGroup { .. } | Request::ReadPart { .. } => {

@@ -211,3 +211,18 @@ async fn chunks_of_one_byte_kept_a_read_buffer_each() {
         None
     );
 }
+
+#[tokio::test]
+async fn a_pooled_connection_stays_open_after_a_refusal() {
+    let known = async || axum::Extension(Authenticated);
+    let router = Router::new().route("/", axum::routing::get(known));
+    let address = open(router, crate::api::PROFILE).await;
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    assert!(!get(&mut stream).await.contains("connection: close"));
+    let request = b"GET /missing HTTP/1.1\r\n\r\nGET / HTTP/1.1\r\nConnection: close\r\n\r\n";
+    stream.write_all(request).await.unwrap();
+    let mut answers = String::new();
+    stream.read_to_string(&mut answers).await.unwrap();
+    assert!(answers.starts_with("HTTP/1.1 404"), "{answers}");
+    assert!(answers.contains("HTTP/1.1 200"), "{answers}");
+}

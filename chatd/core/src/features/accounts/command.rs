@@ -43,6 +43,13 @@ impl Account {
             .filter(|(_, text)| !text.is_empty())
     }
 
+    pub(crate) const fn sets_profile(&self) -> bool {
+        matches!(
+            self.change,
+            Some(AccountChange::Profile(_) | AccountChange::CheckedProfile(_))
+        )
+    }
+
     pub(crate) fn mark_checked(&mut self) {
         if let Some(AccountChange::Profile(set)) = &mut self.change {
             self.change = Some(AccountChange::CheckedProfile(std::mem::take(set)));

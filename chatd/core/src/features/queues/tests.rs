@@ -258,7 +258,9 @@ fn a_long_push_queue_paces_a_large_group_but_no_mention_and_no_small_group() {
     use super::apply::push::{LONG_QUEUE, PACED_INTERVAL_MS};
 
     const MEMBERS: u64 = 256;
-    let (mut world, ann) = (World::new(1), person("ann"));
+    let mut settings = World::new(1).settings;
+    settings.group_members = 1_024;
+    let (mut world, ann) = (World::with(settings), person("ann"));
     let people = Vec::from_iter((0..MEMBERS).map(|it| person(&format!("m{it}"))));
     for member in &people {
         world.attach(member, 1, None);

@@ -268,34 +268,66 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn a_held_light_write_does_not_wait_for_the_heavy_pool() {
-        let limits = Limits {
-            light: 8,
-            light_pool: 4,
-            heavy_pool: 100,
-            overdue: 200,
-            lag_ms: 20,
-            grace_ms: 0,
+    const LIMITS: Limits = Limits {
+        light: 8,
+        light_pool: 4,
+        heavy_pool: 100,
+        overdue: 200,
+        lag_ms: 20,
+        grace_ms: 0,
+    };
+
+    /// Offers a user's write at time 0, and returns its charge if it is admitted.
+    fn offer(app: &mut App, id: u64, rows: usize) -> Option<Charge> {
+        let (session, user) = (SessionId::default(), UserId(id));
+        let write = Write {
+            request: Request::Detach { session, user },
+            actor: user,
+            is_urgent: false,
+            rows,
+            content_bytes: 0,
+            since_ms: 0,
         };
+        match app.admit(id, write, &LIMITS, true) {
+            Decision::Admitted(_, charge) => Some(charge),
+            Decision::Held | Decision::Refused(_) => None,
+        }
+    }
+
+    #[test]
+    fn a_held_light_write_passes_a_heavy_one_which_keeps_its_turn() {
         let mut app = App::default();
-        let [_heavy, _, light, _] = [(1, 100), (2, 100), (3, 4), (4, 4)].map(|(id, rows)| {
-            let (session, user) = (SessionId::default(), UserId(id));
-            let write = Write {
-                request: Request::Detach { session, user },
-                actor: user,
-                is_urgent: false,
-                rows,
-                content_bytes: 0,
-                since_ms: 0,
-            };
-            app.admit(id, write, &limits, true)
-        });
-        assert!(app.release(0, &limits, |_| 4).is_none());
+        let [heavy, _, light, _] =
+            [(1, 100), (2, 100), (3, 4), (4, 4)].map(|(id, rows)| offer(&mut app, id, rows));
+        assert!(app.release(0, &LIMITS, |_| 4).is_none());
         drop(light);
-        let (request, charge) = app.release(0, &limits, |_| 4).unwrap();
-        assert!(matches!(request, Request::Detach { user, .. } if user == UserId(4)));
-        drop(charge);
-        assert!(app.release(0, &limits, |_| 4).is_none() && app.is_holding());
+        assert!(app.release(0, &LIMITS, |_| 4).is_some());
+        assert!(app.release(0, &LIMITS, |_| 4).is_none());
+        drop(heavy);
+        let (request, _) = app.release(0, &LIMITS, |_| 100).unwrap();
+        assert!(matches!(request, Request::Detach { user, .. } if user == UserId(2)));
+        assert!(!app.is_holding());
+    }
+
+    #[test]
+    fn a_light_write_waits_for_the_overdue_rows_of_its_conversation() {
+        let mut app = App::default();
+        let mut overdue = offer(&mut app, 1, LIMITS.overdue).unwrap();
+        overdue.set_overdue();
+        let _heavy = offer(&mut app, 2, LIMITS.heavy_pool).unwrap();
+        assert!(offer(&mut app, 1, 4).is_none());
+        assert!(app.release(0, &LIMITS, |_| 4).is_none());
+        drop(overdue);
+        assert!(app.release(0, &LIMITS, |_| 4).is_some());
+    }
+
+    #[test]
+    fn an_expired_write_frees_its_memory() {
+        let (mut app, mut expired) = (App::default(), Vec::new());
+        let _charges = [1, 2].map(|id| offer(&mut app, id, 100));
+        app.expire(MAX_WAIT_MS - 1, 0, &mut expired);
+        assert_eq!((expired.len(), app.held_bytes), (0, HELD_BYTES));
+        app.expire(MAX_WAIT_MS, 0, &mut expired);
+        assert_eq!((expired.len(), app.held_bytes), (1, 0));
     }
 }

@@ -277,4 +277,20 @@ mod tests {
         }
         assert_eq!(acks.next().unwrap().1.seen[&conversation], MsgId(9));
     }
+
+    #[test]
+    fn a_full_batch_leaves_devices_to_the_next_one_which_comes_sooner() {
+        use chat_proto::ids::NodeId;
+
+        use crate::placement::map::ShardMap;
+
+        let settings = HostSettings::new(NodeId(1), 1, ShardMap::even(1).into());
+        let mut acks = Acks::default();
+        for user in 0..=DEVICES_PER_COMMAND as u64 {
+            acks.ack(0, UserId(user), DeviceId(1), 0, 1);
+        }
+        let commands = acks.take(1, |_, _, to, _| Ok((Vec::new(), to))).unwrap();
+        assert_eq!(commands.len(), 1);
+        assert_eq!(acks.due_ms(&settings), Some(settings.ack_flush_ms / 4));
+    }
 }

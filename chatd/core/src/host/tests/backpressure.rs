@@ -11,7 +11,7 @@ use crate::{
         Faults, Node,
         requests::{connect, group_of, say},
     },
-    host::ToHost,
+    host::{ToHost, storage::memory},
     store::ShardStore as _,
 };
 
@@ -148,12 +148,13 @@ fn late_deliveries_pause_a_heavy_group() {
             crowd.node.disk_hangs = true;
             crowd.node.run(slow_ms);
             crowd.node.disk_hangs = false;
-            crowd.node.run(2);
+            crowd.node.run(1);
         }
         crowd.accepted().len()
     };
     // Without pauses, as many commits would deliver as many messages.
-    assert!(accepted(40) < accepted(10) * 2 / 3);
+    let (late, timely) = (accepted(40), accepted(10));
+    assert!(late < timely * 2 / 3, "{late} against {timely}");
 }
 
 #[test]
@@ -339,6 +340,8 @@ fn oversized_entries_take_turns_while_memory_is_short_and_say_what_they_need_whe
     node.run(3_000);
     assert!(serving(node) == 0 && !node.spins());
     let missing = node.settings.memory.missing_bytes().unwrap();
+    // A flush of the paused shards would free nothing, so only the system shard is a candidate.
+    assert_eq!(memory::held(&node.host.shards).len(), 1);
 
     node.settings.memory.set_exhausted(false);
     node.run(3_000);

@@ -438,7 +438,10 @@ fn too_many_marks_at_once_end_the_session() {
 
 #[test]
 fn a_stream_of_an_outbox_has_a_window_and_what_is_behind_it_waits_in_the_store() {
-    let mut node = Node::with(8, 1, |_, session| session.limits.sends_burst = 10_000);
+    let mut node = Node::with(8, 1, |host, session| {
+        // Backpressure would hold the sender up until the entries are resent.
+        (host.step_rows, session.limits.sends_burst) = (1 << 24, 10_000);
+    });
     let ann = node.attach("ann", 1, None);
     assert_ne!(node.shard_of("ann"), node.shard_of("bob"));
     node.faults = Faults::ALL_LOST;

@@ -383,3 +383,13 @@ fn a_shard_that_is_never_idle_notices_slower_commits() {
     }
     assert_eq!(proposals.commit_ms(), 40);
 }
+
+#[test]
+fn the_requests_of_an_entry_are_limited_by_their_rows() {
+    let mut proposals = Proposals::default();
+    for req in 1..=10 {
+        let purge = Purge { queue: 7 };
+        assert!(proposals.push(purge, Bytes::new(), waiter(req)).is_ok());
+    }
+    assert_eq!(next_entry(&mut proposals, 1 << 20, 1 << 20), 3);
+}
