@@ -28,7 +28,7 @@ const GROUPS: usize = 32;
 const LEGAL_RATE: f64 = 1.9 * crowd::MEMBERS as f64;
 const WARM_UP: Duration = Duration::from_secs(2);
 /// A new cluster is slow while it prepares its WAL files, which would flatter the ratios.
-const SETTLING: Duration = Duration::from_secs(8);
+const SETTLING: Duration = Duration::from_secs(20);
 /// The benchmarks raise these limits otherwise.
 const DEFAULT_LIMITS: [&str; 3] = [
     "limits.sends_per_second=100",
