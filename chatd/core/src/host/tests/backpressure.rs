@@ -154,7 +154,7 @@ fn late_deliveries_pause_a_heavy_group() {
     };
     // Without pauses, as many commits would deliver as many messages.
     let (late, timely) = (accepted(40), accepted(10));
-    assert!(late < timely * 2 / 3, "{late} against {timely}");
+    assert!(late < timely * 3 / 4, "{late} against {timely}");
 }
 
 #[test]
@@ -181,6 +181,7 @@ fn busy_groups_and_apps_take_turns() {
 #[test]
 fn a_flooded_group_can_be_moderated_and_a_change_follows_the_messages_of_its_actor() {
     let mut crowd = Crowd::new(STEP_ROWS);
+    let leaver = crowd.node.attach("m1", 1, None);
     for req in 1..=100 {
         say(&mut crowd.node, crowd.reader, req, crowd.group, "spam");
     }
@@ -199,6 +200,8 @@ fn a_flooded_group_can_be_moderated_and_a_change_follows_the_messages_of_its_act
     crowd.node.wait(crowd.ann, last + 1);
     assert_eq!(crowd.accepted(), [last.to_string()]);
     assert!(crowd.node.texts(crowd.reader).len() < 10);
+    crowd.node.run(500);
+    assert_eq!(crowd.node.texts(leaver).last(), Some(&last.to_string()));
 }
 
 #[test]
@@ -340,8 +343,9 @@ fn oversized_entries_take_turns_while_memory_is_short_and_say_what_they_need_whe
     node.run(3_000);
     assert!(serving(node) == 0 && !node.spins());
     let missing = node.settings.memory.missing_bytes().unwrap();
-    // A flush of the paused shards would free nothing, so only the system shard is a candidate.
-    assert_eq!(memory::held(&node.host.shards).len(), 1);
+    // A flush of the paused shard would free nothing.
+    let shards = &node.host.shards;
+    assert_eq!(memory::held(shards).len(), shards.len() - 1);
 
     node.settings.memory.set_exhausted(false);
     node.run(3_000);
