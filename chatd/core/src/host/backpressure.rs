@@ -6,6 +6,7 @@
 
 mod app;
 pub(super) mod charge;
+mod dry_run;
 pub(super) mod state;
 pub(super) mod undelivered;
 
@@ -49,7 +50,9 @@ impl<'a> Payer<'a> {
             Request::Operation { op, .. } if op.is_own() => (&op.app, op.action.actor, 0, false),
             Request::Operation { op, .. } => {
                 let conversation = or_user(op.conversation, op.action.actor);
-                (&op.app, conversation, 0, op.action.verb() == Verb::Delete)
+                let verb = op.action.verb();
+                let moderates = verb == Verb::Delete || verb == Verb::Unreact && op.by_server;
+                (&op.app, conversation, 0, moderates)
             }
             Request::GroupOp { op, .. } => {
                 (&op.app, op.group, op.members.len(), !op.adds_members())
@@ -97,8 +100,10 @@ impl<S: ShardStore> Leading<'_, S> {
         }
         let app = apps.get_mut(payer.app).expect("it was inserted");
         let was_holding = app.is_holding();
+        // A backend's concurrent changes have no order, and a ban must not wait for one of its additions.
+        let is_ordered = !matches!(&request, Request::GroupOp { op, .. } if op.by_server);
         let write = Write {
-            actor: description.payer,
+            actor: is_ordered.then_some(description.payer),
             is_urgent,
             rows: remote_rows(self.state.replica.store(), &request),
             content_bytes: description.content_bytes + description.list_bytes,
@@ -134,7 +139,13 @@ impl<S: ShardStore> Leading<'_, S> {
         if shared.now.mono_ms >= self.leader.backpressure.check_ms {
             self.expire_writes(shared);
         }
-        let (limits, store) = (self.pool_limits(shared), self.state.replica.store());
+        let (limits, state) = (self.pool_limits(shared), &mut *self.state);
+        let mut rows = |request: &Request| match remote_rows(state.replica.store(), request) {
+            rows if rows > limits.light && dry_run::delivers_nothing(state, shared, request) => {
+                MEMBER_ROWS
+            }
+            rows => rows,
+        };
         let Backpressure { apps, holding, .. } = &mut self.leader.backpressure;
         let (now_ms, mut released) = (shared.now.mono_ms, Vec::new());
         holding.retain(|name| {
@@ -142,7 +153,7 @@ impl<S: ShardStore> Leading<'_, S> {
                 .get_mut(name)
                 .expect("an app that holds writes is kept");
             released.extend(std::iter::from_fn(|| {
-                app.release(now_ms, &limits, |it| remote_rows(store, it))
+                app.release(now_ms, &limits, &mut rows)
             }));
             app.is_holding()
         });

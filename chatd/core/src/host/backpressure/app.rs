@@ -40,7 +40,8 @@ pub(super) struct Limits {
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) request: Request,
-    pub(super) actor: UserId,
+    /// The user whose writes stay in order, if any.
+    pub(super) actor: Option<UserId>,
     /// It passes the messages of other users, so that a flooded group can still be moderated.
     pub(super) is_urgent: bool,
     pub(super) rows: usize,
@@ -148,7 +149,7 @@ impl App {
             let own = conversation
                 .held
                 .iter()
-                .rposition(|it| it.actor == write.actor);
+                .rposition(|it| it.actor.is_some() && it.actor == write.actor);
             let urgent = conversation.held.iter().take_while(|it| it.is_urgent);
             place = urgent.count().max(own.map_or(0, |at| at + 1));
         }
@@ -172,7 +173,7 @@ impl App {
         &mut self,
         now_ms: u64,
         limits: &Limits,
-        rows: impl Fn(&Request) -> usize,
+        rows: impl FnOnce(&Request) -> usize,
     ) -> Option<(Request, Charge)> {
         let (place, pool) = if self.has_room(now_ms, limits) {
             self.advance_turn(limits).then_some((0, Pool::Heavy))?
@@ -282,7 +283,7 @@ mod tests {
         let (session, user) = (SessionId::default(), UserId(id));
         let write = Write {
             request: Request::Detach { session, user },
-            actor: user,
+            actor: Some(user),
             is_urgent: false,
             rows,
             content_bytes: 0,

@@ -193,15 +193,36 @@ fn a_flooded_group_can_be_moderated_and_a_change_follows_the_messages_of_its_act
             members: vec![chat_proto::ids::UserId::of("default", name).0],
         })
     };
-    let body = remove(&mut crowd.node, "m0");
-    crowd.node.act("boss", body).unwrap();
     let body = remove(&mut crowd.node, "m1");
     crowd.node.frame(crowd.ann, last + 1, body);
+    let body = remove(&mut crowd.node, "m0");
+    crowd.node.act("boss", body).unwrap();
     crowd.node.wait(crowd.ann, last + 1);
     assert_eq!(crowd.accepted(), [last.to_string()]);
     assert!(crowd.node.texts(crowd.reader).len() < 10);
     crowd.node.run(500);
     assert_eq!(crowd.node.texts(leaver).last(), Some(&last.to_string()));
+}
+
+#[test]
+fn the_refused_writes_of_a_stranger_use_up_no_turns() {
+    let mut crowd = Crowd::new(STEP_ROWS);
+    let stranger = crowd.node.attach("stranger", 1, None);
+    crowd.node.faults.sync_ms = 8;
+    for req in 1..=200 {
+        say(&mut crowd.node, stranger, req, crowd.group, "refused");
+        let leave = frame::GroupLeave {
+            op_id: crowd.node.id().0.to_vec().into(),
+            group: crowd.group,
+        };
+        crowd
+            .node
+            .frame(stranger, 200 + req, Body::GroupLeave(leave));
+    }
+    crowd.flood(1);
+    let reader = crowd.reader;
+    crowd.node.run_until(200, |it| it.texts(reader).len() == 1);
+    assert_eq!(crowd.node.wait_error(stranger, 400), Code::NotMember);
 }
 
 #[test]

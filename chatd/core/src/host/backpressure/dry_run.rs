@@ -1,0 +1,45 @@
+//! Recognises a held write that will deliver nothing. If it were charged like a message, a few users who repeat a
+//! forbidden request would use up the turns of a large group.
+
+use crate::{
+    host::{multi_raft::replica_state::ReplicaState, shared::Shared},
+    request::Request,
+    shard::{
+        effects::{Answer, Context},
+        run::Run,
+    },
+    store::ShardStore,
+};
+
+/// Whether the cached rows show that a write is refused for good, is a duplicate or changes nothing. The write is
+/// proposed in any case, so a wrong result affects only its charge.
+pub(super) fn delivers_nothing<S: ShardStore>(
+    state: &mut ReplicaState<S>,
+    shared: &Shared,
+    request: &Request,
+) -> bool {
+    let command = match request.clone() {
+        Request::GroupOp { op, body, .. } => Some(((*op).into(), body)),
+        request => request.into_command(),
+    };
+    let Some((command, body)) = command else {
+        return false;
+    };
+    let context = Context {
+        shard: state.id,
+        rules: state.rules(),
+        ts_ms: shared.now.unix_ms,
+        epoch: shared.settings.map.epoch,
+        position: 0,
+        body_offset: 0,
+        body: &body,
+    };
+    let mut run = Run::new(state.replica.store(), &mut state.cache).blocking(false);
+    let effects = run.step(&context, &command);
+    !run.missed_cache()
+        && effects.is_ok_and(|it| match it.answer {
+            // Such a write may only be waiting for one in flight.
+            Some(Answer::Refused(refusal)) => !refusal.code.retryable(),
+            _ => it.outbox.is_empty() && it.events.is_empty(),
+        })
+}
