@@ -120,14 +120,14 @@ impl Webhooks {
         let posted = self.client.post(&endpoint.url, headers, body.into_bytes());
         let (began_ms, posted) = (clock::mono_ms(), posted.await);
         let status = posted.as_ref().ok().map(|it| it.status.as_u16());
-        target
-            .requests
-            .record(match Load::of(status, clock::mono_ms() - began_ms) {
-                Load::Refusing if item.failure.is_some() && status != Some(429) => {
-                    Load::RefusingRetry
-                }
-                load => load,
-            });
+        let load = match Load::of(status, clock::mono_ms() - began_ms) {
+            _ if status.is_none() && !target.requests.mark_unanswered(item.conversation()) => {
+                Load::Fine
+            }
+            Load::Refusing if item.failure.is_some() && status != Some(429) => Load::RefusingRetry,
+            load => load,
+        };
+        target.requests.record(load);
         let wait_ms = posted.as_ref().map_or(0, |it| it.retry_after_ms);
         let error = match posted.map(|response| response.status) {
             Ok(status) if status.is_success() => None,

@@ -2,9 +2,13 @@
 //!
 //! A round is as many results as the window has slots. If more than a tenth of them show a struggling receiver, the
 //! size is halved. Otherwise a window that was busy grows. Single failures therefore slow nothing down. A refused retry
-//! may be the fault of its event, so those count only when they outnumber the other results.
+//! may be the fault of its event, so those count only when they outnumber the other results. For the same reason the
+//! unanswered requests of one conversation count once in a round.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    collections::HashSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -50,8 +54,8 @@ struct State {
     size: usize,
     /// The permits beyond the size, which are in use and are not returned.
     excess: usize,
-    /// Until the first halving the size doubles, and afterwards it grows by an eighth.
-    was_halved: bool,
+    /// How often the size was halved. Before the first time it doubles, and afterwards it grows by an eighth.
+    halvings: u64,
     round: Round,
 }
 
@@ -62,12 +66,16 @@ struct Round {
     refused: usize,
     refused_retries: usize,
     was_busy: bool,
+    /// The conversations with a request that got no response.
+    unanswered: HashSet<u64>,
 }
 
 /// The right to one request.
 pub(super) struct Slot {
     window: Arc<Window>,
     permit: Option<OwnedSemaphorePermit>,
+    /// The halvings before it was taken. It gives its permit up only for a later one.
+    halvings: u64,
     _share: Option<OwnedSemaphorePermit>,
 }
 
@@ -93,6 +101,7 @@ impl Window {
     pub(super) async fn slot(self: Arc<Self>) -> Slot {
         let acquire = |of: &Arc<Semaphore>| Arc::clone(of).acquire_owned();
         let (permit, mut share) = (acquire(&self.permits).await.ok(), None);
+        let halvings = self.state().halvings;
         if let Some([own, shared]) = &self.shares {
             share = tokio::select! {
                 biased;
@@ -101,6 +110,7 @@ impl Window {
             };
         }
         Slot {
+            halvings,
             window: self,
             permit,
             _share: share,
@@ -114,7 +124,9 @@ impl Window {
             Some(shares) => Some(shares.iter().find_map(acquire)?),
             None => None,
         };
+        let halvings = self.state().halvings;
         Some(Slot {
+            halvings,
             permit: Some(acquire(&self.permits)?),
             window: Arc::clone(self),
             _share: share,
@@ -131,6 +143,11 @@ impl Window {
         self.permits
             .available_permits()
             .min(shares.unwrap_or(usize::MAX))
+    }
+
+    /// Records that a request of a conversation got no response. Returns whether it is its first in this round.
+    pub(super) fn mark_unanswered(&self, conversation: u64) -> bool {
+        self.state().round.unanswered.insert(conversation)
     }
 
     /// Counts the result of a request that still has its slot.
@@ -153,14 +170,23 @@ impl Window {
         } else if (round.refused + round.slow) * 10 > size && size >= USUAL_SIZE {
             (size / 2).max(USUAL_SIZE)
         } else if round.was_busy {
-            let step = if state.was_halved { size / 8 + 1 } else { size };
+            let step = if state.halvings > 0 {
+                size / 8 + 1
+            } else {
+                size
+            };
             (size + step).min(self.max_size)
         } else {
             size
         };
         if let Some(surplus @ 1..) = size.checked_sub(state.size) {
-            state.excess += surplus - self.permits.forget_permits(surplus);
-            state.was_halved = true;
+            // Some free permits stay, or requests that hang would hold up all others until their timeout.
+            let spare = self
+                .permits
+                .available_permits()
+                .saturating_sub(state.size / 2);
+            state.excess += surplus - self.permits.forget_permits(surplus.min(spare));
+            state.halvings += 1;
         } else {
             self.permits.add_permits(state.size - size);
         }
@@ -180,7 +206,8 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut state = self.window.state();
-        if let Some(permit) = self.permit.take_if(|_| state.excess > 0) {
+        let is_excess = state.excess > 0 && self.halvings < state.halvings;
+        if let Some(permit) = self.permit.take_if(|_| is_excess) {
             state.excess -= 1;
             permit.forget();
         }
@@ -247,6 +274,17 @@ mod tests {
         );
         slots[1].pop();
         assert!(windows[0].try_slot().is_none() && windows[1].try_slot().is_some());
+    }
+
+    #[test]
+    fn requests_that_hang_while_the_window_shrinks_leave_slots_to_others() {
+        let window = Window::new(USUAL_SIZE, 200, None);
+        let hanging = Vec::from_iter(from_fn(|| window.try_slot()).take(USUAL_SIZE / 2));
+        for _ in 0..2 * USUAL_SIZE {
+            window.try_slot().unwrap().record(Load::Refusing);
+        }
+        drop(hanging);
+        assert_eq!((window.size(), window.free_slots()), (MIN_SIZE, MIN_SIZE));
     }
 
     #[test]
