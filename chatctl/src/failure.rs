@@ -36,6 +36,8 @@ pub(crate) struct Failure {
     pub(crate) code: u8,
     /// The same request to the server API can succeed later.
     pub(crate) is_transient: bool,
+    /// The server has asked the caller to slow down.
+    pub(crate) is_limited: bool,
     /// The API key lacks a scope.
     pub(crate) is_forbidden: bool,
     message: String,
@@ -47,6 +49,7 @@ impl Failure {
         Self {
             code,
             is_transient: code == UNREACHABLE,
+            is_limited: false,
             is_forbidden: false,
             message: message.into(),
             hint: None,

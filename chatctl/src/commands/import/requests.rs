@@ -11,7 +11,7 @@ use crate::{failure::Failure, output, server_api::Api};
 /// The most items in a request, and about the most bytes.
 pub(super) const BATCH: usize = 1_000;
 pub(super) const BATCH_BYTES: usize = 1 << 20;
-/// How often a request that makes no progress is repeated, once a second.
+/// How often a request that makes no progress is repeated, once a second. Waiting for a rate limit does not count.
 pub(super) const RETRIES: usize = 30;
 /// The messages of one conversation that fit into a millisecond.
 const ORDINALS: u16 = 512;
@@ -67,15 +67,16 @@ pub(super) async fn call(
     path: &str,
     body: Option<Value>,
 ) -> Result<Value, Failure> {
-    for _ in 0..RETRIES {
+    let mut retries = 0;
+    loop {
         match api.call(method, path, body.clone()).await {
-            Err(failure) if failure.is_transient => {
-                tokio::time::sleep(Duration::from_secs(1)).await
+            Err(failure) if failure.is_transient && retries < RETRIES => {
+                retries += usize::from(!failure.is_limited);
+                tokio::time::sleep(Duration::from_secs(1)).await;
             }
             answer => return answer,
         }
     }
-    api.call(method, path, body).await
 }
 
 /// A group as the server API takes it, without its members.

@@ -422,7 +422,7 @@ impl Upload<'_> {
             if is_users {
                 body["skip_erased"] = true.into();
             }
-            let (sent, mut cause) = (open.len(), String::new());
+            let (sent, mut cause, mut is_limited) = (open.len(), String::new(), false);
             match post(
                 self.api,
                 if is_users {
@@ -455,6 +455,7 @@ impl Upload<'_> {
                             .unwrap_or("the server's answer lacks this record");
                         if error["retryable"] == true {
                             cause = format!("{}: {message}", item.0);
+                            is_limited |= error["code"] == "RATE_LIMITED";
                             open.push(item);
                             continue;
                         }
@@ -480,7 +481,13 @@ impl Upload<'_> {
                     }
                 }
             }
-            retries = if open.len() < sent { 0 } else { retries + 1 };
+            retries = if open.len() < sent {
+                0
+            } else if is_limited {
+                1
+            } else {
+                retries + 1
+            };
             if retries > RETRIES {
                 return Err(Failure::new(FAILED, output::clean(&cause)));
             } else if retries > 0 {
