@@ -31,7 +31,8 @@ use chat_proto::ids::{NodeId, SessionId, ShardId};
 use chatd_core::{
     command::settings::SettingsChange,
     host::{
-        ChangeOutcome, Counters, HostSettings, MemoryUse, ThrottledShards, ToHost, TopologyOutcome,
+        ChangeOutcome, Counters, HostSettings, MemoryUse, ThrottledConversations, ToHost,
+        TopologyOutcome,
     },
     message::ToSession,
     placement::map::{SYSTEM, ShardMap},
@@ -112,7 +113,7 @@ pub struct Shards {
     /// Whether a doubling may pause writes now.
     pub(crate) is_doubling: Arc<AtomicBool>,
     pub(crate) memory: Arc<MemoryUse>,
-    pub(crate) throttled: Arc<ThrottledShards>,
+    pub(crate) throttled: Arc<ThrottledConversations>,
     /// What the node throttles, for the diagnosis.
     pub(crate) load_sources: Arc<ArcSwap<Vec<LoadSource>>>,
     pub(crate) files: Arc<SegmentFiles>,

@@ -65,7 +65,7 @@ use crate::{
 pub use interface::{
     Counters, Effect, HostError, HostSettings, ShardStatus, ToHost, TransferStatus,
     memory::MemoryUse,
-    throttled::{Throttled, ThrottledShards},
+    throttled::{Throttled, ThrottledConversations},
 };
 pub use multi_raft::ticks::TICK_MS;
 pub use panic_context::{PanicContext, ShardPosition};

@@ -32,13 +32,14 @@ pub struct LoadSource {
 }
 
 impl From<Throttled> for LoadSource {
-    fn from(Throttled { app, group, sender }: Throttled) -> Self {
-        let (kind, id) = match (group, sender) {
+    fn from(throttled: Throttled) -> Self {
+        let (kind, id) = match (throttled.group, throttled.sender) {
+            (Some(group), _) if throttled.is_import => ("import", group.0.to_string()),
             (Some(group), _) => ("group", group.0.to_string()),
             (_, Some(sender)) => ("sender", sender.0.to_string()),
             _ => ("import", String::new()),
         };
-        let kind = kind.into();
+        let (app, kind) = (throttled.app, kind.into());
         Self { app, kind, id }
     }
 }

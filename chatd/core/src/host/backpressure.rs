@@ -105,6 +105,7 @@ impl<S: ShardStore> Leading<'_, S> {
         let write = Write {
             actor: is_ordered.then_some(description.payer),
             is_urgent,
+            changes_group: matches!(request, Request::GroupOp { .. }),
             rows: remote_rows(self.state.replica.store(), &request),
             content_bytes: description.content_bytes + description.list_bytes,
             since_ms: shared.now.mono_ms,
@@ -140,11 +141,13 @@ impl<S: ShardStore> Leading<'_, S> {
             self.expire_writes(shared);
         }
         let (limits, state) = (self.pool_limits(shared), &mut *self.state);
-        let mut rows = |request: &Request| match remote_rows(state.replica.store(), request) {
-            rows if rows > limits.light && dry_run::delivers_nothing(state, shared, request) => {
-                MEMBER_ROWS
-            }
-            rows => rows,
+        let mut rows = |request: &Request, is_group_changing: bool| {
+            let rows = remote_rows(state.replica.store(), request);
+            // A refusal by the applied rows says nothing while a join or an unmute is ahead of the write.
+            let is_void = rows > limits.light
+                && !is_group_changing
+                && dry_run::delivers_nothing(state, shared, request);
+            (!is_void).then_some(rows)
         };
         let Backpressure { apps, holding, .. } = &mut self.leader.backpressure;
         let (now_ms, mut released) = (shared.now.mono_ms, Vec::new());
@@ -177,17 +180,15 @@ impl<S: ShardStore> Leading<'_, S> {
         let heaviest = holding
             .iter()
             .filter_map(|name| Some((apps[name].heaviest(now_ms, REPORTED_WAIT_MS)?, name)));
-        if let Some(((_, conversation), app)) = heaviest.max() {
+        if let Some(((_, conversation, is_import), app)) = heaviest.max() {
             let conversation = ConversationId(conversation);
             let throttled = Throttled {
                 app: app.clone(),
                 group: conversation.group(),
                 sender: conversation.user().filter(|it| *it != UserId(0)),
+                is_import,
             };
-            shared
-                .settings
-                .throttled
-                .record(now_ms, self.state.id, throttled);
+            shared.settings.throttled.record(now_ms, throttled);
         }
         let mut expired = Vec::new();
         apps.retain(|_, app| {

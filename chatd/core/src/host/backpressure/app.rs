@@ -1,11 +1,14 @@
 //! Decides which writes of one app a shard admits, and holds the others. Its conversations take turns.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use chat_proto::ids::UserId;
 
 use super::charge::{Balance, Charge, Pool};
-use crate::request::Request;
+use crate::{host::work::MEMBER_ROWS, request::Request};
 
 /// A write is refused after it has waited for this long.
 const MAX_WAIT_MS: u64 = 2_000;
@@ -44,6 +47,7 @@ pub(super) struct Write {
     pub(super) actor: Option<UserId>,
     /// It passes the messages of other users, so that a flooded group can still be moderated.
     pub(super) is_urgent: bool,
+    pub(super) changes_group: bool,
     pub(super) rows: usize,
     pub(super) content_bytes: usize,
     pub(super) since_ms: u64,
@@ -67,9 +71,17 @@ struct Conversation {
     balance: Balance,
     held: VecDeque<Write>,
     held_bytes: usize,
+    /// Each change of the group that is admitted and not yet applied holds a clone.
+    changes: Arc<()>,
 }
 
 impl Conversation {
+    fn charge(&self, app: &Balance, write: &Write, pool: Pool) -> Charge {
+        let mut charge = Charge::new(write.rows, pool, [app, &self.balance]);
+        charge.change = write.changes_group.then(|| Arc::clone(&self.changes));
+        charge
+    }
+
     fn is_blocked(&self, write: &Write, limits: &Limits) -> bool {
         !write.is_urgent && self.balance.of(Pool::Overdue) >= limits.overdue
     }
@@ -123,7 +135,7 @@ impl App {
                 (has_room && self.turns.is_empty()).then_some(Pool::Heavy)
             };
             if let Some(pool) = pool {
-                let charge = Charge::new(write.rows, pool, [&self.balance, balance]);
+                let charge = conversation.charge(&self.balance, &write, pool);
                 return Decision::Admitted(write.request, charge);
             }
         }
@@ -168,12 +180,13 @@ impl App {
     }
 
     /// Takes the next held write for which a pool has room. `rows` estimates it anew, because its group may have
-    /// been cold or smaller when it arrived.
+    /// been cold or smaller when it arrived. It is told whether a change of the group is not yet applied, and returns
+    /// `None` for a write without effect.
     pub(super) fn release(
         &mut self,
         now_ms: u64,
         limits: &Limits,
-        rows: impl FnOnce(&Request) -> usize,
+        rows: impl FnOnce(&Request, bool) -> Option<usize>,
     ) -> Option<(Request, Charge)> {
         let (place, pool) = if self.has_room(now_ms, limits) {
             self.advance_turn(limits).then_some((0, Pool::Heavy))?
@@ -184,8 +197,10 @@ impl App {
             return None;
         };
         let conversation = self.conversations.get_mut(&self.turns[place])?;
-        let write = conversation.held.pop_front()?;
-        let rows = rows(&write.request);
+        let mut write = conversation.held.pop_front()?;
+        let rows = rows(&write.request, Arc::strong_count(&conversation.changes) > 1);
+        write.changes_group &= rows.is_some();
+        write.rows = rows.unwrap_or(MEMBER_ROWS);
         self.held_bytes -= write.bytes();
         conversation.held_bytes -= write.bytes();
         let is_last = conversation.held.is_empty();
@@ -193,10 +208,14 @@ impl App {
             self.turns.remove(place);
         }
         if place == 0 {
-            self.turn_rows = if is_last { 0 } else { self.turn_rows + rows };
+            self.turn_rows = if is_last {
+                0
+            } else {
+                self.turn_rows + write.rows
+            };
         }
-        let balances = [&self.balance, &conversation.balance];
-        Some((write.request, Charge::new(rows, pool, balances)))
+        let charge = conversation.charge(&self.balance, &write, pool);
+        Some((write.request, charge))
     }
 
     /// Moves the conversation whose turn it is to the front. False if every conversation is blocked.
@@ -248,12 +267,16 @@ impl App {
         self.conversations.is_empty()
     }
 
-    /// The held rows and the id of the conversation that has most, among those that have waited for `least_ms`.
-    pub(super) fn heaviest(&self, now_ms: u64, least_ms: u64) -> Option<(usize, u64)> {
+    /// The held rows and the id of the conversation that has most, among those that have waited for `least_ms`, and
+    /// whether it is an import.
+    pub(super) fn heaviest(&self, now_ms: u64, least_ms: u64) -> Option<(usize, u64, bool)> {
         let waiting = self.turns.iter().map(|id| (&self.conversations[id], *id));
         let waiting = waiting.filter(|(it, _)| it.waited_ms(now_ms) >= least_ms);
         waiting
-            .map(|(it, id)| (it.held.iter().map(|it| it.rows).sum(), id))
+            .map(|(it, id)| {
+                let is_import = matches!(it.held[0].request, Request::Import { .. });
+                (it.held.iter().map(|it| it.rows).sum(), id, is_import)
+            })
             .max()
     }
 
@@ -285,6 +308,7 @@ mod tests {
             request: Request::Detach { session, user },
             actor: Some(user),
             is_urgent: false,
+            changes_group: false,
             rows,
             content_bytes: 0,
             since_ms: 0,
@@ -300,12 +324,12 @@ mod tests {
         let mut app = App::default();
         let [heavy, _, light, _] =
             [(1, 100), (2, 100), (3, 4), (4, 4)].map(|(id, rows)| offer(&mut app, id, rows));
-        assert!(app.release(0, &LIMITS, |_| 4).is_none());
+        assert!(app.release(0, &LIMITS, |_, _| Some(4)).is_none());
         drop(light);
-        assert!(app.release(0, &LIMITS, |_| 4).is_some());
-        assert!(app.release(0, &LIMITS, |_| 4).is_none());
+        assert!(app.release(0, &LIMITS, |_, _| Some(4)).is_some());
+        assert!(app.release(0, &LIMITS, |_, _| Some(4)).is_none());
         drop(heavy);
-        let (request, _) = app.release(0, &LIMITS, |_| 100).unwrap();
+        let (request, _) = app.release(0, &LIMITS, |_, _| Some(100)).unwrap();
         assert!(matches!(request, Request::Detach { user, .. } if user == UserId(2)));
         assert!(!app.is_holding());
     }
@@ -317,9 +341,9 @@ mod tests {
         overdue.set_overdue();
         let _heavy = offer(&mut app, 2, LIMITS.heavy_pool).unwrap();
         assert!(offer(&mut app, 1, 4).is_none());
-        assert!(app.release(0, &LIMITS, |_| 4).is_none());
+        assert!(app.release(0, &LIMITS, |_, _| Some(4)).is_none());
         drop(overdue);
-        assert!(app.release(0, &LIMITS, |_| 4).is_some());
+        assert!(app.release(0, &LIMITS, |_, _| Some(4)).is_some());
     }
 
     #[test]

@@ -49,6 +49,8 @@ pub(in crate::host) struct Charge {
     pool: Pool,
     /// Those of its app and of its conversation.
     balances: [Balance; 2],
+    /// A change of a group holds this until it is applied. Its parts do not.
+    pub(super) change: Option<Arc<()>>,
 }
 
 impl Charge {
@@ -60,6 +62,7 @@ impl Charge {
             rows,
             pool,
             balances: balances.map(|it| Balance(Arc::clone(&it.0))),
+            change: None,
         }
     }
 

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Whether the cached rows show that a write is refused for good, is a duplicate or changes nothing. The write is
-/// proposed in any case, so a wrong result affects only its charge.
+/// proposed in any case, and only its charge depends on the result.
 pub(super) fn delivers_nothing<S: ShardStore>(
     state: &mut ReplicaState<S>,
     shared: &Shared,

@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::AtomicU64};
 
 use chat_proto::{ids::NodeId, limits::Limits};
 
-use super::{memory::MemoryUse, throttled::ThrottledShards};
+use super::{memory::MemoryUse, throttled::ThrottledConversations};
 use crate::{
     command::{MAX_ENTRY_BYTES, settings::Bootstrap},
     compaction,
@@ -75,7 +75,7 @@ pub struct HostSettings {
     /// The rows that one poll applies, apart from its last command. The other limits on work are multiples of it.
     pub step_rows: usize,
     /// The conversations whose writes wait at the node's hosts.
-    pub throttled: Arc<ThrottledShards>,
+    pub throttled: Arc<ThrottledConversations>,
     /// Shard 0 repeats the settings to all shards this often.
     pub settings_repeat_ms: u64,
     /// A user's rate limit as a multiple of [`crate::cost::device_rate`].

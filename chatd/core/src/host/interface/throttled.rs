@@ -5,13 +5,14 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use chat_proto::ids::{GroupId, ShardId, UserId};
+use chat_proto::ids::{GroupId, UserId};
 
 /// For how long a conversation is reported after its last long wait.
 const REPORTED_MS: u64 = 30_000;
+/// The most reported conversations of one app, so that it cannot hide those of others.
+const MAX_PER_APP: usize = 4;
 
-/// A conversation that offers more than the cluster delivers. Without a group or a sender, it is an app's import of
-/// direct messages.
+/// A conversation that offers more than the cluster delivers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Throttled {
     /// The name of its app.
@@ -20,26 +21,32 @@ pub struct Throttled {
     pub group: Option<GroupId>,
     /// The sender of direct messages.
     pub sender: Option<UserId>,
+    /// Whether the writes are imported history.
+    pub is_import: bool,
 }
 
-/// The heaviest throttled conversation of each shard that a node leads.
+/// The conversations that have lately been the heaviest throttled one of a shard that this node leads.
 #[derive(Debug, Default)]
-pub struct ThrottledShards(Mutex<BTreeMap<ShardId, (u64, Throttled)>>);
+pub struct ThrottledConversations(Mutex<BTreeMap<Throttled, u64>>);
 
-impl ThrottledShards {
-    pub(in crate::host) fn record(&self, now_ms: u64, shard: ShardId, throttled: Throttled) {
-        self.lock().insert(shard, (now_ms, throttled));
+impl ThrottledConversations {
+    pub(in crate::host) fn record(&self, now_ms: u64, throttled: Throttled) {
+        let mut all = self.lock();
+        let of_app = all.keys().filter(|it| it.app == throttled.app).count();
+        if of_app < MAX_PER_APP || all.contains_key(&throttled) {
+            all.insert(throttled, now_ms);
+        }
     }
 
-    /// The recent ones, in the order of their shards.
+    /// The recent ones.
     #[must_use]
     pub fn recent(&self, now_ms: u64) -> Vec<Throttled> {
         let mut all = self.lock();
-        all.retain(|_, (at_ms, _)| now_ms < *at_ms + REPORTED_MS);
-        all.values().map(|(_, it)| it.clone()).collect()
+        all.retain(|_, at_ms| now_ms < *at_ms + REPORTED_MS);
+        all.keys().cloned().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ShardId, (u64, Throttled)>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Throttled, u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -226,6 +226,28 @@ fn the_refused_writes_of_a_stranger_use_up_no_turns() {
 }
 
 #[test]
+fn the_messages_behind_the_addition_of_their_sender_are_charged_in_full() {
+    let mut crowd = Crowd::new(4 * STEP_ROWS);
+    let newcomer = crowd.node.attach("newcomer", 1, None);
+    crowd.node.faults.sync_ms = 8;
+    let last = *crowd.flood(8).end();
+    let add = frame::GroupAdd {
+        op_id: crowd.node.id().0.to_vec().into(),
+        group: crowd.group,
+        members: vec!["newcomer".into()],
+    };
+    crowd.node.frame(crowd.ann, last + 1, Body::GroupAdd(add));
+    for req in 1..=60 {
+        say(&mut crowd.node, newcomer, req, crowd.group, "early");
+    }
+    for _ in 0..1_500 {
+        crowd.node.run(1);
+        assert!(crowd.undelivered() <= 12, "{}", crowd.undelivered());
+    }
+    assert_eq!(crowd.node.texts(crowd.reader).len(), 68);
+}
+
+#[test]
 fn a_stalled_destination_stops_the_largest_contributor_and_no_light_sender() {
     let mut crowd = Crowd::new(STEP_ROWS);
     let (eve, fay, group) = small_group(&mut crowd, "default");
