@@ -186,7 +186,7 @@ async fn start(settings: &Settings, stop: &mut Stop) -> Result<Option<Node>> {
     let bound = bind()?;
     let admin_listener = bind_admin(settings).await?;
     let admin_address = admin_listener.local_addr()?;
-    let apps = apps::Apps::open(settings).await?;
+    let apps = apps::Apps::open(settings)?;
 
     let metrics = Arc::new(Metrics::new());
     let sessions = Arc::new(Sessions::new(data.node, bounds(settings)));

@@ -180,9 +180,11 @@ fn local(node: &str, name: &str, summary: &Summary, is_replicated: bool) -> Vec<
         add(Cause::MemoryShort, problem.clone(), advice);
     }
     for source in &summary.throttled {
-        let found = format!("{source} offers more than the cluster delivers, and is throttled");
+        let found = format!(
+            "{source} offers more than the cluster delivers or its app's rate limit allows, and is throttled"
+        );
         let advice = "nothing is lost, and other conversations go on. Slow that source down, use a channel for a \
-            large audience, or add CPU: see \"Backpressure\" in docs/operations/rate-limits.md";
+            large audience, raise limits.app_sends_per_second for a backend, or add CPU: see \"Backpressure\" in docs/operations/rate-limits.md";
         add(Cause::Throttled, found, advice);
     }
     let skew_ms = summary.clock_ahead_ms.unsigned_abs();

@@ -28,7 +28,7 @@ use chatd_core::{
     placement::map::SYSTEM,
     service::{Call, Query, Reply},
 };
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, sleep};
@@ -43,7 +43,7 @@ use super::{
 };
 use crate::{
     app_json::{Content, permissions::GroupPermissions},
-    caller::unexpected,
+    caller::{payer::Payer, unexpected},
     clock,
 };
 use access::GroupImport;
@@ -348,7 +348,7 @@ pub(super) async fn import_group(
     body: Bytes,
 ) -> Result<Json<Group>, Error> {
     let import = check_group(&context, input::json(&body)?)?;
-    import.run().await
+    Payer::as_one_item(import.run()).await
 }
 
 fn check_group(context: &Context, mut source: ImportedGroup) -> Result<GroupImport<'_>, Error> {
@@ -445,7 +445,13 @@ pub(super) async fn import_messages(
     for (at, (message, sent)) in messages.iter().zip(&results).enumerate() {
         let Ok(sent) = sent else { continue };
         for (name, operation) in list_operations(&context.app, message, sent) {
-            operations.push(operate(&context, at, sent.msg_id, name, operation));
+            let operation = operate(&context, at, sent.msg_id, name, operation);
+            // Every request completes one message, however many reactions it has.
+            operations.push(if at == 0 {
+                Payer::as_one_item(operation).left_future()
+            } else {
+                operation.right_future()
+            });
         }
     }
     let outcomes: Vec<_> = stream::iter(operations)
@@ -587,6 +593,9 @@ async fn store(context: &Context, messages: &[&Checked]) -> Vec<Result<frame::Se
             has_progressed |= !results[*at].as_ref().is_err_and(|it| it.code.retryable());
         }
         if !has_progressed {
+            if Payer::lacks_slot() {
+                break;
+            }
             sleep(PAUSE).await;
         }
     }

@@ -22,6 +22,8 @@ use crate::{clock, overload::backends::Backends};
 /// The longest wait of a single request, and of an item of a batch.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 const MAX_BATCH_WAIT: Duration = Duration::from_secs(4);
+/// No item waits for the app's limits after this time, so that a client with a timeout of 10 s gets its results.
+const WAITING_ENDS: Duration = Duration::from_secs(8);
 /// A waiting request looks again this often, because a refund can end its wait early.
 const RECHECK: Duration = Duration::from_millis(25);
 /// A request starts no further item after this time, so that it can report its results before the port's timeout.
@@ -29,6 +31,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 
 tokio::task_local! {
     static PAYER: Arc<Payer>;
+    static IS_ONE_ITEM: ();
 }
 
 /// The account of one request of the server API.
@@ -36,8 +39,10 @@ pub(crate) struct Payer {
     backends: Arc<Backends>,
     /// The app, and whether the request is a batch.
     key: OnceLock<(String, bool)>,
-    deadline: Instant,
+    began: Instant,
     has_written: AtomicBool,
+    /// Its slot among the waiting requests of its app, once it has asked for one.
+    slot: OnceLock<Option<Arc<()>>>,
 }
 
 /// A request to a shard. A write was charged in advance, and keeps that charge if it gets no answer.
@@ -53,8 +58,9 @@ impl Payer {
         let payer = Arc::new(Self {
             backends,
             key: OnceLock::new(),
-            deadline: Instant::now() + DEADLINE,
+            began: Instant::now(),
             has_written: AtomicBool::new(false),
+            slot: OnceLock::new(),
         });
         let output = PAYER.scope(Arc::clone(&payer), request).await;
         (output, payer.key.get().is_some())
@@ -67,6 +73,18 @@ impl Payer {
         PAYER.try_with(set).unwrap_or_default();
     }
 
+    /// Runs steps of a batch that the app's limits can delay, but no longer refuse once the request has written. If they
+    /// were refused half way, each retry would pay for the first steps again and might never reach the last.
+    pub(crate) async fn as_one_item<F: Future>(steps: F) -> F::Output {
+        IS_ONE_ITEM.scope((), steps).await
+    }
+
+    /// Whether the current request may not wait, because too many of its app do.
+    pub(crate) fn lacks_slot() -> bool {
+        let lacks = |it: &Arc<Self>| it.slot.get().is_some_and(Option::is_none);
+        PAYER.try_with(lacks).unwrap_or_default()
+    }
+
     async fn wait(
         &self,
         app: &str,
@@ -74,27 +92,29 @@ impl Payer {
         is_batch: bool,
         patience: Duration,
     ) -> Result<(), Refusal> {
-        if class == Class::Adds && Instant::now() >= self.deadline {
+        if class == Class::Adds && self.began.elapsed() >= DEADLINE {
             let late =
                 "the server was too busy to reach this part of the request: repeat the request";
             return Err(Refusal::new(Code::Overloaded, late));
         }
-        let until = self.deadline.min(Instant::now() + patience);
-        while let Err(mut refusal) = self.backends.passes(app, class, is_batch, clock::mono_ms()) {
-            if Instant::now() < until {
-                sleep(RECHECK.min(Duration::from_millis(
-                    refusal.retry_after_ms.unwrap_or(1).into(),
-                )))
-                .await;
-            } else if class == Class::Reads {
-                break;
-            } else {
-                // A 429 promises that the request has changed nothing.
-                if self.has_written.load(Relaxed) {
-                    refusal.code = Code::Overloaded;
-                }
-                return Err(refusal);
+        let has_written = self.has_written.load(Relaxed);
+        // A single request that gets 429 must have changed nothing.
+        if has_written && !is_batch {
+            return Ok(());
+        }
+        let must_pass = class == Class::Reads || has_written && IS_ONE_ITEM.try_get().is_ok();
+        let until = (self.began + WAITING_ENDS).min(Instant::now() + patience);
+        while let Err(refusal) = self.backends.passes(app, class, is_batch, clock::mono_ms()) {
+            let slot = || self.slot.get_or_init(|| self.backends.waiting_slot(app));
+            let may_wait = must_pass || slot().is_some();
+            if !may_wait || self.began.elapsed() >= MAX_WAIT {
+                self.backends.report(app, clock::mono_ms());
             }
+            if !may_wait || Instant::now() >= until {
+                return if must_pass { Ok(()) } else { Err(refusal) };
+            }
+            let retry_ms = refusal.retry_after_ms.unwrap_or(1);
+            sleep(RECHECK.min(Duration::from_millis(retry_ms.into()))).await;
         }
         Ok(())
     }
@@ -148,7 +168,9 @@ impl Bill {
         );
         let (app, _) = self.payer.key.get().expect("a bill has a payer");
         if let Some(charged) = self.charged {
-            backends.settle(app, now_ms, charged, cost);
+            // A duplicate is free, so that the stored items of a repeated batch leave the limit to its other items.
+            let is_repeat = matches!(answer, ToSession::Sent { sent, .. } if sent.duplicate);
+            backends.settle(app, now_ms, charged, if is_repeat { 0 } else { cost });
         }
         backends.weigh(app, now_ms, cost);
     }

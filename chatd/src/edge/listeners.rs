@@ -176,7 +176,11 @@ fn socket(
     Ok(socket)
 }
 
-fn tcp_socket(address: SocketAddr, only_v6: bool, shared: bool) -> io::Result<StdTcpListener> {
+pub(crate) fn tcp_socket(
+    address: SocketAddr,
+    only_v6: bool,
+    shared: bool,
+) -> io::Result<StdTcpListener> {
     let socket = socket(address, only_v6, Type::STREAM, Protocol::TCP)?;
     // A restart must not wait for connections of the process before.
     socket.set_reuse_address(true)?;

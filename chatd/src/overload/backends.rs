@@ -17,6 +17,8 @@ use crate::mailboxes::{Spent, app_hash};
 
 /// An idle backend is forgotten after this time, when its weight has decayed.
 const IDLE_MS: u64 = 60_000;
+/// The most requests of an app that wait for its limits. Each of them holds a connection of the port.
+const MAX_WAITING: usize = 64;
 
 #[derive(Default)]
 struct Backend {
@@ -24,6 +26,10 @@ struct Backend {
     units: u64,
     used_ms: u64,
     shed_until_ms: u64,
+    /// When the app's rate limit last held a request up for long, or refused one.
+    limited_ms: u64,
+    /// Each waiting request holds a clone.
+    waiting: Arc<()>,
 }
 
 /// The backends that have used this node lately, by app.
@@ -63,6 +69,20 @@ impl Backends {
         }
     }
 
+    /// A slot in which a request may wait for its app's limits, unless too many do.
+    pub(crate) fn waiting_slot(&self, app: &str) -> Option<Arc<()>> {
+        let mut all = self.lock();
+        let waiting = &all.entry(app.to_owned()).or_default().waiting;
+        (Arc::strong_count(waiting) <= MAX_WAITING).then(|| Arc::clone(waiting))
+    }
+
+    /// Records that a backend is held up, so that the node names it.
+    pub(crate) fn report(&self, app: &str, now_ms: u64) {
+        let mut all = self.lock();
+        let backend = all.entry(app.to_owned()).or_default();
+        (backend.limited_ms, backend.used_ms) = (now_ms, now_ms);
+    }
+
     /// How much of a write's estimated cost is charged in advance.
     pub(crate) fn advance(&self, estimate: u32) -> u32 {
         self.limiter.advance(estimate)
@@ -84,7 +104,7 @@ impl Backends {
     /// The cost of each backend since the last call.
     pub(super) fn take_spending(&self, now_ms: u64) -> Vec<Spent> {
         let mut all = self.lock();
-        all.retain(|_, it| now_ms < it.used_ms + IDLE_MS);
+        all.retain(|_, it| now_ms < it.used_ms + IDLE_MS || Arc::strong_count(&it.waiting) > 1);
         let spent = all.iter_mut().map(|(app, backend)| Spent {
             session: session_of(app),
             user: UserId::of(app, ""),
@@ -108,11 +128,13 @@ impl Backends {
         }
     }
 
-    /// The apps whose backends were shed after a time.
-    pub(super) fn shed_since(&self, since_ms: u64) -> Vec<String> {
+    /// The apps whose backends were shed or limited after a time.
+    pub(super) fn throttled_since(&self, since_ms: u64) -> Vec<String> {
         let all = self.lock();
-        let shed = all.iter().filter(|(_, it)| it.shed_until_ms > since_ms);
-        shed.map(|(app, _)| app.clone()).collect()
+        let throttled = all
+            .iter()
+            .filter(|(_, it)| it.shed_until_ms.max(it.limited_ms) > since_ms);
+        throttled.map(|(app, _)| app.clone()).collect()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Backend>> {

@@ -11,8 +11,8 @@ use crate::{
 
 /// The most sources that a node names at a time, which bounds the series of the metric.
 const MAX_SOURCES: usize = 16;
-/// For how long a backend is named after it was shed.
-const SHED_REPORTED_MS: u64 = 30_000;
+/// For how long a backend is named after it was shed or limited.
+const REPORTED_MS: u64 = 30_000;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes the sources forever, and logs each one when it appears.
@@ -21,8 +21,8 @@ pub(crate) async fn report(shards: Shards, backends: Arc<Backends>, metrics: Arc
     loop {
         tokio::time::sleep(INTERVAL).await;
         let now_ms = clock::mono_ms();
-        let shed = backends.shed_since(now_ms.saturating_sub(SHED_REPORTED_MS));
-        let shed = shed.into_iter().map(|app| LoadSource {
+        let apps = backends.throttled_since(now_ms.saturating_sub(REPORTED_MS));
+        let apps = apps.into_iter().map(|app| LoadSource {
             app,
             kind: "backend".into(),
             id: String::new(),
@@ -32,7 +32,7 @@ pub(crate) async fn report(shards: Shards, backends: Arc<Backends>, metrics: Arc
             .recent(now_ms)
             .into_iter()
             .map(LoadSource::from);
-        let sources = BTreeSet::from_iter(shed.chain(throttled).take(MAX_SOURCES));
+        let sources = BTreeSet::from_iter(apps.chain(throttled).take(MAX_SOURCES));
         for source in sources.symmetric_difference(&known) {
             let LoadSource { app, kind, id } = source;
             if known.contains(source) {
@@ -43,7 +43,7 @@ pub(crate) async fn report(shards: Shards, backends: Arc<Backends>, metrics: Arc
                     app,
                     kind,
                     id,
-                    "a source of load is throttled, because it offers more than the cluster delivers"
+                    "a source of load is throttled, because it offers more than the cluster delivers or its app's rate limit allows"
                 );
                 metrics.throttled.get_or_create(source).set(1);
             }

@@ -141,11 +141,12 @@ impl Apps {
     }
 
     /// Reads the files and binds the API's port, so that a port in use is found before recovery.
-    pub(super) async fn open(settings: &Settings) -> Result<Self> {
+    pub(super) fn open(settings: &Settings) -> Result<Self> {
         crate::media::store::check(settings)?;
         let mut apps = Self::load(settings)?;
         if let Some(address) = settings.api_listen() {
-            let bound = TcpListener::bind(address).await;
+            let bound =
+                listeners::tcp_socket(address, false, false).and_then(TcpListener::from_std);
             apps.listener = Some(
                 bound
                     .map_err(|error| listeners::bind_error(address, "TCP", "api.listen", error))?,

@@ -28,7 +28,7 @@ fn to_group(group: &Value) -> Value {
 #[test]
 fn a_backend_pays_its_apps_limit_for_each_item_and_member_and_can_still_moderate() {
     let folder = scratch::folder().unwrap();
-    let (_node, api) = one_node(folder.path(), &["limits.app_sends_per_second=1"]);
+    let (node, api) = one_node(folder.path(), &["limits.app_sends_per_second=1"]);
     let messages =
         Vec::from_iter((0..50).map(|it| message("shop", &format!("buyer-{it}"), "sale")));
     let answer = api.post("/messages/batch", json!({"messages": messages}));
@@ -39,12 +39,20 @@ fn a_backend_pays_its_apps_limit_for_each_item_and_member_and_can_still_moderate
         refused.iter().all(|it| it["error"]["retryable"] == true),
         "{answer}"
     );
+    until("the metric names the backend", || {
+        let labels = r#"chatd_throttled{app="default",kind="backend",id=""} 1"#;
+        node.get("/metrics").unwrap().1.contains(labels)
+    });
 
     let api = Api {
         app: "other".into(),
         ..api
     };
-    let group = group_of(&api, 200);
+    // The limit interrupts no group's import, which takes several steps.
+    let members = Vec::from_iter((1..200).map(|it| format!("member-{it}")));
+    let group = json!({"external_id": "all", "name": "all", "owner": "boss", "members": members,
+        "admins": ["member-2"], "created_ms": 1_600_000_000_000_u64});
+    let group = api.post("/import/groups", group)["id"].take();
     assert_eq!(
         api.error("POST", "/messages", &to_group(&group)),
         (429, "RATE_LIMITED".into())
