@@ -122,7 +122,7 @@ impl Webhooks {
         let status = posted.as_ref().ok().map(|it| it.status.as_u16());
         let load = match Load::of(status, clock::mono_ms() - began_ms) {
             _ if status.is_none() && !target.requests.mark_unanswered(item.conversation()) => {
-                Load::Fine
+                Load::UnansweredAgain
             }
             Load::Refusing if item.failure.is_some() && status != Some(429) => Load::RefusingRetry,
             load => load,

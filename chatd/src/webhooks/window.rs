@@ -3,7 +3,8 @@
 //! A round is as many results as the window has slots. If more than a tenth of them show a struggling receiver, the
 //! size is halved. Otherwise a window that was busy grows. Single failures therefore slow nothing down. A refused retry
 //! may be the fault of its event, so those count only when they outnumber the other results. For the same reason the
-//! unanswered requests of one conversation count once in a round.
+//! unanswered requests of one conversation count once in a round, and a round that has many of them does not grow the
+//! window.
 
 use std::{
     collections::HashSet,
@@ -26,6 +27,8 @@ pub(super) enum Load {
     Slow,
     Refusing,
     RefusingRetry,
+    /// Another request of its conversation got no response in this round either.
+    UnansweredAgain,
 }
 
 impl Load {
@@ -65,6 +68,7 @@ struct Round {
     slow: usize,
     refused: usize,
     refused_retries: usize,
+    unanswered_again: usize,
     was_busy: bool,
     /// The conversations with a request that got no response.
     unanswered: HashSet<u64>,
@@ -160,6 +164,7 @@ impl Window {
         }
         round.slow += usize::from(matches!(load, Load::Slow));
         round.refused += usize::from(matches!(load, Load::Refusing));
+        round.unanswered_again += usize::from(matches!(load, Load::UnansweredAgain));
         round.was_busy |= self.permits.available_permits() <= size / 2;
         if round.results < size && round.refused_retries < size {
             return;
@@ -169,7 +174,7 @@ impl Window {
             (size / 2).max(MIN_SIZE).min(size)
         } else if (round.refused + round.slow) * 10 > size && size >= USUAL_SIZE {
             (size / 2).max(USUAL_SIZE)
-        } else if round.was_busy {
+        } else if round.was_busy && round.unanswered_again * 2 < round.results {
             let step = if state.halvings > 0 {
                 size / 8 + 1
             } else {
@@ -285,6 +290,18 @@ mod tests {
         }
         drop(hanging);
         assert_eq!((window.size(), window.free_slots()), (MIN_SIZE, MIN_SIZE));
+    }
+
+    #[test]
+    fn the_unanswered_requests_of_one_conversation_leave_the_size_alone() {
+        let window = Window::new(USUAL_SIZE, 200, None);
+        assert!(window.mark_unanswered(7) && !window.mark_unanswered(7));
+        let load = |at| match at {
+            0 => Load::Refusing,
+            _ => Load::UnansweredAgain,
+        };
+        assert_eq!(trips(&window, 2, load), [USUAL_SIZE; 2]);
+        assert!(window.mark_unanswered(7));
     }
 
     #[test]
