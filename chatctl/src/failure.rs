@@ -36,7 +36,7 @@ pub(crate) struct Failure {
     pub(crate) code: u8,
     /// The same request to the server API can succeed later.
     pub(crate) is_transient: bool,
-    /// The server has asked the caller to slow down.
+    /// The app is over its rate limit.
     pub(crate) is_limited: bool,
     /// The API key lacks a scope.
     pub(crate) is_forbidden: bool,

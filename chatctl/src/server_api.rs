@@ -172,7 +172,7 @@ impl Api {
                 let mut failure =
                     Failure::new(FAILED, format!("HTTP {status}: {}", output::clean(message)));
                 failure.is_transient = matches!(status, 429 | 502..=504);
-                failure.is_limited = status == 429;
+                failure.is_limited = value["error"]["code"] == "RATE_LIMITED";
                 failure.is_forbidden = status == 403;
                 Err(failure)
             }
