@@ -235,9 +235,15 @@ async fn keep_sending(mut link: Link, to: To) -> Result<()> {
 
 /// Waits for BAD_TOKEN, and then for the end of the connection.
 async fn closed(link: &mut Link) -> Result<()> {
-    match Frame::decode(link.frame().await?)?.body {
-        Some(Body::Error(error)) if Code::from_number(error.code) == Some(Code::BadToken) => {}
-        other => bail!("the device was not revoked: {other:?}"),
+    loop {
+        match Frame::decode(link.frame().await?)?.body {
+            Some(Body::Error(error)) if Code::from_number(error.code) == Some(Code::BadToken) => {
+                break;
+            }
+            // Another device may have sent a message before the mute held.
+            Some(Body::Event(_)) => {}
+            other => bail!("the device was not revoked: {other:?}"),
+        }
     }
     while link.frame().await.is_ok() {}
     Ok(())

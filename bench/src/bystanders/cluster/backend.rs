@@ -93,7 +93,13 @@ pub(super) fn import(tasks: &mut JoinSet<Result<()>>, apis: &[String]) {
             loop {
                 let message = |ts_ms| json!({"from": member(0), "to": {"external_id": id}, "ts_ms": ts_ms, "content": {"text": "old"}});
                 let body = json!({"messages": Vec::from_iter((next_ms..next_ms + 1_000).map(message))});
-                let answer = call(&api, "POST", "busy/import/messages", &body).await?;
+                let answer = match call(&api, "POST", "busy/import/messages", &body).await {
+                    Err(error) if error.to_string().contains(r#""retryable":true"#) => {
+                        sleep(PAUSE).await;
+                        continue;
+                    }
+                    answer => answer?,
+                };
                 let results = answer["results"].as_array().context("an import has no results")?;
                 ensure!(results.iter().all(|it| it["error"]["retryable"] != false), "an import has failed: {answer:.300}");
                 next_ms += results.iter().take_while(|it| it["result"].is_object()).count() as u64;
