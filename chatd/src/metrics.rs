@@ -69,7 +69,7 @@ metrics! {
         pub writes_refused: Counter => "writes_refused",
             "Messages, operations and group changes that got OVERLOADED because earlier ones were undelivered";
         pub throttled: Family<LoadSource, Gauge> => "throttled",
-            "1 for each of up to 16 groups, senders, imports and backends that the node has throttled in the last 30 s";
+            "1 for each of up to 16 groups, senders, imports and backends that the node has throttled in the last 30 s, with at most four conversations of one app";
         pub clients_redirected: Counter => "clients_redirected",
             "Clients that were asked to reconnect to a node that has returned or joined";
         pub snapshots_installed: Counter => "snapshots_installed",

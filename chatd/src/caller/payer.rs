@@ -74,7 +74,8 @@ impl Payer {
     }
 
     /// Runs steps of a batch that the app's limits can delay, but no longer refuse once the request has written. If they
-    /// were refused half way, each retry would pay for the first steps again and might never reach the last.
+    /// were refused half way, each retry would pay for the first steps again and might never reach the last. The
+    /// request's deadline still applies.
     pub(crate) async fn as_one_item<F: Future>(steps: F) -> F::Output {
         IS_ONE_ITEM.scope((), steps).await
     }
