@@ -1,9 +1,6 @@
 //! Decides which writes of one app a shard admits, and holds the others. Its conversations take turns.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, VecDeque};
 
 use chat_proto::ids::UserId;
 
@@ -71,14 +68,14 @@ struct Conversation {
     balance: Balance,
     held: VecDeque<Write>,
     held_bytes: usize,
-    /// Each change of the group that is admitted and not yet applied holds a clone.
-    changes: Arc<()>,
 }
 
 impl Conversation {
     fn charge(&self, app: &Balance, write: &Write, pool: Pool) -> Charge {
         let mut charge = Charge::new(write.rows, pool, [app, &self.balance]);
-        charge.change = write.changes_group.then(|| Arc::clone(&self.changes));
+        if write.changes_group {
+            charge.mark_as_change();
+        }
         charge
     }
 
@@ -198,7 +195,7 @@ impl App {
         };
         let conversation = self.conversations.get_mut(&self.turns[place])?;
         let mut write = conversation.held.pop_front()?;
-        let rows = rows(&write.request, Arc::strong_count(&conversation.changes) > 1);
+        let rows = rows(&write.request, conversation.balance.is_changing());
         write.changes_group &= rows.is_some();
         write.rows = rows.unwrap_or(MEMBER_ROWS);
         self.held_bytes -= write.bytes();

@@ -21,6 +21,7 @@ pub(in crate::host) enum Pool {
 struct Counts {
     rows: [AtomicUsize; 3],
     lag_ms: AtomicU64,
+    changes: AtomicUsize,
 }
 
 /// The undelivered rows of an app or a conversation, by pool.
@@ -37,6 +38,11 @@ impl Balance {
         self.0.rows[pool as usize].load(Relaxed)
     }
 
+    /// Whether a change of this group is admitted and not yet applied.
+    pub(super) fn is_changing(&self) -> bool {
+        self.0.changes.load(Relaxed) > 0
+    }
+
     pub(super) fn has_charges(&self) -> bool {
         Arc::strong_count(&self.0) > 1
     }
@@ -49,8 +55,8 @@ pub(in crate::host) struct Charge {
     pool: Pool,
     /// Those of its app and of its conversation.
     balances: [Balance; 2],
-    /// A change of a group holds this until it is applied. Its parts do not.
-    pub(super) change: Option<Arc<()>>,
+    /// Whether it stands for a change of a group until that is applied. Its parts never do.
+    is_change: bool,
 }
 
 impl Charge {
@@ -62,8 +68,13 @@ impl Charge {
             rows,
             pool,
             balances: balances.map(|it| Balance(Arc::clone(&it.0))),
-            change: None,
+            is_change: false,
         }
+    }
+
+    pub(super) fn mark_as_change(&mut self) {
+        self.balances[1].0.changes.fetch_add(1, Relaxed);
+        self.is_change = true;
     }
 
     /// A further charge for an equal part of these rows.
@@ -90,6 +101,9 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
+        if self.is_change {
+            self.balances[1].0.changes.fetch_sub(1, Relaxed);
+        }
         for balance in &self.balances {
             balance.0.rows[self.pool as usize].fetch_sub(self.rows, Relaxed);
         }
