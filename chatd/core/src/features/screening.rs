@@ -1,5 +1,5 @@
-//! Takes erased names out of commands before the leader proposes them, because the WAL also keeps a command
-//! that is refused. The ids stay, so the state machine still deduplicates, authorizes and answers the command.
+//! Completes the names in commands before the leader proposes them, and takes erased ones out, because the WAL also
+//! keeps a command that is refused. The ids stay, so the state machine still deduplicates, authorizes and answers the command.
 //!
 //! A command that is proposed while an erasure is under way precedes the purge round of that erasure.
 
@@ -7,7 +7,9 @@ use bytes::Bytes;
 use chat_proto::ids::{ConversationId, UserId};
 
 use super::{
-    accounts::command::AccountChange, groups, import::command::ImportMessage,
+    accounts::command::AccountChange,
+    groups::{self, command::GroupOp},
+    import::command::ImportMessage,
     messages::command::Send,
 };
 use crate::{
@@ -18,8 +20,20 @@ use crate::{
         keys::{self, Values},
         view::Stepped,
     },
-    store::InboxFloors,
+    store::{InboxFloors, ShardStore, Unreadable},
 };
+
+/// Adds the stored names of its members to a change of a group, unless its session has refused it.
+pub(crate) fn add_member_names(
+    store: &impl ShardStore,
+    op: GroupOp,
+    body: Bytes,
+) -> Result<(GroupOp, Bytes), Unreadable> {
+    if op.veto.is_some() {
+        return Ok((op, body));
+    }
+    groups::naming::named(store, op, body)
+}
 
 /// Removes the erased names from a command and its body, unless the command gives the name to a new account.
 pub(crate) fn omit_erased_names(

@@ -221,12 +221,7 @@ impl<S: ShardStore> Leading<'_, S> {
     fn write(&mut self, shared: &mut Shared, request: Request, charge: Option<Charge>) {
         let waiter =
             |origin| charge.map_or(Waiter::Request(origin), |it| Waiter::Charged(origin, it));
-        match request {
-            Request::GroupOp { origin, op, body } => {
-                self.propose_group_op(shared, waiter(origin), *op, body)
-            }
-            request => self.commit(shared, request, waiter),
-        }
+        self.commit_admitted(shared, request, waiter);
     }
 }
 

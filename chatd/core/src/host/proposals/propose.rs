@@ -7,7 +7,7 @@ use chat_proto::error::{Code, Refusal};
 use super::queue::Waiter;
 use crate::{
     command::{Command, compaction::Flush, rules::Rules},
-    features::{groups, screening},
+    features::screening,
     host::{
         leader::Leading,
         refusals::{disk_full, stalled, wal_full},
@@ -49,23 +49,24 @@ impl<S: ShardStore> Leading<'_, S> {
         self.propose_for(shared, command, body, waiter(origin));
     }
 
-    pub(in crate::host) fn propose_group_op(
+    /// Like [`Self::commit`], but also for a change of a group, which first gets the names of its members.
+    pub(in crate::host) fn commit_admitted(
         &mut self,
         shared: &mut Shared,
-        waiter: Waiter,
-        op: groups::command::GroupOp,
-        body: Bytes,
+        request: Request,
+        waiter: impl FnOnce(Origin) -> Waiter,
     ) {
+        let Request::GroupOp { origin, op, body } = request else {
+            return self.commit(shared, request, waiter);
+        };
+        let waiter = waiter(origin);
         if let Err(refusal) = self.may_write(shared) {
             return shared.refuse_waiter(waiter, refusal);
         }
         if let Some(Err(refusal)) = op.feature().map(|it| self.state.check_feature(it)) {
             return shared.refuse_waiter(waiter, refusal);
         }
-        if op.veto.is_some() {
-            return self.propose_for(shared, op, body, waiter);
-        }
-        match groups::naming::named(self.state.replica.store(), op, body) {
+        match screening::add_member_names(self.state.replica.store(), *op, body) {
             Ok((op, body)) => self.propose_for(shared, op, body, waiter),
             Err(unreadable) => {
                 let why = unreadable.to_string();
