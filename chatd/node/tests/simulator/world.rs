@@ -91,6 +91,8 @@ const SCRUB_BYTES_PER_SECOND: u64 = 1 << 20;
 const FIRST_NODE: u64 = 7;
 /// Of a thousand milliseconds in which a worker has something to do, it runs in so many.
 const RUNS: u64 = 600;
+/// The rows of a full command of marks, which is the largest one that so few people can cause.
+const MAX_COMMAND_ROWS: usize = 256 * 5;
 
 pub(crate) const fn index(node: NodeId) -> usize {
     (node.0 - FIRST_NODE) as usize
@@ -492,7 +494,8 @@ impl World {
         let host = running.node.workers[worker].host();
         let counters = host.counters();
         assert!(
-            counters.are_within_bounds(host.settings()),
+            counters.are_within_bounds(host.settings())
+                && counters.largest_command_rows <= MAX_COMMAND_ROWS,
             "bounds: n{at} has applied too many rows at once\n{counters:?}"
         );
         let statuses: Vec<_> = host.brief_status().collect();

@@ -3,7 +3,7 @@
 use chat_proto::ids::{NodeId, ReplicaId, ShardId};
 
 use super::settings::HostSettings;
-use crate::level::Level;
+use crate::{host::work::ROW_BYTES, level::Level};
 
 /// What the shards of a host have done since it began.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,16 +48,20 @@ pub struct Counters {
     pub largest_command_rows: usize,
     /// The most rows that were applied at once.
     pub largest_step_rows: usize,
+    /// The most bytes of row values that were applied at once. Bodies stay in the log.
+    pub largest_step_bytes: usize,
     /// The most rows of one entry, apart from those that a follower has applied within a batch.
     pub largest_entry_rows: usize,
 }
 
 impl Counters {
     /// Whether no step has exceeded its limit by more than a command, and no entry by more than one request and one
-    /// background command.
+    /// background command. The rows of a step must also fit into the memory that is reserved for them.
     #[must_use]
     pub const fn are_within_bounds(&self, settings: &HostSettings) -> bool {
-        self.largest_step_rows <= settings.step_rows + self.largest_command_rows
+        let step_rows = settings.step_rows + self.largest_command_rows;
+        self.largest_step_rows <= step_rows
+            && self.largest_step_bytes <= step_rows * ROW_BYTES
             && self.largest_entry_rows <= settings.entry_rows() + 2 * self.largest_command_rows
     }
 }

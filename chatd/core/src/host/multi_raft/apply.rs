@@ -286,6 +286,9 @@ fn finish<S: ShardStore>(run: Run<'_, S>, shared: &mut Shared) -> Vec<Write> {
     counters.largest_command_rows = counters.largest_command_rows.max(run.largest_command_rows);
     let writes = run.finish();
     counters.largest_step_rows = counters.largest_step_rows.max(writes.len());
+    let values = writes.iter().filter_map(|it| it.value.as_ref());
+    let bytes = values.map(|it| it.header.len()).sum();
+    counters.largest_step_bytes = counters.largest_step_bytes.max(bytes);
     shared.apply_bytes = shared.apply_bytes.saturating_sub(writes.len() * ROW_BYTES);
     writes
 }
