@@ -17,7 +17,7 @@ use crate::mailboxes::{Spent, app_hash};
 
 /// An idle backend is forgotten after this time, when its weight has decayed.
 const IDLE_MS: u64 = 60_000;
-/// The most requests of an app that wait for its limits although they could be refused. Each holds a connection.
+/// The most refusable requests of an app that wait for its limits. Each holds a connection.
 const MAX_WAITING: usize = 64;
 
 #[derive(Default)]
