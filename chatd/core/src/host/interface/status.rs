@@ -56,7 +56,7 @@ pub struct Counters {
 
 impl Counters {
     /// Whether no step has exceeded its limit by more than a command, and no entry by more than one request and one
-    /// background command. The rows of a step must also fit into the memory that is reserved for them.
+    /// background command. A step must also have at most `ROW_BYTES` of values for each permitted row, as the tests' steps do.
     #[must_use]
     pub const fn are_within_bounds(&self, settings: &HostSettings) -> bool {
         let step_rows = settings.step_rows + self.largest_command_rows;
