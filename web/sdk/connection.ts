@@ -1,8 +1,8 @@
 /** The base of a client: its status, its requests and queue as promises, and the engine's updates as typed events. */
 
+import type { CipherCall } from "./cipher.js";
 import { toEntry, toMember, toOperation } from "./convert.js";
 import { Emitter } from "./emitter.js";
-import type { CipherCall } from "./engine/cipher.js";
 import type { Command, EngineState, Interests, Update } from "./engine/messages.js";
 import { SIGN_OUT_TIMEOUT_MS } from "./engine/sign-out.js";
 import { ChatError, ErrorCode, refuse, storageFailure, type Failure } from "./errors.js";
@@ -11,9 +11,9 @@ import { PresenceState, type AccountDataPage, type Event } from "./gen/chat_pb.j
 import { hex, uuidV7 } from "./ids.js";
 import { toSettings, type ChatOptions, type Settings } from "./options.js";
 import { toPending, toPendingOperation } from "./pending.js";
+import { SharedRecords } from "./shared-records.js";
 import { DEVICE_KEY, nextDevice, queueKey, readDevice, readQueue, VAULT_PREFIX } from "./storage/records.js";
 import { readQueued, REFUSED_PREFIX, writeDevice, writeQueued, type Queued } from "./storage/records.js";
-import { SharedRecords } from "./storage/shared-records.js";
 import { TabLink } from "./tabs.js";
 import { otherOwner, readToken } from "./token.js";
 import type { ChatEvents, Me, PendingMessage, PendingOperation, Sent, Status } from "./types.js";

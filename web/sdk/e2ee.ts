@@ -3,5 +3,5 @@
 export * from "./e2ee/api.js";
 export { isEncryptedMedia } from "./e2ee/attachment-url.js";
 export { downloadEncrypted, uploadEncrypted } from "./e2ee/attachments.js";
-export type { EncryptionStatus, ExportedSecret, ExportOptions, RecoveryStatus } from "./e2ee/calls.js";
+export type { EncryptionStatus, ExportedSecret, ExportOptions, RecoveryStatus } from "./cipher/calls.js";
 export { encryption } from "./e2ee/vault.js";

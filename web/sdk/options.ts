@@ -1,6 +1,6 @@
 /** The options of a client, and their validation. */
 
-import type { CipherLoader } from "./engine/cipher.js";
+import type { CipherLoader } from "./cipher.js";
 import { ErrorCode, refuse } from "./errors.js";
 import { memoryStorage, type ChatStorage } from "./storage/storage.js";
 

@@ -1,8 +1,8 @@
 /** The entry point `chatd-client/search`, which searches the server's logs and the device's encrypted messages. */
 
+import type { Answers, Call, SearchFilter } from "./cipher/calls.js";
 import type { Connection } from "./connection.js";
 import { toMessage } from "./convert.js";
-import type { Answers, Call, SearchFilter } from "./e2ee/calls.js";
 import { ChatError, ErrorCode, refuse, unsupported } from "./errors.js";
 import type { Event, SearchPage } from "./gen/chat_pb.js";
 import { isGroup, toId } from "./ids.js";

@@ -6,7 +6,7 @@
  * A tab takes no part until it has seen that its token is for the same user as the engine's.
  */
 
-import { backoffMs, Sleepers } from "./engine/backoff.js";
+import { backoffMs, Sleepers } from "./backoff.js";
 import { Engine } from "./engine/engine.js";
 import type { Command, Publish, Update } from "./engine/messages.js";
 import { disconnected } from "./engine/session.js";

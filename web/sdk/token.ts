@@ -1,7 +1,7 @@
 /** Fetches a token, and reads whom it names without verifying it. */
 
 import { base64Decode } from "@bufbuild/protobuf/wire";
-import type { Sleepers } from "./engine/backoff.js";
+import type { Sleepers } from "./backoff.js";
 import { ErrorCode, type Failure } from "./errors.js";
 import type { ChatOptions } from "./options.js";
 import { fromUtf8 } from "./utf8.js";

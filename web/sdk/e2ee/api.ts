@@ -13,7 +13,7 @@ import type {
   ExportOptions,
   RecoveryJob,
   RecoveryStatus,
-} from "./calls.js";
+} from "../cipher/calls.js";
 
 const MAX_GROUP_NAME_BYTES = 128;
 

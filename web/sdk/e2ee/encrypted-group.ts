@@ -1,8 +1,8 @@
 /** One encrypted group on this device: its stored record, and the reading of its events from the inbox or the history. */
 
 import { clone, equals } from "@bufbuild/protobuf";
-import type { CipherHost } from "../engine/cipher.js";
-import { Sleepers } from "../engine/backoff.js";
+import { Sleepers } from "../backoff.js";
+import type { CipherHost } from "../cipher.js";
 import { ErrorCode, type ChatError } from "../errors.js";
 import { expect } from "../frames.js";
 import { EventSchema, type Event, type HistoryPage, type Member } from "../gen/chat_pb.js";

@@ -1,6 +1,6 @@
 /** This device's signature key and its key packages, of which the server holds the public halves. */
 
-import type { CipherHost } from "../engine/cipher.js";
+import type { CipherHost } from "../cipher.js";
 import { ErrorCode, refuse } from "../errors.js";
 import { expect } from "../frames.js";
 import { firstMessageIdAt, hex } from "../ids.js";

@@ -4,7 +4,8 @@
  * A file's id is stored before its upload begins and until the file is deleted, so a crash leaves no file behind.
  */
 
-import type { CipherHost } from "../engine/cipher.js";
+import type { CipherHost } from "../cipher.js";
+import type { Answers, RecoveryJob, RecoveryStatus } from "../cipher/calls.js";
 import { fileId } from "../engine/files.js";
 import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
 import { expect } from "../frames.js";
@@ -13,7 +14,6 @@ import type { Transport } from "../media/address.js";
 import { downloadFromAnyServer, uploadWithRetries } from "../media/transfer.js";
 import { fromUtf8, toUtf8 } from "../utf8.js";
 import { keyId, openChunk, sealChunk, toChunks } from "./archive.js";
-import type { Answers, RecoveryJob, RecoveryStatus } from "./calls.js";
 import type { EncryptedGroup } from "./encrypted-group.js";
 import { Mutex } from "./mutex.js";
 import { closed, type Store } from "./store.js";

@@ -1,7 +1,7 @@
 /** Sends one queued item to an encrypted group exactly once, and encrypts it again whenever its epoch has ended. */
 
 import { create } from "@bufbuild/protobuf";
-import type { Confirmed } from "../engine/messages.js";
+import type { Confirmed } from "../cipher.js";
 import { ChatError, ErrorCode, refuse } from "../errors.js";
 import { expect } from "../frames.js";
 import { SentSchema } from "../gen/chat_pb.js";

@@ -1,9 +1,9 @@
 /** The cipher of a device. It knows which groups are encrypted, and routes their events, requests and items. */
 
 import { create } from "@bufbuild/protobuf";
+import type { Cipher, CipherCall, CipherHost, Confirmed, Requester } from "../cipher.js";
+import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions, SearchFilter } from "../cipher/calls.js";
 import { toMember, toMessage } from "../convert.js";
-import type { Cipher, CipherCall, CipherHost, Requester } from "../engine/cipher.js";
-import type { Confirmed } from "../engine/messages.js";
 import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import { expect, type Body, type BodyInit } from "../frames.js";
 import { ReactionsPageSchema } from "../gen/chat_pb.js";
@@ -11,7 +11,6 @@ import type { Conversation, Event, GroupState, Member, Receipt, Thread } from ".
 import { isGroup, max } from "../ids.js";
 import { isResult, parseQuery } from "../search/query.js";
 import type { Queued } from "../storage/records.js";
-import type { Answers, Call, EncryptionStatus, ExportedSecret, ExportOptions, SearchFilter } from "./calls.js";
 import { changeMembers, createGroup, readDevices, repair, requestKeys, resetGroup } from "./commits.js";
 import { deviceOf, groupIdOf, isSameDevice, safetyNumber, serverEpoch } from "./conventions.js";
 import { EncryptedGroup, groupKey, type Context, type StoredGroup } from "./encrypted-group.js";

@@ -1,14 +1,14 @@
 /** Owns a device's connection: it reconnects, refreshes the token, retries requests and dispatches frames. */
 
+import { backoffMs, Sleepers } from "../backoff.js";
+import { CipherLink, type CipherCall } from "../cipher.js";
 import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
 import type { Body, BodyInit } from "../frames.js";
 import type { Event, Welcome } from "../gen/chat_pb.js";
 import type { Settings } from "../options.js";
 import { readDevice, readQueue } from "../storage/records.js";
 import { fetchToken, otherOwner, readToken } from "../token.js";
-import { backoffMs, Sleepers } from "./backoff.js";
 import { Channels } from "./channels.js";
-import { CipherLink, type CipherCall } from "./cipher.js";
 import { HELLO_WINDOW } from "./credits.js";
 import { Device } from "./device.js";
 import { Inbox } from "./inbox.js";

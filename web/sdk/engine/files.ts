@@ -1,11 +1,11 @@
 /** Finds and deletes the files that a deletion or an edit takes out of one of the user's messages. */
 
+import type { Requester } from "../cipher.js";
 import { ErrorCode, type ChatError } from "../errors.js";
 import { expect } from "../frames.js";
 import type { Content, Event } from "../gen/chat_pb.js";
 import { firstMessageIdAt } from "../ids.js";
 import type { Queued } from "../storage/records.js";
-import type { Requester } from "./cipher.js";
 
 /** How long a message that was just sent may take to appear in its sender's history. */
 const HISTORY_LAG_MS = 5_000;

@@ -1,20 +1,17 @@
 /** What a client and the engine tell each other. All of it is plain data, because they may be in different tabs. */
 
+import type { CipherCall, Confirmed } from "../cipher.js";
 import type { Failure } from "../errors.js";
 import type { Body, BodyInit } from "../frames.js";
-import type { Event, Member, Sent } from "../gen/chat_pb.js";
+import type { Event } from "../gen/chat_pb.js";
 import type { Queued } from "../storage/records.js";
 import type { Me, Status } from "../types.js";
-import type { CipherCall } from "./cipher.js";
 
 /** The users whose presence a tab follows, and the groups whose receipts it follows. */
 export interface Interests {
   readonly users: readonly bigint[];
   readonly groups: readonly bigint[];
 }
-
-/** The server's confirmation of an item. For an encrypted message, it names the members who have no device. */
-export type Confirmed = Sent & { readonly unreadableBy?: readonly Member[] };
 
 /** From a client to the engine. Repeating one is harmless. */
 export type Command =

@@ -1,9 +1,9 @@
 /** Refuses an id that was passed as a string where a string is a name, because it would create a user of that name. */
 
+import type { Requester } from "../cipher.js";
 import { ErrorCode, refuse, type ChatError } from "../errors.js";
 import { expect, type BodyInit } from "../frames.js";
 import { isGroup } from "../ids.js";
-import type { Requester } from "./cipher.js";
 
 /** Ids are 64-bit hashes, so practically all of them have at least this many digits. */
 const LIKE_AN_ID = /^[1-9]\d{9,19}$/;

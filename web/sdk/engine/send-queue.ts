@@ -1,15 +1,15 @@
 /** Sends queued messages and operations in order per conversation, until each gets a final answer (R33, R37). */
 
+import { backoffMs } from "../backoff.js";
+import type { CipherLink, Confirmed, Requester } from "../cipher.js";
 import { ChatError, ErrorCode, storageFailure, toFailure, type Failure } from "../errors.js";
 import { expect, type Body, type BodyInit } from "../frames.js";
 import type { Sent } from "../gen/chat_pb.js";
 import { isGroup, uuidV7 } from "../ids.js";
 import { queueKey, REFUSED_PREFIX, writeQueued, type Queued } from "../storage/records.js";
 import type { ChatStorage } from "../storage/storage.js";
-import { backoffMs } from "./backoff.js";
-import type { CipherLink, Requester } from "./cipher.js";
 import { deleteFiles, droppedFiles, type AcceptedEdit } from "./files.js";
-import type { Confirmed, Publish } from "./messages.js";
+import type { Publish } from "./messages.js";
 import { refuseIds, suspectNames } from "./names.js";
 import { withinRateLimit, type Session } from "./session.js";
 

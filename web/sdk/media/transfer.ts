@@ -1,7 +1,7 @@
 /** Uploads a blob in parts, and downloads one. An upload continues after a failure where it stopped. */
 
+import { backoffMs, Sleepers } from "../backoff.js";
 import type { Connection } from "../connection.js";
-import { backoffMs, Sleepers } from "../engine/backoff.js";
 import { ChatError, ErrorCode, refuse, toFailure } from "../errors.js";
 import type { MediaPart } from "../gen/chat_pb.js";
 import { randomId } from "../ids.js";

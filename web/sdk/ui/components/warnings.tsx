@@ -1,8 +1,8 @@
 /** The warnings above the composer, which say who could read a message, and who could not. */
 
 import { useEffect, type ReactElement } from "react";
+import type { EncryptionStatus } from "../../cipher/calls.js";
 import { directNames } from "../../e2ee/api.js";
-import type { EncryptionStatus } from "../../e2ee/calls.js";
 import type { Conversation } from "../../index.js";
 import { names } from "../format.js";
 import { useModel } from "../model.js";

@@ -1,8 +1,8 @@
 /** The dialog of an encrypted conversation: its safety number, its devices, and the reset. */
 
 import { useEffect, useState, type ReactElement } from "react";
+import type { EncryptionStatus } from "../../cipher/calls.js";
 import { encryptionStatus, resetEncryption } from "../../e2ee/api.js";
-import type { EncryptionStatus } from "../../e2ee/calls.js";
 import type { Group } from "../../index.js";
 import { Avatar } from "../components/avatar.js";
 import { useModel } from "../model.js";

@@ -1,9 +1,9 @@
 /** The drafts and the refused messages of a device. Each tab has a copy in memory, and may change them. */
 
-import type { Publish } from "../engine/messages.js";
-import { storageFailure } from "../errors.js";
-import { DRAFT_PREFIX, REFUSED_PREFIX } from "./records.js";
-import type { ChatStorage } from "./storage.js";
+import type { Publish } from "./engine/messages.js";
+import { storageFailure } from "./errors.js";
+import { DRAFT_PREFIX, REFUSED_PREFIX } from "./storage/records.js";
+import type { ChatStorage } from "./storage/storage.js";
 
 export class SharedRecords {
   /** A deleted record keeps its key until `load`, so that an older stored value cannot return. */

@@ -1,17 +1,19 @@
 /** Loads end-to-end encryption, which is an entry point of its own, and passes the engine's traffic through it. */
 
-import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "../errors.js";
-import type { Body, BodyInit } from "../frames.js";
-import type { Event, Receipt, Welcome } from "../gen/chat_pb.js";
-import type { Queued } from "../storage/records.js";
-import type { ChatStorage } from "../storage/storage.js";
-import type { Confirmed } from "./messages.js";
+import { ChatError, ErrorCode, refuse, toFailure, type Failure } from "./errors.js";
+import type { Body, BodyInit } from "./frames.js";
+import type { Event, Member, Receipt, Sent, Welcome } from "./gen/chat_pb.js";
+import type { Queued } from "./storage/records.js";
+import type { ChatStorage } from "./storage/storage.js";
 
 /** A request to the cipher instead of the server, or its answer. */
 export interface CipherCall {
   readonly case: "cipher";
   readonly value: unknown;
 }
+
+/** The server's confirmation of an item. For an encrypted message, it names the members who have no device. */
+export type Confirmed = Sent & { readonly unreadableBy?: readonly Member[] };
 
 /** Sends a request, and repeats it across errors and sessions until its deadline. */
 export type Requester = (body: BodyInit) => Promise<Body>;
