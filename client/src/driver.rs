@@ -51,7 +51,9 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
     let mut successor = None;
     let mut refused_since = None;
     let mut abandoned_hello_at = None;
+    let mut first_endpoint_failure = None;
     loop {
+        let target = driver.config.endpoint_at(driver.turn).clone();
         let before = driver.shared.counts.connects.load(Ordering::Relaxed);
         let end = one_connection(driver, &connector, &mut successor).await;
         if matches!(end, End::Leave(_)) && driver.session.is_greeting() {
@@ -102,13 +104,19 @@ async fn reconnect_loop(driver: &mut Driver) -> Result<Never, ConnectError> {
                 (reason, pause.max(advised))
             }
         };
+        if target == driver.config.endpoint {
+            first_endpoint_failure = Some(reason.clone());
+        }
         if driver.ready.is_some()
             && driver.started.elapsed() + pause > driver.config.connect_timeout
         {
             return Err(ConnectError::Unreachable {
                 endpoint: driver.config.endpoint.to_string(),
                 attempts: driver.attempts,
-                last: reason,
+                last: match first_endpoint_failure {
+                    Some(first) if first != reason => format!("{first}; at {target}: {reason}"),
+                    _ => reason,
+                },
             });
         }
         tracing::debug!(%reason, ?pause, "the connection is lost");
@@ -491,7 +499,10 @@ async fn finish(mut driver: Driver, error: ConnectError) {
 mod tests {
     use futures_util::SinkExt as _;
     use prost::Message as _;
-    use tokio::{io::AsyncReadExt as _, net::TcpListener};
+    use tokio::{
+        io::{AsyncReadExt as _, AsyncWriteExt as _},
+        net::TcpListener,
+    };
     use tokio_websockets::{Message, ServerBuilder};
 
     use super::*;
@@ -516,6 +527,28 @@ mod tests {
             _ = first.accept() => panic!("it is back where it was sent away"),
             _ = second.accept() => {}
         }
+    }
+
+    #[tokio::test]
+    async fn a_failure_at_another_address_does_not_hide_the_failure_at_the_first() {
+        let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = |listener: &TcpListener| format!("ws://{}", listener.local_addr().unwrap());
+        let (first, second) = (listen().await, listen().await);
+        let mut config = Config::new(at(&first).parse().unwrap(), Token::dev("alice"), 1);
+        config.others = vec![at(&second).parse().unwrap()];
+        let timeout = Duration::from_millis(500);
+        config.connect_timeout = timeout;
+        tokio::spawn(async move {
+            let (mut refused, _) = first.accept().await.unwrap();
+            let answer = b"HTTP/1.1 400 Bad Request\r\n\r\n";
+            refused.write_all(answer).await.unwrap();
+            let _unanswered = second.accept().await.unwrap();
+            tokio::time::sleep(timeout).await;
+        });
+        let Err(error) = Client::connect(config).await else {
+            panic!("a session has begun");
+        };
+        assert!(error.to_string().contains("HTTP 400"), "{error}");
     }
 
     #[tokio::test]
