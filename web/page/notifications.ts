@@ -2,7 +2,7 @@
 
 import type { ChatClient } from "../sdk/index.js";
 import { Problem } from "../sdk/ui/problems.js";
-import type { TextKey } from "../sdk/ui/texts.js";
+import type { TextKey } from "../sdk/ui/texts/en.js";
 import { installWorker } from "./offline.js";
 
 /** Why this browser cannot get notifications, if it cannot. */

@@ -12,8 +12,7 @@ import type { Options, Place } from "./ui/options.js";
 
 export { ChatProvider, ClientProvider } from "./react.js";
 export type { AvatarInfo, Options, Place, Renderer } from "./ui/options.js";
-export type { Text, Texts } from "./ui/texts.js";
-export { en } from "./ui/texts/en.js";
+export { en, type Text, type Texts } from "./ui/texts/en.js";
 export { vi } from "./ui/texts/vi.js";
 
 /** The whole chat: the list of conversations beside the open one. */

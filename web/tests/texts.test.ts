@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { translator, type Text, type TextKey } from "../sdk/ui/texts.js";
-import { en } from "../sdk/ui/texts/en.js";
+import { translator } from "../sdk/ui/texts.js";
+import { en, type Text, type TextKey } from "../sdk/ui/texts/en.js";
 import { vi } from "../sdk/ui/texts/vi.js";
 import { WEB } from "./support/server.js";
 

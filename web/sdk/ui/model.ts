@@ -5,11 +5,18 @@ import { isOpaque } from "../directory.js";
 import { wasNotQueued } from "../errors.js";
 import { ErrorCode, type ChatClient, type Conversation, type Message } from "../index.js";
 import { SERVER, type Account, type Capability } from "./account.js";
-import type { Question } from "./dialogs/confirm.js";
 import { names } from "./format.js";
 import type { Options, Place } from "./options.js";
 import { explain } from "./problems.js";
 import type { Translate } from "./texts.js";
+
+export interface Question {
+  readonly title: string;
+  /** What is lost, as sentences. */
+  readonly losses: readonly string[];
+  /** The label of the button that goes ahead. */
+  readonly action: string;
+}
 
 interface State {
   readonly account: Account;

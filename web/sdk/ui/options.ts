@@ -2,7 +2,7 @@
 
 import type { CSSProperties, ReactNode } from "react";
 import type { MediaContent, Message, Target, TextContent } from "../index.js";
-import type { Texts } from "./texts.js";
+import type { Texts } from "./texts/en.js";
 
 /** What a chat shows. Without a conversation, it is the list. */
 export interface Place {

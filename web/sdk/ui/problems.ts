@@ -3,7 +3,8 @@
 import { isOpaque } from "../directory.js";
 import { ChatError, ErrorCode } from "../index.js";
 import { date } from "./format.js";
-import type { TextKey, Translate } from "./texts.js";
+import type { Translate } from "./texts.js";
+import type { TextKey } from "./texts/en.js";
 
 /** An error whose text is meant for the user. */
 export class Problem extends Error {

@@ -1,13 +1,8 @@
 /** Looks texts up in the catalogue of a locale, and fills in their plurals and placeholders. */
 
 import { createContext, useContext } from "react";
-import { en } from "./texts/en.js";
+import { en, type Text, type TextKey, type Texts } from "./texts/en.js";
 import { vi } from "./texts/vi.js";
-
-/** A text with `{placeholders}`, or one for each plural category of `{count}` that the language has. */
-export type Text = string | (Partial<Record<Intl.LDMLPluralRule, string>> & { readonly other: string });
-export type TextKey = keyof typeof en;
-export type Texts = Readonly<Record<TextKey, Text>>;
 
 export interface Translate {
   (key: TextKey, values?: Readonly<Record<string, string | number>>): string;

@@ -6,9 +6,9 @@ import { fileSize, minutes } from "../format.js";
 import { useModel } from "../model.js";
 import { explain, Problem } from "../problems.js";
 import { useTexts } from "../texts.js";
+import { Icon, IconButton } from "../widgets/icon.js";
 import { PICTURE_TYPES } from "./attachment.js";
 import { focusComposer } from "./focus.js";
-import { Icon, IconButton } from "./icon.js";
 
 /** A recording ends at this length, and waits in the composer. */
 const MAX_RECORDING_MS = 30 * 60_000;

@@ -6,7 +6,7 @@ import { mediaUrl } from "../../media/address.js";
 import { fileSize, minutes } from "../format.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
-import { Icon } from "./icon.js";
+import { Icon } from "../widgets/icon.js";
 import { Picture, previewSize } from "./picture.js";
 
 export const PICTURE_TYPES = /^image\/(avif|gif|jpeg|png|webp)$/;

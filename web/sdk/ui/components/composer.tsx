@@ -18,12 +18,12 @@ import { EmojiPicker } from "../dialogs/emoji-picker.js";
 import { duration, minutes } from "../format.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { Icon, IconButton } from "../widgets/icon.js";
+import { useCompletion, useMembers } from "../widgets/mentions.js";
+import { mentioned, previewText } from "../widgets/rich-text.js";
 import { AttachButton, Files, VoiceNote } from "./attach.js";
 import { leaveEdit } from "./draft.js";
 import { mayTakeFocus } from "./focus.js";
-import { Icon, IconButton } from "./icon.js";
-import { useCompletion, useMembers } from "./mentions.js";
-import { mentioned, previewText } from "./rich-text.js";
 import { canTalk, TalkButton } from "./talk.js";
 import type { Twin } from "./warnings.js";
 

@@ -6,8 +6,8 @@ import { fileSize, minutes } from "../format.js";
 import { useModel } from "../model.js";
 import { explain } from "../problems.js";
 import { useTexts } from "../texts.js";
+import { Icon } from "../widgets/icon.js";
 import { MAX_PREVIEW_BYTES, PICTURE_TYPES, Video } from "./attachment.js";
-import { Icon } from "./icon.js";
 import { Picture } from "./picture.js";
 
 /** The browser has read a saved file from its URL by then. */

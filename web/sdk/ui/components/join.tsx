@@ -6,7 +6,7 @@ import { useWork } from "../dialogs/dialog.js";
 import { useModel } from "../model.js";
 import { Problem } from "../problems.js";
 import { useTexts } from "../texts.js";
-import { Landmark, Title } from "./host.js";
+import { Landmark, Title } from "../widgets/host.js";
 
 const REFUSALS: number[] = [
   ErrorCode.NOT_ALLOWED,

@@ -13,11 +13,11 @@ import { day, daysAgo, noticeText } from "../format.js";
 import { useModel, type Model } from "../model.js";
 import { explain } from "../problems.js";
 import { useTexts } from "../texts.js";
+import { Icon } from "../widgets/icon.js";
+import { previewText } from "../widgets/rich-text.js";
 import { focusComposer, keepFocus } from "./focus.js";
-import { Icon } from "./icon.js";
 import { useLogPosition, type LogSource } from "./log-position.js";
 import { MessageRow, PendingRow, type Action, type Delivery } from "./message.js";
-import { previewText } from "./rich-text.js";
 
 /** Messages of one sender that are closer than this are shown as one run. */
 const RUN_GAP_MS = 5 * 60_000;

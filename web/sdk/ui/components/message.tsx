@@ -11,13 +11,13 @@ import { messageText, time } from "../format.js";
 import { useModel } from "../model.js";
 import { explain } from "../problems.js";
 import { useTexts } from "../texts.js";
+import { Avatar } from "../widgets/avatar.js";
+import { Replaceable } from "../widgets/host.js";
+import { Icon, IconButton } from "../widgets/icon.js";
+import { previewText, RichText, textClass } from "../widgets/rich-text.js";
 import { Attachment } from "./attachment.js";
-import { Avatar } from "./avatar.js";
 import { EncryptedAttachment } from "./encrypted-attachment.js";
 import { keepFocus } from "./focus.js";
-import { Replaceable } from "./host.js";
-import { Icon, IconButton } from "./icon.js";
-import { previewText, RichText, textClass } from "./rich-text.js";
 
 export type Action = "reply" | "edit" | "delete" | "report" | "thread" | "pin" | "unpin";
 export interface Delivery {

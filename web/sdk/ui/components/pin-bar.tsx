@@ -4,9 +4,9 @@ import { useState, type ReactElement } from "react";
 import type { PinList } from "../../index.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
-import { Landmark } from "./host.js";
-import { Icon } from "./icon.js";
-import { previewText } from "./rich-text.js";
+import { Landmark } from "../widgets/host.js";
+import { Icon } from "../widgets/icon.js";
+import { previewText } from "../widgets/rich-text.js";
 
 export function PinBar({ pins }: { pins: PinList }): ReactElement | null {
   const t = useTexts();

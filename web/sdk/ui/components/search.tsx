@@ -8,12 +8,12 @@ import { recently } from "../format.js";
 import { placeOf, useModel } from "../model.js";
 import { explain } from "../problems.js";
 import { useTexts } from "../texts.js";
+import { Landmark, Link, Title } from "../widgets/host.js";
+import { Icon, IconButton } from "../widgets/icon.js";
+import { useMembers } from "../widgets/mentions.js";
+import { knownPeople } from "../widgets/name-field.js";
+import { previewText } from "../widgets/rich-text.js";
 import { moveInSidebar } from "./focus.js";
-import { Landmark, Link, Title } from "./host.js";
-import { Icon, IconButton } from "./icon.js";
-import { useMembers } from "./mentions.js";
-import { knownPeople } from "./name-field.js";
-import { previewText } from "./rich-text.js";
 
 /** The filter offers this many conversations until it is used. */
 const FIRST_OPTIONS = 100;

@@ -6,10 +6,10 @@ import { Settings } from "../dialogs/settings.js";
 import { names } from "../format.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { Link } from "../widgets/host.js";
+import { Icon } from "../widgets/icon.js";
 import { ConversationPane } from "./conversation.js";
 import { focusSearch, typeIntoComposer } from "./focus.js";
-import { Link } from "./host.js";
-import { Icon } from "./icon.js";
 import { Sidebar } from "./sidebar.js";
 
 export interface Slots {

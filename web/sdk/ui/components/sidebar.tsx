@@ -8,11 +8,11 @@ import { noticeText, recently } from "../format.js";
 import { useModel, type Model } from "../model.js";
 import { explain } from "../problems.js";
 import { useTexts } from "../texts.js";
-import { Avatar } from "./avatar.js";
+import { Avatar } from "../widgets/avatar.js";
+import { Landmark, Link, Title } from "../widgets/host.js";
+import { Icon, IconButton } from "../widgets/icon.js";
+import { previewText } from "../widgets/rich-text.js";
 import { focusSearch, moveInSidebar } from "./focus.js";
-import { Landmark, Link, Title } from "./host.js";
-import { Icon, IconButton } from "./icon.js";
-import { previewText } from "./rich-text.js";
 import { SearchPane } from "./search.js";
 
 const ROWS_AT_ONCE = 100;

@@ -4,7 +4,7 @@ import { useEffect, useRef, useState, type KeyboardEvent, type ReactElement } fr
 import type { Recording, Speaker } from "../../voice.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
-import { Icon } from "./icon.js";
+import { Icon } from "../widgets/icon.js";
 
 /** A shorter press is taken for a click, and sends nothing. */
 const SHORTEST_MS = 300;

@@ -4,8 +4,8 @@ import type { KeyboardEvent, ReactElement, ReactNode } from "react";
 import type { Entry, Thread } from "../../index.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
-import { Landmark, Title } from "./host.js";
-import { IconButton } from "./icon.js";
+import { Landmark, Title } from "../widgets/host.js";
+import { IconButton } from "../widgets/icon.js";
 import type { Goal } from "./log-position.js";
 import { MessageLog, type LogOptions } from "./message-log.js";
 

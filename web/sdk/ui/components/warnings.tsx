@@ -7,7 +7,7 @@ import type { Conversation } from "../../index.js";
 import { names } from "../format.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
-import { Link } from "./host.js";
+import { Link } from "../widgets/host.js";
 
 export type Twin = Conversation | "searching" | "unknown" | undefined;
 

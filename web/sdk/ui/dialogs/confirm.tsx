@@ -1,16 +1,9 @@
 /** The question before an action that cannot be undone. */
 
 import type { ReactElement } from "react";
+import type { Question } from "../model.js";
 import { useTexts } from "../texts.js";
 import { Dialog } from "./dialog.js";
-
-export interface Question {
-  readonly title: string;
-  /** What is lost, as sentences. */
-  readonly losses: readonly string[];
-  /** The label of the button that goes ahead. */
-  readonly action: string;
-}
 
 export function Confirm({
   question,

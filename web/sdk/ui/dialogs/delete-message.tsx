@@ -2,9 +2,9 @@
 
 import { useState, type ReactElement } from "react";
 import type { Message } from "../../index.js";
-import { previewText } from "../components/rich-text.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { previewText } from "../widgets/rich-text.js";
 import { Dialog, Switch } from "./dialog.js";
 
 interface Props {

@@ -3,13 +3,13 @@
 import { useEffect, useState, type ReactElement } from "react";
 import { isOpaque } from "../../directory.js";
 import { may, type Conversation, type Group, type Member, type Page, type Role } from "../../index.js";
-import { Avatar } from "../components/avatar.js";
-import { IconButton } from "../components/icon.js";
-import { useMembers } from "../components/mentions.js";
-import { useNameField } from "../components/name-field.js";
 import { useModel } from "../model.js";
 import { explain } from "../problems.js";
 import { useTexts } from "../texts.js";
+import { Avatar } from "../widgets/avatar.js";
+import { IconButton } from "../widgets/icon.js";
+import { useMembers } from "../widgets/mentions.js";
+import { useNameField } from "../widgets/name-field.js";
 import { Dialog, Form, Switch, useWork, type Work } from "./dialog.js";
 import { MentionSwitch } from "./mention-switch.js";
 import { JoinLink, Permissions } from "./permissions.js";

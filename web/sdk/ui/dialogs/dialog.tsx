@@ -1,9 +1,9 @@
 /** The modal dialog that all others are built on, and their shared controls. */
 
 import { useLayoutEffect, useRef, useState, type ReactElement, type ReactNode } from "react";
-import { IconButton } from "../components/icon.js";
 import { explain } from "../problems.js";
 import { useTexts } from "../texts.js";
+import { IconButton } from "../widgets/icon.js";
 
 /** The state of a dialog's requests. The dialog shows the error itself, because it covers the page. */
 export interface Work {

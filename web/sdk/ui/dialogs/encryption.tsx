@@ -4,9 +4,9 @@ import { useEffect, useState, type ReactElement } from "react";
 import type { EncryptionStatus } from "../../cipher/calls.js";
 import { encryptionStatus, resetEncryption } from "../../e2ee/api.js";
 import type { Group } from "../../index.js";
-import { Avatar } from "../components/avatar.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { Avatar } from "../widgets/avatar.js";
 import { Dialog, useWork } from "./dialog.js";
 
 /** The status of an encrypted group. The thread reads the group again after each of its notices, and so does this. */

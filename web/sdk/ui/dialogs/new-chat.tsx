@@ -3,9 +3,9 @@
 import { useState, type ReactElement } from "react";
 import { createEncryptedGroup, openEncryptedDirect } from "../../e2ee/api.js";
 import type { Conversation, Target } from "../../index.js";
-import { useNameField } from "../components/name-field.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { useNameField } from "../widgets/name-field.js";
 import { Dialog, Form, Switch, useWork } from "./dialog.js";
 
 export function NewChat({ onClose }: { onClose: () => void }): ReactElement {

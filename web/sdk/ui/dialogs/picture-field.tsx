@@ -3,10 +3,10 @@
 import { useRef, type ReactElement } from "react";
 import { isGroup } from "../../index.js";
 import { setAvatar } from "../avatars.js";
-import { Avatar } from "../components/avatar.js";
-import { IconButton } from "../components/icon.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { Avatar } from "../widgets/avatar.js";
+import { IconButton } from "../widgets/icon.js";
 import type { Work } from "./dialog.js";
 
 export function PictureField(props: {

@@ -2,9 +2,9 @@
 
 import { useEffect, useState, type ReactElement } from "react";
 import type { Message, Page, Reactor } from "../../index.js";
-import { PersonLine } from "../components/name-field.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { PersonLine } from "../widgets/name-field.js";
 import { Dialog, useWork } from "./dialog.js";
 
 export function Reactors({ message, onClose }: { message: Message; onClose: () => void }): ReactElement {

@@ -2,9 +2,9 @@
 
 import { useEffect, useRef, useState, type ReactElement } from "react";
 import type { Message } from "../../index.js";
-import { previewText } from "../components/rich-text.js";
 import { useModel } from "../model.js";
 import { useTexts } from "../texts.js";
+import { previewText } from "../widgets/rich-text.js";
 import { Dialog, Form, useWork } from "./dialog.js";
 
 /** Any text of this length fits the server's limit of 1,000 bytes. */

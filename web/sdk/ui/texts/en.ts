@@ -1,5 +1,10 @@
 /** The English texts. Apps replace texts by these keys, so a released key stays. */
 
+/** A text with `{placeholders}`, or one for each plural category of `{count}` that the language has. */
+export type Text = string | (Partial<Record<Intl.LDMLPluralRule, string>> & { readonly other: string });
+export type TextKey = keyof typeof en;
+export type Texts = Readonly<Record<TextKey, Text>>;
+
 export const en = {
   "action.add": "add members",
   "action.manage": "change roles and permissions",

@@ -1,6 +1,6 @@
 /** The Vietnamese texts, which are machine-translated. The language has one plural form. */
 
-import type { Texts } from "../texts.js";
+import type { Texts } from "./en.js";
 
 export const vi: Texts = {
   "action.add": "thêm thành viên",
