@@ -76,7 +76,7 @@ pub(crate) use batch::frees_space;
 #[derive(PartialEq)]
 enum Applied {
     Always,
-    /// It is refused until the shard has the cluster's settings, and if it was routed by another map.
+    /// The command is refused until the shard has the cluster's settings, and if it was routed by another map.
     WithSettings,
 }
 
@@ -137,19 +137,19 @@ commands! {
     1 Bootstrap, Always => shard::settings::bootstrap,
     /// Sets the cluster's settings from this entry on.
     2 Settings, Always => shard::settings::settings,
-    /// A device begins a session.
+    /// Starts a device's session.
     3 Attach, WithSettings => accounts::apply::attach::attach,
-    /// A message to a person or a group. Has a body.
+    /// Sends a message to a user or a group. It has a body.
     4 Send, WithSettings => send,
-    /// A change of a group. Has a body: the `GroupChange` it becomes.
+    /// Changes a group. Its body is the `GroupChange` of the event.
     5 GroupOp, WithSettings => groups::apply::op,
-    /// An entry of another shard's outbox (or one's own). May have a body.
+    /// Applies an entry of another shard's outbox, or of this shard's own. It may have a body.
     6 Deliver, WithSettings => shard::deliver::deliver,
     /// Records that a destination has applied the outbox up to a number.
     7 OutboxConfirm, Always => shard::outbox::confirm,
-    /// Cursors of devices, and marks that follow from them.
+    /// Stores the cursors of devices, and the marks that follow from them.
     8 Acks, WithSettings => receipts::apply::acks,
-    /// Marks from other shards.
+    /// Merges marks from other shards.
     9 Marks, WithSettings => receipts::apply::remote,
     /// Deletes the pending rows of marks that their destination has applied.
     10 MarksConfirm, Always => receipts::apply::confirm,
@@ -161,21 +161,21 @@ commands! {
     13 Incarnation, Always => shard::outbox::incarnation,
     /// Records what a destination had applied from the previous incarnation.
     14 Handshake, Always => shard::outbox::handshake,
-    /// Who votes in the shard from here on, and on which nodes.
+    /// Sets the shard's replicas from this entry on, and their nodes.
     15 Placement, Always => shard::settings::placement,
-    /// Every replica merges these runs. It stands alone in its entry.
+    /// Plans a merge of runs, which every replica executes. It stands alone in its entry.
     16 Merge, Always => merge,
     /// Changes the members or the desired placement, in shard 0.
     17 TopologyChange, Always => shard::topology::change,
-    /// The retention floor rises. It stands alone in its entry.
+    /// Raises the shard's retention low-water mark. It stands alone in its entry.
     18 Expire, Always => shard::compaction::expire,
     /// Records a shard's committed placement, in shard 0.
     19 Report, Always => shard::topology::report,
-    /// An edit, a deletion or a reaction. Has a body.
+    /// Edits, deletes or reacts to a message. It has a body.
     24 Operation, WithSettings => operations::apply::commit,
-    /// A user blocks or unblocks another.
+    /// Blocks or unblocks a user.
     25 Block, WithSettings => blocks::apply::commit,
-    /// A change of a user's profile, devices, token cutoff or account data.
+    /// Changes a user's profile, devices, token cutoff or account data.
     28 Account, WithSettings => accounts::apply::apply,
     /// Stores or deletes a key of the server API, in shard 0.
     36 ApiKeyChange, WithSettings => queues::apply::credentials::api_key,
@@ -193,13 +193,13 @@ commands! {
     48 MediaChange, WithSettings => media::apply::change,
     /// Replaces or deletes an app's ranking model, in shard 0.
     58 RankingChange, WithSettings => ranking::apply::change,
-    /// A flush that marks the state for a backup. It stands alone in its entry.
+    /// Flushes, and marks the state for a backup. It stands alone in its entry.
     60 Cut, Always => shard::backup::cut,
-    /// Starts a job on the backups, in shard 0.
+    /// Starts a backup job, in shard 0.
     61 BackupJob, Always => shard::backup::begin,
-    /// Records the progress of that job, in shard 0.
+    /// Records the progress of the running backup job, in shard 0.
     62 BackupProgress, Always => shard::backup::advance,
-    /// Ends that job, in shard 0.
+    /// Ends the running backup job, in shard 0.
     63 EndBackupJob, Always => shard::backup::end,
     /// A step of erasing a user, or of purging deleted data from the disks.
     64 Erase, WithSettings => erasure::apply::apply,
@@ -209,25 +209,25 @@ commands! {
     70 ClaimTokens, WithSettings => queues::apply::tokens::claim_stored,
     /// Changes what the users of an app may do, at the shard that the app hashes to.
     72 PolicyChange, WithSettings => permissions::apply::change,
-    /// A user reports a message. Has a body: that message.
+    /// Stores a user's report of a message. Its body is that message.
     73 MessageReport, WithSettings => moderation::apply::reports::create,
     /// Deletes a report.
     74 Resolve, WithSettings => moderation::apply::reports::resolve,
     /// Lists users and groups that were created before feature level 4.
     75 Backfill, WithSettings => directory::apply::backfill,
-    /// A message with its original time. Has a body.
+    /// Imports a message with its original time. It has a body.
     76 ImportMessage, WithSettings => import::apply::message,
-    /// How far a user has read an imported conversation.
+    /// Records how far a user has read an imported conversation.
     77 ImportMark, WithSettings => import::apply::mark,
-    /// How far a user has read a thread.
+    /// Records how far a user has read a thread.
     78 ThreadMark, WithSettings => threads::apply::mark,
     /// Records the stage and the progress of a split, in shard 0.
     80 SplitStep, Always => shard::split::step,
     /// Seals a shard for a doubling, or unseals it.
     81 SplitOrder, Always => shard::split::seal,
-    /// The shard keeps half of its keys. It stands alone in its entry.
+    /// Makes the shard keep half of its keys. It stands alone in its entry.
     82 Split, Always => split,
-    /// Deletes queued events of the other half. It stands alone in its entry.
+    /// Deletes queued events that a split has given to the sibling shard. It stands alone in its entry.
     83 DivideQueues, Always => queues::apply::divide::resume,
 }
 
@@ -253,7 +253,7 @@ fn send(shard: &View<'_>, send: &Send, changes: &mut Changes) -> Stepped<()> {
     }
 }
 
-/// The host has already frozen the memtable before this entry.
+/// Records a flush. The host has already frozen the memtable before this entry.
 fn flush(shard: &View<'_>, _: &Flush, changes: &mut Changes) -> Stepped<()> {
     shard::compaction::flush(shard, changes);
     erasure::apply::flush(shard, changes)

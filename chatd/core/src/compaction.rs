@@ -1,8 +1,8 @@
 //! Decides which runs of a shard are merged and which expire.
 //!
-//! The leader proposes one step at a time, and every replica executes the committed plans at its
-//! own pace. A [`Layout`] joins a replica's runs with those plans, so it shows both the merges that
-//! this replica still owes and the runs that all replicas will have afterwards.
+//! The leader proposes one step at a time, and every replica executes the committed plans at its own pace. A [`Layout`]
+//! joins a replica's runs with those plans, so it shows both the merges that this replica has yet to execute and the
+//! runs that all replicas will have afterwards.
 
 mod layout;
 mod retention;

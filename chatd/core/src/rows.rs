@@ -24,7 +24,7 @@ pub struct Family {
     pub name: &'static str,
     /// The family's sub-key and value in words.
     pub layout: &'static str,
-    /// Whose inbox key the rows have.
+    /// The owner whose inbox key the rows have.
     pub owner: Owner,
     /// The feature that introduced the family, or `None` if every level has it.
     pub feature: Option<Feature>,
@@ -54,11 +54,11 @@ pub enum Owner {
 /// What retention does to a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// It stays until a command deletes it.
+    /// The row stays until a command deletes it.
     Never,
-    /// It expires with the run that holds it.
+    /// The row expires with the run that holds it.
     WithRun,
-    /// It expires by the time in its client id.
+    /// The row expires by the time in its client id.
     WithId,
 }
 
@@ -132,11 +132,11 @@ pub enum Division {
     WithMessage,
     /// The shard of the queued event's inbox or group. The key does not name it, so the other shard deletes the row.
     WithEvent,
-    /// Both.
+    /// Both shards have the row.
     Copied,
-    /// Neither, because a shard is sealed only when it has no such row.
+    /// Neither shard has the row, because a shard is sealed only when it has no such row.
     Emptied,
-    /// The parent. The child's Split deletes the rows, so there is at most one for each shard.
+    /// The parent has the row. The child's Split deletes the rows, so there is at most one for each shard.
     ParentOnly,
     /// Only shard 0 has the row, and it never splits.
     SystemOnly,

@@ -53,7 +53,6 @@ pub(crate) struct Actor<'a> {
 }
 
 impl<'a> Actor<'a> {
-    /// A user of an app.
     pub(crate) const fn new(user: UserId, app: &'a str) -> Self {
         Self {
             user,
@@ -116,7 +115,7 @@ pub(crate) enum InGroup {
     SendForBackend,
     /// An edit, which [`ChangeMessage`] then checks against the message.
     Edit,
-    /// The same for a reaction, and for a deletion before feature level 4.
+    /// A reaction, or a deletion before feature level 4, which is then checked against the message too.
     Operate,
     /// A deletion for everyone, which is also open to the author who has left.
     Delete,
@@ -154,7 +153,7 @@ impl Home {
             .map_or(Ok(()), |row| masks::of(rows).group(row))
     }
 
-    /// The time before which the group has forgotten client ids.
+    /// The time before which the group no longer deduplicates client ids.
     pub(crate) fn dedup_before_ms(&self) -> u64 {
         self.row.as_ref().map_or(0, |row| row.dedup_before_ms)
     }
@@ -346,7 +345,7 @@ pub(crate) struct ChangeMessage<'a> {
     pub(crate) msg_id: MsgId,
     /// The message was sent to the actor's user id, and no block has dropped it.
     pub(crate) was_received: bool,
-    /// Whether the entry's rules ask who has seen the message.
+    /// Whether the entry's rules require that the actor has had the message.
     pub(crate) has_privacy: bool,
 }
 
@@ -422,7 +421,7 @@ impl Action for UseInbox {
 /// A direct message to the target.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendTo<'a> {
-    /// It is absent for an imported message, which no policy restricts.
+    /// The inputs of the policy check. They are absent for an imported message, which no policy restricts.
     pub(crate) send: Option<DirectSend<'a>>,
     /// The receiver's name, if the sender gave it. Only then may the message create an inbox.
     pub(crate) name: Option<&'a str>,
@@ -498,7 +497,7 @@ impl Action for SendTo<'_> {
 pub(crate) struct Connect {
     /// When the session's token was issued.
     pub(crate) issued_ms: Option<u64>,
-    /// Whether the entry's rules know revocation and erasure.
+    /// Whether the entry's rules include revocation and erasure.
     pub(crate) has_accounts: bool,
     /// The time of the command.
     pub(crate) now_ms: u64,

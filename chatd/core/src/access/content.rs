@@ -23,7 +23,7 @@ use crate::{
 /// A message to a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Post {
-    /// The epoch in which the content was encrypted, if it is.
+    /// The MLS epoch in which the content was encrypted, or `None` for plaintext.
     pub(crate) epoch: Option<u64>,
     /// The server API sends the message as a member, whatever that member may do.
     pub(crate) by_server: bool,

@@ -18,12 +18,12 @@ use crate::{
 /// The digest of a row whose content is forgotten. It matches every request.
 pub(crate) const FORGOTTEN: u64 = 0;
 
-/// What a row of deduplication is the answer to.
+/// The kind of request that a deduplication row answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     /// A message that was deleted, edited or erased.
     RemovedMessage,
-    /// An edit, a deletion or a reaction. The row does not name the message, so its fate is not known.
+    /// An edit, a deletion or a reaction. The row does not name the message, which may have been removed since.
     Operation,
     /// A current message, or a change of a group.
     Current,

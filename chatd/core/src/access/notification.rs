@@ -33,7 +33,7 @@ use crate::{
     store::{ReadRows, Unreadable},
 };
 
-/// How much of a text a notification carries.
+/// The most bytes of a text that a notification carries.
 const PREVIEW_BYTES: usize = 256;
 
 impl Item {

@@ -22,7 +22,7 @@ use crate::{
     },
 };
 
-/// For this long after its commit, a message may still be on its way to its author's inbox.
+/// The time after its commit during which a message may still be on its way to its author's inbox.
 const IN_TRANSIT_MS: u64 = 5_000;
 
 /// Refuses a user whose app has reserved a right for its backend.
@@ -60,7 +60,7 @@ fn restricts_direct(shard: &View<'_>, app: &str) -> Stepped<bool> {
         && !load_policy(shard, app)?.allows(Right::StartDirect))
 }
 
-/// What decides whether a SEND may start a direct conversation.
+/// The inputs that decide whether a SEND may start a direct conversation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DirectSend<'a> {
     pub(crate) shard: &'a View<'a>,
@@ -69,8 +69,8 @@ pub(crate) struct DirectSend<'a> {
     pub(crate) after: Option<MsgId>,
 }
 
-/// Refuses a direct message in such an app, unless the receiver's inbox has the conversation already.
-/// Returns true if the message is one with which the backend opens a conversation.
+/// Refuses a direct message in an app that restricts direct conversations, unless the receiver's inbox has the
+/// conversation already. Returns true if the message is one with which the backend opens a conversation.
 pub(super) fn check_direct(
     send: DirectSend<'_>,
     app: &str,

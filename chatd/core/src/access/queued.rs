@@ -35,22 +35,22 @@ use crate::{
 /// with content.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Item {
-    /// Its number in the queue.
+    /// The event's number in the queue.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The event.
     #[prost(message, required, tag = "2")]
     pub event: QueuedEvent,
-    /// Its sealed body, or empty.
+    /// The event's sealed body, or empty.
     #[prost(bytes = "bytes", tag = "3")]
     pub(crate) body: Bytes,
-    /// `None` before the first attempt.
+    /// The failed attempts, or `None` before the first attempt.
     #[prost(message, optional, tag = "4")]
     pub failure: Option<Failure>,
     /// In the push queue, the devices that still need a notification.
     #[prost(message, repeated, tag = "5")]
     pub targets: Vec<PushTarget>,
-    /// The recipient's app. It is empty before feature level 4, and at that level unless a device has an APNs or FCM token.
+    /// The recipient's app. It is empty before feature level 4, and at level 4 without an APNs or FCM token.
     #[prost(string, tag = "70")]
     pub app: String,
     /// The shard that queued the event and that its id names. It is 0 if the shards have never doubled.

@@ -18,7 +18,7 @@ use crate::{
 /// A message with more reactions keeps its counts, which name nobody, so that a page of popular messages
 /// stays cheap to read.
 const MAX_REACTIONS: usize = 1_000;
-/// The same for the rows, because a user who has taken a reaction back keeps an empty one.
+/// The same limit for the rows of users. It is higher because a user who has removed a reaction keeps an empty row.
 const MAX_USERS: usize = 4 * MAX_REACTIONS;
 
 /// Whether a user's reactions to a message are those of an erased account. Unlike other masks, this
@@ -85,7 +85,7 @@ pub(crate) fn recount<E: From<Unreadable>>(
         }
     }
     counts.retain(|count| count.users > 0);
-    // A rewrite leaves the mark, so that the next command counts on every replica.
+    // A rewrite does not set `counted_at`, so that the next command recounts on every replica.
     if !masks.is_rewrite {
         overlay.counted_at = if counts.is_empty() {
             0

@@ -63,7 +63,7 @@ pub(crate) fn has_blocked(
     rows.has(&block(owner, BLOCKS, other))
 }
 
-/// The same for an owner whose head row is at hand. Most users block nobody, and for them no row is read.
+/// Like `has_blocked`, given the owner's head row. Most users block nobody, and for them no row is read.
 pub(crate) fn blocks(
     rows: &impl Values,
     owner: UserId,

@@ -20,7 +20,7 @@ pub(crate) const fn holds(sanction: &Sanction, now_ms: u64) -> bool {
     sanction.until_ms == 0 || now_ms < sanction.until_ms
 }
 
-/// Refuses the user of a ban or a mute that holds. `place` names where it does.
+/// Refuses the user if the ban or mute is in force. `place` names its scope in the error message.
 pub(crate) fn check(sanction: Option<&Sanction>, place: &str, now_ms: u64) -> Result<(), Refusal> {
     let Some(sanction) = sanction.filter(|it| holds(it, now_ms)) else {
         return Ok(());

@@ -68,7 +68,7 @@ impl Stored {
     }
 }
 
-/// Who reads a log.
+/// The reader of a log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Reader {
     /// The owner of an inbox.
@@ -231,7 +231,7 @@ pub(crate) fn visible(
     })
 }
 
-/// An operation can have a higher id than the deletion of its group, if another shard's clock gave it.
+/// Whether an event was deleted with its group. An operation's id can be higher if another shard's clock gave it.
 fn is_of_deleted_group(
     masks: &masks::Masks<'_, impl Values>,
     event: &Event,

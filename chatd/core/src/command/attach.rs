@@ -12,7 +12,7 @@ pub struct Attach {
     /// `UserId::of(app, name)`.
     #[prost(fixed64, tag = "3")]
     pub user: u64,
-    /// Which of the user's devices begins a session.
+    /// The device that begins a session.
     #[prost(fixed64, tag = "4")]
     pub device: u64,
     /// The cursor the device resumes from, if it resumes.

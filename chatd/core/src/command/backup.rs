@@ -25,10 +25,10 @@ pub enum JobKind {
 /// A job on the backups. As a command it starts the job, unless another one runs.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupJob {
-    /// Assigned when the job starts. It rises with every job.
+    /// The job's number. It is assigned when the job starts, and rises with every job.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// What it does.
+    /// What the job does.
     #[prost(enumeration = "JobKind", tag = "2")]
     pub kind: i32,
     /// The ID of the backup.
@@ -49,13 +49,13 @@ pub struct BackupJob {
     /// The age at which backups expire after a new one; 0 is no limit.
     #[prost(uint64, tag = "7")]
     pub max_age_s: u64,
-    /// When it started, in ms since 1970.
+    /// When the job started, in ms since 1970.
     #[prost(uint64, tag = "8")]
     pub started_ms: u64,
-    /// When it ended, in ms since 1970.
+    /// When the job ended, in ms since 1970.
     #[prost(uint64, optional, tag = "9")]
     pub ended_ms: Option<u64>,
-    /// Why it failed.
+    /// Why the job failed.
     #[prost(string, optional, tag = "10")]
     pub error: Option<String>,
     /// The sum of [`ShardProgress::total_bytes`].
@@ -67,7 +67,7 @@ pub struct BackupJob {
     /// The sum of [`ShardProgress::uploaded_bytes`].
     #[prost(uint64, tag = "13")]
     pub uploaded_bytes: u64,
-    /// It is absent before feature level 5, and the backup then has format 1.
+    /// The options of format 2. They are absent before feature level 5, and the backup then has format 1.
     #[prost(message, optional, tag = "21")]
     pub options: Option<BackupOptions>,
     /// The sum of [`ShardProgress::missing_files`].
@@ -86,25 +86,25 @@ pub struct BackupOptions {
     pub has_media: bool,
 }
 
-/// How far a job has come with one shard.
+/// The progress of a job on one shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct ShardProgress {
     /// The shard.
     #[prost(uint32, tag = "1")]
     pub shard: u32,
-    /// The size of its segments at the cut.
+    /// The size of the shard's segments at the cut.
     #[prost(uint64, tag = "2")]
     pub total_bytes: u64,
-    /// The bytes of them that are in the destination, or verified.
+    /// The bytes of those segments that are in the destination, or verified.
     #[prost(uint64, tag = "3")]
     pub done_bytes: u64,
-    /// The bytes of them that this job has uploaded.
+    /// The bytes of those segments that this job has uploaded.
     #[prost(uint64, tag = "4")]
     pub uploaded_bytes: u64,
     /// The hash of the uploaded list of its segments. It is empty until the shard is complete.
     #[prost(bytes = "bytes", tag = "5")]
     pub list: Bytes,
-    /// The same for the list of its media files. It is empty without files, and in format 1.
+    /// The hash of the uploaded list of its media files. It is empty without files, and in format 1.
     #[prost(string, tag = "6")]
     pub media_list: String,
     /// The media files that its rows name and of which no copy exists. It is 0 in format 1.
@@ -115,7 +115,7 @@ pub struct ShardProgress {
 /// Records the progress of the running job. A complete shard stays as it is.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupProgress {
-    /// The job.
+    /// The job's number.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The shards that have advanced.
@@ -126,10 +126,10 @@ pub struct BackupProgress {
 /// Ends the running job, and releases its cut.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct EndBackupJob {
-    /// The job.
+    /// The job's number.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// Why it failed.
+    /// Why the job failed.
     #[prost(string, optional, tag = "2")]
     pub error: Option<String>,
     /// When the oldest remaining backup started, or 0 if none remains. It is absent if the job has
@@ -194,7 +194,7 @@ pub struct Provenance {
     /// The first shards that `restore.accept_loss` has named.
     #[prost(uint32, repeated, tag = "9")]
     pub accepted_shards: Vec<u32>,
-    /// Whether it has named the erasures.
+    /// Whether `restore.accept_loss` has named the erasures.
     #[prost(bool, tag = "10")]
     pub accepts_erasures: bool,
     /// The erasures that the restore has left out, because they look like those of a rehearsal.
@@ -226,13 +226,13 @@ pub struct Verified {
     /// The ID of the backup.
     #[prost(string, tag = "1")]
     pub backup: String,
-    /// What is damaged.
+    /// The corruption that the verification found.
     #[prost(string, optional, tag = "2")]
     pub error: Option<String>,
-    /// When it ended, in ms since 1970. It is 0 until one has.
+    /// When the verification ended, in ms since 1970. It is 0 until one has.
     #[prost(uint64, tag = "3")]
     pub ended_ms: u64,
-    /// When any verification last found damage.
+    /// When any verification last found corruption.
     #[prost(uint64, tag = "4")]
     pub damaged_ms: u64,
     /// The scheduled verification that is under way has found all lower shards intact.
@@ -308,10 +308,10 @@ pub struct Backups {
     /// Like `oldest_backup_ms`, for the destinations that the cluster no longer looks at.
     #[prost(uint64, tag = "9")]
     pub elsewhere_ms: u64,
-    /// Only the reply to a query has it, if the cluster was restored.
+    /// The newest restore, if the cluster was restored. Only the reply to a query has it.
     #[prost(message, optional, tag = "10")]
     pub provenance: Option<Provenance>,
-    /// Only the reply to a query has it.
+    /// The newest verification. Only the reply to a query has it.
     #[prost(message, optional, tag = "11")]
     pub verified: Option<Verified>,
 }

@@ -20,19 +20,19 @@ use super::{Command, rules::Rules};
 pub const FORMAT: u8 = Rules::NEWEST.format();
 /// Marks a command that a binary may skip if it does not know the kind.
 pub const FLAG_SKIPPABLE: u8 = 1;
-/// Bytes before the first command.
+/// The length of the header that precedes the first command.
 pub const BATCH_HEADER_BYTES: usize = 17;
-/// Bytes before a command's meta.
+/// The length of the header that precedes a command's `meta`.
 pub const COMMAND_HEADER_BYTES: usize = 10;
-/// Commands in one entry; more go into the next.
+/// The most commands in one entry. Further ones go into the next.
 pub const MAX_COMMANDS: usize = 1024;
-/// Bytes of one entry after which no command is added to it.
+/// The size of an entry from which no further command is added to it.
 pub const MAX_ENTRY_BYTES: usize = 1024 * 1024;
 
 /// One command of a batch, with its body and the body's offset in the payload.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Item {
-    /// What to do.
+    /// The decoded command.
     pub command: Command,
     /// Offset of the body in the payload.
     pub body_offset: u32,
@@ -47,7 +47,7 @@ pub struct Batch {
     pub rules: Rules,
     /// The proposer's clock, ms since 1970.
     pub ts_ms: u64,
-    /// The epoch of the map it routed by.
+    /// The epoch of the shard map by which the proposer routed the commands.
     pub epoch: u32,
     /// The commands; `None` stands for one that was skipped.
     pub items: Vec<Option<Item>>,
@@ -56,12 +56,12 @@ pub struct Batch {
 /// The reason why a payload cannot be applied. The node exits.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Written by a newer version.
+    /// The batch has a format that only a newer version writes.
     #[error(
         "the log has entries of format {0}; this chatd knows formats up to {FORMAT}: start the newer version that wrote them"
     )]
     Format(u8),
-    /// Written by a newer version.
+    /// A command has a kind that only a newer version writes.
     #[error(
         "the log has a command of kind {0} that this chatd does not know: start the newer version that wrote it"
     )]
@@ -130,7 +130,7 @@ impl BatchBuilder {
         self.out.len() + COMMAND_HEADER_BYTES + command.meta_len() + body.len()
     }
 
-    /// How many were added.
+    /// The number of commands that were added.
     #[must_use]
     pub const fn count(&self) -> u32 {
         self.count
@@ -145,7 +145,7 @@ impl BatchBuilder {
     }
 }
 
-/// Whether an entry holds nothing but a flush, a Merge or an Expire.
+/// Whether an entry's only command is one that changes runs, such as a Flush, a Merge or an Expire.
 pub(crate) fn frees_space(payload: &[u8]) -> bool {
     let Some(&[0, 0, 0, 1, kind]) = payload.get(BATCH_HEADER_BYTES - 4..=BATCH_HEADER_BYTES) else {
         return false;
@@ -157,7 +157,7 @@ pub(crate) fn frees_space(payload: &[u8]) -> bool {
 /// Reads the payload of an entry. Bodies are slices of it.
 ///
 /// # Errors
-/// [`BatchError`]: the node cannot go on.
+/// [`BatchError`]: the node must exit.
 pub fn decode(payload: &Bytes) -> Result<Batch, BatchError> {
     let cut = BatchError::Damaged("cut short");
     let word = |at: usize| -> Result<u32, BatchError> {

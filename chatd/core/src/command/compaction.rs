@@ -29,7 +29,7 @@ pub struct Merge {
     /// Adjacent runs, oldest first. Either all of them have expired or none has.
     #[prost(message, repeated, tag = "2")]
     pub inputs: Vec<RunName>,
-    /// If this is not 0, the merge removes what was erased or deleted up to this run's position.
+    /// If this is not 0, the merge removes what was erased or deleted up to the run with this log index.
     #[prost(uint64, tag = "60")]
     pub rewrite_through: u64,
     /// The inputs are the oldest runs that still hold the other half of a split shard.
@@ -37,13 +37,13 @@ pub struct Merge {
     pub trims: bool,
 }
 
-/// Raises the shard's retention floor.
+/// Raises the shard's retention low-water mark.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Expire {
     /// One more than the number of the last Merge or Expire. Any other number is refused.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The position of a run. Its events, and those of all older runs, are hidden.
+    /// The highest log index of a run. Its events, and those of all older runs, are hidden.
     #[prost(uint64, tag = "2")]
     pub through: u64,
     /// Client ids that are dated before this time get TOO_OLD.

@@ -14,10 +14,10 @@ pub struct Acks {
 /// The end of a user's last foreground session.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Departure {
-    /// Who went offline.
+    /// The user who went offline.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// When, in ms since 1970.
+    /// When the session ended, in ms since 1970.
     #[prost(uint64, tag = "2")]
     pub unix_ms: u64,
 }
@@ -28,10 +28,10 @@ pub struct DeviceAck {
     /// The user whose inbox has the cursor.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// Whose cursor it is.
+    /// The device that has acknowledged.
     #[prost(fixed64, tag = "2")]
     pub device: u64,
-    /// Its cursor; merged by max. 0 leaves it.
+    /// The device's cursor, which is merged by maximum. 0 leaves it unchanged.
     #[prost(uint64, tag = "3")]
     pub cursor: u64,
     /// Marks that follow from the cursor, and MARKs of the device.
@@ -45,10 +45,10 @@ pub struct ConversationMark {
     /// The conversation as the user sees it.
     #[prost(fixed64, tag = "1")]
     pub conversation: u64,
-    /// Delivered up to.
+    /// The message id up to which the conversation is delivered.
     #[prost(int64, tag = "2")]
     pub delivered: i64,
-    /// Seen up to; raises `delivered`.
+    /// The message id up to which the conversation is read. It also raises `delivered`.
     #[prost(int64, tag = "3")]
     pub seen: i64,
 }
@@ -56,7 +56,7 @@ pub struct ConversationMark {
 /// The command that merges marks from other shards into the inboxes and groups of this shard.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Marks {
-    /// Merged by max at the receiving shard.
+    /// The marks, which the receiving shard merges by maximum.
     #[prost(message, repeated, tag = "1")]
     pub marks: Vec<RemoteMark>,
 }
@@ -64,16 +64,16 @@ pub struct Marks {
 /// A mark on its way to a peer's inbox or to a group's home.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RemoteMark {
-    /// Whose inbox or which group it goes to.
+    /// The user or the group that receives the mark.
     #[prost(fixed64, tag = "1")]
     pub target: u64,
-    /// Who has read.
+    /// The user whose mark it is.
     #[prost(fixed64, tag = "2")]
     pub user: u64,
-    /// Delivered up to.
+    /// The message id up to which the conversation is delivered.
     #[prost(int64, tag = "3")]
     pub delivered: i64,
-    /// Seen up to.
+    /// The message id up to which the conversation is read.
     #[prost(int64, tag = "4")]
     pub seen: i64,
 }

@@ -16,7 +16,7 @@ use crate::{
 /// The command that applies one entry of a source shard's outbox at its destination.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Deliver {
-    /// The shard whose outbox it is.
+    /// The shard that owns the outbox.
     #[prost(uint32, tag = "1")]
     pub source: u32,
     /// The source's incarnation. Its entries are applied only after its handshake.
@@ -26,7 +26,7 @@ pub struct Deliver {
     /// applied. Every incarnation but the first begins with it.
     #[prost(uint64, tag = "3")]
     pub number: u64,
-    /// What to do; none with number 0.
+    /// What the entry does at its destination. The handshake has no effect.
     #[prost(message, optional, tag = "4")]
     pub effect: Option<OutboxEffect>,
     /// The highest number that the source has seen confirmed. A destination that has applied less was
@@ -80,16 +80,16 @@ pub struct OutboxEffect {
 /// The kinds of outbox entry.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Effect {
-    /// The sender's own history. Has the message's body.
+    /// A message for its sender's own inbox. It has the message's body.
     #[prost(message, tag = "1")]
     SentCopy(SentCopy),
-    /// A group's message for the members who live here. Has its body.
+    /// A group's message for the members in the destination shard. It has the message's body.
     #[prost(message, tag = "2")]
     GroupMessage(GroupMessage),
-    /// A group's change, with what it does to the roster. Has its body.
+    /// A group's change, with what it does to the roster. It has the change's body.
     #[prost(message, tag = "3")]
     GroupChange(GroupChanged),
-    /// An edit, a deletion or a reaction. Has its body.
+    /// An edit, a deletion or a reaction. It has the operation's body.
     #[prost(message, tag = "20")]
     Operation(OperationCopy),
     /// A user of the destination was blocked or unblocked.
@@ -152,10 +152,10 @@ pub struct OutboxConfirm {
     /// The shard that has applied the entries.
     #[prost(uint32, tag = "1")]
     pub destination: u32,
-    /// Of which incarnation.
+    /// The incarnation that numbered the entries.
     #[prost(fixed64, tag = "2")]
     pub incarnation: u64,
-    /// Everything up to here is applied there.
+    /// The number up to which the destination has applied the entries.
     #[prost(uint64, tag = "3")]
     pub number: u64,
 }
@@ -174,10 +174,10 @@ pub struct Handshake {
     /// The destination that answers.
     #[prost(uint32, tag = "1")]
     pub destination: u32,
-    /// The new incarnation it was told.
+    /// The new incarnation that the handshake announced.
     #[prost(fixed64, tag = "2")]
     pub incarnation: u64,
-    /// The last number that it applied from the previous incarnation.
+    /// The last number that the destination applied from the previous incarnation.
     #[prost(uint64, tag = "3")]
     pub applied: u64,
 }

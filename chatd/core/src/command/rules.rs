@@ -20,7 +20,7 @@ use crate::level::Level;
 /// The rules of one format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rules {
-    /// As the first release applied its entries.
+    /// Written by the first release.
     One = 1,
     /// Written at the initial feature level.
     Two = 2,
@@ -50,7 +50,7 @@ impl Rules {
         }
     }
 
-    /// The number in the entry.
+    /// The format number that a log entry carries.
     #[must_use]
     pub const fn format(self) -> u8 {
         self as u8
@@ -197,7 +197,7 @@ impl Rules {
         self >= Self::Five
     }
 
-    /// `after` counts up to a day ahead of the clock, and what is above is cut to that.
+    /// `after` counts up to a day ahead of the clock, and a higher value is capped at that.
     pub(crate) fn after_is_capped_at_one_day(self) -> bool {
         self < Self::Two
     }
@@ -246,8 +246,7 @@ impl Rules {
     }
 }
 
-/// A payload as a binary that wrote this format would have written it: the layout is the
-/// same.
+/// Rewrites a payload as a binary of this format would have written it. Only the first byte differs.
 #[cfg(test)]
 pub(crate) fn in_format(payload: bytes::Bytes, rules: Rules) -> bytes::Bytes {
     let mut payload = payload.to_vec();

@@ -10,16 +10,16 @@ use chat_proto::{
 /// Bans or mutes a user, or lifts that. It is a part of a change of a group or of an account.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SanctionChange {
-    /// False for a mute.
+    /// True for a ban, and false for a mute.
     #[prost(bool, tag = "1")]
     pub ban: bool,
     /// Ends the ban or the mute.
     #[prost(bool, tag = "2")]
     pub lift: bool,
-    /// It counts from the time of the command. With 0 there is no end.
+    /// The duration, counted from the time of the command. 0 means no end.
     #[prost(uint32, tag = "3")]
     pub duration_seconds: u32,
-    /// What the user is told.
+    /// The reason that the user is told.
     #[prost(string, tag = "4")]
     pub reason: String,
 }

@@ -21,10 +21,10 @@ pub const RETENTION_PAUSED: u64 = 1 << 63;
 /// The command that creates the cluster: its identity, shard count, members and desired placement.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Bootstrap {
-    /// Random, 16 bytes.
+    /// The cluster's ID: 16 random bytes.
     #[prost(bytes = "bytes", tag = "1")]
     pub cluster_id: Bytes,
-    /// Random, never 0.
+    /// The first generation. It is random and never 0.
     #[prost(uint32, tag = "2")]
     pub generation: u32,
     /// How many ranges the map has.
@@ -55,22 +55,22 @@ pub struct Settings {
     /// How many ranges the map has.
     #[prost(uint32, tag = "4")]
     pub shards: u32,
-    /// Members of a group.
+    /// The most members of a group.
     #[prost(uint32, tag = "5")]
     pub group_members: u32,
-    /// Devices of a user.
+    /// The most devices of a user.
     #[prost(uint32, tag = "6")]
     pub devices: u32,
-    /// Encoded bytes of a content.
+    /// The most encoded bytes of a message's content.
     #[prost(uint32, tag = "7")]
     pub content_bytes: u32,
-    /// Users mentioned in a message.
+    /// The most users that a message mentions.
     #[prost(uint32, tag = "8")]
     pub mentions: u32,
-    /// Bytes of one destination's outbox, with the bodies it pins.
+    /// The most bytes of one destination's outbox, including the bodies that it pins.
     #[prost(uint64, tag = "9")]
     pub outbox_bytes: u64,
-    /// Random: the shard's first incarnation, taken only if it has none.
+    /// A random number, which becomes the shard's first incarnation if it has none yet.
     #[prost(fixed64, tag = "10")]
     pub incarnation: u64,
     /// Whether messages can be sent only to users who have connected before. Naming a user then creates no

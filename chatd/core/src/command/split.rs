@@ -4,13 +4,13 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 pub enum Phase {
-    /// They serve as usual.
+    /// The shards serve as usual.
     Serve = 0,
-    /// They flush, so that the flush during the pause is short.
+    /// The shards flush, so that the flush during the pause is short.
     Flush = 1,
-    /// They redirect the writes of sessions, and drain their outboxes.
+    /// The shards redirect the writes of sessions, and drain their outboxes.
     Pause = 2,
-    /// They commit a seal, which stops all writes.
+    /// The shards commit a seal, which stops all writes.
     Seal = 3,
 }
 
@@ -43,7 +43,7 @@ pub struct SplitReport {
     /// The newest order that the leader knows, with the shard's own epoch.
     #[prost(message, required, tag = "1")]
     pub order: SplitOrder,
-    /// Whether the shard has carried it out.
+    /// Whether the shard has carried out that order.
     #[prost(bool, tag = "2")]
     pub is_done: bool,
     /// The shard cannot be sealed, because a late delivery has refilled an outbox.

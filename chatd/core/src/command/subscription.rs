@@ -6,7 +6,7 @@ pub struct Subscription {
     /// The endpoint's id.
     #[prost(fixed64, tag = "1")]
     pub queue: u64,
-    /// [`Subscription::hash_of`] the app.
+    /// The [`Subscription::hash_of`] of the endpoint's app.
     #[prost(fixed64, tag = "2")]
     pub app: u64,
     /// One bit for each subscribed [`EventKind`].
@@ -42,7 +42,7 @@ pub enum EventKind {
     ReportCreated = 6,
     /// A user sends or edits a message. It is never queued: the sender's node calls the endpoint and waits.
     BeforeSend = 7,
-    /// The same for the other texts that a user can make others read. It needs feature level 5.
+    /// Like `BeforeSend`, for the other texts that a user can make others read. It needs feature level 5.
     BeforePublish = 8,
 }
 

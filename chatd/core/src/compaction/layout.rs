@@ -17,7 +17,7 @@ use crate::{
 /// A committed plan that this replica has not executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pending {
-    /// What to merge.
+    /// The runs to merge.
     pub plan: MergePlan,
     /// The size of the inputs. It is an estimate for those that are not written yet.
     pub bytes: u64,
@@ -50,7 +50,7 @@ impl Pending {
 /// The runs that a backup needs unchanged. Plans that were committed before it still run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hold {
-    /// No new merge takes a run at or before this position. It is 0 without a backup.
+    /// No new merge takes a run at or before this log index. It is 0 without a backup.
     pub(super) through: u64,
     /// Purges wait too, unless the disk is full: then the backup fails instead of the writes.
     pub(super) delays_purges: bool,
@@ -78,7 +78,7 @@ impl Hold {
 pub(super) enum Skips {
     #[default]
     None,
-    /// All before the next of these stored runs, which are listed oldest first.
+    /// The round skips all runs before the next of these stored runs, which are listed oldest first.
     AllBut(Vec<RunId>),
     /// The next run waits for its dry run.
     Undecided,
@@ -98,7 +98,7 @@ pub struct Layout {
     /// The runs after all pending merges, oldest first.
     pub(super) planned: Vec<Run>,
     pub(super) pending: Vec<Pending>,
-    /// Positions with the times of their flushes, oldest first.
+    /// The log index of each run with the time of its flush, oldest first.
     pub(super) flush_times: Vec<(u64, u64)>,
 }
 
@@ -245,7 +245,7 @@ impl Layout {
         self.stored.binary_search_by_key(&id, |run| run.id).is_ok()
     }
 
-    /// The indexes of the planned runs above the retention floor.
+    /// The indexes of the planned runs above the retention low-water mark.
     pub(super) fn visible(&self) -> Range<usize> {
         self.count_through(self.progress.expired_through)..self.planned.len()
     }

@@ -30,7 +30,7 @@ pub struct Retention {
     age_ms: Option<u64>,
     /// An even share of the size limit, which the shard may always keep.
     bytes: Option<u64>,
-    /// What it may keep because other shards store less than their even share.
+    /// The size that the shard may keep because other shards store less than their even share.
     share_bytes: u64,
     /// Nothing expires. The limits still bound the runs, so that those can expire on time later.
     is_paused: bool,
@@ -87,8 +87,8 @@ impl Retention {
         }
     }
 
-    /// The largest run behind so many newer bytes. A share can fall to the even one at any time, and the run
-    /// that then expires is still small beside what stays.
+    /// The size limit of a run that `newer_bytes` of newer runs follow. A share can fall to the even one at any time,
+    /// and the run that then expires is still small beside what stays.
     pub(super) fn max_run_bytes(self, newer_bytes: u64) -> u64 {
         self.bytes.map_or(u64::MAX, |bytes| {
             bytes.max(newer_bytes.min(self.share_bytes)) / RUNS_PER_LIMIT
@@ -101,7 +101,7 @@ impl Retention {
 }
 
 impl Layout {
-    /// What counts towards the size limit.
+    /// The shard's size, as it counts towards the size limit.
     #[must_use]
     pub fn size(&self) -> ShardSize {
         ShardSize {
@@ -110,7 +110,7 @@ impl Layout {
         }
     }
 
-    /// The position of the newest run that has expired.
+    /// The highest log index of the newest run that has expired.
     #[must_use]
     pub const fn expired_through(&self) -> u64 {
         self.progress.expired_through

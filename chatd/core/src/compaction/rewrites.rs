@@ -1,7 +1,7 @@
 //! Plans and orders the rewrites of a purge round, which take deleted data off the disk.
 //!
-//! Each run that may hold such data is rewritten by itself, oldest first, so retention keeps its granularity and the disk needs
-//! room for one run only. A rewrite reads the newer runs too, so its place among the merges is fixed.
+//! Each run that may hold such data is rewritten by itself, oldest first, so retention keeps its granularity and the
+//! disk needs space for one run only. A rewrite reads the newer runs too, so its place among the merges is fixed.
 
 use super::{
     layout::{Layout, Skips},
@@ -18,12 +18,12 @@ use crate::{
 pub struct DryRun {
     /// The run.
     pub run: Run,
-    /// The position up to which the round rewrites.
+    /// The log index up to which the round rewrites.
     pub through: u64,
 }
 
-/// What a replica's dry runs have found in one round. They go from the oldest run to the newest, and positions
-/// keep their meaning when runs are merged.
+/// What a replica's dry runs have found in one round. They go from the oldest run to the newest, and log indexes keep
+/// their meaning when runs are merged.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Findings {
     through: u64,
@@ -132,7 +132,7 @@ impl Layout {
             && !inputs.iter().all(is_older)
     }
 
-    /// The position of the round's last run, which a merge may have joined with newer ones.
+    /// The log index of the round's last run, which a merge may have joined with newer ones.
     fn rewritten_through(&self) -> u64 {
         self.erasure
             .rewrite_through
@@ -152,8 +152,8 @@ impl Layout {
             && self.pending.iter().all(|it| it.rewrite_through == 0)
     }
 
-    /// Whether a file of this position and level may still hold what the last rewrites have removed.
-    /// A reader or a transfer can keep such a file after its run has been replaced.
+    /// Whether a file of this log index and level may still hold what the last rewrites have removed. A reader or a
+    /// transfer can keep such a file after its run has been replaced.
     #[must_use]
     pub fn is_left_over(&self, position: u64, level: u8) -> bool {
         let mut runs = self.stored.iter().map(|run| run.id);

@@ -26,7 +26,7 @@ pub struct SizeReport {
     /// The retention size that the shard has applied.
     #[prost(uint64, tag = "2")]
     pub limit_bytes: u64,
-    /// What the shard stores.
+    /// The shard's size.
     #[prost(message, required, tag = "3")]
     pub size: ShardSize,
 }

@@ -131,8 +131,8 @@ impl Layout {
         (start < end).then_some(start..end)
     }
 
-    /// A merge on either side of the retention floor. Only stored runs qualify, because the size
-    /// of a pending output is an estimate.
+    /// A merge on either side of the retention low-water mark. Only stored runs qualify, because the size of a pending
+    /// output is an estimate.
     fn ordinary_merge(&self, limits: Limits, retention: Retention) -> Option<Range<usize>> {
         let mut bytes_from = vec![0; self.planned.len() + 1];
         for (at, run) in self.planned.iter().enumerate().rev() {

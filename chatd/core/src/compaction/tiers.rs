@@ -20,7 +20,7 @@ pub struct Limits {
     pub fan_in: usize,
     /// The leader plans no ordinary merge whose inputs are larger than this.
     pub max_run_bytes: u64,
-    /// The pace of this node's merges. 0 pauses them.
+    /// The rate limit of this node's merges. 0 pauses them.
     pub bytes_per_second: u64,
 }
 

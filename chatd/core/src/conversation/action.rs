@@ -16,7 +16,7 @@ pub enum Verb {
     Unreact = 4,
     /// Pins the message for everyone.
     Pin = 5,
-    /// Unpins it.
+    /// Unpins the message.
     Unpin = 6,
 }
 
@@ -34,16 +34,16 @@ impl Verb {
 /// The part of an operation that the state machine reads. An edit's content is only in the body.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Action {
-    /// What is done.
+    /// What the operation does.
     #[prost(enumeration = "Verb", tag = "1")]
     pub verb: i32,
-    /// The id of the message to which it is done.
+    /// The id of the message that the operation changes.
     #[prost(int64, tag = "2")]
     pub target: i64,
     /// The emoji of a reaction.
     #[prost(string, tag = "3")]
     pub emoji: String,
-    /// The user who does it.
+    /// The user who performs the operation.
     #[prost(fixed64, tag = "4")]
     pub actor: u64,
     /// The actor's name.

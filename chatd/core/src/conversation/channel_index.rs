@@ -11,7 +11,7 @@ use crate::shard::{
     effects::{ChannelNotice, Notice},
 };
 
-/// Lists the newest entry of the log in these indexes, and has it announced.
+/// Adds the newest entry of the log to these indexes, and tells the host to announce it.
 pub(crate) fn index_entry(
     group: GroupId,
     head: &GroupHead,

@@ -29,7 +29,7 @@ struct Departure {
     joined_seq: u64,
 }
 
-/// The most ended memberships that are kept apart. The oldest two then become one.
+/// The most ended memberships that are stored separately. Beyond that, the oldest two are merged.
 const MAX_MEMBERSHIPS: usize = 16;
 
 #[derive(Clone, PartialEq, Eq, Message)]

@@ -47,7 +47,7 @@ pub(crate) fn log_key(group: GroupId, group_seq: u64) -> Key {
     Key::new(group.key().0, GROUP_LOG, &group_seq.to_be_bytes())
 }
 
-/// A member who lives in this shard.
+/// A member whose inbox is in this shard.
 #[must_use]
 pub fn roster_key(group: GroupId, member: InboxKey) -> Key {
     Key::new(SHARD.0, ROSTER, &two(group.0, member.0))
@@ -56,32 +56,32 @@ pub fn roster_key(group: GroupId, member: InboxKey) -> Key {
 /// A group's metadata, stored at its home shard.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Group {
-    /// The hash of creator and op id.
+    /// The group's id, which is a hash of the creator and the op id, or of the app and the app's own id of the group.
     #[prost(fixed64, tag = "1")]
     pub group: u64,
     /// The app of the group and all its members.
     #[prost(bytes = "bytes", tag = "2")]
     pub app: Bytes,
-    /// What members see it called.
+    /// The group's name.
     #[prost(bytes = "bytes", tag = "3")]
     pub name: Bytes,
-    /// Who made it.
+    /// The user who created the group.
     #[prost(fixed64, tag = "4")]
     pub creator: u64,
-    /// When, ms since 1970.
+    /// When the group was created, in ms since 1970.
     #[prost(uint64, tag = "5")]
     pub created_ms: u64,
     /// The number of accepted MLS commits. It is 0 unless the group is encrypted.
     #[prost(uint64, tag = "6")]
     pub epoch: u64,
-    /// How many members it has.
+    /// The number of members.
     #[prost(uint32, tag = "7")]
     pub members: u32,
-    /// Members who are owners.
+    /// The number of members who are owners.
     #[prost(uint32, tag = "8")]
     pub owners: u32,
-    /// Where members live: pairs of (shard less the shard before, members there). After a doubling, the second
-    /// number is only a lower bound.
+    /// The shards with members, as pairs of the distance from the previous shard and the number of members there. After
+    /// a doubling, the second number is only a lower bound.
     #[prost(uint32, repeated, tag = "9")]
     pub shards: Vec<u32>,
     /// Client ids dated before this are TOO_OLD.
@@ -99,7 +99,7 @@ pub struct Group {
     /// Who may do what, with every field. It is absent if all have their defaults.
     #[prost(message, optional, tag = "70")]
     pub permissions: Option<GroupPermissions>,
-    /// The rows of bans and mutes, including those that have ended. With 0, a SEND reads none.
+    /// The number of rows of bans and mutes, including those that have ended. With 0, a SEND reads none.
     #[prost(uint32, tag = "71")]
     pub sanctions: u32,
     /// The backend has deleted the group. Members may still have to be removed.
@@ -114,10 +114,10 @@ pub struct Group {
     /// The names that the group had up to this id are deleted.
     #[prost(int64, tag = "80")]
     pub names_through: i64,
-    /// The picture.
+    /// The group's picture.
     #[prost(message, optional, tag = "81")]
     pub avatar: Option<Avatar>,
-    /// The doublings of the map to which `shards` and the rows of the members sent refer.
+    /// The number of doublings of the map to which `shards` and the `MEMBERS_SENT` rows refer.
     #[prost(uint32, tag = "82")]
     pub doublings: u32,
 }
@@ -128,7 +128,7 @@ impl Group {
         !self.knows_former_members && self.deleted_through == 0
     }
 
-    /// Who may do what.
+    /// The group's permissions, with defaults for those that are not set.
     #[must_use]
     pub fn permissions(&self) -> GroupPermissions {
         // A row from before a permission existed has 0 for it.
@@ -146,10 +146,10 @@ impl Group {
 /// The sequence number and message id of a group's newest event.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct GroupHead {
-    /// Number of the newest event.
+    /// The `group_seq` of the newest event.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
-    /// Its message id.
+    /// The message id of the newest event.
     #[prost(int64, tag = "2")]
     pub msg_id: i64,
     /// The generation in which the rosters last got the list of members. It is 0 in a channel, and
@@ -161,16 +161,16 @@ pub struct GroupHead {
 /// A member, at the group's home.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Member {
-    /// The hash of the group's app and the name.
+    /// The user's id, which is the hash of the group's app and the name.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// For lists and changes, since an id does not give it back.
+    /// The user's name, for lists and changes. It cannot be derived from the id.
     #[prost(bytes = "bytes", tag = "2")]
     pub name: Bytes,
-    /// `frame::Role`.
+    /// The member's `frame::Role`.
     #[prost(int32, tag = "3")]
     pub role: i32,
-    /// The event that made it a member.
+    /// The `group_seq` of the event that added the member.
     #[prost(uint64, tag = "4")]
     pub joined_seq: u64,
     /// The id of that event. It is 0 outside channels if the member joined before feature level 4.
@@ -184,13 +184,13 @@ pub struct Member {
 /// A group member whose inbox is in this shard.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Roster {
-    /// Whose inbox gets the group's events.
+    /// The user whose inbox gets the group's events.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// That of the group and all its members.
+    /// The app of the group and all its members.
     #[prost(bytes = "bytes", tag = "2")]
     pub app: Bytes,
-    /// The name that `user` is the hash of, with the app.
+    /// The user's name. `user` is the hash of the app and this name.
     #[prost(bytes = "bytes", tag = "3")]
     pub name: Bytes,
     /// The id of the member's join if the member may read what precedes it, and otherwise 0.
@@ -216,8 +216,8 @@ pub(crate) fn load_head(store: &impl ReadRows, group: GroupId) -> Result<GroupHe
     Ok(store.load(&head_key(group))?.unwrap_or_default())
 }
 
-/// The shards where a group's members live: for signals that go to all. Between a doubling and the group's next
-/// event, some of them may have no member.
+/// The shards that have members of a group, for signals that go to all of them. Between a doubling and the group's next
+/// event, some of those shards may have no member.
 pub(crate) fn member_shards(
     store: &impl ReadRows,
     map: &ShardMap,
@@ -229,7 +229,7 @@ pub(crate) fn member_shards(
         .collect())
 }
 
-/// The shards where a group's members live, rising.
+/// The shards that have members of a group, in ascending order.
 pub(crate) fn shards(row: &Group) -> impl Iterator<Item = ShardId> {
     let mut shard = 0_u32;
     row.shards.chunks_exact(2).filter_map(move |pair| {
@@ -238,7 +238,7 @@ pub(crate) fn shards(row: &Group) -> impl Iterator<Item = ShardId> {
     })
 }
 
-/// Whether a group whose home is here is a channel.
+/// Whether a group whose home is this shard is a channel.
 pub(crate) fn is_channel(store: &impl ReadRows, group: GroupId) -> Result<bool, Unreadable> {
     Ok(store
         .load::<Group>(&group_key(group))?

@@ -20,9 +20,9 @@ use crate::{
     store::{Direction, Key, Range, ReadRows, Row, Unreadable},
 };
 
-/// Rows read from the store at once.
+/// The most rows that are read from the store at once.
 const READ_ROWS: usize = 32;
-/// Postings of history that one call passes over because their events are gone or hidden.
+/// The most pages of postings that one read of history scans while it skips expired or hidden events.
 const MAX_MASKED_PAGES: usize = 16;
 
 /// The head of an inbox; none if there is no such inbox.
@@ -52,8 +52,8 @@ pub(crate) fn load_cursor(
     Ok(device.map(|it| it.cursor))
 }
 
-/// Events behind `after_seq` and above the floor, rising: at most `limit`, and
-/// `byte_budget` stored bytes unless one alone is longer.
+/// Reads the events after `after_seq` and above the retention low-water mark, in ascending order. It returns at most
+/// `limit` events and `byte_budget` stored bytes, unless the first event alone is longer.
 ///
 /// # Errors
 /// [`Unreadable`] if a row cannot be read or verified, or one is missing in between.
@@ -118,17 +118,17 @@ pub(crate) fn read_events(
 /// A page of history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct History {
-    /// In the order asked for.
+    /// The events, in the requested order.
     pub events: Vec<Visible>,
-    /// There are more in this direction.
+    /// Whether more events follow in this direction.
     pub more: bool,
-    /// Goes into `from` of the next request; 0 if nothing was found.
+    /// The `from` of the next request, or 0 if nothing was found.
     pub next: MsgId,
 }
 
-/// A conversation's events in the order of their message ids, incoming and own, above
-/// the floor: at most `limit`, and `byte_budget` bytes as `measure` counts them unless
-/// one alone is longer.
+/// Reads a conversation's incoming and own events above the retention low-water mark, in the order of their message
+/// ids. It returns at most `limit` events and `byte_budget` bytes as `measure` counts them, unless the first event
+/// alone is longer.
 pub(crate) fn read_history(
     store: &impl ReadRows,
     user: UserId,
@@ -204,7 +204,7 @@ fn read_in_batches(
     }
 }
 
-/// Postings of both kinds, merged.
+/// Reads the postings of incoming and own messages, merged in the order of their ids.
 pub(crate) fn read_postings(
     store: &impl ReadRows,
     inbox: InboxKey,
@@ -260,8 +260,7 @@ pub(crate) fn last_incoming(
         .map_or(MsgId(0), |(key, _)| MsgId(key.number(8).cast_signed())))
 }
 
-/// Whether `writer` has written to `owner`, whose inbox lives here: the rule by which
-/// presence is shown.
+/// Whether `writer` has written to `owner`, whose inbox is in this shard. This decides whether presence is shown.
 pub(crate) fn has_written(
     store: &impl ReadRows,
     owner: UserId,
@@ -280,7 +279,7 @@ pub(crate) fn is_from_erased(
     Ok(erasure::load_state(store)?.has_erasures && masks::of(store).erased(user)?.covers(msg_id))
 }
 
-/// What an event costs in a page of this encoding.
+/// The bytes that an event takes in a page of this encoding.
 pub(crate) fn encoded_len(encoding: Encoding, event: &Event) -> usize {
     match encoding {
         Encoding::Proto => event.proto_len() + 4,

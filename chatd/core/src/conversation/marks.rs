@@ -9,7 +9,7 @@ use crate::{
     store::Key,
 };
 
-/// What `user` has read in `conversation`, as the owner of the inbox sees it.
+/// The key of the mark of `user` in `conversation`, as the owner of the inbox sees it.
 #[must_use]
 pub fn mark_key(inbox: InboxKey, conversation: ConversationId, user: UserId) -> Key {
     Key::new(inbox.0, MARK, &two(conversation.0, user.0))
@@ -21,7 +21,7 @@ pub(crate) fn mark_version_key(inbox: InboxKey, version: u64) -> Key {
     Key::new(inbox.0, MARK_VERSION, &version.to_be_bytes())
 }
 
-/// What a member has read, at the group's home.
+/// The key of a member's mark, at the group's home.
 #[must_use]
 pub(crate) fn member_mark_key(group: GroupId, member: InboxKey) -> Key {
     Key::new(group.key().0, MEMBER_MARK, &member.0.to_be_bytes())
@@ -39,13 +39,13 @@ pub(crate) fn pending_mark_key(destination: ShardId, target: u64, user: UserId) 
 /// A user's watermarks in one conversation, as stored in an inbox.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Mark {
-    /// Delivered up to.
+    /// The message id up to which the conversation is delivered.
     #[prost(int64, tag = "1")]
     pub delivered: i64,
-    /// Seen up to.
+    /// The message id up to which the conversation is read.
     #[prost(int64, tag = "2")]
     pub seen: i64,
-    /// The version of the inbox's marks that set it; 0 if no device is told.
+    /// The version of the inbox's marks that set this one, or 0 if no device is told of it.
     #[prost(uint64, tag = "3")]
     pub version: u64,
 }
@@ -53,10 +53,10 @@ pub struct Mark {
 /// An index row that names the mark which a version changed.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MarkOf {
-    /// A peer's id, one's own or a group's.
+    /// The conversation: the id of a peer, of the inbox's owner or of a group.
     #[prost(fixed64, tag = "1")]
     pub conversation: u64,
-    /// Whose mark.
+    /// The user whose mark it is.
     #[prost(fixed64, tag = "2")]
     pub user: u64,
 }
@@ -64,10 +64,10 @@ pub struct MarkOf {
 /// Watermarks without an inbox version: a member's mark at the group's home, or a pending mark.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct MemberMark {
-    /// Delivered up to.
+    /// The message id up to which the conversation is delivered.
     #[prost(int64, tag = "1")]
     pub delivered: i64,
-    /// Seen up to.
+    /// The message id up to which the conversation is read.
     #[prost(int64, tag = "2")]
     pub seen: i64,
 }

@@ -25,7 +25,7 @@ pub(crate) struct Overlay {
     /// The owner of the inbox has deleted the message for themselves, or had blocked its sender.
     #[prost(bool, tag = "4")]
     pub(crate) hidden: bool,
-    /// In the order of their first use.
+    /// The count of each emoji, in the order of first use.
     #[prost(message, repeated, tag = "5")]
     pub(crate) reactions: Vec<Count>,
     /// The sender was blocked, so this row is all that the inbox has of the message.

@@ -13,9 +13,9 @@ use crate::codec::codec_enum;
 /// The start and direction of a page of history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HistoryFrom {
-    /// Newest first, below this; 0 from the newest.
+    /// Newest first, below this id; 0 starts at the newest.
     Before(MsgId),
-    /// Oldest first, above this.
+    /// Oldest first, above this id.
     After(MsgId),
 }
 

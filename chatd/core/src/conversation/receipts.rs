@@ -49,7 +49,7 @@ const fn pending(
     (destination, remote)
 }
 
-/// Those of the marks that still wait for their destinations.
+/// Returns those of the given marks that still wait for their destinations.
 pub(crate) fn load_pending<'a>(
     store: &impl ReadRows,
     of: impl Iterator<Item = &'a (ShardId, RemoteMark)>,
@@ -63,7 +63,7 @@ pub(crate) fn load_pending<'a>(
     Ok(found)
 }
 
-/// Marks that wait for their destinations, at most `limit` behind `after`.
+/// Reads at most `limit` of the marks that wait for their destinations, starting after `after`.
 pub(crate) fn read_pending(
     store: &impl ReadRows,
     after: Option<(ShardId, RemoteMark)>,
@@ -88,8 +88,8 @@ pub(crate) fn read_pending(
         .collect()
 }
 
-/// Marks of an inbox that changed behind `version`, in order of their last change, as
-/// a chain of receipts without a hole: at most `limit`.
+/// Reads at most `limit` marks of an inbox that changed after `version`. They are in the order of their last change,
+/// and form a chain of receipts without a gap.
 pub(crate) fn receipts_since(
     store: &impl ReadRows,
     user: UserId,
@@ -120,8 +120,8 @@ pub(crate) fn receipts_since(
         .collect()
 }
 
-/// The DELIVERED marks that follow from acknowledging `from_seq + 1 ..= to_seq`, and up
-/// to which event they were computed: at most `limit` events are read.
+/// Returns the DELIVERED marks that follow from acknowledging `from_seq + 1 ..= to_seq`, and the last event that they
+/// cover. At most `limit` events are read.
 pub(crate) fn marks_between(
     store: &impl ReadRows,
     user: UserId,
@@ -138,10 +138,10 @@ pub(crate) fn marks_between(
         to: keys::event(inbox, to_seq),
         direction: Direction::Rising,
         limit,
-        // Thousands of the longest messages would be hundreds of megabytes.
+        // Bodies are not read, because thousands of the longest messages would take hundreds of megabytes.
         body_bytes: 0,
     })?;
-    // The cursor is below the retention floor, so the device may have skipped these events by GAP.
+    // The cursor is below the retention low-water mark, so the device may have skipped these events by GAP.
     let starts_later = |(key, _): &(Key, Row)| key.number(0) > from_seq + 1;
     if rows.first().is_some_and(starts_later) {
         return Ok((Vec::new(), to_seq));

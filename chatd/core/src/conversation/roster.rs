@@ -12,7 +12,7 @@ use crate::{
     store::{Key, Range, Row, ShardStore, Unreadable},
 };
 
-/// Members of a group who live here, by inbox key.
+/// Reads the members of a group who are in this shard, ordered by inbox key.
 pub(crate) fn read_members(shard: &View<'_>, group: GroupId) -> Stepped<Vec<UserId>> {
     let mut page = page_range(group, None);
     let mut members = Vec::new();
@@ -29,7 +29,7 @@ pub(crate) fn read_members(shard: &View<'_>, group: GroupId) -> Stepped<Vec<User
     }
 }
 
-/// Roster rows read at once.
+/// The most roster rows that are read at once.
 pub(crate) const ROSTER_PAGE: usize = 4096;
 
 pub(crate) fn page_range(group: GroupId, after: Option<&Key>) -> Range {
@@ -45,7 +45,7 @@ pub(crate) fn page_range(group: GroupId, after: Option<&Key>) -> Range {
     page
 }
 
-/// Only the user of a roster row: names are not needed for a fan-out.
+/// Decodes only the user of a roster row, because a fan-out needs no names.
 pub(crate) fn decode_user(key: &Key, row: &Row) -> Result<UserId, Unreadable> {
     #[derive(Clone, Copy, PartialEq, prost::Message)]
     struct User {
@@ -57,8 +57,8 @@ pub(crate) fn decode_user(key: &Key, row: &Row) -> Result<UserId, Unreadable> {
     Ok(UserId(row.user))
 }
 
-/// Members of a group who live here, at most `limit`, behind `after`: for typing,
-/// which is only shown to members.
+/// Reads at most `limit` members of a group who are in this shard, starting after `after`. Typing needs them, because
+/// it is shown only to members.
 pub(crate) fn read_page(
     store: &impl ShardStore,
     group: GroupId,

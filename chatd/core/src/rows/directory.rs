@@ -21,13 +21,13 @@ pub enum List {
     Sanctioned = 3,
 }
 
-/// A user or a group in a list. Lists are sorted by these fields, falling.
+/// A user or a group in a list. Lists are sorted by these fields, in descending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Entry {
-    /// When it was created, in ms since 1970.
+    /// When the user or group was created, in ms since 1970.
     #[prost(uint64, tag = "1")]
     pub created_ms: u64,
-    /// Its id.
+    /// The id of the user or group.
     #[prost(fixed64, tag = "2")]
     pub id: u64,
 }
@@ -35,7 +35,7 @@ pub struct Entry {
 /// A shard's part of a list.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Listed {
-    /// Newest first.
+    /// The entries, newest first.
     #[prost(message, repeated, tag = "1")]
     pub entries: Vec<Entry>,
     /// The shard is still listing the users and groups from before feature level 4.

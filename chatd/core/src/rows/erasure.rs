@@ -19,7 +19,7 @@ pub struct Ledger {
     /// The newest round.
     #[prost(uint64, tag = "2")]
     pub round: u64,
-    /// When it began.
+    /// When the newest round began.
     #[prost(uint64, tag = "3")]
     pub round_ms: u64,
     /// The newest round that all nodes have finished.
@@ -42,10 +42,10 @@ pub struct Erased {
     /// The id of the latest erasure.
     #[prost(uint64, tag = "1")]
     pub erasure: u64,
-    /// That erasure is under way.
+    /// Whether the latest erasure is under way.
     #[prost(bool, tag = "2")]
     pub is_closed: bool,
-    /// It includes the user's messages.
+    /// Whether the erasure under way includes the user's messages.
     #[prost(bool, tag = "3")]
     pub closes_messages: bool,
     /// Tokens that were issued before this time are refused.
@@ -71,7 +71,7 @@ pub struct Erased {
     pub free_ms: u64,
 }
 
-/// How far a shard has got with erasures and purges.
+/// A shard's progress with erasures and purges.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct State {
     /// Whether any user was erased or any group deleted. Without one, reads look up no mask.
@@ -80,7 +80,7 @@ pub struct State {
     /// Counts the commands that have deleted, replaced or expired a message, or erased a user.
     #[prost(uint64, tag = "2")]
     pub deletions: u64,
-    /// The time of the oldest of them that no round covers, or 0.
+    /// The time of the oldest such command that no round covers, or 0.
     #[prost(uint64, tag = "3")]
     pub deleted_ms: u64,
     /// The last round that the shard has joined.
@@ -89,10 +89,10 @@ pub struct State {
     /// The runs up to the next flush are to be rewritten.
     #[prost(bool, tag = "5")]
     pub rewrites_next_flush: bool,
-    /// The runs up to this position are to be rewritten.
+    /// The runs up to this log index are to be rewritten.
     #[prost(uint64, tag = "6")]
     pub rewrite_through: u64,
-    /// The rewrites of the runs up to this position are planned.
+    /// The rewrites of the runs up to this log index are planned.
     #[prost(uint64, tag = "7")]
     pub planned_through: u64,
     /// Webhook events that were queued before this time lose the text of deleted messages.
@@ -174,7 +174,7 @@ pub(crate) fn load_erased(store: &impl Values, user: UserId) -> Result<Option<Er
     store.load(&erased_key(user.key()))
 }
 
-/// The floors of all deleted inboxes.
+/// Reads the tombstones of all deleted inboxes.
 pub(crate) fn read_tombstones(store: &impl ReadRows) -> Result<InboxFloors, Unreadable> {
     let rows = store.range(&keys::all(keys::SHARD, INBOX_FLOOR, &[], usize::MAX))?;
     let tombstones = rows.iter().map(|(key, _)| (key.number(0), key.number(8)));

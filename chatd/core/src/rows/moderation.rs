@@ -41,7 +41,7 @@ pub struct Reported {
     /// What the reporter objects to.
     #[prost(string, tag = "5")]
     pub reason: String,
-    /// When it was reported, in ms since 1970.
+    /// When the message was reported, in ms since 1970.
     #[prost(uint64, tag = "6")]
     pub created_ms: u64,
     /// The message is the server's own copy. In an encrypted group it is what the reporter has supplied.
@@ -96,8 +96,8 @@ pub(crate) fn report_count_key(reporter: u64) -> Key {
     keys::of_shard(family::REPORT_COUNT, &[reporter])
 }
 
-/// A group that the backend has deleted, or whose names it has. It is a row of each shard that may have copies of its messages, and
-/// the outbox entry that carries it there.
+/// A group that the backend has deleted, or whose names it has deleted. It is a row of each shard that may have copies
+/// of its messages, and the outbox entry that carries it there.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct DeletedGroup {
     /// The group.

@@ -22,11 +22,11 @@ pub enum Right {
     CreateChannels = 2,
     /// Uploading a file.
     Upload = 3,
-    /// Changing the own display name.
+    /// Changing one's own display name.
     SetDisplayName = 4,
-    /// Changing the own picture.
+    /// Changing one's own picture.
     SetAvatarUrl = 5,
-    /// Changing the own custom data.
+    /// Changing one's own custom data.
     SetCustom = 6,
 }
 

@@ -37,7 +37,7 @@ pub struct QueuedEvent {
     /// The cluster's generation, which keeps event ids unique after a data loss.
     #[prost(uint32, tag = "2")]
     pub generation: u32,
-    /// When it was queued, in ms since 1970.
+    /// When the event was queued, in ms since 1970.
     #[prost(uint64, tag = "3")]
     pub queued_ms: u64,
     /// The id of the message, operation or change.
@@ -73,7 +73,7 @@ pub struct QueuedEvent {
     /// For a notification, the start of the message's text.
     #[prost(string, tag = "14")]
     pub preview: String,
-    /// What the event counts towards its queue's limit.
+    /// The bytes that the event counts towards its queue's limit.
     #[prost(uint32, tag = "15")]
     pub bytes: u32,
     /// How often the shards had doubled when it was queued.
@@ -90,7 +90,7 @@ pub struct PushTarget {
     /// Where its notifications go.
     #[prost(message, required, tag = "2")]
     pub subscription: frame::PushSubscribe,
-    /// When it subscribed, in ms since 1970.
+    /// When the device subscribed, in ms since 1970.
     #[prost(uint64, tag = "3")]
     pub since_ms: u64,
 }
@@ -98,7 +98,7 @@ pub struct PushTarget {
 /// The failed attempts of an event.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Failure {
-    /// Their number since the event was queued or replayed.
+    /// The number of failed attempts since the event was queued or replayed.
     #[prost(uint32, tag = "1")]
     pub attempts: u32,
     /// When the event was queued or replayed, in ms since 1970.
@@ -132,7 +132,7 @@ pub struct QueueState {
     /// The number of the newest event. Events are numbered from 1.
     #[prost(uint64, tag = "1")]
     pub last: u64,
-    /// Every event up to here has had an attempt, or was dropped.
+    /// The number up to which every event has had an attempt, or was dropped.
     #[prost(uint64, tag = "2")]
     pub cursor: u64,
     /// Rises whenever an event is queued or replayed.
@@ -141,22 +141,22 @@ pub struct QueueState {
     /// The size of all stored events, including dead letters.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
-    /// Events that wait for a retry.
+    /// The number of events that wait for a retry.
     #[prost(uint64, tag = "5")]
     pub retrying: u64,
-    /// Dead letters.
+    /// The number of dead letters.
     #[prost(uint64, tag = "6")]
     pub dead: u64,
-    /// Events that were dropped because the queue was full.
+    /// The number of events that were dropped because the queue was full.
     #[prost(uint64, tag = "7")]
     pub dropped: u64,
     /// No stored event has a lower number. A scan starts here and so skips the tombstones.
     #[prost(uint64, tag = "8")]
     pub oldest: u64,
-    /// No retry is due earlier. It serves the same purpose.
+    /// No retry is due before this time. A scan of the retries starts here and so skips the tombstones.
     #[prost(uint64, tag = "9")]
     pub earliest_ms: u64,
-    /// The numbers above the cursor whose events a doubling has given to another shard.
+    /// The count of numbers above the cursor whose events a doubling has given to another shard.
     #[prost(uint64, tag = "10")]
     pub gaps: u64,
     /// Unless it is 0, events from this number on may belong to another shard, and the counters include them.
@@ -276,7 +276,7 @@ pub(crate) fn decode_rows<M: Message + Default>(rows: &[(Key, Row)]) -> Result<V
         .collect()
 }
 
-/// Above the highest limit on a user's devices.
+/// The most subscriptions that are read for one user. It is above the highest limit on a user's devices.
 pub(crate) const MAX_SUBSCRIPTIONS: usize = 128;
 
 pub(crate) fn subscriptions(inbox: InboxKey) -> Range {

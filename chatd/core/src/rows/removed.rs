@@ -29,7 +29,7 @@ pub(crate) struct Ids {
     pub(crate) first: i64,
     #[prost(int64, tag = "2")]
     pub(crate) last: i64,
-    /// The count of the shard's deletions with the newest one in this range.
+    /// The shard's count of deletions as of the newest deletion in this range.
     #[prost(uint64, tag = "3")]
     pub(crate) deletions: u64,
 }
@@ -40,19 +40,19 @@ impl Ids {
     }
 }
 
-/// Both lists are sorted and disjoint, apart from [`ALL_IDS`] at their end.
+/// The removed ids of a shard. Both lists are sorted and disjoint, apart from [`ALL_IDS`] at their end.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Removed {
-    /// What the next round has to purge.
+    /// The ids that the next round has to purge.
     #[prost(message, repeated, tag = "1")]
     pub(crate) waiting: Vec<Ids>,
-    /// What the last round purges.
+    /// The ids that the last round purges.
     #[prost(message, repeated, tag = "2")]
     pub(crate) round: Vec<Ids>,
     /// The next round rewrites every run, even one that is clean on the leader.
     #[prost(bool, tag = "3")]
     pub(crate) awaits_full_round: bool,
-    /// The same for the last round.
+    /// The last round rewrites every run.
     #[prost(bool, tag = "4")]
     pub(crate) is_full_round: bool,
 }
