@@ -11,7 +11,7 @@
 #[cfg(all(feature = "plant", not(debug_assertions)))]
 compile_error!("the feature `plant` of chatd-core is for tests: no release has bugs planted");
 
-/// Whether a bug is planted: false at compile time without the feature.
+/// Whether a bug is injected. It is false at compile time without the feature.
 #[cfg(feature = "plant")]
 macro_rules! is_planted {
     ($bug:ident) => {
@@ -19,7 +19,7 @@ macro_rules! is_planted {
     };
 }
 
-/// Whether a bug is planted: false at compile time without the feature.
+/// Whether a bug is injected. It is false at compile time without the feature.
 #[cfg(not(feature = "plant"))]
 macro_rules! is_planted {
     ($bug:ident) => {
@@ -75,7 +75,7 @@ mod planted {
         BelievesLateRefusals,
         /// A leader writes the new batch format before the cluster is finalized.
         FormatBeforeFinalization,
-        /// A merge drops expired rows before the retention floor is flushed.
+        /// A merge drops expired rows before the retention low-water mark is flushed.
         PurgesBeforeFlush,
         /// An erasure deletes the inbox without waiting for the outboxes.
         DeliveryInFlightSurvivesErase,

@@ -31,7 +31,6 @@ const MEMBERSHIP_ENTRY: u8 = 2;
 /// A replica as it will be once its whole log is applied.
 #[derive(Clone, Debug)]
 pub struct LogEnd {
-    /// The replica's id.
     id: ReplicaId,
     placement: Placement,
     /// The nodes that shard 0 has admitted or banned. The cached topology may lack the latest.
@@ -138,7 +137,7 @@ impl LogEnd {
     }
 }
 
-/// What a surviving member must store to continue alone.
+/// What a surviving member must store to continue as the only member.
 #[derive(Clone, Debug)]
 pub struct Recovery {
     /// The topology in which the survivor is the only member.

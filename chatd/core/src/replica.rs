@@ -1,11 +1,11 @@
 //! One Raft member of a shard, which wraps the `raft` crate. The caller proposes, takes what is ready,
 //! and reports what is persisted.
 //!
-//! A `Ready` has three parts: messages, writes for the disk, and the commit index. Only
-//! `advance_append_async` and `on_persist_ready` are used, so nothing that depends on an entry leaves
-//! before its sync is reported (invariants 1 and 2). Acknowledgements and votes wait here until then. A
-//! `Ready` that only raises the commit index is not written by itself, because a restarted replica
-//! learns that index again. It is piggybacked on the next write.
+//! A `Ready` has three parts: messages, writes for the disk, and the commit index. Only `advance_append_async` and
+//! `on_persist_ready` are used, so nothing that depends on an entry leaves before its sync is reported (invariants 1
+//! and 2 of ARCHITECTURE.md). Acknowledgements and votes wait here until then. A `Ready` that only raises the commit
+//! index is not written by itself, because a restarted replica learns that index again. It is piggybacked on the next
+//! write.
 //!
 //! A follower that is behind the start of its leader's log gets a snapshot of segments and is recreated
 //! from it. Raft is not involved: the leader sees a restarted follower that reports its new log index.
@@ -42,9 +42,9 @@ pub(crate) use members::MemberChange;
 pub use members::{Members, membership_batch};
 pub use message::{DurableReply, PeerMessage};
 
-/// Bytes of entries in one message between replicas.
+/// The most bytes of entries in one message between replicas.
 const MESSAGE_BYTES: u64 = 1024 * 1024;
-/// Bytes that are proposed and not committed at most; more is refused.
+/// The most bytes that are proposed but not committed. Further proposals are refused.
 const UNCOMMITTED_BYTES: u64 = 64 * 1024 * 1024;
 /// The most bytes of committed entries in one `Ready`. Raft copies them although only the last index is
 /// used, and after a start it hands out the whole log this way.
@@ -60,7 +60,7 @@ const UNAPPLIED_ENTRIES: u64 = 1024;
     "Raft cannot open the log of shard {shard}: {reason}. Stop the node and run `chatctl inspect` on its data directory"
 )]
 pub struct ReplicaError {
-    /// Whose log it is.
+    /// The shard whose log cannot be opened.
     pub shard: ShardId,
     /// The error message of the `raft` crate.
     pub reason: String,
@@ -80,7 +80,7 @@ pub(crate) struct LostLog {
 /// `Replica::persisted`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ToPersist {
-    /// The number by which the replica is told that this is durable.
+    /// The number of the `Ready`, by which the caller reports that these writes are durable.
     pub ready: u64,
     /// New entries.
     pub entries: Vec<LogEntry>,
@@ -126,11 +126,11 @@ pub(crate) enum Content {
 /// The output of one `Ready`.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
-    /// For other members, now.
+    /// The messages that may be sent to other members now.
     pub messages: Vec<PeerMessage>,
-    /// For the disk.
+    /// The writes that must be made durable.
     pub persist: Option<ToPersist>,
-    /// Everything up to here may be applied: see [`Replica::committed`].
+    /// The log index up to which entries may be applied: see [`Replica::committed`].
     pub committed: Option<u64>,
     /// The ReadIndex rounds that a quorum has confirmed, each with the commit index at its start.
     pub confirmed: Vec<(u64, u64)>,
@@ -139,9 +139,9 @@ pub(crate) struct Taken {
 /// The counters of a replica since it was created.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
-    /// The terms in which it was a candidate, including leadership transfers.
+    /// The terms in which the replica was a candidate, including leadership transfers.
     pub elections: u64,
-    /// Transfers of leadership that it began.
+    /// The leadership transfers that the replica began.
     pub transfers: u64,
     /// Rounds of [`Replica::confirm`].
     pub read_rounds: u64,
@@ -154,16 +154,16 @@ pub(crate) struct Replica<S: ShardStore> {
     raft: RawNode<RaftStorage<S>>,
     leadership: Leadership,
     counts: Counts,
-    /// The last `Ready` that was handed to the disk, and below it the last one known to be durable.
+    /// The last `Ready` that was handed to the disk. `persisted` is the last one that is known to be durable.
     sent_to_disk: u64,
     persisted: u64,
-    /// Messages that wait until a ready is on the disk.
+    /// The messages that wait until the `Ready` with their number is durable.
     waiting: VecDeque<(u64, Vec<PeerMessage>)>,
     /// The highest indexes that other replicas have reported.
     inbound: Aside,
-    /// Whether it has had all of its leader's committed entries at some time since it started.
+    /// Whether this replica has had all of its leader's committed entries at some time since it started.
     caught_up: bool,
-    /// Whether it declines leadership.
+    /// Whether this replica declines leadership.
     declines: bool,
     /// The commit index at start-up. It is reported to the leader until an append arrives. The leader
     /// would otherwise search for this log's end in its own log, where that part may be compacted.
@@ -248,7 +248,7 @@ impl<S: ShardStore> Replica<S> {
         self.members().is_voter(self.id)
     }
 
-    /// Whether it is the sole voter and has no learners.
+    /// Whether this replica is the sole voter and has no learners.
     pub(crate) fn is_only_member(&self) -> bool {
         self.is_sole_voter() && self.members().learners().is_empty()
     }
@@ -271,7 +271,7 @@ impl<S: ShardStore> Replica<S> {
         })
     }
 
-    /// Whether it neither leads nor has heard a leader since the last tick.
+    /// Whether this replica does not lead, and has had no message from a leader since the last tick.
     pub(crate) fn misses_leader(&self) -> bool {
         !self.is_leader() && (self.leader().is_none() || self.raft.raft.election_elapsed > 0)
     }
@@ -282,7 +282,7 @@ impl<S: ShardStore> Replica<S> {
         self.tick();
     }
 
-    /// A tick has passed.
+    /// Advances Raft's clock by one tick.
     pub(crate) fn tick(&mut self) {
         self.leadership.tick(&mut self.raft);
     }
@@ -308,14 +308,13 @@ impl<S: ShardStore> Replica<S> {
         self.is_leader() && self.leadership.give_back(&mut self.raft)
     }
 
-    /// Whether something went to the disk and is not known to be there.
+    /// Whether a write was handed to the disk and is not yet known to be durable.
     pub(crate) const fn waits_for_disk(&self) -> bool {
         self.persisted < self.sent_to_disk
     }
 
-    /// Appends a payload to the log, if this replica leads. `None` if it does not,
-    /// or if too much is uncommitted. The position is final only when it comes back
-    /// committed with this term.
+    /// Appends a payload to the log, and returns its log index and term. Returns `None` if this replica does not lead,
+    /// or if too much is uncommitted. The log index is final only once the entry is committed with this term.
     pub(crate) fn propose(&mut self, payload: Bytes) -> Option<(u64, u64)> {
         self.propose_entry(EntryType::EntryNormal, payload)
     }
@@ -357,9 +356,9 @@ impl<S: ShardStore> Replica<S> {
         let (from, kind) = (message.from(), message.kind());
         let (known, term) = (message.commit(), self.term());
         self.hear(from, message.aside);
-        // Raft refuses what comes too late.
+        // Raft refuses messages that come too late, so its error is ignored.
         drop(self.raft.step(message.into_raft()));
-        // It became a candidate by winning a pre-vote or through a leadership transfer.
+        // A new term with its own vote means a campaign, after a pre-vote or a leadership transfer.
         self.counts.elections += u64::from(self.term() > term && self.raft.raft.vote == self.id.0);
         self.fix_next(from);
         if self.leader() == Some(from) {
@@ -392,7 +391,7 @@ impl<S: ShardStore> Replica<S> {
         self.declines = declines;
     }
 
-    /// Whether it has had all committed entries at some time since it started.
+    /// Whether this replica has had all committed entries at some time since it started.
     pub(crate) const fn has_caught_up(&self) -> bool {
         self.caught_up
     }
@@ -455,7 +454,7 @@ impl<S: ShardStore> Replica<S> {
         known.max(self.inbound.everywhere)
     }
 
-    /// Dissolves the replica and returns its store.
+    /// Consumes the replica and returns its store.
     pub(crate) fn into_store(self) -> S {
         self.raft.raft.r.raft_log.store.0
     }
@@ -484,7 +483,7 @@ impl<S: ShardStore> Replica<S> {
         }
     }
 
-    /// Takes what is ready. What goes to the disk is readable in the store already.
+    /// Takes Raft's pending output. The entries to persist are already readable in the store.
     pub(crate) fn take(&mut self) -> Option<Taken> {
         self.caught_up |= self.is_leader();
         let mut taken = Taken::default();
@@ -561,7 +560,7 @@ impl<S: ShardStore> Replica<S> {
         Some(taken)
     }
 
-    /// Whether [`Replica::take`] has something.
+    /// Whether [`Replica::take`] has output to return.
     #[must_use]
     pub(crate) fn has_ready(&self) -> bool {
         let waiting = self
@@ -590,7 +589,7 @@ impl<S: ShardStore> Replica<S> {
         raft_storage::committed(entry.expect("a committed entry stays until it is applied"))
     }
 
-    /// Everything up to this ready is on the disk.
+    /// Records that the writes of all `Ready`s up to this number are durable.
     pub(crate) fn persisted(&mut self, ready: u64) {
         // A late report for the replica that a snapshot replaced must not cover writes that this one
         // has not made.
@@ -599,7 +598,7 @@ impl<S: ShardStore> Replica<S> {
         self.persisted = self.persisted.max(ready);
     }
 
-    /// Everything up to this position is applied.
+    /// Records that all entries up to this log index are applied.
     pub(crate) fn applied(&mut self, position: u64) {
         assert!(
             position >= self.raft.raft.raft_log.applied,
@@ -608,7 +607,6 @@ impl<S: ShardStore> Replica<S> {
         self.raft.advance_apply_to(position);
     }
 
-    /// Whether this replica leads its shard.
     #[must_use]
     pub(crate) fn is_leader(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
@@ -620,14 +618,13 @@ impl<S: ShardStore> Replica<S> {
         self.raft.read_index(round.to_be_bytes().to_vec());
     }
 
-    /// Who leads, as far as this replica knows.
+    /// The leader, as far as this replica knows.
     #[must_use]
     pub(crate) fn leader(&self) -> Option<ReplicaId> {
         let leader = self.raft.raft.leader_id;
         (leader != 0).then_some(ReplicaId(leader))
     }
 
-    /// The present term.
     #[must_use]
     pub(crate) fn term(&self) -> u64 {
         self.raft.raft.term
@@ -642,19 +639,16 @@ impl<S: ShardStore> Replica<S> {
         )
     }
 
-    /// Its own id.
     #[must_use]
     pub(crate) const fn id(&self) -> ReplicaId {
         self.id
     }
 
-    /// The shard's log and state.
     #[must_use]
     pub(crate) fn store(&self) -> &S {
         &self.raft.store().0
     }
 
-    /// The shard's log and state.
     pub(crate) fn store_mut(&mut self) -> &mut S {
         &mut self.raft.mut_store().0
     }

@@ -23,33 +23,33 @@ pub use logstore_types::{
 /// bodies reach `body_bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Range {
-    /// Lowest key.
+    /// The lowest key.
     pub from: Key,
-    /// Highest key, included.
+    /// The highest key, inclusive.
     pub to: Key,
-    /// Which end first.
+    /// The order in which the rows are read.
     pub direction: Direction,
-    /// Rows at most.
+    /// The most rows to read.
     pub limit: usize,
-    /// Bytes of bodies; 0: rows come without them, [`usize::MAX`]: all.
+    /// The byte limit for bodies. With 0 the rows come without bodies, and [`usize::MAX`] is no limit.
     pub body_bytes: usize,
 }
 
 /// A read that needs the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UncachedRead {
-    /// Of one row.
+    /// A read of one row.
     Row(Key),
-    /// Of several.
+    /// A read of a range of rows.
     Range(Range),
 }
 
 /// A conversation of an inbox, with its newest message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupHead {
-    /// The conversation: a peer's id, one's own or a group's.
+    /// The conversation: the id of a peer, of the inbox's owner or of a group.
     pub group: u64,
-    /// Its highest order (msg_id) here.
+    /// The highest message id of the conversation in this inbox.
     pub order: u64,
 }
 
@@ -111,8 +111,8 @@ pub trait ReadRows {
         counts.collect()
     }
 
-    /// The conversations of an inbox over its posting `families`, newest first,
-    /// from below `before` = (order, group).
+    /// Lists the conversations of an inbox over its posting `families`, newest first. The list starts below `before`,
+    /// which is a pair of `order` and `group`.
     ///
     /// # Errors
     /// [`Unreadable`] if one may exist but cannot be verified.
@@ -142,23 +142,23 @@ pub trait RaftLog {
     /// The voters that hold until the shard has a `Placement` row. A replica that joins later has none.
     fn voters(&self) -> &[PlacedReplica];
 
-    /// The first position that is in the log, or will be.
+    /// The index of the log's first entry, or of its next one if it is empty.
     fn first_position(&self) -> u64;
 
-    /// The last one; one before the first if the log is empty.
+    /// The index of the log's last entry, or one before the first if the log is empty.
     fn last_position(&self) -> u64;
 
-    /// The term of a position in the log, or of the one before the first.
+    /// The term of the entry at a log index, which may be the one before the first.
     fn term(&self, position: u64) -> Option<u64>;
 
-    /// The entry at a position, if it is in the log.
+    /// The entry at a log index, if it is in the log.
     fn entry(&self, position: u64) -> Option<LogEntry>;
 
     /// The payload bytes of the entries after `position`.
     fn bytes_after(&self, position: u64) -> u64;
 
-    /// Entries at `from` and after, before `to`, all of which are in the log: one, and as many
-    /// more as stay within `max_bytes` of payload.
+    /// Returns entries from `from .. to`, all of which must be in the log: the first, and as many more as stay within
+    /// `max_bytes` of payload.
     fn entries(&self, from: u64, to: u64, max_bytes: u64) -> Vec<LogEntry>;
 }
 
@@ -176,11 +176,11 @@ pub trait ShardStore: RaftLog + ReadRows {
     /// Makes entries readable. An entry at an existing index truncates the log from there.
     fn append(&mut self, entries: &[LogEntry]);
 
-    /// Keeps the hard state that goes to the disk with the same write.
+    /// Records the hard state, which goes to the disk with the same write as the entries.
     fn set_hard_state(&mut self, state: HardState);
 
-    /// Applies the writes of the entry at `position`, and of those before it that are not applied yet:
-    /// of two for one row the later counts. Positions never fall, and a long entry comes in several calls.
+    /// Applies the writes of the entry at `position`, and of earlier entries that are not applied yet. Of two writes to
+    /// one row, the later counts. The log index never falls, and a long entry comes in several calls.
     fn apply(&mut self, position: u64, writes: Vec<Write>);
 
     /// The highest log index that is in segments. After a restart, applying resumes after it.
@@ -197,10 +197,10 @@ pub trait ShardStore: RaftLog + ReadRows {
     /// The runs that hold the flushed state, oldest first.
     fn runs(&self) -> Vec<Run>;
 
-    /// Hides the events and postings of the runs up to this position from all reads.
+    /// Hides the events and postings of the runs up to this log index from all reads.
     fn hide_through(&mut self, position: u64);
 
-    /// Deletes the rows that inboxes had when these positions were frozen.
+    /// Deletes the rows that inboxes had when the memtable was frozen at these log indexes.
     fn hide_inboxes(&mut self, tombstones: InboxFloors);
 
     /// Hides all rows that the filter does not keep.

@@ -11,7 +11,7 @@ pub const SYSTEM: ShardId = ShardId(0);
 /// The ranges of inbox keys, and the shard that owns each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardMap {
-    /// It is 1 at bootstrap, and grows by one with every doubling.
+    /// The map's epoch. It is 1 at bootstrap, and grows by one with every doubling.
     pub epoch: u32,
     shards: u16,
 }

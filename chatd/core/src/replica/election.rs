@@ -71,7 +71,7 @@ mod tests {
         let voters = [1, 2, 3].map(|replica| PlacedReplica { replica, node: 0 });
         let drawn = || (0..200).map(|term| timeout_ticks(&voters, ReplicaId(2), 7, term));
         assert_eq!(drawn().min(), Some(ELECTION_TICKS + TICKS_APART));
-        // Raft ends the process at twice the timeout.
+        // Raft panics if the randomized timeout reaches twice the election timeout.
         assert!(drawn().min() < drawn().max() && drawn().max() < Some(2 * ELECTION_TICKS));
     }
 }

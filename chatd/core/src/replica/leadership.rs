@@ -18,7 +18,7 @@ type Raft<S> = RawNode<RaftStorage<S>>;
 #[derive(Clone, Copy, Debug)]
 struct Successor {
     replica: ReplicaId,
-    /// Whether it must take over even if it declines.
+    /// Whether the target must take over even if it declines.
     must: bool,
     /// The ticks until the attempt is abandoned.
     ticks: usize,
@@ -29,7 +29,7 @@ struct Successor {
 pub(super) struct Leadership {
     /// The seed for election timeouts.
     pub(super) seed: u64,
-    /// Ticks until this replica asks for votes, because the leader's process is gone.
+    /// The ticks until this replica campaigns, because the leader is down.
     campaign_in: Option<usize>,
     successor: Option<Successor>,
     /// The ticks by which the current election timeout was extended.
@@ -71,7 +71,7 @@ impl Leadership {
         }
     }
 
-    /// A tick has passed.
+    /// Ticks Raft, and advances the timers of a pending campaign and of a leadership transfer.
     pub(super) fn tick<S: ShardStore>(&mut self, node: &mut Raft<S>) {
         // Raft draws a timeout of its own whenever term or role change, and reads it only in a tick.
         let (voters, id) = (node.store().1.voters(), ReplicaId(node.raft.id));
@@ -86,7 +86,7 @@ impl Leadership {
         if raft.leader_id != raft::INVALID_ID {
             self.campaign_in = None;
         }
-        // Its first campaign may have come before the others knew that the leader is down.
+        // This replica's first campaign may have come before the others knew that the leader is down.
         let is_unresponsive = raft.state == StateRole::PreCandidate && !self.gone.is_empty();
         if is_unresponsive && raft.election_elapsed == 2 * election::TICKS_APART {
             self.campaign_in = Some(0);

@@ -86,7 +86,7 @@ pub fn membership_batch(payload: &Bytes) -> Option<Bytes> {
 /// The members of a shard as of a replica's applied index. A new replica knows none at first.
 #[derive(Clone, Debug, Default)]
 pub struct Members {
-    /// The preferred leader is first.
+    /// The voters, with the preferred leader first.
     voters: Vec<PlacedReplica>,
     learners: Vec<PlacedReplica>,
     /// The nodes in the order in which they should lead.

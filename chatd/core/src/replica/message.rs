@@ -17,7 +17,7 @@ use crate::{
 pub struct PeerMessage {
     raft: Message,
     pub(super) aside: Aside,
-    /// The node over whose link it has arrived. This is not encoded.
+    /// The node over whose link the message has arrived. This is not encoded.
     pub(super) via: Option<NodeId>,
 }
 
@@ -35,18 +35,18 @@ pub(super) struct Aside {
 /// An acknowledgement or a vote, which must be durable at the sender before it is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DurableReply {
-    /// Its log has everything up to this position, the last of this term or an older one.
+    /// The sender's log has all entries up to this log index, the last of which is of this term or an older one.
     Has {
         /// The log index.
         position: u64,
-        /// The term that the promising replica is in.
+        /// The sender's current term.
         term: u64,
     },
-    /// It votes for nobody else in this term.
+    /// The sender votes for nobody else in this term.
     Votes {
         /// The term of the election.
         term: u64,
-        /// For whom.
+        /// The replica that gets the vote.
         candidate: ReplicaId,
     },
 }
@@ -81,7 +81,7 @@ impl PeerMessage {
         ReplicaId(self.raft.to)
     }
 
-    /// How far the log is committed, as far as the other one is known to have it.
+    /// The sender's commit index, capped at what the receiver is known to have.
     pub(super) const fn commit(&self) -> u64 {
         self.raft.commit
     }
@@ -113,7 +113,7 @@ impl PeerMessage {
         self.raft.get_msg_type() == MessageType::MsgTimeoutNow
     }
 
-    /// Whether it is an append, with entries or without.
+    /// Whether the message is an append, with or without entries.
     #[must_use]
     pub fn is_append(&self) -> bool {
         self.raft.get_msg_type() == MessageType::MsgAppend
@@ -125,13 +125,13 @@ impl PeerMessage {
         self.is_append().then_some(self.raft.index)
     }
 
-    /// Whether it brings entries.
+    /// Whether the message carries entries.
     #[must_use]
     pub fn has_entries(&self) -> bool {
         !self.raft.entries.is_empty()
     }
 
-    /// The payloads of the entries that it brings.
+    /// The payloads of the entries that the message carries.
     pub(crate) fn payloads(&self) -> impl Iterator<Item = &[u8]> {
         self.raft.entries.iter().map(|entry| &*entry.data)
     }
@@ -155,7 +155,7 @@ impl PeerMessage {
     }
 }
 
-/// One line, without payloads.
+/// Formats the message on one line, without payloads.
 impl fmt::Display for PeerMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", self.kind())?;
@@ -204,7 +204,7 @@ codec_struct! {
 }
 
 impl PeerMessage {
-    /// Writes it, and leaves the bytes of each payload to `payload`.
+    /// Encodes the message, and calls `payload` to write the bytes of each entry's payload.
     pub(crate) fn put_with(
         &self,
         out: &mut BytesMut,

@@ -64,7 +64,7 @@ impl<S: ShardStore> Replica<S> {
         }
     }
 
-    /// Whether it is a voter that knows no leader and is not counting votes.
+    /// Whether this replica is a voter that knows no leader and is not a candidate.
     pub(crate) fn may_campaign(&self) -> bool {
         self.is_voter()
             && self.leader().is_none()

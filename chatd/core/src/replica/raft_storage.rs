@@ -87,7 +87,7 @@ pub(super) fn recover_commit(store: &mut impl ShardStore) -> u64 {
     last.unwrap_or(0)
 }
 
-/// Raft's entry types are numbers in the log: 0, 1 and 2.
+/// Converts a log entry to Raft's type. The log stores Raft's entry types as 0, 1 and 2.
 pub(super) fn to_raft(entry: LogEntry) -> Entry {
     Entry {
         index: entry.position,

@@ -47,7 +47,7 @@ pub struct CutRow {
     /// The number of the job.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The backup holds the runs up to this position.
+    /// The backup holds the runs up to this log index.
     #[prost(uint64, tag = "2")]
     pub position: u64,
     /// A later merge has taken one of those runs, so they no longer hold the state at the cut.

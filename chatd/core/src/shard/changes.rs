@@ -20,9 +20,9 @@ use crate::{
     store::{BodyRef, Key, Unreadable, Value, Write},
 };
 
-/// Bytes of a buffer that values share.
+/// The size of the buffer that encoded values share.
 const BUFFER_BYTES: usize = 1024;
-/// Most values are shorter; for a longer one the buffer grows.
+/// The free space that is ensured before a value is encoded. Most are shorter, and a longer one grows the buffer.
 const VALUE_BYTES: usize = 128;
 
 /// The writes and effects of one command. The value is reused, so most commands allocate nothing for it.
@@ -51,7 +51,7 @@ impl Changes {
         self.value(|out| value.encode(out).expect("a BytesMut grows"))
     }
 
-    /// The same for the header of an event.
+    /// Encodes the header of an event without writing it.
     pub(crate) fn encode_header(&mut self, header: &Header) -> Bytes {
         self.value(|out| header.encode_to(out))
     }
@@ -99,7 +99,7 @@ impl Changes {
         self.writes.push(Write { key, value: None });
     }
 
-    /// Keeps the last message id.
+    /// Writes the shard's last message id.
     pub(crate) fn put_last(&mut self, msg_id: MsgId) {
         let (msg_id, unused) = (msg_id.0, Vec::new());
         self.put(keys::last(), &keys::Last { msg_id, unused });

@@ -1,5 +1,5 @@
-//! The replicated state of compaction and retention: merge plans, the retention floor, and the
-//! time of each flush.
+//! The replicated state of compaction and retention: merge plans, the retention low-water mark, and the time of each
+//! flush.
 //!
 //! A plan is stored under its oldest input and is never deleted, because a replica may execute it
 //! at any later time. No command reads the runs themselves, which differ between replicas.
@@ -171,7 +171,7 @@ fn keep_latest_time(
     Ok(())
 }
 
-/// Raises the floor. The caller hides the runs before it applies the next entry.
+/// Raises the retention low-water mark. The caller hides the runs before it applies the next entry.
 pub(crate) fn expire(shard: &View<'_>, expire: &Expire, changes: &mut Changes) -> Stepped<()> {
     let mut progress = advance(shard, expire.number)?;
     if !(progress.expired_through + 1..shard.context.position).contains(&expire.through) {
@@ -248,7 +248,7 @@ pub(crate) fn plans_of(
     }
 }
 
-/// The positions of runs with the times of their flushes, oldest first.
+/// The log index of each run with the time of its flush, oldest first.
 pub(crate) fn flush_times(store: &impl ReadRows) -> Result<Vec<(u64, u64)>, Unreadable> {
     let all = keys::all(keys::SHARD, family::SETTINGS, &[FLUSH_TIME], usize::MAX);
     let rows = store.range(&all)?;

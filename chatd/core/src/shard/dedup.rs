@@ -31,9 +31,9 @@ pub(crate) struct Attempt {
     pub(crate) sender: UserId,
     pub(crate) id: ClientId,
     pub(crate) digest: u64,
-    /// The id in flight before.
+    /// The client id of the preceding message in flight.
     pub(crate) previous: Option<ClientId>,
-    /// The floor of this home.
+    /// The time before which this home refuses client ids as TOO_OLD.
     pub(crate) dedup_before_ms: u64,
 }
 
@@ -43,11 +43,11 @@ impl Attempt {
         keys::dedup(self.home, self.sender, self.id)
     }
 
-    /// What the shard remembers of an id.
+    /// Looks up what the shard has recorded for an id.
     ///
-    /// A clock that was ahead can leave the shard's floor in the future, and no new id could pass
-    /// it. Recent ids are then admitted. Merges drop their rows at different times on each replica,
-    /// so such a row counts only while its position shows that it has not expired.
+    /// A clock that was ahead can leave the shard's low-water mark in the future, and no new id could pass it. Recent
+    /// ids are then admitted. Merges drop their rows at different times on each replica, so such a row counts only
+    /// while its log index shows that it has not expired.
     fn recall(&self, shard: &View<'_>, progress: &Progress, id: ClientId) -> Stepped<Recalled> {
         let (ms, now_ms) = (id.unix_ms(), shard.context.ts_ms);
         let is_below_low_water_mark = ms < progress.ids_before_ms;
@@ -122,8 +122,8 @@ impl Attempt {
         Ok(first)
     }
 
-    /// Refuses a SEND whose predecessor failed. This check runs last, so that a permanent error is reported
-    /// first. A client that pipelines to an unknown user thus learns of each failure at once (R37).
+    /// Refuses a SEND whose predecessor failed. This check runs last, so that a permanent error is reported first. A
+    /// client that pipelines to an unknown user thus learns of each failure at once (protocol rule R37).
     pub(crate) fn in_turn(&self, shard: &View<'_>) -> Stepped<()> {
         let Some(previous) = self.previous else {
             return Ok(());
@@ -167,7 +167,7 @@ fn ahead(shard: &View<'_>, ms: u64) -> bool {
     ms > shard.context.ts_ms.saturating_add(ID_AHEAD_MS)
 }
 
-/// The id that a SEND names as in flight before it; empty for none.
+/// Parses the client id that a SEND names as its predecessor in flight. An empty one names none.
 pub(crate) fn previous(id: &[u8]) -> Stepped<Option<ClientId>> {
     (!id.is_empty()).then(|| client_id(id)).transpose()
 }

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{command::outbox::Deliver, features::outbox::apply_entry};
 
-/// An entry of an outbox arrives.
+/// Applies an outbox entry or a handshake at its destination, unless it is a duplicate or follows a gap.
 pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes) -> Stepped<()> {
     let from = shard_id(deliver.source)?;
     let key = keys::source(from);
@@ -26,7 +26,7 @@ pub(crate) fn deliver(shard: &View<'_>, deliver: &Deliver, changes: &mut Changes
         previous,
     };
     if deliver.number == 0 {
-        // A new incarnation asks what is applied; it sends nothing before it knows.
+        // This is a handshake: a new incarnation asks what is applied, and sends no entry before it knows.
         if source.incarnation != deliver.incarnation {
             if deliver.since_ms <= source.since_ms {
                 changes.notice(Notice::Duplicate { id: None });

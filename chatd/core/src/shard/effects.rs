@@ -16,19 +16,19 @@ use crate::{
 /// The effects of a command other than its writes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Effects {
-    /// For whoever waits for the command; none for commands nobody waits for.
+    /// The answer for whoever waits for the command, or `None` if nobody does.
     pub answer: Option<Answer>,
-    /// New events of inboxes here, for live sessions. The body is the command's.
+    /// The new events of this shard's inboxes, for live sessions. Their body is the command's.
     pub events: Vec<NewEvent>,
     /// New entries of outboxes, for their destinations. The body is the command's.
     pub outbox: Vec<NewOutboxEntry>,
-    /// Marks that changed, for live sessions: RECEIPT.
+    /// The marks that changed, which live sessions get as RECEIPTs.
     pub receipts: Vec<NewReceipt>,
     /// Marks on their way to other shards (durable as pending rows).
     pub pending: Vec<(ShardId, RemoteMark)>,
-    /// Marks of group members that changed here, for those who follow the group.
+    /// The marks of group members that changed here, for the group's receipt subscribers.
     pub member_marks: Vec<RemoteMark>,
-    /// What the host must know.
+    /// The outcomes that the host must act on or count.
     pub notices: Vec<Notice>,
     /// The command's fan-out, which only the rate limiter uses.
     pub reach: Reach,
@@ -60,24 +60,24 @@ impl Effects {
 /// The quantities other than bytes that determine a command's cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reach {
-    /// Members of the group.
+    /// The number of members of the group.
     pub members: u32,
-    /// Inboxes that were made.
+    /// The number of inboxes that the command created.
     pub inboxes: u32,
 }
 
 /// The answer to a command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Answer {
-    /// To ATTACH.
+    /// The answer to an Attach.
     Attached {
-        /// Number of the newest event.
+        /// The number of the inbox's newest event.
         head: u64,
         /// The device's cursor as it now stands.
         cursor: u64,
-        /// The first event that can still be read (1 if nothing is gone).
+        /// The first event that can still be read, which is 1 if none has expired.
         oldest: u64,
-        /// Version of the newest mark.
+        /// The version of the inbox's newest mark.
         marks_version: u64,
         /// The device that was evicted for this one. Its session ends.
         dropped: Option<DeviceId>,
@@ -86,26 +86,26 @@ pub(crate) enum Answer {
         /// The highest message id that this shard has assigned, or that a wrong clock has put into the inbox.
         highest_id: MsgId,
     },
-    /// To SEND.
+    /// The answer to a SEND.
     Sent(frame::Sent),
-    /// To a command that has no result.
+    /// The answer to a command that has no result.
     Done,
-    /// To a change of an account.
+    /// The answer to a change of an account.
     Account(Box<frame::Body>),
-    /// To a group operation.
+    /// The answer to a group operation.
     Group(frame::GroupState),
-    /// To anything. No row was written, unless the command says otherwise.
+    /// The refusal of any command. No row was written, unless the command says otherwise.
     Refused(Refusal),
-    /// To a call of the server API or the webhook dispatcher.
+    /// The reply to a call of the server API or the webhook dispatcher.
     Service(crate::service::Reply),
 }
 
 /// An event that was appended to an inbox.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NewEvent {
-    /// Whose inbox.
+    /// The owner of the inbox.
     pub user: UserId,
-    /// Its number there.
+    /// The event's number in the inbox.
     pub inbox_seq: u64,
     /// All of the event but its body.
     pub header: Header,
@@ -114,18 +114,18 @@ pub(crate) struct NewEvent {
 /// An entry that was appended to an outbox.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct NewOutboxEntry {
-    /// For whom.
+    /// The shard that the entry goes to.
     pub destination: ShardId,
-    /// What the destination's log will say.
+    /// The command for the destination's log.
     pub deliver: Deliver,
 }
 
 /// A mark of an inbox that changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NewReceipt {
-    /// Whose inbox.
+    /// The owner of the inbox.
     pub inbox: UserId,
-    /// What it says, with versions.
+    /// The receipt, with its versions.
     pub receipt: frame::Receipt,
 }
 
@@ -142,7 +142,7 @@ pub(crate) enum Notice {
     Channel(GroupId, ChannelNotice),
     /// The command repeated one that had been applied.
     Duplicate {
-        /// Of which id; none for an outbox entry.
+        /// The repeated client id, or `None` for a command without one, such as an outbox entry.
         id: Option<ClientId>,
     },
     /// An outbox of `source` is applied up to `number`.
@@ -151,26 +151,26 @@ pub(crate) enum Notice {
         source: ShardId,
         /// The incarnation of the source that numbered them.
         incarnation: u64,
-        /// Up to here.
+        /// The number of the last applied entry.
         number: u64,
-        /// Of the incarnation before, if this one was new.
+        /// In the answer to a handshake, the last number that was applied from the previous incarnation.
         previous: Option<u64>,
     },
-    /// Marks from elsewhere are applied and can be confirmed to their sources.
+    /// Marks from other shards are applied, and can be confirmed to their sources.
     MarksApplied(Vec<RemoteMark>),
     /// A roster row or sent copy was refused: the id belongs to another name.
     NameCollision {
-        /// Whose id it would have been.
+        /// The id that both names hash to.
         user: UserId,
     },
     /// This shard has lost entries that it had confirmed to `source`. They will never arrive, and count as
     /// lost.
     OutboxGap {
-        /// Whose outbox.
+        /// The shard that owns the outbox.
         source: ShardId,
-        /// The first entry that is gone.
+        /// The first lost entry.
         from: u64,
-        /// The last one.
+        /// The last lost entry.
         to: u64,
     },
     /// A block between two users began or ended.
@@ -193,9 +193,9 @@ pub(crate) enum Notice {
     },
     /// A webhook or push queue has changed.
     Queued {
-        /// Its id.
+        /// The queue's id.
         queue: u64,
-        /// Its version now.
+        /// The queue's new version.
         version: u64,
     },
 }
@@ -233,13 +233,13 @@ pub(crate) enum ChannelNotice {
 pub(crate) struct Context<'a> {
     /// This shard.
     pub shard: ShardId,
-    /// The entry's position.
+    /// The entry's log index.
     pub position: u64,
     /// The rules of the entry's format.
     pub rules: Rules,
     /// The proposer's clock, ms since 1970.
     pub ts_ms: u64,
-    /// The epoch of the map it routed by.
+    /// The epoch of the shard map by which the proposer routed the command.
     pub epoch: u32,
     /// Offset of the command's body in the entry's payload.
     pub body_offset: u32,

@@ -20,7 +20,7 @@ pub use values::{
     OutboxState, Profile, Source, UnusedIds,
 };
 
-/// The key of the shard's own rows.
+/// The inbox key of the shard's own rows.
 pub const SHARD: InboxKey = InboxKey(0);
 
 /// Longest value of a row, in bytes.
@@ -63,20 +63,20 @@ pub fn event(inbox: InboxKey, inbox_seq: u64) -> Key {
     Key::new(inbox.0, EVENT, &inbox_seq.to_be_bytes())
 }
 
-/// Where a message of a conversation stands: `family` is `INCOMING` or `OWN`.
+/// The key of a message's posting in its conversation. `family` is `INCOMING` or `OWN`.
 #[must_use]
 pub fn posting(inbox: InboxKey, family: u8, conversation: ConversationId, msg_id: MsgId) -> Key {
     let order = msg_id.0.cast_unsigned();
     Key::new(inbox.0, family, &two(conversation.0, order))
 }
 
-/// The newest posting of a conversation.
+/// The range that reads the newest posting of a conversation.
 #[must_use]
 pub(crate) fn newest_posting(inbox: InboxKey, family: u8, conversation: ConversationId) -> Range {
     newest_posting_up_to(inbox, family, conversation, MsgId(i64::MAX))
 }
 
-/// The newest posting of a conversation that is not behind a number.
+/// The range that reads the newest posting of a conversation whose id is at most `last`.
 #[must_use]
 pub(crate) fn newest_posting_up_to(
     inbox: InboxKey,
@@ -117,7 +117,7 @@ pub(crate) fn outbox_state(destination: ShardId) -> Key {
     Key::new(SHARD.0, OUTBOX_STATE, &destination.0.to_be_bytes())
 }
 
-/// What is applied of another shard's outbox.
+/// The key of the row that records how far another shard's outbox is applied.
 #[must_use]
 pub fn source(source: ShardId) -> Key {
     Key::new(SHARD.0, SOURCE, &source.0.to_be_bytes())
@@ -135,19 +135,19 @@ pub fn cluster() -> Key {
     Key::new(SHARD.0, SETTINGS, &[1])
 }
 
-/// Who votes in this shard, and on which nodes.
+/// The key of this shard's placement: its replicas and their nodes.
 #[must_use]
 pub fn placement() -> Key {
     Key::new(SHARD.0, SETTINGS, &[2])
 }
 
-/// The nodes of the cluster; only in shard 0.
+/// The key of the cluster's member list, which only shard 0 has.
 #[must_use]
 pub fn registry() -> Key {
     Key::new(SHARD.0, SETTINGS, &[3])
 }
 
-/// Who is to vote in a shard; only in shard 0.
+/// The key of a shard's desired placement at bootstrap, which only shard 0 has.
 #[must_use]
 pub fn plan(shard: u16) -> Key {
     let [high, low] = shard.to_be_bytes();
@@ -180,7 +180,7 @@ pub fn all(inbox: InboxKey, family: u8, prefix: &[u8], limit: usize) -> Range {
     }
 }
 
-/// The first key behind `key` in its family.
+/// The first key after `key` in its family.
 #[must_use]
 pub fn behind(key: &Key) -> Key {
     let sub = key.sub();
@@ -227,7 +227,7 @@ pub fn word(sub: &[u8], at: usize) -> u64 {
 /// The value of a posting.
 ///
 /// # Errors
-/// [`Unreadable`] if it is no number.
+/// [`Unreadable`] if the value is not a number.
 pub(crate) fn posting_seq(key: &Key, row: &Row) -> Result<u64, Unreadable> {
     <[u8; 8]>::try_from(&row.header[..])
         .map(u64::from_be_bytes)

@@ -35,7 +35,7 @@ use crate::{
 
 /// How far ahead of the clock `after` counted in format 1.
 const FORMAT_1_AHEAD_MS: u64 = 24 * 60 * 60 * 1000;
-/// The width of the band in which an answer waits. It exceeds the skew that R38 allows.
+/// The width of the band in which an answer waits. It exceeds the clock skew that protocol rule R38 allows.
 const WAIT_BAND_MS: u64 = 5_000;
 
 /// A message id without its shard: the milliseconds and the counter. It sorts like the id.
@@ -234,8 +234,8 @@ fn format_2(
     Ok(if counts { above(here, after) } else { place })
 }
 
-/// The lowest place of a shard whose number is above `id`. The shard stands between
-/// milliseconds and counter.
+/// The lowest stamp that gives the shard `here` an id above `id`. In an id, the shard's number lies between the
+/// milliseconds and the counter.
 fn above(here: ShardId, id: MsgId) -> Stamp {
     if id.0 <= 0 {
         return (0, 0);

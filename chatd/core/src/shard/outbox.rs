@@ -27,13 +27,13 @@ use crate::{
     store::{BodyRef, Direction, Range, ReadRows, ShardStore, Unreadable},
 };
 
-/// What an entry costs beside its value and body.
+/// The bytes that an entry is charged beside its value and body.
 pub(crate) const ROW_BYTES: u64 = 64;
-/// Rows that one command deletes at most; what is left goes with the next one.
+/// The most rows that one command deletes. The next command deletes the rest.
 pub(crate) const MAX_CONFIRMED_ROWS: u64 = 8192;
 
 impl OutboxState {
-    /// Bytes that are not confirmed.
+    /// The bytes of the unconfirmed entries.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.sum_bytes - self.confirmed_bytes
@@ -48,7 +48,7 @@ impl OutboxState {
 #[derive(Debug)]
 pub(crate) struct Outboxes {
     incarnation: Incarnation,
-    /// By destination.
+    /// The state of each outbox, sorted by destination.
     states: SmallVec<[(ShardId, OutboxState); 1]>,
     limit_bytes: u64,
 }
@@ -113,7 +113,7 @@ impl Outboxes {
             .binary_search_by_key(&destination, |(to, _)| *to);
         let (_, state) = &mut self.states[at.expect("the states of all destinations were read")];
         let mut row = OutboxRow {
-            // Long enough for whatever the sum becomes: its length is counted in it.
+            // The sum includes the row's own length, so the row is measured with the longest possible sum.
             sum_bytes: u64::MAX,
             effect: Some(OutboxEffect {
                 effect: Some(effect),
@@ -178,7 +178,7 @@ impl Outboxes {
     }
 }
 
-/// A destination has applied everything up to a number.
+/// Deletes the entries that a destination has confirmed.
 pub(crate) fn confirm(
     shard: &View<'_>,
     confirm: &OutboxConfirm,
@@ -217,7 +217,7 @@ pub(crate) fn incarnation(
         changes.notice(Notice::Duplicate { id: None });
         return Ok(());
     }
-    // One row a shard: 4,096 at most.
+    // The range is bounded, because it has one row for each of at most 4,096 shards.
     let all = keys::outbox_states();
     for (key, row) in &shard.range(&all)? {
         let mut state: OutboxState = keys::decode(key, row)?;
@@ -240,7 +240,7 @@ pub(crate) fn incarnation(
     Ok(())
 }
 
-/// A destination says what it had applied of the incarnations before.
+/// Records a destination's answer to the handshake: what it had applied from earlier incarnations.
 pub(crate) fn handshake(
     shard: &View<'_>,
     command: &Handshake,
@@ -284,7 +284,7 @@ fn drop_rows(
     upto: u64,
     changes: &mut Changes,
 ) -> Stepped<()> {
-    // Sums stand in the rows, so that only the newest confirmed one is read.
+    // Each row has the running sum of bytes, so only the newest confirmed one is read.
     let newest = keys::outbox(destination, upto);
     let sum = shard.load::<OutboxRow>(&newest)?.map(|row| row.sum_bytes);
     for row in state.confirmed + 1..=upto {
@@ -295,7 +295,7 @@ fn drop_rows(
     Ok(())
 }
 
-/// A shard's number from a command.
+/// Validates a shard's number from a command.
 pub(crate) fn shard_id(number: u32) -> Stepped<ShardId> {
     match u16::try_from(number) {
         Ok(number) => Ok(ShardId(number)),
@@ -306,15 +306,15 @@ pub(crate) fn shard_id(number: u32) -> Stepped<ShardId> {
 /// An outbox as the host sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Outbox {
-    /// For whom.
+    /// The shard that the entries go to.
     pub destination: ShardId,
     /// The number of its newest entry.
     pub last: u64,
-    /// Everything up to here is applied there.
+    /// The number of the last entry that the destination has confirmed.
     pub confirmed: u64,
-    /// Bytes that are not.
+    /// The bytes of the unconfirmed entries.
     pub bytes: u64,
-    /// It waits for a handshake: [`entries`] gives only the question.
+    /// Whether the outbox waits for a handshake. [`entries`] then returns only that handshake.
     pub handshake: bool,
 }
 
@@ -338,9 +338,9 @@ pub(crate) fn outboxes(store: &impl ShardStore) -> Result<Vec<Outbox>, Unreadabl
         .collect()
 }
 
-/// Unconfirmed entries of an outbox behind the number `after`, in order, as the
-/// destination gets them: at most `limit`, and `byte_budget` bytes of bodies unless one
-/// alone is longer. `shard` is the outbox's own.
+/// Reads the unconfirmed entries of an outbox after the number `after`, in order, as the destination gets them. It
+/// returns at most `limit` entries and `byte_budget` bytes of bodies, unless the first alone is longer. `shard` is the
+/// shard that owns the outbox.
 pub(crate) fn entries(
     store: &impl ReadRows,
     shard: ShardId,

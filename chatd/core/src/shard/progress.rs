@@ -17,13 +17,13 @@ pub struct Progress {
     /// The number of the last Merge or Expire.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// The highest position that any of them has named.
+    /// The highest log index that any Merge or Expire has named.
     #[prost(uint64, tag = "2")]
     pub planned_through: u64,
-    /// The retention floor: the events of runs up to this position are hidden.
+    /// The retention low-water mark: the events of runs up to this log index are hidden.
     #[prost(uint64, tag = "3")]
     pub expired_through: u64,
-    /// Merges that drop the hidden rows are planned for the runs up to this position.
+    /// Merges that drop the hidden rows are planned for the runs up to this log index.
     #[prost(uint64, tag = "4")]
     pub purged_through: u64,
     /// Client ids that are dated before this time get TOO_OLD.

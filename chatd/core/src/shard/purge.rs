@@ -100,7 +100,7 @@ pub(crate) fn schedule_texts(
     Ok(())
 }
 
-/// Has the next round rewrite every run of a replicated shard with erasures. At feature level 4, a hiding copied the
+/// Makes the next round rewrite every run of a replicated shard with erasures. At feature level 4, a hiding copied the
 /// counts of reactions, which only some replicas may have rewritten by then. A rewrite makes those rows equal.
 pub(super) fn schedule_full_round(shard: &View<'_>, changes: &mut Changes) -> Stepped<()> {
     let state = erasure::load_state(shard)?;
@@ -112,7 +112,7 @@ pub(super) fn schedule_full_round(shard: &View<'_>, changes: &mut Changes) -> St
     update_row(shard, &state, changes, |it| it.awaits_full_round = true)
 }
 
-/// Has reads look for deleted groups from now on, and the next round purge the texts up to an id.
+/// Makes reads look for deleted groups from now on, and the next round purge the texts up to an id.
 pub(crate) fn schedule_group(shard: &View<'_>, through: i64, changes: &mut Changes) -> Stepped<()> {
     // Some rows with the group's name have no id, and outlive its events.
     let has_names = shard.context.rules.purges_group_names();

@@ -34,7 +34,7 @@ use crate::{
 
 pub(crate) use cache::Cache;
 
-/// Rows of a SEND; most other commands write fewer.
+/// The number of rows that a SEND writes. Most other commands write fewer.
 const COMMAND_ROWS: usize = 7;
 
 /// The application of consecutive log entries. Dropping it without [`Run::finish`] leaves the store
@@ -42,9 +42,9 @@ const COMMAND_ROWS: usize = 7;
 #[derive(Debug)]
 pub(crate) struct Run<'a, S> {
     over: RefCell<Over<'a, S>>,
-    /// What their row says, once it is read: every command looks at it.
+    /// The cached settings row, which every command reads.
     settings: Option<Settings>,
-    /// Of the last command.
+    /// The writes and effects of the last command.
     changes: Changes,
     /// The members of groups whose rows a rehearsal has looked for.
     rehearsed: BTreeSet<InboxKey>,
@@ -53,7 +53,6 @@ pub(crate) struct Run<'a, S> {
 }
 
 impl<'a, S: ShardStore> Run<'a, S> {
-    /// Nothing is applied yet.
     pub(crate) fn new(store: &'a S, cache: &'a mut Cache) -> Self {
         Self {
             over: RefCell::new(Over {
@@ -91,7 +90,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
         self.over.into_inner().uncached.unwrap_or_default()
     }
 
-    /// Runs an entry, or its first `max_rows`, only to find the reads that need the disk. A command that fails is skipped.
+    /// Runs an entry, up to `max_rows`, only to find the reads that need the disk. A command that fails is skipped.
     pub(crate) fn rehearse(
         &mut self,
         shard: ShardId,
@@ -132,7 +131,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
     /// `each` receives the effects of each command. Returns the number of items that are done.
     ///
     /// # Errors
-    /// [`Unreadable`] if a row cannot be read or verified: all of it must be dropped.
+    /// [`Unreadable`] if a row cannot be read or verified: the whole `Run` must then be dropped.
     pub(crate) fn entry(
         &mut self,
         shard: ShardId,
@@ -157,16 +156,16 @@ impl<'a, S: ShardStore> Run<'a, S> {
         Ok(batch.items.len())
     }
 
-    /// Rows that are to be written, or to be loaded.
+    /// The number of rows that are to be written or loaded.
     pub(crate) fn rows(&self) -> usize {
         let over = self.over.borrow();
         over.written.len() + over.uncached.as_ref().map_or(0, Vec::len)
     }
 
-    /// Applies one command. Its writes are kept here.
+    /// Applies one command. Its writes stay pending in this `Run`.
     ///
     /// # Errors
-    /// [`Unreadable`] if a row cannot be read or verified: all of it must be dropped.
+    /// [`Unreadable`] if a row cannot be read or verified: the whole `Run` must then be dropped.
     pub(crate) fn step(
         &mut self,
         context: &Context<'_>,
@@ -206,7 +205,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
         Ok(())
     }
 
-    /// What the store has to apply, in this order.
+    /// Updates the cache, and returns the writes that the store has to apply, in order.
     #[must_use]
     pub(crate) fn finish(self) -> Vec<Write> {
         let Over { cache, written, .. } = self.over.into_inner();
@@ -218,7 +217,7 @@ impl<'a, S: ShardStore> Run<'a, S> {
     }
 }
 
-/// A shard that has split hides the rows of other keys. Shard 0 is never sealed, so it must have nothing to drain.
+/// Whether a shard may write a key. A split hides other keys, and shard 0, never sealed, must have nothing to drain.
 fn may_write(settings: &Settings, shard: ShardId, key: &Key) -> bool {
     if shard == SYSTEM {
         return family::of(key.family).is_some_and(|it| it.division != Division::Emptied);
@@ -247,7 +246,7 @@ fn context<'a>(shard: ShardId, position: u64, batch: &Batch, item: &'a Item) -> 
 struct Over<'a, S> {
     store: &'a S,
     cache: &'a mut Cache,
-    /// By position.
+    /// The payload of each entry, sorted by log index.
     payloads: Vec<(u64, Bytes)>,
     written: Written,
     /// The reads that have needed the disk, or `None` if reads may block.
@@ -350,7 +349,7 @@ impl<S: ShardStore> Over<'_, S> {
     }
 }
 
-/// What one command does over a store.
+/// Applies one command over a store, and returns its effects and writes.
 #[cfg(test)]
 pub(crate) fn one(
     context: &Context<'_>,

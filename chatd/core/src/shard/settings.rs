@@ -29,7 +29,7 @@ use crate::{
     topology::{placement::Placement, registry::Registry},
 };
 
-/// The cluster begins: once.
+/// Creates the cluster. A repeated command changes nothing.
 pub(crate) fn bootstrap(
     shard: &View<'_>,
     bootstrap: &Bootstrap,
@@ -61,7 +61,7 @@ pub(super) fn put_bootstrap(bootstrap: &Bootstrap, changes: &mut Changes) {
     }
 }
 
-/// Newer settings win; the first ones also name the shard's first incarnation.
+/// Merges settings, of which the newer ones win. The first ones also give the shard its first incarnation.
 pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) -> Stepped<()> {
     if !(1..=u32::from(chat_proto::ids::MAX_SHARD)).contains(&new.shards) {
         return refuse(Code::InvalidArgument, "a map has 1 to 4,095 shards");
@@ -126,7 +126,7 @@ pub(crate) fn settings(shard: &View<'_>, new: &Settings, changes: &mut Changes) 
 pub const VOTES_ELSEWHERE: &str = "other nodes vote in it, but this node has no cluster configuration: put the \
                                    file CLUSTER of its data directory back";
 
-/// Who votes changes by one revision at a time.
+/// Stores the shard's placement. It is refused unless its revision is the next one.
 pub(crate) fn placement(shard: &View<'_>, new: &Placement, changes: &mut Changes) -> Stepped<()> {
     let old: Placement = shard.load(&keys::placement())?.unwrap_or_default();
     if new.revision != old.revision + 1 {
@@ -150,7 +150,7 @@ pub(crate) fn low_water_mark(
     let group_key = Key::new(inbox.0, family::GROUP, &[]);
     if shard.has(&profile_key)? {
         let mut head: Head = shard.load(&head_key)?.unwrap_or_default();
-        // Nothing that does not exist yet can be gone.
+        // The low-water mark cannot pass events that do not exist yet.
         let oldest = low_water_mark.oldest_seq.min(head.seq.saturating_add(1));
         head.oldest_seq = head.oldest_seq.max(oldest);
         head.dedup_before_ms = head.dedup_before_ms.max(low_water_mark.dedup_before_ms);
@@ -166,7 +166,7 @@ pub(crate) fn low_water_mark(
     Ok(())
 }
 
-/// The settings that a shard's log has.
+/// The settings that a shard has applied.
 pub fn current(store: &impl ReadRows) -> Result<Option<Settings>, Unreadable> {
     stored(store, &keys::settings())
 }
@@ -178,7 +178,7 @@ pub fn generations(store: &impl ShardStore) -> Result<BTreeSet<u32>, Unreadable>
     let mut all: BTreeSet<_> = known.into_iter().collect();
     let entries = (store.first_position()..=store.last_position()).filter_map(|at| store.entry(at));
     for entry in entries.filter(|entry| entry.kind == 0 && !entry.payload.is_empty()) {
-        // What cannot be read stops the shard when it is applied.
+        // An entry that cannot be decoded is skipped here. It stops the shard when it is applied.
         let batch = command::decode(&entry.payload).ok();
         let commands = batch.iter().flat_map(|batch| batch.items.iter().flatten());
         all.extend(commands.filter_map(|item| match &item.command {
@@ -207,8 +207,7 @@ pub fn registry(store: &impl ReadRows) -> Result<Option<(Registry, Vec<Placement
     Ok(Some((registry, plan.collect::<Result<_, _>>()?)))
 }
 
-/// Who votes in the shard, and where; `None` if its log has not said so yet, and its first voters
-/// still do.
+/// The shard's replicas and their nodes, or `None` if its log has no placement yet and the initial voters hold.
 pub fn placed(store: &impl ReadRows) -> Result<Option<Placement>, Unreadable> {
     stored(store, &keys::placement())
 }

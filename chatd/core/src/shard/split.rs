@@ -23,7 +23,7 @@ use crate::{
     topology::split::SplitStep,
 };
 
-/// The work in shard 0 that counts on the current map, and for which a doubling therefore waits.
+/// The work in shard 0 that depends on the current map, and for which a doubling therefore waits.
 pub(crate) fn obstacle(rows: &impl Values) -> Result<Option<&'static str>, Unreadable> {
     let jobs: Backups = rows.load(&backup::jobs_key())?.unwrap_or_default();
     Ok(jobs.running().map(|_| "a backup job is running"))
@@ -76,7 +76,7 @@ fn is_drained(shard: &View<'_>) -> Stepped<bool> {
         .is_empty())
 }
 
-/// A parent and its child each apply this to the same rows. The host then hides the other half.
+/// Applies a Split. A parent and its child each do so on the same rows, and the host then hides the other half.
 pub(crate) fn split(shard: &View<'_>, split: Split, changes: &mut Changes) -> Stepped<()> {
     let Some(old) = shard.settings().filter(|it| it.epoch + 1 == split.epoch) else {
         return Ok(());

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{command::Command, features::follow_up, store::Unreadable};
 
-/// Says what a command does, in `changes`. One that is refused has that answer and nothing else.
+/// Collects a command's writes and effects in `changes`. A refused command has only its refusal.
 ///
 /// # Errors
 /// [`Unreadable`] if a row cannot be read or verified: nothing may be applied.

@@ -25,7 +25,7 @@ const HEAD: u8 = 5;
 const MEMBER: u8 = 6;
 const REMOVED: u8 = 7;
 const SHARD: u8 = 8;
-/// The members at bootstrap, if they do not fit into the registry row.
+/// The members at bootstrap, if they do not fit into the row of the member list.
 pub(super) const REGISTERED: u8 = 9;
 
 pub(super) fn key(kind: u8, id: u64) -> Key {

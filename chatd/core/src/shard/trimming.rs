@@ -40,7 +40,7 @@ pub struct Trimming {
     /// The log index of the Split. The runs below it hold the other keys too.
     #[prost(uint64, tag = "3")]
     pub split_at: u64,
-    /// Merges that drop those are planned for the runs up to this position.
+    /// Merges that drop the other keys are planned for the runs up to this log index.
     #[prost(uint64, tag = "4")]
     pub planned_through: u64,
     /// Some queues may still have events of the other keys.
@@ -49,7 +49,7 @@ pub struct Trimming {
 }
 
 impl Trimming {
-    /// Whether the run at this position holds other keys, even after the planned merges.
+    /// Whether the run with this log index holds other keys, even after the planned merges.
     pub(crate) const fn needs(&self, position: u64) -> bool {
         self.planned_through < position && position < self.split_at
     }

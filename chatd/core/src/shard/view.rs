@@ -20,7 +20,7 @@ use crate::{
     store::{BodyRef, Key, Range, Row, Unreadable},
 };
 
-/// Bytes of one destination's outbox if the settings do not say: 64 MiB.
+/// The byte limit of one destination's outbox if the settings have none.
 const OUTBOX_BYTES: u64 = 64 << 20;
 
 /// The reason why a command ends without effect, or a read without a result.
@@ -61,7 +61,7 @@ pub(crate) fn refuse<T>(code: Code, message: impl Into<String>) -> Stepped<T> {
 /// The rows that a command reads: the store, overlaid with the writes of earlier commands. A row that may
 /// exist but cannot be verified is [`Unreadable`].
 pub(crate) trait Rows {
-    /// Shows `look` the value of a row, where it stands, if there is one.
+    /// Calls `look` with the value of a row, without copying it, if the row exists.
     fn value(&self, key: &Key, look: &mut dyn FnMut(&[u8])) -> Result<(), Unreadable>;
 
     /// Reads rows in order.
@@ -95,7 +95,7 @@ pub(crate) struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// `settings` is what their row says.
+    /// Creates a view. `settings` is the decoded settings row.
     pub(super) fn new(
         context: &'a Context<'a>,
         rows: &'a dyn Rows,
@@ -108,12 +108,12 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The settings as this log has them.
+    /// The settings as of this log entry.
     pub(crate) fn settings(&self) -> Option<&Settings> {
         self.settings
     }
 
-    /// Refuses commands before the shard knows its settings, by another map, or while it is sealed.
+    /// Refuses a command if the shard has no settings yet, if another map has routed it, or if the shard is sealed.
     pub(crate) fn ready(&self) -> Stepped<()> {
         match &self.settings {
             None => refuse(
@@ -131,12 +131,10 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Rows in order.
     pub(crate) fn range(&self, range: &Range) -> Stepped<Vec<(Key, Row)>> {
         Ok(self.rows.range(range)?)
     }
 
-    /// Which shard owns a key.
     pub(crate) fn shard_of(&self, key: InboxKey) -> ShardId {
         self.map().shard_of(key)
     }
@@ -153,7 +151,7 @@ impl<'a> View<'a> {
         (1..=u16::try_from(shards).unwrap_or(u16::MAX)).map(ShardId)
     }
 
-    /// Refuses what belongs to another shard.
+    /// Refuses a key that belongs to another shard.
     pub(crate) fn owns(&self, key: InboxKey) -> Stepped<()> {
         if self.shard_of(key) == self.context.shard {
             Ok(())
@@ -165,25 +163,25 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Members of a group at most.
+    /// The most members of a group.
     pub(crate) fn group_members(&self) -> u32 {
         self.limit(Limits::default().group_members, |settings| {
             settings.group_members
         })
     }
 
-    /// Whether naming somebody makes no inbox. A log that has not heard of it says no.
+    /// Whether naming a user creates no inbox. It is false until the shard has settings.
     pub(crate) fn known_users_only(&self) -> bool {
         let settings = self.settings;
         settings.is_some_and(|settings| settings.known_users_only)
     }
 
-    /// Devices of a user at most.
+    /// The most devices of a user.
     pub(crate) fn devices(&self) -> u32 {
         self.limit(Limits::default().devices, |settings| settings.devices)
     }
 
-    /// Bytes of a body at most: the content's limit, and what stands around it.
+    /// The most bytes of a body: the limits of the content and the mentions, and an allowance for the other fields.
     pub(crate) fn body_bytes(&self) -> usize {
         let content = self.limit(Limits::default().content_bytes, |settings| {
             settings.content_bytes
@@ -192,7 +190,7 @@ impl<'a> View<'a> {
         content as usize + mentions as usize * 8 + 512
     }
 
-    /// Bytes of one destination's outbox at most.
+    /// The most bytes of one destination's outbox.
     pub(crate) fn outbox_bytes(&self) -> u64 {
         self.settings
             .map(|settings| settings.outbox_bytes)
@@ -207,7 +205,7 @@ impl<'a> View<'a> {
             .unwrap_or(default)
     }
 
-    /// The place of this command's body.
+    /// The location of this command's body in the log.
     pub(crate) fn body(&self, group: u64, msg_id: MsgId) -> BodyRef {
         BodyRef {
             position: self.context.position,
@@ -219,7 +217,7 @@ impl<'a> View<'a> {
     }
 }
 
-/// An id that a session checked: UUIDv7, 16 bytes.
+/// Parses a client id, a UUIDv7 of 16 bytes, which the session has already checked.
 pub(crate) fn client_id(bytes: &[u8]) -> Stepped<ClientId> {
     match ClientId::from_slice(bytes) {
         Some(id) => Ok(id),
@@ -230,7 +228,7 @@ pub(crate) fn client_id(bytes: &[u8]) -> Stepped<ClientId> {
     }
 }
 
-/// A user id that can be one.
+/// Validates a user id, which is not 0 and has its highest bit clear.
 pub(crate) fn user(id: u64) -> Stepped<UserId> {
     if id == 0 || id >> 63 != 0 {
         return refuse(Code::InvalidArgument, "that is not the id of a user");

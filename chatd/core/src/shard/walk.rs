@@ -1,8 +1,8 @@
-//! The background audit, which detects lost events. Each page takes a few of the inboxes that the store
+//! The background scrub of inboxes, which detects lost events. Each page takes a few of the inboxes that the store
 //! lists for one shard, and reads every event that they should have.
 //!
-//! Known limit: an inbox is compared only with its own head and retention low-water mark. The audit does
-//! not check that a group message reached every member.
+//! Known limit: an inbox is compared only with its own head and retention low-water mark. The scrub does not check that
+//! a group message reached every member.
 
 use bytes::Bytes;
 use chat_proto::ids::{InboxKey, ShardId};
@@ -10,53 +10,52 @@ use chat_proto::ids::{InboxKey, ShardId};
 use super::{compaction, keys};
 use crate::store::{Direction, Range, ReadRows};
 
-/// Inboxes in one page: it runs on the shard's thread.
+/// The most inboxes in one page. It is small because a page runs on the shard's thread.
 pub const INBOXES_PER_PAGE: usize = 8;
-/// Events read for one page; a longer inbox goes on in the next.
+/// The most events in one page. A longer inbox continues in the next page.
 const EVENTS_PER_PAGE: u64 = 2_000;
 /// The bytes of bodies read per inbox and page. The shard serves nothing else meanwhile.
 const BYTES_PER_PAGE: usize = 512 << 10;
 
-/// The position at which the audit of a shard continues.
+/// The position at which the scrub of a shard continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WalkRequest {
-    /// Whose inboxes are looked at.
+    /// The shard whose inboxes are checked.
     pub shard: ShardId,
-    /// The first inbox key to look at.
+    /// The first inbox key to check.
     pub inbox: u64,
-    /// The first event of it to look at.
+    /// The first event of that inbox to check.
     pub inbox_seq: u64,
 }
 
 /// An inbox that has events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Walked {
-    /// Its inbox key, not its user's id.
+    /// The inbox key, which is not the user's id.
     pub inbox: u64,
-    /// Its last event that is stored.
+    /// The inbox's last stored event.
     pub last: u64,
 }
 
-/// The findings of one page of the audit.
+/// The findings of one page of the scrub.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WalkPage {
-    /// Where to go on; none at the end of the shard.
+    /// Where the next page starts, or `None` at the end of the shard.
     pub next: Option<WalkRequest>,
-    /// Inboxes looked at.
+    /// The number of inboxes that were checked.
     pub inboxes: u64,
-    /// Events read and verified.
+    /// The number of events that were read and verified.
     pub events: u64,
-    /// Events that should be there and are not, or cannot be read. A head that is lost
-    /// counts as one.
+    /// The number of events that are missing or cannot be read. A lost head counts as one.
     pub lost: u64,
-    /// Runs of such events.
+    /// The number of gaps, each of which is a sequence of consecutive lost events.
     pub gaps: u64,
-    /// The inbox key and sequence number of the first of them; 0 is the head.
+    /// The inbox key and sequence number of the first lost event. The number 0 stands for the head.
     pub first_lost: Option<(u64, u64)>,
 }
 
 impl WalkPage {
-    /// A run of what is lost begins.
+    /// Records the first lost event of a gap.
     fn lose(&mut self, inbox: u64, seq: u64) {
         self.lost += 1;
         self.gaps += 1;
@@ -120,8 +119,8 @@ impl WalkRequest {
     }
 }
 
-/// The first and last event that an inbox should have, as its head says; none if the head
-/// is missing, or cannot be read or decoded: every inbox with events has one.
+/// The first and the last event that an inbox should have according to its head. Returns `None` if the head is missing
+/// or cannot be read or decoded, although every inbox with events has one.
 fn bounds(store: &impl ReadRows, inbox: u64) -> Option<(u64, u64)> {
     let key = keys::head(InboxKey(inbox));
     let row = store.get(&key).ok()??;
@@ -130,7 +129,7 @@ fn bounds(store: &impl ReadRows, inbox: u64) -> Option<(u64, u64)> {
     Some((oldest.unwrap_or(head.oldest()), head.seq))
 }
 
-/// Looks at events of an inbox, and says up to which: fewer of long ones.
+/// Checks the events `from ..= to` of an inbox. Returns the last one checked, which is lower if bodies are long.
 fn check(store: &impl ReadRows, inbox: u64, from: u64, mut to: u64, page: &mut WalkPage) -> u64 {
     if from > to {
         return to;
@@ -231,7 +230,7 @@ mod tests {
         Some(head.encode_to_vec())
     }
 
-    /// As the engine lists them.
+    /// The inboxes with events from the key `from` on, as the engine lists them.
     fn listed(store: &MemoryStore, from: u64) -> Vec<Walked> {
         let mut listed: Vec<Walked> = Vec::new();
         let events = store.rows().filter(|(key, _)| key.family == family::EVENT);
@@ -291,7 +290,7 @@ mod tests {
         assert_eq!((page.inboxes, page.events, page.lost), (1, 3, 0));
     }
 
-    /// A page ends where its bodies are long enough: what was not read is looked at by the next.
+    /// A page ends when its bodies reach the byte limit, and the next page checks the rest.
     #[test]
     fn events_behind_long_ones_are_read_by_the_next_page_and_not_lost() {
         let mut store = store(&[(5, head(5), &[])]);
@@ -328,7 +327,7 @@ mod tests {
         assert_eq!((page.inboxes, page.events, page.lost), (1, 5, 0));
     }
 
-    /// Such an inbox counts as a loss, and a whole page of them must not end the shard's audit.
+    /// Such an inbox counts as a loss, and a whole page of them must not end the shard's scrub.
     #[test]
     fn an_inbox_whose_head_is_missing_or_cannot_be_decoded_is_not_passed_over() {
         for lost in [None, Some(vec![0xFF; 7])] {
@@ -339,7 +338,7 @@ mod tests {
             inboxes.push((10, head(2), &[1, 2]));
             let page = walk(&store(&inboxes));
             assert_eq!((page.inboxes, page.events), (10, 9 * 2 + 2));
-            // The head, and the hole before the last event that is stored.
+            // The losses are the head and the gap before the last stored event.
             assert_eq!((page.lost, page.gaps), (9 * 2, 9 * 2));
             assert_eq!(page.first_lost, Some((1, 0)));
         }

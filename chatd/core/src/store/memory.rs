@@ -30,7 +30,7 @@ pub struct MemoryStore {
     voters: Vec<PlacedReplica>,
     log: Vec<LogEntry>,
     hard_state: HardState,
-    /// What the disk has of it.
+    /// The part of the log that is durable.
     synced: Vec<LogEntry>,
     synced_hard_state: HardState,
     rows: BTreeMap<Key, Row>,
@@ -67,7 +67,7 @@ impl MemoryStore {
         }
     }
 
-    /// The disk has these entries and this hard state: they survive a restart.
+    /// Makes these entries and this hard state durable, so that they survive a restart.
     pub fn persist(&mut self, entries: &[LogEntry], hard_state: Option<HardState>) {
         if let Some(first) = entries.first() {
             let before = first.position.saturating_sub(1);
@@ -97,8 +97,8 @@ impl MemoryStore {
         self.log_bytes = newer.map(|entry| entry.payload.len() as u64).sum();
     }
 
-    /// What a new process finds: entries and hard state that were persisted, and the
-    /// rows that were flushed. Applying begins behind [`ShardStore::flushed`].
+    /// Returns the store as a new process finds it: the entries and the hard state that were persisted, and the rows
+    /// that were flushed. Applying resumes after [`ShardStore::flushed`].
     #[must_use]
     pub fn restarted(mut self) -> Self {
         self.log.clone_from(&self.synced);
@@ -153,13 +153,13 @@ impl MemoryStore {
         &self.log
     }
 
-    /// The highest position applied.
+    /// The highest log index that was applied.
     #[must_use]
     pub const fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// The highest position that was persisted.
+    /// The highest log index that was persisted.
     #[must_use]
     pub fn synced(&self) -> u64 {
         self.synced.last().map_or(0, |entry| entry.position)
@@ -343,8 +343,8 @@ impl ShardStore for MemoryStore {
         assert_eq!(position, 0, "this store has no runs that could expire");
     }
 
-    /// Only the flush that was just applied can have added a floor, so the rows that it did not write
-    /// are exactly the older ones.
+    /// Only the flush that was just applied can have added a tombstone, so the rows that it did not write are exactly
+    /// the older ones.
     fn hide_inboxes(&mut self, tombstones: InboxFloors) {
         for (inbox, _) in tombstones.iter().filter(|(_, at)| at + 1 == self.applied) {
             let is_kept = |key: &Key| key.inbox != inbox || self.last_written.contains(key);

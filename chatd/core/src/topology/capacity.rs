@@ -23,7 +23,7 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// The most that the replica and its descendants store after so many doublings.
+    /// The most that the replica and its descendants store after this many doublings.
     #[must_use]
     pub const fn bytes_after(&self, doublings: u32) -> u64 {
         let new_shards = (1 << doublings) - 1;
@@ -32,7 +32,7 @@ impl Footprint {
             + new_shards * (self.copied_bytes + NEW_SHARD_BYTES)
     }
 
-    /// The most free space that they take. A segment stays until the parent and the child have both rewritten it.
+    /// The most free space that the doublings take. A segment stays until parent and child have both rewritten it.
     #[must_use]
     pub const fn needed_bytes(&self, doublings: u32) -> u64 {
         self.bytes_after(doublings.saturating_sub(1)) + self.bytes_after(doublings)

@@ -11,7 +11,7 @@ use crate::topology::split::{SplitProgress, SplitStep, Stage, doublings_to};
 pub const MAX_MEMBERS: usize = 1000;
 /// The highest number of replicas of a shard.
 pub const MAX_REPLICATION: u32 = 9;
-/// The longest description of a member. It leaves room in a row of 4 KiB.
+/// The longest description of a member, chosen so that it fits into a row of 4 KiB.
 const MAX_MEMBER_BYTES: usize = 3072;
 const MOVES_PER_NODE: RangeInclusive<u32> = 1..=64;
 const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
@@ -296,7 +296,7 @@ impl Topology {
         Ok(())
     }
 
-    /// Another member may still be registered at the address, because two members can swap theirs.
+    /// Sets a member's addresses. Another member may still have the same one, because two members can swap theirs.
     fn set_addresses(&mut self, new: &RegisteredNode) -> Result<(), Refusal> {
         let at = self.position(new.node)?;
         let node = &mut self.members[at].node;

@@ -17,11 +17,11 @@ pub struct Move {
     pub from: Option<u64>,
     /// The node that gains one.
     pub to: Option<u64>,
-    /// How far the move is.
+    /// The step that the move has reached.
     pub step: MoveStep,
 }
 
-/// How far a move is, by the reported placement.
+/// The step that a move has reached, by the reported placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveStep {
     /// The target has no replica yet.

@@ -2,7 +2,7 @@
 
 use chat_proto::ids::{NodeId, ReplicaId};
 
-/// The voters of a shard. The command applies only on top of the previous revision, so only one of two
+/// The voters and learners of a shard. The command applies only on top of the previous revision, so only one of two
 /// concurrent changes succeeds.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Placement {
@@ -23,7 +23,7 @@ pub struct Placement {
 /// A replica of a shard and the node that holds it.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct PlacedReplica {
-    /// Its id in Raft.
+    /// The replica's id in Raft.
     #[prost(fixed64, tag = "1")]
     pub replica: u64,
     /// The node that holds it.

@@ -12,7 +12,7 @@ use super::{
     change::{Desired, TopologyChange},
 };
 
-/// What a plan should achieve besides balance.
+/// What the desired placement should achieve besides balance.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Goal<'a> {
     /// The members to empty, besides those that are already leaving.

@@ -10,16 +10,16 @@ use crate::command::outbox::OutboxEffect;
 /// The owner of an inbox.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Profile {
-    /// The hash of app and name.
+    /// The user's id, which is the hash of the app and the name.
     #[prost(fixed64, tag = "1")]
     pub user: u64,
-    /// The tenant: for users of another one this inbox is not there.
+    /// The user's app. Users of another app do not find this inbox.
     #[prost(bytes = "bytes", tag = "2")]
     pub app: Bytes,
-    /// Kept so that a second name with the same id is refused.
+    /// The user's name, which is kept so that a second name with the same id is refused.
     #[prost(bytes = "bytes", tag = "3")]
     pub name: Bytes,
-    /// When it was made, ms since 1970.
+    /// When the inbox was created, in ms since 1970.
     #[prost(uint64, tag = "4")]
     pub created_ms: u64,
     /// Tokens that were issued before this time are refused; 0 if none was revoked.
@@ -36,10 +36,10 @@ pub struct Profile {
 /// A device's cursor and the time at which it was last seen.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Device {
-    /// It has acknowledged everything up to here.
+    /// The last event that the device has acknowledged.
     #[prost(uint64, tag = "1")]
     pub cursor: u64,
-    /// When it attached or acknowledged last, ms since 1970.
+    /// When the device last attached or acknowledged, in ms since 1970.
     #[prost(uint64, tag = "2")]
     pub seen_ms: u64,
 }
@@ -47,13 +47,13 @@ pub struct Device {
 /// An inbox's counters, which change with every event, and its retention low-water mark.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Head {
-    /// Number of the newest event.
+    /// The number of the inbox's newest event.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
-    /// Version of the newest mark.
+    /// The version of the inbox's newest mark.
     #[prost(uint64, tag = "2")]
     pub marks_version: u64,
-    /// The first event that can still be read; 0 if nothing is gone.
+    /// The first event that can still be read, or 0 if the low-water mark was never raised.
     #[prost(uint64, tag = "3")]
     pub oldest_seq: u64,
     /// Client ids dated before this are TOO_OLD.
@@ -107,7 +107,7 @@ pub struct Conversation {
 /// A group's picture. It is erased with the messages of the user who has set it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Avatar {
-    /// It is never empty.
+    /// The picture's URL, which is never empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub url: Bytes,
     /// The user who has set it, or 0 for the backend.
@@ -133,16 +133,16 @@ pub struct Answered {
     /// Sequence number in the inbox or group.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
-    /// Number of the message; 0 if an operation changed nothing.
+    /// The message id, or 0 if an operation changed nothing.
     #[prost(int64, tag = "2")]
     pub msg_id: i64,
     /// Digest of the fields that came with the id.
     #[prost(fixed64, tag = "3")]
     pub digest: u64,
-    /// Of a group's operation.
+    /// The rest of the answer, if the request was a group operation.
     #[prost(message, optional, tag = "4")]
     pub op: Option<OpAnswer>,
-    /// The log index that wrote the row, if the id was below the shard's floor then; otherwise 0.
+    /// The log index that wrote the row, if the id was below the shard's low-water mark then, and otherwise 0.
     #[prost(uint64, tag = "10")]
     pub position: u64,
 }
@@ -170,7 +170,7 @@ pub struct OutboxRow {
     /// Bytes of all entries up to this one, since the outbox began.
     #[prost(uint64, tag = "1")]
     pub sum_bytes: u64,
-    /// What it does at its destination.
+    /// What the entry does at its destination.
     #[prost(message, optional, tag = "2")]
     pub effect: Option<OutboxEffect>,
 }
@@ -182,23 +182,23 @@ pub struct OutboxState {
     /// The newest row.
     #[prost(uint64, tag = "1")]
     pub last: u64,
-    /// Rows up to here are applied there, and gone.
+    /// The last row that the destination has applied. The rows up to it are deleted.
     #[prost(uint64, tag = "2")]
     pub confirmed: u64,
     /// Bytes of all entries up to `last`, since the outbox began.
     #[prost(uint64, tag = "3")]
     pub sum_bytes: u64,
-    /// The same up to `confirmed`.
+    /// The bytes of all entries up to `confirmed`, since the outbox began.
     #[prost(uint64, tag = "4")]
     pub confirmed_bytes: u64,
-    /// Added to a row's number, it is the number that the destination is told.
+    /// The offset from a row's number to the number that the destination sees.
     #[prost(uint64, tag = "5")]
     pub shift: u64,
     /// The incarnation is new, and the destination has not yet reported what it had applied. No entry is
     /// sent before it has.
     #[prost(bool, tag = "6")]
     pub handshake: bool,
-    /// Rows up to here are from before the new incarnation.
+    /// The last row from before the new incarnation.
     #[prost(uint64, tag = "7")]
     pub cut: u64,
 }
@@ -206,10 +206,10 @@ pub struct OutboxState {
 /// How far this shard has applied a source's outbox.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Source {
-    /// Of the source: entries of another one are not applied.
+    /// The source's incarnation. Entries of another one are not applied.
     #[prost(fixed64, tag = "1")]
     pub incarnation: u64,
-    /// Everything up to here.
+    /// The number of the last applied entry.
     #[prost(uint64, tag = "2")]
     pub applied: u64,
     /// When that incarnation began, or 0 for the first. Earlier incarnations are ignored.
@@ -220,7 +220,7 @@ pub struct Source {
 /// The message ids that a shard has used.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Last {
-    /// The highest one.
+    /// The highest id that was used.
     #[prost(int64, tag = "1")]
     pub msg_id: i64,
     /// Ranges below it that were skipped, in ascending order.
@@ -245,10 +245,10 @@ pub struct Incarnation {
     /// A random number. The proposer draws it, because applying must be deterministic.
     #[prost(fixed64, tag = "1")]
     pub incarnation: u64,
-    /// How many there were before: outboxes of a first incarnation need no handshake.
+    /// The number of earlier incarnations. The outboxes of the first one need no handshake.
     #[prost(uint32, tag = "2")]
     pub earlier: u32,
-    /// When it began, ms since 1970: later than those before, also where clocks fall.
+    /// When the incarnation began, in ms since 1970. It is later than all earlier ones, even if the clock went back.
     #[prost(uint64, tag = "3")]
     pub since_ms: u64,
 }

@@ -16,7 +16,7 @@ const MIN_RANGE_MS: u64 = 30_000;
 /// Each range that is kept is longer than all the time after it, so few are needed.
 pub(super) const MAX_RANGES: usize = 8;
 
-/// The lowest unused place at or above `wanted`.
+/// The lowest unused stamp at or above `wanted`.
 pub(super) fn lowest(last: &Last, here: ShardId, wanted: Stamp) -> Stamp {
     let within = |range: &UnusedIds| {
         let place = wanted.max(above(here, MsgId(range.after)));

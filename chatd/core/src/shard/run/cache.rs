@@ -28,7 +28,7 @@ type Cached = SmallVec<[u8; 23]>;
 pub(crate) struct Cache {
     slots: Vec<Option<(Key, Option<Cached>)>>,
     most_slots: usize,
-    /// Since it grew last.
+    /// The evictions since the cache last grew.
     evictions: usize,
 }
 
@@ -62,7 +62,7 @@ impl Cache {
         CachedRows { cache, store }
     }
 
-    /// `Some(None)`: it is known to be absent.
+    /// Looks up a row. `Some(None)` means that it is known to be absent.
     pub(super) fn get(&self, key: &Key) -> Option<Option<&[u8]>> {
         if !is_cached(key.family) {
             return None;
@@ -71,7 +71,7 @@ impl Cache {
         (cached == key).then_some(value.as_deref())
     }
 
-    /// What the store has, or is about to have.
+    /// Caches the value that the store has, or is about to have.
     pub(super) fn put(&mut self, key: &Key, value: Option<&[u8]>) {
         if is_cached(key.family) {
             let mut slot = self.slot(key);
@@ -143,8 +143,7 @@ impl<S: ReadRows> Values for CachedRows<'_, S> {
     }
 }
 
-/// Rows without bodies that are read again and again; not those that are new with
-/// every message.
+/// Whether a family is cached. Those have no bodies and are read repeatedly, unlike rows that each message adds.
 const fn is_cached(family: u8) -> bool {
     matches!(
         family,

@@ -19,7 +19,7 @@ type Index = BTreeMap<Key, usize>;
 enum Family {
     Unwritten,
     Listed,
-    /// By which of the indexes.
+    /// The family has an index, at this place in `indexes`.
     Indexed(u8),
 }
 
@@ -66,14 +66,14 @@ impl Written {
         }
     }
 
-    /// `Some(None)`: it was deleted.
+    /// Looks up the last write of a row. `Some(None)` means that it was deleted.
     pub(super) fn get(&mut self, key: &Key) -> Option<&Option<Value>> {
         self.index_family(key.family);
         let at = self.index_of(key.family)?.get(key)?;
         Some(&self.list[*at].value)
     }
 
-    /// Comes before [`Self::range`].
+    /// Indexes the families of a range. It must be called before [`Self::range`].
     pub(super) fn index(&mut self, from: &Key, to: &Key) {
         families(from, to).for_each(|family| self.index_family(family));
     }
@@ -90,12 +90,12 @@ impl Written {
             .map(|(key, at)| (key, &self.list[*at].value))
     }
 
-    /// Of two for one row the later counts.
+    /// Returns the writes. Of two writes to one row, the later one counts.
     pub(super) fn into_writes(self) -> Vec<Write> {
         self.list
     }
 
-    /// Goes through the list once a family at most.
+    /// Indexes a family unless it has an index, so the list is scanned at most once for each family.
     fn index_family(&mut self, number: u8) {
         let family = &mut self.families[usize::from(number)];
         if *family == Family::Listed {

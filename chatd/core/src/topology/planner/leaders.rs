@@ -2,8 +2,8 @@
 
 use std::{cmp::Reverse, collections::VecDeque};
 
-/// Reorders the nodes of shards until the nodes are first in numbers of shards that are as equal as
-/// the placement allows.
+/// Reorders the nodes of each shard, until all nodes are the preferred leaders of numbers of shards that are as equal
+/// as the placement allows.
 pub(super) fn balance(shards: &mut [Vec<usize>], nodes: usize) {
     let mut led = vec![Vec::new(); nodes];
     for (shard, holders) in shards.iter().enumerate() {
@@ -25,7 +25,7 @@ pub(super) fn balance(shards: &mut [Vec<usize>], nodes: usize) {
 fn chain(shards: &[Vec<usize>], led: &[Vec<usize>]) -> Option<Vec<(usize, usize)>> {
     let mut busiest: Vec<_> = (0..led.len()).collect();
     busiest.sort_by_key(|node| Reverse(led[*node].len()));
-    // A node that a busier one reached in vain is of no use to a later search either.
+    // A node that the search from a busier one has reached in vain is of no use to a later search either.
     let mut is_reached = vec![false; led.len()];
     for first in busiest {
         if std::mem::replace(&mut is_reached[first], true) {
